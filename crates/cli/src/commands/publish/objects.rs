@@ -18,15 +18,20 @@ pub(super) struct Objects {
     column: Option<usize>,
     /// Where the last object began, if it had several lines.
     tall: Option<usize>,
+    /// The lines of `object` that are records of their own and still to come: where the next begins in it, and its number.
+    swallowed: Option<(usize, u64)>,
 }
 
 impl Objects {
     pub(super) fn new(text: Text) -> Objects {
-        Objects { text, in_array: false, object: Vec::new(), column: None, tall: None }
+        Objects { text, in_array: false, object: Vec::new(), column: None, tall: None, swallowed: None }
     }
 
     /// See [`Records::next`](super::records::Records::next). What is no object ends with its line.
     pub(super) fn next(&mut self, before_wait: &mut dyn FnMut()) -> io::Result<Option<Record<'_>>> {
+        if let Some((start, line)) = self.swallowed {
+            return Ok(Some(self.single_line(start, line, 0)));
+        }
         let Some(first) = self.find(before_wait)? else { return Ok(self.end()) };
         let (line, column, in_array) = (self.text.line, self.text.column, self.in_array);
         if let Some(expected) = self.column.take()
@@ -58,12 +63,30 @@ impl Objects {
                 self.read(before_wait, |bytes| other_end(bytes, false))?;
             }
         }
+        if scan.depth > 0 && first == b'{' && self.object.len() <= LONGEST && has_swallowed(&self.object, column) {
+            self.tall = None;
+            return Ok(Some(self.single_line(0, line, column)));
+        }
         let json = match std::str::from_utf8(&self.object) {
             _ if self.object.len() > LONGEST => Err(format!("the object is longer than {} MiB", LONGEST >> 20)),
             Ok(json) => Ok(json),
             Err(_) => Err(NOT_UTF8.to_owned()),
         };
         Ok(Some(Record { line, column, json, original: &self.object, warnings: Vec::new() }))
+    }
+
+    /// The record of one line of the latest object: the first that is not blank from `start` on, which is in this line and column.
+    fn single_line(&mut self, start: usize, mut line: u64, mut column: usize) -> Record<'_> {
+        let (blanks, rest) = self.object[start..].split_at(indent(&self.object[start..]));
+        for &blank in blanks {
+            (line, column) = if blank == b'\n' { (line + 1, 0) } else { (line, column + 1) };
+        }
+        let (text, rest) = rest.split_at(memchr(b'\n', rest).unwrap_or(rest.len()));
+        self.swallowed = (indent(rest) < rest.len()).then_some((self.object.len() - rest.len(), line));
+        let text = text.trim_ascii_end();
+        let original = text.strip_suffix(b",").filter(|object| object.ends_with(b"}")).unwrap_or(text);
+        let json = std::str::from_utf8(original).map_err(|_| NOT_UTF8.to_owned());
+        Record { line, column, json, original, warnings: Vec::new() }
     }
 
     /// Goes to where the next object begins; its first byte, none at the end.
@@ -127,6 +150,22 @@ impl Objects {
     }
 }
 
+/// Whether an object without an end is a line that was cut where a value may follow, and the records behind that: each further line
+/// begins an object in the same column.
+fn has_swallowed(object: &[u8], column: usize) -> bool {
+    let mut lines =
+        object.split(|&byte| byte == b'\n').map(<[u8]>::trim_ascii_end).filter(|line| indent(line) < line.len());
+    let (Some(first), Some(second)) = (lines.next(), lines.next()) else { return false };
+    // The members of a list are parts, also if they are not indented.
+    let is_list = first.contains(&b'[') && !first.ends_with(b":") && second.ends_with(b"},");
+    !is_list && [second].into_iter().chain(lines).all(|line| indent(line) == column && line[column] == b'{')
+}
+
+/// How many bytes at the beginning only stand between records.
+fn indent(text: &[u8]) -> usize {
+    text.iter().take_while(|&&byte| byte.is_ascii_whitespace() || byte == RECORD_SEPARATOR).count()
+}
+
 /// Where something ends that is no object.
 fn other_end(bytes: &[u8], in_array: bool) -> Option<usize> {
     bytes.iter().position(|&byte| byte == b'\n' || (in_array && matches!(byte, b',' | b']')))
@@ -137,6 +176,8 @@ fn other_end(bytes: &[u8], in_array: bool) -> Option<usize> {
 struct Scan {
     /// Brackets that are open.
     depth: usize,
+    /// A bit for each of the inner 64, the lowest for the innermost: whether it is that of an object.
+    braces: u64,
     in_string: bool,
     is_escaped: bool,
     /// The last byte that is no blank, of the bytes before.
@@ -171,17 +212,26 @@ impl Scan {
                     self.is_broken = true;
                     return Some(at);
                 }
-                b'{' | b'[' if self.depth > 0 && !matches!(self.last_before(bytes, at), b'[' | b',' | b':') => {
+                b'{' | b'[' if self.depth > 0 && !self.takes_value(self.last_before(bytes, at)) => {
                     self.is_broken = true;
                     return Some(at);
                 }
-                b'{' | b'[' => self.depth += 1,
-                _ if self.depth == 1 => return Some(next),
-                _ => self.depth -= 1,
+                open @ (b'{' | b'[') => {
+                    (self.depth, self.braces) = (self.depth + 1, (self.braces << 1) | u64::from(open == b'{'))
+                }
+                _ => (self.depth, self.braces) = (self.depth - 1, self.braces >> 1),
+            }
+            if self.depth == 0 {
+                return Some(next);
             }
         }
         self.last = self.last_before(bytes, bytes.len());
         None
+    }
+
+    /// Whether a value may follow this byte. In an object a name follows a comma.
+    fn takes_value(&self, last: u8) -> bool {
+        matches!(last, b'[' | b':') || (last == b',' && self.braces & 1 == 0)
     }
 
     /// The last byte before this place that is no blank.
@@ -277,6 +327,31 @@ mod tests {
         // Pieces of each length have to give the same.
         let found = read("{\"a\":[1}\n,{\"b\":1}]}\n");
         assert!(found.iter().all(|(_, text)| text != "{\"b\":1}"), "{found:?}");
+    }
+
+    #[test]
+    fn wherever_lines_are_cut_the_others_are_found() {
+        let good = r#"{"a": 1, "b":[1,{"c":"x\"y"},[2]],"d":{"e":null}}"#;
+        for cut in (1..good.len()).map(|length| &good[..length]) {
+            for lines in
+                [&[cut, good][..], &[good, cut, good, good], &[cut, "", good, cut, good], &[r#"{"a":"#, cut, good]]
+            {
+                for (before, behind) in [("", "\n"), ("  ", "\r\n"), ("\u{1e}", "\n")] {
+                    let text: String = lines.iter().map(|line| format!("{before}{line}{behind}")).collect();
+                    let found: Vec<_> = read(&text).into_iter().map(|(line, text)| (line, text == good)).collect();
+                    let records = (1..).zip(lines).filter(|(_, text)| !text.is_empty());
+                    assert_eq!(found, records.map(|(line, text)| (line, *text == good)).collect::<Vec<_>>(), "{text}");
+                }
+            }
+        }
+        assert_eq!(read("[\n{\"a\":\n{},\n{}\n]"), owned(&[(2, "{\"a\":"), (3, "{}"), (4, "{}")]));
+    }
+
+    #[test]
+    fn values_that_begin_a_line_stay_in_their_object() {
+        for text in ["{\"a\":\n{}\n}", "{\"a\":\n{}}", "{\"a\":[\n{},\n{}\n]}", "{\"a\":[\n{},\n{}", "{\"a\":\n  {}"] {
+            assert_eq!(read(text), owned(&[(1, text)]));
+        }
     }
 
     #[test]
