@@ -1,6 +1,7 @@
 //! `enroute pub`: publish what stands in a file or comes through a pipe.
 
 mod feed;
+mod numbers;
 mod objects;
 mod pace;
 mod patience;
@@ -51,6 +52,9 @@ pub(crate) struct Options {
     /// Read FILE as this, whatever it looks like
     #[arg(long, value_name = "FORMAT")]
     format: Option<Format>,
+    /// What stands before the decimals of a table's numbers; separators of thousands are read then [default: judged by the content]
+    #[arg(long, value_enum, value_name = "SIGN")]
+    decimal: Option<numbers::Decimal>,
     #[command(flatten)]
     broker: BrokerOption,
     /// Read this attribute as a time (RFC 3339, or seconds or thousandths since 1970); repeatable
@@ -100,7 +104,7 @@ struct Publisher {
 pub(crate) fn run(options: Options) -> Result<(), Failure> {
     let filters = options.parameters.parse_all(&options.advertise)?;
     let reader = JsonReader { times: options.times, strict: options.strict, ..JsonReader::default() };
-    let manner = Manner { format: options.format, reader, payload: options.payload };
+    let manner = Manner { format: options.format, decimal: options.decimal, reader, payload: options.payload };
     let mode = match (options.reliable, options.durable) {
         (true, _) => Mode::Reliable,
         (_, true) => Mode::Durable,

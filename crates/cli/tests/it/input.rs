@@ -32,6 +32,17 @@ fn files_are_read_whole_whatever_their_form() {
 }
 
 #[test]
+fn thousands_are_read_when_the_decimal_sign_is_given() {
+    let broker = Broker::start(&[]);
+    let mut subscriber = broker.subscriber(&["n > 0"]);
+    for (sign, table) in [("point", "m;n\n1,234;2,345.5\n"), ("comma", "m,n\n1.234,\"2.345,5\"\n")] {
+        let published = run(&["pub", "--broker", &broker.address, "--decimal", sign], table);
+        assert!(published.stderr.starts_with("published 1 event"), "{published:?}");
+        assert_eq!(subscriber.line(), r#"{"m":1234,"n":2345.5}"#);
+    }
+}
+
+#[test]
 fn what_cannot_be_read_is_refused_once() {
     let scratch = Scratch::new("refused");
     let broker = Broker::start(&[]);

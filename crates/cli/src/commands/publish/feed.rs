@@ -1,5 +1,6 @@
 //! Events read ahead by a thread of their own, since reading a file or standard input blocks.
 
+use super::numbers::Decimal;
 use super::records::{Format, Record, Records};
 use crate::failure::Failure;
 use crate::input::Source;
@@ -32,6 +33,7 @@ pub(super) enum Item {
 /// How to read.
 pub(super) struct Manner {
     pub(super) format: Option<Format>,
+    pub(super) decimal: Option<Decimal>,
     pub(super) reader: JsonReader,
     /// Whether the text of an event becomes its payload.
     pub(super) payload: bool,
@@ -93,7 +95,7 @@ impl Batch {
 
 /// Reads all there is. What has been read is handed over before more is waited for.
 fn read(mut source: Source, manner: Manner, batch: &mut Batch) -> Result<(), Failure> {
-    let mut records = Records::begin(&mut source, manner.format)?;
+    let mut records = Records::begin(&mut source, manner.format, manner.decimal)?;
     let mut events = JsonEvents::new(manner.reader);
     let mut is_empty = true;
     while !batch.sender.is_closed() {

@@ -1,5 +1,6 @@
 //! Events as they stand in a text: JSON objects or the rows of a table, judged by how the text begins unless somebody says it.
 
+use super::numbers::Decimal;
 use super::objects::Objects;
 use super::rows::{Row, Rows};
 use super::{table::Table, unreadable};
@@ -47,7 +48,11 @@ impl Records {
     ///
     /// # Errors
     /// If the text can be nothing that is read here.
-    pub(super) fn begin(source: &mut Source, format: Option<Format>) -> Result<Records, Failure> {
+    pub(super) fn begin(
+        source: &mut Source,
+        format: Option<Format>,
+        decimal: Option<Decimal>,
+    ) -> Result<Records, Failure> {
         let failed = |error| Failure::new("cannot read the input").because(&error);
         let (head, text) = look(source.text()?, is_telling).map_err(failed)?;
         if let Some(refusal) = unreadable::refusal(&head) {
@@ -69,7 +74,9 @@ impl Records {
             },
         };
         match delimiter {
-            Some(delimiter) => Table::begin(source, head, text, delimiter).map(|table| Records::Table(Box::new(table))),
+            Some(delimiter) => {
+                Table::begin(source, head, text, delimiter, decimal).map(|table| Records::Table(Box::new(table)))
+            }
             None => Ok(Records::Objects(Objects::new(Text::new(text)))),
         }
     }

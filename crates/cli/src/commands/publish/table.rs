@@ -1,11 +1,11 @@
 //! Tables as spreadsheets and databases write them: names first, then a row for each event. What a column holds is told by all of
 //! its cells: a postal code of 01234 among others makes text of them all.
 
+use super::numbers::{Decimal, Notation};
 use super::records::{Record, Warnings};
 use super::rows::Rows;
 use crate::failure::Failure;
 use crate::input::{NOT_UTF8, Reader, Source, Text};
-use serde::de::IgnoredAny;
 use std::borrow::Cow;
 use std::collections::HashSet;
 use std::io::{self, Cursor};
@@ -17,8 +17,7 @@ const MISSING: [&str; 7] = ["", "\\N", "NA", "N/A", "NaN", "NULL", "None"];
 pub(super) struct Table {
     rows: Rows,
     columns: Vec<Column>,
-    /// What stands before the decimals of numbers.
-    point: char,
+    notation: Notation,
     /// The latest row as JSON.
     json: String,
     /// What is to be said with the next row.
@@ -34,6 +33,8 @@ struct Column {
     texts: u64,
     /// Whether something was said of its cells.
     told: bool,
+    /// Whether it was said that a comma in them is taken for the decimal point.
+    told_comma: bool,
 }
 
 /// What the cells of a column are.
@@ -55,31 +56,32 @@ impl Table {
 
     /// Begins with the header in `text`, whose first part is `head`. The whole is read beforehand to see what the columns hold; where
     /// it cannot be read twice, that is said by the rows in `head`.
-    pub(super) fn begin(source: &mut Source, head: Vec<u8>, text: Reader, delimiter: u8) -> Result<Table, Failure> {
+    pub(super) fn begin(
+        source: &mut Source,
+        head: Vec<u8>,
+        text: Reader,
+        delimiter: u8,
+        decimal: Option<Decimal>,
+    ) -> Result<Table, Failure> {
         let rows = |text: Reader| Rows::new(Text::new(text), delimiter);
         // The last row may be cut.
         let length = head.iter().rposition(|&byte| byte == b'\n').map_or(head.len(), |end| end + 1);
         let head = || -> Reader { Box::new(Cursor::new(head[..length].to_vec())) };
-        let comma = match delimiter {
-            b';' => decimal_comma(rows(head()), |_| true).map_err(failed)?,
-            // Where people write 1.5, they write 1,400 too.
-            b'\t' => decimal_comma(rows(head()), |decimals| decimals.len() != 3).map_err(failed)?,
-            _ => None,
+        let notation = match decimal {
+            Some(decimal) => Notation::Given(decimal),
+            None => Notation::Guessed(guess_decimal(rows(head()), delimiter).map_err(failed)?),
         };
-        let point = if comma.is_some() { ',' } else { '.' };
         let (sample, text) = if source.is_file() { (text, None) } else { (head(), Some(text)) };
-        let (columns, mut warnings) = columns(rows(sample), point, source.is_file()).map_err(failed)?;
-        let comma = comma.filter(|&(_, column, _)| columns.get(column).is_some_and(|it| it.kind == Kind::Number));
-        warnings.extend(comma.map(|(line, _, cell)| (line, format!("{cell} is read as {}", cell.replace(',', ".")))));
+        let (columns, warnings) = columns(rows(sample), notation, source.is_file()).map_err(failed)?;
         let text = text.map_or_else(|| source.text(), Ok)?;
-        Table::of(rows(text), columns, point, warnings)
+        Table::of(rows(text), columns, notation, warnings)
     }
 
     /// A table of these columns, whose rows begin with the header.
-    fn of(mut rows: Rows, columns: Vec<Column>, point: char, warnings: Warnings) -> Result<Table, Failure> {
+    fn of(mut rows: Rows, columns: Vec<Column>, notation: Notation, warnings: Warnings) -> Result<Table, Failure> {
         rows.next(&mut || ()).map_err(failed)?;
         rows.check_quotes().map_err(failed)?;
-        let mut table = Table { rows, columns, point, json: String::new(), warnings };
+        let mut table = Table { rows, columns, notation, json: String::new(), warnings };
         table.check_header()?;
         Ok(table)
     }
@@ -100,7 +102,7 @@ impl Table {
         if self.columns.first().is_some_and(|column| column.name.is_empty() && column.kind != Kind::Unknown) {
             self.warnings.push((self.rows.row.line, "the first column has no name and is left out".to_owned()));
         }
-        let is_number = |column: &Column| number(&column.name, self.point).is_some();
+        let is_number = |column: &Column| self.notation.number(&column.name).is_some();
         if self.columns.iter().all(|column| is_number(column) == (column.kind == Kind::Number))
             && self.columns.iter().any(is_number)
         {
@@ -142,7 +144,7 @@ impl Table {
         }
         for (cell, column) in row.cells().zip(columns) {
             let cell = std::str::from_utf8(cell).map_err(|_| NOT_UTF8)?;
-            let Some(value) = column.value(cell, self.point, row.line, &mut self.warnings) else { continue };
+            let Some(value) = column.value(cell, self.notation, row.line, &mut self.warnings) else { continue };
             if self.json.len() > 1 {
                 self.json.push(',');
             }
@@ -157,7 +159,13 @@ impl Table {
 
 impl Column {
     /// A cell as JSON; `None` if it has no value.
-    fn value<'c>(&mut self, cell: &'c str, point: char, line: u64, warnings: &mut Warnings) -> Option<Cow<'c, str>> {
+    fn value<'c>(
+        &mut self,
+        cell: &'c str,
+        notation: Notation,
+        line: u64,
+        warnings: &mut Warnings,
+    ) -> Option<Cow<'c, str>> {
         let cell = cell.trim();
         if self.name.is_empty() || MISSING[..2].contains(&cell) {
             return None;
@@ -165,31 +173,47 @@ impl Column {
         if self.kind == Kind::Text {
             return Some(quoted(cell).into());
         }
-        let kind = Kind::of(cell, point);
+        let kind = Kind::of(cell, notation);
         if self.kind == Kind::Unknown {
             self.kind = kind;
+            if kind == Kind::Text && !notation.cure(cell).is_empty() {
+                warnings.push((line, self.why_text(cell, notation)));
+            }
         }
         match kind {
             Kind::Unknown => None,
             Kind::Bool if kind == self.kind => Some(cell.to_ascii_lowercase().into()),
-            Kind::Number if kind == self.kind => number(cell, point),
+            Kind::Number if kind == self.kind => {
+                let number = notation.number(cell)?;
+                let is_guess = notation == Notation::Guessed(Decimal::Comma) && cell.contains(',');
+                if is_guess && !std::mem::replace(&mut self.told_comma, true) {
+                    let (name, cure) = (&self.name, notation.cure(cell));
+                    warnings.push((line, format!("{name:?} is {cell:?}, which is read as {number}{cure}")));
+                }
+                Some(number)
+            }
             Kind::Bool | Kind::Number | Kind::Text => {
                 if kind != self.kind && !std::mem::replace(&mut self.told, true) {
+                    let (name, cure) = (&self.name, notation.cure(cell));
                     warnings
-                        .push((line, format!("{:?} is {cell:?}, unlike the values above, and stays text", self.name)));
+                        .push((line, format!("{name:?} is {cell:?}, unlike the values above, and stays text{cure}")));
                 }
                 Some(quoted(cell).into())
             }
         }
     }
+
+    fn why_text(&self, cell: &str, notation: Notation) -> String {
+        format!("{:?} is {cell:?}, which makes text of the whole column{}", self.name, notation.cure(cell))
+    }
 }
 
 impl Kind {
-    fn of(cell: &str, point: char) -> Kind {
+    fn of(cell: &str, notation: Notation) -> Kind {
         match cell {
             _ if MISSING.iter().any(|missing| cell.eq_ignore_ascii_case(missing)) => Kind::Unknown,
             _ if cell.eq_ignore_ascii_case("true") || cell.eq_ignore_ascii_case("false") => Kind::Bool,
-            _ if number(cell, point).is_some() => Kind::Number,
+            _ if notation.number(cell).is_some() => Kind::Number,
             _ => Kind::Text,
         }
     }
@@ -205,11 +229,12 @@ impl Kind {
 }
 
 /// Reads the header and then all other rows, to see what the columns hold; and what makes text of one that is none otherwise.
-fn columns(mut rows: Rows, point: char, is_whole: bool) -> io::Result<(Vec<Column>, Warnings)> {
+fn columns(mut rows: Rows, notation: Notation, is_whole: bool) -> io::Result<(Vec<Column>, Warnings)> {
     let (mut columns, mut warnings) = (Vec::new(), Vec::new());
     if rows.next(&mut || ())? {
         let name = |cell| String::from_utf8_lossy(cell).trim().to_owned();
-        let column = |cell| Column { name: name(cell), kind: Kind::Unknown, typed: 0, texts: 0, told: false };
+        let column =
+            |cell| Column { name: name(cell), kind: Kind::Unknown, typed: 0, texts: 0, told: false, told_comma: false };
         columns.extend(rows.row.cells().map(column));
     }
     let mut first_texts = vec![None; columns.len()];
@@ -219,7 +244,7 @@ fn columns(mut rows: Rows, point: char, is_whole: bool) -> io::Result<(Vec<Colum
         }
         for ((cell, column), first_text) in rows.row.cells().zip(&mut columns).zip(&mut first_texts) {
             let cell = String::from_utf8_lossy(cell);
-            let kind = Kind::of(cell.trim(), point);
+            let kind = Kind::of(cell.trim(), notation);
             column.kind = column.kind.and(kind);
             column.typed += u64::from(matches!(kind, Kind::Bool | Kind::Number));
             column.texts += u64::from(kind == Kind::Text);
@@ -229,48 +254,28 @@ fn columns(mut rows: Rows, point: char, is_whole: bool) -> io::Result<(Vec<Colum
         }
     }
     for (column, first_text) in columns.iter().zip(first_texts) {
-        if let Some((line, text)) = first_text.filter(|_| column.typed > column.texts) {
-            warnings.push((line, format!("{:?} is {text:?}, which makes text of the whole column", column.name)));
+        if let Some((line, text)) = first_text
+            && (column.typed > column.texts || !notation.cure(&text).is_empty())
+        {
+            warnings.push((line, column.why_text(&text, notation)));
         }
     }
     Ok((columns, warnings))
 }
 
-/// The first number with a comma for the decimal point, with its line and column. `shows` is whether its decimals make it one.
-fn decimal_comma(mut rows: Rows, shows: impl Fn(&str) -> bool) -> io::Result<Option<(u64, usize, String)>> {
-    while rows.next(&mut || ())? {
-        let cells = rows.row.cells().map(|cell| String::from_utf8_lossy(cell).trim().to_owned());
-        let mut cells = cells.enumerate();
-        let is_one = |cell: &str| cell.split_once(',').is_some_and(|(_, decimals)| shows(decimals));
-        if let Some((column, cell)) = cells.find(|(_, cell)| is_one(cell) && number(cell, ',').is_some()) {
-            return Ok(Some((rows.row.line, column, cell)));
+/// A comma, if a number has one before its decimals, and none stands between the cells.
+fn guess_decimal(mut rows: Rows, delimiter: u8) -> io::Result<Decimal> {
+    let shows = |cell: &str| {
+        // Where people write 1.5, they write 1,400 too; but semicolons they seldom use.
+        cell.split_once(',').is_some_and(|(_, decimals)| delimiter == b';' || decimals.len() != 3)
+            && Notation::Guessed(Decimal::Comma).number(cell).is_some()
+    };
+    while matches!(delimiter, b';' | b'\t') && rows.next(&mut || ())? {
+        if rows.row.cells().any(|cell| shows(String::from_utf8_lossy(cell).trim())) {
+            return Ok(Decimal::Comma);
         }
     }
-    Ok(None)
-}
-
-/// A cell that is a number, as JSON writes it. Nothing that would lose by that is one: 007, or more digits than an integer has.
-fn number(cell: &str, point: char) -> Option<Cow<'_, str>> {
-    // What is no decimal point stands between thousands.
-    if point != '.' && cell.contains('.') {
-        return None;
-    }
-    let mut number = Cow::Borrowed(cell);
-    if point != '.' && cell.contains(point) {
-        number = cell.replace(point, ".").into();
-    }
-    let digits = cell.trim_start_matches('-');
-    if digits.starts_with(point) {
-        // As databases write it.
-        number = number.replacen('.', "0.", 1).into();
-    } else if digits.eq_ignore_ascii_case("inf") || digits.eq_ignore_ascii_case("infinity") {
-        return Some("Infinity".into());
-    }
-    let is_integer = number.bytes().all(|byte| byte == b'-' || byte.is_ascii_digit());
-    let is_number = number.starts_with(|first: char| first == '-' || first.is_ascii_digit())
-        && serde_json::from_str::<IgnoredAny>(&number).is_ok()
-        && (!is_integer || number.parse::<i64>().is_ok());
-    is_number.then_some(number)
+    Ok(Decimal::Point)
 }
 
 fn failed(error: io::Error) -> Failure {
@@ -291,7 +296,7 @@ mod tests {
     fn read(text: &str, delimiter: u8, head: usize) -> Result<(Vec<String>, Vec<String>), String> {
         let reader = |text: &str| -> Reader { Box::new(Cursor::new(text.as_bytes().to_vec())) };
         let mut source = Source::open(Some(Path::new("/dev/null"))).unwrap();
-        let table = Table::begin(&mut source, text.as_bytes()[..head].to_vec(), reader(text), delimiter);
+        let table = Table::begin(&mut source, text.as_bytes()[..head].to_vec(), reader(text), delimiter, None);
         let mut table = table.map_err(|failure| format!("{failure:?}"))?;
         let (mut objects, mut warnings) = (Vec::new(), Vec::new());
         while let Some(record) = table.next(&mut || ()).unwrap() {
@@ -327,18 +332,38 @@ mod tests {
     fn what_makes_text_of_numbers_is_named() {
         let (objects, warnings) = whole("a,b\n1,x\n\"1,400\",y\n2,z\n", b',');
         assert_eq!(objects[0], r#"2 {"a":"1","b":"x"}"#);
-        assert_eq!(warnings, [r#"3 "a" is "1,400", which makes text of the whole column"#]);
+        assert_eq!(
+            warnings,
+            [
+                r#"3 "a" is "1,400", which makes text of the whole column; --decimal point reads it as 1400; --decimal comma reads it as 1.400"#
+            ]
+        );
+        // Also where no cell is a plain number, and where a pipe shows the first one late.
+        let text = "a,b\n,x\n\"1,234.5\",y\n";
+        for head in [7, text.len()] {
+            let (_, warnings) = read(text, b',', head).unwrap();
+            assert!(warnings.len() == 1 && warnings[0].ends_with("--decimal point reads it as 1234.5"), "{warnings:?}");
+        }
+    }
+
+    #[test]
+    fn each_column_with_a_decimal_comma_is_named_once() {
+        let expected = [
+            r#"2 "a" is "1,5", which is read as 1.5"#,
+            r#"3 "b" is "1,234", which is read as 1.234; --decimal point reads it as 1234"#,
+        ];
+        assert_eq!(whole("a;b\n1,5;1\n2,5;1,234\n3;2,345\n", b';').1, expected);
     }
 
     #[test]
     fn where_no_comma_stands_between_cells_it_may_be_the_decimal_point() {
         let (objects, warnings) = whole("a;b\n-,5;1.400\n2;3,25\n", b';');
         assert_eq!(objects, [r#"2 {"a":-0.5,"b":"1.400"}"#, r#"3 {"a":2,"b":"3,25"}"#]);
-        assert_eq!(warnings, ["2 -,5 is read as -.5"]);
+        assert!(warnings.len() == 2 && warnings[1].ends_with("is read as -0.5"), "{warnings:?}");
         assert_eq!(whole("a;b\n1.5;x\n", b';').0, [r#"2 {"a":1.5,"b":"x"}"#]);
         let (objects, warnings) = whole("a;b\n1;1.234,50\n2;3,50\n", b';');
         assert_eq!(objects, [r#"2 {"a":1,"b":"1.234,50"}"#, r#"3 {"a":2,"b":"3,50"}"#]);
-        assert!(warnings.is_empty(), "{warnings:?}");
+        assert!(warnings.len() == 1 && warnings[0].ends_with("--decimal comma reads it as 1234.50"), "{warnings:?}");
         assert_eq!(whole("a\tb\n1,5\tx\n", b'\t').0, [r#"2 {"a":1.5,"b":"x"}"#]);
         assert_eq!(whole("a\tb\n1,400\tx\n", b'\t').0, [r#"2 {"a":"1,400","b":"x"}"#]);
     }

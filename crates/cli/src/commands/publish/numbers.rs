@@ -1,0 +1,104 @@
+//! Numbers in the cells of a table. `1,234` is above a thousand in some countries and below two in others.
+
+use clap::ValueEnum;
+use serde::de::IgnoredAny;
+use std::borrow::Cow;
+
+/// What stands between thousands somewhere.
+const SEPARATORS: [char; 7] = [',', '.', ' ', '\u{a0}', '\u{202f}', '\'', '’'];
+
+/// What stands before the decimals of numbers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Decimal {
+    /// As in 1,234.5
+    Point,
+    /// As in 1.234,5
+    Comma,
+}
+
+/// How a table writes numbers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Notation {
+    /// As the command line says.
+    Given(Decimal),
+    /// As the first rows suggest. That is too little to take anything for a separator of thousands.
+    Guessed(Decimal),
+}
+
+impl Notation {
+    /// A cell that is a number, as JSON writes it.
+    pub(super) fn number(self, cell: &str) -> Option<Cow<'_, str>> {
+        let (Notation::Given(decimal) | Notation::Guessed(decimal)) = self;
+        let point = if decimal == Decimal::Point { '.' } else { ',' };
+        number(cell, point).or_else(|| match self {
+            Notation::Given(_) => Some(number(&ungrouped(cell, point)?, point)?.into_owned().into()),
+            Notation::Guessed(_) => None,
+        })
+    }
+
+    /// The end of a warning: the options that would make a number of a cell, or another number. Empty if there are none.
+    pub(super) fn cure(self, cell: &str) -> String {
+        let reading = |(decimal, name)| {
+            let number = Notation::Given(decimal).number(cell)?;
+            (self.number(cell).as_ref() != Some(&number)).then(|| format!("; --decimal {name} reads it as {number}"))
+        };
+        [(Decimal::Point, "point"), (Decimal::Comma, "comma")].into_iter().filter_map(reading).collect()
+    }
+}
+
+/// A cell without what stands between its thousands, if it has such.
+fn ungrouped(cell: &str, point: char) -> Option<String> {
+    let (whole, decimals) = cell.split_at(cell.find(point).unwrap_or(cell.len()));
+    let separator = whole.chars().find(|character| SEPARATORS.contains(character))?;
+    let mut groups = whole.trim_start_matches('-').split(separator);
+    let is_digits = |group: &str| group.bytes().all(|byte| byte.is_ascii_digit());
+    let is_grouped = groups.next().is_some_and(|first| (1..=3).contains(&first.len()) && is_digits(first))
+        && groups.all(|group| group.len() == 3 && is_digits(group));
+    is_grouped.then(|| whole.replace(separator, "") + decimals)
+}
+
+/// A cell that is a number, as JSON writes it. Nothing that would lose by that is one: 007, or more digits than an integer has.
+fn number(cell: &str, point: char) -> Option<Cow<'_, str>> {
+    // What is no decimal point stands between thousands.
+    if point != '.' && cell.contains('.') {
+        return None;
+    }
+    let mut number = Cow::Borrowed(cell);
+    if point != '.' && cell.contains(point) {
+        number = cell.replace(point, ".").into();
+    }
+    let digits = cell.trim_start_matches('-');
+    if digits.starts_with(point) {
+        // As databases write it.
+        number = number.replacen('.', "0.", 1).into();
+    } else if digits.eq_ignore_ascii_case("inf") || digits.eq_ignore_ascii_case("infinity") {
+        return Some("Infinity".into());
+    }
+    let is_integer = number.bytes().all(|byte| byte == b'-' || byte.is_ascii_digit());
+    let is_number = number.starts_with(|first: char| first == '-' || first.is_ascii_digit())
+        && serde_json::from_str::<IgnoredAny>(&number).is_ok()
+        && (!is_integer || number.parse::<i64>().is_ok());
+    is_number.then_some(number)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn thousands_come_in_threes() {
+        for (cell, point, comma) in [
+            ("1,234", Some("1234"), Some("1.234")),
+            ("-1,234,567.5", Some("-1234567.5"), None),
+            ("1.234,5", None, Some("1234.5")),
+            ("1\u{202f}234", Some("1234"), Some("1234")),
+            ("0,123", None, Some("0.123")),
+            ("1234,567", None, Some("1234.567")),
+            ("1,2,3", None, None),
+            ("31.01.2013", None, None),
+        ] {
+            assert_eq!(Notation::Given(Decimal::Point).number(cell).as_deref(), point, "{cell}");
+            assert_eq!(Notation::Given(Decimal::Comma).number(cell).as_deref(), comma, "{cell}");
+        }
+    }
+}
