@@ -5,7 +5,7 @@ use super::cure::as_time;
 use super::expression::Operator;
 use super::lower::lower;
 use super::print::{attribute as named, string_literal};
-use super::{ParseError, canonical, parse_condition};
+use super::{ParseError, canonical, parse_condition, slips};
 use crate::formula::{Formula, contradict_each_other};
 use crate::{Comparison, Filter, Limits, Value};
 use serde::Serialize;
@@ -20,7 +20,7 @@ pub struct Explanation {
     pub required: Vec<String>,
     /// The attributes that the text names, sorted.
     pub mentioned: Vec<String>,
-    /// Where the filter may not say what was meant, in the order of the text, each once.
+    /// Where the filter may not say what was meant, each once: in the order of the text, then where quotes may be missing.
     pub warnings: Vec<Warning>,
 }
 
@@ -90,6 +90,9 @@ impl Explanation {
         }
         if filter == Filter::always() {
             review.warn(WarningKind::AlwaysTrue, "the filter matches every event".to_owned());
+        }
+        for message in slips::find(text, limits) {
+            review.warn(WarningKind::NeverTrue, message);
         }
         Ok(Explanation {
             canonical: filter.to_string(),

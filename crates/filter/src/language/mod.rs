@@ -43,6 +43,7 @@ mod parameters;
 mod parser;
 mod plain;
 mod print;
+mod slips;
 
 pub use error::{ParseError, ParseErrorKind};
 pub use explain::{Explanation, Warning, WarningKind};

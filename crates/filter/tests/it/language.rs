@@ -202,7 +202,7 @@ fn explain_shows_the_smallest_part_that_is_never_true() {
         ("a between 5 and 3", vec!["a BETWEEN 5 AND 3"]),
         ("b and a between 1 and 'x'", vec!["a BETWEEN 1 AND 'x'"]),
         ("b or a < 3 and a > 5 and b", vec!["a < 3 AND a > 5 AND b = TRUE"]),
-        ("c and (a = 1 and a = 'x' or b)", vec!["a = 1 AND a = 'x'"]),
+        ("c and (a = 1 and a = 'x' or b = TRUE)", vec!["a = 1 AND a = 'x'"]),
         ("a between 2 and 1 or b between 2 and 1", vec!["a BETWEEN 2 AND 1", "b BETWEEN 2 AND 1"]),
         ("b = 1 or FALSE", vec![]),
         ("a < b and b < a", vec!["a < b AND b < a"]),
@@ -234,6 +234,43 @@ fn explain_warns_of_strings_that_read_like_something_else() {
     }
     assert_eq!(kinds("x > 'nan'"), []);
     assert_eq!(kinds("a is null or a is not null"), [WarningKind::AlwaysTrue]);
+}
+
+#[test]
+fn explain_warns_of_strings_without_quotes() {
+    for (text, meant) in [
+        ("phone = 555-1234", "'555-1234'"),
+        ("phone IN (1, +1-555-123-4567)", "'+1-555-123-4567'"),
+        ("phone = +15551234", "'+15551234'"),
+        ("01234 = zip", "'01234'"),
+        ("month >= 2013-01", "'2013-01'"),
+        ("expires = 01/27", "'01/27'"),
+        ("dest = 'SFO' OR LAX", "dest IN ('SFO', 'LAX')"),
+        ("(color = 'red' or blue or green) and a", "color IN ('red', 'blue', 'green')"),
+        ("dest <> 'SFO' AND LAX", "dest NOT IN ('SFO', 'LAX')"),
+    ] {
+        let warning = explain(text).warnings.pop().expect(text);
+        assert!(warning.kind.may_miss() && warning.message.ends_with(&format!("write {meant}")), "{warning:?}");
+    }
+    for text in [
+        "a = 555 - 1234",
+        "a IN (0, -1, +5, 0.05, 1/2, 1e-05)",
+        "a > b*2-1",
+        "kind = 'flight' AND cancelled",
+        "dest = 'SFO' OR late = TRUE",
+        "delay > 60 OR cancelled",
+    ] {
+        assert_eq!(kinds(text), [], "{text}");
+    }
+}
+
+#[test]
+fn a_date_without_quotes_may_be_a_string_or_a_time() {
+    let message = |text| Filter::parse(text).unwrap_err().message();
+    for part in ["without --time, write date = '2013-01-01'", "Try: date = TIMESTAMP '2013-01-01T00:00:00Z'"] {
+        assert!(message("date = 2013-01-01").contains(part), "{part}");
+    }
+    assert!(!message("date = TIMESTAMP '2013-01-01'").contains("--time"));
 }
 
 const TYPED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/testdata/typed.txt");

@@ -3,6 +3,7 @@
 //! The text is cut into [pieces] more generously than the lexer does, and [spellings] of other languages and keyboards are replaced by
 //! those of this one. What comes of it is shown only if it is a filter, so that every cure works.
 
+mod colons;
 mod pieces;
 mod spellings;
 
@@ -14,7 +15,8 @@ use super::lexer::is_bare_name;
 use super::parameters::Parameters;
 use super::parser;
 use crate::Limits;
-use pieces::Piece;
+use pieces::{Dates, Piece};
+use spellings::{begins_condition, ends_condition};
 
 /// The longest text, in bytes, for which a cure is looked for: a longer one would not be read in a message.
 const LONGEST: usize = 1_000;
@@ -24,15 +26,37 @@ pub(super) fn add(mut error: ParseError, source: &str, parameters: Parameters<'_
     if source.len() > LONGEST || matches!(error.kind, ParseErrorKind::Limit(_)) {
         return error;
     }
-    let pieces = spellings::replace(pieces::cut(source));
+    let pieces = meant(source, Dates::Times);
     let text = pieces::join(&pieces);
-    if parser::parse(&text, parameters, limits).is_ok() {
+    if parser::parse(&text, parameters, limits).is_ok() && !swallows_condition(&pieces, source) {
         let is_odd = |piece: &Piece| matches!(piece, Piece::Name(name) if !is_bare_name(name));
         if pieces.iter().any(is_odd) {
             error.expected.push_str(" (a name of other characters stands in brackets or backticks)");
+        }
+        let with_strings = pieces::join(&meant(source, Dates::Strings));
+        if with_strings != text && parser::parse(&with_strings, parameters, limits).is_ok() {
+            error.expected.push_str(". For dates that are strings, as `enroute pub` sends them without --time, write ");
+            error.expected.push_str(&with_strings);
+            error.expected.push_str(". Times need TIMESTAMP");
         }
         error.expected.push_str(". Try: ");
         error.expected.push_str(&text);
     }
     error
+}
+
+fn meant(source: &str, dates: Dates) -> Vec<Piece> {
+    let mut pieces = spellings::replace(colons::split(&pieces::cut(source, dates), dates));
+    colons::compare(&mut pieces);
+    pieces
+}
+
+/// Whether all words of a condition have become one name. `[dest SFO]` is a filter, but not the one that was meant.
+fn swallows_condition(pieces: &[Piece], source: &str) -> bool {
+    let was_one = |name: &str| source.contains(&format!("[{name}]")) || source.contains(&format!("`{name}`"));
+    pieces.iter().enumerate().any(|(at, piece)| {
+        matches!(piece, Piece::Name(name) if name.contains([' ', ':']) && !was_one(name))
+            && begins_condition(pieces, at)
+            && ends_condition(pieces, at)
+    })
 }

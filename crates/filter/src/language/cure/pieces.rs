@@ -17,6 +17,13 @@ pub(super) enum Piece {
     Symbol(String),
 }
 
+/// What a date without quotes is taken for. Events have dates of both kinds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Dates {
+    Times,
+    Strings,
+}
+
 /// The single and the double quotes of all keyboards.
 const QUOTES: [&str; 2] = ["'‘’‚‛＇´′", "\"“”„‟＂″«»"];
 
@@ -24,14 +31,14 @@ pub(in super::super) fn is_quote(character: char) -> bool {
     QUOTES.iter().any(|family| family.contains(character))
 }
 
-pub(super) fn cut(text: &str) -> Vec<Piece> {
+pub(super) fn cut(text: &str, dates: Dates) -> Vec<Piece> {
     let mut pieces: Vec<Piece> = Vec::new();
     // Between the brackets of an IN, commas separate values.
     let mut is_list = false;
     let mut rest = text.trim_start();
     while let Some(first) = rest.chars().next() {
         let (piece, length) =
-            quoted(rest, first).or_else(|| word(rest, is_list)).unwrap_or_else(|| symbol(rest, first));
+            quoted(rest, first).or_else(|| word(rest, is_list, dates)).unwrap_or_else(|| symbol(rest, first));
         if let Piece::Symbol(symbol) = &piece {
             is_list = match symbol.as_str() {
                 "(" | "[" | "{" => {
@@ -96,7 +103,7 @@ fn quoted(rest: &str, first: char) -> Option<(Piece, usize)> {
 }
 
 /// A keyword, a number, a time, or a name with all that names have in JSON; and its length in the text.
-fn word(rest: &str, is_list: bool) -> Option<(Piece, usize)> {
+fn word(rest: &str, is_list: bool, dates: Dates) -> Option<(Piece, usize)> {
     let digits = rest.strip_prefix(['-', '+']).unwrap_or(rest);
     let starts = |character: char| character.is_alphanumeric() || matches!(character, '_' | '$' | '@' | '#');
     if !rest.starts_with(starts)
@@ -125,7 +132,7 @@ fn word(rest: &str, is_list: bool) -> Option<(Piece, usize)> {
         ));
     }
     if let Some(time) = as_time(text) {
-        return Some((Piece::Value(time), length));
+        return Some((Piece::Value(if dates == Dates::Times { time } else { string_literal(text) }), length));
     }
     if has_year_last(text) {
         return Some((Piece::Symbol(text.to_owned()), length));

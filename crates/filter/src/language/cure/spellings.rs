@@ -110,13 +110,28 @@ pub(super) fn replace(mut pieces: Vec<Piece>) -> Vec<Piece> {
 }
 
 /// Whether a piece is what a word of the table stands for.
-fn is(piece: &Piece, word: &str) -> bool {
+pub(super) fn is(piece: &Piece, word: &str) -> bool {
     match (word, piece) {
         ("name", Piece::Name(_)) | ("value", Piece::Value(_) | Piece::DoubleQuoted(_)) => true,
         ("cmp", Piece::Symbol(symbol)) => ["=", "==", "<>", "!=", "<", "<=", ">", ">="].contains(&symbol.as_str()),
         (_, Piece::Symbol(text) | Piece::Name(text)) => text.eq_ignore_ascii_case(word),
         _ => false,
     }
+}
+
+/// Whether the piece at this place is the first of a condition.
+pub(super) fn begins_condition(pieces: &[Piece], at: usize) -> bool {
+    let before = pieces[..at].iter().rfind(|piece| !is(piece, "(") && !is(piece, "{"));
+    before.is_none_or(|before| joins(before) || ["NOT", "!", "WHERE"].iter().any(|word| is(before, word)))
+}
+
+/// Whether the piece at this place is the last of a condition.
+pub(super) fn ends_condition(pieces: &[Piece], at: usize) -> bool {
+    pieces[at + 1..].iter().find(|piece| !is(piece, ")") && !is(piece, "}")).is_none_or(joins)
+}
+
+fn joins(piece: &Piece) -> bool {
+    ["AND", "OR", "&&", "||", "&", "|"].iter().any(|word| is(piece, word))
 }
 
 /// The piece that a word of the table makes of what was typed.

@@ -1,0 +1,69 @@
+//! Strings without their quotes that make a filter all the same. Only the tokens show them: in the syntax tree `01234` is 1234, and `LAX`
+//! is `LAX = TRUE`.
+
+use super::lexer::TokenKind::{
+    self, Attribute, Close, End, Equal, Integer, Minus, NotEqual, Percent, Plus, Slash, Star,
+};
+use super::lexer::{Keyword, Lexer, Token};
+use super::print::{attribute as named, string_literal};
+use crate::Limits;
+
+/// So many digits behind a plus are more likely the number of a telephone.
+const TELEPHONE: usize = 7;
+
+/// What there is to say of the text of a filter.
+pub(super) fn find(text: &str, limits: &Limits) -> Vec<String> {
+    let Ok(mut lexer) = Lexer::new(text, limits) else { return Vec::new() };
+    let tokens: Vec<_> = std::iter::from_fn(|| lexer.next_token().ok().filter(|token| token.kind != End)).collect();
+    let mut found = Vec::new();
+    let mut rest = tokens.as_slice();
+    for part in tokens.chunk_by(|one, next| is_arithmetic(one) && is_arithmetic(next)) {
+        found.extend(code(part, text).or_else(|| further_values(rest)));
+        rest = &rest[part.len()..];
+    }
+    found
+}
+
+fn is_arithmetic(token: &Token<'_>) -> bool {
+    matches!(token.kind, Integer(_) | TokenKind::Float(_) | Attribute(_) | Minus | Plus | Star | Slash | Percent)
+}
+
+/// Digits that are written as nobody writes a number: `555-1234`, `01234`, `+15551234`.
+fn code(operand: &[Token<'_>], text: &str) -> Option<String> {
+    let typed = &text[operand.first()?.span.start..operand.last()?.span.end];
+    let unsigned = typed.strip_prefix('+').unwrap_or(typed);
+    let is_digits = |part: &str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_digit());
+    let has_zero = |part: &str| part.len() > 1 && part.starts_with('0');
+    let read = if is_digits(unsigned) && (has_zero(unsigned) || (unsigned != typed && unsigned.len() >= TELEPHONE)) {
+        format!("the number {}", unsigned.parse::<u64>().ok()?)
+    } else if unsigned.contains('-') && unsigned.split('-').all(is_digits) {
+        format!("the difference {}", unsigned.replace('-', " - "))
+    } else if unsigned.split('/').all(is_digits) && unsigned.split('/').any(has_zero) {
+        format!("the quotient {}", unsigned.replace('/', " / "))
+    } else {
+        return None;
+    };
+    Some(format!("{typed} is read as {read}; if it is a string, write '{typed}'"))
+}
+
+/// Words alone behind a comparison with a string, with which the tokens begin: `dest = 'SFO' OR LAX`.
+fn further_values(tokens: &[Token<'_>]) -> Option<String> {
+    let kind = |at: usize| tokens.get(at).map_or(&End, |token| &token.kind);
+    let (Attribute(name), Equal | NotEqual, TokenKind::String(first)) = (kind(0), kind(1), kind(2)) else {
+        return None;
+    };
+    let is_capitals = |word: &str| word.contains(char::is_uppercase) && !word.contains(char::is_lowercase);
+    let word_behind = |at: usize| {
+        let Attribute(word) = kind(at + 1) else { return None };
+        let is_alone = matches!(kind(at + 2), End | Close | TokenKind::Keyword(Keyword::And | Keyword::Or));
+        // `kind = 'flight' AND cancelled` is common, and means what it says.
+        let is_value = *kind(at) == TokenKind::Keyword(Keyword::Or)
+            || (*kind(at) == TokenKind::Keyword(Keyword::And) && is_capitals(first) && is_capitals(word));
+        (is_alone && is_value).then_some(word)
+    };
+    let words: Vec<_> = (3..tokens.len()).step_by(2).map_while(word_behind).collect();
+    let (name, word) = (named(name), named(words.first()?));
+    let values: Vec<_> = [&first].into_iter().chain(&words).map(|value| string_literal(value)).collect();
+    let (not, values) = (if *kind(1) == NotEqual { "NOT " } else { "" }, values.join(", "));
+    Some(format!("{word} alone is read as {word} = TRUE; if it is a value of {name}, write {name} {not}IN ({values})"))
+}
