@@ -3,10 +3,11 @@
 use crate::{NodeError, Settings, typed};
 use enroute_broker::{Budget, MergingConfig};
 use enroute_session::SlowSubscriber;
-use enroute_transport::check_address;
+use enroute_transport::{AddressError, check_address, parse_address};
 use libp2p::multiaddr::Protocol;
 use libp2p::{Multiaddr, PeerId};
 use serde::{Deserialize, Serialize};
+use std::net::{Ipv4Addr, Ipv6Addr};
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -30,7 +31,7 @@ pub enum FullLink {
 pub struct NodeConfig {
     /// Addresses at which brokers and clients are accepted, such as `0.0.0.0:7440` or `/ip4/0.0.0.0/tcp/7440`. Default: none, a
     /// node that only dials.
-    #[serde(deserialize_with = "typed::addresses")]
+    #[serde(deserialize_with = "typed::listen")]
     pub listen: Vec<Multiaddr>,
     /// Addresses to tell others beside those at which it listens: what a forwarded port or a name makes of them. Default: none.
     #[serde(deserialize_with = "typed::addresses")]
@@ -126,6 +127,21 @@ impl NodeConfig {
     /// [`NodeError::Config`] with the place and what was expected: unknown fields, wrong types, values out of range.
     pub fn from_toml(text: &str) -> Result<NodeConfig, NodeError> {
         Settings::from_toml(text).map(|(config, _)| config)
+    }
+
+    /// Reads an address for [`NodeConfig::listen`]. `localhost` stands for the loopback address there.
+    ///
+    /// # Errors
+    /// As [`parse_address`].
+    pub fn parse_listen(text: &str) -> Result<Multiaddr, AddressError> {
+        let address = parse_address(text)?;
+        let is_own = |host: &str| host.eq_ignore_ascii_case("localhost");
+        let parts = address.iter().map(|part| match part {
+            Protocol::Dns(host) | Protocol::Dns4(host) if is_own(&host) => Protocol::Ip4(Ipv4Addr::LOCALHOST),
+            Protocol::Dns6(host) if is_own(&host) => Protocol::Ip6(Ipv6Addr::LOCALHOST),
+            other => other,
+        });
+        Ok(parts.collect())
     }
 
     /// Whether a node can be run with it: all values are in range, and all addresses of use.
@@ -277,6 +293,14 @@ mod tests {
     }
 
     #[test]
+    fn localhost_is_listened_at() {
+        assert_eq!(
+            NodeConfig::from_toml("listen = ['localhost:1', 'LocalHost:2', '/dns6/localhost/tcp/3']").unwrap(),
+            NodeConfig::from_toml("listen = ['127.0.0.1:1', '127.0.0.1:2', '[::1]:3']").unwrap()
+        );
+    }
+
+    #[test]
     fn a_neighbour_hears_something_as_often_as_it_wants() {
         for (own, wanted, signs) in
             [(1_000, 30_000, 1_000), (30_000, 1_000, 1_000), (30_000, 0, 30_000), (1_000, 1, 50)]
@@ -302,7 +326,6 @@ mod tests {
             ("announce = ['here']", "announce"),
             ("listen = ['127.0.0.1']", "127.0.0.1:7440"),
             ("listen = ['/ip4/127.0.0.1/udp/7440']", "/ip4/127.0.0.1/tcp/7440"),
-            ("listen = ['localhost:7441']", "127.0.0.1:7441"),
             ("listen = ['broker.example.org:7441']", "0.0.0.0:7441"),
             ("peers = ['broker:0']", "port 0"),
             ("allow = ['961c9ac201fbaf8b']", "enroute key"),

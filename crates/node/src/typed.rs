@@ -1,11 +1,16 @@
 //! Addresses and peer ids in a configuration, as people type them.
 
+use crate::NodeConfig;
 use enroute_transport::{AddressError, parse_address, parse_peer_id};
 use libp2p::{Multiaddr, PeerId};
 use serde::{Deserialize, Deserializer, de::Error};
 
 pub(crate) fn addresses<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<Multiaddr>, D::Error> {
     Ok(Vec::<Typed<Multiaddr>>::deserialize(from)?.into_iter().map(|typed| typed.0).collect())
+}
+
+pub(crate) fn listen<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<Multiaddr>, D::Error> {
+    Ok(Vec::<Listen>::deserialize(from)?.into_iter().map(|listen| listen.0).collect())
 }
 
 pub(crate) fn peer_ids<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<PeerId>, D::Error> {
@@ -24,6 +29,15 @@ impl<'de> Deserialize<'de> for Typed<Multiaddr> {
 impl<'de> Deserialize<'de> for Typed<PeerId> {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
         read(from, parse_peer_id)
+    }
+}
+
+/// An address to listen at.
+struct Listen(Multiaddr);
+
+impl<'de> Deserialize<'de> for Listen {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        read(from, NodeConfig::parse_listen).map(|typed| Listen(typed.0))
     }
 }
 

@@ -7,7 +7,7 @@ use crate::failure::Failure;
 use crate::output::{Output, tell};
 use crate::runtime::{Hangups, Interrupts, multi_thread};
 use clap::Args;
-use enroute_node::{AccessRules, Multiaddr, Node, PeerId};
+use enroute_node::{AccessRules, Multiaddr, Node, NodeConfig, PeerId};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -24,7 +24,7 @@ pub(crate) struct Options {
     #[arg(long)]
     name: Option<String>,
     /// Accept brokers and clients at this address; repeatable [default: /ip4/127.0.0.1/tcp/7440]
-    #[arg(long, value_name = "MULTIADDR", value_parser = arguments::address)]
+    #[arg(long, value_name = "MULTIADDR", value_parser = NodeConfig::parse_listen)]
     listen: Vec<Multiaddr>,
     /// Keep a link to the broker at this address, with or without /p2p/ID; repeatable. One member of a network is enough to join it
     #[arg(long, value_name = "MULTIADDR", value_parser = arguments::address)]
