@@ -3,14 +3,15 @@
 mod table;
 
 use super::gateway;
+use super::run::DEFAULT_LISTEN;
 use crate::failure::Failure;
 use crate::filter_text;
 use crate::input::Source;
 use crate::output::{Output, tell};
 use clap::Subcommand;
-use enroute_node::{AccessRules, NodeConfig, Settings};
+use enroute_node::{AccessRules, NodeConfig, Settings, read_invitation, read_keypair};
 use serde::Deserialize;
-use std::io::Read;
+use std::io::{ErrorKind, Read};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
@@ -38,6 +39,8 @@ pub(crate) fn run(command: ConfigCommand) -> Result<(), Failure> {
             configuration.tell_doubts();
             configuration.check_ports().map_err(|error| wrong(&file, error))?;
             configuration.gateway.check()?;
+            configuration.tell_data_dir();
+            configuration.check_identity()?;
             output.line(format_args!("{}: ok", file.display()))?;
         }
         ConfigCommand::Example => output.line(EXAMPLE.trim_end())?,
@@ -62,10 +65,52 @@ impl Configuration {
         self.doubts.iter().for_each(|doubt| tell(format_args!("warning: {doubt}")));
     }
 
+    /// Says where a relative data directory is: unlike the files that a configuration names, it is not beside that.
+    fn tell_data_dir(&self) {
+        if let Some(relative) = self.node.data_dir.as_ref().filter(|path| path.is_relative())
+            && let Ok(whole) = std::path::absolute(relative)
+        {
+            tell(format_args!(
+                "warning: data_dir begins at the working directory of `enroute run`, and is {} from here; \
+                 an absolute path is the same from everywhere",
+                whole.display()
+            ));
+        }
+    }
+
+    /// Whether the key in the data directory is whole, and is the one that is invited.
+    fn check_identity(&self) -> Result<(), Failure> {
+        let keypair = match &self.node.data_dir {
+            // The directory of a service belongs to another user.
+            Some(directory) if is_forbidden(&directory.join("identity.key")) => {
+                tell(format_args!(
+                    "warning: the identity in {} is not checked: this user may not read it",
+                    directory.display()
+                ));
+                return Ok(());
+            }
+            Some(directory) => read_keypair(directory).map_err(|error| Failure::new("no identity").because(&error))?,
+            None => None,
+        };
+        let Some(line) = &self.settings.invitation else { return Ok(()) };
+        let invited = read_invitation(line).map_err(Failure::new)?.0.peer;
+        match keypair.map(|keypair| keypair.public().to_peer_id()) {
+            Some(own) if own == invited => Ok(()),
+            Some(own) => Err(Failure::new(format!("the invitation is for {invited}, and this broker is {own}"))
+                .hint(format!("`enroute invite --peer {own}` makes one for it"))),
+            None => {
+                Err(Failure::new(format!("the invitation is for {invited}, and this broker would get a new identity"))
+                    .hint("set data_dir to the directory for which `enroute key --data-dir DIR` prints that peer id"))
+            }
+        }
+    }
+
     /// Whether each address to listen at is named once.
     fn check_ports(&self) -> Result<(), String> {
         let of_node =
             self.node.listen.iter().filter_map(|address| Some(("listen", socket_address(&address.to_string())?)));
+        let default = socket_address(DEFAULT_LISTEN).filter(|_| self.node.listen.is_empty());
+        let of_node = of_node.chain(default.map(|address| ("listen", address)));
         let mut taken: Vec<(&str, SocketAddr)> = Vec::new();
         for (name, address) in of_node.chain(self.gateway.listens()) {
             let clashes = |(_, other): &&(&str, SocketAddr)| {
@@ -75,12 +120,19 @@ impl Configuration {
             };
             if let Some((other, _)) = taken.iter().find(clashes).filter(|_| address.port() != 0) {
                 let port = address.port();
-                return Err(format!("`{other}` and `{name}` both name port {port}: give each a port of its own"));
+                let whose = if default.is_some() && *other == "listen" { "the default of " } else { "" };
+                return Err(format!(
+                    "{whose}`{other}` and `{name}` both name port {port}: give each a port of its own"
+                ));
             }
             taken.push((name, address));
         }
         Ok(())
     }
+}
+
+fn is_forbidden(file: &Path) -> bool {
+    std::fs::File::open(file).is_err_and(|error| error.kind() == ErrorKind::PermissionDenied)
 }
 
 fn socket_address(address: &str) -> Option<SocketAddr> {
@@ -168,7 +220,6 @@ fn rules(text: &str) -> Result<AccessRules, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::commands::run::DEFAULT_LISTEN;
 
     #[test]
     fn a_file_of_another_editor_says_the_same() {
@@ -190,6 +241,8 @@ mod tests {
         );
         assert!(clash("listen = ['0.0.0.0:7440', '127.0.0.1:7440']").unwrap_err().contains("`listen` and `listen`"));
         assert!(clash("gateway.http = '7480'\ngateway.mqtt = '0.0.0.0:7480'").unwrap_err().contains("port 7480"));
+        assert!(clash("gateway.http = '7440'").unwrap_err().contains("the default of `listen` and `http`"));
+        assert_eq!(clash("listen = ['localhost:7441']\ngateway.http = '7440'"), Ok(()));
     }
 
     #[test]

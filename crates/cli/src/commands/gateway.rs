@@ -46,7 +46,7 @@ impl Config {
         }
     }
 
-    /// Looks whether the certificate can be used, if it is to be, and warns if it has expired or soon will.
+    /// Refuses what the gateway would not start with, and warns if its certificate has expired or soon will.
     pub(crate) fn check(&self) -> Result<(), Failure> {
         if self.gateway.http.is_none() && self.gateway.mqtt.is_none() {
             return Ok(());
@@ -54,7 +54,16 @@ impl Config {
         let warning = self.gateway.check_certificate();
         let warning = warning.map_err(|error| Failure::new("the gateway has no good certificate").because(&error))?;
         warning.iter().for_each(|warning| tell(format_args!("warning: {warning}")));
-        Ok(())
+        let is_meant = self.gateway.anonymous || !self.gateway.users.is_empty();
+        match self.listens().find(|(_, address)| !is_meant && !address.ip().to_canonical().is_loopback()) {
+            Some((name, address)) => Err(Failure::new(format!(
+                "other machines can reach `{name}` at {address}, and there are no users"
+            ))
+            .hint(
+                "add one to the table [gateway], as `enroute token NAME` prints it, or write there: anonymous = true",
+            )),
+            None => Ok(()),
+        }
     }
 
     /// Where it listens, each address with the field that says so.

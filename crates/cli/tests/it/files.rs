@@ -1,6 +1,7 @@
 //! `enroute config` and `enroute key`.
 
 use crate::program::run;
+use enroute_node::{Invitation, Invited, Keypair, read_keypair};
 use std::env::temp_dir;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -74,6 +75,36 @@ fn configuration_errors_name_the_place() {
     // The daemon reads it the same way.
     let daemon = run(&["run", "--config", &file], "");
     assert_eq!((daemon.code, daemon.stderr), (Some(1), check.stderr));
+}
+
+#[test]
+fn the_check_says_where_a_relative_data_directory_is() {
+    let scratch = Scratch::new("relative");
+    let check = run(&["config", "check", &scratch.write("enroute.toml", "data_dir = 'state'")], "");
+    let place = std::env::current_dir().unwrap().join("state");
+    assert!(check.code == Some(0) && check.stderr.contains(place.to_str().unwrap()), "{check:?}");
+}
+
+#[test]
+fn the_check_refuses_the_identities_that_run_refuses() {
+    let scratch = Scratch::new("identities");
+    for name in ["invited", "other", "damaged"] {
+        run(&["key", "--data-dir", &scratch.path(name)], "");
+    }
+    scratch.write("damaged/identity.key", "nonsense");
+    let peer = read_keypair(Path::new(&scratch.path("invited"))).unwrap().unwrap().public().to_peer_id();
+    let network = Keypair::generate_ed25519();
+    let line = Invitation::new(&network, peer, Invited::Core, 0, 100_000).sign(&network).unwrap();
+    let file =
+        |name| scratch.write("enroute.toml", &format!("invitation = '{line}'\ndata_dir = '{}'", scratch.path(name)));
+    assert_eq!(run(&["config", "check", &file("invited")], "").code, Some(0));
+    for (name, said) in [("other", "is for"), ("new", "is for"), ("damaged", "is damaged")] {
+        let file = file(name);
+        for command in [&["config", "check", &file][..], &["run", "--listen", "localhost:0", "--config", &file]] {
+            let ended = run(command, "");
+            assert!(ended.code == Some(1) && ended.stderr.contains(said), "{name}: {ended:?}");
+        }
+    }
 }
 
 #[test]

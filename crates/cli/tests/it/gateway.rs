@@ -51,6 +51,19 @@ fn the_configuration_has_a_table_for_it() {
     assert!(check.code == Some(1) && check.stderr.contains("line 3") && check.stderr.contains("http"), "{check:?}");
 }
 
+#[test]
+fn the_check_sees_a_gateway_that_is_open_to_others() {
+    let scratch = Scratch::new("open");
+    let user = run(&["token", "ann"], "").stdout;
+    for protocol in ["http", "mqtt"] {
+        for (more, code) in [("", 1), ("anonymous = true", 0), (user.as_str(), 0)] {
+            let file = scratch.write("enroute.toml", &format!("[gateway]\n{protocol} = '0.0.0.0:0'\n{more}"));
+            let check = run(&["config", "check", &file], "");
+            assert_eq!((check.code, check.stderr.contains("enroute token NAME")), (Some(code), code == 1), "{check:?}");
+        }
+    }
+}
+
 /// Both made for the test below. The certificate was valid in 2024.
 const CERTIFICATE: &str = "\
 -----BEGIN CERTIFICATE-----
