@@ -170,11 +170,18 @@ fn read(file: &Path) -> Result<String, Failure> {
     Ok(text)
 }
 
-/// The message shows the line and a caret under the place.
+/// The message shows the line and a caret under the place. The hint names what copying may have brought into that line.
 fn wrong(file: &Path, error: String) -> Failure {
-    Failure::new(format!("in {}", file.display()))
-        .showing(error)
-        .hint("`enroute config example` prints a configuration with every field explained")
+    let hint = if error.contains(['\u{a0}', '\u{202f}', '\u{200b}', '\u{3000}']) {
+        "the line has a no-break space or another invisible character, as copied text often does: type it anew"
+    } else if error.contains(['“', '”', '„', '‘', '’']) {
+        "the line has curly quotes: a string stands between plain ones, \" or '"
+    } else if error.contains("```") {
+        "the lines with ``` are Markdown: leave them out"
+    } else {
+        "`enroute config example` prints a configuration with every field explained"
+    };
+    Failure::new(format!("in {}", file.display())).showing(error).hint(hint)
 }
 
 fn parse(text: &str) -> Result<(Configuration, Elsewhere), String> {
@@ -230,6 +237,15 @@ mod tests {
         let loaded = load(&file);
         std::fs::remove_file(&file).unwrap();
         assert_eq!(loaded.unwrap_or_else(|_| panic!("refused")).settings.name.as_deref(), Some("Zürich"));
+    }
+
+    #[test]
+    fn what_comes_of_copying_is_named() {
+        for (text, cause) in [("name =\u{a0}'hub'", "no-break"), ("name = “hub”", "curly"), ("```toml\n", "Markdown")]
+        {
+            let failure = format!("{:?}", wrong(Path::new("enroute.toml"), parse(text).err().unwrap()));
+            assert!(failure.contains(cause), "{failure}");
+        }
     }
 
     #[test]
