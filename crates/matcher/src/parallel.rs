@@ -2,7 +2,7 @@
 
 use crate::Scratch;
 use enroute_filter::Event;
-use std::panic::resume_unwind;
+use std::sync::{Mutex, PoisonError};
 use std::thread;
 
 /// Answers a question about each of some events: what `answer` appends. The answers are in the order of the events. Each scratch
@@ -14,25 +14,21 @@ pub fn answer_all<T: Send>(
     scratches: &mut [Scratch],
     answer: impl Fn(&Event, &mut Scratch, &mut Vec<T>) + Sync,
 ) -> Vec<Vec<T>> {
-    let answer = |event: &Event, scratch: &mut Scratch| {
-        let mut answers = Vec::new();
-        answer(event, scratch, &mut answers);
-        answers
-    };
-    let piece = events.len().div_ceil(scratches.len().max(1)).max(1);
-    thread::scope(|scope| {
-        let answer_piece = |(events, scratch): (&[Event], &mut Scratch)| -> Vec<Vec<T>> {
-            events.iter().map(|event| answer(event, scratch)).collect()
-        };
-        let mut pieces = events.chunks(piece).zip(scratches);
-        let first = pieces.next();
-        let others: Vec<_> = pieces.map(|piece| scope.spawn(move || answer_piece(piece))).collect();
-        let mut answers = first.map(answer_piece).unwrap_or_default();
-        for other in others {
-            answers.extend(other.join().unwrap_or_else(|panic| resume_unwind(panic)));
-        }
-        answers
-    })
+    let mut answers: Vec<Vec<T>> = events.iter().map(|_| Vec::new()).collect();
+    // Each thread takes the next event: one may take a hundred times as long as another, and a thread may begin late.
+    let left = Mutex::new(events.iter().zip(&mut answers));
+    let next = || left.lock().unwrap_or_else(PoisonError::into_inner).next();
+    let work = |scratch: &mut Scratch| std::iter::from_fn(next).for_each(|(event, out)| answer(event, scratch, out));
+    if let Some((first, others)) = scratches.split_first_mut() {
+        thread::scope(|scope| {
+            for scratch in others {
+                // Where the system has no more threads, the others do it all.
+                let _ = thread::Builder::new().spawn_scoped(scope, || work(scratch));
+            }
+            work(first);
+        });
+    }
+    answers
 }
 
 #[cfg(test)]

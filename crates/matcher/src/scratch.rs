@@ -15,10 +15,10 @@ pub struct Scratch {
 }
 
 impl Scratch {
-    /// How many subscriptions the production engine has looked at closely for the last event: its work, but for a part that is always the
-    /// same.
+    /// How many subscriptions the production engine has found or looked at closely for an event, on the average of the last few: its work,
+    /// but for a part that is always the same.
     pub fn tested(&self) -> usize {
-        self.counts.tested
+        self.counts.lately.div_ceil(Counts::LAST)
     }
 }
 
@@ -29,6 +29,19 @@ pub(crate) struct Counts {
     pub(crate) events: u32,
     /// How many subscriptions (or parts of them) the last event was tested against.
     pub(crate) tested: usize,
+    /// The same of the last events together, with what they were found to match at a glance. Older ones fade.
+    lately: usize,
+}
+
+impl Counts {
+    /// About so many events are in the sum.
+    const LAST: usize = 32;
+
+    pub(crate) fn add_event(&mut self, tested: usize, found: usize) {
+        self.events = self.events.wrapping_add(1);
+        self.tested = tested;
+        self.lately = self.lately - self.lately / Counts::LAST + tested + found;
+    }
 }
 
 /// Which subscriptions or owners an event has reported.

@@ -3,7 +3,7 @@
 use super::lists::SURE;
 use super::reading::Reading;
 use super::rows::{ALONE, SHARED, VARIANTS, id};
-use super::simd::{LANES, Verdict, choose, ones};
+use super::simd::{LANES, Verdict, choose, ones, prefetch, prefetch_all};
 use crate::SubscriptionId;
 use std::mem::size_of;
 
@@ -40,8 +40,8 @@ impl Whose {
 #[derive(Clone, Debug)]
 pub(super) struct Block {
     rows: Vec<u32>,
-    /// Whose the entry is, if that can be said in a word: of the only subscription, the id; of a group of them, its number.
-    whose: Vec<SubscriptionId>,
+    /// Whose the entry is, if that can be said in 32 bits: of the only subscription, the id; of a group of them, its number.
+    whose: Vec<u32>,
     /// By entry, [`LANES`] in a word: whether it is an id, and whether a group, that stands there.
     kinds: Vec<[u32; 2]>,
     /// The entries that there is room for, a multiple of [`LANES`].
@@ -64,7 +64,7 @@ impl Block {
     fn with_capacity(capacity: usize, columns: usize) -> Block {
         Block {
             rows: Vec::with_capacity(capacity),
-            whose: vec![SubscriptionId(0); capacity],
+            whose: vec![0; capacity],
             kinds: vec![[0; 2]; capacity / LANES],
             capacity,
             words: vec![0; columns * capacity],
@@ -132,11 +132,12 @@ impl Block {
         kinds.iter_mut().for_each(|kind| *kind &= !bit);
         match whose {
             Whose::Only(id) => {
+                let Ok(id) = u32::try_from(id.0) else { return };
                 self.whose[lane] = id;
                 kinds[0] |= bit;
             }
             Whose::Group(group) => {
-                self.whose[lane] = SubscriptionId(group.into());
+                self.whose[lane] = group;
                 kinds[1] |= bit;
             }
             Whose::Unsaid => {}
@@ -146,13 +147,32 @@ impl Block {
     pub(super) fn whose(&self, lane: usize) -> Whose {
         let is = |kind: u32| kind >> (lane % LANES) & 1 == 1;
         match self.kinds[lane / LANES] {
-            [only, _] if is(only) => Whose::Only(self.whose[lane]),
-            [_, group] if is(group) => Whose::Group(self.whose[lane].0 as u32),
+            [only, _] if is(only) => Whose::Only(SubscriptionId(self.whose[lane].into())),
+            [_, group] if is(group) => Whose::Group(self.whose[lane]),
             _ => Whose::Unsaid,
         }
     }
 
+    /// Asks the processor for a column.
+    #[inline]
+    pub(super) fn prefetch_column(&self, column: u16) {
+        prefetch_all(&self.words[usize::from(column) * self.capacity..][..self.len()]);
+    }
+
+    /// Asks the processor for what [`Block::note`] will need.
+    #[inline]
+    pub(super) fn prefetch_notes(&self, verdicts: &[Verdict]) {
+        prefetch_all(&self.kinds);
+        for (whose, verdict) in self.whose.as_chunks::<LANES>().0.iter().zip(verdicts) {
+            if verdict.surely != 0 {
+                prefetch(&whose[0]);
+                prefetch(&whose[LANES / 2]);
+            }
+        }
+    }
+
     /// Notes what of its entries may match.
+    #[inline(always)]
     pub(super) fn note(&self, verdicts: &[Verdict], is_sure: bool, reading: &mut Reading) {
         let wants_whose = reading.wants_ids && is_sure;
         let mut chosen = [0; BLOCK / LANES];
@@ -161,7 +181,7 @@ impl Block {
             if wants_whose {
                 let [only, group] = self.kinds[number].map(|kind| kind & surely);
                 chosen[number] = only;
-                reading.groups.extend(ones(group).map(|lane| self.whose[number * LANES + lane].0 as u32));
+                reading.groups.extend(ones(group).map(|lane| self.whose[number * LANES + lane]));
                 maybe &= !(only | group);
             }
             for lane in ones(maybe) {
@@ -175,7 +195,7 @@ impl Block {
     }
 
     pub(super) fn memory_usage(&self) -> usize {
-        let entry = size_of::<u32>() + size_of::<SubscriptionId>();
+        let entry = 2 * size_of::<u32>();
         let kinds = self.kinds.capacity() * size_of::<[u32; 2]>();
         size_of::<Block>() + self.capacity * entry + kinds + self.words.capacity() * size_of::<u16>()
     }

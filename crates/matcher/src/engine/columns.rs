@@ -10,7 +10,8 @@ use super::blocks::{BLOCK, Block, Whose};
 use super::codes::code_of;
 use super::reading::Reading;
 use super::shapes::{About, MOST_COLUMNS, Shape};
-use super::simd::{LANES, Probe, Test, Verdict, judge};
+use super::simd::{Probe, Test, prefetch, prefetch_all};
+use super::visits::{Visit, Visits};
 use std::mem::size_of;
 
 /// The most blocks of a group.
@@ -155,19 +156,15 @@ impl Group {
     }
 
     /// Asks the processor for what a look at its blocks begins with.
+    #[inline]
     pub(super) fn prefetch(&self) {
-        self.predicates.first().into_iter().for_each(super::simd::prefetch);
-        self.blocks.first().into_iter().for_each(super::simd::prefetch);
-    }
-
-    /// Asks the processor for the beginning of the first block's columns.
-    pub(super) fn prefetch_columns(&self) {
-        let Some(block) = self.blocks.first() else { return };
-        block.words.chunks(block.capacity).filter_map(|column| column.first()).for_each(super::simd::prefetch);
+        self.predicates.first().into_iter().for_each(prefetch);
+        prefetch_all(&self.blocks);
     }
 
     /// Fills in what the event has for each predicate, and says the count. None if the event has no value where all entries want
     /// one.
+    #[inline(always)]
     fn probes(&self, reading: &Reading, probes: &mut [Probe; MOST_COLUMNS]) -> Option<usize> {
         let (mut column, mut count) = (0, 0);
         for &(view, about) in &self.predicates {
@@ -198,18 +195,16 @@ impl Group {
         Some(count)
     }
 
-    /// Appends the rows that the event may match; with [`SURE`](super::lists::SURE) if it does, provided that the key leaves no
-    /// doubt. If ids are wanted, ids or groups are noted instead where there is no doubt.
-    pub(super) fn candidates(&self, reading: &mut Reading, is_key_sure: bool) {
+    /// Tells `visits` of the blocks in which the event may match something.
+    #[inline(always)]
+    pub(super) fn visit<'a>(&'a self, is_key_sure: bool, visits: &mut Visits<'a>, reading: &mut Reading) {
         let mut probes = [Probe { column: 0, test: Test::Mask(0) }; MOST_COLUMNS];
         let Some(count) = self.probes(reading, &mut probes) else { return };
-        let probes = &probes[..count];
         let is_sure = self.is_complete && is_key_sure && !reading.has_inexact;
-        let mut verdicts = [Verdict::default(); BLOCK / LANES];
         for block in self.blocks.iter().filter(|block| block.len() > 0) {
             let [least, greatest] = block.places;
             // Whether none of the block can match for this predicate, and whether all of it surely do.
-            let (is_none, is_all) = match probes.first().map(|probe| probe.test) {
+            let (is_none, is_all) = match probes[..count].first().map(|probe| probe.test) {
                 Some(Test::AtLeast(position)) => (position < least, position > greatest),
                 Some(Test::AtMost(position)) => (position > greatest, position < least),
                 Some(Test::Range(position)) if self.predicates[0].1 == About::Range => {
@@ -217,14 +212,9 @@ impl Group {
                 }
                 Some(Test::Range(_) | Test::Mask(_)) | None => (false, false),
             };
-            if is_none {
-                continue;
+            if !is_none {
+                visits.add(Visit { block, probes, used: usize::from(is_all)..count, is_sure }, reading);
             }
-            let length = block.len();
-            let verdicts = &mut verdicts[..length.div_ceil(LANES)];
-            judge(&probes[usize::from(is_all)..], &block.words, block.capacity, verdicts);
-            verdicts.last_mut().expect("no block is empty").maybe &= u32::MAX >> (LANES - 1 - (length - 1) % LANES);
-            block.note(verdicts, is_sure, reading);
         }
     }
 

@@ -4,6 +4,9 @@
 //! further one is for events without a value. The bitmaps that an event selects, one for each slot, are united. What is in none of
 //! them is compared cell by cell with its [`Record`], and where that leaves a doubt, tested in its row. An entry costs nothing in
 //! slots it says nothing about, and its bits are 33 for each slot.
+//!
+//! Very many entries are divided among *shelves*. All entries of a shelf fail outside of the same first or last buckets of one slot. An
+//! event outside of these passes the shelf by, and reads none of its bitmaps.
 
 use super::blocks::Whose;
 use super::keys::Weighed;
@@ -11,7 +14,7 @@ use super::lists::SURE;
 use super::pages::Pages;
 use super::reading::Reading;
 use super::rows::Rows;
-use super::simd::{STRIP, prefetch, unite};
+use super::simd::{STRIP, ones, prefetch, unite, vectorised};
 use crate::SubscriptionId;
 use std::mem::size_of;
 
@@ -30,12 +33,44 @@ const ID: usize = 28;
 /// The first cell and the span of what every cell is strictly inside of, absence too; there are no cells 254 and 255.
 const ANY: (u8, u8) = (255, 255);
 
+/// So many entries stand on the first shelf, which no event passes by: short bitmaps are not worth dividing. Few in unit tests.
+const UNDIVIDED: usize = if cfg!(test) { 64 } else { 4 * TILE };
+/// How many first or last buckets a shelf may be for.
+const WINDOWS: [u32; 4] = [10, 14, 19, 25];
+/// The bits of an entry's place that say where it is on its shelf. The others say the shelf.
+const PLACE_BITS: u32 = 24;
+
 /// The entries without a good key, as seen through the lenses of one parity.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Dense {
     /// The views that have bitmaps.
     views: Vec<u32>,
+    /// At most 256. They keep their numbers, so some may be empty.
+    shelves: Vec<Shelf>,
+    count: usize,
+}
+
+/// Entries that fail unless the event lies in a window.
+#[derive(Clone, Debug)]
+struct Shelf {
+    window: Window,
+    /// All but the last are full, and none is empty.
     tiles: Vec<Tile>,
+}
+
+/// Some buckets of a view, as bits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Window {
+    view: usize,
+    buckets: u64,
+}
+
+const EVERYWHERE: Window = Window { view: 0, buckets: u64::MAX };
+
+impl Shelf {
+    fn len(&self) -> usize {
+        self.tiles.last().map_or(0, |last| (self.tiles.len() - 1) * TILE + last.rows.len())
+    }
 }
 
 #[derive(Clone, Debug, Default)]
@@ -88,7 +123,7 @@ impl Record {
     }
 
     /// Whether an event with these cells may match, and whether it does for sure.
-    #[inline]
+    #[inline(always)]
     fn judge(&self, cells: &[u8; 32]) -> (bool, bool) {
         let (mut fails, mut doubts) = (0_u8, 0_u8);
         for (lane, cell) in cells.iter().enumerate() {
@@ -119,6 +154,17 @@ impl Record {
             return run(first, 255) | if last > 256 { run(1, last - 256) } else { 0 };
         }
         run(first, last)
+    }
+
+    /// The smallest window outside of which it fails.
+    fn window(&self, views: usize) -> Window {
+        let ends = |count: u32| [u32::MAX >> (32 - count), u32::MAX << (32 - count)].map(u64::from);
+        let smallest = (0..views).filter_map(|view| {
+            let passing = self.passing(view);
+            let buckets = WINDOWS.into_iter().flat_map(ends).find(|buckets| passing & !buckets == 0)?;
+            Some(Window { view, buckets })
+        });
+        smallest.min_by_key(|window| window.buckets.count_ones()).unwrap_or(EVERYWHERE)
     }
 
     /// The buckets in which the predicate on a view fails, as bits.
@@ -196,18 +242,16 @@ impl Tile {
 
 impl Dense {
     pub(super) fn is_empty(&self) -> bool {
-        self.tiles.is_empty()
+        self.len() == 0
     }
 
     pub(super) fn len(&self) -> usize {
-        self.tiles.last().map_or(0, |last| (self.tiles.len() - 1) * TILE + last.rows.len())
+        self.count
     }
 
     /// Adds an entry, and notes its place in its row.
     pub(super) fn insert(&mut self, row: u32, weighed: &[Weighed], rows: &mut Rows) {
-        let place = self.len();
         let header = rows.header_mut(row);
-        header[4] = place as u32;
         let mut record = Record::new(Whose::of(header));
         for weighed in weighed {
             let number = match self.views.iter().position(|&view| view == weighed.view) {
@@ -226,40 +270,62 @@ impl Dense {
                 record.leave_doubt();
             }
         }
-        if self.tiles.last().is_none_or(|last| last.rows.len() == TILE) {
-            self.tiles.push(Tile::default());
+        let is_divided = self.shelves.first().is_some_and(|first| first.len() >= UNDIVIDED);
+        let number = self.shelf_for(if is_divided { record.window(self.views.len()) } else { EVERYWHERE });
+        let shelf = &mut self.shelves[number];
+        header[4] = (number << PLACE_BITS | shelf.len()) as u32;
+        if shelf.tiles.last().is_none_or(|last| last.rows.len() == TILE) {
+            shelf.tiles.push(Tile::default());
         }
-        self.tiles.last_mut().expect("one was just made, if there was none").push(row, record, self.views.len());
+        shelf.tiles.last_mut().expect("one was just made, if there was none").push(row, record, self.views.len());
+        self.count += 1;
     }
 
-    /// Removes the entry at a place; the last one takes it.
+    /// A shelf of this window that has room. There are 217 windows, and all rows together fill no more than twelve shelves.
+    fn shelf_for(&mut self, window: Window) -> usize {
+        let found = self.shelves.iter().position(|shelf| shelf.window == window && shelf.len() < 1 << PLACE_BITS);
+        found.unwrap_or_else(|| {
+            self.shelves.push(Shelf { window, tiles: Vec::new() });
+            self.shelves.len() - 1
+        })
+    }
+
+    /// Removes the entry at a place; the last one of its shelf takes it.
     pub(super) fn remove(&mut self, place: usize, rows: &mut Rows) {
-        let views = self.views.len();
-        let last_tile = self.tiles.last_mut().expect("there is an entry to remove");
+        let (shelf, at) = (&mut self.shelves[place >> PLACE_BITS], place % (1 << PLACE_BITS));
+        let last_tile = shelf.tiles.last_mut().expect("there is an entry to remove");
         let row = last_tile.rows.pop().expect("no tile is empty");
         let record = last_tile.records[last_tile.rows.len() as u32];
-        if last_tile.rows.is_empty() {
-            self.tiles.pop();
-        }
-        if place < self.len() {
-            let (tile, inside) = (&mut self.tiles[place / TILE], place % TILE);
-            tile.set_record(inside, record, views);
-            tile.rows[inside] = row;
+        shelf.tiles.pop_if(|tile| tile.rows.is_empty());
+        if at < shelf.len() {
+            let tile = &mut shelf.tiles[at / TILE];
+            tile.set_record(at % TILE, record, self.views.len());
+            tile.rows[at % TILE] = row;
             rows.header_mut(row)[4] = place as u32;
         }
-        if self.tiles.is_empty() {
+        self.count -= 1;
+        if self.is_empty() {
             *self = Dense::default();
         }
     }
 
     /// Notes that it takes the row to know whose an entry is.
     pub(super) fn forget_whose(&mut self, place: usize) {
-        self.tiles[place / TILE].records[(place % TILE) as u32].leave_doubt();
+        let (shelf, at) = (&mut self.shelves[place >> PLACE_BITS], place % (1 << PLACE_BITS));
+        shelf.tiles[at / TILE].records[(at % TILE) as u32].leave_doubt();
     }
 
     /// Appends the rows that the event may match, with [`SURE`] if it does. If ids are wanted, they are noted instead where there is
     /// no doubt.
     pub(super) fn candidates(&self, reading: &mut Reading) {
+        vectorised(
+            #[inline(always)]
+            || self.scan(reading),
+        );
+    }
+
+    #[inline(always)]
+    fn scan(&self, reading: &mut Reading) {
         let mut cells = [0; 32];
         for (cell, &view) in cells.iter_mut().zip(&self.views) {
             *cell = reading.cells[view as usize];
@@ -268,7 +334,8 @@ impl Dense {
         places.clear();
         // The survivors of a tile are judged while the next one's bitmaps are read, when their records have come from memory.
         let (mut last, mut judged) = (None, 0);
-        for tile in &self.tiles {
+        let is_open = |shelf: &&Shelf| shelf.window.buckets >> bucket(cells[shelf.window.view]) & 1 == 1;
+        for tile in self.shelves.iter().filter(is_open).flat_map(|shelf| &shelf.tiles) {
             let found = places.len();
             tile.survivors(&cells, &mut places);
             if let Some(last) = last.replace(tile) {
@@ -289,14 +356,17 @@ impl Dense {
                 + tile.failing.capacity() * size_of::<Bitmaps>()
                 + tile.failing.iter().map(|bitmaps| size_of_val(&*bitmaps.bits)).sum::<usize>()
         };
+        let shelf =
+            |shelf: &Shelf| shelf.tiles.capacity() * size_of::<Tile>() + shelf.tiles.iter().map(tile).sum::<usize>();
         self.views.capacity() * size_of::<u32>()
-            + self.tiles.capacity() * size_of::<Tile>()
-            + self.tiles.iter().map(tile).sum::<usize>()
+            + self.shelves.capacity() * size_of::<Shelf>()
+            + self.shelves.iter().map(shelf).sum::<usize>()
     }
 }
 
 impl Tile {
     /// Appends those of some entries that an event with these cells may match, as [`Dense::candidates`] does.
+    #[inline(always)]
     fn judge(&self, places: &[u32], cells: &[u8; 32], reading: &mut Reading) {
         for &place in places {
             let record = &self.records[place];
@@ -313,6 +383,7 @@ impl Tile {
 
     /// Appends the places of entries that are in none of the bitmaps that an event with these cells selects, and asks the processor
     /// for their records.
+    #[inline(always)]
     fn survivors(&self, cells: &[u8; 32], places: &mut Vec<u32>) {
         let words = self.rows.len().div_ceil(64);
         let mut bitmaps: [&[u64]; MOST_SLOTS] = [&[]; MOST_SLOTS];
@@ -321,14 +392,16 @@ impl Tile {
         }
         let mut failing = [0_u64; TILE / 64];
         unite(&mut failing[..words.next_multiple_of(STRIP)], &bitmaps[..self.failing.len()]);
-        for (number, failing) in failing[..words].iter().enumerate() {
-            let count = (self.rows.len() - number * 64).min(64);
-            let mut left = !failing & (u64::MAX >> (64 - count));
-            while left != 0 {
-                let place = number * 64 + left.trailing_zeros() as usize;
-                left &= left - 1;
-                prefetch(&self.records[place as u32]);
-                places.push(place as u32);
+        failing[words - 1] |= !(u64::MAX >> (words * 64 - self.rows.len()));
+        // Few words have a survivor, and nobody could predict which: they are found without a branch.
+        for (part, failing) in failing[..words].chunks(64).enumerate() {
+            let some = failing.iter().enumerate().fold(0, |some, (at, &word)| some | u64::from(word != u64::MAX) << at);
+            for word in ones(some) {
+                for bit in ones(!failing[word]) {
+                    let place = ((part * 64 + word) * 64 + bit) as u32;
+                    prefetch(&self.records[place]);
+                    places.push(place);
+                }
             }
         }
     }

@@ -19,6 +19,9 @@ pub(super) const UNKEYED: u64 = 2 << 32;
 /// The key of entries in the bitmaps of a parity.
 pub(super) const DENSE: u64 = 3 << 32;
 
+/// The key of entries among the [guarded](super::guards) ones of a slot, whose number is added.
+pub(super) const GUARDED: u64 = 6 << 32;
+
 /// Entries under one code of a slot.
 #[inline]
 pub(super) fn equality(slot: u32, code: u32) -> u64 {
@@ -156,7 +159,7 @@ impl Weighed {
         Weighed { predicate, view, first, span, positions, present, truth: truth.clamp(0.0001, 1.0) }
     }
 
-    fn is_absence(&self) -> bool {
+    pub(super) fn is_absence(&self) -> bool {
         self.predicate.kind == Kind::Absent
     }
 
@@ -274,7 +277,7 @@ pub(super) const SURELY: u32 = 2;
 #[inline]
 pub(super) fn is_surely_inside(word: u32, cells: &[u8]) -> bool {
     let distance = cells[(word >> 16) as usize].wrapping_sub((word >> 8) as u8);
-    distance > 0 && distance < word as u8
+    (distance > 0) & (distance < word as u8)
 }
 
 /// What an entry is posted under.

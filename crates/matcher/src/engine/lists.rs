@@ -14,6 +14,7 @@ use super::rows::{self, HEADER, LISTED, Rows};
 use super::shapes::Shape;
 use super::singles::{Single, Singles, UNKNOWN_SHAPE};
 use super::table::hash_number;
+use super::visits::Visits;
 use crate::SubscriptionId;
 use std::mem::size_of;
 
@@ -61,18 +62,6 @@ struct List {
 impl List {
     fn len(&self) -> usize {
         self.singles.len() + self.grouped as usize
-    }
-
-    #[inline]
-    fn scan(&self, is_key_sure: bool, reading: &mut Reading) {
-        self.groups.iter().for_each(Group::prefetch);
-        self.singles.scan(is_key_sure, reading);
-        for (place, group) in self.groups.iter().enumerate() {
-            if let Some(next) = self.groups.get(place + 1) {
-                next.prefetch_columns();
-            }
-            group.candidates(reading, is_key_sure);
-        }
     }
 
     /// The list's gate when an entry has come: chosen anew now and then, else widened.
@@ -247,6 +236,7 @@ impl Lists {
 
     /// Appends the rows under the noted keys that the event may match; marked [`SURE`] if it does, provided that the key leaves no
     /// doubt.
+    #[inline(always)]
     pub(super) fn scan(&self, reading: &mut Reading) {
         for place in 0..reading.asked.len() {
             let (hash, key, is_key_sure) = reading.asked[place];
@@ -264,12 +254,47 @@ impl Lists {
         for &(number, _) in &reading.lists {
             let list = &self.lists[number];
             list.singles.prefetch();
-            list.groups.first().into_iter().for_each(super::simd::prefetch);
+            super::simd::prefetch_all(&list.groups);
         }
-        for place in 0..reading.lists.len() {
-            let (number, is_key_sure) = reading.lists[place];
-            self.lists[number].scan(is_key_sure, reading);
+        self.scan_singles(reading);
+        if self.has_groups {
+            self.visit_groups(reading);
         }
+    }
+
+    /// Each step is taken in all lists before the next one, for which it asks the memory.
+    #[inline(always)]
+    fn scan_singles(&self, reading: &mut Reading) {
+        let (mut places, mut singles) = (std::mem::take(&mut reading.places), std::mem::take(&mut reading.singles));
+        places.clear();
+        for &(number, is_key_sure) in &reading.lists {
+            let (list, before) = (&self.lists[number], places.len());
+            list.groups.iter().for_each(Group::prefetch);
+            list.singles.sift_first(&reading.cells, &mut places);
+            if places.len() > before {
+                singles.push((number, is_key_sure && !reading.has_inexact, before..places.len()));
+            }
+        }
+        for (number, _, theirs) in &mut singles {
+            theirs.end =
+                theirs.start + self.lists[*number].singles.sift_second(&reading.cells, &mut places[theirs.clone()]);
+        }
+        for (number, is_key_sure, theirs) in &singles {
+            self.lists[*number].singles.decide(&mut places[theirs.clone()], *is_key_sure, reading);
+        }
+        (reading.places, reading.singles) = (places, singles);
+    }
+
+    #[inline(always)]
+    fn visit_groups(&self, reading: &mut Reading) {
+        let mut visits = Visits::default();
+        for which in 0..reading.lists.len() {
+            let (number, is_key_sure) = reading.lists[which];
+            for group in &self.lists[number].groups {
+                group.visit(is_key_sure, &mut visits, reading);
+            }
+        }
+        visits.finish(reading);
     }
 
     /// Asks the processor for what removing the entry with this header will need.

@@ -17,11 +17,12 @@
 //!   all entries say about one view what it fails ([`gates`]).
 //! - **Subscription lists.** A list ([`lists`]) has beside each entry its predicates as words about cells; the first stand in a
 //!   column of their own and are tested first ([`singles`]). Entries of a shape that is frequent there (the same slots; [`shapes`]) stand in columns, 32 of which are
-//!   compared at once ([`columns`], [`blocks`], [`simd`]). An event strictly inside of all ranges matches for sure; whatever else is
+//!   compared at once ([`columns`], [`blocks`], [`visits`], [`simd`]). An event strictly inside of all ranges matches for sure; whatever else is
 //!   left is tested in its row ([`reading`]), as is what filters say of [`formulas`]. Those that differ only in constants there share a
 //!   row, and are tested many at a time ([`variants`]).
 //! - **The dense case.** An entry all of whose predicates are likely is not listed at all, but has its bits in bitmaps of
 //!   what fails ([`dense`]).
+//! - **The sparse case.** Among few entries, one whose attributes events seldom have together is found by these alone ([`guards`]).
 //! - **No rebuild.** Tables, arenas and lists grow piece by piece ([`table`], [`flat`], [`pages`]); removing moves the last entry of a list
 //!   into the gap. When lenses no longer fit what is seen, or the number of entries has grown by a factor of four, new lenses
 //!   are made and entries placed anew, a few with each insert ([`placement`]).
@@ -38,6 +39,7 @@ mod dictionary;
 mod flat;
 mod formulas;
 mod gates;
+mod guards;
 mod keys;
 mod lists;
 mod names;
@@ -59,12 +61,14 @@ mod table;
 mod tests;
 mod translate;
 mod variants;
+mod visits;
 
 use crate::scratch::Counts;
 use crate::{Owner, Scratch, SubscriptionId};
 use dense::Dense;
 use enroute_filter::{Conjunction, Event, Filter};
 use flat::Flat;
+use guards::Guards;
 use keys::{keys_of, view};
 use lists::{Lists, SURE};
 use reading::Generations;
@@ -99,6 +103,7 @@ pub struct Enindex {
     by_predicates: Flat<(u32, u32)>,
     lists: Lists,
     unkeyed: usize,
+    guards: Guards,
     /// By parity of the lenses.
     dense: [Dense; 2],
     /// Of keys with shapes.
@@ -128,6 +133,7 @@ impl Default for Enindex {
             by_predicates: Flat::default(),
             lists: Lists::new(secret),
             unkeyed: 0,
+            guards: Guards::default(),
             dense: Default::default(),
             popularity: Popularity::default(),
             subscribers: Subscribers::new(secret),
@@ -330,8 +336,10 @@ impl Enindex {
         self.gather(event, reading, counts);
         std::mem::swap(out, &mut reading.ids);
         let has_variants = self.sets.formulas.variants.bound() > 0;
+        let first = &reading.candidates[..reading.candidates.len().min(AHEAD)];
+        first.iter().for_each(|candidate| self.rows.prefetch(candidate & !SURE));
         if has_variants {
-            self.prefetch_first(&reading.candidates[..reading.candidates.len().min(AHEAD)]);
+            self.prefetch_first(first);
         }
         for (place, &candidate) in reading.candidates.iter().enumerate() {
             if let Some(later) = reading.candidates.get(place + AHEAD) {
@@ -370,10 +378,9 @@ impl Enindex {
         has_variants.then(|| &self.sets.formulas.variants[row[0] & !SHARED])
     }
 
-    /// Asks the processor for all that the first candidates need, of which each piece says where the next one is.
+    /// Asks the processor for the variants of the first candidates, of which each piece says where the next one is.
     fn prefetch_first(&self, candidates: &[u32]) {
         let rows = || candidates.iter().map(|candidate| candidate & !SURE);
-        rows().for_each(|row| self.rows.prefetch(row));
         rows().filter_map(|row| self.variants(row)).for_each(simd::prefetch);
         rows().filter_map(|row| self.variants(row)).for_each(Variants::prefetch);
     }
@@ -437,10 +444,15 @@ impl Enindex {
                 // Hashes differ from run to run, and what is found should not.
                 reading.candidates.sort_unstable();
             }
-            None => self.look_up(reading),
+            None => {
+                match self.guards.len() == self.row_count {
+                    true => reading.read_words(&self.slots),
+                    false => self.look_up(reading),
+                }
+                self.guards.candidates(reading);
+            }
         }
-        counts.tested = reading.candidates.len();
-        counts.events = counts.events.wrapping_add(1);
+        counts.add_event(reading.candidates.len(), reading.ids.len() + reading.groups.len());
         if Observations::wants(counts.events) {
             self.observe(reading);
         }
@@ -459,7 +471,9 @@ impl Enindex {
         reading.read_words(&self.slots);
         let all = reading.present.len();
         reading.view(words..all, &self.slots, self.generations, wants_positions);
-        (words..all).chain(0..words).for_each(|place| self.ask(place, reading));
+        for place in (words..all).chain(0..words) {
+            self.ask(place, reading);
+        }
         for dense in self.dense.iter().filter(|dense| !dense.is_empty()) {
             dense.candidates(reading);
         }
@@ -467,7 +481,7 @@ impl Enindex {
     }
 
     /// Notes the keys that an event has by one of its slots.
-    #[inline]
+    #[inline(always)]
     fn ask(&self, place: usize, reading: &mut Reading) {
         let number = reading.present[place];
         let slot = &self.slots[number];
@@ -506,6 +520,7 @@ impl Enindex {
             + self.sets.memory_usage()
             + self.rows.memory_usage()
             + self.by_predicates.memory_usage()
+            + self.guards.memory_usage()
             + self.lists.memory_usage()
             + self.subscribers.memory_usage()
             + self.dense.iter().map(Dense::memory_usage).sum::<usize>()

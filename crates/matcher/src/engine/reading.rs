@@ -35,8 +35,10 @@ pub(crate) struct Reading {
     pub(super) ids: Vec<SubscriptionId>,
     /// Groups of subscriptions, found likewise.
     pub(super) groups: Vec<u32>,
-    /// Places in a list that is being scanned.
+    /// Places in the lists that are being scanned.
     pub(super) places: Vec<u32>,
+    /// Lists with singles that may match: number, whether the key leaves no doubt, and which of the `places` are theirs.
+    pub(super) singles: Vec<(u32, bool, std::ops::Range<usize>)>,
     names: Names,
     /// Words to be looked up: slot, text, and hash.
     words: Vec<(u32, u64, u64)>,
@@ -73,7 +75,7 @@ impl Generations {
 impl Reading {
     /// Fills in the slots of an event's attributes, in place of those of the event before, except for words: those are noted, to be
     /// looked up when what that needs has come from memory.
-    #[inline]
+    #[inline(always)]
     pub(super) fn read(&mut self, event: &Event, slots: &Slots, sets: &Sets) {
         self.clear();
         let bound = slots.bound().max(1);
@@ -87,7 +89,9 @@ impl Reading {
         }
         self.names.begin(slots);
         for (place, attribute) in event.raw_attributes().lazily().enumerate() {
-            if let Some(number) = self.names.attribute_number(place, attribute.name(), slots) {
+            if slots.may_know(attribute.name())
+                && let Some(number) = self.names.attribute_number(place, attribute.name(), slots)
+            {
                 self.read_value(number, attribute.value(), slots, sets);
             }
         }
@@ -157,7 +161,7 @@ impl Reading {
     }
 
     /// Looks up the words that were noted.
-    #[inline]
+    #[inline(always)]
     pub(super) fn read_words(&mut self, slots: &Slots) {
         for place in 0..self.words.len() {
             let (slot, text, hash) = self.words[place];
@@ -166,7 +170,7 @@ impl Reading {
     }
 
     /// Fills in the cells of slots that have a value, from one of them on.
-    #[inline]
+    #[inline(always)]
     pub(super) fn view(
         &mut self,
         places: std::ops::Range<usize>,
@@ -210,6 +214,7 @@ impl Reading {
         }
     }
 
+    #[inline(always)]
     fn set_key(&mut self, slot: u32, value: RawValue<'_>) {
         if slot != NO_SLOT
             && let Some(key) = Key::of_value(value)
@@ -219,6 +224,7 @@ impl Reading {
         }
     }
 
+    #[inline(always)]
     fn set_numeral(&mut self, slot: u32, value: RawValue<'_>, slots: &Slots) {
         if slot != NO_SLOT
             && let Some(key) = Key::of_value(value)
@@ -257,6 +263,7 @@ impl Reading {
         self.groups.clear();
         self.asked.clear();
         self.lists.clear();
+        self.singles.clear();
         self.reckoned.clear();
         for attribute in self.numbered.drain(..) {
             self.numbers[attribute as usize] = None;

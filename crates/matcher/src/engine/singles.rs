@@ -75,6 +75,7 @@ impl Singles {
     }
 
     /// What is said about the cells of an entry.
+    #[inline(always)]
     pub(super) fn words(&self, place: usize) -> [u32; WORDS] {
         let [first, second] = [FIRST, SECOND].map(|column| self.words[self.at(column, place)]);
         let [_, _, a, b, c, d] = *self.words[self.details(place)].first_chunk().expect("details are so many words");
@@ -145,8 +146,7 @@ impl Singles {
     /// Asks the processor for what a scan begins with.
     #[inline]
     pub(super) fn prefetch(&self) {
-        const LINE: usize = 16;
-        self.words[..self.len().min(4 * LINE)].iter().step_by(LINE).for_each(super::simd::prefetch);
+        super::simd::prefetch_all(&self.words[..self.len().min(256)]);
     }
 
     /// Asks the processor for what removing an entry will need.
@@ -159,40 +159,58 @@ impl Singles {
         }
     }
 
-    /// Appends the rows of entries that the event may match, with [`SURE`] if it does, provided that the key leaves no doubt. If
-    /// ids are wanted, they are noted instead where there is no doubt.
-    #[inline]
-    pub(super) fn scan(&self, is_key_sure: bool, reading: &mut Reading) {
-        reading.places.clear();
-        find_passing(&self.words[..self.len()], &reading.cells, &mut reading.places);
-        let is_key_sure = is_key_sure && !reading.has_inexact;
-        for number in 0..reading.places.len() {
-            self.decide(reading.places[number] as usize, is_key_sure, reading);
-        }
+    fn column(&self, column: usize) -> &[u32] {
+        &self.words[self.at(column, 0)..][..self.len()]
     }
 
-    /// Looks at the rest of an entry whose first word passed.
-    #[inline]
-    fn decide(&self, place: usize, is_key_sure: bool, reading: &mut Reading) {
-        let heads = [FIRST, SECOND].map(|column| self.words[self.at(column, place)]);
-        if !passes(heads[1], &reading.cells) {
-            return;
+    /// Appends the places of the entries whose first words pass, and asks the processor for their second ones.
+    #[inline(always)]
+    pub(super) fn sift_first(&self, cells: &[u8], places: &mut Vec<u32>) {
+        let (before, seconds) = (places.len(), self.column(SECOND));
+        find_passing(self.column(FIRST), cells, places);
+        places[before..].iter().for_each(|&place| super::simd::prefetch(&seconds[place as usize]));
+    }
+
+    /// Moves the places whose second words pass to the front, says how many they are, and asks the processor for their details.
+    #[inline(always)]
+    pub(super) fn sift_second(&self, cells: &[u8], places: &mut [u32]) -> usize {
+        let seconds = self.column(SECOND);
+        let count = keep(places, |place| passes(seconds[place], cells));
+        for &place in &places[..count] {
+            super::simd::prefetch(&self.words[self.details(place as usize).end - 1]);
         }
-        let details = &self.words[self.details(place)];
-        let words = || heads.iter().chain(&details[2..]);
-        if !words().all(|&word| passes(word, &reading.cells)) {
-            return;
-        }
-        let is_sure = is_key_sure && words().all(|&word| is_surely_inside(word, &reading.cells));
-        if is_sure && reading.wants_ids {
-            reading.ids.push(SubscriptionId(u64::from(details[0]) << 32 | u64::from(details[1])));
-        } else {
-            let row = self.row(place);
-            reading.candidates.push(if is_sure { row | SURE } else { row });
+        count
+    }
+
+    /// Appends the rows at those of the places that the event may match, with [`SURE`] if it does, provided that the key leaves no
+    /// doubt. If ids are wanted, they are noted instead where there is no doubt.
+    #[inline(always)]
+    pub(super) fn decide(&self, places: &mut [u32], is_key_sure: bool, reading: &mut Reading) {
+        let (details, cells) = (self.words[self.at(COLUMNS, 0)..].as_chunks::<DETAILS>().0, &reading.cells[..]);
+        let count = keep(places, |place| details[place][2..].iter().fold(true, |all, &word| all & passes(word, cells)));
+        for place in places[..count].iter().map(|&place| place as usize) {
+            let is_sure = self.words(place).iter().fold(is_key_sure, |all, &word| all & is_surely_inside(word, cells));
+            if is_sure && reading.wants_ids {
+                reading.ids.push(SubscriptionId(u64::from(details[place][0]) << 32 | u64::from(details[place][1])));
+            } else {
+                reading.candidates.push(if is_sure { self.row(place) | SURE } else { self.row(place) });
+            }
         }
     }
 
     pub(super) fn memory_usage(&self) -> usize {
         size_of_val(&*self.words)
     }
+}
+
+/// Moves the places that pass to the front, and says how many they are. Without a branch, as nobody could predict it.
+#[inline(always)]
+fn keep(places: &mut [u32], passes: impl Fn(usize) -> bool) -> usize {
+    let mut count = 0;
+    for at in 0..places.len() {
+        let place = places[at];
+        places[count] = place;
+        count += usize::from(passes(place as usize));
+    }
+    count
 }

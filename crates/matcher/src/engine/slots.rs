@@ -117,6 +117,8 @@ pub(super) struct Slots {
     attributes: Pages<Attribute>,
     /// A piece of the hash of a name, and its attribute.
     by_name: Flat<(u32, u32)>,
+    /// The [`initial`] of each name that is or was there.
+    initials: u64,
     slots: Vec<Slot>,
     vacant: Vec<u32>,
     dictionary: Dictionary,
@@ -138,6 +140,7 @@ impl Default for Slots {
         Slots {
             attributes: Pages::default(),
             by_name: Flat::default(),
+            initials: 0,
             slots: Vec::new(),
             vacant: Vec::new(),
             dictionary: Dictionary::default(),
@@ -150,13 +153,19 @@ impl Default for Slots {
 
 impl Slots {
     /// The number of the attribute of this name, if there is a predicate on it.
-    #[inline]
+    #[inline(always)]
     pub(super) fn attribute_number(&self, name: RawText<'_>) -> Option<u32> {
         let (head, hash) = (name.head(), self.hash(name));
         let found = self
             .by_name
             .find(hash, |&(piece, number)| piece == piece_of(hash) && self.attributes[number].has_name(name, head));
         found.map(|&(_, number)| number)
+    }
+
+    /// No for most names on which there is no predicate, as long as there are predicates on few.
+    #[inline]
+    pub(super) fn may_know(&self, name: RawText<'_>) -> bool {
+        self.initials & initial(name) != 0
     }
 
     /// Which names have which numbers: see [`super::names`].
@@ -218,6 +227,7 @@ impl Slots {
             is_reckoned_with: false,
         };
         let number = self.attributes.insert(attribute);
+        self.initials |= initial(raw);
         self.edition = next_edition();
         let mut by_name = std::mem::take(&mut self.by_name);
         let hash_of = |&(_, number): &(u32, u32)| self.hash(RawText::from(&*self.attributes[number].name));
@@ -338,6 +348,13 @@ impl Slots {
 
 /// The most bytes of a name that its head says all of.
 const HEAD: usize = size_of::<u128>();
+
+/// The first byte and the length of a name, as one bit.
+#[inline]
+fn initial(name: RawText<'_>) -> u64 {
+    let first = name.as_bytes().first().map_or(0, |first| usize::from(*first));
+    1 << ((first + 27 * name.length()) % 64)
+}
 
 /// What stands of a hash in the table of names.
 #[inline]

@@ -146,7 +146,7 @@ impl Lens {
     /// are even and keep the order of keys; absence has 0.
     ///
     /// The value that a cell starts with, which a frequent value does, has a position of its own: see [`is_sharp`].
-    #[inline]
+    #[inline(always)]
     pub(super) fn position(&self, key: u64) -> u16 {
         let code = code_of(key);
         let place = self.place(code);

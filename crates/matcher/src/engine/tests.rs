@@ -309,3 +309,33 @@ fn of_many_that_ask_for_the_same_any_can_go() {
     }
     assert!(engine.is_empty());
 }
+
+/// Wide ranges that begin and end anywhere; some are asked for twice, and a third goes again.
+#[test]
+fn entries_on_shelves_are_found_as_by_a_scan() {
+    let (mut engine, mut naive, mut scratch) = (Enindex::new(), crate::NaiveScan::new(), Scratch::default());
+    let names: Vec<String> = (0..12).map(|number| format!("d{number}")).collect();
+    let drawn = |number: u64, name: u64| (hash_number(number, name << 32) % 1_000) as i64;
+    for number in 0..9_000 {
+        let range = |(place, name): (u64, &String)| {
+            let start = drawn(number % 8_500, place);
+            (start < 500).then(|| Constraint::new(&**name, Test::between(start, start + 400 + start % 3 * 100)))
+        };
+        let filter = filter((0..).zip(&names).filter_map(range));
+        engine.insert(SubscriptionId(number), Owner(0), &filter);
+        naive.insert(SubscriptionId(number), Owner(0), &filter);
+    }
+    assert!((0..9_000).step_by(3).map(SubscriptionId).all(|id| engine.remove(id) && naive.remove(id)));
+    assert!(engine.dense.iter().map(Dense::len).sum::<usize>() > 3_000);
+    let (mut found, mut expected, mut total) = (Vec::new(), Vec::new(), 0);
+    for number in 10_000..10_200 {
+        let values = (0..).zip(&names).map(|(place, name)| (&**name, drawn(number, place)));
+        let event = event(values.filter(|(_, value)| value % 10 != 0));
+        engine.matches(&event, &mut scratch, &mut found);
+        naive.matches(&event, &mut scratch, &mut expected);
+        found.sort_unstable();
+        assert_eq!(found, expected, "{event:?}");
+        total += found.len();
+    }
+    assert!(total > 5_000, "{total}");
+}

@@ -1,8 +1,13 @@
 //! Thousands of subscriptions against the naive scan.
 
 use crate::chance::Random;
-use crate::workloads::{BOXES, QUOTES, Workload, ZIPF};
+use crate::workloads::{BOXES, QUOTES, SPARSE, Workload, ZIPF};
 use enroute_matcher::{Enindex, NaiveScan, Owner, Scratch, SubscriptionId};
+
+/// Some ids are too long to stand beside columns.
+fn id_of(number: u64) -> SubscriptionId {
+    SubscriptionId(if number.is_multiple_of(3) { number << 32 } else { number })
+}
 
 /// Inserts, removes and matches on both engines; says how many matches there were.
 fn compare(workload: Workload, count: u64) -> usize {
@@ -12,7 +17,7 @@ fn compare(workload: Workload, count: u64) -> usize {
     let (mut found, mut expected, mut total) = (Vec::new(), Vec::new(), 0);
     let (mut owners, mut expected_owners) = (Vec::new(), Vec::new());
     for step in 0..3 * count {
-        let id = SubscriptionId(random.below(count));
+        let id = id_of(random.below(count));
         let owner = Owner(id.0 % 500);
         if step < count || random.below(2) == 0 {
             let filter = (workload.filter)(&mut random);
@@ -34,7 +39,7 @@ fn compare(workload: Workload, count: u64) -> usize {
     }
     assert_eq!(engine.len(), naive.len());
     for id in 0..count {
-        assert_eq!(engine.remove(SubscriptionId(id)), naive.remove(SubscriptionId(id)));
+        assert_eq!(engine.remove(id_of(id)), naive.remove(id_of(id)));
     }
     assert_eq!(engine.memory_usage(), Enindex::new().memory_usage());
     total
@@ -54,4 +59,10 @@ fn wide_ranges_on_few_attributes() {
 fn many_attributes() {
     let found = compare(ZIPF, 9_000);
     assert!(found > 150, "{found}");
+}
+
+#[test]
+fn few_of_many_attributes() {
+    let found = [120, 1_500, 9_000].map(|count| compare(SPARSE, count));
+    assert!(found[0] > 0 && found[1] > 100, "{found:?}");
 }

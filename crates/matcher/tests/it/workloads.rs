@@ -17,6 +17,32 @@ pub(crate) const QUOTES: Workload = Workload { filter: quote_filter, event: quot
 /// Boxes: wide ranges over half of some attributes that every event has.
 pub(crate) const BOXES: Workload = Workload { filter: box_filter, event: point };
 
+/// Many attributes, of which filters and events have few.
+pub(crate) const SPARSE: Workload = Workload { filter: sparse_filter, event: sparse_event };
+
+fn sparse_filter(random: &mut Random) -> Filter {
+    let constraints = (0..3 + random.below(2)).map(|_| {
+        let test = match random.below(12) {
+            0 => Test::Absent,
+            1 => Test::Present,
+            2 => Test::compare(Comparison::Eq, "word"),
+            3 => Test::contains("or"),
+            _ => Test::compare(Comparison::Ge, random.below(4) as i64),
+        };
+        Constraint::new(format!("s{}", random.below(80)), test)
+    });
+    Conjunction::new(constraints).map_or_else(Filter::never, Filter::from)
+}
+
+fn sparse_event(random: &mut Random) -> Event {
+    let attribute = |event: EventBuilder, number| match random.below(30) {
+        0 => event.attribute(format!("s{number}"), "word"),
+        1..5 => event.attribute(format!("s{number}"), random.below(10) as i64),
+        _ => event,
+    };
+    (0..80).fold(Event::builder(), attribute).build().unwrap()
+}
+
 /// So many different attributes of 300, by Zipf's law: the tenth a tenth as often as the first.
 fn zipf_attributes(count: u64, random: &mut Random) -> Vec<u64> {
     let mut drawn = Vec::new();
