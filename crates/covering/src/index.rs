@@ -127,11 +127,8 @@ impl RootIndex {
         let posted = reading.spans.iter().zip(&reading.glances).find_map(|(span, glance)| {
             let access = &self.attributes.get(glance.attribute as usize)?.access;
             let found = access.find(|group| span.keys_of_covering(group));
-            access.users(&found).find_map(|user| {
-                if user.signature & !reading.signature != 0 {
-                    return None;
-                }
-                let record = self.records.get(user.id);
+            let sift = |users| self.records.sift(users, |signature| signature & !reading.signature == 0);
+            access.users(&found).flat_map(sift).find_map(|record| {
                 let may_cover = may_cover(record.glances(), reading.glances.iter().copied());
                 (may_cover && covers(record.node())).then(|| record.node())
             })
@@ -173,17 +170,14 @@ impl RootIndex {
         is_covered: impl Fn(NodeId) -> bool + Copy + 'a,
     ) -> impl Iterator<Item = NodeId> + 'a {
         let attribute = self.attributes.get(reading.glances[narrowest.constraint].attribute as usize);
-        let confirmed = move |user: &User| {
-            if reading.signature & !user.signature != 0 {
-                return None;
-            }
-            let record = self.records.get(user.id);
+        let sift = |users| self.records.sift(users, |signature| reading.signature & !signature == 0);
+        let confirmed = move |record: Record<'_>| {
             let may_be_covered = may_cover(reading.glances.iter().copied(), record.glances());
             (may_be_covered && is_covered(record.node())).then(|| record.node())
         };
         let users = attribute.into_iter().flat_map(|attribute| attribute.members.users(&narrowest.found));
         let unnumbered = self.unnumbered.iter().copied().filter(move |&root| is_covered(root));
-        users.filter_map(confirmed).chain(unnumbered)
+        users.flat_map(sift).filter_map(confirmed).chain(unnumbered)
     }
 
     /// Takes in a root, posted under its narrowest constraint.
@@ -204,11 +198,11 @@ impl RootIndex {
         for (constraint, (span, glance)) in reading.spans.iter().zip(&reading.glances).enumerate() {
             let records = &self.records;
             let rank_of = |id| records.get(id).glance(glance.attribute).1.outline.rank();
-            let key_of = |id| key(Span::of(records.get(id).test(glance.attribute, nodes)));
+            let keys_of = |users: &[User]| records.keys(users, glance.attribute, nodes);
             let attribute = &mut self.attributes[glance.attribute as usize];
-            attribute.members.insert(user, key(span.clone()), &mut self.credit, rank_of, key_of);
+            attribute.members.insert(user, key(span.clone()), &mut self.credit, rank_of, keys_of);
             if constraint == posted.constraint {
-                attribute.access.insert(user, key(span.clone()), &mut self.credit, rank_of, key_of);
+                attribute.access.insert(user, key(span.clone()), &mut self.credit, rank_of, keys_of);
             }
         }
         RootId(id)
@@ -300,7 +294,8 @@ pub(crate) fn predicates(forests: &[(&RootIndex, &Nodes)]) -> Vec<PredicateSumma
     let mut left = MOST_SORTED;
     let summary = |(Reverse(users), name): (Reverse<usize>, &Arc<str>)| {
         let tests = forests.iter().flat_map(|(index, nodes)| index.tests(name, nodes));
-        PredicateSummary { attribute: Arc::clone(name), users, shape: PredicateShape::within(&mut left, tests) }
+        let shape = if users <= left { PredicateShape::within(&mut left, tests) } else { None };
+        PredicateSummary { attribute: Arc::clone(name), users, shape }
     };
     attributes.into_iter().map(summary).collect()
 }
@@ -399,10 +394,34 @@ impl Records {
         begin as u32
     }
 
+    #[inline]
     fn get(&self, begin: u32) -> Record<'_> {
         let words = &self.pages[begin as usize / PAGE][begin as usize % PAGE..];
         let length = HEADER + 3 * words[2] as usize;
         Record { words: &words[..length] }
+    }
+
+    /// The records of the users whose signatures fit. They are found without a branch, and then memory brings them side by side.
+    fn sift(&self, users: &[User], fits: impl Fn(u32) -> bool) -> Vec<Record<'_>> {
+        const AT_A_TIME: usize = 128;
+        let mut records = Vec::new();
+        for users in users.chunks(AT_A_TIME) {
+            let (mut ids, mut count) = ([0; AT_A_TIME], 0);
+            for user in users {
+                ids[count] = user.id;
+                count += usize::from(fits(user.signature));
+            }
+            records.extend(ids[..count].iter().map(|&id| self.get(id)));
+        }
+        records
+    }
+
+    /// The keys of what some roots say of an attribute. In steps, each of which waits for the memory of many roots at a time.
+    fn keys(&self, users: &[User], attribute: u32, nodes: &Nodes) -> Vec<Key> {
+        let records = users.iter().map(|user| self.get(user.id));
+        let places: Vec<_> = records.map(|record| (record.node(), record.glance(attribute).0)).collect();
+        let tests: Vec<_> = places.iter().map(|&(node, at)| nodes.conjunction(node).constraints()[at].test()).collect();
+        tests.into_iter().map(|test| key(Span::of(test))).collect()
     }
 
     fn remove(&mut self, begin: u32) {

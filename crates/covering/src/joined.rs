@@ -123,6 +123,10 @@ impl Joined {
 
     /// The roots of one of the forests have changed: says what this changes for both together, in the order in which it happened.
     pub fn apply(&mut self, part: Part, change: &RootChange) -> RootChange {
+        let is_alone = self.sides[part.other() as usize].forest.is_empty() && self.leaving.is_empty();
+        if is_alone && change.removed.is_empty() {
+            return change.clone();
+        }
         let (effort, mut roots) = (Effort::default(), RootDifference::default());
         for root in &change.added {
             if self.sides[part as usize].late.remove(root).is_some() {

@@ -36,7 +36,7 @@ pub(crate) struct PredicateForest<const MAX_BLOCK: usize> {
     /// Sorted by their first keys.
     blocks: Vec<Block>,
     /// Of each block the [`rank`] of its first key: most look-ups end here, in little memory.
-    ranks: Vec<u64>,
+    ranks: Vec<u128>,
     /// How many users each group has, sorted; none of them 0.
     groups: Vec<(Group, usize)>,
 }
@@ -92,7 +92,7 @@ impl<const MAX_BLOCK: usize> PredicateForest<MAX_BLOCK> {
         self.blocks.iter().flat_map(|block| &block.users)
     }
 
-    /// Adds a user of a predicate. `key_of` says the key of any user, and `rank_of`, which is faster, a number that orders users
+    /// Adds a user of a predicate. `keys_of` says the keys of any users, and `rank_of`, which is faster, a number that orders users
     /// as their keys do but for ties.
     pub(crate) fn insert(
         &mut self,
@@ -100,7 +100,7 @@ impl<const MAX_BLOCK: usize> PredicateForest<MAX_BLOCK> {
         key: Key,
         credit: &mut Credit,
         rank_of: impl Fn(u32) -> u64,
-        key_of: impl Fn(u32) -> Key,
+        keys_of: impl Fn(&[User]) -> Vec<Key>,
     ) {
         credit.earn();
         match self.groups.binary_search_by_key(&key.0, |(group, _)| *group) {
@@ -115,13 +115,13 @@ impl<const MAX_BLOCK: usize> PredicateForest<MAX_BLOCK> {
         let index = self.block_of(&full_key);
         let block = &mut self.blocks[index];
         if full_key < block.first {
-            self.ranks[index] = rank(&full_key.0);
+            self.ranks[index] = rank(&full_key);
             block.first = full_key;
         }
         reserve_little(&mut block.users);
         block.users.push(user);
         if block.users.len() > MAX_BLOCK && credit.spend(MAX_BLOCK / 2) {
-            self.cut(index, rank_of, key_of);
+            self.cut(index, rank_of, keys_of);
         }
     }
 
@@ -145,7 +145,7 @@ impl<const MAX_BLOCK: usize> PredicateForest<MAX_BLOCK> {
     }
 
     /// Cuts a block in half.
-    fn cut(&mut self, index: usize, rank_of: impl Fn(u32) -> u64, key_of: impl Fn(u32) -> Key) {
+    fn cut(&mut self, index: usize, rank_of: impl Fn(u32) -> u64, keys_of: impl Fn(&[User]) -> Vec<Key>) {
         let mut users: Vec<(u64, User)> =
             self.blocks[index].users.iter().map(|user| (rank_of(user.id), *user)).collect();
         users.sort_unstable();
@@ -155,9 +155,10 @@ impl<const MAX_BLOCK: usize> PredicateForest<MAX_BLOCK> {
         let begin = users.partition_point(|(lesser, _)| *lesser < rank);
         let tied = &mut users[begin..];
         let end = tied.partition_point(|(same, _)| *same == rank);
+        let alike: Vec<User> = tied[..end].iter().map(|(_, user)| *user).collect();
         let mut exact: Vec<((Key, u32), User)> =
-            tied[..end].iter().map(|(_, user)| ((key_of(user.id), user.id), *user)).collect();
-        exact.sort_unstable();
+            keys_of(&alike).into_iter().zip(alike).map(|(key, user)| ((key, user.id), user)).collect();
+        exact.select_nth_unstable(middle - begin);
         for ((_, user), (_, exact)) in tied.iter_mut().zip(&exact) {
             *user = *exact;
         }
@@ -168,7 +169,7 @@ impl<const MAX_BLOCK: usize> PredicateForest<MAX_BLOCK> {
     }
 
     fn insert_block(&mut self, index: usize, block: Block) {
-        self.ranks.insert(index, rank(&block.first.0));
+        self.ranks.insert(index, rank(&block.first));
         self.blocks.insert(index, block);
     }
 
@@ -207,7 +208,10 @@ impl<const MAX_BLOCK: usize> PredicateForest<MAX_BLOCK> {
 
     /// How many blocks begin with a key or before it.
     fn blocks_up_to(&self, key: &(Key, u32)) -> usize {
-        let rank = rank(&key.0);
+        let rank = rank(key);
+        if !key.0.1.is_long() {
+            return self.ranks.partition_point(|other| *other <= rank);
+        }
         let begin = self.ranks.partition_point(|other| *other < rank);
         let tied = self.ranks[begin..].partition_point(|other| *other == rank);
         begin + self.blocks[begin..begin + tied].partition_point(|block| block.first <= *key)
@@ -235,21 +239,22 @@ impl<const MAX_BLOCK: usize> PredicateForest<MAX_BLOCK> {
         found
     }
 
-    /// The users in some of its blocks.
-    pub(crate) fn users<'a>(&'a self, found: &'a Found) -> impl Iterator<Item = &'a User> {
-        found.runs.iter().flat_map(|run| &self.blocks[run.clone()]).flat_map(|block| &block.users)
+    /// The users in some of its blocks, block by block.
+    pub(crate) fn users<'a>(&'a self, found: &'a Found) -> impl Iterator<Item = &'a [User]> {
+        found.runs.iter().flat_map(|run| &self.blocks[run.clone()]).map(|block| &block.users[..])
     }
 }
 
-/// Orders keys, but for ties.
-fn rank((group, code): &Key) -> u64 {
-    u64::from(group.number()) << 48 | code.head() >> 16
+/// Orders keys with their users. Only long strings that begin alike are tied.
+fn rank(((group, code), user): &(Key, u32)) -> u128 {
+    let last = if code.is_long() { 1 << 32 } else { u128::from(*user) };
+    u128::from(group.number()) << 97 | u128::from(code.head()) << 33 | last
 }
 
 /// Makes room for one more, and not for twice as many: there are millions.
 fn reserve_little(users: &mut Vec<User>) {
     if users.len() == users.capacity() {
-        users.reserve_exact(users.len() / 16 + 1);
+        users.reserve_exact(users.len() / 8 + 1);
     }
 }
 
@@ -283,7 +288,7 @@ mod tests {
         let mut shuffled: Vec<u32> = ids.clone().collect();
         shuffled.sort_by_key(order);
         for &id in &shuffled {
-            forest.insert(User { id, signature: 0 }, key_of(id), &mut Credit::default(), rank_of, key_of);
+            forest.insert(User { id, signature: 0 }, key_of(id), &mut Credit::default(), rank_of, of_all(key_of));
         }
         for (removed, &id) in shuffled.iter().enumerate() {
             if removed % 16 == 0 {
@@ -313,13 +318,17 @@ mod tests {
                 |forests: &[PredicateForest<8>]| forests.iter().map(|forest| forest.blocks.len()).sum::<usize>();
             let before = blocks(&forests);
             for forest in &mut forests {
-                forest.insert(User { id, signature: 0 }, key_of(id), &mut credit, |_| 0, key_of);
+                forest.insert(User { id, signature: 0 }, key_of(id), &mut credit, |_| 0, of_all(key_of));
             }
             blocks(&forests) - before
         };
         let cut: Vec<usize> = (0..24).map(&mut add).collect();
         assert!(cut[7] == 0 && cut[8] > 0 && cut[8] < FORESTS, "{cut:?}");
         assert!(forests.iter().flat_map(|forest| &forest.blocks).all(|block| block.users.len() <= 11), "{cut:?}");
+    }
+
+    fn of_all(key_of: impl Fn(u32) -> Key) -> impl Fn(&[User]) -> Vec<Key> {
+        move |users| users.iter().map(|user| key_of(user.id)).collect()
     }
 
     fn assert_finds(
@@ -329,7 +338,7 @@ mod tests {
         key_of: &dyn Fn(u32) -> Key,
     ) {
         let found = forest.find(keys);
-        let mut users: Vec<u32> = forest.users(&found).map(|user| user.id).collect();
+        let mut users: Vec<u32> = forest.users(&found).flatten().map(|user| user.id).collect();
         users.sort_unstable();
         assert_eq!(users.len(), found.users);
         assert!(users.is_sorted_by(|a, b| a < b), "nobody is found twice");

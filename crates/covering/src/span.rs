@@ -147,6 +147,11 @@ impl Code {
         self.head
     }
 
+    /// Whether its head is not all of it.
+    pub(crate) fn is_long(&self) -> bool {
+        !self.rest.is_empty()
+    }
+
     /// How many hexadecimal digits two codes begin with alike.
     fn common_digits(&self, other: &Code) -> u8 {
         if self.head != other.head {
