@@ -12,8 +12,9 @@ use std::collections::VecDeque;
 
 /// An event that is compared with fewer filters is matched too fast for other threads to pay.
 const TESTED: usize = if cfg!(test) { 1 } else { 500 };
-/// So many events are worth a thread.
-const EVENTS: usize = if cfg!(test) { 2 } else { 32 };
+/// A thread is worth starting for so many events, if they are compared with so many filters in all.
+const EVENTS: usize = if cfg!(test) { 2 } else { 8 };
+const WORK: usize = 2 * EVENTS * TESTED;
 
 /// What a matcher has answered ahead.
 #[derive(Debug)]
@@ -36,7 +37,7 @@ impl<T: Send> Ahead<T> {
         &mut self.scratches[0]
     }
 
-    /// Whether the last event took so much work that threads pay.
+    /// Whether the last events took so much work that threads pay.
     pub(crate) fn pays(&self) -> bool {
         self.scratches[0].tested() >= TESTED
     }
@@ -49,7 +50,7 @@ impl<T: Send> Ahead<T> {
         answer: impl Fn(&Event, &mut Scratch, &mut Vec<T>) + Sync,
     ) {
         self.void();
-        let threads = threads.min(events.len() / EVENTS);
+        let threads = threads.min(events.len() / EVENTS).min(events.len() * self.scratches[0].tested() / WORK);
         if threads > 1 && self.pays() {
             self.scratches.resize_with(self.scratches.len().max(threads), Scratch::default);
             let answers = answer_all(events, &mut self.scratches[..threads], answer);
@@ -85,7 +86,8 @@ impl<T: Send> Ahead<T> {
 impl Broker {
     /// Whether it pays to [look ahead](Broker::look_ahead) at so many inputs.
     pub fn may_look_ahead(&self, inputs: usize) -> bool {
-        inputs >= 2 * EVENTS && (self.clients.looking_ahead_pays() || self.interests.remote().looking_ahead_pays())
+        inputs >= 2 * EVENTS
+            && (self.clients.subscribers.looking_ahead_pays() || self.interests.remote().looking_ahead_pays())
     }
 
     /// Matches the events of inputs that will be handled next, by several threads. The outputs are the same without; they come sooner where
@@ -95,7 +97,7 @@ impl Broker {
         self.interests.look_ahead(&published, threads);
         let event = |input| published_by(input).or_else(|| self.arriving(input));
         let events: Vec<Event> = inputs.iter().filter_map(event).collect();
-        self.clients.look_ahead(&events, threads);
+        self.clients.subscribers.look_ahead(&events, threads);
     }
 
     /// The event that comes here by a link.
@@ -170,7 +172,7 @@ mod tests {
         handle(&mut fast, &before);
         assert!(fast.may_look_ahead(inputs.len()));
         fast.look_ahead(&inputs, 3);
-        assert_eq!(fast.clients.answered_ahead(), 40);
+        assert_eq!(fast.clients.subscribers.answered_ahead(), 40);
         let outputs = [slow, fast].map(|mut broker| format!("{:?}", handle(&mut broker, &inputs)));
         assert_eq!(outputs[0], outputs[1]);
     }

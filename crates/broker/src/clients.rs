@@ -1,20 +1,16 @@
 //! The clients of this broker: their subscriptions and advertisements.
 
-use crate::ahead::Ahead;
 use crate::broker::Broker;
 use crate::gone::Room;
 use crate::groups::is_marked;
 use crate::interest::{Asker, Interests, Subscribed};
+use crate::subscribers::{Place, Receiver, Subscribers, Subscription};
 use crate::{ClientId, Command, Delivery, EventId, LinkId, Output, Refusal, Reply, RequestId, Time};
 use enroute_covering::RootChange;
-use enroute_filter::{Conjunction, Event, Filter};
-use enroute_matcher::{Enindex, Owner, Scratch, SubscriptionId};
-use smallvec::SmallVec;
+use enroute_filter::{Event, Filter};
+use enroute_matcher::SubscriptionId;
 use std::collections::{BTreeMap, BTreeSet, VecDeque, btree_map};
 use std::sync::Arc;
-
-/// As many subscriptions that match one event take no memory to be sorted.
-const FEW: usize = 16;
 
 /// So many bytes of a filter are not counted: short filters are bounded by their number.
 const SHORT: usize = 256;
@@ -26,7 +22,7 @@ const LONG_OF_ALL: usize = 96 << 20;
 /// One client.
 #[derive(Debug, Default)]
 struct Client {
-    subscriptions: BTreeMap<Arc<str>, (SubscriptionId, Arc<Filter>)>,
+    subscriptions: BTreeMap<Arc<str>, Place>,
     /// By name: the number under which the scope knows the advertisement, and its filter.
     advertisements: BTreeMap<Arc<str>, (u64, Arc<Filter>)>,
     /// Whether it publishes without having advertised.
@@ -47,25 +43,12 @@ impl Client {
     }
 }
 
-/// A subscription: whose it is, the client's name for it, and what it wants.
-pub(crate) type Wanted = (ClientId, Arc<str>, Arc<Filter>);
-
 /// What a client that has gone wanted and might publish, as far as it is still to be forgotten.
 struct Leaving {
-    subscriptions: btree_map::IntoValues<Arc<str>, (SubscriptionId, Arc<Filter>)>,
+    subscriptions: btree_map::IntoValues<Arc<str>, Place>,
     advertisements: btree_map::IntoValues<Arc<str>, (u64, Arc<Filter>)>,
     /// The [weight](weight_of) of one of its filters, on average.
     weight: usize,
-}
-
-/// Whose something in the matcher is.
-#[derive(Debug)]
-enum Subscriber {
-    /// A client's, under its own name for it, which is the only one of a list: mostly nothing else of the client's
-    /// matches. With the time at which it was placed.
-    Client(ClientId, Arc<[Arc<str>]>, Time),
-    /// The leaf broker's at the other end of a link.
-    Leaf(LinkId),
 }
 
 /// All clients, and the matcher over their subscriptions and what the leaf brokers below want.
@@ -73,12 +56,8 @@ enum Subscriber {
 pub(crate) struct Clients {
     clients: BTreeMap<ClientId, Client>,
     leaving: VecDeque<Leaving>,
-    subscribers: BTreeMap<SubscriptionId, Subscriber>,
-    matcher: Enindex,
-    ahead: Ahead<SubscriptionId>,
-    /// Room for the matcher's answer, kept from event to event.
-    matching: Vec<SubscriptionId>,
-    /// Numbers subscriptions, advertisements, and what leaves say.
+    pub(crate) subscribers: Subscribers,
+    /// Numbers durable subscriptions, replays, advertisements, and what leaves say.
     last: u64,
     /// The [weight](weight_of) of all clients' filters.
     weight: usize,
@@ -106,9 +85,8 @@ impl Clients {
 
     /// The clients that have a subscription since `latest` or longer.
     pub(crate) fn subscribed_by(&self, latest: Time) -> Vec<ClientId> {
-        let is_old = |id| matches!(self.subscribers.get(id), Some(Subscriber::Client(_, _, at)) if *at <= latest);
-        let subscribed =
-            self.clients.iter().filter(|(_, client)| client.subscriptions.values().any(|(id, _)| is_old(id)));
+        let is_old = |place: &Place| self.subscribers[*place].placed <= latest;
+        let subscribed = self.clients.iter().filter(|(_, client)| client.subscriptions.values().any(is_old));
         subscribed.map(|(&client, _)| client).collect()
     }
 
@@ -121,98 +99,29 @@ impl Clients {
         latest: Time,
         out: &mut Vec<Output>,
     ) -> BTreeSet<LinkId> {
-        match self.ahead.take(event) {
-            Some(answer) => self.matching = answer,
-            None => self.matcher.matches(event, self.ahead.scratch(), &mut self.matching),
-        }
-        let (mut leaves, mut names) = (BTreeSet::new(), SmallVec::<[_; FEW]>::new());
-        for subscriber in self.matching.iter().filter_map(|subscription| self.subscribers.get(subscription)) {
-            match subscriber {
-                Subscriber::Client(client, name, placed) if *placed <= latest => names.push((*client, name)),
-                Subscriber::Client(..) => {}
-                Subscriber::Leaf(link) => {
-                    leaves.insert(*link);
-                }
+        let mut leaves = BTreeSet::new();
+        self.subscribers.receivers(event, latest, |receiver| match receiver {
+            Receiver::Client(client, _) if !self.leaving.is_empty() && !self.clients.contains_key(&client) => {}
+            Receiver::Client(client, subscriptions) => {
+                let delivery = Delivery { id, event: event.as_bytes().clone(), subscriptions };
+                out.push(Output::Deliver { client, delivery });
             }
-        }
-        if !self.leaving.is_empty() {
-            names.retain(|(client, _)| self.clients.contains_key(client));
-        }
-        names.sort_unstable();
-        for names in names.chunk_by(|(one, _), (other, _)| one == other) {
-            let (client, first) = names[0];
-            let subscriptions = match names {
-                [_] => Arc::clone(first),
-                names => names.iter().flat_map(|(_, name)| name.iter().cloned()).collect(),
-            };
-            let delivery = Delivery { id, event: event.as_bytes().clone(), subscriptions };
-            out.push(Output::Deliver { client, delivery });
-        }
+            Receiver::Leaf(link) => _ = leaves.insert(link),
+        });
         leaves
     }
 
-    /// Finds out by several threads who wants the events that come next.
-    pub(crate) fn look_ahead(&mut self, events: &[Event], threads: usize) {
-        let matcher = &self.matcher;
-        let answer =
-            |event: &Event, scratch: &mut Scratch, out: &mut Vec<SubscriptionId>| matcher.matches(event, scratch, out);
-        self.ahead.find(events, threads, answer);
-    }
-
-    /// How many events are answered ahead.
-    #[cfg(test)]
-    pub(crate) fn answered_ahead(&self) -> usize {
-        self.ahead.len()
-    }
-
-    pub(crate) fn looking_ahead_pays(&self) -> bool {
-        self.ahead.pays()
-    }
-
-    /// The subscriptions that match an event, and the links to the leaf brokers that want it.
-    pub(crate) fn that_want(&mut self, event: &Event) -> (Vec<Wanted>, BTreeSet<LinkId>) {
-        self.matcher.matches(event, self.ahead.scratch(), &mut self.matching);
-        let (mut subscriptions, mut leaves) = (Vec::new(), BTreeSet::new());
-        for subscriber in self.matching.iter().filter_map(|subscription| self.subscribers.get(subscription)) {
-            match subscriber {
-                Subscriber::Client(client, name, _) => {
-                    let placed = self.clients.get(client).and_then(|client| client.subscriptions.get(&name[0]));
-                    subscriptions.extend(placed.map(|(_, filter)| (*client, name[0].clone(), filter.clone())));
-                }
-                Subscriber::Leaf(link) => {
-                    leaves.insert(*link);
-                }
-            }
-        }
-        subscriptions.sort_unstable();
+    /// The subscriptions that match an event, sorted, and the links to the leaf brokers that want it.
+    pub(crate) fn that_want(&self, event: &Event) -> (Vec<&Subscription>, BTreeSet<LinkId>) {
+        let (mut subscriptions, leaves) = self.subscribers.that_want(event);
+        subscriptions.retain(|it| self.clients.contains_key(&it.client));
+        subscriptions.sort_unstable_by_key(|it| (it.client, &it.name));
         (subscriptions, leaves)
     }
 
     /// All subscriptions of clients.
-    pub(crate) fn all_subscriptions(&self) -> impl Iterator<Item = Wanted> {
-        self.clients.iter().flat_map(|(&id, client)| {
-            client.subscriptions.iter().map(move |(name, (_, filter))| (id, name.clone(), filter.clone()))
-        })
-    }
-
-    /// Whether anybody here wants an event.
-    pub(crate) fn want(&mut self, event: &Event) -> bool {
-        self.matcher.matches(event, self.ahead.scratch(), &mut self.matching);
-        !self.matching.is_empty()
-    }
-
-    /// A leaf wants this, known by that id.
-    pub(crate) fn insert_of_leaf(&mut self, link: LinkId, id: SubscriptionId, conjunction: &Conjunction) {
-        self.ahead.void();
-        self.matcher.insert(id, Owner(link.0), &Filter::from(conjunction.clone()));
-        self.subscribers.insert(id, Subscriber::Leaf(link));
-    }
-
-    /// A leaf does not want this any more.
-    pub(crate) fn remove_of_leaf(&mut self, id: SubscriptionId) {
-        self.ahead.void();
-        self.matcher.remove(id);
-        self.subscribers.remove(&id);
+    pub(crate) fn all_subscriptions(&self) -> impl Iterator<Item = &Subscription> {
+        self.clients.values().flat_map(|client| client.subscriptions.values()).map(|place| &self.subscribers[*place])
     }
 
     /// A client's filters have become heavier or lighter.
@@ -230,28 +139,15 @@ impl Clients {
         now: Time,
         interests: &mut Interests,
     ) -> RootChange {
-        self.last += 1;
-        let id = SubscriptionId(self.last);
-        self.ahead.void();
-        self.matcher.insert(id, Owner(client.0), filter);
-        let subscriptions = &mut self.clients.entry(client).or_default().subscriptions;
-        let replaced = subscriptions.insert(name.clone(), (id, filter.clone()));
+        let entry = self.clients.entry(client).or_default().subscriptions.entry(name.clone());
+        let replaced = if let btree_map::Entry::Occupied(entry) = &entry { Some(*entry.get()) } else { None };
         // What one replaces has a claim to older events, which the other takes over.
-        let placed = match replaced.as_ref().and_then(|(replaced, _)| self.subscribers.get(replaced)) {
-            Some(&Subscriber::Client(_, _, placed)) => placed,
-            _ => now,
-        };
-        self.subscribers.insert(id, Subscriber::Client(client, [name.clone()].into(), placed));
-        self.forget_subscriptions(replaced.as_slice());
-        interests.change(&[(id, filter.clone())], replaced.as_slice())
-    }
-
-    fn forget_subscriptions(&mut self, subscriptions: &[Subscribed]) {
-        self.ahead.void();
-        for (id, _) in subscriptions {
-            self.matcher.remove(*id);
-            self.subscribers.remove(id);
-        }
+        let placed = replaced.map_or(now, |replaced| self.subscribers[replaced].placed);
+        let name = Arc::new([entry.key().clone()]);
+        let place = self.subscribers.insert(Subscription { client, name, placed, filter: Filter::clone(filter) });
+        *entry.or_insert(place) = place;
+        let replaced = replaced.map(|replaced| self.subscribers.remove(replaced));
+        interests.change(&[(place.in_forest(), filter.clone())], replaced.as_slice())
     }
 }
 
@@ -297,7 +193,8 @@ impl Broker {
         while !room.is_full()
             && let Some(leaving) = self.clients.leaving.front_mut()
         {
-            if let Some((id, filter)) = leaving.subscriptions.next() {
+            if let Some(place) = leaving.subscriptions.next() {
+                let (id, filter) = self.clients.subscribers.remove(place);
                 room.take(filter.conjunctions().len(), leaving.weight);
                 subscriptions.push((id, filter));
             } else if let Some((number, filter)) = leaving.advertisements.next() {
@@ -307,7 +204,6 @@ impl Broker {
                 self.clients.leaving.pop_front();
             }
         }
-        self.clients.forget_subscriptions(&subscriptions);
         self.interest_replaced(&[], &subscriptions);
         for (number, filter) in advertisements {
             self.retire_advertisement(number, filter.conjunctions());
@@ -375,8 +271,9 @@ impl Broker {
     }
 
     fn on_subscribe(&mut self, id: ClientId, request: RequestId, name: Arc<str>, filter: Filter) {
-        let replaced = self.clients.clients[&id].subscriptions.get(&name).map(|(_, filter)| Arc::clone(filter));
-        if let Err(refusal) = self.admit_filter(id, &filter, replaced.as_deref()) {
+        let replaced = self.clients.clients[&id].subscriptions.get(&name);
+        let replaced = replaced.map(|place| self.clients.subscribers[*place].filter.clone());
+        if let Err(refusal) = self.admit_filter(id, &filter, replaced.as_ref()) {
             return self.refuse(id, request, refusal);
         }
         let filter = Arc::new(filter);
@@ -388,7 +285,7 @@ impl Broker {
 
     fn on_unsubscribe(&mut self, id: ClientId, request: RequestId, name: Arc<str>) {
         let subscriptions = self.clients.clients.get_mut(&id).map(|client| &mut client.subscriptions);
-        let Some((subscription, filter)) = subscriptions.and_then(|subscriptions| subscriptions.remove(&name)) else {
+        let Some(place) = subscriptions.and_then(|subscriptions| subscriptions.remove(&name)) else {
             let ended =
                 self.end_replay(&(id, name.clone())) || self.leave_group(id, &name) || self.stop_taking(id, &name);
             return match ended {
@@ -396,10 +293,9 @@ impl Broker {
                 false => self.refuse(id, request, Refusal::UnknownName { name }),
             };
         };
-        self.clients.weigh(id, 0, weight_of(&filter));
-        let removed = [(subscription, filter)];
-        self.clients.forget_subscriptions(&removed);
-        self.interest_replaced(&[], &removed);
+        let removed = self.clients.subscribers.remove(place);
+        self.clients.weigh(id, 0, weight_of(&removed.1));
+        self.interest_replaced(&[], &[removed]);
         self.out.push(Output::Reply { client: id, request, reply: Reply::Withdrawn });
     }
 

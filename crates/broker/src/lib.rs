@@ -103,6 +103,7 @@ mod requests;
 mod status;
 mod storage;
 mod streams;
+mod subscribers;
 mod takers;
 mod timers;
 mod told;

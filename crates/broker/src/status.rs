@@ -98,6 +98,12 @@ impl Broker {
         [self.interests.remote().total(), self.interests.announcements().total_told()]
     }
 
+    /// How many filters of clients and of other brokers an event is matched against.
+    pub fn filter_count(&self) -> u64 {
+        let remote = self.interests.remote();
+        self.clients.subscribers.len() as u64 + remote.total() + remote.count(PARENT)
+    }
+
     fn merging_status(&self) -> Option<MergingStatus> {
         let MergingConfig { perfect, imperfect } = self.config.merging;
         let budget = |Budget { filters, false_interest }| ImperfectStatus {

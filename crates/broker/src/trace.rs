@@ -1,11 +1,11 @@
 //! Where an event would go, and why not elsewhere. Nothing is sent or counted.
 
 use crate::broker::Broker;
-use crate::clients::Wanted;
 use crate::groups::is_marked;
 use crate::interest::PARENT;
 use crate::received::FilterSet;
 use crate::status::in_short;
+use crate::subscribers::Subscription;
 use crate::{BrokerId, BrokerTrace, LinkId, SubscriptionTrace, Time, Trace, Verdict};
 use enroute_filter::{Conjunction, Event, Filter, Test, Timestamp, Value, ValueRef, ValueSet};
 use std::collections::BTreeSet;
@@ -28,10 +28,11 @@ impl Broker {
         let mut here = Judge { event, left: COMPARED, brokers: 0 };
         let mut judge = Judge { event, left: COMPARED, brokers };
         let (subscriptions, links) = self.clients.that_want(event);
+        let subscriptions = here.subscriptions(subscriptions, self.clients.all_subscriptions());
         let wanting = self.interests.interested(event).iter().map(|owner| BrokerId(owner.0)).collect();
         Trace {
             complete: self.has_event_in_scope(event) && self.view_is_complete_for(event),
-            subscriptions: here.subscriptions(subscriptions, self.clients.all_subscriptions()),
+            subscriptions,
             durable: self.durable_that_want(event),
             groups: self.groups_that_want(event),
             brokers: self.trace_brokers(&wanting, &mut judge),
@@ -115,18 +116,26 @@ impl Judge<'_> {
         self.verdict(wants, filters.take(share.max(1))).1
     }
 
-    fn subscription(&mut self, wants: bool, (client, name, filter): Wanted) -> (Distance, SubscriptionTrace) {
+    fn subscription(
+        &mut self,
+        wants: bool,
+        Subscription { client, name, filter, .. }: &Subscription,
+    ) -> (Distance, SubscriptionTrace) {
         let conjunctions = filter.conjunctions().iter().take(self.left.max(1));
         let (distance, verdict) = self.verdict(wants, conjunctions.cloned());
-        (distance, SubscriptionTrace { client: client.0, name: name.to_string(), verdict })
+        (distance, SubscriptionTrace { client: client.0, name: name[0].to_string(), verdict })
     }
 
     /// All that match, and some that come close.
-    fn subscriptions(&mut self, matching: Vec<Wanted>, all: impl Iterator<Item = Wanted>) -> Vec<SubscriptionTrace> {
+    fn subscriptions<'a>(
+        &mut self,
+        matching: Vec<&Subscription>,
+        all: impl Iterator<Item = &'a Subscription>,
+    ) -> Vec<SubscriptionTrace> {
         let matching = matching.into_iter().take(LISTED).map(|one| self.subscription(true, one));
         let matching: Vec<_> = matching.collect();
-        let others = all.filter(|(_, _, filter)| !filter.matches(self.event)).take(self.left.max(CLOSE));
-        let others: Vec<Wanted> = others.collect();
+        let others = all.filter(|other| !other.filter.matches(self.event)).take(self.left.max(CLOSE));
+        let others: Vec<&Subscription> = others.collect();
         let mut close: Vec<_> = others.into_iter().map(|one| self.subscription(false, one)).collect();
         close.sort_by_key(|(distance, _)| *distance);
         close.truncate(CLOSE);

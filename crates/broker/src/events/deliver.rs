@@ -2,6 +2,7 @@
 
 use crate::broker::Broker;
 use crate::streams::{Stream, as_durable};
+use crate::subscribers::ANY_TIME;
 use crate::{EventFrame, EventId, LinkId, Output, Time};
 use enroute_filter::Event;
 use smallvec::smallvec;
@@ -58,7 +59,7 @@ impl Broker {
             true => self.keep_for_durable(id, None, event) + self.hand_to_replays(id, None, event),
             false => 0,
         };
-        Reached { durable, ..self.deliver_late((id, None), event, from, Time(u64::MAX)) }
+        Reached { durable, ..self.deliver_late((id, None), event, from, ANY_TIME) }
     }
 
     /// Whether anybody here takes events that must not be missed.

@@ -62,8 +62,8 @@ pub(crate) fn without_mark(filter: &AnnouncedFilter) -> Conjunction {
 
 /// Whether a client pretends to be a broker.
 pub(crate) fn is_marked(filter: &Filter) -> bool {
-    let constraints = |conjunction: &Conjunction| conjunction.constraints().first().cloned();
-    filter.conjunctions().iter().filter_map(constraints).any(|first| first.attribute().starts_with('\u{1}'))
+    let mut firsts = filter.conjunctions().iter().filter_map(|conjunction| conjunction.constraints().first());
+    firsts.any(|first| first.attribute().starts_with('\u{1}'))
 }
 
 /// So many members are told of for as many as there are: not each one that comes or goes is news to everybody.

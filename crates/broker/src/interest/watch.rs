@@ -124,7 +124,7 @@ impl Broker {
     /// Costs what matching the event costs.
     pub fn interested(&mut self, event: &Event, now: Time) -> Interested {
         self.now = self.now.max(now);
-        let wanted = self.clients.want(event)
+        let wanted = self.clients.subscribers.want(event)
             || self.groups.want(event)
             || (self.relies_on_others() && !self.interests.interested(event).is_empty());
         if wanted {

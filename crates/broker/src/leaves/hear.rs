@@ -50,8 +50,8 @@ impl Broker {
     }
 
     fn change_leaf_interest(&mut self, link: LinkId, added: Vec<Known>, removed: Vec<Known>) {
-        added.iter().for_each(|(conjunction, id)| self.clients.insert_of_leaf(link, *id, conjunction));
-        removed.iter().for_each(|(_, id)| self.clients.remove_of_leaf(*id));
+        added.iter().for_each(|(conjunction, id)| self.clients.subscribers.insert_of_leaf(link, *id, conjunction));
+        removed.iter().for_each(|(_, id)| self.clients.subscribers.remove_of_leaf(*id));
         let roots = self.interests.change_of_leaf(&added, &removed);
         let [added, removed] = [added, removed].map(|known| known.into_iter().map(|(it, _)| it).collect());
         self.tell_interest(Source::Leaf(link), &RootChange { added, removed }, &roots);
