@@ -6,7 +6,8 @@ use enroute_session::{Beginning, Client, ClientError, Options, Settings, SlowSub
 use enroute_transport::check_address;
 use libp2p::identity::Keypair;
 use libp2p::{Multiaddr, PeerId};
-use std::sync::{Arc, LazyLock};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, LazyLock, OnceLock};
 use std::thread::available_parallelism;
 use tokio::runtime::Runtime;
 use tokio::sync::Mutex;
@@ -18,11 +19,18 @@ const THREADS: usize = 4;
 
 /// Where sessions and their connections run. Not on the application's runtime: that stands still for as long as a slow handler or the
 /// time between two calls of `block_on` takes, and whoever says nothing meanwhile is taken for gone.
-static SESSIONS: LazyLock<std::io::Result<Runtime>> = LazyLock::new(|| {
-    let threads = available_parallelism().map_or(1, |processors| processors.get().min(THREADS));
-    let mut builder = tokio::runtime::Builder::new_multi_thread();
-    builder.worker_threads(threads).thread_name("enroute-client").enable_all().build()
-});
+///
+/// Sessions take turns among runtimes of one thread each: the tasks of a session hand each event to each other, which is cheapest
+/// within a thread.
+fn runtime() -> &'static std::io::Result<Runtime> {
+    static RUNTIMES: [OnceLock<std::io::Result<Runtime>>; THREADS] = [const { OnceLock::new() }; THREADS];
+    static USED: LazyLock<usize> =
+        LazyLock::new(|| available_parallelism().map_or(1, |count| count.get().min(THREADS)));
+    static SESSIONS: AtomicUsize = AtomicUsize::new(0);
+    RUNTIMES[SESSIONS.fetch_add(1, Ordering::Relaxed) % *USED].get_or_init(|| {
+        tokio::runtime::Builder::new_multi_thread().worker_threads(1).thread_name("enroute-client").enable_all().build()
+    })
+}
 
 /// Connects to the broker at an address, with or without `/p2p/ID` at its end; with it, nobody else is accepted there.
 ///
@@ -155,7 +163,7 @@ impl Builder {
     }
 
     async fn begin(self) -> Result<Client, ClientError> {
-        let runtime = SESSIONS.as_ref().map_err(|error| ClientError::Unreachable {
+        let runtime = runtime().as_ref().map_err(|error| ClientError::Unreachable {
             address: self.addresses[0].to_string(),
             reason: format!("there can be no threads for it: {error}"),
         })?;

@@ -14,6 +14,9 @@ use tokio::sync::Notify;
 
 /// Requests that may wait to be sent; the broker has a bound of its own on those that are sent.
 const REQUESTS: usize = 256;
+/// Four short events take the room of one request: the application and the session wake each other less often so.
+const SHORT_IN_ONE: usize = 4;
+const SHORT_BYTES: usize = 1 << 10;
 
 /// Filled by the handles, emptied by the session's task.
 #[derive(Default)]
@@ -54,6 +57,8 @@ impl HandedOver {
 #[derive(Default)]
 struct State {
     waiting: VecDeque<Request>,
+    /// The room that they take, in short events.
+    weight: usize,
     receipts: Receipts,
     /// The last handle is gone.
     abandoned: bool,
@@ -100,7 +105,7 @@ impl Requests {
                 if let Some(reason) = &state.ended {
                     return Err(reason.clone());
                 }
-                if state.waiting.len() < REQUESTS {
+                if state.weight < REQUESTS * SHORT_IN_ONE {
                     return Ok(state);
                 }
             }
@@ -110,6 +115,10 @@ impl Requests {
 
     fn enter(&self, mut state: MutexGuard<'_, State>, request: Request) {
         let first = state.waiting.is_empty();
+        state.weight += match &request {
+            Request::Publish(Outgoing { event, .. }) if event.as_bytes().len() <= SHORT_BYTES => 1,
+            _ => SHORT_IN_ONE,
+        };
         state.waiting.push_back(request);
         drop(state);
         if first {
@@ -125,6 +134,7 @@ impl Requests {
                 let mut state = self.lock();
                 if !state.waiting.is_empty() {
                     std::mem::swap(&mut state.waiting, taken);
+                    state.weight = 0;
                     drop(state);
                     for request in taken.iter() {
                         if let Request::Command { command, .. } = request {
@@ -227,14 +237,14 @@ mod tests {
     #[test]
     fn a_full_queue_makes_wait_until_it_is_taken() {
         let requests = Requests::default();
-        for _ in 0..REQUESTS {
+        for _ in 0..REQUESTS * SHORT_IN_ONE {
             requests.publish(Purpose::default(), event()).now_or_never().expect("room").unwrap();
         }
         let mut one_more = std::pin::pin!(requests.publish(Purpose::default(), event()));
         assert!(one_more.as_mut().now_or_never().is_none());
         let mut taken = VecDeque::new();
         assert_eq!(requests.take(&mut taken).now_or_never(), Some(true));
-        assert_eq!(taken.len(), REQUESTS);
+        assert_eq!(taken.len(), REQUESTS * SHORT_IN_ONE);
         assert!(one_more.now_or_never().is_some());
         taken.clear();
         requests.abandon();
@@ -248,7 +258,7 @@ mod tests {
         let requests = Requests::default();
         let ticket = requests.publish(Purpose::default(), event()).now_or_never().unwrap().unwrap();
         let mut waiting = None;
-        for _ in 0..REQUESTS {
+        for _ in 0..REQUESTS * SHORT_IN_ONE {
             let mut publish = Box::pin(requests.publish(Purpose::default(), event()));
             if publish.as_mut().now_or_never().is_none() {
                 waiting = Some(publish);

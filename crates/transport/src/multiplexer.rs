@@ -27,8 +27,7 @@ const STREAMS: usize = 512;
 /// fast over a long way may have in all besides. So much can be on its way ahead of control over a slow link, too.
 const WINDOW: usize = 256 << 10;
 const MORE: usize = 16 << 20;
-/// A piece of a stream, with its head, is one message of noise, of which libp2p makes no longer ones. TLS makes four records of it,
-/// the last of 15,359 bytes, which go out together: to fill that one, too, would save TLS nothing, and cost noise a message more.
+/// A piece of a stream, with its head, is one message of noise, of which libp2p makes no longer ones.
 const PIECE: usize = 65_535 - 1_024 - 12;
 /// How long the last words of a connection may take to go out. Whoever is there may have gone without a word.
 const CLOSING: Duration = Duration::from_secs(5);

@@ -135,7 +135,15 @@ impl Kind {
     ];
 
     fn from_byte(byte: u8) -> Option<Kind> {
-        Kind::ALL.into_iter().find(|kind| *kind as u8 == byte)
+        static BY_BYTE: [Option<Kind>; 256] = {
+            let (mut kinds, mut place) = ([None; 256], 0);
+            while place < Kind::ALL.len() {
+                kinds[Kind::ALL[place] as usize] = Some(Kind::ALL[place]);
+                place += 1;
+            }
+            kinds
+        };
+        BY_BYTE[usize::from(byte)]
     }
 
     /// Where such frames may stand.
@@ -304,7 +312,9 @@ impl FrameReader {
         let length = u32::from_le_bytes(*prefix) as usize;
         let Some(content_length) = length.checked_sub(1) else { return Err(WireError::EmptyFrame) };
         let Some(&byte) = self.buffer.get(4) else { return Ok(None) };
-        let kind = Kind::from_byte(byte).ok_or(WireError::UnknownKind { kind: byte, traffic: self.traffic })?;
+        let Some(kind) = Kind::from_byte(byte) else {
+            return Err(WireError::UnknownKind { kind: byte, traffic: self.traffic });
+        };
         if !kind.places().contains(&self.traffic) {
             return Err(WireError::Misplaced { kind, traffic: self.traffic });
         }

@@ -42,9 +42,10 @@ impl Names {
             let length = reader.count("bytes of a name", MAX_NAME_BYTES)?;
             size += varint_size(length as u64) + length;
             check_names(size)?;
-            let name = reader.bytes(length, "name")?;
-            let name = std::str::from_utf8(&name).map_err(|_| reader.malformed("a name is not UTF-8"))?;
+            let name =
+                std::str::from_utf8(&reader.peek()[..length]).map_err(|_| reader.malformed("a name is not UTF-8"))?;
             names.push(name.into());
+            reader.skip(length, "name")?;
         }
         let names: Arc<[Arc<str>]> = names.into();
         if let Some(bytes) = start.get(..size) {

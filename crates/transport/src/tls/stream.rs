@@ -14,6 +14,10 @@ use std::task::{Context, Poll, ready};
 /// The most that TLS encrypts in one record, and how much longer a record is.
 const RECORD: usize = 16 << 10;
 const OVERHEAD: usize = 5 + 1 + 16;
+/// So many bytes of a long write go with what waits. Large blocks of memory begin with a page, and rustls copies a record to five bytes
+/// behind the beginning of one. AMD's Zen 3 copies twenty times slower where the target lies 1 to 31 bytes further into its page than
+/// the source: that is a tenth of all the work of forwarding.
+const HEAD: usize = 128;
 /// What is read at a time when much comes, with a record that has come in part.
 pub(super) const ROOM: usize = 5 * (RECORD + OVERHEAD);
 
@@ -174,26 +178,19 @@ impl Records {
         Ok(())
     }
 
-    /// Takes in what is to be written: full records are encrypted, the rest waits.
-    fn write(&mut self, mut bytes: &[u8]) -> Result<(), rustls::Error> {
-        if !self.plain.is_empty() || bytes.len() < RECORD {
-            if self.plain.capacity() == 0 && bytes.len() >= LITTLE {
-                self.plain.reserve_exact(RECORD);
-            }
-            let count = bytes.len().min(RECORD - self.plain.len());
-            self.plain.extend_from_slice(&bytes[..count]);
-            if self.plain.len() < RECORD {
-                return Ok(());
-            }
+    /// Takes in what is to be written. What is little waits for more. Anything else is encrypted from where it stands, in records of its
+    /// own: so the other side decrypts a frame of the multiplexer right to its place, too.
+    fn write(&mut self, bytes: &[u8]) -> Result<(), rustls::Error> {
+        let (head, rest) = bytes.split_at(if bytes.len() < LITTLE { bytes.len() } else { HEAD });
+        if self.plain.len() + head.len() >= RECORD {
             self.encrypt_rest()?;
-            bytes = &bytes[count..];
         }
-        let (records, rest) = bytes.split_at(bytes.len() / RECORD * RECORD);
-        if !records.is_empty() {
-            self.encrypt(records)?;
+        self.plain.extend_from_slice(head);
+        if rest.is_empty() {
+            return Ok(());
         }
-        self.plain.extend_from_slice(rest);
-        Ok(())
+        self.encrypt_rest()?;
+        self.encrypt(rest)
     }
 
     fn encrypt_rest(&mut self) -> Result<(), rustls::Error> {
@@ -473,7 +470,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Stream<S> {
         ready!(put_off(&mut this.is_fresh, waiting, context));
         this.records.encrypt_rest().map_err(invalid)?;
         ready!(this.poll_drain(context))?;
-        if !std::mem::take(&mut this.goes_much) {
+        // The multiplexer flushes whenever it is asked anything: a flush of nothing does not say that little goes.
+        if !std::mem::take(&mut this.goes_much) && waiting > 0 {
             this.records.plain = Vec::new();
             this.records.outgoing.release();
         }
