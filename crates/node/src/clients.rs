@@ -1,24 +1,27 @@
 //! A client's connection: the hello, its requests one way, answers and deliveries the other.
 
 use crate::access::{Door, Whose};
+use crate::batches::{BATCH_BYTES, BATCHES, BatchLength};
 use crate::clock::unix_milliseconds;
 use crate::context::Shared;
 use crate::event_loop::{ClientRequest, ControlInput, Traffic};
 use crate::frames::{Frames, FramesError, write};
 use crate::handshake::send_last;
+use crate::long_filters::LONG;
 use crate::outbox::{Batch, Outbox};
+use crate::questions;
 use bytes::Bytes;
 use bytes::BytesMut;
 use enroute_broker::{ClientId, Purpose, RequestId};
 use enroute_filter::Event;
-use enroute_session::{ClientStatus, NodeStatus, SignsOfLife, Silence, SlowSubscriber};
+use enroute_session::{ClientStatus, SignsOfLife, Silence, SlowSubscriber};
 use enroute_wire::{
-    CLIENT_VERSIONS, ClientFrame, ClientHello, Frame, Goodbye, HelloRefused, Kind, MAX_STATUS, RefusalCode,
-    ServerFrame, ServerHello, ShortText, keeps_alive,
+    CLIENT_VERSIONS, ClientFrame, ClientHello, Frame, Goodbye, HelloRefused, Kind, RefusalCode, ServerFrame,
+    ServerHello, ShortText, keeps_alive,
 };
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, WriteHalf};
 use tokio::sync::Semaphore;
 use tracing::Instrument;
@@ -27,25 +30,17 @@ use tracing::Instrument;
 const STEP: Duration = Duration::from_secs(5);
 /// Requests of one client that may be unanswered.
 const MAX_REQUESTS: usize = 8_192;
-/// Batches of one client that may wait for the event loop, and what is in a batch: so many requests, or with the last so many
-/// bytes.
-const BATCHES: usize = 2;
-const BATCH_REQUESTS: usize = 128;
-const BATCH_BYTES: usize = 128 << 10;
+/// So many of these the reader takes at a time.
+const AT_A_TIME: usize = 128;
 /// By how much longer a command takes the core than an event of as many bytes.
 const COMMAND_WEIGHT: usize = 8;
-/// Bytes of a status that a frame has room for, its number besides.
-const STATUS_BYTES: usize = MAX_STATUS - 64;
-/// After an answer nobody is given another for so many times as long as it took: it takes the event loop, too.
-const STATUS_PAUSE: u32 = 19;
-/// But never for longer: an answer takes long, too, where the event loop has other work.
-const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 
 /// What the event loop holds of a client.
 pub(crate) struct ClientEntry {
     pub(crate) id: ClientId,
     pub(crate) outbox: Outbox,
     pub(crate) peer_id: String,
+    pub(crate) batch_length: BatchLength,
     software: String,
     /// One permit: a status is far longer than the request for it.
     status: Arc<Semaphore>,
@@ -61,7 +56,7 @@ impl Window<'_> {
     /// Takes one, which is given back when the answer is written; waits for it if need be.
     async fn take(&mut self) -> Result<(), End> {
         if self.at_hand == 0 {
-            let many = self.open.available_permits().clamp(1, BATCH_REQUESTS);
+            let many = self.open.available_permits().clamp(1, AT_A_TIME);
             self.open.acquire_many(many as u32).await.map_err(|_| End::Gone("over".into()))?.forget();
             self.at_hand = many;
         }
@@ -84,7 +79,14 @@ enum End {
 
 impl ClientEntry {
     pub(crate) fn new(id: ClientId, outbox: Outbox, peer_id: String, software: String) -> ClientEntry {
-        ClientEntry { id, outbox, peer_id, software, status: Arc::new(Semaphore::new(1)) }
+        ClientEntry {
+            id,
+            outbox,
+            peer_id,
+            batch_length: BatchLength::default(),
+            software,
+            status: Arc::new(Semaphore::new(1)),
+        }
     }
 
     pub(crate) fn status(&self) -> ClientStatus {
@@ -278,16 +280,22 @@ async fn read<R: AsyncRead + Unpin>(
             Ok(None) => return End::Gone("it has closed its stream".into()),
             Err(error) => return failed(error),
         };
-        let mut batch = Vec::new();
+        let (mut batch, most) = (Vec::new(), door.pace.batch(entry.batch_length.get()));
         let (mut bytes, mut end) = (0, None);
         while let Some(frame) = next.take() {
+            if frame.kind == Kind::Request && frame.size() > LONG {
+                if let Some(end) = hand_over(context, entry, &permits, std::mem::take(&mut batch)).await {
+                    return end;
+                }
+                context.long_filters.turn(frame.size()).await;
+            }
             bytes += frame.size() * if frame.kind == Kind::Request { COMMAND_WEIGHT } else { 1 };
             match take_in(context, entry, &mut door, frame, &mut window).await {
                 Ok(request) => batch.extend(request),
                 Err(reason) => end = Some(reason),
             }
             // A full window opens only when what is in the batch is answered.
-            let has_room = batch.len() < door.pace.batch(BATCH_REQUESTS) && bytes < BATCH_BYTES;
+            let has_room = batch.len() < most && bytes < BATCH_BYTES;
             if end.is_none() && has_room && window.is_open() {
                 match frames.next_ready() {
                     Ok(frame) => next = frame,
@@ -387,40 +395,8 @@ async fn say(
 ) -> Result<Option<ClientRequest>, End> {
     // A client that asks and does not read has one answer waiting here, not one for each request.
     let one = Arc::clone(&entry.status).acquire_owned().await.map_err(|_| End::Gone("over".into()))?;
-    let (context, entry) = (Arc::clone(context), Arc::clone(entry));
-    context.clone().spawn(async move {
-        let _turn = context.asking.lock().await;
-        let begun = Instant::now();
-        let json = match event {
-            Some(event) => serde_json::to_string(&context.trace(event).await.unwrap_or_default()).unwrap_or_default(),
-            None => {
-                let status = context.status().await.unwrap_or_default();
-                // With thousands of clients this takes some 10 ms, for which nobody else should have to wait.
-                let writing = tokio::task::spawn_blocking(move || status_json(status, STATUS_BYTES));
-                writing.await.unwrap_or_default()
-            }
-        };
-        entry.outbox.answer_holding(ServerFrame::Status { request, json }, one);
-        tokio::time::sleep((begun.elapsed() * STATUS_PAUSE).min(LONGEST_PAUSE)).await; // sleep: so that questions take a twentieth of the time at most
-    });
+    context.spawn(questions::answer(Arc::clone(context), Arc::clone(entry), request, event, one));
     Ok(None)
-}
-
-/// The status in at most so many bytes: of what a large network or a crowd of clients makes too long, the latter halves are
-/// left out until it fits, and `left_out` says how many entries that were.
-fn status_json(mut status: NodeStatus, most: usize) -> String {
-    loop {
-        let json = serde_json::to_string(&status).unwrap_or_else(|error| format!("{{\"error\":\"{error}\"}}"));
-        let (brokers, clients) = (status.broker.brokers.len(), status.clients.len());
-        if json.len() <= most || brokers + clients == 0 {
-            return json;
-        }
-        // The reachable come first: what is known of the others matters least.
-        status.broker.brokers.sort_by_key(|broker| !broker.reachable);
-        status.broker.brokers.truncate(brokers / 2);
-        status.clients.truncate(clients / 2);
-        status.left_out += (brokers - brokers / 2 + clients - clients / 2) as u64;
-    }
 }
 
 /// Sends what waits for the client until it has been told to go; the error says why it ends before.
@@ -461,25 +437,4 @@ async fn write_batch<S: AsyncWrite>(writer: &mut WriteHalf<S>, batch: &Batch) ->
         writer.write_all(&batch.answers).await?;
     }
     write(writer, &batch.deliveries).await
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_status_that_is_too_long_says_what_is_left_out() {
-        let mut status = NodeStatus::default();
-        status.broker.brokers.resize_with(1_000, Default::default);
-        status.broker.brokers[999].reachable = true;
-        status.clients.resize_with(3, ClientStatus::default);
-        let whole = status_json(status.clone(), usize::MAX);
-        assert_eq!(serde_json::from_str::<NodeStatus>(&whole).unwrap(), status);
-        let part = status_json(status.clone(), whole.len() / 3);
-        assert!(part.len() <= whole.len() / 3, "{} of {}", part.len(), whole.len());
-        let part: NodeStatus = serde_json::from_str(&part).unwrap();
-        assert_eq!((part.broker.brokers.len(), part.clients.len(), part.left_out), (250, 0, 753));
-        assert!(part.broker.brokers[0].reachable, "the reachable are kept");
-        assert!(status_json(status, 1).len() < 2_000, "what is not a list stays");
-    }
 }

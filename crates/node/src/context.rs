@@ -5,6 +5,7 @@ use crate::admission::Admission;
 use crate::clock::unix_milliseconds;
 use crate::event_loop::{ControlInput, Traffic};
 use crate::files::Room;
+use crate::long_filters::LongFilters;
 use crate::mesh::Bounds;
 use crate::signatures::Vouched;
 use crate::swarm::{DialStatus, SwarmCommand};
@@ -87,6 +88,7 @@ pub(crate) struct Context {
     pub(crate) clients: AtomicUsize,
     /// Held by the client whose question about the status is being answered.
     pub(crate) asking: tokio::sync::Mutex<()>,
+    pub(crate) long_filters: LongFilters,
     /// Bytes that wait for all clients, about.
     pub(crate) waiting: Arc<AtomicUsize>,
     /// Links to core brokers at present.
@@ -207,6 +209,7 @@ impl Context {
             addresses: Mutex::default(),
             clients: AtomicUsize::new(0),
             asking: tokio::sync::Mutex::default(),
+            long_filters: LongFilters::default(),
             waiting: Arc::default(),
             core_links: AtomicUsize::new(0),
             refused: Refusals::default(),
@@ -395,6 +398,10 @@ impl Context {
             let old = clients.iter().take_while(|entry| entry.id <= newest);
             status.clients.extend(old.map(|entry| entry.status()));
             behind = clients.get(TOGETHER - 1).map_or(newest, |last| last.id);
+            // This task and the core wake each other, and would keep their thread from looking at sockets.
+            if behind < newest {
+                tokio::time::sleep(Duration::from_millis(1)).await; // sleep: leaves the thread to events
+            }
         }
         let (sender, answer) = oneshot::channel();
         self.swarm.send(SwarmCommand::Status(sender)).await.ok()?;

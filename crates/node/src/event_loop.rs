@@ -122,6 +122,7 @@ impl EventLoop {
     /// Runs until the node is stopped and all links and clients have ended.
     pub(crate) async fn run(mut self, mut control: mpsc::Receiver<ControlInput>, mut traffic: mpsc::Receiver<Traffic>) {
         let stopping = self.context.stopping.clone();
+        let mut gave_way = Instant::now();
         loop {
             let wake = self.wake_at();
             tokio::select! {
@@ -139,6 +140,13 @@ impl EventLoop {
                 }
             }
             self.release_held();
+            // The writers that were woken may wait for this thread, and so may the look at sockets.
+            if control.is_empty() && traffic.is_empty() {
+                gave_way = Instant::now();
+            } else if gave_way.elapsed() >= BATCH_TIME {
+                tokio::task::yield_now().await;
+                gave_way = Instant::now();
+            }
         }
         while let Ok(item) = traffic.try_recv() {
             self.on_traffic_after_control(item, &mut control);
@@ -213,6 +221,7 @@ impl EventLoop {
             ControlInput::PeersTried => self.handle(Input::PeersTried),
             // Whoever has stopped waiting does not mind.
             ControlInput::Status(answer) => drop(answer.send(self.status())),
+            ControlInput::FilterCount(answer) => _ = answer.send(self.broker.filter_count()),
             ControlInput::Clients { behind, most, answer } => {
                 let next = self.clients.range((Bound::Excluded(behind), Bound::Unbounded)).take(most);
                 let _ = answer.send(next.map(|(_, entry)| Arc::clone(entry)).collect());
@@ -261,16 +270,22 @@ impl EventLoop {
     fn on_traffic(&mut self, item: Traffic) {
         match item {
             Traffic::Events { link, frames, permit } => {
-                self.handle_batch(frames.into_iter().map(|frame| Input::Event { link, frame }));
+                self.context.long_filters.note_events();
+                let (length, took) = self.handle_batch(frames.into_iter().map(|frame| Input::Event { link, frame }));
+                self.links.get(&link).into_iter().for_each(|link| link.batch_length.learn(length, took));
                 self.give_back(permit);
             }
             Traffic::Requests { client, requests, permit } => {
-                self.handle_batch(requests.into_iter().map(|request| match request {
+                if requests.iter().any(|request| matches!(request, ClientRequest::Publish { .. })) {
+                    self.context.long_filters.note_events();
+                }
+                let (length, took) = self.handle_batch(requests.into_iter().map(|request| match request {
                     ClientRequest::Command { request, command } => Input::Command { client, request, command },
                     ClientRequest::Publish { request, purpose, event } => {
                         Input::PublishAs { client, request, purpose, event }
                     }
                 }));
+                self.clients.get(&client).into_iter().for_each(|entry| entry.batch_length.learn(length, took));
                 self.give_back(permit);
             }
             Traffic::LinkEnded(link) => self.on_link_ended(link),
@@ -348,14 +363,17 @@ impl EventLoop {
         self.tell_joined();
     }
 
-    /// Inputs that have come together.
-    fn handle_batch(&mut self, inputs: impl ExactSizeIterator<Item = Input>) {
-        if self.threads < 2 || !self.broker.may_look_ahead(inputs.len()) {
-            return self.handle_all(inputs);
+    /// Inputs that have come together. Says how many they were, and how long they took.
+    fn handle_batch(&mut self, inputs: impl ExactSizeIterator<Item = Input>) -> (usize, Duration) {
+        let (length, begun) = (inputs.len(), Instant::now());
+        if self.threads > 1 && self.broker.may_look_ahead(length) {
+            let inputs: Vec<Input> = inputs.collect();
+            self.broker.look_ahead(&inputs, self.threads);
+            self.handle_all(inputs.into_iter());
+        } else {
+            self.handle_all(inputs);
         }
-        let inputs: Vec<Input> = inputs.collect();
-        self.broker.look_ahead(&inputs, self.threads);
-        self.handle_all(inputs.into_iter());
+        (length, begun.elapsed())
     }
 
     /// To the core in the same moment, and what follows to each writer in one piece.
@@ -615,6 +633,7 @@ impl EventLoop {
             | ControlInput::PutOut(_)
             | ControlInput::PeersTried
             | ControlInput::Status(_)
+            | ControlInput::FilterCount(_)
             | ControlInput::Clients { .. }
             | ControlInput::Trace { .. }
             | ControlInput::Interested { .. }

@@ -2,6 +2,7 @@
 
 use crate::access::Gate;
 use crate::backlog::Queued;
+use crate::batches::{BATCH_BYTES, BATCHES, BatchLength};
 use crate::context::{Shared, called};
 use crate::control_queue::ControlQueue;
 use crate::event_loop::{ControlInput, Traffic};
@@ -32,11 +33,6 @@ const DRAIN: Duration = Duration::from_secs(2);
 const PROVEN: Duration = Duration::from_secs(5);
 /// Signs of life that may fail to come.
 const MISSED: u32 = 3;
-/// Batches of one direction of a link that may wait for the event loop.
-const BATCHES: usize = 2;
-/// What is handed to the event loop at a time: so many events, or with the last so many bytes.
-const BATCH_EVENTS: usize = 128;
-const BATCH_BYTES: u64 = 128 << 10;
 /// Control that may take long.
 const MUCH_CONTROL: usize = 8 << 10;
 
@@ -50,6 +46,7 @@ pub(crate) struct Link {
     signs: Duration,
     control: ControlQueue,
     pub(crate) events: EventQueue,
+    pub(crate) batch_length: BatchLength,
     /// Of a link to a leaf broker: what may pass.
     gate: Option<Gate>,
     counts: Counts,
@@ -202,6 +199,7 @@ pub(crate) async fn run(context: Shared, established: Established, target: Optio
         events: EventQueue::new(version, config.full_link, config.link_queue_events, config.link_queue_bytes),
         gate,
         counts: Counts::default(),
+        batch_length: BatchLength::default(),
         heard: [control.reads(), data.reads()],
     });
     let span = tracing::info_span!("link", id = link.id.0, neighbour = link.neighbour_name());
@@ -427,7 +425,8 @@ async fn read_events<R: AsyncRead + Unpin>(context: Shared, link: Arc<Link>, mut
             Ok(None) => return End::EventsEnded,
             Err(error) => return failed(error),
         };
-        let mut batch = Vec::with_capacity(BATCH_EVENTS);
+        let most = link.batch_length.get();
+        let mut batch = Vec::with_capacity(most);
         let (mut bytes, mut end) = (0, None);
         while let Some(frame) = next.take() {
             bytes += frame.size() as u64;
@@ -436,7 +435,7 @@ async fn read_events<R: AsyncRead + Unpin>(context: Shared, link: Arc<Link>, mut
                 Ok(DataFrame::Hello(_)) => end = Some(End::Broken("a second data hello".into())),
                 Err(error) => end = Some(End::Unreadable(error)),
             }
-            if batch.len() < BATCH_EVENTS && bytes < BATCH_BYTES && end.is_none() {
+            if batch.len() < most && bytes < BATCH_BYTES as u64 && end.is_none() {
                 match frames.next_ready() {
                     Ok(frame) => next = frame,
                     Err(error) => end = Some(failed(error)),

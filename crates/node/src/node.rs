@@ -69,6 +69,14 @@ impl Node {
         self.context.status().await.ok_or(NodeError::Stopped)
     }
 
+    /// How many filters of clients and of other brokers an event is matched against; `None` if the node has stopped. Takes far less
+    /// time than the status.
+    pub async fn filter_count(&self) -> Option<u64> {
+        let (sender, answer) = oneshot::channel();
+        self.context.control.send(ControlInput::FilterCount(sender)).await.ok()?;
+        answer.await.ok()
+    }
+
     /// What the broker counts, as plain numbers by name; see [`NodeStatus::metrics`].
     ///
     /// # Errors

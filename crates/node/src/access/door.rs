@@ -186,7 +186,7 @@ impl Door {
         if has != wanted {
             self.tell_judged(&name, Ok(has.clone()), false);
         }
-        self.placed.put(name, kind, wanted, has.clone());
+        self.placed.put(&name, kind, wanted, has.clone());
         Ok(with_filter(command, has))
     }
 

@@ -13,7 +13,7 @@ pub(super) enum Kind {
     Durable,
 }
 
-/// One of them. Both filters are mostly the same, and share their parts. There may be a million, each mostly the only one of its name.
+/// One of them. Both filters are mostly the same, and share their parts.
 #[derive(Clone, Debug)]
 pub(super) struct One {
     pub(super) kind: Kind,
@@ -23,53 +23,83 @@ pub(super) struct One {
     pub(super) has: Filter,
 }
 
+/// Those of one name. There may be a million names, and nearly all stand for the first kind.
+#[derive(Debug)]
+enum Named {
+    /// A plain one that has what it wanted.
+    Plain(Filter),
+    Others(Box<[One]>),
+}
+
 /// All of one client, by their names.
 #[derive(Debug, Default)]
-pub(super) struct Placed(BTreeMap<Arc<str>, Vec<One>>);
+pub(super) struct Placed {
+    named: BTreeMap<Arc<str>, Named>,
+    count: usize,
+}
+
+impl Named {
+    fn to_vec(&self) -> Vec<One> {
+        match self {
+            Named::Plain(filter) => vec![One { kind: Kind::Plain, wanted: filter.clone(), has: filter.clone() }],
+            Named::Others(all) => all.to_vec(),
+        }
+    }
+}
 
 impl Placed {
-    pub(super) fn put(&mut self, name: Arc<str>, kind: Kind, wanted: Filter, has: Filter) {
-        let all = self.0.entry(name).or_default();
-        all.retain(|one| one.kind != kind);
-        all.reserve_exact(1);
-        all.push(One { kind, wanted, has });
-        all.sort_by_key(|one| one.kind);
+    pub(super) fn put(&mut self, name: &Arc<str>, kind: Kind, wanted: Filter, has: Filter) {
+        self.change(name, |all| {
+            all.retain(|one| one.kind != kind);
+            all.push(One { kind, wanted, has });
+            all.sort_by_key(|one| one.kind);
+        });
     }
 
     /// The plain one of a name has another filter.
-    pub(super) fn narrow(&mut self, name: &str, filter: &Filter) {
-        let all = self.0.get_mut(name).into_iter().flatten();
-        all.filter(|one| one.kind == Kind::Plain).for_each(|one| one.has = filter.clone());
+    pub(super) fn narrow(&mut self, name: &Arc<str>, filter: &Filter) {
+        self.change(name, |all| {
+            all.iter_mut().filter(|one| one.kind == Kind::Plain).for_each(|one| one.has = filter.clone())
+        });
     }
 
     /// The core ends the first of a name.
-    pub(super) fn remove(&mut self, name: &str) {
-        if let Some(all) = self.0.get_mut(name) {
-            all.remove(0);
-            if all.is_empty() {
-                self.0.remove(name);
-            }
-        }
+    pub(super) fn remove(&mut self, name: &Arc<str>) {
+        self.change(name, |all| drop(all.drain(..all.len().min(1))));
     }
 
-    pub(super) fn remove_all(&mut self, name: &str) {
-        self.0.remove(name);
+    pub(super) fn remove_all(&mut self, name: &Arc<str>) {
+        self.change(name, Vec::clear);
+    }
+
+    fn change(&mut self, name: &Arc<str>, change: impl FnOnce(&mut Vec<One>)) {
+        let mut all = self.of(name);
+        self.count -= all.len();
+        change(&mut all);
+        self.count += all.len();
+        match &all[..] {
+            [] => self.named.remove(name),
+            [One { kind: Kind::Plain, wanted, has }] if wanted == has => {
+                self.named.insert(name.clone(), Named::Plain(has.clone()))
+            }
+            _ => self.named.insert(name.clone(), Named::Others(all.into())),
+        };
     }
 
     pub(super) fn has(&self, name: &str, kind: Kind) -> bool {
-        self.0.get(name).is_some_and(|all| all.iter().any(|one| one.kind == kind))
+        self.of(name).iter().any(|one| one.kind == kind)
     }
 
     pub(super) fn count(&self) -> usize {
-        self.0.values().map(Vec::len).sum()
+        self.count
     }
 
     pub(super) fn names(&self) -> Vec<Arc<str>> {
-        self.0.keys().cloned().collect()
+        self.named.keys().cloned().collect()
     }
 
     /// Those of a name.
     pub(super) fn of(&self, name: &str) -> Vec<One> {
-        self.0.get(name).cloned().unwrap_or_default()
+        self.named.get(name).map_or_else(Vec::new, Named::to_vec)
     }
 }

@@ -42,6 +42,8 @@ pub(crate) enum ControlInput {
     PeersTried,
     /// The status but for the clients' part, which takes long where there are many.
     Status(oneshot::Sender<NodeStatus>),
+    /// How many filters an event is matched against.
+    FilterCount(oneshot::Sender<u64>),
     /// The next clients, so many at most, behind one.
     Clients {
         behind: ClientId,

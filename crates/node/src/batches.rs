@@ -1,0 +1,49 @@
+//! How much a link or a client hands to the core at a time.
+//!
+//! Long batches save wake-ups, system calls and receipts. But everybody else waits while one is handled. So batches are as long as
+//! the core handles in a moment, by what the last one of their source took.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+/// Batches of one source that may wait for the core.
+pub(crate) const BATCHES: usize = 2;
+/// A batch ends with the frame with which it has so many bytes.
+pub(crate) const BATCH_BYTES: usize = 128 << 10;
+/// Events or requests of a full batch: at least so many as are worth matching by several threads.
+const LEAST: usize = 16;
+const MOST: usize = 512;
+/// How long a batch should take.
+const MOMENT: Duration = Duration::from_millis(2);
+
+/// How many events or requests a batch of one source may have.
+#[derive(Default)]
+pub(crate) struct BatchLength(AtomicUsize);
+
+impl BatchLength {
+    pub(crate) fn get(&self) -> usize {
+        self.0.load(Ordering::Relaxed).clamp(LEAST, MOST)
+    }
+
+    /// The core has handled a batch. A short one says little.
+    pub(crate) fn learn(&self, length: usize, took: Duration) {
+        if length >= LEAST || took > MOMENT {
+            self.0.store((length as f64 * MOMENT.div_duration_f64(took)) as usize, Ordering::Relaxed);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn batches_are_long_while_events_take_little_time() {
+        let length = BatchLength::default();
+        assert_eq!(length.get(), LEAST);
+        for (events, microseconds, next) in [(128, 0, MOST), (1, 50, MOST), (512, 4_000, 256), (20, 9_000, LEAST)] {
+            length.learn(events, Duration::from_micros(microseconds));
+            assert_eq!(length.get(), next);
+        }
+    }
+}

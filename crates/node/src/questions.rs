@@ -1,0 +1,106 @@
+//! Answers to clients that ask how the broker is, or where an event would go. They give way to events.
+
+use crate::clients::ClientEntry;
+use crate::context::Shared;
+use enroute_broker::RequestId;
+use enroute_filter::Event;
+use enroute_session::NodeStatus;
+use enroute_wire::{MAX_STATUS, ServerFrame};
+use std::io;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::sync::OwnedSemaphorePermit;
+
+/// Bytes of a status that a frame has room for, its number besides.
+const STATUS_BYTES: usize = MAX_STATUS - 64;
+/// After an answer nobody is given another for so many times as long as it took: it takes the event loop, too.
+const STATUS_PAUSE: u32 = 19;
+/// But never for longer: an answer takes long, too, where the event loop has other work.
+const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+/// Bytes of a status that are written without a pause, and about how many a client takes of them.
+const PIECE: usize = 32 << 10;
+const OF_CLIENT: usize = 256;
+
+/// Says how the broker is; or where an event would go, if there is one. `one` is given back when the answer has left.
+pub(crate) async fn answer(
+    context: Shared,
+    entry: Arc<ClientEntry>,
+    request: RequestId,
+    event: Option<Event>,
+    one: OwnedSemaphorePermit,
+) {
+    let _turn = context.asking.lock().await;
+    let begun = Instant::now();
+    let json = match event {
+        Some(event) => serde_json::to_string(&context.trace(event).await.unwrap_or_default()).unwrap_or_default(),
+        None => {
+            let status = context.status().await.unwrap_or_default();
+            // With thousands of clients this takes some 10 ms, for which nobody else should have to wait.
+            let writing = tokio::task::spawn_blocking(move || status_json(status, STATUS_BYTES));
+            writing.await.unwrap_or_default()
+        }
+    };
+    entry.outbox.answer_holding(ServerFrame::Status { request, json }, one);
+    tokio::time::sleep((begun.elapsed() * STATUS_PAUSE).min(LONGEST_PAUSE)).await; // sleep: so that questions take a twentieth of the time at most
+}
+
+/// The status in at most so many bytes: of what a large network or a crowd of clients makes too long, the latter halves are
+/// left out until it fits, and `left_out` says how many entries that were.
+fn status_json(mut status: NodeStatus, most: usize) -> String {
+    loop {
+        let json = write_gently(&status).unwrap_or_else(|error| format!("{{\"error\":\"{error}\"}}"));
+        let (brokers, clients) = (status.broker.brokers.len(), status.clients.len());
+        if json.len() <= most || brokers + clients == 0 {
+            return json;
+        }
+        // The reachable come first: what is known of the others matters least.
+        status.broker.brokers.sort_by_key(|broker| !broker.reachable);
+        status.broker.brokers.truncate(brokers / 2);
+        status.clients.truncate(clients / 2);
+        status.left_out += (brokers - brokers / 2 + clients - clients / 2) as u64;
+    }
+}
+
+/// In pieces: a thread that computes for 10 ms keeps a processor from those that forward events.
+fn write_gently(status: &NodeStatus) -> io::Result<String> {
+    let mut text = Gentle(Vec::with_capacity(PIECE + OF_CLIENT * status.clients.len()));
+    serde_json::to_writer(&mut text, status)?;
+    String::from_utf8(text.0).map_err(io::Error::other)
+}
+
+struct Gentle(Vec<u8>);
+
+impl io::Write for Gentle {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if self.0.len() % PIECE + bytes.len() >= PIECE {
+            std::thread::sleep(Duration::from_micros(500)); // sleep: leaves the processor to events
+        }
+        self.0.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use enroute_session::ClientStatus;
+
+    #[test]
+    fn a_status_that_is_too_long_says_what_is_left_out() {
+        let mut status = NodeStatus::default();
+        status.broker.brokers.resize_with(1_000, Default::default);
+        status.broker.brokers[999].reachable = true;
+        status.clients.resize_with(3, ClientStatus::default);
+        let whole = status_json(status.clone(), usize::MAX);
+        assert_eq!(serde_json::from_str::<NodeStatus>(&whole).unwrap(), status);
+        let part = status_json(status.clone(), whole.len() / 3);
+        assert!(part.len() <= whole.len() / 3, "{} of {}", part.len(), whole.len());
+        let part: NodeStatus = serde_json::from_str(&part).unwrap();
+        assert_eq!((part.broker.brokers.len(), part.clients.len(), part.left_out), (250, 0, 753));
+        assert!(part.broker.brokers[0].reachable, "the reachable are kept");
+        assert!(status_json(status, 1).len() < 2_000, "what is not a list stays");
+    }
+}
