@@ -1,10 +1,13 @@
 #!/usr/bin/env bash
-# Builds the edge example for this machine, and prints its size and the memory it holds while it idles below a broker (Linux).
+# Builds the edge example for this machine, and prints its size, and its memory and wake-ups while it idles below a broker (Linux).
+# ENROUTE names the program of that broker, if it is built already.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 target=${CARGO_TARGET_DIR:-target}
-cargo build --locked --quiet --profile edge --no-default-features -p enroute-examples --bin edge
-cargo build --locked --quiet -p enroute-cli
+# Without tables for unwinding, and with equal functions joined, which takes the linker lld: Rust's own on x86-64 Linux.
+cargo rustc --locked --quiet --profile edge --no-default-features --features no-log -p enroute-examples --bin edge -- \
+    -C link-arg=-Wl,--icf=all,--no-eh-frame-hdr,-z,pack-relative-relocs,-T,examples/edge.ld
+[ -n "${ENROUTE:-}" ] || cargo build --locked --quiet -p enroute-cli
 edge=$target/edge/edge
 printf 'size, stripped:     %s bytes\n' "$(stat --format %s "$edge")"
 
@@ -20,14 +23,18 @@ line() {
     echo "$1: nothing with '$2'" >&2
     exit 1
 }
-"$target/debug/enroute" run --listen /ip4/127.0.0.1/tcp/0 > "$said/broker" 2> /dev/null &
+"${ENROUTE:-$target/debug/enroute}" run --listen /ip4/127.0.0.1/tcp/0 > "$said/broker" 2> /dev/null &
 pids+=($!)
 address=$(line "$said/broker" '^listening ' | cut -d ' ' -f 2)
 "$edge" "$address" > "$said/edge" &
 pids+=($!)
 line "$said/edge" '^nobody wants to know' > /dev/null
 # A while, in which it only renews its lease and shows signs of life.
-sleep "${IDLE_SECONDS:-20}"
+seconds=${IDLE_SECONDS:-60}
+woken() { awk '$1 == "voluntary_ctxt_switches:" {sum += $2} END {print sum}' "/proc/${pids[1]}"/task/*/status; }
+before=$(woken)
+sleep "$seconds"
+printf 'wake-ups a minute:  %s\n' $((($(woken) - before) * 60 / seconds))
 memory() { awk -v what="$1:" '$1 == what {print $2}' "/proc/${pids[1]}/status"; }
 printf 'memory when idle:   %s KiB resident, %s KiB of them its own, %s KiB at most so far\n' \
     "$(memory VmRSS)" "$(memory RssAnon)" "$(memory VmHWM)"

@@ -12,6 +12,7 @@ mod filter_text;
 mod input;
 mod lines;
 mod logging;
+mod memory;
 mod output;
 mod runtime;
 mod table;

@@ -27,6 +27,7 @@
 mod formula;
 
 use crate::pattern::{Like, Pattern};
+use crate::pool::Shared;
 use crate::set::{BoolSet, Interval, Intervals, Line, NumberSet, StringSet, StringTerm, TimeSet, prefix_interval};
 use crate::{Conjunction, Constraint, Filter, Limit, Number, Test, Timestamp, ValueRef, ValueSet, names};
 
@@ -69,7 +70,7 @@ impl Filter {
     /// The canonical form as bytes, versioned; equal filters give equal bytes.
     pub fn to_bytes(&self) -> Vec<u8> {
         let version = version_for(self.conjunctions());
-        let mut writer = Writer(vec![version]);
+        let mut writer = Writer::new(version);
         writer.list(self.conjunctions(), |writer, conjunction| writer.conjunction(conjunction, version));
         writer.0
     }
@@ -94,7 +95,7 @@ impl Conjunction {
     /// The canonical form as bytes, versioned; equal conjunctions give equal bytes.
     pub fn to_bytes(&self) -> Vec<u8> {
         let version = version_for(std::slice::from_ref(self));
-        let mut writer = Writer(vec![version]);
+        let mut writer = Writer::new(version);
         writer.conjunction(self, version);
         writer.0
     }
@@ -120,6 +121,13 @@ fn version_for(conjunctions: &[Conjunction]) -> u8 {
 struct Writer(Vec<u8>);
 
 impl Writer {
+    fn new(version: u8) -> Writer {
+        // Room for most filters.
+        let mut bytes = Vec::with_capacity(128);
+        bytes.push(version);
+        Writer(bytes)
+    }
+
     fn varint(&mut self, mut value: u64) {
         while value >= 0x80 {
             self.0.push(value as u8 | 0x80);
@@ -319,7 +327,7 @@ impl<'a> Reader<'a> {
         if attribute.len() > Limit::AttributeName.default_maximum() {
             return Err(DecodeError("an attribute's name is too long"));
         }
-        Ok(Constraint::new(names::shared(attribute), self.test()?))
+        Ok(Constraint(Shared::pooled(names::shared(attribute), self.test()?)))
     }
 
     fn test(&mut self) -> Result<Test, DecodeError> {

@@ -29,18 +29,18 @@ impl Conjunction {
     /// Patterns on one attribute may multiply. Where the constraints come from somebody else, use
     /// [`Filter::and`](crate::Filter::and), which bounds that.
     pub fn new(constraints: impl IntoIterator<Item = Constraint>) -> Option<Conjunction> {
-        let mut tests: BTreeMap<Arc<str>, Test> = BTreeMap::new();
+        let mut constraints: Vec<Constraint> = constraints.into_iter().collect();
+        constraints.sort_by(|a, b| a.attribute().cmp(b.attribute()));
+        let mut distinct: Vec<Constraint> = Vec::with_capacity(constraints.len());
         for constraint in constraints {
-            let both = match tests.get(constraint.attribute()) {
-                Some(test) => test.intersection(constraint.test())?,
+            let both = match distinct.pop_if(|last| last.attribute() == constraint.attribute()) {
+                Some(last) => Constraint::new(last.attribute().clone(), last.test().intersection(constraint.test())?),
                 None if constraint.test().is_never() => return None,
-                None => constraint.test().clone(),
+                None => constraint,
             };
-            tests.insert(constraint.attribute().clone(), both);
+            distinct.push(both);
         }
-        Some(Conjunction::from_sorted(
-            tests.into_iter().map(|(attribute, test)| Constraint::new(attribute, test)).collect(),
-        ))
+        Some(Conjunction::from_sorted(distinct))
     }
 
     /// From satisfiable constraints on distinct attributes, sorted by attribute.
@@ -63,6 +63,7 @@ impl Conjunction {
     }
 
     /// The tests of formulas, sorted by formula.
+    #[inline]
     pub fn formulas(&self) -> &[FormulaTest] {
         self.formulas.as_deref().map_or(&[], Vec::as_slice)
     }
@@ -86,6 +87,7 @@ impl Conjunction {
     }
 
     /// The constraints, sorted by attribute.
+    #[inline]
     pub fn constraints(&self) -> &[Constraint] {
         &self.constraints
     }

@@ -1,15 +1,27 @@
 //! What a filter says of one attribute.
 
 use crate::pattern::{Pattern, PatternError};
+use crate::pool::Shared;
 use crate::set::{StringSet, prefix_interval};
 use crate::{Comparison, ValueRef, ValueSet};
+use std::fmt;
+use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
-/// What a conjunction says of one attribute.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct Constraint {
-    attribute: Arc<str>,
-    test: Test,
+/// What a conjunction says of one attribute. Cloning is cheap.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Constraint(pub(crate) Shared);
+
+impl Hash for Constraint {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        (self.attribute(), self.test()).hash(state);
+    }
+}
+
+impl fmt::Debug for Constraint {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Constraint").field("attribute", self.attribute()).field("test", self.test()).finish()
+    }
 }
 
 /// The values an attribute may take.
@@ -26,7 +38,7 @@ pub enum Test {
 impl Constraint {
     /// Says `test` of `attribute`.
     pub fn new(attribute: impl Into<Arc<str>>, test: Test) -> Constraint {
-        Constraint { attribute: attribute.into(), test }
+        Constraint(Shared::new(attribute.into(), test))
     }
 
     /// `attribute comparison operand`, as in `delay >= 60`; see [`ValueSet::compare`].
@@ -39,18 +51,20 @@ impl Constraint {
     }
 
     /// The attribute.
+    #[inline]
     pub fn attribute(&self) -> &Arc<str> {
-        &self.attribute
+        &self.0.attribute
     }
 
     /// The values it may take.
+    #[inline]
     pub fn test(&self) -> &Test {
-        &self.test
+        &self.0.test
     }
 
     /// Whether the attribute's value, `None` if it is absent, passes.
     pub fn matches(&self, value: Option<ValueRef<'_>>) -> bool {
-        self.test.matches(value)
+        self.test().matches(value)
     }
 }
 

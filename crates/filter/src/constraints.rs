@@ -24,13 +24,16 @@ impl Default for Constraints {
 
 impl From<Vec<Constraint>> for Constraints {
     fn from(constraints: Vec<Constraint>) -> Constraints {
-        Constraints(ThinArc::from_header_and_iter(HASHER.hash_one(&constraints), constraints.into_iter()))
+        let mut hasher = HASHER.build_hasher();
+        constraints.iter().for_each(|constraint| hasher.write_u32(constraint.0.hash));
+        Constraints(ThinArc::from_header_and_iter(hasher.finish(), constraints.into_iter()))
     }
 }
 
 impl Deref for Constraints {
     type Target = [Constraint];
 
+    #[inline]
     fn deref(&self) -> &[Constraint] {
         &self.0.slice
     }

@@ -21,6 +21,7 @@ mod limits;
 mod names;
 mod number;
 mod pattern;
+mod pool;
 #[cfg(test)]
 mod samples;
 mod serialize;

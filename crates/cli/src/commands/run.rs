@@ -54,6 +54,7 @@ pub(crate) struct Options {
 pub(crate) fn run(options: Options) -> Result<(), Failure> {
     let file = options.config.clone();
     let Configuration { node: config, settings, gateway, access, .. } = configuration(options)?;
+    crate::memory::give_back_aside();
     multi_thread(async {
         let mut interrupts = Interrupts::new()?;
         let mut builder = Node::builder().config(config).settings(settings);
@@ -62,6 +63,8 @@ pub(crate) fn run(options: Options) -> Result<(), Failure> {
         }
         let node = builder.start().await;
         let node = Arc::new(node.map_err(|error| Failure::new("the broker does not start").because(&error))?);
+        #[cfg(target_os = "linux")]
+        tokio::spawn(crate::memory::put_off_huge_pages(Arc::clone(&node)));
         let gateway = gateway.start(&node).await?;
         announce(&node, gateway.announcements());
         let stopped = tokio::select! {

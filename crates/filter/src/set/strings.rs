@@ -29,7 +29,7 @@ impl Line for Box<str> {
         Box::from("")
     }
     fn successor(&self) -> Option<Box<str>> {
-        Some(format!("{self}\0").into())
+        Some([self, "\0"].concat().into())
     }
     fn is_followed_by(&self, next: Option<&Box<str>>) -> bool {
         next.and_then(|next| next.strip_prefix(&**self)) == Some("\0")

@@ -1,0 +1,56 @@
+//! How a broker takes memory and gives it back, so that no event waits for either. See docs/decisions/0012-mimalloc.md.
+
+#![allow(unsafe_code, reason = "two functions of the allocator, which take numbers")]
+
+use libmimalloc_sys::{mi_collect, mi_option_set, mi_option_t};
+use std::time::Duration;
+
+/// How often free memory is given back.
+const EVERY: Duration = Duration::from_secs(15);
+/// `mi_option_purge_delay` of mimalloc.h, which the crate does not name: after how many milliseconds any thread gives memory back.
+const PURGE_DELAY: mi_option_t = 15;
+
+/// Gives free memory back by a thread of its own. Left to itself, mimalloc does that in whichever thread frees something next.
+///
+/// To be called before the broker's threads start. Whoever sets the delay in the environment keeps mimalloc's own way.
+pub(crate) fn give_back_aside() {
+    if std::env::var_os("MIMALLOC_PURGE_DELAY").is_some() {
+        return;
+    }
+    // SAFETY: this stores a number in mimalloc's table of options. The only other thread waits for lines of the log.
+    unsafe { mi_option_set(PURGE_DELAY, 60_000) };
+    // Without the thread, memory goes back after that delay.
+    let _ = std::thread::Builder::new().name("memory".into()).spawn(|| {
+        loop {
+            std::thread::sleep(EVERY); // sleep: memory that is used again meanwhile need not go back
+            // SAFETY: any thread may call this at any time; it touches only memory that nobody uses.
+            unsafe { mi_collect(true) };
+        }
+    });
+}
+
+/// Keeps the process from huge pages until its broker has so many filters that they pay.
+#[cfg(target_os = "linux")]
+pub(crate) async fn put_off_huge_pages(node: std::sync::Arc<enroute_node::Node>) {
+    use rustix::thread::{disable_transparent_huge_pages, transparent_huge_pages_are_disabled};
+    const MANY: u64 = 20_000;
+    // Whoever has forbidden them has done so for good.
+    if transparent_huge_pages_are_disabled() != Ok(false) || disable_transparent_huge_pages(true).is_err() {
+        return;
+    }
+    while node.filter_count().await.is_some_and(|filters| filters < MANY) {
+        tokio::time::sleep(Duration::from_secs(1)).await; // sleep: until the next look
+    }
+    let _ = disable_transparent_huge_pages(false);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_option_is_the_one_with_a_default_of_a_second() {
+        // SAFETY: this reads a number from mimalloc's table of options.
+        assert_eq!(unsafe { libmimalloc_sys::mi_option_get(PURGE_DELAY) }, 1_000);
+    }
+}
