@@ -30,6 +30,7 @@ pub mod paper;
 pub mod placing;
 pub mod random;
 pub mod report;
+pub mod restart;
 pub mod siege;
 pub mod steps;
 pub mod threads;

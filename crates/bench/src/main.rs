@@ -15,6 +15,7 @@ use enroute_bench::measure::{Plan, measure};
 use enroute_bench::merging;
 use enroute_bench::paper::Part;
 use enroute_bench::placing;
+use enroute_bench::restart;
 use enroute_bench::siege;
 use enroute_bench::steps;
 use enroute_bench::threads;
@@ -60,6 +61,8 @@ enum Command {
     Siege(siege::Options),
     /// Measure what it takes a broker's core to place many subscriptions
     Place(placing::Options),
+    /// Measure a broker at which one client places many subscriptions, and which is started again
+    Restart(restart::Options),
     /// Measure how long a broker's core is busy at a time, with the largest filters and events
     Steps,
     /// One process of such a measurement
@@ -269,6 +272,10 @@ fn main() -> ExitCode {
         Command::Formulas(options) => {
             println!("{}", Circumstances::now());
             formulas::run(&options)
+        }
+        Command::Restart(options) => {
+            println!("{}", Circumstances::now());
+            restart::run(&options)
         }
         Command::Place(options) => {
             println!("{}", Circumstances::now());

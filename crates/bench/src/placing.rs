@@ -3,7 +3,7 @@
 //! What counts is the processor time of the thread, and the bytes in use.
 
 use crate::allocation::live_bytes;
-use crate::forward::input::foreign;
+use crate::forward::input::of_others;
 use crate::steps::{Core, Steps, meet};
 use crate::workload::Workload;
 use enroute_broker::{ClientId, Input};
@@ -27,10 +27,7 @@ pub struct Options {
 pub fn run(options: &Options) -> Result<(), String> {
     let count = options.subscriptions as usize;
     let input = options.workload.map(|workload| workload.open(1));
-    let filters: Box<dyn Iterator<Item = Filter>> = match &input {
-        Some(input) => Box::new(input.subscriptions().take(count)),
-        None => Box::new(foreign(count)),
-    };
+    let filters = of_others(input.as_ref(), count);
     let (mut core, mut placed) = (Core::new(), Steps::default());
     let before = live_bytes();
     for (number, filter) in filters.enumerate() {

@@ -142,7 +142,7 @@ impl Core {
 
     /// Whether there is still a subscription.
     pub(crate) fn has_subscriptions(&mut self) -> bool {
-        self.broker.status().forest_nodes > 0
+        self.broker.brief_status().forest_nodes > 0
     }
 
     /// Goes on to when the broker wants to be woken.

@@ -1,11 +1,13 @@
 //! The command line of this benchmark.
 
 use crate::allocation;
+use crate::forward::input::{Events, of_others};
 use crate::forward::network::System;
 use crate::forward::role::Role;
 use crate::forward::run::{Plan, measure_all};
 use crate::forward::{enroute, stream};
 use crate::machine::Circumstances;
+use crate::workload::Workload;
 use enroute_client::Mode;
 use std::path::PathBuf;
 
@@ -27,6 +29,9 @@ pub struct Options {
     /// How many subscriptions of others
     #[arg(long, value_delimiter = ',', default_value = "0,100000,1000000")]
     foreign: Vec<usize>,
+    /// Enroute publishes the events of this workload, and others have its subscriptions
+    #[arg(long, value_enum)]
+    workload: Option<Workload>,
     /// How many subscribers, each of which gets every event
     #[arg(long, value_delimiter = ',', default_value = "1,10,100", value_parser = positive)]
     subscribers: Vec<usize>,
@@ -67,6 +72,9 @@ pub struct RoleOptions {
     /// The role, as JSON
     #[arg(value_parser = |text: &str| serde_json::from_str::<Role>(text))]
     role: Role,
+    /// As for `forward`
+    #[arg(long, value_enum)]
+    workload: Option<Workload>,
 }
 
 /// Measures, and prints the table.
@@ -84,6 +92,7 @@ pub fn run(options: Options) -> Result<(), String> {
         rounds: options.rounds as usize,
         seconds: options.seconds.clamp(0.1, 60.0),
         peers: options.peers,
+        workload: options.workload,
     };
     let circumstances = Circumstances::now();
     let report = measure_all(&plan)?;
@@ -105,6 +114,7 @@ pub fn play(options: &RoleOptions) -> Result<(), String> {
     if !matches!(options.role, Role::Broker { .. }) {
         allocation::stop_counting();
     }
+    let input = options.workload.map(|workload| workload.open(1));
     let result = match &options.role {
         Role::Broker { system, port, upstream, .. } if system == System::Stream.name() => {
             stream::serve_relay(*port, upstream.as_deref())
@@ -119,11 +129,13 @@ pub fn play(options: &RoleOptions) -> Result<(), String> {
                 "enroute-durable" => Mode::Durable,
                 _ => Mode::BestEffort,
             };
-            enroute::publish(address, mode, *body)
+            enroute::publish(address, mode, input.as_ref().map_or_else(|| Events::new(*body), Events::of))
         }
         Role::Subscriber { system, address, .. } if system == System::Stream.name() => stream::subscribe(address),
         Role::Subscriber { address, connections, .. } => enroute::subscribe(address, *connections),
-        Role::Foreign { address, subscriptions } => enroute::subscribe_foreign(address, *subscriptions),
+        Role::Foreign { address, subscriptions } => {
+            enroute::subscribe_foreign(address, of_others(input.as_ref(), *subscriptions))
+        }
     };
     result.map_err(|error| error.to_string())
 }

@@ -1,14 +1,15 @@
 //! Enroute's roles.
 
 use crate::allocation;
-use crate::forward::input::{Events, foreign, moment_in, wanted};
+use crate::forward::input::{Events, moment_in, wanted};
 use crate::forward::role::{Command, Meter, Sender, answer, commands, serve_publisher, serve_subscriber, tell_ready};
 use enroute_client::{Builder, Client, Mode, SlowSubscriber};
+use enroute_filter::Filter;
 use enroute_node::{FullLink, Node, NodeConfig};
+use futures::StreamExt;
 use std::error::Error;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
 use tokio::runtime;
 
 type Failure = Box<dyn Error + Send + Sync>;
@@ -50,11 +51,11 @@ async fn start_broker(port: u16, upstream: Option<&str>, data_dir: Option<PathBu
 ///
 /// # Errors
 /// If it cannot connect.
-pub fn publish(address: &str, mode: Mode, body: usize) -> Result<(), Failure> {
+pub fn publish(address: &str, mode: Mode, events: Events) -> Result<(), Failure> {
     let runtime = runtime::Builder::new_current_thread().enable_all().build()?;
     let client = runtime.block_on(enroute_client::connect(address.parse()?))?;
     tell_ready("");
-    serve_publisher(&mut Publisher { runtime, client, mode, events: Events::new(body) });
+    serve_publisher(&mut Publisher { runtime, client, mode, events });
     Ok(())
 }
 
@@ -73,12 +74,6 @@ impl Sender for Publisher {
                 self.client.publish_as_nowait(self.mode, event).await.expect("the session lives");
             }
         });
-    }
-
-    /// The runtime's own timers know milliseconds only, and would send what is due in two at a time.
-    fn pass(&mut self, time: Duration) {
-        let slept = self.runtime.spawn_blocking(move || std::thread::sleep(time)); // sleep: paces the publisher
-        self.runtime.block_on(slept).expect("a sleep does not panic");
     }
 
     /// Every event has its receipt then.
@@ -128,25 +123,24 @@ async fn count(client: Client, meter: Arc<Meter>) {
 ///
 /// # Errors
 /// If it cannot connect or subscribe.
-pub fn subscribe_foreign(address: &str, subscriptions: usize) -> Result<(), Failure> {
+pub fn subscribe_foreign(address: &str, filters: impl Iterator<Item = Filter>) -> Result<(), Failure> {
     let runtime = runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {
         let client = enroute_client::connect(address.parse()?).await?;
-        let mut placing = tokio::task::JoinSet::new();
-        for (number, filter) in foreign(subscriptions).enumerate() {
-            if placing.len() == WINDOW {
-                placing.join_next().await.transpose()?.transpose()?;
-            }
-            let client = client.clone();
-            placing.spawn(async move { client.subscribe(&number.to_string(), filter).await });
-        }
-        while let Some(placed) = placing.join_next().await {
-            placed??;
-        }
+        place(&client, filters).await?;
         let reading = tokio::spawn(async move { while client.next().await.is_some() {} });
         tell_ready("");
         tokio::task::spawn_blocking(|| commands::<Command>().for_each(drop)).await?;
         reading.abort();
         Ok(())
     })
+}
+
+/// Places subscriptions, many at a time, and waits until all are in force.
+pub(crate) async fn place(client: &Client, filters: impl Iterator<Item = Filter>) -> Result<(), Failure> {
+    let subscribe =
+        |(number, filter): (usize, Filter)| async move { client.subscribe(&number.to_string(), filter).await };
+    let mut placing = futures::stream::iter(filters.enumerate()).map(subscribe).buffer_unordered(WINDOW);
+    while placing.next().await.transpose()?.is_some() {}
+    Ok(())
 }

@@ -2,6 +2,7 @@
 
 use crate::forward::role::STAMP;
 use crate::random::Random;
+use crate::workload::Input;
 use enroute_filter::{Event, Filter, Limits, Value};
 
 /// Symbols that events and foreign subscriptions speak of.
@@ -24,6 +25,13 @@ impl Events {
     pub fn new(body: usize) -> Events {
         let mut random = Random::new(1, 0);
         let events = (0..DIFFERENT).map(|index| event(&mut random, index, body)).collect();
+        Events { events, payload: Vec::new(), next: 0, limits: Limits::default() }
+    }
+
+    /// The events of a workload, marked so that the subscribers want them.
+    pub fn of(input: &Input) -> Events {
+        let marked = |event: Event| event.to_builder().attribute("venue", "X").payload(vec![0; STAMP]).build();
+        let events = input.events().take(DIFFERENT).map(|event| marked(event).expect("within the limits")).collect();
         Events { events, payload: Vec::new(), next: 0, limits: Limits::default() }
     }
 
@@ -71,6 +79,14 @@ fn event(random: &mut Random, index: usize, body: usize) -> Event {
 /// What the subscribers want: everything.
 pub fn wanted() -> Filter {
     "venue = 'X'".parse().expect("a filter")
+}
+
+/// The subscriptions of a workload, or else [`foreign`] ones.
+pub fn of_others(input: Option<&Input>, count: usize) -> Box<dyn Iterator<Item = Filter> + '_> {
+    match input {
+        Some(input) => Box::new(input.subscriptions().take(count)),
+        None => Box::new(foreign(count)),
+    }
 }
 
 /// Subscriptions as others may have them: a symbol, a narrow band of prices and a large volume. Hardly any event matches one.

@@ -2,6 +2,7 @@
 
 use crate::forward::process::Process;
 use crate::forward::role::{Arrived, Command, Role, Sent, with_trust};
+use crate::workload::Workload;
 use serde::Serialize;
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
@@ -166,12 +167,16 @@ pub struct Programs {
     pub own: PathBuf,
     /// The one for the peers.
     pub peers: PathBuf,
+    /// What this one is to draw events and the subscriptions of others from.
+    pub workload: Option<Workload>,
 }
 
 impl Programs {
     fn start(&self, name: &str, system: System, role: &Role) -> Result<Process, String> {
+        let mut arguments = vec!["forward-role"];
+        arguments.extend(self.workload.iter().flat_map(|workload| ["--workload", workload.name()]));
         match system.is_own() {
-            true => Process::start(name, &self.own, &["forward-role"], role),
+            true => Process::start(name, &self.own, &arguments, role),
             false => Process::start(name, &self.peers, &[], role),
         }
     }
@@ -248,7 +253,7 @@ impl Network {
     }
 }
 
-fn free_port() -> Result<u16, String> {
+pub(crate) fn free_port() -> Result<u16, String> {
     let listener = TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr());
     listener.map(|address| address.port()).map_err(|error| error.to_string())
 }

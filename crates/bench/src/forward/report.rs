@@ -27,6 +27,8 @@ pub struct Measured {
     pub lost: u64,
     /// Broker by broker, at the top rate; for Enroute only.
     pub allocations_per_event: Vec<f64>,
+    /// The median latency of an event that is alone on its way.
+    pub alone_microseconds: f64,
     /// Latency at shares of the top rate.
     pub loads: Vec<Load>,
     /// What each process took at the top rate, from publisher to subscriber.
@@ -81,9 +83,9 @@ impl Report {
         )?;
         writeln!(
             f,
-            "| system | events/s | MB/s | lost | us at 10 % (p50, p99, p99.9) | at 50 % | at 90 % | s CPU per million events, MB | allocations |"
+            "| system | events/s | MB/s | lost | us alone | at 10 % (p50, p99, p99.9) | at 50 % | at 90 % | s CPU per million events, MB | allocations |"
         )?;
-        writeln!(f, "| --- | ---: | ---: | ---: | ---: | ---: | ---: | --- | --- |")?;
+        writeln!(f, "| --- | ---: | ---: | ---: | ---: | ---: | ---: | ---: | --- | --- |")?;
         let systems: BTreeSet<System> =
             self.runs.iter().filter(|run| run.case == *case).map(|run| run.system).collect();
         for system in systems {
@@ -92,6 +94,7 @@ impl Report {
             write!(f, "| {:.0} ", median(runs.iter().map(|run| run.events_per_second)))?;
             write!(f, "| {:.0} ", median(runs.iter().map(|run| run.megabytes_per_second)))?;
             write!(f, "| {} ", runs.iter().map(|run| run.lost).max().unwrap_or(0))?;
+            write!(f, "| {:.0} ", median(runs.iter().map(|run| run.alone_microseconds)))?;
             for load in 0..runs[0].loads.len() {
                 let percentile =
                     |index: usize| median(runs.iter().map(|run| run.loads[load].latency_microseconds[index]));

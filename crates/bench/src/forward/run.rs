@@ -2,10 +2,14 @@
 
 use crate::forward::network::{Case, Network, Programs, System, find};
 use crate::forward::report::{Load, Measured, Report, Use};
+use crate::workload::Workload;
 use std::path::PathBuf;
 
 /// Shares of the top rate at which latency is measured.
 pub const LOADS: [f64; 3] = [0.1, 0.5, 0.9];
+
+/// Events a second at which each one is alone on a quiet network.
+const ALONE: f64 = 500.0;
 
 /// What is to be measured. Of each list the first entry is the base; the others are measured with all else at the base.
 #[derive(Clone, Debug)]
@@ -26,6 +30,8 @@ pub struct Plan {
     pub seconds: f64,
     /// The program for the peers.
     pub peers: PathBuf,
+    /// Whose events Enroute publishes, and whose subscriptions are those of others.
+    pub workload: Option<Workload>,
 }
 
 impl Plan {
@@ -56,7 +62,7 @@ impl Plan {
 /// If this program does not find itself.
 pub fn measure_all(plan: &Plan) -> Result<Report, String> {
     let own = std::env::current_exe().map_err(|error| format!("where this program stands is not known: {error}"))?;
-    let programs = Programs { own, peers: plan.peers.clone() };
+    let programs = Programs { own, peers: plan.peers.clone(), workload: plan.workload };
     let mut report = Report::default();
     for case in plan.cases() {
         let mut kept = None;
@@ -113,7 +119,9 @@ fn measure(network: &mut Network, system: System, case: &Case, seconds: f64) -> 
             latency_microseconds: arrived.latency_microseconds,
         });
     }
+    let (_, alone) = network.publish(seconds, Some(ALONE))?;
     Ok(Measured {
+        alone_microseconds: alone.latency_microseconds[0],
         system,
         case: *case,
         events_per_second,

@@ -9,6 +9,7 @@ mod crowd;
 mod links;
 mod strangers;
 
+use crate::forward::network::free_port;
 use crate::forward::process::Process;
 use crate::machine::Circumstances;
 use crate::workload::Workload;
@@ -17,7 +18,6 @@ use enroute_client::{Client, connect};
 use enroute_filter::Event;
 use futures::future::try_join_all;
 use std::error::Error;
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -33,7 +33,7 @@ const AT_A_TIME: usize = 50;
 /// What the broker may take, with everybody at its gates.
 const MOST_MEMORY: u64 = 1_000_000_000;
 
-/// By how much strangers may lengthen the delay that one event in a thousand exceeds, compared with as much other work.
+/// By how much strangers may lengthen the delay that one event in a thousand exceeds.
 const MOST_SLOWER: u32 = 2;
 
 /// How it is done.
@@ -124,8 +124,8 @@ fn judge(outcomes: &[Outcome]) -> Result<(), String> {
         return Err(format!("the broker took more than {} MB", MOST_MEMORY / 1_000_000));
     }
     let late: Vec<Duration> = outcomes.iter().map(|outcome| outcome.counts.delay(0.999)).collect();
-    if let [_, besieged, beside_work] = late[..]
-        && besieged > MOST_SLOWER * beside_work
+    if let [calm, besieged, _] = late[..]
+        && besieged > MOST_SLOWER * calm
     {
         return Err(format!("strangers made the slowest events more than {MOST_SLOWER} times as late"));
     }
@@ -133,7 +133,7 @@ fn judge(outcomes: &[Outcome]) -> Result<(), String> {
 }
 
 async fn once(options: &Options, company: Company) -> Result<Outcome, Failure> {
-    let broker = start_broker(&options.enroute)?;
+    let broker = start_broker(&options.enroute, free_port()?)?;
     let publisher = connect(broker.address.parse()?).await?;
     let idle = idle_clients(&broker.address, options.idle).await?;
     let memory = broker.resident_bytes();
@@ -159,6 +159,8 @@ const ARRIVED: &str = "the others have arrived";
 fn start_company(arguments: &[&str]) -> Result<Process, Failure> {
     let mut command = Command::new("nice");
     command.args(["-n", "19"]).arg(std::env::current_exe()?).arg("siege").args(arguments);
+    // The first touch of a huge page keeps a processor for milliseconds, however nice its process is.
+    command.env("MIMALLOC_ALLOW_THP", "0");
     Ok(Process::start_server("the company", &mut command, 0, ARRIVED)?)
 }
 
@@ -179,8 +181,7 @@ async fn besiege(address: &str) -> Result<(), Failure> {
     std::future::pending().await
 }
 
-fn start_broker(program: &Path) -> Result<Process, Failure> {
-    let port = TcpListener::bind("127.0.0.1:0")?.local_addr()?.port();
+pub(crate) fn start_broker(program: &Path, port: u16) -> Result<Process, Failure> {
     let address = format!("/ip4/127.0.0.1/tcp/{port}");
     let mut command = Command::new(program);
     command.args(["run", "--config", CONFIG, "--listen", &address]);

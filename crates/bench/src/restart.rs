@@ -1,0 +1,64 @@
+//! One client places very many subscriptions at a broker, which is killed and started again.
+//!
+//! The broker is the program `enroute`. Times are those of the clock on the wall, and the client has its filters ready.
+
+use crate::forward::enroute::place;
+use crate::forward::input::foreign;
+use crate::forward::network::free_port;
+use crate::siege::start_broker;
+use enroute_client::{Builder, connect};
+use enroute_filter::Filter;
+use std::error::Error;
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+/// What has not come back after this will not.
+const PATIENCE: Duration = Duration::from_secs(180);
+
+/// What to measure.
+#[derive(clap::Args)]
+pub struct Options {
+    /// The broker's program
+    #[arg(long, value_name = "FILE", default_value = "target/release/enroute")]
+    enroute: PathBuf,
+    /// How many subscriptions
+    #[arg(long, default_value_t = 1_000_000)]
+    subscriptions: usize,
+}
+
+/// Measures, and prints the table.
+///
+/// # Errors
+/// If the broker does not start, refuses a subscription, or does not get all of them again.
+pub fn run(options: &Options) -> Result<(), String> {
+    crate::allocation::stop_counting();
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    runtime.map_err(|error| error.to_string())?.block_on(measure(options)).map_err(|error| error.to_string())
+}
+
+async fn measure(options: &Options) -> Result<(), Box<dyn Error + Send + Sync>> {
+    let (port, count) = (free_port()?, options.subscriptions);
+    let filters: Vec<Filter> = foreign(count).collect();
+    let broker = start_broker(&options.enroute, port)?;
+    let client = Builder::new(broker.address.parse()?).reconnect(true).connect().await?;
+    let begun = Instant::now();
+    place(&client, filters.into_iter()).await?;
+    let (placing, megabytes) = (begun.elapsed(), broker.resident_bytes() / 1_000_000);
+
+    drop(broker);
+    let begun = Instant::now();
+    let broker = start_broker(&options.enroute, port)?;
+    let other = connect(broker.address.parse()?).await?;
+    let serves = begun.elapsed();
+    let mut looks = tokio::time::interval(Duration::from_millis(200));
+    while other.status().await?.broker.subscriptions < count as u64 {
+        if begun.elapsed() > PATIENCE {
+            return Err("the subscriptions have not all come back".into());
+        }
+        looks.tick().await;
+    }
+    println!("| subscriptions | to place all | the broker's memory | started again: serves others | has all again |");
+    println!("| ---: | ---: | ---: | ---: | ---: |");
+    println!("| {count} | {placing:.1?} | {megabytes} MB | {serves:.1?} | {:.1?} |", begun.elapsed());
+    Ok(())
+}
