@@ -184,7 +184,7 @@ pub(crate) async fn tell_notices(client: &Client) {
 /// The same, but ends when a subscription is refused that was in force. False if the session is over.
 pub(crate) async fn tell_notices_until_refused(client: &Client) -> bool {
     while let Some(notice) = client.next_notice().await {
-        tell(describe(&notice, client.broker()));
+        tell(describe(&notice, client));
         match &notice {
             Notice::Resubscribed { result: Err(ClientError::Refused(_)), .. } => return true,
             Notice::Resubscribed { name, .. } => tell_narrowed(client, name),
@@ -195,14 +195,18 @@ pub(crate) async fn tell_notices_until_refused(client: &Client) -> bool {
 }
 
 /// What has happened to the connection, in words.
-fn describe(notice: &Notice, own: BrokerId) -> String {
+fn describe(notice: &Notice, client: &Client) -> String {
+    let own = client.broker();
     let answer = |result: &Result<_, _>| match result {
         Ok(answer) => progress(answer, own),
         Err(error) => format!("refused: {error}"),
     };
     match notice {
         Notice::Disconnected { reason } => format!("{reason}; trying again"),
-        Notice::Reconnected { broker } => format!("connected again, to broker {broker}"),
+        Notice::Reconnected { broker } => match client.connection().borrow().broker_name().filter(|_| *broker == own) {
+            Some(name) => format!("connected again, to broker {name} ({broker})"),
+            None => format!("connected again, to broker {broker}"),
+        },
         Notice::Resubscribed { name, result } => format!("subscription {name} {}", answer(result)),
         Notice::Readvertised { name, result } => format!("advertisement {name} {}", answer(result)),
     }

@@ -59,6 +59,12 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin> Connection<S> {
         self.hello.broker
     }
 
+    /// A broker's name stands behind its software.
+    pub(crate) fn broker_name(&self) -> Option<String> {
+        let software = self.hello.software.to_string();
+        software.split_once(" on ").map(|(_, name)| name.to_owned()).filter(|name| !name.is_empty())
+    }
+
     /// Runs until the connection ends or the session is to be closed; what is unsent in `pending` is sent before anything else.
     /// The error says why; `Ok` if the session is over.
     pub(crate) async fn run(

@@ -8,6 +8,7 @@ use enroute_protocol::{BrokerId, Gap};
 pub struct ConnectionStatus {
     pub(crate) state: ConnectionState,
     pub(crate) broker: Option<BrokerId>,
+    pub(crate) broker_name: Option<String>,
     pub(crate) last_error: Option<ClientError>,
     pub(crate) interruptions: u64,
     pub(crate) lost: u64,
@@ -31,7 +32,17 @@ pub enum ConnectionState {
 impl ConnectionStatus {
     pub(crate) fn new(state: ConnectionState) -> ConnectionStatus {
         let (broker, last_error, last_gap) = (None, None, None);
-        ConnectionStatus { state, broker, last_error, interruptions: 0, lost: 0, unpublished: 0, gaps: 0, last_gap }
+        ConnectionStatus {
+            state,
+            broker,
+            broker_name: None,
+            last_error,
+            interruptions: 0,
+            lost: 0,
+            unpublished: 0,
+            gaps: 0,
+            last_gap,
+        }
     }
 
     /// Whether there is a connection, or will be one.
@@ -47,6 +58,11 @@ impl ConnectionStatus {
     /// The broker that the session is, or was last, connected to.
     pub fn broker(&self) -> Option<BrokerId> {
         self.broker
+    }
+
+    /// What people call that broker, if it has told a name.
+    pub fn broker_name(&self) -> Option<&str> {
+        self.broker_name.as_deref()
     }
 
     /// Why the last connection ended, or why there was none at the last try. It stays when there is a connection again.

@@ -213,9 +213,10 @@ pub(crate) struct Ends {
 }
 
 impl Ends {
-    fn connected_to(&self, broker: BrokerId) {
+    fn connected_to(&self, broker: BrokerId, name: Option<String>) {
         self.status.send_modify(|status| {
             status.state = ConnectionState::Connected;
+            status.broker_name = name;
             status.broker = Some(broker);
         });
     }
@@ -303,7 +304,7 @@ where
     /// A connection, over which the handles may be told of.
     pub(crate) async fn connect(&mut self) -> Result<Connection<S>, ClientError> {
         let connection = self.brokers.connect(&self.options).await?;
-        self.ends.connected_to(connection.broker());
+        self.ends.connected_to(connection.broker(), connection.broker_name());
         Ok(connection)
     }
 
@@ -380,7 +381,7 @@ where
             let error = tokio::select! {
                 result = attempt => match result {
                     Ok(connection) => {
-                        ends.connected_to(connection.broker());
+                        ends.connected_to(connection.broker(), connection.broker_name());
                         return Some(connection);
                     }
                     Err(error) => error,

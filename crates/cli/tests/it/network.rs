@@ -263,9 +263,9 @@ fn a_subscriber_outlives_its_broker() {
 
     broker.running.kill();
     subscriber.told("trying again");
-    let broker = Broker::start_at(&listen, &["--data-dir", &data]);
+    let broker = Broker::start_at(&listen, &["--data-dir", &data, "--name", "hub"]);
     assert_eq!(broker.id, id);
-    subscriber.told(&format!("connected again, to broker {id}"));
+    subscriber.told(&format!("connected again, to broker hub ({id})"));
     subscriber.told("subscription 1 in force at ");
     assert_eq!(run(&["pub", "--broker", &listen], "{\"a\":1,\"n\":2}").code, Some(0));
     assert_eq!(subscriber.line(), r#"{"a":1,"n":2}"#);
