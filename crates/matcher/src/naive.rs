@@ -86,10 +86,11 @@ impl NaiveScan {
 
 /// An estimate of what a filter owns: its fixed parts, and its operands as they travel.
 fn filter_heap(filter: &Filter) -> usize {
+    let constraint = size_of::<(enroute_filter::Constraint, std::sync::Arc<str>, enroute_filter::Test)>();
     let fixed: usize = filter
         .conjunctions()
         .iter()
-        .map(|conjunction| size_of_val(conjunction) + size_of_val(conjunction.constraints()))
+        .map(|conjunction| size_of_val(conjunction) + conjunction.constraints().len() * constraint)
         .sum();
     fixed + filter.to_bytes().len()
 }

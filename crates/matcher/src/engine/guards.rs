@@ -1,17 +1,17 @@
 //! The sparse case: few entries over many attributes, of which an event has few.
 //!
-//! To find an event's cells and look up its keys would take longer than all else. So such an entry has the paper's key attribute: it
+//! To find an event's cells and look up its keys would take longer than all else. So each entry also has the paper's key attribute: it
 //! stands with the slot that events have least often. Its *guards* are the next two. Its row is tested if an event has all three.
+//! Where that leaves more than a few rows, the event goes by its keys after all.
 
 use super::keys::Weighed;
 use super::reading::Reading;
+use super::rows::Predicate;
 
 /// With more entries in an engine, keys pay.
 const MOST_ENTRIES: usize = 4_096;
 /// The most entries of a slot.
 const MOST_OF_SLOT: usize = 32;
-/// An entry is guarded if at most this share of the events has its three slots.
-const SELDOM: f32 = 0.002;
 
 /// An entry, and two more slots in which each of its matches has a value.
 #[derive(Clone, Copy, Debug)]
@@ -32,50 +32,52 @@ impl Guards {
         self.count
     }
 
-    /// Takes in one of so many `entries` if it is sparse, and says with which slot. Of the first ones little is known: `is_new` says
-    /// whether they are the first to use a slot.
-    pub(super) fn insert(
-        &mut self,
-        row: u32,
-        weighed: &[Weighed],
-        entries: usize,
-        is_new: impl Fn(u32) -> bool,
-    ) -> Option<u32> {
+    /// Takes in one of so many `entries`, if there is room for it and it asks for any value.
+    pub(super) fn insert(&mut self, row: u32, weighed: &[Weighed], entries: usize) {
         if entries > MOST_ENTRIES {
-            return None;
-        }
-        let needed = weighed.iter().filter(|it| !it.is_absence() && it.predicate.slot != 0);
-        let mut needed: Vec<(f32, u32)> = needed.map(|it| (it.present, it.predicate.slot)).collect();
-        needed.sort_by(|a, b| a.0.total_cmp(&b.0));
-        let [(a, slot), (b, first), (c, second), ..] = needed[..] else { return None };
-        let is_full = self.by_slot.get(slot as usize).is_some_and(|others| others.len() >= MOST_OF_SLOT);
-        if is_full || (a * b * c > SELDOM && !is_new(slot)) {
-            return None;
-        }
-        self.by_slot.resize_with(self.by_slot.len().max(slot as usize + 1), Vec::new);
-        self.by_slot[slot as usize].push(Guarded { row, guards: [first, second] });
-        self.count += 1;
-        Some(slot)
-    }
-
-    pub(super) fn remove(&mut self, row: u32, slot: u32) {
-        self.by_slot[slot as usize].retain(|guarded| guarded.row != row);
-        self.count -= 1;
-        if self.count == 0 {
             *self = Guards::default();
+            return;
+        }
+        let mut needed: Vec<&Weighed> =
+            weighed.iter().filter(|it| !it.is_absence() && it.predicate.slot != 0).collect();
+        needed.sort_by(|a, b| a.present.total_cmp(&b.present));
+        // Slot 0 always has a value.
+        let [slot, first, second] = [0, 1, 2].map(|place| needed.get(place).map_or(0, |it| it.predicate.slot));
+        self.by_slot.resize_with(self.by_slot.len().max(slot as usize + 1), Vec::new);
+        let others = &mut self.by_slot[slot as usize];
+        if slot != 0 && others.len() < MOST_OF_SLOT {
+            others.push(Guarded { row, guards: [first, second] });
+            self.count += 1;
         }
     }
 
-    /// Appends the rows of which the event has all three slots.
+    /// Forgets the entry with these predicates, if it is here.
+    pub(super) fn remove(&mut self, row: u32, predicates: impl Iterator<Item = Predicate>) {
+        if self.count == 0 {
+            return;
+        }
+        for predicate in predicates {
+            if let Some(entries) = self.by_slot.get_mut(predicate.slot as usize) {
+                self.count -= entries.extract_if(.., |guarded| guarded.row == row).count();
+            }
+        }
+    }
+
+    /// Makes candidates of the rows of which the event has all three slots. No, and there are none, if those are more than `most`.
     #[inline(always)]
-    pub(super) fn candidates(&self, reading: &mut Reading) {
+    pub(super) fn find_few(&self, most: usize, reading: &mut Reading) -> bool {
         for entries in reading.present.iter().filter_map(|&slot| self.by_slot.get(slot as usize)) {
             for &Guarded { row, guards: [first, second] } in entries {
                 if (reading.keys[first as usize] != 0) & (reading.keys[second as usize] != 0) {
                     reading.candidates.push(row);
                 }
             }
+            if reading.candidates.len() > most {
+                reading.candidates.clear();
+                return false;
+            }
         }
+        true
     }
 
     pub(super) fn memory_usage(&self) -> usize {

@@ -19,9 +19,6 @@ pub(super) const UNKEYED: u64 = 2 << 32;
 /// The key of entries in the bitmaps of a parity.
 pub(super) const DENSE: u64 = 3 << 32;
 
-/// The key of entries among the [guarded](super::guards) ones of a slot, whose number is added.
-pub(super) const GUARDED: u64 = 6 << 32;
-
 /// Entries under one code of a slot.
 #[inline]
 pub(super) fn equality(slot: u32, code: u32) -> u64 {

@@ -22,7 +22,7 @@
 //!   row, and are tested many at a time ([`variants`]).
 //! - **The dense case.** An entry all of whose predicates are likely is not listed at all, but has its bits in bitmaps of
 //!   what fails ([`dense`]).
-//! - **The sparse case.** Among few entries, one whose attributes events seldom have together is found by these alone ([`guards`]).
+//! - **The sparse case.** An event that has the attributes of hardly any of few entries finds these without keys ([`guards`]).
 //! - **No rebuild.** Tables, arenas and lists grow piece by piece ([`table`], [`flat`], [`pages`]); removing moves the last entry of a list
 //!   into the gap. When lenses no longer fit what is seen, or the number of entries has grown by a factor of four, new lenses
 //!   are made and entries placed anew, a few with each insert ([`placement`]).
@@ -315,6 +315,7 @@ impl Enindex {
         let piece = self.piece(predicates(words));
         self.by_predicates.prefetch(spread(piece));
         self.lists.prefetch_place(words);
+        self.guards.remove(row, predicates(words));
         self.by_predicates.remove(spread(piece), |&(_, other)| other == row, |&(piece, _)| spread(piece));
         self.displace(row);
         let mut translator = Translator { slots: &mut self.slots, sets: &mut self.sets };
@@ -444,18 +445,23 @@ impl Enindex {
                 // Hashes differ from run to run, and what is found should not.
                 reading.candidates.sort_unstable();
             }
-            None => {
-                match self.guards.len() == self.row_count {
-                    true => reading.read_words(&self.slots),
-                    false => self.look_up(reading),
-                }
-                self.guards.candidates(reading);
-            }
+            None if self.find_by_guards(reading) => {}
+            None => self.look_up(reading),
         }
         counts.add_event(reading.candidates.len(), reading.ids.len() + reading.groups.len());
         if Observations::wants(counts.events) {
             self.observe(reading);
         }
+    }
+
+    /// Collects the rows that the event may match by the attributes that it has, if these are few. Says whether they are.
+    #[inline(always)]
+    fn find_by_guards(&self, reading: &mut Reading) -> bool {
+        if self.guards.len() < self.row_count {
+            return false;
+        }
+        reading.read_words(&self.slots);
+        self.guards.find_few(FEW_ROWS, reading)
     }
 
     /// Collects the rows that the event may match, by its keys.

@@ -5,7 +5,7 @@
 //! is placed anew at once, so all entries of a subscription that came after the generation began are of that generation. Until
 //! the last entry has been placed anew, events are seen through the lenses of both generations.
 
-use super::keys::{Choice, DENSE, GUARDED, UNKEYED, Weighed, equality_slot, view};
+use super::keys::{Choice, DENSE, UNKEYED, Weighed, equality_slot, view};
 use super::reading::Reading;
 use super::rows::{HEADER, Kind, PARITY, Predicate, VARIANTS, constant_words, predicates, set_key};
 use super::shapes::Shape;
@@ -82,6 +82,7 @@ impl Enindex {
         outline.iter().for_each(|outline| outline.write(&mut words));
         words.extend(constants.iter().flat_map(|constant| constant_words(*constant)));
         let row = self.rows.insert(words);
+        self.guards.insert(row, &weighed, self.row_count);
         self.post(row, &weighed);
         row
     }
@@ -113,12 +114,6 @@ impl Enindex {
     /// Chooses the key of a stored entry, and posts it there.
     fn post(&mut self, row: u32, weighed: &[Weighed]) {
         let parity = self.generations.parity();
-        let header = self.rows.header_mut(row);
-        header[5] = header[5] & !PARITY | if parity == 1 { PARITY } else { 0 };
-        let is_new = |slot| self.row_count < LEAST && self.slots[slot].users == 1;
-        if let Some(slot) = self.guards.insert(row, weighed, self.row_count, is_new) {
-            return set_key(header, GUARDED | u64::from(slot));
-        }
         let lens = |weighed: &Weighed| &self.slots[weighed.predicate.slot].lenses[parity as usize];
         let keys = weighed.iter().enumerate().filter_map(|(place, weighed)| {
             weighed.key(lens(weighed)).map(|(choice, probability)| (place, choice, probability))
@@ -143,7 +138,9 @@ impl Enindex {
         let share = self.popularity.share(hash_number(choice.key(), shape.hash().into()) as u32);
         let choice = if self.is_dense(weighed, key_probability, share) { Choice::Dense(parity) } else { choice };
         let key = choice.key();
-        set_key(self.rows.header_mut(row), key);
+        let header = self.rows.header_mut(row);
+        set_key(header, key);
+        header[5] = header[5] & !PARITY | if parity == 1 { PARITY } else { 0 };
         match choice {
             Choice::Unkeyed => self.unkeyed += 1,
             Choice::Equality(slot, _) => self.slots[slot].equalities += 1,
@@ -183,9 +180,6 @@ impl Enindex {
         if key >> 32 == DENSE >> 32 {
             let place = header[4] as usize;
             return self.dense[(key & 1) as usize].remove(place, &mut self.rows);
-        }
-        if key >> 32 == GUARDED >> 32 {
-            return self.guards.remove(row, key as u32);
         }
         if key == UNKEYED {
             self.unkeyed -= 1;

@@ -167,6 +167,7 @@ impl Reading {
             let (slot, text, hash) = self.words[place];
             self.set(slot, u64::from(slots.asked_word(slot, text, hash)) << 32);
         }
+        self.words.clear();
     }
 
     /// Fills in the cells of slots that have a value, from one of them on.

@@ -1,6 +1,6 @@
 //! Loops that the compiler turns into vector code, once for each instruction set; the best one is chosen while the program runs.
 //!
-//! Most variants are one source. For AVX2 and AVX-512 three are written out; tests hold each variant against a plain one. This is the only
+//! Most variants are one source. For AVX2 and AVX-512 three are written out; tests hold each variant against a plain one. This module is the only
 //! place with `unsafe`: a function compiled for an instruction set may be called only where the processor has it, and each call
 //! stands behind the question whether it does; inside of some, vectors are loaded from memory and stored there.
 

@@ -339,3 +339,18 @@ fn entries_on_shelves_are_found_as_by_a_scan() {
     }
     assert!(total > 5_000, "{total}");
 }
+
+/// Each filter names few attributes of a wide table, of which events have all.
+#[test]
+fn an_event_with_all_attributes_goes_by_its_keys() {
+    let (mut engine, mut scratch, mut found) = (Enindex::new(), Scratch::default(), Vec::new());
+    let names: Vec<String> = (0..100).map(|number| format!("c{number}")).collect();
+    for number in 0..500 {
+        let filter = filter([0, 7, 31].map(|step| equal(&names[(number + step) % 100], number as i64)));
+        engine.insert(SubscriptionId(number as u64), Owner(0), &filter);
+    }
+    assert_eq!(engine.guards.len(), 500);
+    engine.matches(&event(names.iter().map(|name| (&**name, 77))), &mut scratch, &mut found);
+    assert_eq!(found, [SubscriptionId(77)]);
+    assert!(scratch.counts.tested <= 1, "{}", scratch.counts.tested);
+}
