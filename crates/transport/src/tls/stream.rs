@@ -18,6 +18,8 @@ const OVERHEAD: usize = 5 + 1 + 16;
 /// behind the beginning of one. AMD's Zen 3 copies twenty times slower where the target lies 1 to 31 bytes further into its page than
 /// the source: that is a tenth of all the work of forwarding.
 const HEAD: usize = 128;
+/// After so many long flushes in a row the buffers are kept. One long event for thousands of clients leaves none behind.
+const FLOOD: u8 = 4;
 /// What is read at a time when much comes, with a record that has come in part.
 pub(super) const ROOM: usize = 5 * (RECORD + OVERHEAD);
 
@@ -316,7 +318,8 @@ pub struct Stream<S> {
     /// Whether there has been a write since the last flush.
     is_fresh: bool,
     comes_much: bool,
-    goes_much: bool,
+    /// How many flushes in a row have had much to write.
+    long_flushes: u8,
     is_closing: bool,
 }
 
@@ -333,7 +336,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Stream<S> {
             failed: None,
         };
         let mut stream =
-            Stream { stream, records, is_fresh: false, comes_much: false, goes_much: false, is_closing: false };
+            Stream { stream, records, is_fresh: false, comes_much: false, long_flushes: 0, is_closing: false };
         poll_fn(|context| stream.poll_handshake(context)).await?;
         Ok(stream)
     }
@@ -466,12 +469,13 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Stream<S> {
     fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         let waiting = this.records.waiting();
-        this.goes_much |= waiting >= LITTLE;
+        if this.is_fresh {
+            this.long_flushes = if waiting >= LITTLE { this.long_flushes.saturating_add(1) } else { 0 };
+        }
         ready!(put_off(&mut this.is_fresh, waiting, context));
         this.records.encrypt_rest().map_err(invalid)?;
         ready!(this.poll_drain(context))?;
-        // The multiplexer flushes whenever it is asked anything: a flush of nothing does not say that little goes.
-        if !std::mem::take(&mut this.goes_much) && waiting > 0 {
+        if this.long_flushes < FLOOD {
             this.records.plain = Vec::new();
             this.records.outgoing.release();
         }

@@ -327,7 +327,7 @@ async fn what_is_not_taken_is_bounded_and_an_idle_stream_holds_nothing() {
         }
     })
     .await;
-    assert!(written > 100_000, "{written}");
+    assert!(written >= 100_000, "{written}");
     // It is all there, and what the reader holds is bounded, too.
     let read = async {
         let mut count = 0;
