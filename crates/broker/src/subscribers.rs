@@ -246,7 +246,7 @@ mod tests {
             Receiver::Client(client, names) => clients.push((client.0, names.to_vec())),
             Receiver::Leaf(link) => leaves.push(link),
         });
-        let sorted = |client| Vec::from_iter(BTreeSet::from_iter((500 + client..2_400).step_by(2).map(name)));
+        let sorted = |client: u64| Vec::from_iter(BTreeSet::from_iter((500 + client..2_400).step_by(2).map(name)));
         assert_eq!(clients, [(0, sorted(0)), (1, sorted(1))]);
         assert_eq!(leaves, [LinkId(9)]);
     }

@@ -21,6 +21,8 @@ pub(crate) fn give_back_aside() {
     unsafe { mi_option_set(PURGE_DELAY, 60_000) };
     // Without the thread, memory goes back after that delay.
     let _ = std::thread::Builder::new().name("memory".into()).spawn(|| {
+        // mimalloc collects nothing for a thread that has never allocated.
+        drop(std::hint::black_box(Box::new(0_u8)));
         loop {
             std::thread::sleep(EVERY); // sleep: memory that is used again meanwhile need not go back
             // SAFETY: any thread may call this at any time; it touches only memory that nobody uses.

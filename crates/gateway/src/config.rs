@@ -71,7 +71,7 @@ pub struct User {
 
 impl GatewayConfig {
     /// Whether it is open to other machines without anybody having said so.
-    pub(crate) fn is_open(&self, address: SocketAddr) -> bool {
+    pub fn is_open(&self, address: SocketAddr) -> bool {
         !address.ip().to_canonical().is_loopback() && self.users.is_empty() && !self.anonymous
     }
 }

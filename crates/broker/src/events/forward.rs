@@ -11,6 +11,7 @@ use crate::groups::is_share;
 use crate::requests::is_about_request;
 use crate::storage::is_about_search;
 use crate::streams::{Stream, is_parcel};
+use crate::subscribers::ANY_TIME;
 use crate::timers::Timer;
 use crate::uplink::Uplink;
 use crate::{BrokerId, CloseReason, EventFrame, EventId, LinkId, Notice, Output, Time};
@@ -153,7 +154,7 @@ impl Broker {
     pub(crate) fn deliver_in_passing(&mut self, link: LinkId, id: EventId, stream: Stream, event: &Event) {
         if !self.events.duplicates.is_new(id, self.now, self.config.seen) {
         } else if stream == Stream::Durable {
-            self.deliver_late((id, Some(stream)), event, Some(link), Time(u64::MAX));
+            self.deliver_late((id, Some(stream)), event, Some(link), ANY_TIME);
             self.hand_to_replays(id, None, event);
         } else {
             self.deliver(id, event, Some(link));
@@ -164,7 +165,7 @@ impl Broker {
     pub(crate) fn on_durable_from_parent(&mut self, stream: Stream, id: EventId, event: Bytes) {
         let event = Event::from_bytes(event, &self.config.limits).ok();
         if let Some(event) = event.filter(|_| self.events.duplicates.is_new(id, self.now, self.config.seen)) {
-            let mut reached = self.deliver_late((id, Some(stream)), &event, None, Time(u64::MAX));
+            let mut reached = self.deliver_late((id, Some(stream)), &event, None, ANY_TIME);
             reached.durable = self.hand_to_replays(id, None, &event);
             self.count_arrival(reached);
         } else {

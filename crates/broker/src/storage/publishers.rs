@@ -4,7 +4,8 @@
 use super::{Then, What};
 use crate::broker::Broker;
 use crate::streams::{Stream, largest_event};
-use crate::{ClientId, EventId, Output, Position, Receipt, Refusal, Reply, RequestId, Time};
+use crate::subscribers::ANY_TIME;
+use crate::{ClientId, EventId, Output, Position, Receipt, Refusal, Reply, RequestId};
 use enroute_filter::Event;
 use std::sync::Arc;
 
@@ -72,7 +73,7 @@ impl Broker {
         names: &[Arc<str>],
     ) {
         let id = EventId { origin: self.identity.id, incarnation: at.incarnation, sequence: at.number };
-        let here = self.deliver_late((id, Some(Stream::Durable)), event, None, Time(u64::MAX));
+        let here = self.deliver_late((id, Some(Stream::Durable)), event, None, ANY_TIME);
         let beyond = self.publish_in_stream(Stream::Durable, id, event) + self.share_out(id, event).copies;
         self.hand_over(at, id, event, names);
         self.hand_to_replays(id, Some(Stream::Durable), event);

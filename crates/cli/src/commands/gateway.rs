@@ -54,8 +54,7 @@ impl Config {
         let warning = self.gateway.check_certificate();
         let warning = warning.map_err(|error| Failure::new("the gateway has no good certificate").because(&error))?;
         warning.iter().for_each(|warning| tell(format_args!("warning: {warning}")));
-        let is_meant = self.gateway.anonymous || !self.gateway.users.is_empty();
-        match self.listens().find(|(_, address)| !is_meant && !address.ip().to_canonical().is_loopback()) {
+        match self.listens().find(|(_, address)| self.gateway.is_open(*address)) {
             Some((name, address)) => Err(Failure::new(format!(
                 "other machines can reach `{name}` at {address}, and there are no users"
             ))

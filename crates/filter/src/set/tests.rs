@@ -188,6 +188,6 @@ proptest! {
 }
 
 #[test]
-fn a_constraint_takes_one_cache_line() {
-    assert_eq!(size_of::<crate::Constraint>(), 64);
+fn a_constraint_is_a_pointer_to_80_bytes_with_their_count() {
+    assert_eq!((size_of::<crate::Constraint>(), size_of::<crate::pool::Said>()), (8, 72));
 }
