@@ -69,7 +69,8 @@ pub(crate) struct Options {
     /// Every subscriber gets each event exactly once and in order, whatever links and brokers fail on the way
     #[arg(long)]
     reliable: bool,
-    /// As --reliable, also if the publisher's broker fails: each event counts as published when it is stored there
+    /// As --reliable, also if the publisher's broker fails: each event counts as published when it is stored there. Without --as,
+    /// the events that were under way when it failed may come twice
     #[arg(long, conflicts_with = "reliable")]
     durable: bool,
     /// Publish under this name: started again with the same input, go on behind the last event that the broker has. Stops at the first bad
