@@ -97,6 +97,7 @@ impl Event {
     ///
     /// # Errors
     /// [`EventError::Malformed`] and [`EventError::Limit`]. Linear in the table and the text, no allocation.
+    #[inline(always)]
     pub fn from_bytes(bytes: Bytes, limits: &Limits) -> Result<Event, EventError> {
         check(&bytes, limits)?;
         Ok(Event { bytes })
@@ -419,16 +420,26 @@ fn check(bytes: &[u8], limits: &Limits) -> Result<(), EventError> {
 
 /// Whether attributes are as the module's page says; `text` is how many of the bytes behind their table are theirs.
 fn check_table(table: &[u8], text: usize, rest: &[u8], limits: &Limits) -> Result<(), EventError> {
-    let malformed = |what| Err(EventError::Malformed(what));
     let text = &rest[..text];
-    let is_ascii = text.is_ascii();
-    if !is_ascii && std::str::from_utf8(text).is_err() {
-        return malformed("text is not UTF-8");
+    if text.is_ascii() {
+        return check_entries(table, text, rest, limits, |end| end <= text.len());
     }
-    let is_boundary = |end: usize| match text.get(end) {
-        // No byte but those that continue a character looks like this.
-        Some(byte) => is_ascii || byte & 0xC0 != 0x80,
-        None => end == text.len(),
+    let characters = std::str::from_utf8(text).map_err(|_| EventError::Malformed("text is not UTF-8"))?;
+    check_entries(table, text, rest, limits, |end| characters.is_char_boundary(end))
+}
+
+/// `is_boundary` says where in the text a name or a string may end.
+#[inline(always)]
+fn check_entries(
+    table: &[u8],
+    text: &[u8],
+    rest: &[u8],
+    limits: &Limits,
+    is_boundary: impl Fn(usize) -> bool,
+) -> Result<(), EventError> {
+    let malformed = |what| {
+        std::hint::cold_path();
+        Err(EventError::Malformed(what))
     };
     let mut end = 0;
     let (mut before, mut head_before): (&[u8], u64) = (&[], 0);
@@ -449,8 +460,11 @@ fn check_table(table: &[u8], text: usize, rest: &[u8], limits: &Limits) -> Resul
             return malformed("names are empty, unsorted or repeated");
         }
         (before, head_before) = (name, head);
+        if matches!(entry.class(), CLASS_INT | CLASS_FLOAT) {
+            continue;
+        }
         match (entry.class(), entry.word()) {
-            (CLASS_BOOL, 0 | 1) | (CLASS_INT | CLASS_FLOAT | CLASS_TIME, _) => {}
+            (CLASS_BOOL, 0 | 1) | (CLASS_TIME, _) => {}
             (CLASS_STRING, length) if length <= text.len() as u64 => {
                 end += length as usize;
                 if !is_boundary(end) {

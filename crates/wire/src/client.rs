@@ -628,6 +628,7 @@ pub fn encode_delivery(delivery: &Delivery, out: &mut BytesMut) -> Result<(), Wi
     put_frame(out, Kind::Delivery, |out| put_delivery(delivery, out))
 }
 
+#[inline(always)]
 fn put_delivery(delivery: &Delivery, out: &mut BytesMut) -> Result<(), WireError> {
     let kind = Kind::Delivery;
     put_event_id(out, delivery.id);

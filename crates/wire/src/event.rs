@@ -30,6 +30,8 @@ use smallvec::SmallVec;
 const VERSION: u8 = 1;
 const BEST_EFFORT: u8 = 0;
 const FLAG_SLOTS: u8 = 1;
+/// Version, mode and flags of all frames that are written here.
+pub(crate) const PLAIN: [u8; 3] = [VERSION, BEST_EFFORT, 0];
 
 /// Bytes of an event's id.
 pub(crate) const EVENT_ID: usize = 24;
@@ -98,10 +100,9 @@ pub fn encode_event_header(frame: &EventFrame, out: &mut BytesMut) -> Result<(),
     let content_length = header_size(frame) + frame.event.len();
     check_length(kind, content_length)?;
     out.reserve(PREFIX + content_length);
-    out.put_slice(&frame_length(content_length));
-    out.put_u8(kind as u8);
-    out.put_slice(&[VERSION, BEST_EFFORT, 0]);
-    out.put_u16_le(frame.hop_limit);
+    let ([a, b, c, d], [version, mode, flags]) = (frame_length(content_length), PLAIN);
+    let [low, high] = frame.hop_limit.to_le_bytes();
+    out.put_slice(&[a, b, c, d, kind as u8, version, mode, flags, low, high]);
     put_varint(out, frame.destinations.len() as u64);
     for difference in differences(&frame.destinations) {
         put_varint(out, difference);
@@ -123,8 +124,8 @@ fn header_size(frame: &EventFrame) -> usize {
 
 /// Each id less the one before; wraps if they are not ascending, which [`check_destinations`] rules out.
 fn differences(destinations: &[BrokerId]) -> impl Iterator<Item = u64> {
-    let before = std::iter::once(0).chain(destinations.iter().map(|id| id.0));
-    destinations.iter().zip(before).map(|(id, before)| id.0.wrapping_sub(before))
+    let mut before = 0;
+    destinations.iter().map(move |id| id.0.wrapping_sub(std::mem::replace(&mut before, id.0)))
 }
 
 fn check_destinations(destinations: &[BrokerId]) -> Result<(), WireError> {
@@ -186,10 +187,9 @@ fn read_destinations(reader: &mut Reader, slots: bool) -> Result<SmallVec<[Broke
     Ok(destinations)
 }
 
+#[inline(always)]
 pub(crate) fn put_event_id(out: &mut BytesMut, id: EventId) {
-    out.put_u64_le(id.origin.0);
-    out.put_u64_le(id.incarnation);
-    out.put_u64_le(id.sequence);
+    out.put_slice([id.origin.0.to_le_bytes(), id.incarnation.to_le_bytes(), id.sequence.to_le_bytes()].as_flattened());
 }
 
 pub(crate) fn read_event_id(reader: &mut Reader) -> Result<EventId, WireError> {

@@ -147,6 +147,7 @@ impl Kind {
     }
 
     /// Where such frames may stand.
+    #[inline]
     pub const fn places(self) -> &'static [Traffic] {
         match self {
             Kind::Hello | Kind::HelloAck | Kind::Message | Kind::Signed => &[Traffic::Control],
@@ -322,15 +323,29 @@ impl FrameReader {
         if self.buffer.len() < PREFIX + content_length {
             return Ok(None);
         }
-        self.buffer.advance(PREFIX);
-        let content = if self.traffic == Traffic::ToClient && content_length <= COPIED {
-            let content = Bytes::copy_from_slice(&self.buffer[..content_length]);
-            self.buffer.advance(content_length);
-            content
-        } else {
-            self.buffer.split_to(content_length).freeze()
-        };
-        Ok(Some(Frame { kind, content }))
+        Ok(Some(Frame { kind, content: self.take(content_length, content_length) }))
+    }
+
+    /// The content of the next frame, if that is of this kind, has its place here, is whole, and has no more than so many bytes.
+    #[inline(always)]
+    pub(crate) fn peek(&self, kind: Kind, most: usize) -> Option<&[u8]> {
+        let (length, rest) = self.buffer.split_first_chunk()?;
+        let (&byte, content) = rest.get(..u32::from_le_bytes(*length) as usize)?.split_first()?;
+        (byte == kind as u8 && content.len() <= most && kind.places().contains(&self.traffic)).then_some(content)
+    }
+
+    /// Takes a frame whose content has this length, and gives its last bytes.
+    #[inline(always)]
+    pub(crate) fn take(&mut self, length: usize, last: usize) -> Bytes {
+        let (start, end) = (PREFIX + length - last, PREFIX + length);
+        if self.traffic == Traffic::ToClient && last <= COPIED {
+            let bytes = Box::<[u8]>::from(&self.buffer[start..end]).into();
+            self.buffer.advance(end);
+            return bytes;
+        }
+        let mut bytes = self.buffer.split_to(end).freeze();
+        bytes.advance(start);
+        bytes
     }
 
     /// Bytes pushed and not yet returned: more than none at the end of a stream means that it broke off within a frame.
@@ -346,14 +361,14 @@ pub fn first_frame_size(bytes: &[u8]) -> usize {
 }
 
 /// Appends a frame whose content `fill` appends. After an error `out` is as it was.
+#[inline(always)]
 pub(crate) fn put_frame(
     out: &mut BytesMut,
     kind: Kind,
     fill: impl FnOnce(&mut BytesMut) -> Result<(), WireError>,
 ) -> Result<(), WireError> {
     let start = out.len();
-    out.put_u32_le(0);
-    out.put_u8(kind as u8);
+    out.put_slice(&[0, 0, 0, 0, kind as u8]);
     let filled = fill(out).and_then(|()| check_length(kind, out.len() - start - PREFIX));
     match filled {
         Ok(()) => {
@@ -370,6 +385,7 @@ pub(crate) fn frame_length(content_length: usize) -> [u8; 4] {
     u32::try_from(content_length + 1).expect("limits of content are far below 4 GiB").to_le_bytes()
 }
 
+#[inline]
 pub(crate) fn check_length(kind: Kind, found: usize) -> Result<(), WireError> {
     let limit = kind.max_content();
     if found <= limit { Ok(()) } else { Err(WireError::TooLong { kind, found, limit }) }

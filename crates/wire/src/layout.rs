@@ -126,12 +126,33 @@ impl Reader {
     }
 }
 
+/// The varint that bytes begin with and what follows it, if there is room for the longest and [`Reader::varint`] finds no fault.
+#[inline(always)]
+pub(crate) fn split_varint(bytes: &[u8]) -> Option<(u64, &[u8])> {
+    let mut value = 0;
+    for (index, &byte) in bytes.first_chunk::<MAX_VARINT>()?.iter().enumerate() {
+        value |= u64::from(byte & 0x7f) << (7 * index);
+        if byte < 0x80 {
+            let is_right = (byte > 0 || index == 0) && (byte <= 1 || index < MAX_VARINT - 1);
+            return is_right.then(|| (value, &bytes[index + 1..]));
+        }
+    }
+    None
+}
+
+#[inline(always)]
 pub(crate) fn put_varint(out: &mut BytesMut, mut value: u64) {
+    if value >> 56 != 0 {
+        // Nearly all ids of brokers: eight bytes at once.
+        let spread = (0..8).fold(0, |all, place| all | (value >> (7 * place) & 0x7f | 0x80) << (8 * place));
+        out.put_slice(&spread.to_le_bytes());
+        value >>= 56;
+    }
     while value >= 0x80 {
-        out.put_u8(value as u8 | 0x80);
+        out.put_slice(&[value as u8 | 0x80]);
         value >>= 7;
     }
-    out.put_u8(value as u8);
+    out.put_slice(&[value as u8]);
 }
 
 /// Bytes that [`put_varint`] writes.

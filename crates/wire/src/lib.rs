@@ -39,6 +39,7 @@ mod codec;
 mod control;
 mod error;
 mod event;
+mod flood;
 mod frame;
 mod hello;
 mod layout;

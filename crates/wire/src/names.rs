@@ -33,6 +33,13 @@ impl Names {
         Ok(Arc::clone(&list.names))
     }
 
+    /// The latest list and what follows it, if the bytes begin with it.
+    #[inline]
+    pub(crate) fn split_latest<'a>(&self, bytes: &'a [u8]) -> Option<(Arc<[Arc<str>]>, &'a [u8])> {
+        let latest = self.lists.first()?;
+        bytes.strip_prefix(&*latest.bytes).map(|rest| (Arc::clone(&latest.names), rest))
+    }
+
     fn read_new(&mut self, reader: &mut Reader) -> Result<Arc<[Arc<str>]>, WireError> {
         let start = reader.peek()[..reader.peek().len().min(KEPT_BYTES)].to_vec();
         let count = reader.count("names", MAX_DELIVERY_NAMES)?;

@@ -22,6 +22,7 @@ pub const FEW_ATTRIBUTES: u16 = 256;
 
 /// Whether an event, in its bytes, may be sent to whoever speaks this version of either protocol. In version 1 it ends the
 /// connection if it has more than 256 attributes, so that it must be withheld. Costs a comparison.
+#[inline]
 pub fn carries(version: u16, event: &[u8]) -> bool {
     // The number of its attributes stands behind two other bytes.
     let attributes = || event.first_chunk().map_or(0, |&[_, _, low, high]| u16::from_le_bytes([low, high]));

@@ -1,0 +1,118 @@
+//! The three frames of which floods consist, read in place and in one step.
+//!
+//! Each function gives nothing, and takes nothing, unless a whole frame of its kind in its usual form comes next. Everything else is
+//! for [`FrameReader::next_frame`] and the decoders, which also say what is wrong.
+
+use crate::event::{EVENT_ID, PLAIN};
+use crate::layout::split_varint;
+use crate::{FrameReader, Kind, MAX_EVENT, Names};
+use bytes::Bytes;
+use enroute_protocol::{BrokerId, Delivery, EventFrame, EventId, RequestId};
+use smallvec::SmallVec;
+
+impl FrameReader {
+    /// The next frame, if it publishes an event without a promise. The event is not checked.
+    #[inline(always)]
+    pub fn next_publication(&mut self) -> Option<(RequestId, Bytes)> {
+        let content = self.peek(Kind::Publish, MAX_EVENT)?;
+        let (request, event) = content.split_first_chunk()?;
+        Some((RequestId(u64::from_le_bytes(*request)), self.take(content.len(), event.len())))
+    }
+
+    /// The next frame, if it is an event for one broker. The event is not checked.
+    #[inline(always)]
+    pub fn next_event(&mut self) -> Option<EventFrame> {
+        let content = self.peek(Kind::Event, MAX_EVENT)?;
+        let &[low, high, 1, ref rest @ ..] = content.strip_prefix(&PLAIN)? else { return None };
+        let (destination, [0, rest @ ..]) = split_varint(rest)? else { return None };
+        let (id, event) = split_event_id(rest)?;
+        let event = self.take(content.len(), event.len());
+        let destinations = SmallVec::from_buf_and_len([BrokerId(destination); 2], 1);
+        Some(EventFrame { hop_limit: u16::from_le_bytes([low, high]), destinations, id, event })
+    }
+
+    /// The next frame, if it is a delivery with the same names as the last one. The event is not checked.
+    #[inline(always)]
+    pub fn next_delivery(&mut self, names: &Names) -> Option<Delivery> {
+        let content = self.peek(Kind::Delivery, MAX_EVENT)?;
+        let (id, rest) = split_event_id(content)?;
+        let (subscriptions, event) = names.split_latest(rest)?;
+        Some(Delivery { id, subscriptions, event: self.take(content.len(), event.len()) })
+    }
+}
+
+#[inline(always)]
+fn split_event_id(bytes: &[u8]) -> Option<(EventId, &[u8])> {
+    let (id, rest) = bytes.split_first_chunk::<EVENT_ID>()?;
+    let word = |place: usize| u64::from_le_bytes(id.as_chunks().0[place]);
+    Some((EventId { origin: BrokerId(word(0)), incarnation: word(1), sequence: word(2) }, rest))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{ClientFrame, DataFrame, Frame, ServerFrame, Traffic, WireError};
+    use bytes::BytesMut;
+    use std::fmt::Debug;
+
+    const ID: EventId = EventId { origin: BrokerId(7), incarnation: 8, sequence: 9 };
+    const EVENT: Bytes = Bytes::from_static(b"event");
+
+    /// A frame is read quickly. With any byte changed, cut anywhere, or on another stream, it is read as the decoder reads it or not at all.
+    fn agree<T: Debug + PartialEq>(
+        traffic: Traffic,
+        frame: &[u8],
+        quickly: impl Fn(&mut FrameReader) -> Option<T>,
+        decode: fn(Frame) -> Result<T, WireError>,
+    ) {
+        let is_read = |traffic, bytes: &[u8]| {
+            let [mut quick, mut slow] = [traffic; 2].map(FrameReader::new);
+            quick.push(bytes);
+            slow.push(bytes);
+            let read = quickly(&mut quick);
+            if read.is_some() {
+                assert_eq!(read, decode(slow.next_frame().unwrap().unwrap()).ok(), "{bytes:?}");
+            }
+            assert_eq!(quick.pending(), slow.pending(), "{bytes:?}");
+            read.is_some()
+        };
+        assert!(is_read(traffic, frame) && !is_read(Traffic::Control, frame));
+        for place in 0..frame.len() {
+            assert!(!is_read(traffic, &frame[..place]));
+            let mut changed = frame.repeat(2);
+            for byte in 0..=u8::MAX {
+                changed[place] = byte;
+                is_read(traffic, &changed);
+            }
+        }
+    }
+
+    #[test]
+    fn publications_are_read_as_the_decoder_reads_them() {
+        let (frame, mut bytes) = (|(request, event)| ClientFrame::Publish { request, event }, BytesMut::new());
+        frame((RequestId(300), EVENT)).encode(&mut bytes).unwrap();
+        agree(Traffic::FromClient, &bytes, |frames| frames.next_publication().map(frame), ClientFrame::decode);
+    }
+
+    #[test]
+    fn events_are_read_as_the_decoder_reads_them() {
+        for destination in [0, 300, 1 << 62, u64::MAX] {
+            let (destinations, mut bytes) = (SmallVec::from_slice(&[BrokerId(destination)]), BytesMut::new());
+            DataFrame::Event(EventFrame { hop_limit: 258, destinations, id: ID, event: EVENT })
+                .encode(&mut bytes)
+                .unwrap();
+            agree(Traffic::Data, &bytes, |frames| frames.next_event().map(DataFrame::Event), DataFrame::decode);
+        }
+    }
+
+    #[test]
+    fn deliveries_are_read_as_the_decoder_reads_them() {
+        let (subscriptions, mut bytes) = (["a".into(), "bc".into()].into(), BytesMut::new());
+        ServerFrame::Delivery(Delivery { id: ID, subscriptions, event: EVENT }).encode(&mut bytes).unwrap();
+        let (mut names, mut first) = (Names::default(), FrameReader::new(Traffic::ToClient));
+        first.push(&bytes);
+        ServerFrame::decode_sharing(first.next_frame().unwrap().unwrap(), &mut names).unwrap();
+        let quickly = |frames: &mut FrameReader| frames.next_delivery(&names).map(ServerFrame::Delivery);
+        agree(Traffic::ToClient, &bytes, quickly, ServerFrame::decode);
+    }
+}
