@@ -9,7 +9,7 @@ use libp2p::{Multiaddr, PeerId};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, LazyLock, OnceLock};
 use std::thread::available_parallelism;
-use tokio::runtime::Runtime;
+use tokio::runtime::Handle;
 use tokio::sync::Mutex;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::Instrument;
@@ -22,13 +22,22 @@ const THREADS: usize = 4;
 ///
 /// Sessions take turns among runtimes of one thread each: the tasks of a session hand each event to each other, which is cheapest
 /// within a thread.
-fn runtime() -> &'static std::io::Result<Runtime> {
-    static RUNTIMES: [OnceLock<std::io::Result<Runtime>>; THREADS] = [const { OnceLock::new() }; THREADS];
+fn runtime() -> &'static std::io::Result<Handle> {
+    static RUNTIMES: [OnceLock<std::io::Result<Handle>>; THREADS] = [const { OnceLock::new() }; THREADS];
     static USED: LazyLock<usize> =
         LazyLock::new(|| available_parallelism().map_or(1, |count| count.get().min(THREADS)));
     static SESSIONS: AtomicUsize = AtomicUsize::new(0);
     RUNTIMES[SESSIONS.fetch_add(1, Ordering::Relaxed) % *USED].get_or_init(|| {
-        tokio::runtime::Builder::new_multi_thread().worker_threads(1).thread_name("enroute-client").enable_all().build()
+        let (sender, started) = std::sync::mpsc::sync_channel(1);
+        let run = move || match tokio::runtime::Builder::new_current_thread().enable_all().build() {
+            Ok(runtime) => {
+                let _ = sender.send(Ok(runtime.handle().clone()));
+                runtime.block_on(std::future::pending())
+            }
+            Err(error) => _ = sender.send(Err(error)),
+        };
+        std::thread::Builder::new().name("enroute-client".into()).spawn(run)?;
+        started.recv().map_err(std::io::Error::other)?
     })
 }
 

@@ -370,7 +370,7 @@ impl Client {
     pub async fn advertise_nowait(&self, name: &str, filter: Filter) -> Result<Advertising, ClientError> {
         let (sender, answer) = oneshot::channel();
         let command = Command::Advertise { name: name.into(), filter };
-        self.hand_over(Request::Command { command, answer: sender }).await?;
+        self.hand_over(Request::Command { command: Box::new(command), answer: sender }).await?;
         Ok(Advertising::new(Arc::clone(&self.shared.requests), answer))
     }
 
@@ -416,7 +416,11 @@ impl Client {
     }
 
     pub(crate) async fn publish_for(&self, purpose: Purpose, event: Event) -> Result<Publication, ClientError> {
-        let ticket = self.shared.requests.publish(purpose, event).await?;
+        let ticket = match self.shared.requests.try_publish(purpose, event) {
+            Ok(ticket) => ticket,
+            // In a box: this future is made and moved for each event.
+            Err(event) => Box::pin(self.shared.requests.publish(purpose, event)).await?,
+        };
         Ok(Publication { requests: Arc::clone(&self.shared.requests), ticket: Some(ticket) })
     }
 
@@ -494,7 +498,7 @@ impl Client {
         let (sender, answer) = oneshot::channel();
         let command = Command::Subscribe { name: queue.name().clone(), filter };
         let open = || self.shared.inbox.open_stream(queue.clone());
-        self.shared.requests.put_with(Request::Command { command, answer: sender }, open).await?;
+        self.shared.requests.put_with(Request::Command { command: Box::new(command), answer: sender }, open).await?;
         Subscribed::from_reply(answer.await.map_err(|_| self.shared.requests.reason())??)
     }
 
@@ -507,7 +511,7 @@ impl Client {
 
     /// Asks for something without waiting for anything.
     pub(crate) fn command_now(&self, command: Command) {
-        self.shared.requests.put_now(Request::Command { command, answer: oneshot::channel().0 });
+        self.shared.requests.put_now(Request::Command { command: Box::new(command), answer: oneshot::channel().0 });
     }
 
     /// Asks for something at once; the answer is for whoever awaits it.
@@ -516,7 +520,7 @@ impl Client {
         command: Command,
     ) -> impl Future<Output = Result<Reply, ClientError>> + Send + use<> {
         let (sender, answer) = oneshot::channel();
-        self.shared.requests.put_now(Request::Command { command, answer: sender });
+        self.shared.requests.put_now(Request::Command { command: Box::new(command), answer: sender });
         let requests = self.shared.requests.clone();
         async move { answer.await.map_err(|_| requests.reason())? }
     }
@@ -527,7 +531,7 @@ impl Client {
 
     pub(crate) async fn command(&self, command: Command) -> Result<Reply, ClientError> {
         let (sender, answer) = oneshot::channel();
-        self.hand_over(Request::Command { command, answer: sender }).await?;
+        self.hand_over(Request::Command { command: Box::new(command), answer: sender }).await?;
         answer.await.map_err(|_| self.shared.requests.reason())?
     }
 

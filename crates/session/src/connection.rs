@@ -169,7 +169,16 @@ struct Incoming<'a> {
 #[derive(Default)]
 struct Arrived {
     deliveries: Vec<Delivery>,
-    receipts: Vec<(Ticket, Result<Receipt, ClientError>)>,
+    receipts: Vec<(Ticket, Receipt)>,
+}
+
+impl Arrived {
+    #[inline(always)]
+    fn deliver(&mut self, delivery: enroute_protocol::Delivery, limits: &Limits) -> Result<(), ClientError> {
+        let event = Event::from_bytes(delivery.event, limits).map_err(ClientError::protocol)?;
+        self.deliveries.push(Delivery { id: delivery.id, event, subscriptions: delivery.subscriptions });
+        Ok(())
+    }
 }
 
 impl Incoming<'_> {
@@ -184,7 +193,9 @@ impl Incoming<'_> {
         let (mut arrived, reads, mut chunk) = (Arrived::default(), AtomicU64::new(0), HELLO);
         loop {
             let taken = self.take_in_all(&mut arrived, on_reply);
-            self.ends.requests.answer(&mut arrived.receipts);
+            if !arrived.receipts.is_empty() {
+                self.ends.requests.answer(arrived.receipts.drain(..).map(|(ticket, receipt)| (ticket, Ok(receipt))));
+            }
             if !inbox.push(&mut arrived.deliveries) {
                 return ClientError::protocol("a delivery beyond the credit");
             }
@@ -223,13 +234,15 @@ impl Incoming<'_> {
         while let Some(frame) = self.frames.next_frame().map_err(ClientError::protocol)? {
             match ServerFrame::decode_sharing(frame, &mut self.names).map_err(ClientError::protocol)? {
                 ServerFrame::Delivery(delivery) => {
-                    let event = Event::from_bytes(delivery.event, self.limits).map_err(ClientError::protocol)?;
-                    arrived.deliveries.push(Delivery { id: delivery.id, event, subscriptions: delivery.subscriptions });
+                    arrived.deliver(delivery, self.limits)?;
+                    while let Some(delivery) = self.frames.next_delivery(&self.names) {
+                        arrived.deliver(delivery, self.limits)?;
+                    }
                 }
                 ServerFrame::Receipts { first, count, mut receipt } => {
                     self.pending.answered(first, count, |request, waiter| {
                         match waiter {
-                            Waiter::Publish { ticket, .. } => arrived.receipts.push((ticket, Ok(receipt))),
+                            Waiter::Publish { ticket, .. } => arrived.receipts.push((ticket, receipt)),
                             waiter @ (Waiter::Command { .. } | Waiter::Status { .. }) => {
                                 on_reply(waiter, ServerFrame::Reply { request, reply: Reply::Published(receipt) });
                             }
@@ -335,7 +348,8 @@ impl<S: AsyncWrite> Output<S> {
                     if !any {
                         return Ok(());
                     }
-                    pending.lock().unsent.append(&mut taken);
+                    // All others have been sent.
+                    std::mem::swap(&mut pending.lock().unsent, &mut taken);
                 }
             }
         }
@@ -362,7 +376,7 @@ impl<S: AsyncWrite> Output<S> {
                 Request::Publish(Outgoing { purpose, event, .. }) => check_publication(*purpose, event, self.version)
                     .and_then(|()| encode_publish_as(number, *purpose, event.as_bytes(), &mut self.buffer)),
                 Request::Command { command, .. } | Request::Again { command } => {
-                    let frame = || ClientFrame::Request { request: number, command: command.clone() };
+                    let frame = || ClientFrame::Request { request: number, command: (**command).clone() };
                     check_command(self.version, command).and_then(|()| frame().encode(&mut self.buffer))
                 }
                 Request::Status { event: None, .. } => {
@@ -404,6 +418,7 @@ impl<S: AsyncWrite> Output<S> {
 }
 
 /// An event of many attributes, or with a promise, would end a session with an older broker.
+#[inline]
 fn check_publication(purpose: Purpose, event: &Event, version: u16) -> Result<(), WireError> {
     if purpose != Purpose::default() && !promises(version) {
         return Err(WireError::Older { what: "reliable events, and no requests" });

@@ -33,6 +33,8 @@ struct State {
     held: usize,
     /// Deliveries the broker may still send.
     granted: usize,
+    /// Whether whoever grants has been woken, and has not looked yet.
+    is_room_told: bool,
     /// Whether there has been a stream, and a subscription without one. If only streams, nobody takes what is for none.
     has_streams: bool,
     has_others: bool,
@@ -76,6 +78,7 @@ impl Inbox {
         loop {
             {
                 let mut state = self.lock();
+                state.is_room_told = false;
                 if let Some(room) = self.room(&state) {
                     state.granted += room;
                     return u32::try_from(room).unwrap_or(u32::MAX);
@@ -94,11 +97,13 @@ impl Inbox {
         let count = deliveries.len().min(state.granted);
         state.granted -= count;
         let mut woken = Vec::new();
-        if !state.has_streams {
+        if !state.has_streams && state.waiting.is_empty() && count == deliveries.len() {
+            *deliveries = std::mem::replace(&mut state.waiting, std::mem::take(deliveries).into()).into();
+        } else if !state.has_streams {
             state.waiting.extend(deliveries.drain(..count));
         } else {
             deliveries.drain(..count).for_each(|delivery| state.put(delivery, &mut woken));
-            self.tell_room(&state);
+            self.tell_room(&mut state);
         }
         let any = !state.waiting.is_empty();
         drop(state);
@@ -169,7 +174,7 @@ impl Inbox {
     pub(crate) fn release(&self, deliveries: usize) {
         let mut state = self.lock();
         state.held = state.held.saturating_sub(deliveries);
-        self.tell_room(&state);
+        self.tell_room(&mut state);
     }
 
     /// Waits for the next delivery; `None` after the end.
@@ -183,7 +188,7 @@ impl Inbox {
                         // Somebody else may wait too, and only one was woken.
                         self.filled.notify_one();
                     }
-                    self.tell_room(&state);
+                    self.tell_room(&mut state);
                     return next;
                 }
             }
@@ -195,13 +200,13 @@ impl Inbox {
     pub(crate) fn try_next(&self) -> Option<Delivery> {
         let mut state = self.lock();
         let next = state.waiting.pop_front();
-        self.tell_room(&state);
+        self.tell_room(&mut state);
         next
     }
 
     /// Wakes whoever grants, once there is room for a grant.
-    fn tell_room(&self, state: &State) {
-        if self.room(state).is_some() {
+    fn tell_room(&self, state: &mut State) {
+        if self.room(state).is_some() && !std::mem::replace(&mut state.is_room_told, true) {
             self.emptied.notify_one();
         }
     }

@@ -108,15 +108,15 @@ impl Outgoing {
     }
 }
 
-/// What the handle asks of the task.
+/// What the handle asks of the task. Commands are in boxes, so that a publication takes little room.
 pub(crate) enum Request {
     Command {
-        command: Command,
+        command: Box<Command>,
         answer: oneshot::Sender<Result<Reply, ClientError>>,
     },
     /// A command that stood before the connection was lost.
     Again {
-        command: Command,
+        command: Box<Command>,
     },
     Publish(Outgoing),
     /// How the broker is; or where an event would go, if there is one.
@@ -131,6 +131,7 @@ pub(crate) enum Request {
 
 impl Request {
     /// Who waits for the answer. Nobody if it is the last request, whose `done` is told by being dropped.
+    #[inline(always)]
     pub(crate) fn into_waiter(self) -> Option<Waiter> {
         match self {
             Request::Command { command, answer } => Some(Waiter::Command { command, answer: Some(answer) }),
@@ -150,7 +151,7 @@ impl Request {
 pub(crate) enum Waiter {
     /// Nobody but the notices, if there is no `answer`.
     Command {
-        command: Command,
+        command: Box<Command>,
         answer: Option<oneshot::Sender<Result<Reply, ClientError>>>,
     },
     Publish {
@@ -167,7 +168,7 @@ impl Waiter {
     /// Answers with an error. Whoever has stopped waiting does not mind.
     pub(crate) fn fail(self, requests: &Requests, error: ClientError) {
         match self {
-            Waiter::Publish { ticket, .. } => requests.answer(&mut vec![(ticket, Err(error))]),
+            Waiter::Publish { ticket, .. } => requests.answer([(ticket, Err(error))]),
             Waiter::Command { answer: Some(answer), .. } => {
                 let _ = answer.send(Err(error));
             }
@@ -261,7 +262,7 @@ impl Ends {
                     status.unpublished += dropped.len() as u64;
                     !dropped.is_empty()
                 });
-                self.requests.answer(&mut dropped.into_iter().map(|ticket| (ticket, Err(error.clone()))).collect());
+                self.requests.answer(dropped.into_iter().map(|ticket| (ticket, Err(error.clone()))));
             }
             Request::Close { done } => self.later.close(done),
             request => request.into_waiter().into_iter().for_each(|waiter| waiter.abandon(self, true, error)),
@@ -321,7 +322,7 @@ where
                     self.ends.notices.push(Notice::Reconnected { broker: connection.broker() });
                     let mut first = self.ends.requests.standing.again();
                     let replays = self.ends.inbox.durable.again();
-                    first.extend(replays.into_iter().map(|command| Request::Again { command }));
+                    first.extend(replays.into_iter().map(|command| Request::Again { command: Box::new(command) }));
                     first.extend(self.ends.later.take());
                     (connection, first)
                 }
@@ -427,7 +428,7 @@ fn on_reply(waiter: Waiter, frame: ServerFrame, ends: &Ends) {
                     if let Reply::Refused(refusal) = &reply
                         && *refusal != Refusal::ShuttingDown
                     {
-                        match &command {
+                        match &*command {
                             Command::Subscribe { name, .. } => {
                                 if let Some(queue) = inbox.stream(name) {
                                     inbox.end_stream(&queue, refusal.clone().into());
@@ -441,12 +442,12 @@ fn on_reply(waiter: Waiter, frame: ServerFrame, ends: &Ends) {
                             _ => {}
                         }
                     }
-                    notice_of(command, reply).into_iter().for_each(|notice| notices.push(notice));
+                    notice_of(*command, reply).into_iter().for_each(|notice| notices.push(notice));
                 }
             }
         }
         (Waiter::Publish { ticket, .. }, ServerFrame::Reply { reply, .. }) => {
-            requests.answer(&mut vec![(ticket, receipt_of(reply))]);
+            requests.answer([(ticket, receipt_of(reply))]);
         }
         (Waiter::Status { answer }, ServerFrame::Status { json, .. }) => drop(answer.send(Ok(json))),
         (Waiter::Status { answer }, ServerFrame::Reply { reply: Reply::Refused(refusal), .. }) => {

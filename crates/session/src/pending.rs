@@ -98,11 +98,13 @@ impl Sent {
     }
 
     /// A request has got the next number.
+    #[inline(always)]
     pub(crate) fn push(&mut self, waiter: Waiter) {
         self.waiters.push_back(Some(waiter));
         self.unanswered += 1;
     }
 
+    #[inline(always)]
     fn take(&mut self, request: RequestId) -> Option<Waiter> {
         let index = usize::try_from(request.0.checked_sub(self.first)?).ok()?;
         let waiter = self.waiters.get_mut(index)?.take()?;

@@ -13,34 +13,47 @@ const KEPT: usize = 16 * 1024;
 pub(crate) struct Ticket(u32);
 
 /// All publications that are not answered or whose answer has not been taken.
+///
+/// The application's thread and the session's both write here. So a receipt that nobody wants touches one byte.
 #[derive(Default)]
 pub(crate) struct Receipts {
     places: Vec<Place>,
+    /// By place.
+    wanted: Vec<Wanted>,
     free: Vec<u32>,
     unanswered: usize,
 }
 
+#[derive(Clone, Copy, PartialEq)]
 enum Place {
     Free,
-    /// Not answered; whom to wake then.
-    Open(Option<Waker>),
+    /// Not answered.
+    Open,
+    /// Not answered, and somebody is to be woken then.
+    Awaited,
     /// Not answered, and nobody minds.
     Dropped,
-    Answered(Result<Receipt, ClientError>),
+    Answered,
+}
+
+#[derive(Default)]
+struct Wanted {
+    waker: Option<Waker>,
+    answer: Option<Result<Receipt, Box<ClientError>>>,
 }
 
 impl Receipts {
     /// A place for one more.
     pub(crate) fn open(&mut self) -> Ticket {
-        let place = Place::Open(None);
         self.unanswered += 1;
         match self.free.pop() {
             Some(free) => {
-                self.places[free as usize] = place;
+                self.places[free as usize] = Place::Open;
                 Ticket(free)
             }
             None => {
-                self.places.push(place);
+                self.places.push(Place::Open);
+                self.wanted.push(Wanted::default());
                 Ticket((self.places.len() - 1) as u32)
             }
         }
@@ -53,52 +66,55 @@ impl Receipts {
 
     /// The answer has come; gives whoever is to be woken.
     #[must_use]
+    #[inline(always)]
     pub(crate) fn answer(&mut self, ticket: Ticket, answer: Result<Receipt, ClientError>) -> Option<Waker> {
         self.unanswered -= 1;
-        let place = &mut self.places[ticket.0 as usize];
-        match std::mem::replace(place, Place::Answered(answer)) {
-            Place::Open(waker) => waker,
+        match std::mem::replace(&mut self.places[ticket.0 as usize], Place::Answered) {
+            Place::Open | Place::Awaited => {
+                let wanted = &mut self.wanted[ticket.0 as usize];
+                wanted.answer = Some(answer.map_err(Box::new));
+                wanted.waker.take()
+            }
             Place::Dropped => {
                 self.release(ticket);
                 None
             }
-            Place::Free | Place::Answered(_) => unreachable!("a publication is answered once"),
+            Place::Free | Place::Answered => unreachable!("a publication is answered once"),
         }
     }
 
     /// Answers all that are open; gives whoever is to be woken.
     #[must_use]
     pub(crate) fn answer_all(&mut self, error: &ClientError) -> Vec<Waker> {
-        let open = |(_, place): &(u32, &Place)| matches!(place, Place::Open(_) | Place::Dropped);
+        let open = |(_, place): &(u32, &Place)| !matches!(place, Place::Free | Place::Answered);
         let open: Vec<Ticket> = (0..).zip(&self.places).filter(open).map(|(place, _)| Ticket(place)).collect();
         open.into_iter().filter_map(|ticket| self.answer(ticket, Err(error.clone()))).collect()
     }
 
     /// Takes the answer, which frees the place.
     pub(crate) fn poll(&mut self, ticket: Ticket, context: &Context<'_>) -> Poll<Result<Receipt, ClientError>> {
-        let place = &mut self.places[ticket.0 as usize];
-        match std::mem::replace(place, Place::Free) {
-            Place::Answered(answer) => {
-                self.release(ticket);
-                Poll::Ready(answer)
-            }
-            Place::Open(waker) => {
-                let waker = waker.filter(|waker| waker.will_wake(context.waker()));
-                *place = Place::Open(Some(waker.unwrap_or_else(|| context.waker().clone())));
-                Poll::Pending
-            }
-            Place::Free | Place::Dropped => unreachable!("whoever polls has not dropped its ticket"),
+        let wanted = &mut self.wanted[ticket.0 as usize];
+        if let Some(answer) = wanted.answer.take() {
+            self.release(ticket);
+            return Poll::Ready(answer.map_err(|error| *error));
         }
+        wanted.waker.get_or_insert_with(|| context.waker().clone()).clone_from(context.waker());
+        self.places[ticket.0 as usize] = Place::Awaited;
+        Poll::Pending
     }
 
     /// Nobody will ask for the answer.
     pub(crate) fn drop_ticket(&mut self, ticket: Ticket) {
-        match &mut self.places[ticket.0 as usize] {
-            Place::Answered(_) => self.release(ticket),
-            place => *place = Place::Dropped,
+        let place = std::mem::replace(&mut self.places[ticket.0 as usize], Place::Dropped);
+        if place != Place::Open {
+            self.wanted[ticket.0 as usize] = Wanted::default();
+        }
+        if place == Place::Answered {
+            self.release(ticket);
         }
     }
 
+    #[inline]
     fn release(&mut self, ticket: Ticket) {
         self.places[ticket.0 as usize] = Place::Free;
         self.free.push(ticket.0);

@@ -66,6 +66,12 @@ struct State {
     ended: Option<ClientError>,
 }
 
+impl State {
+    fn has_room(&self) -> bool {
+        self.weight < REQUESTS * SHORT_IN_ONE
+    }
+}
+
 impl Requests {
     /// Hands over a request when there is room.
     pub(crate) async fn put(&self, request: Request) -> Result<(), ClientError> {
@@ -90,10 +96,24 @@ impl Requests {
 
     /// Hands over a publication when there is room.
     pub(crate) async fn publish(&self, purpose: Purpose, event: Event) -> Result<Ticket, ClientError> {
-        let mut state = self.room().await?;
+        Ok(self.enter_publication(self.room().await?, purpose, event))
+    }
+
+    /// Hands over a publication if there is room now, and else gives the event back.
+    #[inline(always)]
+    pub(crate) fn try_publish(&self, purpose: Purpose, event: Event) -> Result<Ticket, Event> {
+        let state = self.lock();
+        match state.ended.is_none() && state.has_room() {
+            true => Ok(self.enter_publication(state, purpose, event)),
+            false => Err(event),
+        }
+    }
+
+    #[inline(always)]
+    fn enter_publication(&self, mut state: MutexGuard<'_, State>, purpose: Purpose, event: Event) -> Ticket {
         let ticket = state.receipts.open();
         self.enter(state, Request::Publish(Outgoing { purpose, event, ticket }));
-        Ok(ticket)
+        ticket
     }
 
     async fn room(&self) -> Result<MutexGuard<'_, State>, ClientError> {
@@ -105,7 +125,7 @@ impl Requests {
                 if let Some(reason) = &state.ended {
                     return Err(reason.clone());
                 }
-                if state.weight < REQUESTS * SHORT_IN_ONE {
+                if state.has_room() {
                     return Ok(state);
                 }
             }
@@ -113,6 +133,7 @@ impl Requests {
         }
     }
 
+    #[inline(always)]
     fn enter(&self, mut state: MutexGuard<'_, State>, request: Request) {
         let first = state.waiting.is_empty();
         state.weight += match &request {
@@ -152,14 +173,13 @@ impl Requests {
         }
     }
 
-    /// Answers publications; `answers` is left empty.
-    pub(crate) fn answer(&self, answers: &mut Vec<(Ticket, Result<Receipt, ClientError>)>) {
-        if answers.is_empty() {
-            return;
-        }
+    /// Answers publications.
+    pub(crate) fn answer(&self, answers: impl IntoIterator<Item = (Ticket, Result<Receipt, ClientError>)>) {
         let mut state = self.lock();
         let mut woken = Vec::new();
-        woken.extend(answers.drain(..).filter_map(|(ticket, answer)| state.receipts.answer(ticket, answer)));
+        for (ticket, answer) in answers {
+            woken.extend(state.receipts.answer(ticket, answer));
+        }
         let settled = state.receipts.unanswered() == 0;
         drop(state);
         if settled {
@@ -215,6 +235,7 @@ impl Requests {
         self.lock().ended.clone().unwrap_or_else(over)
     }
 
+    #[inline]
     fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -117,7 +117,7 @@ impl Standing {
         let advertisements = publisher.chain(filters.advertisements.iter().map(advertise));
         let commands = advertisements.chain(filters.subscriptions.iter().map(subscribe));
         let commands = commands.chain(filters.shared.values().cloned());
-        commands.map(|command| Request::Again { command }).collect()
+        commands.map(|command| Request::Again { command: Box::new(command) }).collect()
     }
 
     fn lock(&self) -> MutexGuard<'_, Filters> {
