@@ -161,6 +161,7 @@ impl Broker {
         self.remind_readers();
     }
 
+    #[cold]
     fn on_link_up(&mut self, id: LinkId, neighbour: Neighbour) {
         match neighbour.role {
             Role::Core => self.on_core_up(id, neighbour),
@@ -169,6 +170,7 @@ impl Broker {
         }
     }
 
+    #[cold]
     fn on_link_down(&mut self, id: LinkId, unsent: Vec<EventFrame>) {
         if self.is_uplink(id) {
             self.forget_parent();
@@ -202,6 +204,7 @@ impl Broker {
         }
     }
 
+    #[inline(never)]
     fn on_message(&mut self, link: LinkId, message: Message) {
         if !self.mesh.count_control_received(link) && !matches!(message, Message::Leaf(_)) {
             return self.on_misplaced(link);
@@ -235,6 +238,7 @@ impl Broker {
         }
     }
 
+    #[cold]
     fn on_timer(&mut self, timer: Timer) {
         match timer {
             Timer::Started => self.end_start(),

@@ -92,22 +92,25 @@ impl Clients {
 
     /// Delivers an event to the clients that want it, one delivery for each, for the subscriptions that were placed by
     /// `latest`. Gives the links to the leaf brokers that want it.
-    pub(crate) fn deliver(
-        &mut self,
-        id: EventId,
-        event: &Event,
-        latest: Time,
-        out: &mut Vec<Output>,
-    ) -> BTreeSet<LinkId> {
-        let mut leaves = BTreeSet::new();
-        self.subscribers.receivers(event, latest, |receiver| match receiver {
-            Receiver::Client(client, _) if !self.leaving.is_empty() && !self.clients.contains_key(&client) => {}
-            Receiver::Client(client, subscriptions) => {
-                let delivery = Delivery { id, event: event.as_bytes().clone(), subscriptions };
-                out.push(Output::Deliver { client, delivery });
-            }
-            Receiver::Leaf(link) => _ = leaves.insert(link),
-        });
+    pub(crate) fn deliver(&mut self, id: EventId, event: &Event, latest: Time, out: &mut Vec<Output>) -> Vec<LinkId> {
+        let mut leaves = Vec::new();
+        self.subscribers.receivers(
+            event,
+            latest,
+            #[inline(always)]
+            |receiver| match receiver {
+                Receiver::Client(client, _) if !self.leaving.is_empty() && !self.clients.contains_key(&client) => {}
+                Receiver::Client(client, subscriptions) => {
+                    let delivery = Delivery { id, event: event.as_bytes().clone(), subscriptions };
+                    out.push(Output::Deliver { client, delivery });
+                }
+                Receiver::Leaf(link) => leaves.push(link),
+            },
+        );
+        if leaves.len() > 1 {
+            leaves.sort_unstable();
+            leaves.dedup();
+        }
         leaves
     }
 
@@ -335,6 +338,9 @@ impl Broker {
 
     /// Whether a client may publish this event; if so the scope allows for it from now on.
     pub(crate) fn admit_event(&mut self, id: ClientId, event: &Event) -> Result<(), Refusal> {
+        if self.clients.clients.get(&id).is_some_and(|client| client.publishes_anything) {
+            return Ok(());
+        }
         self.admit_client(id)?;
         let client = self.clients.clients.entry(id).or_default();
         if !client.may_publish(event) {

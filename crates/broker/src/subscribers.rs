@@ -98,6 +98,11 @@ impl Owners {
 
     /// Who is behind what matches: each client once and in order, for what it had placed by `latest`.
     fn receivers(&self, matching: &[SubscriptionId], latest: Time, mut each: impl FnMut(Receiver)) {
+        if let [only] = matching
+            && let Some(it) = self.subscription(*only).filter(|it| it.placed <= latest)
+        {
+            return each(Receiver::Client(it.client, Arc::<[_; 1]>::clone(&it.name)));
+        }
         // Each with the first bytes of its name, by which nearly all are sorted.
         let mut names = SmallVec::<[_; FEW]>::with_capacity(matching.len());
         for id in matching {

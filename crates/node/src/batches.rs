@@ -3,18 +3,25 @@
 //! Long batches save wake-ups, system calls and receipts. But everybody else waits while one is handled. So batches are as long as
 //! the core handles in a moment, by what the last one of their source took.
 
+use enroute_wire::FrameReader;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 /// Batches of one source that may wait for the core.
 pub(crate) const BATCHES: usize = 2;
-/// A batch ends with the frame with which it has so many bytes.
+/// A batch ends with the read with which it has so many bytes.
 pub(crate) const BATCH_BYTES: usize = 128 << 10;
 /// Events or requests of a full batch: at least so many as are worth matching by several threads.
 const LEAST: usize = 16;
 const MOST: usize = 512;
 /// How long a batch should take.
 const MOMENT: Duration = Duration::from_millis(2);
+
+/// An empty batch, with room for a frame and for those that may have been read behind it.
+pub(crate) fn batch_for<T>(frames: &FrameReader, most: usize) -> Vec<T> {
+    const SHORT_FRAME: usize = 32;
+    Vec::with_capacity(most.min(1 + frames.pending() / SHORT_FRAME))
+}
 
 /// How many events or requests a batch of one source may have.
 #[derive(Default)]

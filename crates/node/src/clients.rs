@@ -1,7 +1,7 @@
 //! A client's connection: the hello, its requests one way, answers and deliveries the other.
 
 use crate::access::{Door, Whose};
-use crate::batches::{BATCH_BYTES, BATCHES, BatchLength};
+use crate::batches::{BATCH_BYTES, BATCHES, BatchLength, batch_for};
 use crate::clock::unix_milliseconds;
 use crate::context::Shared;
 use crate::event_loop::{ClientRequest, ControlInput, Traffic};
@@ -16,8 +16,8 @@ use enroute_broker::{ClientId, Purpose, RequestId};
 use enroute_filter::Event;
 use enroute_session::{ClientStatus, SignsOfLife, Silence, SlowSubscriber};
 use enroute_wire::{
-    CLIENT_VERSIONS, ClientFrame, ClientHello, Frame, Goodbye, HelloRefused, Kind, RefusalCode, ServerFrame,
-    ServerHello, ShortText, keeps_alive,
+    CLIENT_VERSIONS, ClientFrame, ClientHello, Frame, FrameReader, Goodbye, HelloRefused, Kind, RefusalCode,
+    ServerFrame, ServerHello, ShortText, keeps_alive,
 };
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -280,8 +280,8 @@ async fn read<R: AsyncRead + Unpin>(
             Ok(None) => return End::Gone("it has closed its stream".into()),
             Err(error) => return failed(error),
         };
-        let (mut batch, most) = (Vec::new(), door.pace.batch(entry.batch_length.get()));
-        let (mut bytes, mut end) = (0, None);
+        let most = door.pace.batch(entry.batch_length.get());
+        let (mut batch, mut bytes, mut end) = (batch_for(frames.at_hand(), most), 0, None);
         while let Some(frame) = next.take() {
             if frame.kind == Kind::Request && frame.size() > LONG {
                 if let Some(end) = hand_over(context, entry, &permits, std::mem::take(&mut batch)).await {
@@ -290,8 +290,12 @@ async fn read<R: AsyncRead + Unpin>(
                 context.long_filters.turn(frame.size()).await;
             }
             bytes += frame.size() * if frame.kind == Kind::Request { COMMAND_WEIGHT } else { 1 };
-            match take_in(context, entry, &mut door, frame, &mut window).await {
-                Ok(request) => batch.extend(request),
+            let taken = take_in(context, entry, &mut door, frame, &mut window).await.and_then(|request| {
+                batch.extend(request);
+                take_in_flood(context, &mut door, frames.at_hand(), &mut window, &mut batch, most)
+            });
+            match taken {
+                Ok(more) => bytes += more,
                 Err(reason) => end = Some(reason),
             }
             // A full window opens only when what is in the batch is answered.
@@ -332,6 +336,29 @@ fn failed(error: FramesError) -> End {
     }
 }
 
+/// Takes in the plain publications that come next and need no wait, until the batch has `most`. Gives their bytes.
+fn take_in_flood(
+    context: &Shared,
+    door: &mut Door,
+    frames: &mut FrameReader,
+    window: &mut Window<'_>,
+    batch: &mut Vec<ClientRequest>,
+    most: usize,
+) -> Result<usize, End> {
+    let before = frames.pending();
+    while batch.len() < most
+        && window.at_hand > 0
+        && let Some((request, event)) = frames.next_publication()
+    {
+        window.at_hand -= 1;
+        if let Some(request) = read_publication(context, door, request, Purpose::default(), event)? {
+            batch.push(request);
+        }
+    }
+    Ok(before - frames.pending())
+}
+
+#[inline(always)]
 fn read_publication(
     context: &Shared,
     door: &mut Door,

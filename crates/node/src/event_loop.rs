@@ -1,10 +1,10 @@
 //! The core's task: inputs in, outputs out, and never a wait for anybody.
 
 mod inputs;
+mod outputs;
 
 pub(crate) use inputs::{ClientRequest, ControlInput, Traffic};
 
-use crate::backlog::{Put, Queued, Wakes};
 use crate::clients::ClientEntry;
 use crate::clock::latest_incarnation;
 use crate::context::Shared;
@@ -21,12 +21,13 @@ use enroute_broker::{
 };
 use enroute_filter::Filter;
 use enroute_session::NodeStatus;
-use enroute_wire::{Goodbye, ServerFrame, ShortText};
+use enroute_wire::{Goodbye, ShortText};
 use std::collections::{BTreeMap, VecDeque};
 use std::num::NonZero;
 use std::ops::Bound;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::task::Poll;
 use std::time::Duration;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
@@ -37,8 +38,10 @@ pub(crate) const CONTROL: usize = 256;
 /// Batches of traffic that may wait.
 pub(crate) const TRAFFIC: usize = 32;
 /// Writers are woken for what has been queued for them when a batch is through, or when it has taken so long; a writer that too much
-/// could wait for before that, [at once](Wakes::AtOnce).
+/// could wait for before that, [at once](crate::backlog::Wakes::AtOnce).
 const BATCH_TIME: Duration = Duration::from_millis(1);
+/// Events count as flowing for so long behind the last one.
+const FLOWING: Duration = Duration::from_millis(100);
 /// Why a link that can be spared is dropped, and why somebody is put out.
 const SPARED: &str = "the broker has enough links, and there are other paths";
 const REVOKED: &str = "the network has revoked its invitation";
@@ -75,6 +78,7 @@ pub(crate) struct EventLoop {
     held: VecDeque<(Instant, Receiver)>,
     /// Whose writers are to be woken when the batch is through.
     to_wake: Vec<Receiver>,
+    last_event: Option<Instant>,
 }
 
 /// A subscriber or a neighbour, for whom something is queued.
@@ -114,6 +118,7 @@ impl EventLoop {
             pushing_back: None,
             held: VecDeque::new(),
             to_wake: Vec::new(),
+            last_event: None,
         };
         recovered.into_iter().for_each(|recovered| event_loop.handle(Input::Recovered(recovered)));
         event_loop
@@ -144,7 +149,7 @@ impl EventLoop {
             if control.is_empty() && traffic.is_empty() {
                 gave_way = Instant::now();
             } else if gave_way.elapsed() >= BATCH_TIME {
-                tokio::task::yield_now().await;
+                give_way(self.last_event.is_some_and(|at| at.elapsed() < FLOWING)).await;
                 gave_way = Instant::now();
             }
         }
@@ -270,14 +275,14 @@ impl EventLoop {
     fn on_traffic(&mut self, item: Traffic) {
         match item {
             Traffic::Events { link, frames, permit } => {
-                self.context.long_filters.note_events();
+                self.note_events();
                 let (length, took) = self.handle_batch(frames.into_iter().map(|frame| Input::Event { link, frame }));
                 self.links.get(&link).into_iter().for_each(|link| link.batch_length.learn(length, took));
                 self.give_back(permit);
             }
             Traffic::Requests { client, requests, permit } => {
                 if requests.iter().any(|request| matches!(request, ClientRequest::Publish { .. })) {
-                    self.context.long_filters.note_events();
+                    self.note_events();
                 }
                 let (length, took) = self.handle_batch(requests.into_iter().map(|request| match request {
                     ClientRequest::Command { request, command } => Input::Command { client, request, command },
@@ -295,6 +300,11 @@ impl EventLoop {
                 }
             }
         }
+    }
+
+    fn note_events(&mut self) {
+        self.context.long_filters.note_events();
+        self.last_event = Some(Instant::now());
     }
 
     fn on_link_ended(&mut self, link: LinkId) {
@@ -390,8 +400,9 @@ impl EventLoop {
         self.tell_news();
     }
 
+    /// tokio runs the task first that was woken last: so an event leaves ahead of its receipt.
     fn wake_writers(&mut self) {
-        for receiver in self.to_wake.drain(..) {
+        for receiver in self.to_wake.drain(..).rev() {
             match receiver {
                 Receiver::Client(client) => self.clients.get(&client).into_iter().for_each(|entry| entry.outbox.wake()),
                 Receiver::Link(link) => self.links.get(&link).into_iter().for_each(|link| link.events.wake()),
@@ -400,14 +411,11 @@ impl EventLoop {
     }
 
     /// One input to the core, and all that follows.
+    #[inline(always)]
     fn handle_at(&mut self, input: Input, now: Time) {
         self.broker.handle(input, now, &mut self.outputs);
         loop {
-            let mut outputs = std::mem::take(&mut self.outputs);
-            for output in outputs.drain(..) {
-                self.dispatch(output);
-            }
-            self.outputs = outputs;
+            self.dispatch_all();
             let Some(link) = self.overflowed.pop() else { break };
             if let Some(ended) = self.links.remove(&link) {
                 let unsent = ended.take_unsent();
@@ -452,91 +460,6 @@ impl EventLoop {
             if interest.is_none_or(|interest| interest.send(interested).is_err()) {
                 self.broker.unwatch(watch);
                 self.watches.remove(&watch);
-            }
-        }
-    }
-
-    fn dispatch(&mut self, output: Output) {
-        match output {
-            Output::Send { link, message } => {
-                let mut message = self.signer.sealed(message);
-                if let Message::Routed(letters) = &mut message {
-                    self.codes.put(letters, &self.broker);
-                }
-                if let Some(link) = self.links.get(&link)
-                    && !link.send(&message)
-                {
-                    self.overflowed.push(link.id);
-                }
-            }
-            Output::Forward { link, frame } => {
-                let Some(queued) = self.links.get(&link).map(|link| link.forward(&frame)) else { return };
-                self.note_queued(queued, Receiver::Link(link));
-            }
-            Output::Deliver { client, delivery } => {
-                let Some(queued) = self.clients.get(&client).map(|entry| entry.outbox.deliver(&delivery)) else {
-                    return;
-                };
-                if queued.put == Put::CutOff {
-                    tracing::warn!(client = client.0, "too much waits for this client: cut off");
-                }
-                self.note_queued(queued, Receiver::Client(client));
-            }
-            Output::DeliverDurably { client, at, delivery, durable, age, tries } => {
-                self.answer(client, ServerFrame::DurableDelivery { at, delivery, durable, age, tries });
-            }
-            Output::Answer { client, to, event } => {
-                if self.clients.get(&client).is_some_and(|entry| entry.outbox.give_answer(to, event)) {
-                    self.to_wake.push(Receiver::Client(client));
-                }
-            }
-            Output::TakenOver { client, name } => self.answer(client, ServerFrame::TakenOver(name)),
-            Output::CaughtUp { client, name } => self.answer(client, ServerFrame::CaughtUp(name)),
-            Output::Append { at, entry } => self.work(Work::Append { at, entry }),
-            Output::Checkpoint(checkpoint) => self.work(Work::Checkpoint(checkpoint)),
-            Output::Fetch { read, after, bytes } => self.work(Work::Fetch { read, after, bytes }),
-            Output::Gap { client, gap } => {
-                if self.clients.get(&client).is_some_and(|entry| entry.outbox.tell_gap(gap)) {
-                    self.to_wake.push(Receiver::Client(client));
-                }
-            }
-            Output::Reply { client, request, reply } => {
-                if self.clients.get(&client).is_some_and(|entry| entry.outbox.reply(request, reply)) {
-                    self.to_wake.push(Receiver::Client(client));
-                }
-            }
-            Output::CloseLink { link, reason } => self.close_link(link, reason),
-            Output::StoreIncarnation(incarnation) => self.store_incarnation(incarnation),
-            Output::IdentityInUse => self.context.on_identity_in_use(),
-            Output::Notice(notice) => tracing::warn!("{notice}"),
-        }
-    }
-
-    /// Sends a client what must not be dropped.
-    fn answer(&mut self, client: ClientId, frame: ServerFrame) {
-        if self.clients.get(&client).is_some_and(|entry| entry.outbox.send(frame)) {
-            self.to_wake.push(Receiver::Client(client));
-        }
-    }
-
-    fn work(&self, work: Work) {
-        if let Some(log) = &self.log {
-            // After its thread has been cut short nothing is stored any more.
-            let _ = log.send(work);
-        }
-    }
-
-    fn note_queued(&mut self, queued: Queued, receiver: Receiver) {
-        let Queued { put, wakes } = queued;
-        if put == Put::PushBack {
-            self.pushing_back = Some(receiver);
-        }
-        match wakes {
-            Wakes::Nobody => {}
-            Wakes::WithBatch => self.to_wake.push(receiver),
-            Wakes::AtOnce => {
-                self.to_wake.push(receiver);
-                self.wake_writers();
             }
         }
     }
@@ -650,6 +573,23 @@ impl EventLoop {
             Traffic::Events { .. } | Traffic::Requests { .. } => {}
         }
     }
+}
+
+/// Lets other tasks have this thread. While events flow, the core goes on after a look at the sockets. Otherwise another thread may
+/// take it over at once, so that subscriptions are read and placed side by side.
+async fn give_way(do_events_flow: bool) {
+    if do_events_flow || tokio::runtime::Handle::current().metrics().num_workers() == 1 {
+        return tokio::task::yield_now().await;
+    }
+    let mut has_waited = false;
+    std::future::poll_fn(|context| {
+        if std::mem::replace(&mut has_waited, true) {
+            return Poll::Ready(());
+        }
+        context.waker().wake_by_ref();
+        Poll::Pending
+    })
+    .await;
 }
 
 #[cfg(test)]

@@ -104,6 +104,11 @@ impl<R: AsyncRead + Unpin> Frames<R> {
         }
     }
 
+    /// What has been read already.
+    pub(crate) fn at_hand(&mut self) -> &mut FrameReader {
+        &mut self.frames
+    }
+
     pub(crate) fn get_mut(&mut self) -> &mut R {
         &mut self.reader
     }

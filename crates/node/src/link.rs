@@ -2,7 +2,7 @@
 
 use crate::access::Gate;
 use crate::backlog::Queued;
-use crate::batches::{BATCH_BYTES, BATCHES, BatchLength};
+use crate::batches::{BATCH_BYTES, BATCHES, BatchLength, batch_for};
 use crate::context::{Shared, called};
 use crate::control_queue::ControlQueue;
 use crate::event_loop::{ControlInput, Traffic};
@@ -426,7 +426,7 @@ async fn read_events<R: AsyncRead + Unpin>(context: Shared, link: Arc<Link>, mut
             Err(error) => return failed(error),
         };
         let most = link.batch_length.get();
-        let mut batch = Vec::with_capacity(most);
+        let mut batch = batch_for(frames.at_hand(), most);
         let (mut bytes, mut end) = (0, None);
         while let Some(frame) = next.take() {
             bytes += frame.size() as u64;
@@ -434,6 +434,15 @@ async fn read_events<R: AsyncRead + Unpin>(context: Shared, link: Arc<Link>, mut
                 Ok(DataFrame::Event(event)) => batch.push(event),
                 Ok(DataFrame::Hello(_)) => end = Some(End::Broken("a second data hello".into())),
                 Err(error) => end = Some(End::Unreadable(error)),
+            }
+            if end.is_none() {
+                let (frames, room) = (frames.at_hand(), most - batch.len());
+                let before = frames.pending();
+                for _ in 0..room {
+                    let Some(event) = frames.next_event() else { break };
+                    batch.push(event);
+                }
+                bytes += (before - frames.pending()) as u64;
             }
             if batch.len() < most && bytes < BATCH_BYTES as u64 && end.is_none() {
                 match frames.next_ready() {

@@ -295,10 +295,11 @@ impl Broker {
 
     /// Sends an event to the core brokers that want it, and says to which.
     fn send_to_interested(&mut self, id: EventId, event: &Event) -> Sent {
-        let interested = self.interests.interested(event).iter();
-        let destinations: SmallVec<[BrokerId; 2]> = interested.map(|owner| BrokerId(owner.0)).collect();
-        let mut sent = Sent::default();
-        destinations.iter().for_each(|broker| sent.add(broker.0));
+        let (mut destinations, mut sent) = (SmallVec::new(), Sent::default());
+        for owner in self.interests.interested(event) {
+            destinations.push(BrokerId(owner.0));
+            sent.add(owner.0);
+        }
         if !destinations.is_empty() {
             let frame = EventFrame { hop_limit: self.hop_limit(), destinations, id, event: event.as_bytes().clone() };
             sent.stuck = self.split(frame, None);

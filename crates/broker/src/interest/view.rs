@@ -121,12 +121,16 @@ impl Broker {
         self.judge_answers().until
     }
 
+    #[inline]
     fn judge_answers(&mut self) -> Missing {
-        if let Some(missing) = self.interests.view.missing
-            && missing.until.is_none_or(|until| until > self.now)
-        {
-            return missing;
+        match self.interests.view.missing {
+            Some(missing) if missing.until.is_none_or(|until| until > self.now) => missing,
+            Some(_) | None => self.judge_answers_anew(),
         }
+    }
+
+    #[cold]
+    fn judge_answers_anew(&mut self) -> Missing {
         let any = self.mesh.is_starting() || !self.is_all_answered();
         // Of what nobody publishes here nobody is asked; an event comes all the same if a leaf below has kept it for
         // long.

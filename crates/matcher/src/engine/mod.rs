@@ -449,7 +449,7 @@ impl Enindex {
             None => self.look_up(reading),
         }
         counts.add_event(reading.candidates.len(), reading.ids.len() + reading.groups.len());
-        if Observations::wants(counts.events) {
+        if self.row_count > FEW_ROWS && Observations::wants(counts.events) {
             self.observe(reading);
         }
     }

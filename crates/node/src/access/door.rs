@@ -48,13 +48,19 @@ impl Door {
     }
 
     /// Gives an event on, if the client may publish it.
+    #[inline(always)]
     pub(crate) fn publish(&mut self, request: RequestId, purpose: Purpose, event: Event) -> Option<ClientRequest> {
-        if let Err(denial) = self.permit.publish(&event) {
-            self.context.access.audit.denied(&denial, self.entry.id.0, Some(&event), None);
-            return self.refuse(request, Refusal::NotPermitted(denial.into()));
+        self.may_publish(request, &event).then_some(ClientRequest::Publish { request, purpose, event })
+    }
+
+    fn may_publish(&mut self, request: RequestId, event: &Event) -> bool {
+        if let Err(denial) = self.permit.publish(event) {
+            self.context.access.audit.denied(&denial, self.entry.id.0, Some(event), None);
+            self.refuse(request, Refusal::NotPermitted(denial.into()));
+            return false;
         }
         self.pace.published += 1;
-        Some(ClientRequest::Publish { request, purpose, event })
+        true
     }
 
     /// Gives a command on, if the client may have that done: perhaps with a narrower filter, of which it is told.

@@ -1,7 +1,7 @@
 //! The subscriptions of a client, for the day on which the rules change.
 
 use enroute_filter::Filter;
-use std::collections::BTreeMap;
+use std::collections::btree_map::{BTreeMap, Entry};
 use std::sync::Arc;
 
 /// What a subscription is, in the order in which the core ends those of one name.
@@ -73,17 +73,19 @@ impl Placed {
     }
 
     fn change(&mut self, name: &Arc<str>, change: impl FnOnce(&mut Vec<One>)) {
-        let mut all = self.of(name);
+        let entry = self.named.entry(name.clone());
+        let mut all = if let Entry::Occupied(entry) = &entry { entry.get().to_vec() } else { Vec::new() };
         self.count -= all.len();
         change(&mut all);
         self.count += all.len();
-        match &all[..] {
-            [] => self.named.remove(name),
-            [One { kind: Kind::Plain, wanted, has }] if wanted == has => {
-                self.named.insert(name.clone(), Named::Plain(has.clone()))
+        match (&all[..], entry) {
+            ([], Entry::Vacant(_)) => {}
+            ([], Entry::Occupied(entry)) => _ = entry.remove(),
+            ([One { kind: Kind::Plain, wanted, has }], entry) if wanted == has => {
+                entry.insert_entry(Named::Plain(all.swap_remove(0).has));
             }
-            _ => self.named.insert(name.clone(), Named::Others(all.into())),
-        };
+            (_, entry) => _ = entry.insert_entry(Named::Others(all.into())),
+        }
     }
 
     pub(super) fn has(&self, name: &str, kind: Kind) -> bool {

@@ -1,0 +1,103 @@
+//! Where the outputs of the core go: into the queues of clients and links, and to the log.
+
+use super::{EventLoop, Receiver};
+use crate::backlog::{Put, Queued, Wakes};
+use crate::storage::Work;
+use enroute_broker::{ClientId, Message, Output};
+use enroute_wire::ServerFrame;
+
+impl EventLoop {
+    pub(super) fn dispatch_all(&mut self) {
+        let mut outputs = std::mem::take(&mut self.outputs);
+        for output in outputs.drain(..) {
+            self.dispatch(output);
+        }
+        self.outputs = outputs;
+    }
+
+    #[inline(always)]
+    fn dispatch(&mut self, output: Output) {
+        match output {
+            Output::Send { link, message } => {
+                let mut message = self.signer.sealed(message);
+                if let Message::Routed(letters) = &mut message {
+                    self.codes.put(letters, &self.broker);
+                }
+                if let Some(link) = self.links.get(&link)
+                    && !link.send(&message)
+                {
+                    self.overflowed.push(link.id);
+                }
+            }
+            Output::Forward { link, frame } => {
+                let Some(queued) = self.links.get(&link).map(|link| link.forward(&frame)) else { return };
+                self.note_queued(queued, Receiver::Link(link));
+            }
+            Output::Deliver { client, delivery } => {
+                let Some(queued) = self.clients.get(&client).map(|entry| entry.outbox.deliver(&delivery)) else {
+                    return;
+                };
+                if queued.put == Put::CutOff {
+                    tracing::warn!(client = client.0, "too much waits for this client: cut off");
+                }
+                self.note_queued(queued, Receiver::Client(client));
+            }
+            Output::DeliverDurably { client, at, delivery, durable, age, tries } => {
+                self.answer(client, ServerFrame::DurableDelivery { at, delivery, durable, age, tries });
+            }
+            Output::Answer { client, to, event } => {
+                if self.clients.get(&client).is_some_and(|entry| entry.outbox.give_answer(to, event)) {
+                    self.to_wake.push(Receiver::Client(client));
+                }
+            }
+            Output::TakenOver { client, name } => self.answer(client, ServerFrame::TakenOver(name)),
+            Output::CaughtUp { client, name } => self.answer(client, ServerFrame::CaughtUp(name)),
+            Output::Append { at, entry } => self.work(Work::Append { at, entry }),
+            Output::Checkpoint(checkpoint) => self.work(Work::Checkpoint(checkpoint)),
+            Output::Fetch { read, after, bytes } => self.work(Work::Fetch { read, after, bytes }),
+            Output::Gap { client, gap } => {
+                if self.clients.get(&client).is_some_and(|entry| entry.outbox.tell_gap(gap)) {
+                    self.to_wake.push(Receiver::Client(client));
+                }
+            }
+            Output::Reply { client, request, reply } => {
+                if self.clients.get(&client).is_some_and(|entry| entry.outbox.reply(request, reply)) {
+                    self.to_wake.push(Receiver::Client(client));
+                }
+            }
+            Output::CloseLink { link, reason } => self.close_link(link, reason),
+            Output::StoreIncarnation(incarnation) => self.store_incarnation(incarnation),
+            Output::IdentityInUse => self.context.on_identity_in_use(),
+            Output::Notice(notice) => tracing::warn!("{notice}"),
+        }
+    }
+
+    /// Sends a client what must not be dropped.
+    fn answer(&mut self, client: ClientId, frame: ServerFrame) {
+        if self.clients.get(&client).is_some_and(|entry| entry.outbox.send(frame)) {
+            self.to_wake.push(Receiver::Client(client));
+        }
+    }
+
+    fn work(&self, work: Work) {
+        if let Some(log) = &self.log {
+            // After its thread has been cut short nothing is stored any more.
+            let _ = log.send(work);
+        }
+    }
+
+    fn note_queued(&mut self, queued: Queued, receiver: Receiver) {
+        let Queued { put, wakes } = queued;
+        if put == Put::PushBack {
+            self.pushing_back = Some(receiver);
+        }
+        match wakes {
+            Wakes::Nobody => {}
+            Wakes::WithBatch => self.to_wake.push(receiver),
+            Wakes::AtOnce => {
+                self.to_wake.push(receiver);
+                self.wake_writers();
+            }
+        }
+    }
+}
