@@ -93,6 +93,8 @@ impl RootChange {
 pub struct RootDifference {
     /// Each with whether it was added, and its place in the order of the changes.
     changes: HashMap<Arc<Conjunction>, (bool, u64), foldhash::fast::RandomState>,
+    /// The only change so far, which is not among those: mostly there is no other.
+    only: RootChange,
     last: u64,
 }
 
@@ -412,6 +414,10 @@ fn is_above(nodes: &Nodes, a: NodeId, b: NodeId, effort: &Effort) -> bool {
 impl RootDifference {
     /// Takes in a further change.
     pub fn apply(&mut self, change: RootChange) {
+        if self.last == 0 && change.added.len() + change.removed.len() == 1 {
+            (self.only, self.last) = (change, 1);
+            return;
+        }
         change.added.into_iter().for_each(|root| self.add(root));
         change.removed.into_iter().for_each(|root| self.remove(root));
     }
@@ -423,6 +429,9 @@ impl RootDifference {
 
     /// All changes as one, not sorted.
     pub(crate) fn in_order_of_change(self) -> RootChange {
+        if self.changes.is_empty() {
+            return self.only;
+        }
         let mut changes: Vec<_> = self.changes.into_iter().collect();
         changes.sort_unstable_by_key(|(_, (_, place))| *place);
         let (added, removed): (Vec<_>, Vec<_>) = changes.into_iter().partition(|(_, (is_added, _))| *is_added);
@@ -439,6 +448,8 @@ impl RootDifference {
     }
 
     fn note(&mut self, root: Arc<Conjunction>, is_added: bool) {
+        let only = std::mem::take(&mut self.only);
+        self.apply(only);
         self.last += 1;
         if self.changes.get(&root).is_some_and(|(was_added, _)| *was_added != is_added) {
             self.changes.remove(&root);

@@ -22,6 +22,7 @@ use crate::predicate_forest::{Credit, Found, Key, PredicateForest, User};
 use crate::span::{Outline, Span};
 use crate::summary::{PredicateShape, PredicateSummary};
 use enroute_filter::{Conjunction, Constraint, Test};
+use smallvec::SmallVec;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -401,19 +402,17 @@ impl Records {
         Record { words: &words[..length] }
     }
 
-    /// The records of the users whose signatures fit. They are found without a branch, and then memory brings them side by side.
+    /// The records of the users whose signatures fit. All are found first, and then memory brings them side by side.
     fn sift(&self, users: &[User], fits: impl Fn(u32) -> bool) -> Vec<Record<'_>> {
-        const AT_A_TIME: usize = 128;
-        let mut records = Vec::new();
-        for users in users.chunks(AT_A_TIME) {
-            let (mut ids, mut count) = ([0; AT_A_TIME], 0);
-            for user in users {
-                ids[count] = user.id;
-                count += usize::from(fits(user.signature));
+        let mut ids = SmallVec::<[u32; 32]>::new();
+        for users in users.chunks(u32::BITS as usize) {
+            let mut fitting = users.iter().rev().fold(0, |bits, user| 2 * bits + u32::from(fits(user.signature)));
+            while fitting != 0 {
+                ids.push(users[fitting.trailing_zeros() as usize].id);
+                fitting &= fitting - 1;
             }
-            records.extend(ids[..count].iter().map(|&id| self.get(id)));
         }
-        records
+        ids.iter().map(|&id| self.get(id)).collect()
     }
 
     /// The keys of what some roots say of an attribute. In steps, each of which waits for the memory of many roots at a time.

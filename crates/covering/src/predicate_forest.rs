@@ -16,6 +16,7 @@
 //! bytes, and what is looked up is a few users more than asked for. They are candidates, to be verified in any case.
 
 use crate::span::{Code, Group, Keys};
+use smallvec::SmallVec;
 use std::ops::Range;
 
 /// Somebody who has a predicate on the attribute.
@@ -70,7 +71,8 @@ impl Credit {
 #[derive(Clone, Debug)]
 struct Block {
     /// Not greater than the key of any user here or in a later block, and greater than those before.
-    first: (Key, u32),
+    /// In a box, as it is seldom needed and blocks are moved often.
+    first: Box<(Key, u32)>,
     users: Vec<User>,
 }
 
@@ -109,14 +111,14 @@ impl<const MAX_BLOCK: usize> PredicateForest<MAX_BLOCK> {
         }
         let full_key = (key, user.id);
         if self.blocks.is_empty() {
-            self.insert_block(0, Block { first: full_key, users: vec![user] });
+            self.insert_block(0, Block { first: Box::new(full_key), users: vec![user] });
             return;
         }
         let index = self.block_of(&full_key);
         let block = &mut self.blocks[index];
-        if full_key < block.first {
+        if index == 0 && full_key < *block.first {
             self.ranks[index] = rank(&full_key);
-            block.first = full_key;
+            *block.first = full_key;
         }
         reserve_little(&mut block.users);
         block.users.push(user);
@@ -148,7 +150,7 @@ impl<const MAX_BLOCK: usize> PredicateForest<MAX_BLOCK> {
     fn cut(&mut self, index: usize, rank_of: impl Fn(u32) -> u64, keys_of: impl Fn(&[User]) -> Vec<Key>) {
         let mut users: Vec<(u64, User)> =
             self.blocks[index].users.iter().map(|user| (rank_of(user.id), *user)).collect();
-        users.sort_unstable();
+        users.sort_unstable_by_key(|(rank, _)| *rank);
         let middle = users.len() / 2;
         let rank = users[middle].0;
         // Where to cut between those of one rank, their keys decide.
@@ -162,7 +164,7 @@ impl<const MAX_BLOCK: usize> PredicateForest<MAX_BLOCK> {
         for ((_, user), (_, exact)) in tied.iter_mut().zip(&exact) {
             *user = *exact;
         }
-        let first = exact.swap_remove(middle - begin).0;
+        let first = Box::new(exact.swap_remove(middle - begin).0);
         let half = |users: &[(u64, User)]| users.iter().map(|(_, user)| *user).collect();
         self.blocks[index].users = half(&users[..middle]);
         self.insert_block(index + 1, Block { first, users: half(&users[middle..]) });
@@ -214,7 +216,7 @@ impl<const MAX_BLOCK: usize> PredicateForest<MAX_BLOCK> {
         }
         let begin = self.ranks.partition_point(|other| *other < rank);
         let tied = self.ranks[begin..].partition_point(|other| *other == rank);
-        begin + self.blocks[begin..begin + tied].partition_point(|block| block.first <= *key)
+        begin + self.blocks[begin..begin + tied].partition_point(|block| *block.first <= *key)
     }
 
     /// The blocks with what `keys` names, group by group, ascending and apart, and how many users are in them.
@@ -224,7 +226,10 @@ impl<const MAX_BLOCK: usize> PredicateForest<MAX_BLOCK> {
             let Some((first, last)) = keys(group) else { continue };
             let begin = self.block_of(&((group, first), 0));
             let last = ((group, last), u32::MAX);
-            let end = self.blocks_up_to(&last);
+            // Mostly it lies in the same block.
+            let is_same =
+                self.ranks[begin] < rank(&last) && self.ranks.get(begin + 1).is_none_or(|next| *next > rank(&last));
+            let end = if is_same { begin + 1 } else { self.blocks_up_to(&last) };
             let visited = found.runs.last().map_or(0, |run: &Range<usize>| run.end);
             let run = begin.max(visited)..end;
             if run.is_empty() {
@@ -254,14 +259,14 @@ fn rank(((group, code), user): &(Key, u32)) -> u128 {
 /// Makes room for one more, and not for twice as many: there are millions.
 fn reserve_little(users: &mut Vec<User>) {
     if users.len() == users.capacity() {
-        users.reserve_exact(users.len() / 8 + 1);
+        users.reserve_exact(users.len() / 4 + 1);
     }
 }
 
 /// Blocks that hold what was looked for.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Found {
-    runs: Vec<Range<usize>>,
+    runs: SmallVec<[Range<usize>; 2]>,
     /// How many users they hold.
     pub(crate) users: usize,
     /// How many of these are in blocks that hold nothing else: at least so many are what was looked for.

@@ -89,6 +89,12 @@ impl<'a> From<&'a str> for RawText<'a> {
 }
 
 impl<'a> RawAttributes<'a> {
+    /// The attribute at a place among those that are left.
+    #[inline]
+    pub fn get(&self, place: usize) -> Option<RawAttribute<'a>> {
+        Some(RawAttribute::new(self.table.as_slice().get(place)?, self.text))
+    }
+
     /// The attributes, whose values are read only if they are asked for.
     #[inline]
     pub fn lazily(self) -> impl ExactSizeIterator<Item = RawAttribute<'a>> {

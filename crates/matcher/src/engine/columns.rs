@@ -10,8 +10,9 @@ use super::blocks::{BLOCK, Block, Whose};
 use super::codes::code_of;
 use super::reading::Reading;
 use super::shapes::{About, MOST_COLUMNS, Shape};
-use super::simd::{Probe, Test, prefetch, prefetch_all};
-use super::visits::{Visit, Visits};
+use super::simd::{Probe, Test, prefetch_all};
+use super::visits::Visits;
+use smallvec::SmallVec;
 use std::mem::size_of;
 
 /// The most blocks of a group.
@@ -21,7 +22,7 @@ const MOST_BLOCKS: usize = 1024;
 #[derive(Clone, Debug)]
 pub(super) struct Group {
     /// The first one is that by which entries are ordered, if any can be.
-    predicates: Box<[(u32, About)]>,
+    predicates: SmallVec<[(u32, About); MOST_COLUMNS]>,
     is_complete: bool,
     /// Some may be empty.
     blocks: Vec<Block>,
@@ -39,12 +40,12 @@ fn place_and_reach(about: About, words: &[u16]) -> (u16, u16) {
 
 impl Group {
     pub(super) fn new(shape: &Shape) -> Group {
-        let mut predicates: Vec<(u32, About)> =
+        let mut predicates: SmallVec<[_; MOST_COLUMNS]> =
             shape.cellular.iter().map(|cellular| (cellular.view, cellular.about)).collect();
         if let Some(ordered) = predicates.iter().position(|(_, about)| about.has_order()) {
             predicates[..=ordered].rotate_right(1);
         }
-        Group { predicates: predicates.into(), is_complete: shape.is_complete, blocks: Vec::new(), count: 0 }
+        Group { predicates, is_complete: shape.is_complete, blocks: Vec::new(), count: 0 }
     }
 
     /// Whether entries of this shape belong here.
@@ -91,7 +92,7 @@ impl Group {
         }
         let lane = block.push(row, whose, words.len());
         for (column, word) in words.iter().enumerate() {
-            block.words[column * block.capacity + lane] = *word;
+            block.words[column * block.capacity() + lane] = *word;
         }
         let (place, reach) = place_and_reach(self.predicates[0].1, words);
         block.places = [block.places[0].min(place), block.places[1].max(place)];
@@ -121,7 +122,8 @@ impl Group {
             if block.words[lane] < middle {
                 continue;
             }
-            let words: Vec<u16> = (0..columns).map(|column| block.words[column * block.capacity + lane]).collect();
+            let words: SmallVec<[u16; 16]> =
+                (0..columns).map(|column| block.words[column * block.capacity() + lane]).collect();
             let (row, whose) = (block.row(lane), block.whose(lane));
             if let Some(last) = block.swap_remove(lane, columns) {
                 moved(last, number * BLOCK + lane);
@@ -147,6 +149,10 @@ impl Group {
     pub(super) fn swap_remove(&mut self, place: usize) -> Option<u32> {
         let columns = self.columns();
         self.count -= 1;
+        if self.count == 0 {
+            self.blocks = Vec::new();
+            return None;
+        }
         self.blocks[place / BLOCK].swap_remove(place % BLOCK, columns)
     }
 
@@ -158,7 +164,6 @@ impl Group {
     /// Asks the processor for what a look at its blocks begins with.
     #[inline]
     pub(super) fn prefetch(&self) {
-        self.predicates.first().into_iter().for_each(prefetch);
         prefetch_all(&self.blocks);
     }
 
@@ -213,14 +218,13 @@ impl Group {
                 Some(Test::Range(_) | Test::Mask(_)) | None => (false, false),
             };
             if !is_none {
-                visits.add(Visit { block, probes, used: usize::from(is_all)..count, is_sure }, reading);
+                visits.add(block, &probes[usize::from(is_all)..count], is_sure, reading);
             }
         }
     }
 
     pub(super) fn memory_usage(&self) -> usize {
-        size_of_val(&*self.predicates)
-            + self.blocks.iter().map(Block::memory_usage).sum::<usize>()
+        self.blocks.iter().map(Block::memory_usage).sum::<usize>()
             + (self.blocks.capacity() - self.blocks.len()) * size_of::<Block>()
     }
 }

@@ -171,10 +171,9 @@ impl<T: Item> Flat<T> {
             self.directory.extend_from_within(..);
             self.depth += 1;
         }
-        let empty = || Bucket { depth: depth + 1, count: 0, slots: Box::default() };
-        let old = std::mem::replace(&mut self.buckets[number as usize], empty());
+        let empty = || Bucket { depth: depth + 1, count: 0, slots: vec![T::VACANT; 2 * MOST_ITEMS].into() };
         let (mut low, mut high) = (empty(), empty());
-        for item in old.slots.iter().filter(|item| **item != T::VACANT) {
+        for item in self.buckets[number as usize].slots.iter().filter(|item| **item != T::VACANT) {
             let hash = hash_of(item);
             let half = if directory_bits(hash) >> depth & 1 == 0 { &mut low } else { &mut high };
             half.insert(hash, *item, hash_of);

@@ -287,10 +287,10 @@ impl Lists {
 
     #[inline(always)]
     fn visit_groups(&self, reading: &mut Reading) {
-        let mut visits = Visits::default();
+        let mut visits = Visits::new();
         for which in 0..reading.lists.len() {
             let (number, is_key_sure) = reading.lists[which];
-            for group in &self.lists[number].groups {
+            for group in self.lists[number].groups.iter().filter(|group| group.len() > 0) {
                 group.visit(is_key_sure, &mut visits, reading);
             }
         }

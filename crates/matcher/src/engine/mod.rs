@@ -83,6 +83,9 @@ use table::hash_number;
 use translate::Translator;
 use variants::{Member, Variants};
 
+/// Something for each predicate of an entry. Nearly all entries need no allocation for it.
+type Each<T> = smallvec::SmallVec<[T; 10]>;
+
 /// So few rows are all tested sooner than the right ones are looked up. Fewer in unit tests, which are about looking up.
 const FEW_ROWS: usize = if cfg!(test) { 1 } else { 16 };
 
@@ -99,6 +102,8 @@ pub struct Enindex {
     sets: Sets,
     rows: Rows,
     row_count: usize,
+    /// Room to write a row in.
+    new_row: Vec<u32>,
     /// A piece of the hash of an entry's predicates, and its row.
     by_predicates: Flat<(u32, u32)>,
     lists: Lists,
@@ -130,6 +135,7 @@ impl Default for Enindex {
             sets: Sets::new(secret),
             rows: Rows::default(),
             row_count: 0,
+            new_row: Vec::new(),
             by_predicates: Flat::default(),
             lists: Lists::new(secret),
             unkeyed: 0,
@@ -193,7 +199,7 @@ impl Enindex {
             }
             return row;
         }
-        let row = self.store(subscription, flags, predicates, &constants);
+        let row = self.store(subscription, flags, &predicates, &constants);
         self.by_predicates.insert(spread(piece), (piece, row), |&(piece, _)| spread(piece));
         row
     }
@@ -260,7 +266,7 @@ impl Enindex {
         }
         let number = header[0] & !SHARED;
         let only = (flags & ALONE != 0).then(|| self.subscribers.id(subscription));
-        self.subscribers.groups[number].add(subscription, only, owner);
+        self.subscribers.change_group(number, |group| group.add(subscription, only, owner));
     }
 
     /// Removes a subscription; false if there is none of this id.
@@ -303,7 +309,7 @@ impl Enindex {
             let number = subscriber & !SHARED;
             let is_alone = self.subscribers.rows(subscription).len() == 1;
             let only = is_alone.then(|| self.subscribers.id(subscription));
-            if !self.subscribers.groups[number].remove(subscription, only, owner) {
+            if !self.subscribers.change_group(number, |group| group.remove(subscription, only, owner)) {
                 return;
             }
             self.subscribers.groups[number] = Group::default();
@@ -357,17 +363,16 @@ impl Enindex {
                 let variants = &self.sets.formulas.variants[row[0] & !SHARED];
                 variants.matches(&self.sets.formulas, &reading.numbers, room, marks, out);
             } else if row[0] & SHARED != 0 {
-                reading.groups.push(row[0] & !SHARED);
+                reading.groups.push(SubscriptionId((row[0] & !SHARED).into()));
             } else if row[5] & ALONE != 0 || marks.report(row[0]) {
                 out.push(rows::id(row));
             }
         }
-        for (place, &number) in reading.groups.iter().enumerate() {
-            self.subscribers.prefetch(&reading.groups[place..]);
-            let group = &self.subscribers.groups[number];
-            out.extend_from_slice(&group.alone);
-            let others = group.others.iter().filter(|&&subscription| marks.report(subscription));
-            out.extend(others.map(|&subscription| self.subscribers.id(subscription)));
+        if !reading.groups.is_empty() {
+            simd::vectorised(
+                #[inline(always)]
+                || self.subscribers.report(&mut reading.groups, marks, out),
+            );
         }
     }
 
@@ -437,8 +442,9 @@ impl Enindex {
 
     #[inline(always)]
     fn gather_all(&self, event: &Event, reading: &mut Reading, counts: &mut Counts) {
-        reading.read(event, &self.slots, &self.sets);
-        match self.by_predicates.all_if_few(FEW_ROWS) {
+        let few = self.by_predicates.all_if_few(FEW_ROWS);
+        reading.read(event, &self.slots, &self.sets, few.is_some());
+        match few {
             Some(rows) => {
                 reading.read_words(&self.slots);
                 reading.candidates.extend(rows.map(|&(_, row)| row));
@@ -542,12 +548,12 @@ fn spread(piece: u32) -> u64 {
 /// Whether a row has these predicates, in whatever order; none occurs twice, as each is on another attribute or formula.
 fn is_same(row: &[u32], theirs: &[Predicate]) -> bool {
     const FEW: usize = 32;
-    let mut mine: Vec<Predicate> = predicates(row).collect();
+    let mut mine: Each<Predicate> = predicates(row).collect();
     if mine.len() != theirs.len() || theirs.len() <= FEW {
         return mine.len() == theirs.len() && mine.iter().all(|predicate| theirs.contains(predicate));
     }
     let mut theirs = theirs.to_vec();
     mine.sort_unstable_by_key(|predicate| (predicate.slot, predicate.words));
     theirs.sort_unstable_by_key(|predicate| (predicate.slot, predicate.words));
-    mine == theirs
+    *mine == *theirs
 }

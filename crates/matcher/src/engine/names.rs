@@ -20,6 +20,8 @@ const NOTHING: Known = Known { head: 0, length: usize::MAX, attribute: None };
 #[derive(Clone, Debug, Default)]
 pub(super) struct Names {
     known: Vec<Known>,
+    /// The first place at which the last event had an attribute of the engine.
+    pub(super) first: usize,
     /// Which names of which engine this is about: see [`Slots::edition`].
     edition: u64,
 }

@@ -11,7 +11,7 @@ use super::rows::{HEADER, Kind, PARITY, Predicate, VARIANTS, constant_words, pre
 use super::shapes::Shape;
 use super::statistics::{ENOUGH, Lens};
 use super::table::hash_number;
-use super::{Enindex, codes};
+use super::{Each, Enindex, codes};
 use std::sync::PoisonError;
 
 /// How many entries an insert places anew while a generation takes over from the one before (and what else belongs to the last
@@ -26,6 +26,11 @@ const DRIFTED: u64 = 16;
 const LEAST: usize = 256;
 /// Keys that events have more often than this are worse than bitmaps.
 const DENSE_FROM: f32 = 0.1;
+/// Bitmaps rule out too few of the entries that have fewer predicates.
+const DENSE_PREDICATES: usize = if cfg!(test) { 1 } else { 3 };
+/// A key cell is chosen before an equality only if events have it so many times less often. An event has one list for a value, and up
+/// to 17 short ones for its cells; and the blocks of a long list are in the order of a range anyway.
+const SCATTERED: f32 = 8.0;
 /// Among fewer entries there are no bitmaps.
 const FEWEST_DENSE: usize = 4096;
 /// Shapes of at least so many entries under one key are frequent.
@@ -44,15 +49,10 @@ pub(super) struct Drift {
 
 impl Enindex {
     /// Stores a new entry and posts it.
-    pub(super) fn store(
-        &mut self,
-        subscription: u32,
-        flags: u32,
-        mut predicates: Vec<Predicate>,
-        constants: &[f64],
-    ) -> u32 {
-        let outline = predicates.pop_if(|predicate| predicate.kind == Kind::Outline);
-        for predicate in &predicates {
+    pub(super) fn store(&mut self, subscription: u32, flags: u32, predicates: &[Predicate], constants: &[f64]) -> u32 {
+        let outline = predicates.last().filter(|predicate| predicate.kind == Kind::Outline);
+        let predicates = &predicates[..predicates.len() - usize::from(outline.is_some())];
+        for predicate in predicates {
             let (first, last) = (predicate.first(), predicate.last());
             let operands = &mut self.slots[predicate.slot].operands;
             match predicate.kind {
@@ -66,20 +66,21 @@ impl Enindex {
             }
         }
         self.row_count += 1;
-        let mut weighed = self.weigh(predicates.into_iter());
+        let mut weighed = self.weigh(predicates);
         let is_reckoned = |weighed: &Weighed| weighed.predicate.kind == Kind::Formula;
         weighed.sort_by(|a, b| {
             is_reckoned(a).cmp(&is_reckoned(b)).then_with(|| a.probability().total_cmp(&b.probability()))
         });
-        let mut words = Vec::with_capacity(HEADER + 5 * weighed.len());
+        let words = &mut self.new_row;
+        words.clear();
         words.resize(HEADER, 0);
         words[0] = subscription;
         words[1] = self.subscribers.owner_of(subscription);
         words[5] = if outline.is_some() { flags | VARIANTS } else { flags };
         let id = self.subscribers.id(subscription).0;
         (words[6], words[7]) = ((id >> 32) as u32, id as u32);
-        weighed.iter().for_each(|weighed| weighed.predicate.write(&mut words));
-        outline.iter().for_each(|outline| outline.write(&mut words));
+        weighed.iter().for_each(|weighed| weighed.predicate.write(words));
+        outline.iter().for_each(|outline| outline.write(words));
         words.extend(constants.iter().flat_map(|constant| constant_words(*constant)));
         let row = self.rows.insert(words);
         self.guards.insert(row, &weighed, self.row_count);
@@ -88,12 +89,13 @@ impl Enindex {
     }
 
     /// Looks at predicates through the lenses of the current generation, which are made where they are missing.
-    fn weigh(&mut self, predicates: impl Iterator<Item = Predicate>) -> Vec<Weighed> {
+    fn weigh(&mut self, predicates: &[Predicate]) -> Each<Weighed> {
         let (current, parity) = (self.generations.current, self.generations.parity());
         let observations = self.observations.get_mut().unwrap_or_else(PoisonError::into_inner);
         let rows = self.row_count as f32;
         predicates
-            .map(|predicate| {
+            .iter()
+            .map(|&predicate| {
                 let slot = &mut self.slots[predicate.slot];
                 let seen = observations.slots.get(predicate.slot as usize);
                 let prior = slot.users as f32 / rows;
@@ -118,8 +120,12 @@ impl Enindex {
         let keys = weighed.iter().enumerate().filter_map(|(place, weighed)| {
             weighed.key(lens(weighed)).map(|(choice, probability)| (place, choice, probability))
         });
+        let cost = |&(_, choice, probability): &(usize, Choice, f32)| match choice {
+            Choice::Cell(..) => SCATTERED * probability,
+            Choice::Equality(..) | Choice::Unkeyed | Choice::Dense(_) => probability,
+        };
         let (key_place, choice, key_probability) =
-            keys.min_by(|a, b| a.2.total_cmp(&b.2)).unwrap_or((usize::MAX, Choice::Unkeyed, 1.0));
+            keys.min_by(|a, b| cost(a).total_cmp(&cost(b))).unwrap_or((usize::MAX, Choice::Unkeyed, 1.0));
         // What is left to test, with the probability of each, given the key.
         let rest = weighed.iter().enumerate().filter_map(|(place, weighed)| match choice {
             Choice::Equality(..) if place == key_place => None,
@@ -158,8 +164,8 @@ impl Enindex {
     /// Posts an entry once more that was displaced.
     fn post_anew(&mut self, row: u32) {
         let is_weighed = |predicate: &Predicate| predicate.kind != Kind::Outline;
-        let predicates: Vec<Predicate> = predicates(self.rows.row(row)).filter(is_weighed).collect();
-        let weighed = self.weigh(predicates.into_iter());
+        let predicates: Each<Predicate> = predicates(self.rows.row(row)).filter(is_weighed).collect();
+        let weighed = self.weigh(&predicates);
         self.post(row, &weighed);
     }
 
@@ -170,7 +176,7 @@ impl Enindex {
             && self.row_count >= FEWEST_DENSE
             && share * (self.row_count as f32) < FREQUENT
             && weighed.iter().all(|weighed| weighed.present > DENSE_FROM)
-            && !weighed.is_empty()
+            && weighed.len() >= DENSE_PREDICATES
     }
 
     /// Takes an entry from where it is posted.

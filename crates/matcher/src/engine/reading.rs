@@ -33,8 +33,8 @@ pub(crate) struct Reading {
     pub(super) wants_ids: bool,
     /// Subscriptions that the event matches for sure, found without looking at their rows.
     pub(super) ids: Vec<SubscriptionId>,
-    /// Groups of subscriptions, found likewise.
-    pub(super) groups: Vec<u32>,
+    /// Groups of subscriptions, found likewise: their numbers, in the form of ids.
+    pub(super) groups: Vec<SubscriptionId>,
     /// Places in the lists that are being scanned.
     pub(super) places: Vec<u32>,
     /// Lists with singles that may match: number, whether the key leaves no doubt, and which of the `places` are theirs.
@@ -74,9 +74,9 @@ impl Generations {
 
 impl Reading {
     /// Fills in the slots of an event's attributes, in place of those of the event before, except for words: those are noted, to be
-    /// looked up when what that needs has come from memory.
+    /// looked up when what that needs has come from memory. `in_any_order` begins where the last event had the first that mattered.
     #[inline(always)]
-    pub(super) fn read(&mut self, event: &Event, slots: &Slots, sets: &Sets) {
+    pub(super) fn read(&mut self, event: &Event, slots: &Slots, sets: &Sets, in_any_order: bool) {
         self.clear();
         let bound = slots.bound().max(1);
         if self.keys.len() < bound {
@@ -88,15 +88,32 @@ impl Reading {
             self.cells[..2].fill(1);
         }
         self.names.begin(slots);
-        for (place, attribute) in event.raw_attributes().lazily().enumerate() {
-            if slots.may_know(attribute.name())
+        self.read_attributes(event, if in_any_order { self.names.first } else { 0 }, slots, sets);
+        if !sets.formulas.attributes().is_empty() {
+            self.read_formulas(event, slots, sets);
+        }
+    }
+
+    /// Goes once round the attributes, from a place on, until all of the engine's are found.
+    #[inline(always)]
+    fn read_attributes(&mut self, event: &Event, start: usize, slots: &Slots, sets: &Sets) {
+        let attributes = event.raw_attributes();
+        let (count, mut missing) = (attributes.len(), slots.attribute_count);
+        let start = start.min(count);
+        self.names.first = count;
+        for step in start..start + count {
+            let place = if step < count { step } else { step - count };
+            if let Some(attribute) = attributes.get(place)
+                && slots.may_know(attribute.name())
                 && let Some(number) = self.names.attribute_number(place, attribute.name(), slots)
             {
                 self.read_value(number, attribute.value(), slots, sets);
+                self.names.first = self.names.first.min(place);
+                missing -= 1;
+                if missing == 0 {
+                    return;
+                }
             }
-        }
-        if !sets.formulas.attributes().is_empty() {
-            self.read_formulas(event, slots, sets);
         }
     }
 

@@ -244,7 +244,7 @@ impl Rows {
     }
 
     /// Keeps a row, whose length is filled in; says where it starts.
-    pub(super) fn insert(&mut self, mut row: Vec<u32>) -> u32 {
+    pub(super) fn insert(&mut self, row: &mut [u32]) -> u32 {
         let length = row.len();
         assert!(length <= LENGTH as usize, "limits keep filters far smaller");
         row[5] = row[5] & !LENGTH | length as u32;
@@ -253,7 +253,7 @@ impl Rows {
                 self.pages.push(Vec::new());
                 self.pages.len() - 1
             });
-            self.pages[page] = row;
+            self.pages[page] = row.to_vec();
             return number(page * PAGE);
         }
         if self.vacant.len() <= length {
@@ -263,7 +263,7 @@ impl Rows {
         if place != NONE {
             let words = &mut self.pages[place as usize / PAGE][place as usize % PAGE..][..length];
             self.vacant[length] = words[0];
-            words.copy_from_slice(&row);
+            words.copy_from_slice(row);
             return place;
         }
         let page = match self.open {
@@ -276,7 +276,7 @@ impl Rows {
         };
         self.open = Some(page);
         let start = page * PAGE + self.pages[page].len();
-        self.pages[page].extend_from_slice(&row);
+        self.pages[page].extend_from_slice(row);
         number(start)
     }
 

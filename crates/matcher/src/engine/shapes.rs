@@ -1,5 +1,6 @@
 //! Shapes: what the predicates of an entry are about, and the words that say the rest of them.
 
+use super::Each;
 use super::keys::{ALWAYS, SURELY, Weighed};
 use super::rows::Kind;
 use super::singles::{UNKNOWN_SHAPE, WORDS};
@@ -109,7 +110,7 @@ impl Cellular {
 /// The predicates of an entry as columns take them, the least likely first.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Shape {
-    pub(super) cellular: Vec<Cellular>,
+    pub(super) cellular: Each<Cellular>,
     /// Whether there is nothing else to test but the key.
     pub(super) is_complete: bool,
 }
@@ -117,7 +118,7 @@ pub(super) struct Shape {
 impl Shape {
     /// Of predicates with the probability of each, given the key.
     pub(super) fn new(weighed: impl Iterator<Item = (Weighed, f32)>) -> Shape {
-        let mut shape = Shape { cellular: Vec::new(), is_complete: true };
+        let mut shape = Shape { cellular: Each::new(), is_complete: true };
         for (weighed, probability) in weighed {
             shape.is_complete &= !matches!(weighed.predicate.kind, Kind::Test | Kind::Formula | Kind::Outline);
             shape.cellular.push(Cellular::new(&weighed, probability));

@@ -23,8 +23,8 @@ const DETAILS: usize = 6;
 /// The number of words about cells.
 pub(super) const WORDS: usize = 6;
 /// How many entries are looked at for those of one shape, and how many there have to be among them.
-const WINDOW: usize = 128;
-const FREQUENT: usize = 7;
+const WINDOW: usize = 192;
+const FREQUENT: usize = 12;
 
 /// The shape of an entry of which only the first word is known.
 pub(super) const UNKNOWN_SHAPE: u32 = 0;

@@ -126,6 +126,8 @@ pub(super) struct Slots {
     secrets: [u64; 2],
     /// Differs from that of any other engine, and from any at a time when a name had another number.
     edition: u64,
+    /// How many attributes are in use.
+    pub(super) attribute_count: usize,
 }
 
 /// Counts the editions of all engines.
@@ -147,6 +149,7 @@ impl Default for Slots {
             hasher: Default::default(),
             secrets: random_secrets(),
             edition: next_edition(),
+            attribute_count: 0,
         }
     }
 }
@@ -228,6 +231,7 @@ impl Slots {
         };
         let number = self.attributes.insert(attribute);
         self.initials |= initial(raw);
+        self.attribute_count += 1;
         self.edition = next_edition();
         let mut by_name = std::mem::take(&mut self.by_name);
         let hash_of = |&(_, number): &(u32, u32)| self.hash(RawText::from(&*self.attributes[number].name));
@@ -248,6 +252,7 @@ impl Slots {
             self.by_name = by_name;
             self.attributes[number].name = Arc::from("");
             self.attributes.vacate(number);
+            self.attribute_count -= 1;
         }
     }
 

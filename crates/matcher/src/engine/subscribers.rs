@@ -4,7 +4,9 @@ use super::flat::Flat;
 use super::pages::Pages;
 use super::places::Places;
 use super::rows::{self, Rows};
+use super::simd::{prefetch, prefetch_all};
 use super::table::{Table, hash_number};
+use crate::scratch::Marks;
 use crate::{Owner, SubscriptionId};
 use std::collections::BTreeMap;
 use std::mem::size_of;
@@ -15,6 +17,9 @@ const SEVERAL: u32 = 1 << 31;
 const NO_ROWS: u32 = u32::MAX;
 /// Marks the number of a subscription where others have the number of their only row.
 const NUMBER: u32 = 1 << 31;
+
+/// The most subscriptions of a [`Brief`].
+const BRIEF: usize = 7;
 
 /// A subscription.
 #[derive(Clone, Copy, Debug)]
@@ -94,6 +99,25 @@ impl Group {
     }
 }
 
+/// A small group in half a cache line: most groups are small, and an event may match thousands.
+#[derive(Clone, Copy, Debug, Default)]
+#[repr(C, align(32))]
+struct Brief {
+    ids: [u32; BRIEF],
+    /// Zero if it takes the group to know: it is large, or has a long id or a subscription with other entries.
+    count: u32,
+}
+
+impl Brief {
+    fn of(group: &Group) -> Option<Brief> {
+        let mut brief = Brief { count: group.alone.len() as u32, ..Brief::default() };
+        for (short, id) in brief.ids.get_mut(..group.alone.len())?.iter_mut().zip(&group.alone) {
+            *short = id.0.try_into().ok()?;
+        }
+        group.others.is_empty().then_some(brief)
+    }
+}
+
 #[derive(Clone, Copy, Debug)]
 struct OwnerUse {
     owner: Owner,
@@ -111,6 +135,8 @@ pub(super) struct Subscribers {
     owners: Pages<OwnerUse>,
     by_owner: Table<u32>,
     pub(super) groups: Pages<Group>,
+    /// By group.
+    briefs: Pages<Brief>,
     count: usize,
     owner_count: usize,
     secret: u64,
@@ -220,17 +246,42 @@ impl Subscribers {
 
     /// Asks the processor for a subscription.
     pub(super) fn prefetch_subscription(&self, number: u32) {
-        super::simd::prefetch(&self.subscriptions[number]);
+        prefetch(&self.subscriptions[number]);
     }
 
-    /// Asks the processor for what some groups later will be needed.
-    #[inline]
-    pub(super) fn prefetch(&self, groups: &[u32]) {
-        if let Some(&group) = groups.get(16) {
-            super::simd::prefetch(&self.groups[group]);
+    /// Adds a subscription to a group, or removes one.
+    pub(super) fn change_group<T>(&mut self, number: u32, change: impl FnOnce(&mut Group) -> T) -> T {
+        let changed = change(&mut self.groups[number]);
+        while self.briefs.bound() <= number as usize {
+            self.briefs.insert(Brief::default());
         }
-        if let Some(id) = groups.get(8).and_then(|&group| self.groups[group].alone.first()) {
-            super::simd::prefetch(id);
+        self.briefs[number] = Brief::of(&self.groups[number]).unwrap_or_default();
+        changed
+    }
+
+    /// Appends the subscriptions of the groups with these numbers, which are overwritten.
+    #[inline(always)]
+    pub(super) fn report(&self, groups: &mut [SubscriptionId], marks: &mut Marks, out: &mut Vec<SubscriptionId>) {
+        const AHEAD: usize = 16;
+        groups.iter().take(AHEAD).for_each(|group| prefetch(&self.briefs[group.0 as u32]));
+        let mut large = 0;
+        for place in 0..groups.len() {
+            groups.get(place + AHEAD).into_iter().for_each(|later| prefetch(&self.briefs[later.0 as u32]));
+            // Without a branch, as nobody could predict it.
+            let (brief, before) = (&self.briefs[groups[place].0 as u32], out.len());
+            out.extend(brief.ids.iter().map(|&id| SubscriptionId(id.into())));
+            out.truncate(before + brief.count as usize);
+            groups[large] = groups[place];
+            large += usize::from(brief.count == 0);
+        }
+        for some in groups[..large].chunks(2 * AHEAD) {
+            let groups = || some.iter().map(|group| &self.groups[group.0 as u32]);
+            groups().for_each(|group| prefetch(&group.alone));
+            groups().for_each(|group| prefetch_all(&group.alone[..group.alone.len().min(16)]));
+            for group in groups() {
+                out.extend_from_slice(&group.alone);
+                out.extend(group.others.iter().filter(|&&number| marks.report(number)).map(|&number| self.id(number)));
+            }
         }
     }
 
@@ -272,6 +323,7 @@ impl Subscribers {
             + self.owners.memory_usage()
             + self.by_owner.memory_usage()
             + self.groups.memory_usage()
+            + self.briefs.memory_usage()
             + self.groups.iter().map(Group::memory_usage).sum::<usize>()
     }
 }

@@ -15,12 +15,14 @@
 //!
 //! What becomes of formulas stands in [`super::formulas`].
 
+use super::Each;
 use super::codes::{Key, code_of, implied_low, is_least_of_code, string_code};
 use super::formulas::Place;
 use super::rows::{Kind, Predicate};
 use super::sets::Sets;
 use super::slots::{Aspect, Slot, Slots};
 use enroute_filter::{Class, Conjunction, Constraint, Outline, Test, ValueSet};
+use smallvec::SmallVec;
 
 /// Most strings of a set that become a mask.
 const MOST_WORDS: usize = 128;
@@ -64,11 +66,12 @@ impl Translator<'_> {
 
     /// The predicates of a conjunction, and the constants in which others may differ that have the same. What only its formulas ask for is
     /// left to them, unless there is nothing else to find it by.
-    pub(super) fn acquire_all(&mut self, conjunction: &Conjunction) -> (Vec<Predicate>, Vec<f64>) {
+    pub(super) fn acquire_all(&mut self, conjunction: &Conjunction) -> (Each<Predicate>, Vec<f64>) {
         if conjunction.formulas().is_empty() {
             return (conjunction.constraints().iter().map(|constraint| self.acquire(constraint)).collect(), Vec::new());
         }
-        let mut predicates: Vec<_> = conjunction.own_constraints().map(|constraint| self.acquire(constraint)).collect();
+        let mut predicates: Each<_> =
+            conjunction.own_constraints().map(|constraint| self.acquire(constraint)).collect();
         let is_alone = predicates.is_empty();
         let (mut tests, mut outline, mut constants) = (Vec::new(), Outline::default(), Vec::new());
         for test in conjunction.formulas() {
@@ -96,7 +99,7 @@ impl Translator<'_> {
             let number = self.sets.formulas.acquire_outline(&outline, self.slots);
             tests.push(Predicate { slot: 0, kind: Kind::Outline, words: [1, 1, number, 0] });
         }
-        predicates.append(&mut tests);
+        predicates.extend(tests);
         (predicates, constants)
     }
 
@@ -118,7 +121,7 @@ impl Translator<'_> {
         aspect: Aspect,
         intervals: impl ExactSizeIterator<Item = (Key, Key)>,
     ) -> Option<Predicate> {
-        let intervals: Vec<(Key, Key)> = intervals.collect();
+        let intervals: SmallVec<[(Key, Key); 2]> = intervals.collect();
         let (least, greatest) = (intervals[0].0, intervals[intervals.len() - 1].1);
         // The least of all times has no key of its own, but as a first one it is no bound at all.
         let starts_exactly = least.is_exact || is_least_time(constraint);
@@ -208,7 +211,7 @@ impl Translator<'_> {
         words: impl Iterator<Item = impl AsRef<[u8]>>,
     ) -> Option<Predicate> {
         let slot = self.slots.acquire(constraint.attribute(), aspect);
-        let codes: Vec<u32> = words.map(|word| self.slots.acquire_word(slot, word.as_ref())).collect();
+        let codes: SmallVec<[u32; 8]> = words.map(|word| self.slots.acquire_word(slot, word.as_ref())).collect();
         if let [code] = codes[..] {
             return Some(Predicate { slot, kind: Kind::Codes, words: [code, code, 0, 0] });
         }

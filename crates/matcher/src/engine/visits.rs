@@ -4,39 +4,45 @@ use super::blocks::{BLOCK, Block};
 use super::reading::Reading;
 use super::shapes::MOST_COLUMNS;
 use super::simd::{LANES, Probe, Test, Verdict, judge, vectorised};
-use std::ops::Range;
 
 /// Blocks that are visited together.
 const TOGETHER: usize = 8;
 
 /// A block, and what an event has for its columns.
-pub(super) struct Visit<'a> {
-    pub(super) block: &'a Block,
-    pub(super) probes: [Probe; MOST_COLUMNS],
-    /// The probes that decide something in this block.
-    pub(super) used: Range<usize>,
+#[derive(Clone, Copy)]
+struct Visit<'a> {
+    block: Option<&'a Block>,
+    /// The first `count` decide something in this block.
+    probes: [Probe; MOST_COLUMNS],
+    count: u8,
     /// Whether the columns say all that is to be tested.
-    pub(super) is_sure: bool,
+    is_sure: bool,
 }
 
 /// The visits that are still to be made.
-#[derive(Default)]
 pub(super) struct Visits<'a> {
-    waiting: [Option<Visit<'a>>; TOGETHER],
+    waiting: [Visit<'a>; TOGETHER],
     count: usize,
 }
 
 impl<'a> Visits<'a> {
+    pub(super) fn new() -> Visits<'a> {
+        let probes = [Probe { column: 0, test: Test::AtLeast(0) }; MOST_COLUMNS];
+        Visits { waiting: [Visit { block: None, probes, count: 0, is_sure: false }; TOGETHER], count: 0 }
+    }
+
     /// One more, which is made by [`Visits::finish`] at the latest.
     #[inline(always)]
-    pub(super) fn add(&mut self, visit: Visit<'a>, reading: &mut Reading) {
-        for probe in &visit.probes[visit.used.clone()] {
-            visit.block.prefetch_column(probe.column);
-            if let Test::Range(_) = probe.test {
-                visit.block.prefetch_column(probe.column + 1);
+    pub(super) fn add(&mut self, block: &'a Block, probes: &[Probe], is_sure: bool, reading: &mut Reading) {
+        let visit = &mut self.waiting[self.count];
+        (visit.block, visit.count, visit.is_sure) = (Some(block), probes.len() as u8, is_sure);
+        for (kept, &Probe { column, test }) in visit.probes.iter_mut().zip(probes) {
+            *kept = Probe { column, test };
+            block.prefetch_column(column);
+            if let Test::Range(_) = test {
+                block.prefetch_column(column + 1);
             }
         }
-        self.waiting[self.count] = Some(visit);
         self.count += 1;
         if self.count == TOGETHER {
             self.finish(reading);
@@ -56,15 +62,17 @@ impl<'a> Visits<'a> {
 }
 
 #[inline(always)]
-fn make(visits: &[Option<Visit<'_>>], reading: &mut Reading) {
+fn make(visits: &[Visit<'_>], reading: &mut Reading) {
     let mut all = [[Verdict::default(); BLOCK / LANES]; TOGETHER];
-    for (Visit { block, probes, used, .. }, verdicts) in visits.iter().flatten().zip(&mut all) {
+    for (Visit { block, probes, count, .. }, verdicts) in visits.iter().zip(&mut all) {
+        let Some(block) = block else { break };
         let verdicts = &mut verdicts[..block.len().div_ceil(LANES)];
-        judge(&probes[used.clone()], &block.words, block.capacity, verdicts);
+        judge(&probes[..usize::from(*count)], &block.words, block.capacity(), verdicts);
         verdicts.last_mut().expect("no block is empty").maybe &= u32::MAX >> (LANES - 1 - (block.len() - 1) % LANES);
         block.prefetch_notes(verdicts);
     }
-    for (Visit { block, is_sure, .. }, verdicts) in visits.iter().flatten().zip(&all) {
+    for (Visit { block, is_sure, .. }, verdicts) in visits.iter().zip(&all) {
+        let Some(block) = block else { break };
         block.note(&verdicts[..block.len().div_ceil(LANES)], *is_sure, reading);
     }
 }
