@@ -16,7 +16,6 @@ use bytes::BytesMut;
 use enroute_broker::{BrokerId, CloseReason, EventFrame, Letters, LinkId, Message, Neighbour, Role};
 use enroute_session::{LinkQueueStatus, LinkReason};
 use enroute_wire::{ControlFrame, DataFrame, Goodbye, ShortText, WireError};
-use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -127,8 +126,8 @@ impl Link {
 
     /// Queues an event; whether whoever has brought it should be held back, and whether that [wakes](EventQueue::wake).
     pub(crate) fn forward(&self, frame: &EventFrame) -> Queued {
-        let frame = self.gate.as_ref().map_or(Some(Cow::Borrowed(frame)), |gate| gate.let_in(frame));
-        frame.map_or(Queued::NOTHING, |frame| self.events.push(&frame))
+        let Some(gate) = &self.gate else { return self.events.push(frame) };
+        gate.let_in(frame).map_or(Queued::NOTHING, |frame| self.events.push(&frame))
     }
 
     /// Closes the link when what is queued has gone out.
@@ -471,15 +470,12 @@ async fn write_control<W: AsyncWrite + Unpin>(link: Arc<Link>, mut writer: W) ->
     if let Err(error) = ControlFrame::KeepAlive.encode(&mut sign_of_life) {
         return End::Broken(error.to_string());
     }
-    let mut ticks = tokio::time::interval(link.signs);
-    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
-        let bytes = tokio::select! {
-            taken = link.control.take() => match taken {
-                Some(bytes) => bytes,
-                None => break,
-            },
-            _ = ticks.tick() => sign_of_life.clone(),
+        // Any control shows that this side lives.
+        let bytes = match tokio::time::timeout(link.signs, link.control.take()).await {
+            Ok(Some(bytes)) => bytes,
+            Ok(None) => break,
+            Err(_) => sign_of_life.clone(),
         };
         if let Err(error) = write(&mut writer, &bytes).await {
             return End::Broken(error.to_string());

@@ -110,6 +110,7 @@ impl Outbox {
     /// Appends the answer to a request; whether that [wakes](Outbox::wake). There are never more than the client may have requests
     /// outstanding. Receipts that continue each other become one.
     #[must_use]
+    #[inline(always)]
     pub(crate) fn reply(&self, request: RequestId, reply: Reply) -> bool {
         if request == UNANSWERED {
             return false;

@@ -89,6 +89,8 @@ pub struct Streams<S> {
     /// Whoever wants one that the other side has opened.
     wanting: Option<Waker>,
     again: Arc<Again>,
+    /// Whether the connection has nothing to do until it is woken.
+    is_waiting: bool,
     /// Who waits for something of the streams that are in use.
     waiting: Vec<Weak<Waiting>>,
     /// Until when the connection may take to close.
@@ -181,6 +183,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Streams<S> {
             opened: VecDeque::new(),
             wanting: None,
             again: Arc::default(),
+            is_waiting: false,
             waiting: Vec::new(),
             closing: None,
         }
@@ -196,11 +199,16 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Streams<S> {
 
     fn poll_opened(&mut self, context: &mut Context<'_>) -> Poll<io::Result<yamux::Stream>> {
         self.again.task.register(context.waker());
+        // libp2p asks several times whenever anything happens.
+        if self.is_waiting && !self.again.is_wanted.load(Ordering::SeqCst) {
+            return Poll::Pending;
+        }
         let mut poll = || self.again.poll(|context| self.connection.poll_next_inbound(context));
         let (mut opened, mut is_wanted) = poll();
         if opened.is_pending() && is_wanted {
             (opened, is_wanted) = poll();
         }
+        self.is_waiting = opened.is_pending();
         if is_wanted {
             // Once more at once is enough: others want their turn.
             context.waker().wake_by_ref();
@@ -227,12 +235,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin> StreamMuxer for Streams<S> {
 
     fn poll_outbound(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<Stream>> {
         let this = self.get_mut();
+        this.is_waiting = false;
         let polled = this.connection.poll_new_outbound(context).map_err(into_io);
         polled.map_ok(|stream| this.hand_out(stream))
     }
 
     fn poll_close(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
+        this.is_waiting = false;
         let polled = this.connection.poll_close(context).map_err(into_io);
         // Its streams are as good as closed from the first call on.
         for waiting in this.waiting.drain(..).filter_map(|waiting| waiting.upgrade()) {

@@ -19,7 +19,7 @@
 //! A broker writes a new header in front of the same bytes. Ids are evenly spread, so that a destination among n takes about
 //! 64 - log2(n) bits.
 
-use crate::frame::{PREFIX, check_length, frame_length};
+use crate::frame::{PREFIX, frame_length};
 use crate::layout::{Reader, put_varint, varint_size};
 use crate::{DataHello, Frame, Kind, Traffic, WireError};
 use bytes::{BufMut, Bytes, BytesMut};
@@ -97,18 +97,18 @@ pub fn encode_event_header(frame: &EventFrame, out: &mut BytesMut) -> Result<(),
     let kind = Kind::Event;
     check_destinations(&frame.destinations)?;
     check_event(kind, &frame.event)?;
-    let content_length = header_size(frame) + frame.event.len();
-    check_length(kind, content_length)?;
-    out.reserve(PREFIX + content_length);
-    let ([a, b, c, d], [version, mode, flags]) = (frame_length(content_length), PLAIN);
-    let [low, high] = frame.hop_limit.to_le_bytes();
-    out.put_slice(&[a, b, c, d, kind as u8, version, mode, flags, low, high]);
+    let (start, [version, mode, flags]) = (out.len(), PLAIN);
+    out.put_slice(&[0, 0, 0, 0, kind as u8, version, mode, flags]);
+    out.put_u16_le(frame.hop_limit);
     put_varint(out, frame.destinations.len() as u64);
     for difference in differences(&frame.destinations) {
         put_varint(out, difference);
     }
     put_varint(out, 0);
     put_event_id(out, frame.id);
+    // Within the limit of frames, as destinations and event are within theirs.
+    let length = frame_length(out.len() - start - PREFIX + frame.event.len());
+    out[start..start + length.len()].copy_from_slice(&length);
     Ok(())
 }
 

@@ -157,7 +157,10 @@ pub(crate) fn put_varint(out: &mut BytesMut, mut value: u64) {
 
 /// Bytes that [`put_varint`] writes.
 pub(crate) fn varint_size(value: u64) -> usize {
-    (64 - (value | 1).leading_zeros() as usize).div_ceil(7)
+    match value {
+        0..0x80 => 1,
+        _ => value.ilog2() as usize / 7 + 1,
+    }
 }
 
 pub(crate) fn put_text(out: &mut BytesMut, text: &ShortText) {

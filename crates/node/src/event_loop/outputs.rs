@@ -3,19 +3,51 @@
 use super::{EventLoop, Receiver};
 use crate::backlog::{Put, Queued, Wakes};
 use crate::storage::Work;
-use enroute_broker::{ClientId, Message, Output};
+use enroute_broker::{ClientId, Delivery, EventFrame, LinkId, Message, Output, Reply, RequestId};
 use enroute_wire::ServerFrame;
 
 impl EventLoop {
     pub(super) fn dispatch_all(&mut self) {
         let mut outputs = std::mem::take(&mut self.outputs);
-        for output in outputs.drain(..) {
-            self.dispatch(output);
+        for output in &mut outputs {
+            // What nearly all are is looked at where it stands: to move it takes as long as to queue it.
+            match output {
+                Output::Forward { link, frame } => self.forward(*link, frame),
+                Output::Deliver { client, delivery } => self.deliver(*client, delivery),
+                &mut Output::Reply { client, request, reply: Reply::Published(receipt) } => {
+                    self.reply(client, request, Reply::Published(receipt));
+                }
+                output => self.dispatch(std::mem::replace(output, Output::IdentityInUse)),
+            }
         }
+        outputs.clear();
         self.outputs = outputs;
     }
 
     #[inline(always)]
+    fn forward(&mut self, link: LinkId, frame: &EventFrame) {
+        let Some(queued) = self.links.get(&link).map(|link| link.forward(frame)) else { return };
+        self.note_queued(queued, Receiver::Link(link));
+    }
+
+    #[inline(always)]
+    fn deliver(&mut self, client: ClientId, delivery: &Delivery) {
+        let Some(queued) = self.clients.get(&client).map(|entry| entry.outbox.deliver(delivery)) else { return };
+        if queued.put == Put::CutOff {
+            tracing::warn!(client = client.0, "too much waits for this client: cut off");
+        }
+        self.note_queued(queued, Receiver::Client(client));
+    }
+
+    #[inline(always)]
+    fn reply(&mut self, client: ClientId, request: RequestId, reply: Reply) {
+        let Some(entry) = self.clients.get(&client) else { return };
+        if entry.outbox.reply(request, reply) {
+            self.to_wake.push(Receiver::Client(client));
+        }
+    }
+
+    #[inline(never)]
     fn dispatch(&mut self, output: Output) {
         match output {
             Output::Send { link, message } => {
@@ -29,19 +61,8 @@ impl EventLoop {
                     self.overflowed.push(link.id);
                 }
             }
-            Output::Forward { link, frame } => {
-                let Some(queued) = self.links.get(&link).map(|link| link.forward(&frame)) else { return };
-                self.note_queued(queued, Receiver::Link(link));
-            }
-            Output::Deliver { client, delivery } => {
-                let Some(queued) = self.clients.get(&client).map(|entry| entry.outbox.deliver(&delivery)) else {
-                    return;
-                };
-                if queued.put == Put::CutOff {
-                    tracing::warn!(client = client.0, "too much waits for this client: cut off");
-                }
-                self.note_queued(queued, Receiver::Client(client));
-            }
+            Output::Forward { link, frame } => self.forward(link, &frame),
+            Output::Deliver { client, delivery } => self.deliver(client, &delivery),
             Output::DeliverDurably { client, at, delivery, durable, age, tries } => {
                 self.answer(client, ServerFrame::DurableDelivery { at, delivery, durable, age, tries });
             }
@@ -60,11 +81,7 @@ impl EventLoop {
                     self.to_wake.push(Receiver::Client(client));
                 }
             }
-            Output::Reply { client, request, reply } => {
-                if self.clients.get(&client).is_some_and(|entry| entry.outbox.reply(request, reply)) {
-                    self.to_wake.push(Receiver::Client(client));
-                }
-            }
+            Output::Reply { client, request, reply } => self.reply(client, request, reply),
             Output::CloseLink { link, reason } => self.close_link(link, reason),
             Output::StoreIncarnation(incarnation) => self.store_incarnation(incarnation),
             Output::IdentityInUse => self.context.on_identity_in_use(),
