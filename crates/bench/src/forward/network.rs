@@ -85,10 +85,14 @@ impl System {
         matches!(self, System::Enroute | System::EnrouteReliable | System::EnrouteDurable)
     }
 
+    /// Whether its brokers store what they get.
+    pub(crate) fn stores(self) -> bool {
+        matches!(self, System::EnrouteDurable | System::Jetstream) || self.server() == Some("mosquitto")
+    }
+
     /// Whether its brokers have a directory.
     fn has_directory(self) -> bool {
-        let stores = matches!(self, System::EnrouteDurable | System::Jetstream);
-        stores || self.has_certificate() || self.server() == Some("mosquitto")
+        self.stores() || self.has_certificate()
     }
 
     /// Whether its brokers show a certificate, which is in their directory.
@@ -141,8 +145,8 @@ struct Data(PathBuf);
 
 impl Data {
     /// Beside a program, since a directory for temporary files may be in memory.
-    fn beside(program: &Path) -> Data {
-        Data(program.with_file_name(format!("forward-{}", std::process::id())))
+    fn beside(program: &Path, system: System) -> Data {
+        Data(program.with_file_name(format!("forward-{}-{}", system.name(), std::process::id())))
     }
 
     fn directory(&self, number: usize) -> Result<PathBuf, String> {
@@ -188,7 +192,7 @@ impl Network {
     /// # Errors
     /// If a process does not start, or nothing arrives.
     pub fn start(programs: &Programs, system: System, case: &Case) -> Result<Network, String> {
-        let data = Data::beside(&programs.own);
+        let data = Data::beside(&programs.own, system);
         let mut brokers: Vec<Process> = Vec::new();
         for number in 1..=case.brokers {
             let name = format!("broker {number}");

@@ -65,17 +65,17 @@ pub fn measure_all(plan: &Plan) -> Result<Report, String> {
     let programs = Programs { own, peers: plan.peers.clone(), workload: plan.workload };
     let mut report = Report::default();
     for case in plan.cases() {
-        let mut kept = None;
+        // Networks stand idle between their turns, so that turns follow closely. One that stores would fill the disk.
+        let mut networks: Vec<Option<Network>> = plan.systems.iter().map(|_| None).collect();
         for _ in 0..plan.rounds {
-            for &system in &plan.systems {
+            for (&system, kept) in plan.systems.iter().zip(&mut networks) {
                 if !plan.is_installed(system) || !system.takes(&case) {
                     continue;
                 }
                 let started = kept.take().map_or_else(|| Network::start(&programs, system, &case), Ok);
                 let measured = started.and_then(|mut network| {
                     let measured = measure(&mut network, system, &case, plan.seconds);
-                    // Others' subscriptions take long to place, and only Enroute takes turns where there are any.
-                    kept = (case.foreign > 0 && measured.is_ok()).then_some(network);
+                    *kept = (measured.is_ok() && (case.foreign > 0 || !system.stores())).then_some(network);
                     measured
                 });
                 match measured {
