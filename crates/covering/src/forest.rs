@@ -93,7 +93,7 @@ impl RootChange {
 pub struct RootDifference {
     /// Each with whether it was added, and its place in the order of the changes.
     changes: HashMap<Arc<Conjunction>, (bool, u64), foldhash::fast::RandomState>,
-    /// The only change so far, which is not among those: mostly there is no other.
+    /// The only change so far, kept outside `changes`: mostly there is no other.
     only: RootChange,
     last: u64,
 }
@@ -290,7 +290,7 @@ impl Forest {
             let owners = owners.len() + roots.iter().map(|(owners, _)| owners).sum::<usize>();
             return Some(vec![RootSummary { conjunction: conjunction.clone(), owners, example }]);
         }
-        roots.sort_by_key(|(owners, _)| Reverse(*owners));
+        roots.sort_unstable_by_key(|&(owners, root)| (Reverse(owners), root));
         let summary = |(owners, root): (usize, NodeId)| {
             let example = self.nodes.children(root).next().map(|child| self.nodes.conjunction(child).clone());
             RootSummary { conjunction: self.nodes.conjunction(root).clone(), owners, example }
@@ -347,7 +347,7 @@ impl Forest {
     fn place_orphans(&mut self, orphans: Vec<NodeId>, may_cover_roots: bool, moves: &mut Moves) {
         let width = |id: NodeId| (self.index.read(self.nodes.conjunction(id)).width(), id);
         let mut orphans: Vec<(Width, NodeId)> = orphans.into_iter().map(width).collect();
-        orphans.sort();
+        orphans.sort_unstable();
         let mut trail: Vec<NodeId> = Vec::new();
         let mut last_width = None;
         for (width, id) in orphans {
@@ -448,8 +448,8 @@ impl RootDifference {
     }
 
     fn note(&mut self, root: Arc<Conjunction>, is_added: bool) {
-        let only = std::mem::take(&mut self.only);
-        self.apply(only);
+        self.changes.extend(self.only.added.pop().map(|root| (root, (true, 1))));
+        self.changes.extend(self.only.removed.pop().map(|root| (root, (false, 1))));
         self.last += 1;
         if self.changes.get(&root).is_some_and(|(was_added, _)| *was_added != is_added) {
             self.changes.remove(&root);

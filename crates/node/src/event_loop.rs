@@ -41,7 +41,7 @@ pub(crate) const TRAFFIC: usize = 32;
 /// could wait for before that, [at once](crate::backlog::Wakes::AtOnce).
 const BATCH_TIME: Duration = Duration::from_millis(1);
 /// Events count as flowing for so long behind the last one.
-const FLOWING: Duration = Duration::from_millis(100);
+const FLOWING: Duration = Duration::from_secs(60);
 /// Why a link that can be spared is dropped, and why somebody is put out.
 const SPARED: &str = "the broker has enough links, and there are other paths";
 const REVOKED: &str = "the network has revoked its invitation";
@@ -400,9 +400,8 @@ impl EventLoop {
         self.tell_news();
     }
 
-    /// tokio runs the task first that was woken last: so an event leaves ahead of its receipt.
     fn wake_writers(&mut self) {
-        for receiver in self.to_wake.drain(..).rev() {
+        for receiver in self.to_wake.drain(..) {
             match receiver {
                 Receiver::Client(client) => self.clients.get(&client).into_iter().for_each(|entry| entry.outbox.wake()),
                 Receiver::Link(link) => self.links.get(&link).into_iter().for_each(|link| link.events.wake()),

@@ -98,6 +98,7 @@ impl Inbox {
         state.granted -= count;
         let mut woken = Vec::new();
         if !state.has_streams && state.waiting.is_empty() && count == deliveries.len() {
+            // The two change places: nothing is copied.
             *deliveries = std::mem::replace(&mut state.waiting, std::mem::take(deliveries).into()).into();
         } else if !state.has_streams {
             state.waiting.extend(deliveries.drain(..count));

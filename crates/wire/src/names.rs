@@ -8,6 +8,8 @@ use std::sync::Arc;
 const KEPT: usize = 16;
 const KEPT_BYTES: usize = 4 << 10;
 
+type Shared = Arc<[Arc<str>]>;
+
 /// The lists of names that the latest deliveries of a connection had, so that they share them.
 #[derive(Debug, Default)]
 pub struct Names {
@@ -18,12 +20,12 @@ pub struct Names {
 #[derive(Debug)]
 struct List {
     bytes: Box<[u8]>,
-    names: Arc<[Arc<str>]>,
+    names: Shared,
 }
 
 impl Names {
     /// Reads a list.
-    pub(crate) fn read(&mut self, reader: &mut Reader) -> Result<Arc<[Arc<str>]>, WireError> {
+    pub(crate) fn read(&mut self, reader: &mut Reader) -> Result<Shared, WireError> {
         // No list's bytes begin with those of another: what begins with the bytes of a list is that list.
         let known = self.lists.iter().position(|list| reader.peek().starts_with(&list.bytes));
         let Some(place) = known else { return self.read_new(reader) };
@@ -35,12 +37,12 @@ impl Names {
 
     /// The latest list and what follows it, if the bytes begin with it.
     #[inline]
-    pub(crate) fn split_latest<'a>(&self, bytes: &'a [u8]) -> Option<(Arc<[Arc<str>]>, &'a [u8])> {
+    pub(crate) fn split_latest<'a>(&self, bytes: &'a [u8]) -> Option<(Shared, &'a [u8])> {
         let latest = self.lists.first()?;
         bytes.strip_prefix(&*latest.bytes).map(|rest| (Arc::clone(&latest.names), rest))
     }
 
-    fn read_new(&mut self, reader: &mut Reader) -> Result<Arc<[Arc<str>]>, WireError> {
+    fn read_new(&mut self, reader: &mut Reader) -> Result<Shared, WireError> {
         let start = reader.peek()[..reader.peek().len().min(KEPT_BYTES)].to_vec();
         let count = reader.count("names", MAX_DELIVERY_NAMES)?;
         let mut size = varint_size(count as u64);
@@ -54,7 +56,7 @@ impl Names {
             names.push(name.into());
             reader.skip(length, "name")?;
         }
-        let names: Arc<[Arc<str>]> = names.into();
+        let names: Shared = names.into();
         if let Some(bytes) = start.get(..size) {
             self.lists.truncate(KEPT - 1);
             self.lists.insert(0, List { bytes: bytes.into(), names: Arc::clone(&names) });
@@ -78,7 +80,7 @@ mod tests {
     use bytes::{BufMut, Bytes, BytesMut};
 
     /// Reads a list of names with something behind it, which must be left.
-    fn read(names: &mut Names, list: &[&str]) -> Arc<[Arc<str>]> {
+    fn read(names: &mut Names, list: &[&str]) -> Shared {
         let mut bytes = BytesMut::new();
         put_varint(&mut bytes, list.len() as u64);
         for name in list {

@@ -79,12 +79,12 @@ impl Block {
         self.capacity.into()
     }
 
-    /// Where in `numbers` stands whose an entry is.
+    /// The place in `numbers` of an entry's subscriber.
     fn whose_at(&self, lane: usize) -> usize {
         self.capacity() / LANES * 2 + lane
     }
 
-    /// Where its row stands.
+    /// The place of its row.
     fn row_at(&self, lane: usize) -> usize {
         self.whose_at(self.capacity()) + lane
     }

@@ -4,6 +4,7 @@
 //! stands with the slot that events have least often. Its *guards* are the next two. Its row is tested if an event has all three.
 //! Where that leaves more than a few rows, the event goes by its keys after all.
 
+use super::Each;
 use super::keys::Weighed;
 use super::reading::Reading;
 use super::rows::Predicate;
@@ -38,9 +39,12 @@ impl Guards {
             *self = Guards::default();
             return;
         }
-        let mut needed: Vec<&Weighed> =
-            weighed.iter().filter(|it| !it.is_absence() && it.predicate.slot != 0).collect();
-        needed.sort_by(|a, b| a.present.total_cmp(&b.present));
+        // The three rarest.
+        let mut needed = Each::<&Weighed>::new();
+        for it in weighed.iter().filter(|it| !it.is_absence() && it.predicate.slot != 0) {
+            needed.insert(needed.partition_point(|other| other.present <= it.present), it);
+            needed.truncate(3);
+        }
         // Slot 0 always has a value.
         let [slot, first, second] = [0, 1, 2].map(|place| needed.get(place).map_or(0, |it| it.predicate.slot));
         self.by_slot.resize_with(self.by_slot.len().max(slot as usize + 1), Vec::new);

@@ -20,7 +20,7 @@
 //!   compared at once ([`columns`], [`blocks`], [`visits`], [`simd`]). An event strictly inside of all ranges matches for sure; whatever else is
 //!   left is tested in its row ([`reading`]), as is what filters say of [`formulas`]. Those that differ only in constants there share a
 //!   row, and are tested many at a time ([`variants`]).
-//! - **The dense case.** An entry all of whose predicates are likely is not listed at all, but has its bits in bitmaps of
+//! - **The dense case.** An entry with three predicates or more, all of them likely, is not listed at all, but has its bits in bitmaps of
 //!   what fails ([`dense`]).
 //! - **The sparse case.** An event that has the attributes of hardly any of few entries finds these without keys ([`guards`]).
 //! - **No rebuild.** Tables, arenas and lists grow piece by piece ([`table`], [`flat`], [`pages`]); removing moves the last entry of a list
@@ -455,7 +455,7 @@ impl Enindex {
             None => self.look_up(reading),
         }
         counts.add_event(reading.candidates.len(), reading.ids.len() + reading.groups.len());
-        if self.row_count > FEW_ROWS && Observations::wants(counts.events) {
+        if Observations::wants(counts.events) {
             self.observe(reading);
         }
     }

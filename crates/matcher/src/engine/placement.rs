@@ -26,10 +26,10 @@ const DRIFTED: u64 = 16;
 const LEAST: usize = 256;
 /// Keys that events have more often than this are worse than bitmaps.
 const DENSE_FROM: f32 = 0.1;
-/// Bitmaps rule out too few of the entries that have fewer predicates.
+/// Bitmaps rule out too few of the entries that have fewer predicates. Unit tests of bitmaps have short filters.
 const DENSE_PREDICATES: usize = if cfg!(test) { 1 } else { 3 };
 /// A key cell is chosen before an equality only if events have it so many times less often. An event has one list for a value, and up
-/// to 17 short ones for its cells; and the blocks of a long list are in the order of a range anyway.
+/// to 17 short ones for its cells.
 const SCATTERED: f32 = 8.0;
 /// Among fewer entries there are no bitmaps.
 const FEWEST_DENSE: usize = 4096;
@@ -124,6 +124,8 @@ impl Enindex {
             Choice::Cell(..) => SCATTERED * probability,
             Choice::Equality(..) | Choice::Unkeyed | Choice::Dense(_) => probability,
         };
+        let mut least_probability = 1.0_f32;
+        let keys = keys.inspect(|(.., probability)| least_probability = least_probability.min(*probability));
         let (key_place, choice, key_probability) =
             keys.min_by(|a, b| cost(a).total_cmp(&cost(b))).unwrap_or((usize::MAX, Choice::Unkeyed, 1.0));
         // What is left to test, with the probability of each, given the key.
@@ -142,7 +144,7 @@ impl Enindex {
             shape.is_incomplete();
         }
         let share = self.popularity.share(hash_number(choice.key(), shape.hash().into()) as u32);
-        let choice = if self.is_dense(weighed, key_probability, share) { Choice::Dense(parity) } else { choice };
+        let choice = if self.is_dense(weighed, least_probability, share) { Choice::Dense(parity) } else { choice };
         let key = choice.key();
         let header = self.rows.header_mut(row);
         set_key(header, key);

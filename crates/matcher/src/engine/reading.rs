@@ -74,7 +74,7 @@ impl Generations {
 
 impl Reading {
     /// Fills in the slots of an event's attributes, in place of those of the event before, except for words: those are noted, to be
-    /// looked up when what that needs has come from memory. `in_any_order` begins where the last event had the first that mattered.
+    /// looked up when what that needs has come from memory. With `in_any_order` it starts where the last event had its first known attribute.
     #[inline(always)]
     pub(super) fn read(&mut self, event: &Event, slots: &Slots, sets: &Sets, in_any_order: bool) {
         self.clear();

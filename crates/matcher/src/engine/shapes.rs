@@ -121,12 +121,10 @@ impl Shape {
         let mut shape = Shape { cellular: Each::new(), is_complete: true };
         for (weighed, probability) in weighed {
             shape.is_complete &= !matches!(weighed.predicate.kind, Kind::Test | Kind::Formula | Kind::Outline);
-            shape.cellular.push(Cellular::new(&weighed, probability));
-        }
-        shape.cellular.sort_by(|a, b| a.probability.total_cmp(&b.probability));
-        if shape.cellular.len() > MOST_COLUMNS {
+            let place = shape.cellular.partition_point(|other| other.probability <= probability);
+            shape.cellular.insert(place, Cellular::new(&weighed, probability));
+            shape.is_complete &= shape.cellular.len() <= MOST_COLUMNS;
             shape.cellular.truncate(MOST_COLUMNS);
-            shape.is_complete = false;
         }
         shape
     }

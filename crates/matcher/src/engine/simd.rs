@@ -6,6 +6,14 @@
 
 #![allow(unsafe_code, reason = "functions compiled for an instruction set, and their loads and stores")]
 
+/// Whether the processor has some instructions. A program that is built with `--cfg enroute_small` has the plain variants alone.
+#[cfg(target_arch = "x86_64")]
+macro_rules! has {
+    ($($instructions:tt),+) => {
+        !cfg!(enroute_small) $(&& is_x86_feature_detected!($instructions))+
+    };
+}
+
 #[cfg(target_arch = "x86_64")]
 mod avx2;
 #[cfg(target_arch = "x86_64")]
@@ -51,11 +59,7 @@ pub(super) struct Verdict {
 #[inline]
 pub(super) fn vectorised<T>(work: impl FnOnce() -> T) -> T {
     #[cfg(target_arch = "x86_64")]
-    if is_x86_feature_detected!("avx2")
-        && is_x86_feature_detected!("bmi1")
-        && is_x86_feature_detected!("bmi2")
-        && is_x86_feature_detected!("popcnt")
-    {
+    if has!("avx2", "bmi1", "bmi2", "popcnt") {
         // SAFETY: the processor has the instructions, as was just asked.
         return unsafe { with_avx2(work) };
     }
@@ -73,11 +77,11 @@ fn with_avx2<T>(work: impl FnOnce() -> T) -> T {
 pub(super) fn judge(probes: &[Probe], columns: &[u16], stride: usize, verdicts: &mut [Verdict]) {
     #[cfg(target_arch = "x86_64")]
     {
-        if is_x86_feature_detected!("avx512bw") {
+        if has!("avx512bw") {
             // SAFETY: the processor has the instructions, as was just asked.
             return unsafe { avx512::judge(probes, columns, stride, verdicts) };
         }
-        if is_x86_feature_detected!("avx2") {
+        if has!("avx2") {
             // SAFETY: as above.
             return unsafe { avx2::judge(probes, columns, stride, verdicts) };
         }
@@ -149,7 +153,7 @@ fn bits(lanes: &[u16; LANES]) -> u32 {
 #[inline]
 pub(super) fn choose(ids: &[u32], chosen: &[u32], into: &mut Vec<SubscriptionId>) {
     #[cfg(target_arch = "x86_64")]
-    if is_x86_feature_detected!("avx512f") && is_x86_feature_detected!("popcnt") {
+    if has!("avx512f", "popcnt") {
         // SAFETY: the processor has the instructions, as was just asked.
         return unsafe { avx512::choose(ids, chosen, into) };
     }
@@ -159,7 +163,7 @@ pub(super) fn choose(ids: &[u32], chosen: &[u32], into: &mut Vec<SubscriptionId>
 #[inline]
 fn choose_without_avx512(ids: &[u32], chosen: &[u32], into: &mut Vec<SubscriptionId>) {
     #[cfg(target_arch = "x86_64")]
-    if is_x86_feature_detected!("avx2") && is_x86_feature_detected!("popcnt") {
+    if has!("avx2", "popcnt") {
         // SAFETY: the processor has the instructions, as was just asked.
         return unsafe { avx2::choose(ids, chosen, into) };
     }
@@ -179,7 +183,7 @@ fn choose_each(ids: &[u32], chosen: &[u32], into: &mut Vec<SubscriptionId>) {
 #[inline]
 pub(super) fn find_passing(words: &[u32], cells: &[u8], into: &mut Vec<u32>) {
     #[cfg(target_arch = "x86_64")]
-    if is_x86_feature_detected!("avx512f") && is_x86_feature_detected!("popcnt") {
+    if has!("avx512f", "popcnt") {
         // SAFETY: the processor has the instructions, as was just asked.
         return unsafe { avx512::find_passing(words, cells, into) };
     }
@@ -189,7 +193,7 @@ pub(super) fn find_passing(words: &[u32], cells: &[u8], into: &mut Vec<u32>) {
 #[inline]
 fn find_passing_without_avx512(words: &[u32], cells: &[u8], into: &mut Vec<u32>) {
     #[cfg(target_arch = "x86_64")]
-    if is_x86_feature_detected!("avx2") && is_x86_feature_detected!("popcnt") {
+    if has!("avx2", "popcnt") {
         // SAFETY: the processor has the instructions, as was just asked.
         return unsafe { avx2::find_passing(words, cells, into) };
     }
@@ -265,11 +269,11 @@ const WIDE_STRIP: usize = 32;
 pub(super) fn unite(into: &mut [u64], bitmaps: &[&[u64]]) {
     #[cfg(target_arch = "x86_64")]
     {
-        if is_x86_feature_detected!("avx512f") {
+        if has!("avx512f") {
             // SAFETY: the processor has the instructions, as was just asked.
             return unsafe { unite_avx512(into, bitmaps) };
         }
-        if is_x86_feature_detected!("avx2") {
+        if has!("avx2") {
             // SAFETY: as above.
             return unsafe { unite_avx2(into, bitmaps) };
         }

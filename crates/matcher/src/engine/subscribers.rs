@@ -104,7 +104,7 @@ impl Group {
 #[repr(C, align(32))]
 struct Brief {
     ids: [u32; BRIEF],
-    /// Zero if it takes the group to know: it is large, or has a long id or a subscription with other entries.
+    /// Zero if the whole group must be read: it is large, or has a long id or a subscription with other entries.
     count: u32,
 }
 

@@ -354,3 +354,17 @@ fn an_event_with_all_attributes_goes_by_its_keys() {
     assert_eq!(found, [SubscriptionId(77)]);
     assert!(scratch.counts.tested <= 1, "{}", scratch.counts.tested);
 }
+
+#[test]
+fn attributes_are_found_wherever_the_last_event_had_them() {
+    let (mut engine, mut scratch, mut found) = (Enindex::new(), Scratch::default(), Vec::new());
+    let filter = filter([equal("b", 1), equal("d", 1)]);
+    engine.insert(SubscriptionId(1), Owner(0), &filter);
+    // Each choice of five attributes behind each other one.
+    for choice in (0..32).flat_map(|first| (0..32).flat_map(move |second| [first, second])) {
+        let names = ["a", "b", "c", "d", "e"].into_iter().enumerate().filter(|(place, _)| choice >> place & 1 == 1);
+        let event = event(names.map(|(_, name)| (name, 1)));
+        engine.matches(&event, &mut scratch, &mut found);
+        assert_eq!(found.len(), usize::from(filter.matches(&event)), "{event:?}");
+    }
+}

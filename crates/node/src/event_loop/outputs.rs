@@ -10,13 +10,14 @@ impl EventLoop {
     pub(super) fn dispatch_all(&mut self) {
         let mut outputs = std::mem::take(&mut self.outputs);
         for output in &mut outputs {
-            // What nearly all are is looked at where it stands: to move it takes as long as to queue it.
+            // The common outputs are read in place: to move one takes as long as to queue it.
             match output {
                 Output::Forward { link, frame } => self.forward(*link, frame),
                 Output::Deliver { client, delivery } => self.deliver(*client, delivery),
                 &mut Output::Reply { client, request, reply: Reply::Published(receipt) } => {
                     self.reply(client, request, Reply::Published(receipt));
                 }
+                // What is left in its place is cleared unread.
                 output => self.dispatch(std::mem::replace(output, Output::IdentityInUse)),
             }
         }
