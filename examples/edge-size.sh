@@ -4,9 +4,15 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 target=${CARGO_TARGET_DIR:-target}
-# Without tables for unwinding, and with equal functions joined, which takes the linker lld: Rust's own on x86-64 Linux.
-cargo rustc --locked --quiet --profile edge --no-default-features --features no-log -p enroute-examples --bin edge -- \
-    -C link-arg=-Wl,--icf=all,--no-eh-frame-hdr,-z,pack-relative-relocs,-T,examples/edge.ld
+# Matching, keys and hashes by their shortest code, and short paths in the messages of panics.
+small=(-C force-unwind-tables=no --cfg 'curve25519_dalek_backend="serial"' --cfg 'chacha20_backend="soft"'
+    --cfg enroute_small --cfg 'sha2_backend="soft"' --cfg 'sha2_backend_soft="compact"')
+for sources in "${CARGO_HOME:-$HOME/.cargo}"/registry/src/*; do small+=(--remap-path-prefix "$sources="); done
+# Without tables for unwinding, and with equal pieces of code joined, which takes the linker lld: Rust's own on x86-64 Linux.
+CARGO_ENCODED_RUSTFLAGS=$(IFS=$'\x1f' && echo "${small[*]}") \
+    cargo rustc --locked --quiet --profile edge --no-default-features --features no-log -p enroute-examples --bin edge -- \
+    -C llvm-args=-enable-machine-outliner=always -C llvm-args=-machine-outliner-reruns=2 \
+    -C link-arg=-Wl,-O2,--icf=all,--no-eh-frame-hdr,-z,pack-relative-relocs,-T,examples/edge.ld
 [ -n "${ENROUTE:-}" ] || cargo build --locked --quiet -p enroute-cli
 edge=$target/edge/edge
 printf 'size, stripped:     %s bytes\n' "$(stat --format %s "$edge")"

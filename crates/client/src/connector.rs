@@ -1,7 +1,7 @@
 //! A libp2p stream to the broker.
 
 use enroute_session::{ClientError, Place};
-use enroute_transport::transport;
+use enroute_transport::dialling_transport;
 use enroute_wire::CLIENT_PROTOCOL;
 use futures::StreamExt;
 use libp2p::identity::Keypair;
@@ -102,7 +102,7 @@ fn unreachable(address: &Multiaddr, reason: impl Into<String>) -> ClientError {
 }
 
 fn build(keypair: &Keypair) -> Result<Swarm<Behaviour>, String> {
-    let transport = transport(keypair, STEP).map_err(|error| error.to_string())?;
+    let transport = dialling_transport(keypair, STEP).map_err(|error| error.to_string())?;
     let behaviour = Behaviour {
         streams: libp2p_stream::Behaviour::new(),
         // Without its cache a lost broker is dialled at the address that was given, and at no other that it told of.

@@ -158,12 +158,31 @@ impl NodeBuilder {
         self.start_boxed().await
     }
 
-    /// In a box, so that all that runs in a node is compiled with this crate, and not anew with each program that starts one.
-    fn start_boxed(self) -> BoxFuture<'static, Result<Node, NodeError>> {
-        Box::pin(self.start_here())
+    /// Starts a leaf broker that listens nowhere and has no data directory, and is like any other leaf otherwise. A program that never
+    /// calls [`NodeBuilder::start`] leaves out the code for listening and storage.
+    ///
+    /// # Errors
+    /// As [`NodeBuilder::start`]. [`NodeError::Config`] without an uplink, or with an address to listen at or a data directory.
+    pub async fn start_small(self) -> Result<Node, NodeError> {
+        if self.config.leaf.is_empty() || !self.config.listen.is_empty() || self.config.data_dir.is_some() {
+            let reason =
+                "a small node needs `leaf`, and has neither `listen` nor `data_dir`: call `start` for any other";
+            return Err(NodeError::Config(reason.into()));
+        }
+        self.start_small_boxed().await
     }
 
-    async fn start_here(self) -> Result<Node, NodeError> {
+    /// In a box, so that all that runs in a node is compiled with this crate, and not anew with each program that starts one.
+    fn start_boxed(self) -> BoxFuture<'static, Result<Node, NodeError>> {
+        Box::pin(self.start_here::<true>())
+    }
+
+    fn start_small_boxed(self) -> BoxFuture<'static, Result<Node, NodeError>> {
+        Box::pin(self.start_here::<false>())
+    }
+
+    /// `WHOLE` is a constant, so that the linker leaves out what a small node never calls.
+    async fn start_here<const WHOLE: bool>(self) -> Result<Node, NodeError> {
         let NodeBuilder { config, settings, mut core, keypair, access } = self;
         config.check()?;
         let bound = settings.membership()?.1.and_then(|(invitation, _)| invitation.bound());
@@ -171,12 +190,12 @@ impl NodeBuilder {
         core.leaf = !config.leaf.is_empty();
         core.merging = config.merging();
         (core.kept_events, core.kept_bytes) = (config.kept_events, config.kept_bytes);
-        let data_dir = config.data_dir.as_ref().map(DataDir::open).transpose()?;
+        let data_dir = if WHOLE { config.data_dir.as_ref().map(DataDir::open).transpose()? } else { None };
         let keypair = choose_keypair(data_dir.as_ref(), keypair)?;
         let incarnation = data_dir.as_ref().map_or_else(unix_milliseconds, DataDir::begin_incarnation);
         let (admission, invitation) = admission_of(&config, &settings, keypair.public().to_peer_id())?;
         let room = Room::make();
-        let mut swarm = transport::build(&keypair, room)?;
+        let mut swarm = transport::build::<WHOLE>(&keypair, room)?;
         let mut streams = swarm.behaviour().streams.new_control();
         let acceptors = Acceptors::register(&mut streams).map_err(|error| NodeError::Transport(error.to_string()))?;
 
@@ -199,22 +218,29 @@ impl NodeBuilder {
             traffic,
             swarm: commands,
         }));
-        revocations::recall(&context);
-        listen(&mut swarm, &context).await?;
+        if WHOLE {
+            revocations::recall(&context);
+            listen(&mut swarm, &context).await?;
+        }
 
         let started = Instant::now();
         let broker = Broker::new(identity_of(&context, incarnation), core, Time(0));
-        let log = data_dir.as_ref().map(|data_dir| storage::start(&context, data_dir.path(), started)).transpose()?;
-        let disk = data_dir.map(|data_dir| Disk::start(&context, data_dir, stored_incarnation(incarnation)));
+        let (mut log, mut disk) = (None, None);
+        if WHOLE && let Some(data_dir) = data_dir {
+            log = Some(storage::start(&context, data_dir.path(), started)?);
+            disk = Some(Disk::start(&context, data_dir, stored_incarnation(incarnation)));
+        }
         let event_loop = EventLoop::new(context.clone(), broker, started, disk.clone(), log);
         context.spawn_vital("the core's task", event_loop.run(control_inputs, traffic_items));
-        acceptors.spawn(&context);
+        if WHOLE {
+            acceptors.spawn(&context);
+        }
         let over = CancellationToken::new();
-        let swarm_task = SwarmTask::new(context.clone(), swarm, streams);
+        let swarm_task = SwarmTask::<WHOLE>::new(context.clone(), swarm, streams);
         if context.admission.network().is_some() {
             context.spawn(revocations::follow(context.clone(), disk.clone()));
         }
-        if context.mesh().is_some() {
+        if WHOLE && context.mesh().is_some() {
             context.spawn_vital("the task that chooses neighbours", mesh::watch(context.clone(), disk));
         }
         let swarm_task = tokio::spawn(swarm_task.run(swarm_commands, over.clone()).in_current_span());
@@ -232,7 +258,9 @@ fn admission_of(
     own: PeerId,
 ) -> Result<(Admission, Option<Bytes>), NodeError> {
     let (network, invitation) = settings.membership()?;
-    let mut allowed: BTreeSet<PeerId> = config.allow.iter().copied().collect();
+    // Not collected, which would add a sort to the code of small nodes.
+    let mut allowed = BTreeSet::new();
+    allowed.extend(&config.allow);
     if !allowed.is_empty() || network.is_some() {
         // Whoever is named as a peer or uplink is meant to be one.
         allowed.extend(config.peers.iter().chain(&config.leaf).filter_map(peers::peer_of));

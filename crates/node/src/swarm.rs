@@ -82,8 +82,8 @@ pub(crate) fn report(context: &Shared, peer: PeerId, error: &HandshakeError) {
     }
 }
 
-/// The task's state.
-pub(crate) struct SwarmTask {
+/// The task's state. Only that of a `WHOLE` node has the code for a mesh.
+pub(crate) struct SwarmTask<const WHOLE: bool> {
     context: Shared,
     swarm: Swarm<Behaviour>,
     streams: Control,
@@ -95,14 +95,14 @@ pub(crate) struct SwarmTask {
     told_tried: bool,
 }
 
-impl SwarmTask {
-    pub(crate) fn new(context: Shared, swarm: Swarm<Behaviour>, streams: Control) -> SwarmTask {
+impl<const WHOLE: bool> SwarmTask<WHOLE> {
+    pub(crate) fn new(context: Shared, swarm: Swarm<Behaviour>, streams: Control) -> Self {
         let mut peers = if context.is_leaf() { Peers::uplinks() } else { Peers::default() };
         let now = Instant::now();
         for address in context.config.peers.iter().chain(&context.config.leaf) {
             peers.add(address.clone(), now);
         }
-        let mesh = context.mesh().map(|bounds| Mesh::open(&context, bounds, now));
+        let mesh = if WHOLE { context.mesh().map(|bounds| Mesh::open(&context, bounds, now)) } else { None };
         SwarmTask { context, swarm, streams, peers, mesh, round_trips: HashMap::new(), told_tried: false }
     }
 
@@ -323,7 +323,7 @@ impl SwarmTask {
     /// Makes the links that the mesh lacks, and gives up those that it can spare.
     fn mend_mesh(&mut self, known: Vec<Known>) -> Option<String> {
         let (now, linked) = (Instant::now(), self.peers.linked());
-        let mesh = self.mesh.as_mut()?;
+        let mesh = if WHOLE { self.mesh.as_mut()? } else { return None };
         let remember = mesh.look(known, now);
         for action in mesh.decide(&linked, now) {
             match action {

@@ -28,10 +28,11 @@ pub(crate) struct Behaviour {
     pub(crate) mdns: libp2p::mdns::tokio::Behaviour,
 }
 
-/// A swarm that listens nowhere yet.
-pub(crate) fn build(keypair: &Keypair, room: Room) -> Result<Swarm<Behaviour>, NodeError> {
+/// A swarm that listens nowhere yet, and never will unless it `MAY_LISTEN`.
+pub(crate) fn build<const MAY_LISTEN: bool>(keypair: &Keypair, room: Room) -> Result<Swarm<Behaviour>, NodeError> {
     let failed = |e: &dyn std::fmt::Display| NodeError::Transport(e.to_string());
-    let transport = enroute_transport::transport(keypair, CONNECT).map_err(|e| failed(&e))?;
+    let transport = if MAY_LISTEN { enroute_transport::transport } else { enroute_transport::dialling_transport };
+    let transport = transport(keypair, CONNECT).map_err(|e| failed(&e))?;
     let limits = connection_limits::ConnectionLimits::default()
         .with_max_pending_incoming(Some(room.beginning))
         .with_max_established_incoming(Some(room.standing))

@@ -35,4 +35,4 @@ pub use noise::Noise as Security;
 pub use security::{Security, SecurityError};
 #[cfg(feature = "tls")]
 pub use tls::{BadCertificate, NoCertificate, TlsError};
-pub use transport::transport;
+pub use transport::{dialling_transport, transport};

@@ -4,10 +4,12 @@ use crate::names::{Connection, Names};
 use crate::{Multiplexer, Security, SecurityError};
 use libp2p::core::muxing::StreamMuxerBox;
 use libp2p::core::transport::timeout::TransportTimeout;
-use libp2p::core::transport::{Boxed, MemoryTransport};
+use libp2p::core::transport::{Boxed, DialOpts, ListenerId, MemoryTransport, TransportError, TransportEvent};
 use libp2p::core::upgrade::Version;
 use libp2p::identity::Keypair;
-use libp2p::{Transport, tcp};
+use libp2p::{Multiaddr, Transport, tcp};
+use std::pin::Pin;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 /// TCP, encrypted and with many streams, to IP addresses and to names; with the feature `quic` also QUIC. Within this process also
@@ -17,6 +19,27 @@ use std::time::Duration;
 /// # Errors
 /// If the key cannot sign.
 pub fn transport(keypair: &Keypair, limit: Duration) -> Result<Boxed<Connection>, SecurityError> {
+    Ok(with_names(to_addresses(keypair)?.boxed(), keypair, limit))
+}
+
+/// As [`transport`], for those who never listen. A program that uses no other lacks the code that watches network interfaces.
+///
+/// # Errors
+/// If the key cannot sign.
+pub fn dialling_transport(keypair: &Keypair, limit: Duration) -> Result<Boxed<Connection>, SecurityError> {
+    Ok(with_names(Dialling(to_addresses(keypair)?).boxed(), keypair, limit))
+}
+
+fn with_names(below: Boxed<Connection>, keypair: &Keypair, limit: Duration) -> Boxed<Connection> {
+    TransportTimeout::new(Names::new(below, keypair.public().to_peer_id()), limit).boxed()
+}
+
+fn to_addresses(
+    keypair: &Keypair,
+) -> Result<
+    impl Transport<Output = Connection, Error: Send + Sync, Dial: Send, ListenerUpgrade: Send> + use<>,
+    SecurityError,
+> {
     let tcp = tcp::tokio::Transport::new(tcp::Config::new().nodelay(true))
         .or_transport(MemoryTransport::new())
         .upgrade(Version::V1Lazy)
@@ -25,8 +48,33 @@ pub fn transport(keypair: &Keypair, limit: Duration) -> Result<Boxed<Connection>
         .map(|(peer, streams), _| (peer, StreamMuxerBox::new(streams)));
     #[cfg(feature = "quic")]
     let tcp = tcp.or_transport(quic(keypair)).map(|either, _| either.into_inner());
-    let named = Names::new(tcp.boxed(), keypair.public().to_peer_id());
-    Ok(TransportTimeout::new(named, limit).boxed())
+    Ok(tcp)
+}
+
+/// A transport that only dials.
+struct Dialling<T>(T);
+
+impl<T: Transport> Transport for Dialling<T> {
+    type Output = T::Output;
+    type Error = T::Error;
+    type ListenerUpgrade = std::future::Pending<Result<T::Output, T::Error>>;
+    type Dial = T::Dial;
+
+    fn listen_on(&mut self, _: ListenerId, address: Multiaddr) -> Result<(), TransportError<T::Error>> {
+        Err(TransportError::MultiaddrNotSupported(address))
+    }
+
+    fn remove_listener(&mut self, _: ListenerId) -> bool {
+        false
+    }
+
+    fn dial(&mut self, address: Multiaddr, options: DialOpts) -> Result<T::Dial, TransportError<T::Error>> {
+        self.0.dial(address, options)
+    }
+
+    fn poll(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<TransportEvent<Self::ListenerUpgrade, T::Error>> {
+        Poll::Pending
+    }
 }
 
 #[cfg(feature = "quic")]

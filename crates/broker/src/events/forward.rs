@@ -237,7 +237,6 @@ impl Broker {
         (!stuck.is_empty()).then_some(EventFrame { destinations: stuck, ..frame })
     }
 
-    #[inline(always)]
     fn send_copy(&mut self, link: LinkId, frame: EventFrame) {
         self.mesh.count_event_sent(link);
         self.counters.forwarded += 1;

@@ -14,7 +14,7 @@ use crate::{
 use enroute_filter::{Event, Filter};
 use enroute_matcher::SubscriptionId;
 use smallvec::smallvec;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -302,8 +302,10 @@ impl Broker {
             Taker::Client(_) => true,
             Taker::Leaf(link) => self.leaves.that_asks(*link).is_some(),
         };
-        let takers: BTreeSet<Taker> = takers.filter(is_there).collect();
-        group.entitled(&share.event, takers.into_iter().collect())
+        let mut takers: Vec<Taker> = takers.filter(is_there).collect();
+        takers.sort_unstable();
+        takers.dedup();
+        group.entitled(&share.event, takers)
     }
 
     fn give(&mut self, taker: Taker, share: Share) {

@@ -6,7 +6,7 @@
 
 use super::Interests;
 use super::local::LocalInterest;
-use super::long::{LongWholes, WholeOf};
+use super::long::LongWholes;
 use crate::broker::Broker;
 use crate::mesh::{ScopeView, WINDOW};
 use crate::told::{EACH, Told};
@@ -76,8 +76,9 @@ impl Announcements {
     /// Drops the long wholes that nobody is told any more.
     fn drop_long_wholes(&mut self) {
         if !self.long.is_empty() {
-            let told = self.told.values().filter_map(Told::long_whole).map(|(of, _)| of);
-            let told: BTreeSet<WholeOf> = told.collect();
+            // Not collected, which would add a sort to the code of small nodes.
+            let mut told = BTreeSet::new();
+            told.extend(self.told.values().filter_map(Told::long_whole).map(|(of, _)| of));
             self.long.retain(|of| told.contains(of));
         }
     }

@@ -1,5 +1,8 @@
 //! How far two places on Earth are apart.
 
+// Not those of the system: all brokers round alike, and a small one loads no library for three functions.
+use libm::{asin, cos, sin};
+
 /// The mean radius of the Earth in kilometres.
 pub(super) const RADIUS: f64 = 6_371.0;
 
@@ -10,10 +13,10 @@ pub(super) fn distance([latitude, longitude, other_latitude, other_longitude]: [
     if !is_latitude(latitude) || !is_latitude(other_latitude) || !(other_longitude - longitude).is_finite() {
         return None;
     }
-    let half_sine = |degrees: f64| (degrees.to_radians() / 2.0).sin();
+    let half_sine = |degrees: f64| sin(degrees.to_radians() / 2.0);
     let (north, east) = (half_sine(other_latitude - latitude), half_sine(other_longitude - longitude));
-    let cosines = latitude.to_radians().cos() * other_latitude.to_radians().cos();
+    let cosines = cos(latitude.to_radians()) * cos(other_latitude.to_radians());
     // Rounding may bring opposite places above 1, which has no arcsine.
     let haversine = (north * north + cosines * east * east).min(1.0);
-    Some(2.0 * RADIUS * haversine.sqrt().asin())
+    Some(2.0 * RADIUS * asin(haversine.sqrt()))
 }

@@ -51,8 +51,7 @@ impl Placed {
     pub(super) fn put(&mut self, name: &Arc<str>, kind: Kind, wanted: Filter, has: Filter) {
         self.change(name, |all| {
             all.retain(|one| one.kind != kind);
-            all.push(One { kind, wanted, has });
-            all.sort_by_key(|one| one.kind);
+            all.insert(all.partition_point(|one| one.kind < kind), One { kind, wanted, has });
         });
     }
 

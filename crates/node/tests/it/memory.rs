@@ -134,3 +134,19 @@ async fn nodes_log_within_the_span_of_whoever_starts_them() {
     assert_eq!(*log.outside.lock().unwrap(), [""; 0]);
     assert!(log.inside.load(Ordering::Relaxed) > 5);
 }
+
+#[tokio::test]
+async fn a_small_node_is_a_leaf_like_any_other_and_nothing_else() {
+    let site = Node::builder().listen("/memory/0".parse().unwrap()).start().await.unwrap();
+    let leaf = || Node::builder().leaf(site.addresses());
+    let small = within("start", leaf().start_small()).await.unwrap();
+    let (above, below) = (site.client().await.unwrap(), small.client().await.unwrap());
+    for (number, from, to) in [(1, &above, &below), (2, &below, &above)] {
+        let mut all = within("subscribe", to.subscription("all", filter("TRUE"))).await.unwrap();
+        within("publish", from.publish(event(number))).await.unwrap();
+        assert_eq!(within("the event", all.next()).await.unwrap().event, event(number));
+    }
+    for other in [Node::builder(), leaf().listen("/memory/0".parse().unwrap()), leaf().data_dir("never made")] {
+        assert!(other.start_small().await.unwrap_err().to_string().contains("call `start`"));
+    }
+}
