@@ -31,12 +31,13 @@ impl Number {
     pub const MAX: Number = Number(Repr::Float(f64::INFINITY));
 
     /// The number a float stands for; `None` for NaN.
+    #[inline]
     pub fn from_f64(float: f64) -> Option<Number> {
         if float.is_nan() {
             return None;
         }
         let fits = (-TWO_POW_63..TWO_POW_63).contains(&float);
-        if fits && float.trunc() == float {
+        if fits && float as i64 as f64 == float {
             return Some(Number(Repr::Int(float as i64)));
         }
         Some(Number(Repr::Float(float)))
@@ -82,6 +83,7 @@ impl Number {
     }
 
     /// The greatest number that is less; `None` for negative infinity.
+    #[inline]
     pub fn predecessor(self) -> Option<Number> {
         match self.0 {
             Repr::Int(int) if -TWO_POW_53 < int && int < TWO_POW_53 => Number::from_f64((int as f64).next_down()),
@@ -118,7 +120,7 @@ fn compare_int_float(int: i64, float: f64) -> Ordering {
         Ordering::Less
     } else if float < -TWO_POW_63 {
         Ordering::Greater
-    } else if int <= float.floor() as i64 {
+    } else if int < float as i64 + i64::from(float > 0.0) {
         Ordering::Less
     } else {
         Ordering::Greater
@@ -132,8 +134,13 @@ impl PartialOrd for Number {
 }
 
 impl PartialEq for Number {
+    #[inline]
     fn eq(&self, other: &Number) -> bool {
-        self.cmp(other) == Ordering::Equal
+        match (self.0, other.0) {
+            (Repr::Int(a), Repr::Int(b)) => a == b,
+            (Repr::Float(a), Repr::Float(b)) => a == b,
+            (Repr::Int(_), Repr::Float(_)) | (Repr::Float(_), Repr::Int(_)) => false,
+        }
     }
 }
 

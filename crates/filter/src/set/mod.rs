@@ -317,6 +317,7 @@ impl ValueSet {
     }
 
     /// The classes of which it has values, ascending.
+    #[inline]
     pub fn classes(&self) -> impl Iterator<Item = Class> {
         [
             (Class::Bool, self.bools().is_empty()),
