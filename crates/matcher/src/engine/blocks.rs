@@ -3,8 +3,9 @@
 use super::lists::SURE;
 use super::reading::Reading;
 use super::rows::{ALONE, SHARED, VARIANTS, id};
-use super::simd::{LANES, Verdict, choose, ones, prefetch, prefetch_all};
+use super::simd::{LANES, Verdict, choose, ones};
 use crate::SubscriptionId;
+use enroute_tables::{prefetch, prefetch_all};
 use std::mem::size_of;
 
 /// The most entries of a block, a power of two.
@@ -169,6 +170,13 @@ impl Block {
             [_, group] if is(group) => Whose::Group(self.all_whose()[lane]),
             _ => Whose::Unsaid,
         }
+    }
+
+    /// Asks the processor for what adding an entry will need.
+    pub(super) fn prefetch_end(&self) {
+        let lane = self.len().min(self.capacity() - 1);
+        [lane / LANES * 2, self.whose_at(lane), self.row_at(lane)].iter().for_each(|&at| prefetch(&self.numbers[at]));
+        self.words.chunks(self.capacity()).for_each(|column| prefetch(&column[lane]));
     }
 
     /// Asks the processor for a column.

@@ -1,6 +1,7 @@
 //! The codes that cells start with, so that a code's place among them is found by looking at two cache lines.
 
 use super::simd::{LINE, count_up_to};
+use enroute_tables::prefetch;
 
 /// The most codes: as many as the lines that one line can be about have.
 const MOST: usize = LINE * LINE;
@@ -67,7 +68,7 @@ impl Bounds {
     /// Asks the processor for what finding a place begins with.
     #[inline]
     pub(super) fn prefetch(&self) {
-        self.lines.first().into_iter().for_each(super::simd::prefetch);
+        self.lines.first().into_iter().for_each(prefetch);
     }
 
     pub(super) fn memory_usage(&self) -> usize {

@@ -10,8 +10,9 @@ use super::blocks::{BLOCK, Block, Whose};
 use super::codes::code_of;
 use super::reading::Reading;
 use super::shapes::{About, MOST_COLUMNS, Shape};
-use super::simd::{Probe, Test, prefetch_all};
+use super::simd::{Probe, Test};
 use super::visits::Visits;
+use enroute_tables::prefetch_all;
 use smallvec::SmallVec;
 use std::mem::size_of;
 
@@ -165,6 +166,13 @@ impl Group {
     #[inline]
     pub(super) fn prefetch(&self) {
         prefetch_all(&self.blocks);
+    }
+
+    /// Asks the processor for what adding an entry will need, if it is known in which block.
+    pub(super) fn prefetch_end(&self) {
+        if let [only] = &self.blocks[..] {
+            only.prefetch_end();
+        }
     }
 
     /// Fills in what the event has for each predicate, and says the count. None if the event has no value where all entries want

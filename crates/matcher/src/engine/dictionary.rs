@@ -2,10 +2,9 @@
 //!
 //! Most such strings are short: they stand in the hash table itself, so that a string is looked up by one access to memory.
 
-use super::flat::{Flat, Item};
-use super::pages::Pages;
-use super::table::{fold, random_secrets};
+use super::table::random_secrets;
 use enroute_filter::RawText;
+use enroute_tables::{Flat, Item, Pages, fold, prefetch};
 use std::hash::BuildHasher;
 use std::mem::size_of;
 
@@ -87,6 +86,11 @@ struct Known {
 }
 
 impl Codes {
+    /// Asks the processor for the count of a code's uses.
+    pub(super) fn prefetch(&self, code: u32) {
+        prefetch(&self.known[code - 1].users);
+    }
+
     pub(super) fn memory_usage(&self) -> usize {
         self.known.memory_usage() + self.known.iter().map(|known| known.bytes.len()).sum::<usize>()
     }
@@ -127,6 +131,11 @@ impl Dictionary {
         let hash = hash((text, slot), self.secrets);
         self.words.prefetch(hash);
         hash
+    }
+
+    /// Asks the processor for what looking up any string will need.
+    pub(super) fn prefetch(&self, slot: u32, text: Text<'_>) {
+        self.words.prefetch(hash(self.key(slot, text), self.secrets));
     }
 
     /// The code of a short string with this hash, [`UNKNOWN`] if it has none.

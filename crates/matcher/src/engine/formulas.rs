@@ -9,13 +9,13 @@
 //! A formula that is an attribute has slots, codes and keys like those that the event has. Its name is longer than any event's may be. So
 //! are formulas of numbers without constants, such as `price * quantity`, where there is nothing else to find an entry by.
 
-use super::pages::Pages;
 use super::rows;
 use super::simd::vectorised;
 use super::slots::Slots;
 use super::table::Table;
 use super::variants::Variants;
 use enroute_filter::{Constants, Event, Formula, FormulaTest, Number, Outline, Room};
+use enroute_tables::Pages;
 use std::hash::{BuildHasher, Hash};
 use std::ops::Range;
 use std::sync::Arc;

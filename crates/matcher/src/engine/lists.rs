@@ -5,17 +5,15 @@
 
 use super::blocks::Whose;
 use super::columns::Group;
-use super::flat::{Flat, Item};
 use super::gates;
 use super::keys::{ALWAYS, passes};
-use super::pages::Pages;
 use super::reading::Reading;
 use super::rows::{self, HEADER, LISTED, Rows};
 use super::shapes::Shape;
 use super::singles::{Single, Singles, UNKNOWN_SHAPE};
-use super::table::hash_number;
 use super::visits::Visits;
 use crate::SubscriptionId;
+use enroute_tables::{Flat, Item, Pages, hash_number, prefetch, prefetch_all};
 use std::mem::size_of;
 
 /// Marks an entry that stands in the table of keys.
@@ -245,7 +243,7 @@ impl Lists {
                 continue;
             }
             if posting.list & INLINE == 0 {
-                super::simd::prefetch(&self.lists[posting.list]);
+                prefetch(&self.lists[posting.list]);
                 reading.lists.push((posting.list, is_key_sure));
             } else {
                 reading.candidates.push(posting.list & !INLINE);
@@ -254,7 +252,7 @@ impl Lists {
         for &(number, _) in &reading.lists {
             let list = &self.lists[number];
             list.singles.prefetch();
-            super::simd::prefetch_all(&list.groups);
+            prefetch_all(&list.groups);
         }
         self.scan_singles(reading);
         if self.has_groups {
@@ -297,10 +295,25 @@ impl Lists {
         visits.finish(reading);
     }
 
+    /// Asks the processor for what posting under these keys will need. Each step is taken for all keys before the next one.
+    pub(super) fn expect(&self, keys: &[u64]) {
+        keys.iter().for_each(|&key| self.postings.prefetch(self.hash(key)));
+        let postings = keys.iter().filter_map(|&key| self.postings.find(self.hash(key), |posting| posting.key == key));
+        let lists: Vec<&List> =
+            postings.filter(|posting| posting.list & INLINE == 0).map(|posting| &self.lists[posting.list]).collect();
+        lists.iter().for_each(|list| prefetch(*list));
+        // Of many groups nobody knows yet which one it will be.
+        let groups = || lists.iter().filter(|list| list.groups.len() <= 2).map(|list| &list.groups);
+        lists.iter().filter(|list| list.grouped == 0).for_each(|list| list.singles.prefetch_end());
+        groups().for_each(|groups| prefetch_all(groups));
+        groups().flatten().for_each(Group::prefetch);
+        groups().flatten().for_each(Group::prefetch_end);
+    }
+
     /// Asks the processor for what removing the entry with this header will need.
     pub(super) fn prefetch(&self, header: &[u32]) {
         if header[5] & LISTED != 0 {
-            super::simd::prefetch(&self.lists[header[2]]);
+            prefetch(&self.lists[header[2]]);
         } else {
             self.postings.prefetch(self.hash(rows::key(header)));
         }

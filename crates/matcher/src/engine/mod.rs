@@ -23,9 +23,10 @@
 //! - **The dense case.** An entry with three predicates or more, all of them likely, is not listed at all, but has its bits in bitmaps of
 //!   what fails ([`dense`]).
 //! - **The sparse case.** An event that has the attributes of hardly any of few entries finds these without keys ([`guards`]).
-//! - **No rebuild.** Tables, arenas and lists grow piece by piece ([`table`], [`flat`], [`pages`]); removing moves the last entry of a list
+//! - **No rebuild.** Tables, arenas and lists grow piece by piece ([`table`], [`enroute_tables`]); removing moves the last entry of a list
 //!   into the gap. When lenses no longer fit what is seen, or the number of entries has grown by a factor of four, new lenses
 //!   are made and entries placed anew, a few with each insert ([`placement`]).
+//! - **Many at a time.** Who has many filters to insert says so first, and memory brings what they need side by side ([`expect`]).
 //!
 //! Candidates by cells and codes are always more than what matches, never less; so what statistics say decides about time only,
 //! and results are exact.
@@ -36,14 +37,13 @@ mod codes;
 mod columns;
 mod dense;
 mod dictionary;
-mod flat;
+mod expect;
 mod formulas;
 mod gates;
 mod guards;
 mod keys;
 mod lists;
 mod names;
-mod pages;
 mod patterns;
 mod placement;
 mod places;
@@ -67,7 +67,7 @@ use crate::scratch::Counts;
 use crate::{Owner, Scratch, SubscriptionId};
 use dense::Dense;
 use enroute_filter::{Conjunction, Event, Filter};
-use flat::Flat;
+use enroute_tables::{Directory, hash_number, prefetch};
 use guards::Guards;
 use keys::{keys_of, view};
 use lists::{Lists, SURE};
@@ -79,7 +79,6 @@ use slots::Slots;
 use statistics::{Observations, Popularity};
 use std::sync::{Mutex, PoisonError};
 use subscribers::{Found, Group, Subscribers};
-use table::hash_number;
 use translate::Translator;
 use variants::{Member, Variants};
 
@@ -104,8 +103,8 @@ pub struct Enindex {
     row_count: usize,
     /// Room to write a row in.
     new_row: Vec<u32>,
-    /// A piece of the hash of an entry's predicates, and its row.
-    by_predicates: Flat<(u32, u32)>,
+    /// Rows, by a hash of their predicates.
+    by_predicates: Directory,
     lists: Lists,
     unkeyed: usize,
     guards: Guards,
@@ -136,7 +135,7 @@ impl Default for Enindex {
             rows: Rows::default(),
             row_count: 0,
             new_row: Vec::new(),
-            by_predicates: Flat::default(),
+            by_predicates: Directory::default(),
             lists: Lists::new(secret),
             unkeyed: 0,
             guards: Guards::default(),
@@ -187,10 +186,7 @@ impl Enindex {
         let mut translator = Translator { slots: &mut self.slots, sets: &mut self.sets };
         let (predicates, constants) = translator.acquire_all(conjunction);
         let piece = self.piece(predicates.iter().copied());
-        let found = self
-            .by_predicates
-            .find(spread(piece), |&(other, row)| other == piece && is_same(self.rows.row(row), &predicates));
-        if let Some(&(_, row)) = found {
+        if let Some(row) = self.by_predicates.find(piece, |row| is_same(self.rows.row(row), &predicates)) {
             self.release(&predicates);
             if constants.is_empty() {
                 self.share(row, subscription, owner, flags);
@@ -200,7 +196,7 @@ impl Enindex {
             return row;
         }
         let row = self.store(subscription, flags, &predicates, &constants);
-        self.by_predicates.insert(spread(piece), (piece, row), |&(piece, _)| spread(piece));
+        self.by_predicates.insert(piece, row);
         row
     }
 
@@ -319,10 +315,10 @@ impl Enindex {
         // Each of these is far away in memory: all are asked for before any is needed.
         self.lists.prefetch(words);
         let piece = self.piece(predicates(words));
-        self.by_predicates.prefetch(spread(piece));
+        self.by_predicates.prefetch(piece);
         self.lists.prefetch_place(words);
         self.guards.remove(row, predicates(words));
-        self.by_predicates.remove(spread(piece), |&(_, other)| other == row, |&(piece, _)| spread(piece));
+        self.by_predicates.remove(piece, row);
         self.displace(row);
         let mut translator = Translator { slots: &mut self.slots, sets: &mut self.sets };
         for predicate in predicates(self.rows.row(row)) {
@@ -387,7 +383,7 @@ impl Enindex {
     /// Asks the processor for the variants of the first candidates, of which each piece says where the next one is.
     fn prefetch_first(&self, candidates: &[u32]) {
         let rows = || candidates.iter().map(|candidate| candidate & !SURE);
-        rows().filter_map(|row| self.variants(row)).for_each(simd::prefetch);
+        rows().filter_map(|row| self.variants(row)).for_each(prefetch);
         rows().filter_map(|row| self.variants(row)).for_each(Variants::prefetch);
     }
 
@@ -447,7 +443,7 @@ impl Enindex {
         match few {
             Some(rows) => {
                 reading.read_words(&self.slots);
-                reading.candidates.extend(rows.map(|&(_, row)| row));
+                reading.candidates.extend(rows);
                 // Hashes differ from run to run, and what is found should not.
                 reading.candidates.sort_unstable();
             }
@@ -539,10 +535,6 @@ impl Enindex {
             + self.popularity.memory_usage()
             + observations
     }
-}
-
-fn spread(piece: u32) -> u64 {
-    hash_number(piece.into(), 0)
 }
 
 /// Whether a row has these predicates, in whatever order; none occurs twice, as each is on another attribute or formula.

@@ -5,8 +5,9 @@
 //! fewest listed. So long patterns are told apart that share most of their text. An event's string is walked once for each length of grams, whatever
 //! the number of patterns; and unlike an automaton over all of them, grams come and go one by one.
 
-use super::table::{Table, hash_number};
+use super::table::Table;
 use enroute_filter::{Pattern, PatternKind, StringSet, Symbol};
+use enroute_tables::hash_number;
 use std::mem::size_of;
 
 const LONGEST: usize = 4;

@@ -10,8 +10,8 @@ use super::reading::Reading;
 use super::rows::{HEADER, Kind, PARITY, Predicate, VARIANTS, constant_words, predicates, set_key};
 use super::shapes::Shape;
 use super::statistics::{ENOUGH, Lens};
-use super::table::hash_number;
 use super::{Each, Enindex, codes};
+use enroute_tables::hash_number;
 use std::sync::PoisonError;
 
 /// How many entries an insert places anew while a generation takes over from the one before (and what else belongs to the last

@@ -1,6 +1,7 @@
 //! Where members stand in a long list, so that nobody has to search it to remove one.
 
-use super::table::{Table, hash_number, random_secrets};
+use super::table::{Table, random_secrets};
+use enroute_tables::hash_number;
 use std::mem::size_of;
 
 /// Shorter lists are searched.

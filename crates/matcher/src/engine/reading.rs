@@ -9,6 +9,7 @@ use super::sets::Sets;
 use super::slots::{Aspect, NO_SLOT, Slots};
 use crate::SubscriptionId;
 use enroute_filter::{Event, Number, RawText, RawValue, Value, ValueRef};
+use enroute_tables::prefetch;
 
 /// An event as slots see it. All that the event says nothing about is zero, but what slot 0 has.
 #[derive(Clone, Debug, Default)]
@@ -198,8 +199,8 @@ impl Reading {
     ) {
         // All that lies far away is asked for before any of it is needed.
         for &number in &self.present[places.clone()] {
-            super::simd::prefetch(&slots[number].lenses[generations.parity() as usize]);
-            super::simd::prefetch(&slots[number].equalities);
+            prefetch(&slots[number].lenses[generations.parity() as usize]);
+            prefetch(&slots[number].equalities);
         }
         for &number in &self.present[places.clone()] {
             slots[number].lenses[generations.parity() as usize].prefetch();

@@ -14,6 +14,7 @@
 
 use super::codes::{implied_key, with_low};
 use crate::SubscriptionId;
+use enroute_tables::prefetch;
 use std::mem::size_of;
 
 pub(super) const HEADER: usize = 8;
@@ -230,10 +231,10 @@ impl Rows {
     #[inline]
     pub(super) fn prefetch(&self, row: u32) {
         let words = &self.pages[row as usize / PAGE][row as usize % PAGE..];
-        super::simd::prefetch(&words[0]);
+        prefetch(&words[0]);
         // Most rows reach into a second cache line.
         if let Some(word) = words.get(16) {
-            super::simd::prefetch(word);
+            prefetch(word);
         }
     }
 

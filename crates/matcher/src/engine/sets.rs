@@ -2,11 +2,11 @@
 //! patterns.
 
 use super::formulas::Formulas;
-use super::pages::Pages;
 use super::patterns::{Grams, literals};
 use super::slots::{Aspect, NO_SLOT, Slots};
 use super::table::Table;
 use enroute_filter::{Class, Constraint, Test, ValueSet};
+use enroute_tables::Pages;
 use std::hash::BuildHasher;
 use std::mem::size_of;
 

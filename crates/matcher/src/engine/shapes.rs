@@ -4,7 +4,7 @@ use super::Each;
 use super::keys::{ALWAYS, SURELY, Weighed};
 use super::rows::Kind;
 use super::singles::{UNKNOWN_SHAPE, WORDS};
-use super::table::hash_number;
+use enroute_tables::hash_number;
 
 /// The most predicates that stand in columns; those beyond are tested in the row.
 pub(super) const MOST_COLUMNS: usize = 6;

@@ -235,30 +235,6 @@ pub(super) fn ones(bits: impl Into<u64>) -> impl Iterator<Item = usize> {
     })
 }
 
-/// Asks the processor to have a place of memory at hand soon.
-#[inline]
-pub(super) fn prefetch<T>(place: &T) {
-    #[cfg(target_arch = "x86_64")]
-    {
-        use std::arch::x86_64::{_MM_HINT_T0, _mm_prefetch};
-        // SAFETY: it changes nothing that a program can see, wherever the pointer leads.
-        unsafe { _mm_prefetch::<_MM_HINT_T0>(std::ptr::from_ref(place).cast()) };
-    }
-    #[cfg(not(target_arch = "x86_64"))]
-    let _ = place;
-}
-
-/// Asks the processor for all cache lines of some items.
-#[inline]
-pub(super) fn prefetch_all<T>(items: &[T]) {
-    let mut place = 0;
-    while let Some(item) = items.get(place) {
-        prefetch(item);
-        place += (64 / size_of::<T>()).max(1);
-    }
-    items.last().into_iter().for_each(prefetch);
-}
-
 /// Bitmaps are padded to a multiple of so many words, a cache line.
 pub(super) const STRIP: usize = 8;
 /// Words that are united at once where there are so many.

@@ -11,6 +11,7 @@ use super::lists::SURE;
 use super::reading::Reading;
 use super::simd::find_passing;
 use crate::SubscriptionId;
+use enroute_tables::{prefetch, prefetch_all};
 
 /// The columns of one word for each entry: two of its predicates, the shape, and the row.
 const COLUMNS: usize = 4;
@@ -146,16 +147,23 @@ impl Singles {
     /// Asks the processor for what a scan begins with.
     #[inline]
     pub(super) fn prefetch(&self) {
-        super::simd::prefetch_all(&self.words[..self.len().min(256)]);
+        prefetch_all(&self.words[..self.len().min(256)]);
+    }
+
+    /// Asks the processor for what adding an entry will need.
+    pub(super) fn prefetch_end(&self) {
+        if self.count > 0 {
+            self.prefetch_place(self.len() - 1);
+        }
     }
 
     /// Asks the processor for what removing an entry will need.
     pub(super) fn prefetch_place(&self, place: usize) {
         for place in [place, self.len() - 1] {
             for column in 0..COLUMNS {
-                super::simd::prefetch(&self.words[self.at(column, place)]);
+                prefetch(&self.words[self.at(column, place)]);
             }
-            super::simd::prefetch(&self.words[self.details(place).start]);
+            prefetch(&self.words[self.details(place).start]);
         }
     }
 
@@ -168,7 +176,7 @@ impl Singles {
     pub(super) fn sift_first(&self, cells: &[u8], places: &mut Vec<u32>) {
         let (before, seconds) = (places.len(), self.column(SECOND));
         find_passing(self.column(FIRST), cells, places);
-        places[before..].iter().for_each(|&place| super::simd::prefetch(&seconds[place as usize]));
+        places[before..].iter().for_each(|&place| prefetch(&seconds[place as usize]));
     }
 
     /// Moves the places whose second words pass to the front, says how many they are, and asks the processor for their details.
@@ -177,7 +185,7 @@ impl Singles {
         let seconds = self.column(SECOND);
         let count = keep(places, |place| passes(seconds[place], cells));
         for &place in &places[..count] {
-            super::simd::prefetch(&self.words[self.details(place as usize).end - 1]);
+            prefetch(&self.words[self.details(place as usize).end - 1]);
         }
         count
     }

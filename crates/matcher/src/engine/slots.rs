@@ -5,12 +5,11 @@
 //! patterns. Slots exist while a predicate uses them. Slot 0 belongs to no attribute and always has the code 1.
 
 use super::codes::{Key, code_of, implied_key};
-use super::dictionary::{Codes, Dictionary, Text};
-use super::flat::Flat;
-use super::pages::Pages;
+use super::dictionary::{Codes, Dictionary, Text, UNKNOWN};
 use super::statistics::{Lens, Sample};
-use super::table::{fold, random_secrets};
+use super::table::random_secrets;
 use enroute_filter::{Number, RawText};
+use enroute_tables::{Flat, Pages, fold};
 use std::hash::BuildHasher;
 use std::mem::size_of;
 use std::sync::Arc;
@@ -202,6 +201,18 @@ impl Slots {
     #[inline]
     pub(super) fn word(&self, slot: u32, text: Text<'_>) -> u32 {
         self.dictionary.code(slot, text, self.slots[slot as usize].words.as_deref())
+    }
+
+    /// Asks the processor for what looking up a word will need.
+    pub(super) fn prefetch_word(&self, slot: u32, text: Text<'_>) {
+        self.dictionary.prefetch(slot, text);
+    }
+
+    /// The code of a word, if it has one. Asks the processor for what one use more will need.
+    pub(super) fn expect_word(&self, slot: u32, text: Text<'_>) -> Option<u32> {
+        let code = Some(self.word(slot, text)).filter(|code| *code != UNKNOWN)?;
+        self.slots[slot as usize].words.as_ref()?.prefetch(code);
+        Some(code)
     }
 
     #[inline]

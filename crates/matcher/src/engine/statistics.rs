@@ -2,7 +2,7 @@
 
 use super::bounds::Bounds;
 use super::codes::{code_of, implied_key};
-use super::table::hash_number;
+use enroute_tables::{hash_number, prefetch};
 use std::cmp::Ordering;
 use std::mem::size_of;
 
@@ -122,7 +122,7 @@ impl Lens {
     #[inline]
     pub(super) fn prefetch_posted(&self, cell: u8) {
         if let Some(posted) = &self.posted {
-            super::simd::prefetch(&posted[usize::from(cell)]);
+            prefetch(&posted[usize::from(cell)]);
         }
     }
 

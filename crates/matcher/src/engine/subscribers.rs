@@ -1,13 +1,11 @@
 //! Who asks for an entry: subscriptions, their owners, and groups of subscriptions that ask for the same.
 
-use super::flat::Flat;
-use super::pages::Pages;
 use super::places::Places;
 use super::rows::{self, Rows};
-use super::simd::{prefetch, prefetch_all};
-use super::table::{Table, hash_number};
+use super::table::Table;
 use crate::scratch::Marks;
 use crate::{Owner, SubscriptionId};
+use enroute_tables::{Directory, Pages, hash_number, prefetch, prefetch_all};
 use std::collections::BTreeMap;
 use std::mem::size_of;
 
@@ -128,9 +126,9 @@ struct OwnerUse {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Subscribers {
     subscriptions: Pages<Subscription>,
-    /// A piece of the id's hash, and the row of a subscription that has it to itself and no other, since that row names the
+    /// By the id: the row of a subscription that has it to itself and no other, since that row names the
     /// subscription; else the subscription's [`NUMBER`].
-    by_id: Flat<(u32, u32)>,
+    by_id: Directory,
     lists: Pages<Box<[u32]>>,
     owners: Pages<OwnerUse>,
     by_owner: Table<u32>,
@@ -142,33 +140,25 @@ pub(super) struct Subscribers {
     secret: u64,
 }
 
-fn spread(piece: u32) -> u64 {
-    hash_number(piece.into(), 0)
-}
-
 impl Subscribers {
     pub(super) fn new(secret: u64) -> Subscribers {
         Subscribers { secret, ..Subscribers::default() }
     }
 
-    fn piece(&self, id: SubscriptionId) -> u32 {
-        hash_number(id.0, self.secret) as u32
+    /// Asks the processor for what finding an id will need.
+    pub(super) fn prefetch_id(&self, id: SubscriptionId) {
+        self.by_id.prefetch(self.by_id.hash(id));
     }
 
     pub(super) fn find(&self, id: SubscriptionId, rows: &Rows) -> Option<Found> {
-        let piece = self.piece(id);
-        let same = |&(other, target): &(u32, u32)| {
-            other == piece
-                && id
-                    == match target & NUMBER {
-                        0 => {
-                            rows.prefetch(target);
-                            rows::id(rows.row(target))
-                        }
-                        _ => self.subscriptions[target & !NUMBER].id,
-                    }
+        let id_of = |target: u32| match target & NUMBER {
+            0 => {
+                rows.prefetch(target);
+                rows::id(rows.row(target))
+            }
+            _ => self.subscriptions[target & !NUMBER].id,
         };
-        let &(_, target) = self.by_id.find(spread(piece), same)?;
+        let target = self.by_id.find(self.by_id.hash(id), |target| id_of(target) == id)?;
         Some(if target & NUMBER == 0 { Found::Row(target) } else { Found::Subscription(target & !NUMBER) })
     }
 
@@ -197,17 +187,15 @@ impl Subscribers {
             several => (self.lists.insert(several.into()) | SEVERAL, number | NUMBER),
         };
         self.subscriptions[number].rows = rows;
-        let piece = self.piece(self.subscriptions[number].id);
-        self.by_id.insert(spread(piece), (piece, target), |&(piece, _)| spread(piece));
+        self.by_id.insert(self.by_id.hash(self.subscriptions[number].id), target);
     }
 
     /// Notes that a row of this subscription is no longer its own.
     pub(super) fn share_row(&mut self, number: u32) {
         let Subscription { id, rows, .. } = self.subscriptions[number];
-        if rows & SEVERAL == 0
-            && let Some(item) = self.by_id.find_mut(spread(self.piece(id)), |&(_, target)| target == rows)
-        {
-            item.1 = number | NUMBER;
+        let hash = self.by_id.hash(id);
+        if rows & SEVERAL == 0 && self.by_id.remove(hash, rows) {
+            self.by_id.insert(hash, number | NUMBER);
         }
     }
 
@@ -224,10 +212,10 @@ impl Subscribers {
     /// Removes a subscription whose rows no longer name it.
     pub(super) fn remove(&mut self, number: u32) {
         let Subscription { id, owner, rows } = self.subscriptions[number];
-        let piece = self.piece(id);
-        let is_several = rows & SEVERAL != 0;
-        let same = |&(_, target): &(u32, u32)| target == number | NUMBER || !is_several && target == rows;
-        self.by_id.remove(spread(piece), same, |&(piece, _)| spread(piece));
+        let hash = self.by_id.hash(id);
+        if !self.by_id.remove(hash, number | NUMBER) {
+            self.by_id.remove(hash, rows);
+        }
         if rows != NO_ROWS && rows & SEVERAL != 0 {
             self.lists[rows & !SEVERAL] = Box::default();
             self.lists.vacate(rows & !SEVERAL);

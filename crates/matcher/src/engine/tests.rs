@@ -312,20 +312,48 @@ fn of_many_that_ask_for_the_same_any_can_go() {
 
 /// Wide ranges that begin and end anywhere; some are asked for twice, and a third goes again.
 #[test]
+fn expecting_filters_changes_no_result() {
+    let (mut engine, mut naive, mut scratch) = (Enindex::new(), crate::NaiveScan::new(), Scratch::default());
+    // Short words and long ones, under which there is one entry, a list, a block, or several blocks.
+    let word = |number: u64| format!("{}{}", "w".repeat(number.trailing_zeros() as usize), number.trailing_zeros());
+    let numbered = |number: u64| {
+        let text = format!("word = '{}' AND size BETWEEN {} AND {}", word(number), number % 977, number % 977 + 700);
+        (SubscriptionId(number), Filter::parse(&text).unwrap())
+    };
+    let all: Vec<_> = (1..6_000).map(numbered).collect();
+    for some in all.chunks(32) {
+        engine.expect(some.iter().map(|(id, filter)| (*id, filter)));
+        assert!(
+            some.iter().all(|(id, filter)| engine.insert(*id, Owner(0), filter) && naive.insert(*id, Owner(0), filter))
+        );
+    }
+    let (mut found, mut expected) = (Vec::new(), Vec::new());
+    for number in (0..12).map(|zeros| 1 << zeros) {
+        let event = Event::builder().attribute("word", word(number)).attribute("size", 690).build().unwrap();
+        engine.matches(&event, &mut scratch, &mut found);
+        naive.matches(&event, &mut scratch, &mut expected);
+        found.sort_unstable();
+        assert!(found == expected && !found.is_empty(), "{event:?}");
+    }
+}
+
+#[test]
 fn entries_on_shelves_are_found_as_by_a_scan() {
     let (mut engine, mut naive, mut scratch) = (Enindex::new(), crate::NaiveScan::new(), Scratch::default());
     let names: Vec<String> = (0..12).map(|number| format!("d{number}")).collect();
     let drawn = |number: u64, name: u64| (hash_number(number, name << 32) % 1_000) as i64;
+    // Some are too long for a record.
+    let id = |number: u64| SubscriptionId(number | (number % 7 / 6) << 40);
     for number in 0..9_000 {
         let range = |(place, name): (u64, &String)| {
             let start = drawn(number % 8_500, place);
             (start < 500).then(|| Constraint::new(&**name, Test::between(start, start + 400 + start % 3 * 100)))
         };
         let filter = filter((0..).zip(&names).filter_map(range));
-        engine.insert(SubscriptionId(number), Owner(0), &filter);
-        naive.insert(SubscriptionId(number), Owner(0), &filter);
+        engine.insert(id(number), Owner(0), &filter);
+        naive.insert(id(number), Owner(0), &filter);
     }
-    assert!((0..9_000).step_by(3).map(SubscriptionId).all(|id| engine.remove(id) && naive.remove(id)));
+    assert!((0..9_000).step_by(3).map(id).all(|id| engine.remove(id) && naive.remove(id)));
     assert!(engine.dense.iter().map(Dense::len).sum::<usize>() > 3_000);
     let (mut found, mut expected, mut total) = (Vec::new(), Vec::new(), 0);
     for number in 10_000..10_200 {

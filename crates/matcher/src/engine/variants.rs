@@ -7,6 +7,7 @@ use super::simd::ones;
 use crate::SubscriptionId;
 use crate::scratch::Marks;
 use enroute_filter::{Constants, Number, Room};
+use enroute_tables::prefetch;
 use std::mem::size_of;
 
 /// Members that may stand in order: one that comes moves all that stand behind it.
@@ -126,8 +127,8 @@ impl Variants {
     /// Asks the processor for what [`Variants::matches`] will read first.
     #[inline]
     pub(super) fn prefetch(&self) {
-        self.ids.first().into_iter().for_each(super::simd::prefetch);
-        self.constants.iter().step_by(self.room.max(1) as usize).for_each(super::simd::prefetch);
+        self.ids.first().into_iter().for_each(prefetch);
+        self.constants.iter().step_by(self.room.max(1) as usize).for_each(prefetch);
     }
 
     /// Appends the ids of those whose formulas say yes to an event that has all else, and these numbers, by attribute; each subscription once.

@@ -7,7 +7,7 @@ const PAGE: usize = 1024;
 
 /// Values under small numbers; the number of a removed value goes to a later one. No operation moves more than a page.
 #[derive(Clone, Debug)]
-pub(super) struct Pages<T> {
+pub struct Pages<T> {
     pages: Vec<Vec<T>>,
     /// In pages too; all but the last are full.
     vacant: Vec<Vec<u32>>,
@@ -21,7 +21,7 @@ impl<T> Default for Pages<T> {
 
 impl<T> Pages<T> {
     /// Keeps a value; says its number.
-    pub(super) fn insert(&mut self, value: T) -> u32 {
+    pub fn insert(&mut self, value: T) -> u32 {
         if let Some(number) = self.vacant.last_mut().and_then(Vec::pop) {
             self.vacant.pop_if(|page| page.is_empty());
             self[number] = value;
@@ -33,30 +33,49 @@ impl<T> Pages<T> {
     }
 
     /// Gives a number back; what stands there is of no use any more.
-    pub(super) fn vacate(&mut self, number: u32) {
+    pub fn vacate(&mut self, number: u32) {
         push(&mut self.vacant, number);
     }
 
+    /// How many values there are, without those of vacant numbers.
+    pub fn len(&self) -> usize {
+        len(&self.pages) - len(&self.vacant)
+    }
+
+    /// Whether all numbers are vacant.
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    /// The numbers that the next values get, if none is given back meanwhile.
+    pub fn next_numbers(&self) -> impl Iterator<Item = u32> {
+        self.vacant.iter().flatten().rev().copied().chain(self.bound() as u32..)
+    }
+
     /// Every number is smaller.
-    pub(super) fn bound(&self) -> usize {
-        self.pages.last().map_or(0, |last| (self.pages.len() - 1) * PAGE + last.len())
+    pub fn bound(&self) -> usize {
+        len(&self.pages)
     }
 
     /// All values, those of vacant numbers too.
-    pub(super) fn iter(&self) -> impl Iterator<Item = &T> {
+    pub fn iter(&self) -> impl Iterator<Item = &T> {
         self.pages.iter().flatten()
     }
 
     /// Bytes of the pages, without what the values own.
-    pub(super) fn memory_usage(&self) -> usize {
+    pub fn memory_usage(&self) -> usize {
         memory_usage(&self.pages) + memory_usage(&self.vacant)
     }
+}
+
+fn len<T>(pages: &[Vec<T>]) -> usize {
+    pages.last().map_or(0, |last| (pages.len() - 1) * PAGE + last.len())
 }
 
 /// Appends a value to the last page, or to a new one if that is full.
 fn push<T>(pages: &mut Vec<Vec<T>>, value: T) {
     if pages.last().is_none_or(|page| page.len() == PAGE) {
-        // The first page grows as it is filled, so that a small engine is small.
+        // The first page grows as it is filled, so that a small table is small.
         pages.push(if pages.is_empty() { Vec::new() } else { Vec::with_capacity(PAGE) });
     }
     pages.last_mut().expect("there is one now").push(value);
@@ -80,5 +99,22 @@ impl<T> IndexMut<u32> for Pages<T> {
     #[inline]
     fn index_mut(&mut self, number: u32) -> &mut T {
         &mut self.pages[number as usize / PAGE][number as usize % PAGE]
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn values_get_the_numbers_that_were_foretold_and_keep_them() {
+        let mut pages = Pages::default();
+        (0..3 * PAGE as u32).for_each(|number| assert_eq!(pages.insert(number), number));
+        (0..3 * PAGE as u32).step_by(2).for_each(|number| pages.vacate(number));
+        assert_eq!(pages.len(), 3 * PAGE / 2);
+        let foretold: Vec<u32> = pages.next_numbers().take(2 * PAGE).collect();
+        foretold.into_iter().for_each(|number| assert_eq!(pages.insert(number), number));
+        assert_eq!([pages.len(), pages.bound()], [7 * PAGE / 2; 2]);
+        assert!(pages.iter().copied().eq(0..7 * PAGE as u32 / 2));
     }
 }

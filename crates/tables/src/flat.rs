@@ -1,6 +1,6 @@
 //! A hash table of small items, for what is looked up most: an item is found by one access to memory, which can be asked for before.
 //!
-//! As in [`super::table`], buckets are split one at a time, so that no insertion moves more than one bucket's items. A bucket is
+//! Buckets are split one at a time, so that no insertion moves more than one bucket's items. A bucket is
 //! an array with linear probing; removing moves later items back, so that nothing is left of removed ones.
 
 use std::mem::size_of;
@@ -12,7 +12,7 @@ const MOST_ITEMS: usize = 512;
 const MOST_DEPTH: u32 = 20;
 
 /// Items of a [`Flat`].
-pub(super) trait Item: Copy + PartialEq {
+pub trait Item: Copy + PartialEq {
     /// What stands where there is none.
     const VACANT: Self;
 }
@@ -23,7 +23,7 @@ impl Item for (u32, u32) {
 
 /// Items under hashes of 64 bits, which the caller computes.
 #[derive(Clone, Debug)]
-pub(super) struct Flat<T> {
+pub struct Flat<T> {
     /// The bucket of each value of the `depth` lowest of the directory's bits of a hash.
     directory: Vec<u32>,
     buckets: Vec<Bucket<T>>,
@@ -122,21 +122,23 @@ impl<T: Item> Flat<T> {
 
     /// Asks the processor for what finding an item of this hash will need.
     #[inline]
-    pub(super) fn prefetch(&self, hash: u64) {
+    pub fn prefetch(&self, hash: u64) {
         if let Some(bucket) = self.bucket(hash)
             && let Some(slot) = bucket.slots.get(hash as usize & bucket.slots.len().wrapping_sub(1))
         {
-            super::simd::prefetch(slot);
+            crate::prefetch(slot);
         }
     }
 
+    /// The item of this hash that `equal` holds of.
     #[inline]
-    pub(super) fn find(&self, hash: u64, equal: impl FnMut(&T) -> bool) -> Option<&T> {
+    pub fn find(&self, hash: u64, equal: impl FnMut(&T) -> bool) -> Option<&T> {
         let bucket = self.bucket(hash)?;
         bucket.place(hash, equal).map(|place| &bucket.slots[place])
     }
 
-    pub(super) fn find_mut(&mut self, hash: u64, equal: impl FnMut(&T) -> bool) -> Option<&mut T> {
+    /// As [`Flat::find`]. The item must keep its hash.
+    pub fn find_mut(&mut self, hash: u64, equal: impl FnMut(&T) -> bool) -> Option<&mut T> {
         let bucket = self.bucket_mut(hash)?;
         bucket.place(hash, equal).map(|place| &mut bucket.slots[place])
     }
@@ -144,7 +146,7 @@ impl<T: Item> Flat<T> {
     /// All items, if there never were more than so many, in no order that means anything. A table that was larger keeps its room, and to go
     /// through that would take long.
     #[inline]
-    pub(super) fn all_if_few(&self, most: usize) -> Option<impl Iterator<Item = &T>> {
+    pub fn all_if_few(&self, most: usize) -> Option<impl Iterator<Item = &T>> {
         let slots: &[T] = match &*self.buckets {
             [] => &[],
             [only] if only.slots.len() <= 2 * most => &only.slots,
@@ -154,7 +156,7 @@ impl<T: Item> Flat<T> {
     }
 
     /// Adds an item that is not there yet.
-    pub(super) fn insert(&mut self, hash: u64, item: T, hash_of: impl Fn(&T) -> u64) {
+    pub fn insert(&mut self, hash: u64, item: T, hash_of: impl Fn(&T) -> u64) {
         if self.buckets.is_empty() {
             self.buckets.push(Bucket { depth: 0, count: 0, slots: Box::default() });
             self.directory.push(0);
@@ -188,15 +190,14 @@ impl<T: Item> Flat<T> {
         }
     }
 
-    /// Removes the item that `equal` holds of, if there is one.
-    pub(super) fn remove(&mut self, hash: u64, equal: impl FnMut(&T) -> bool, hash_of: impl Fn(&T) -> u64) {
-        let Some(bucket) = self.bucket_mut(hash) else { return };
-        if let Some(place) = bucket.place(hash, equal) {
-            bucket.remove(place, &hash_of);
-        }
+    /// Removes the item that `equal` holds of. Says whether there was one.
+    pub fn remove(&mut self, hash: u64, equal: impl FnMut(&T) -> bool, hash_of: impl Fn(&T) -> u64) -> bool {
+        let Some(bucket) = self.bucket_mut(hash) else { return false };
+        bucket.place(hash, equal).map(|place| bucket.remove(place, &hash_of)).is_some()
     }
 
-    pub(super) fn memory_usage(&self) -> usize {
+    /// Bytes in use.
+    pub fn memory_usage(&self) -> usize {
         let slots: usize = self.buckets.iter().map(|bucket| size_of_val(&*bucket.slots)).sum();
         slots + self.buckets.capacity() * size_of::<Bucket<T>>() + self.directory.capacity() * size_of::<u32>()
     }
@@ -205,7 +206,7 @@ impl<T: Item> Flat<T> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::table::hash_number;
+    use crate::hash_number;
     use std::collections::BTreeSet;
 
     #[test]
@@ -218,7 +219,7 @@ mod tests {
             let all = table.all_if_few(16).map(|all| all.map(|item| item.0).collect::<BTreeSet<u32>>());
             assert_eq!(all, (number < 16).then(|| (0..=number).collect()));
         }
-        (1..1_000).for_each(|number| table.remove(hash(&(number, 0)), |item| item.0 == number, hash));
+        (1..1_000).for_each(|number| assert!(table.remove(hash(&(number, 0)), |item| item.0 == number, hash)));
         assert_eq!(table.all_if_few(16).map(Iterator::count), None);
     }
 
@@ -256,7 +257,7 @@ mod tests {
         (0..20_000).for_each(|number| table.insert(hash(&(number, 0)), (number, 0), hash));
         assert!(table.depth >= 5, "{}", table.depth);
         assert!((0..20_000).all(|number| table.find(hash(&(number, 0)), |item| item.0 == number).is_some()));
-        (0..20_000).for_each(|number| table.remove(hash(&(number, 0)), |item| item.0 == number, hash));
+        (0..20_000).for_each(|number| assert!(table.remove(hash(&(number, 0)), |item| item.0 == number, hash)));
         assert!(
             table
                 .buckets

@@ -1,0 +1,146 @@
+//! Tiles: some thousand entries with their bitmaps.
+
+use super::record::{BUCKETS, MOST_SLOTS, Record};
+use crate::engine::blocks::Whose;
+use crate::engine::lists::SURE;
+use crate::engine::reading::Reading;
+use crate::engine::simd::{STRIP, ones, unite};
+use enroute_tables::{Pages, prefetch};
+
+/// The entries of a tile. Its bitmaps are long enough to be read in long runs, and few enough that an update touches few pages.
+pub(super) const TILE: usize = 16_384;
+/// Bitmaps have at first so many words, and are widened by and by.
+const LEAST_WORDS: usize = STRIP;
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Tile {
+    count: usize,
+    /// Those behind the last entry are of removed entries: the bitmaps still say that.
+    records: Pages<Record>,
+    /// By view, as far as the tile has entries that say something about it: a bitmap for each bucket.
+    failing: Vec<Bitmaps>,
+}
+
+/// The bitmaps of a view in a tile, one for each bucket, one behind the other.
+#[derive(Clone, Debug)]
+struct Bitmaps {
+    bits: Box<[u64]>,
+    /// Of each bitmap.
+    words: usize,
+}
+
+impl Bitmaps {
+    fn new(words: usize) -> Bitmaps {
+        Bitmaps { bits: vec![0; BUCKETS * words].into(), words }
+    }
+
+    #[inline]
+    fn of_bucket(&self, bucket: usize) -> &[u64] {
+        &self.bits[bucket * self.words..][..self.words]
+    }
+
+    fn flip(&mut self, bucket: usize, place: usize) {
+        self.bits[bucket * self.words + place / 64] ^= 1 << (place % 64);
+    }
+
+    fn widen(&mut self, words: usize) {
+        let mut wide = Bitmaps::new(words);
+        for (to, from) in wide.bits.chunks_mut(words).zip(self.bits.chunks(self.words)) {
+            to[..from.len()].copy_from_slice(from);
+        }
+        *self = wide;
+    }
+}
+
+impl Tile {
+    /// The words that bitmaps have when there are so many entries: room for a third more, so that those of one view can be widened at a
+    /// time.
+    fn words(entries: usize) -> usize {
+        (entries / 48).next_power_of_two().clamp(LEAST_WORDS, TILE / 64)
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.count
+    }
+
+    pub(super) fn record_mut(&mut self, place: usize) -> &mut Record {
+        &mut self.records[place as u32]
+    }
+
+    /// Takes the last entry away.
+    pub(super) fn pop(&mut self) -> Option<Record> {
+        self.count = self.count.checked_sub(1)?;
+        Some(self.records[self.count as u32])
+    }
+
+    /// Puts an entry behind the last one.
+    pub(super) fn push(&mut self, record: Record, views: usize) {
+        let place = self.len();
+        self.count += 1;
+        let words = Tile::words(place);
+        if let Some(narrow) = self.failing.iter_mut().find(|bitmaps| bitmaps.words < words) {
+            narrow.widen(words);
+        }
+        if place == self.records.bound() {
+            self.records.insert(Record::new(0, Whose::Unsaid));
+        }
+        self.set_record(place, record, views);
+    }
+
+    /// Puts another record in a place, and flips its bits wherever they differ; `views` is how many views there are.
+    pub(super) fn set_record(&mut self, place: usize, record: Record, views: usize) {
+        let old = std::mem::replace(&mut self.records[place as u32], record);
+        for view in 0..views {
+            let differing = old.failing(view) ^ record.failing(view);
+            if differing != 0 && self.failing.len() <= view {
+                let words = Tile::words(self.len());
+                self.failing.resize_with(view + 1, || Bitmaps::new(words));
+            }
+            ones(differing).for_each(|bucket| self.failing[view].flip(bucket, place));
+        }
+    }
+
+    /// Appends those of some entries that an event with these cells may match, as [`super::Dense::candidates`] does.
+    #[inline(always)]
+    pub(super) fn judge(&self, places: &[u32], cells: &[u8; 32], reading: &mut Reading) {
+        for &place in places {
+            let record = &self.records[place];
+            match record.judge(cells) {
+                (false, _) => {}
+                (true, false) => reading.candidates.push(record.row()),
+                (true, true) if reading.has_inexact => reading.candidates.push(record.row()),
+                (true, true) if reading.wants_ids => reading.ids.push(record.id()),
+                (true, true) => reading.candidates.push(record.row() | SURE),
+            }
+        }
+    }
+
+    /// Appends the places of entries that are in none of the bitmaps of some views and buckets, and asks the processor for their records.
+    #[inline(always)]
+    pub(super) fn survivors(&self, chosen: &[(usize, usize)], places: &mut Vec<u32>) {
+        let words = self.len().div_ceil(64);
+        let mut bitmaps: [&[u64]; MOST_SLOTS] = [&[]; MOST_SLOTS];
+        let own = chosen.iter().filter_map(|&(view, bucket)| Some(self.failing.get(view)?.of_bucket(bucket)));
+        let count = bitmaps.iter_mut().zip(own).map(|(bitmap, own)| *bitmap = own).count();
+        let mut failing = [0_u64; TILE / 64];
+        unite(&mut failing[..words.next_multiple_of(STRIP)], &bitmaps[..count]);
+        failing[words - 1] |= !(u64::MAX >> (words * 64 - self.len()));
+        // Few words have a survivor, and nobody could predict which: they are found without a branch.
+        for (part, failing) in failing[..words].chunks(64).enumerate() {
+            let some = failing.iter().enumerate().fold(0, |some, (at, &word)| some | u64::from(word != u64::MAX) << at);
+            for word in ones(some) {
+                for bit in ones(!failing[word]) {
+                    let place = ((part * 64 + word) * 64 + bit) as u32;
+                    prefetch(&self.records[place]);
+                    places.push(place);
+                }
+            }
+        }
+    }
+
+    pub(super) fn memory_usage(&self) -> usize {
+        self.records.memory_usage()
+            + self.failing.capacity() * size_of::<Bitmaps>()
+            + self.failing.iter().map(|bitmaps| size_of_val(&*bitmaps.bits)).sum::<usize>()
+    }
+}
