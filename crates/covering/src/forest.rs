@@ -61,6 +61,9 @@ pub struct Forest {
 /// More conjunctions are not looked through for a summary.
 const LOOKED_THROUGH: usize = 1 << 14;
 
+/// Fewer conjunctions stand in the processor's cache. Few in tests, which otherwise would never see more.
+const CACHED: usize = if cfg!(test) { 1 } else { 8_192 };
+
 /// TRUE, and who wants it: nobody any more if it is about to go.
 #[derive(Clone, Debug)]
 struct Everything {
@@ -149,6 +152,17 @@ impl Forest {
         roots.in_order_of_change()
     }
 
+    /// Asks the processor for what inserting some conjunctions will need. It pays for some dozens that are inserted next, and changes
+    /// nothing.
+    pub fn expect(&self, conjunctions: &[&Conjunction]) {
+        if self.len() >= CACHED {
+            conjunctions.iter().for_each(|conjunction| self.nodes.expect(conjunction));
+        }
+        if self.root_count >= CACHED && !cfg!(enroute_small) {
+            self.index.expect(conjunctions);
+        }
+    }
+
     fn insert_with(&mut self, owner: u64, conjunction: &Conjunction, effort: &Effort) -> RootChange {
         if conjunction.constraints().is_empty() {
             return self.insert_everything(owner, conjunction);
@@ -234,7 +248,7 @@ impl Forest {
         let is_wanted = |root| self.is_told(root) && is_wanted(self.nodes.conjunction(root));
         let is_above = |root| is_wanted(root) && stands_above(self.nodes.conjunction(root), conjunction, effort);
         let equal = self.find_root(conjunction).filter(|root| is_wanted(*root));
-        let found = equal.or_else(|| self.index.find_coverer(&self.index.read(conjunction), is_above));
+        let found = equal.or_else(|| self.index.find_coverer(&self.index.read(conjunction), effort, is_above));
         found.map(|root| self.nodes.conjunction(root))
     }
 
@@ -273,7 +287,7 @@ impl Forest {
             let root = self.nodes.conjunction(id);
             self.is_told(id) && is_wanted(root) && (equal == Some(id) || stands_above(conjunction, root, effort))
         };
-        let found = self.index.find_covered(&reading, &narrowest, is_below);
+        let found = self.index.find_covered(&reading, &narrowest, effort, is_below);
         found.map(|root| self.nodes.conjunction(root)).take_while(may_move).collect()
     }
 
@@ -316,7 +330,7 @@ impl Forest {
         let (nodes, gone, effort) = (&self.nodes, &self.late.gone, moves.effort);
         let mut reading = self.index.read(nodes.conjunction(id));
         let may_cover = |root| !gone.contains(&root) && is_above(nodes, root, id, effort);
-        if let Some(root) = self.index.find_coverer(&reading, may_cover) {
+        if let Some(root) = self.index.find_coverer(&reading, effort, may_cover) {
             self.nodes.hang(id, root);
             return Some(root);
         }

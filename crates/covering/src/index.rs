@@ -3,8 +3,8 @@
 //! The index only narrows down: whatever it names is verified by the caller. For each attribute it has two
 //! [`PredicateForest`]s:
 //!
-//! - `members`: the predicates of all roots that speak of the attribute;
-//! - `access`: those of the roots that are *posted* here. Each root is posted under one of its attributes.
+//! - `posted`: the predicates of the roots that are *posted* here. Each root is posted under one of its attributes;
+//! - `others`: those of all other roots that speak of the attribute.
 //!
 //! **Who covers g?** A root that covers g has, on each of its attributes, a predicate that covers g's, and so has it where it
 //! is posted. So for each attribute of g those posted predicates are looked up that cover g's.
@@ -15,13 +15,20 @@
 //!
 //! Of the users so found, most are ruled out by two looks, before `covers` decides: at the signature, which is kept beside the
 //! user's number and tells of the attributes and single values it asks for; and at the outlines of its predicates, which are
-//! kept together.
+//! kept together. Patterns are ruled out by their [`Pieces`], too. Nothing orders patterns that begin alike, so a look-up ends when it has
+//! ruled out very many.
 
+mod records;
+
+use crate::effort::Effort;
 use crate::nodes::{NodeId, Nodes, RootId};
-use crate::predicate_forest::{Credit, Found, Key, PredicateForest, User};
+use crate::pieces::Pieces;
+use crate::predicate_forest::{Credit, Found, Key, PredicateForest, User, Users};
 use crate::span::{Outline, Span};
 use crate::summary::{PredicateShape, PredicateSummary};
 use enroute_filter::{Conjunction, Constraint, Test};
+use enroute_tables::{prefetch, prefetch_all};
+use records::{Record, Records};
 use smallvec::SmallVec;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -43,24 +50,52 @@ pub(crate) struct RootIndex {
 /// What the roots say of one attribute.
 #[derive(Clone, Debug, Default)]
 struct Attribute {
-    members: PredicateForest<MEMBERS_BLOCK>,
-    access: PredicateForest<ACCESS_BLOCK>,
+    posted: PredicateForest<POSTED_BLOCK>,
+    others: PredicateForest<OTHERS_BLOCK>,
+}
+
+impl Attribute {
+    /// How many roots speak of it.
+    fn len(&self) -> usize {
+        self.posted.len() + self.others.len()
+    }
+
+    /// Where the predicates are that a span may cover.
+    fn find_covered(&self, span: &Span) -> [Found; 2] {
+        let keys = |group| span.keys_of_covered(group);
+        [self.posted.find(keys), self.others.find(keys)]
+    }
+
+    /// The users of these.
+    fn users<'a>(&'a self, [posted, others]: &[Found; 2]) -> impl Iterator<Item = &'a Users> {
+        self.posted.users(posted).chain(self.others.users(others))
+    }
 }
 
 /// Small in tests, which otherwise would never see a second block.
-const MEMBERS_BLOCK: usize = if cfg!(test) { 4 } else { 256 };
+const OTHERS_BLOCK: usize = if cfg!(test) { 4 } else { 256 };
 
 /// Smaller, as most look-ups are of one block for each attribute.
-const ACCESS_BLOCK: usize = if cfg!(test) { 3 } else { 64 };
+const POSTED_BLOCK: usize = if cfg!(test) { 3 } else { 64 };
+
+/// So many constraints are read without an allocation, and looked at [ahead](RootIndex::expect).
+const FEW: usize = 4;
+
+/// One look-up rules out so many roots by their pieces at most.
+const MOST_RULED_OUT: usize = 8_192;
+
+/// So many blocks of one look-up are asked for ahead.
+const BLOCKS_AHEAD: usize = 4;
 
 /// A conjunction in the terms of the index.
 #[derive(Clone, Debug)]
 pub(crate) struct Reading {
     /// Of each of its constraints.
-    spans: Vec<Span>,
+    spans: SmallVec<[Span; FEW]>,
     /// Likewise.
-    glances: Vec<Glance>,
+    glances: SmallVec<[Glance; FEW]>,
     signature: u32,
+    pieces: Option<Pieces>,
 }
 
 /// A predicate in few bytes.
@@ -89,9 +124,6 @@ const MOST_ATTRIBUTES: usize = if cfg!(test) { 4 } else { (1 << 24) - 1 };
 /// tests, as above.
 const MOST_CONSTRAINTS: usize = if cfg!(test) { 3 } else { 256 };
 
-/// Words of all records: roots are known by 32 bits. Small in tests, as above.
-const MOST_WORDS: usize = if cfg!(test) { 1 << 20 } else { u32::MAX as usize };
-
 /// Attributes that are told of.
 const MOST_SUMMARIES: usize = 32;
 
@@ -106,33 +138,38 @@ const UNNUMBERED: RootId = RootId(u32::MAX);
 #[derive(Clone, Debug)]
 pub(crate) struct Narrowest {
     constraint: usize,
-    found: Found,
+    found: [Found; 2],
 }
 
 impl RootIndex {
     /// Looks at a conjunction.
     pub(crate) fn read(&self, conjunction: &Conjunction) -> Reading {
         let constraints = conjunction.constraints();
-        let spans: Vec<Span> = constraints.iter().map(|constraint| Span::of(constraint.test())).collect();
+        let spans: SmallVec<[Span; FEW]> = constraints.iter().map(|constraint| Span::of(constraint.test())).collect();
         let glance = |(constraint, span): (&Constraint, &Span)| Glance {
             attribute: self.names.get(&**constraint.attribute()).copied().unwrap_or(UNKNOWN),
             outline: span.outline(constraint.test()),
         };
-        let glances: Vec<Glance> = constraints.iter().zip(&spans).map(glance).collect();
+        let glances: SmallVec<[Glance; FEW]> = constraints.iter().zip(&spans).map(glance).collect();
         let signature = signature(&glances);
-        Reading { spans, glances, signature }
+        Reading { spans, glances, signature, pieces: Pieces::of(conjunction) }
     }
 
     /// The first root found that `covers` confirms, asked about those that may cover what was read.
-    pub(crate) fn find_coverer(&self, reading: &Reading, covers: impl Fn(NodeId) -> bool) -> Option<NodeId> {
+    pub(crate) fn find_coverer(
+        &self,
+        reading: &Reading,
+        effort: &Effort,
+        covers: impl Fn(NodeId) -> bool,
+    ) -> Option<NodeId> {
         let posted = reading.spans.iter().zip(&reading.glances).find_map(|(span, glance)| {
-            let access = &self.attributes.get(glance.attribute as usize)?.access;
-            let found = access.find(|group| span.keys_of_covering(group));
-            let sift = |users| self.records.sift(users, |signature| signature & !reading.signature == 0);
-            access.users(&found).flat_map(sift).find_map(|record| {
-                let may_cover = may_cover(record.glances(), reading.glances.iter().copied());
-                (may_cover && covers(record.node())).then(|| record.node())
-            })
+            let posted = &self.attributes.get(glance.attribute as usize)?.posted;
+            let found = posted.find(|group| span.keys_of_covering(group));
+            let sift = |users: &Users| self.records.sift(users, |signature| signature & !reading.signature == 0);
+            let records = posted.users(&found).flat_map(sift).map(|id| self.records.get(id));
+            let records = records.filter(|record| may_cover(record.glances(), reading.glances.iter().copied()));
+            let fits = |theirs: Pieces| reading.pieces.is_none_or(|mine| theirs.may_cover(mine));
+            by_pieces(records, effort, fits).find(|root| covers(*root))
         });
         posted.or_else(|| self.unnumbered.iter().copied().find(|&root| covers(root)))
     }
@@ -146,18 +183,19 @@ impl RootIndex {
         let points = constraints().filter(|(_, (_, glance))| glance.outline.is_point());
         let others = constraints().filter(|(_, (_, glance))| !glance.outline.is_point());
         for (constraint, (span, glance)) in points.chain(others) {
-            if fewest == 0 {
-                break;
-            }
-            let found = match self.attributes.get(glance.attribute as usize) {
-                Some(attribute) => attribute.members.find(|group| span.keys_of_covered(group)),
-                None => Found::default(),
+            let Some(attribute) = self.attributes.get(glance.attribute as usize) else {
+                return Some(Narrowest { constraint, found: Default::default() });
             };
-            // Single values mostly share their block with many others.
-            let users = if glance.outline.is_point() { found.inner_users } else { found.users };
+            let found = attribute.find_covered(span);
+            // Single values mostly share their blocks with many others.
+            let strangers = if glance.outline.is_point() { OTHERS_BLOCK + 2 * POSTED_BLOCK } else { 0 };
+            let users = count(attribute.users(&found), fewest.saturating_add(strangers)).saturating_sub(strangers);
             if users < fewest {
                 fewest = users;
                 narrowest = Some(Narrowest { constraint, found });
+            }
+            if fewest == 0 {
+                break;
             }
         }
         narrowest
@@ -168,17 +206,38 @@ impl RootIndex {
         &'a self,
         reading: &'a Reading,
         narrowest: &'a Narrowest,
+        effort: &'a Effort,
         is_covered: impl Fn(NodeId) -> bool + Copy + 'a,
     ) -> impl Iterator<Item = NodeId> + 'a {
         let attribute = self.attributes.get(reading.glances[narrowest.constraint].attribute as usize);
-        let sift = |users| self.records.sift(users, |signature| reading.signature & !signature == 0);
-        let confirmed = move |record: Record<'_>| {
-            let may_be_covered = may_cover(reading.glances.iter().copied(), record.glances());
-            (may_be_covered && is_covered(record.node())).then(|| record.node())
-        };
-        let users = attribute.into_iter().flat_map(|attribute| attribute.members.users(&narrowest.found));
-        let unnumbered = self.unnumbered.iter().copied().filter(move |&root| is_covered(root));
-        users.flat_map(sift).filter_map(confirmed).chain(unnumbered)
+        let sift = |users: &Users| self.records.sift(users, |signature| reading.signature & !signature == 0);
+        let users = attribute.into_iter().flat_map(|attribute| attribute.users(&narrowest.found));
+        let records = users.flat_map(sift).map(|id| self.records.get(id));
+        let records = records.filter(|record| may_cover(reading.glances.iter().copied(), record.glances()));
+        let fits = |theirs| reading.pieces.is_none_or(|mine| mine.may_cover(theirs));
+        by_pieces(records, effort, fits).chain(self.unnumbered.iter().copied()).filter(move |&root| is_covered(root))
+    }
+
+    /// Asks the processor for what placing some conjunctions as roots will need. Each step is taken for all before the next one.
+    pub(crate) fn expect(&self, conjunctions: &[&Conjunction]) {
+        let (mut searched, mut joined): (Vec<(&Users, u32)>, Vec<&Users>) = (Vec::new(), Vec::new());
+        for conjunction in conjunctions.iter().filter(|it| it.constraints().len() <= 2 * FEW) {
+            let Reading { spans, glances, signature, .. } = self.read(conjunction);
+            for (span, glance) in spans.into_iter().zip(glances) {
+                let Some(Attribute { posted, others }) = self.attributes.get(glance.attribute as usize) else {
+                    continue;
+                };
+                let found = posted.find(|group| span.keys_of_covering(group));
+                let blocks = posted.users(&found).take(BLOCKS_AHEAD).inspect(|users| prefetch(*users));
+                searched.extend(blocks.map(|users| (users, signature)));
+                joined.extend(others.neighbours(key(span)).inspect(|users| prefetch(*users)));
+            }
+        }
+        searched.iter().for_each(|(users, _)| prefetch_all(users));
+        joined.iter().filter_map(|users| users.last()).for_each(prefetch);
+        for (users, mine) in searched {
+            self.records.sift(users, |theirs| (theirs & !mine == 0) | (mine & !theirs == 0));
+        }
     }
 
     /// Takes in a root, posted under its narrowest constraint.
@@ -194,16 +253,16 @@ impl RootIndex {
             }
         }
         reading.signature = signature(&reading.glances);
-        let id = self.records.add(node, posted.constraint, &reading.glances);
+        let id = self.records.add(node, posted.constraint, reading);
         let user = User { id, signature: reading.signature };
         for (constraint, (span, glance)) in reading.spans.iter().zip(&reading.glances).enumerate() {
             let records = &self.records;
-            let rank_of = |id| records.get(id).glance(glance.attribute).1.outline.rank();
+            let ranks_of = |users: &[User]| records.ranks(users, glance.attribute);
             let keys_of = |users: &[User]| records.keys(users, glance.attribute, nodes);
             let attribute = &mut self.attributes[glance.attribute as usize];
-            attribute.members.insert(user, key(span.clone()), &mut self.credit, rank_of, keys_of);
-            if constraint == posted.constraint {
-                attribute.access.insert(user, key(span.clone()), &mut self.credit, rank_of, keys_of);
+            match constraint == posted.constraint {
+                true => attribute.posted.insert(user, key(span.clone()), &mut self.credit, ranks_of, keys_of),
+                false => attribute.others.insert(user, key(span.clone()), &mut self.credit, ranks_of, keys_of),
             }
         }
         RootId(id)
@@ -214,7 +273,7 @@ impl RootIndex {
         let new = reading.glances.iter().filter(|glance| glance.attribute == UNKNOWN).count();
         reading.glances.len() <= MOST_CONSTRAINTS
             && new <= self.unused.len() + (MOST_ATTRIBUTES - self.attributes.len())
-            && self.records.has_room(reading.glances.len())
+            && self.records.has_room(reading)
     }
 
     /// Forgets a root.
@@ -234,14 +293,15 @@ impl RootIndex {
     /// Leaves room for no record.
     #[cfg(test)]
     pub(crate) fn fill(&mut self) {
-        self.records.pages.resize(MOST_WORDS / PAGE, vec![0; PAGE]);
+        self.records.fill();
     }
 
     /// What the roots say of an attribute. Those that there was no room for do not count.
     fn tests<'a>(&'a self, attribute: &str, nodes: &'a Nodes) -> impl Iterator<Item = &'a Test> {
         let number = self.names.get(attribute).copied();
         number.into_iter().flat_map(move |number| {
-            let users = self.attributes[number as usize].members.all_users();
+            let Attribute { posted, others } = &self.attributes[number as usize];
+            let users = posted.all_users().chain(others.all_users());
             users.map(move |user| self.records.get(user.id).test(number, nodes))
         })
     }
@@ -253,11 +313,11 @@ impl RootIndex {
         for (index, (&number, constraint)) in numbers.iter().zip(conjunction.constraints()).enumerate() {
             let key = key(Span::of(constraint.test()));
             let attribute = &mut self.attributes[number as usize];
-            if index == posted {
-                attribute.access.remove(id, key.clone());
+            match index == posted {
+                true => attribute.posted.remove(id, key),
+                false => attribute.others.remove(id, key),
             }
-            attribute.members.remove(id, key);
-            if attribute.members.is_empty() {
+            if attribute.posted.is_empty() && attribute.others.is_empty() {
                 self.names.remove(&**constraint.attribute());
                 self.unused.push(number);
             }
@@ -277,12 +337,34 @@ impl RootIndex {
     }
 }
 
+/// The roots of those records whose pieces fit, or that have none. It ends when too many did not fit.
+fn by_pieces<'a>(
+    records: impl Iterator<Item = Record<'a>>,
+    effort: &Effort,
+    fits: impl Fn(Pieces) -> bool,
+) -> impl Iterator<Item = NodeId> {
+    let mut ruled_out = 0;
+    let judge = move |record: Record<'a>| {
+        if record.pieces().is_none_or(&fits) {
+            return Some(Some(record.node()));
+        }
+        ruled_out += 1;
+        (ruled_out < MOST_RULED_OUT && effort.take_steps(1)).then_some(None)
+    };
+    records.map_while(judge).flatten()
+}
+
+/// How many users some blocks hold. No more than `most` are counted.
+fn count<'a>(mut blocks: impl Iterator<Item = &'a Users>, most: usize) -> usize {
+    blocks.try_fold(0, |count, users| Some(count + users.len()).filter(|count| *count < most)).unwrap_or(most)
+}
+
 /// See [`Forest::predicates`](crate::Forest::predicates), of the roots of several forests.
 pub(crate) fn predicates(forests: &[(&RootIndex, &Nodes)]) -> Vec<PredicateSummary> {
     let mut users: BTreeMap<&Arc<str>, usize> = BTreeMap::new();
     for (index, _) in forests {
         for (name, &number) in &index.names {
-            *users.entry(name).or_default() += index.attributes[number as usize].members.len();
+            *users.entry(name).or_default() += index.attributes[number as usize].len();
         }
     }
     let mut attributes: Vec<(Reverse<usize>, &Arc<str>)> =
@@ -334,129 +416,6 @@ fn signature(glances: &[Glance]) -> u32 {
         value | cells | if attribute < OWN { 1 << attribute } else { shared(attribute) }
     };
     glances.iter().fold(0, |all, glance| all | bits(glance))
-}
-
-/// The nodes of roots and the outlines of their predicates, each root's in one piece. Roots are known by where that begins.
-#[derive(Clone, Debug, Default)]
-struct Records {
-    /// No piece begins on one page and ends on another.
-    pages: Vec<Vec<u32>>,
-    /// By their length: pieces that are free.
-    unused: BTreeMap<usize, Vec<u32>>,
-}
-
-/// A root's piece: its node, the constraint it is posted under, the number of constraints, and three words for each.
-struct Record<'a> {
-    words: &'a [u32],
-}
-
-const HEADER: usize = 3;
-
-/// Words of a page.
-const PAGE: usize = 1 << 14;
-
-impl Records {
-    /// Whether a root with so many constraints can be added.
-    fn has_room(&self, constraints: usize) -> bool {
-        let length = HEADER + 3 * constraints;
-        self.pages.len() < MOST_WORDS / PAGE
-            || self.open(length).is_some()
-            || self.unused.get(&length).is_some_and(|pieces| !pieces.is_empty())
-    }
-
-    /// The last page, if that has so much room.
-    fn open(&self, length: usize) -> Option<usize> {
-        let last = self.pages.len().checked_sub(1)?;
-        (self.pages[last].len() + length <= PAGE).then_some(last)
-    }
-
-    /// There must be room.
-    fn add(&mut self, node: NodeId, posted: usize, glances: &[Glance]) -> u32 {
-        let length = HEADER + 3 * glances.len();
-        let begin = match self.unused.get_mut(&length).and_then(Vec::pop) {
-            Some(begin) => begin as usize,
-            None => {
-                let page = self.open(length).unwrap_or_else(|| {
-                    // The first page grows as it is filled, so that a small index is small.
-                    self.pages.push(if self.pages.is_empty() { Vec::new() } else { Vec::with_capacity(PAGE) });
-                    self.pages.len() - 1
-                });
-                let begin = self.pages[page].len();
-                self.pages[page].resize(begin + length, 0);
-                page * PAGE + begin
-            }
-        };
-        let piece = &mut self.pages[begin / PAGE][begin % PAGE..][..length];
-        piece[..HEADER].copy_from_slice(&[node.0, posted as u32, glances.len() as u32]);
-        for (words, glance) in piece[HEADER..].chunks_exact_mut(3).zip(glances) {
-            let Outline { kind, low, high } = glance.outline;
-            words.copy_from_slice(&[glance.attribute << 8 | u32::from(kind), low, high]);
-        }
-        begin as u32
-    }
-
-    #[inline]
-    fn get(&self, begin: u32) -> Record<'_> {
-        let words = &self.pages[begin as usize / PAGE][begin as usize % PAGE..];
-        let length = HEADER + 3 * words[2] as usize;
-        Record { words: &words[..length] }
-    }
-
-    /// The records of the users whose signatures fit. All are found first, and then memory brings them side by side.
-    fn sift(&self, users: &[User], fits: impl Fn(u32) -> bool) -> Vec<Record<'_>> {
-        let mut ids = SmallVec::<[u32; 32]>::new();
-        for users in users.chunks(u32::BITS as usize) {
-            let mut fitting = users.iter().rev().fold(0, |bits, user| 2 * bits + u32::from(fits(user.signature)));
-            while fitting != 0 {
-                ids.push(users[fitting.trailing_zeros() as usize].id);
-                fitting &= fitting - 1;
-            }
-        }
-        ids.iter().map(|&id| self.get(id)).collect()
-    }
-
-    /// The keys of what some roots say of an attribute. In steps, each of which waits for the memory of many roots at a time.
-    fn keys(&self, users: &[User], attribute: u32, nodes: &Nodes) -> Vec<Key> {
-        let records = users.iter().map(|user| self.get(user.id));
-        let places: Vec<_> = records.map(|record| (record.node(), record.glance(attribute).0)).collect();
-        let tests: Vec<_> = places.iter().map(|&(node, at)| nodes.conjunction(node).constraints()[at].test()).collect();
-        tests.into_iter().map(|test| key(Span::of(test))).collect()
-    }
-
-    fn remove(&mut self, begin: u32) {
-        let length = self.get(begin).words.len();
-        self.unused.entry(length).or_default().push(begin);
-    }
-}
-
-impl<'a> Record<'a> {
-    fn node(&self) -> NodeId {
-        NodeId(self.words[0])
-    }
-
-    fn posted(&self) -> usize {
-        self.words[1] as usize
-    }
-
-    fn glances(&self) -> impl Iterator<Item = Glance> + use<'a> {
-        let glance = |words: &[u32; 3]| Glance {
-            attribute: words[0] >> 8,
-            outline: Outline { kind: words[0] as u8, low: words[1], high: words[2] },
-        };
-        self.words[HEADER..].as_chunks::<3>().0.iter().map(glance)
-    }
-
-    /// The outline of what the root says of an attribute that it speaks of, and which of its constraints that is.
-    fn glance(&self, attribute: u32) -> (usize, Glance) {
-        let mut glances = self.glances().enumerate();
-        glances.find(|(_, glance)| glance.attribute == attribute).expect("it speaks of the attribute")
-    }
-
-    /// What the root says of an attribute that it speaks of.
-    fn test<'n>(&self, attribute: u32, nodes: &'n Nodes) -> &'n Test {
-        let (constraint, _) = self.glance(attribute);
-        nodes.conjunction(self.node()).constraints()[constraint].test()
-    }
 }
 
 fn key(span: Span) -> Key {

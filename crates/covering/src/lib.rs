@@ -51,7 +51,6 @@
 //! [`Merging`] makes fewer of the roots: without changing what matches, or, within a budget, by announcing somewhat more than
 //! is wanted.
 
-mod directory;
 #[cfg(test)]
 mod domain;
 mod effort;
@@ -60,8 +59,8 @@ mod index;
 mod joined;
 mod merge;
 mod nodes;
-mod paged;
 mod pattern;
+mod pieces;
 mod predicate_forest;
 mod relation;
 mod remainder;

@@ -1,10 +1,8 @@
 //! The nodes of a forest: conjunctions with their owners, and the trees they form.
 
-use crate::directory::Directory;
-use crate::paged::Paged;
 use enroute_filter::Conjunction;
+use enroute_tables::{Directory, Pages, prefetch};
 use std::collections::{BTreeMap, BTreeSet};
-use std::hash::BuildHasher;
 
 /// A node of a forest. The number of a removed node is used again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -20,7 +18,7 @@ const NONE: NodeId = NodeId(u32::MAX);
 /// In place of the parent of what is no node at present.
 const UNUSED: NodeId = NodeId(u32::MAX - 1);
 
-/// 48 bytes, as there are millions.
+/// 40 bytes, as there are millions.
 #[derive(Clone, Debug)]
 struct Node {
     conjunction: Conjunction,
@@ -37,61 +35,60 @@ struct Node {
 /// See the [module page](self).
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Nodes {
-    nodes: Paged<Node>,
-    unused: Vec<NodeId>,
+    nodes: Pages<Node>,
     directory: Directory,
     more_owners: BTreeMap<NodeId, BTreeSet<u64>>,
-    hasher: foldhash::fast::RandomState,
 }
 
 impl Nodes {
     /// How many there are.
     pub(crate) fn len(&self) -> usize {
-        self.nodes.len() - self.unused.len()
+        self.nodes.len()
     }
 
     /// The numbers of all nodes are less than this.
     pub(crate) fn slots(&self) -> u32 {
-        self.nodes.len() as u32
+        self.nodes.bound() as u32
     }
 
     /// To be handed to [`find`](Self::find) and [`add`](Self::add).
     pub(crate) fn hash(&self, conjunction: &Conjunction) -> u32 {
-        self.hasher.hash_one(conjunction) as u32
+        self.directory.hash(conjunction)
+    }
+
+    /// Asks the processor for what finding a conjunction will need.
+    pub(crate) fn expect(&self, conjunction: &Conjunction) {
+        self.directory.prefetch(self.hash(conjunction));
+    }
+
+    /// Asks the processor for a node.
+    pub(crate) fn prefetch(&self, id: NodeId) {
+        prefetch(self.node(id));
     }
 
     /// The node of a conjunction.
     pub(crate) fn find(&self, conjunction: &Conjunction, hash: u32) -> Option<NodeId> {
-        self.directory.find(hash, |id| self.conjunction(id) == conjunction)
+        self.directory.find(hash, |id| self.conjunction(NodeId(id)) == conjunction).map(NodeId)
     }
 
     /// A new node, without a place in the forest yet, for a conjunction that has none.
     pub(crate) fn add(&mut self, conjunction: Conjunction, hash: u32, owner: u64) -> NodeId {
         let node = Node { conjunction, owner, parent: NONE, first_child: NONE, next: NONE, previous: NONE };
-        let id = match self.unused.pop() {
-            Some(id) => {
-                self.nodes[id.0 as usize] = node;
-                id
-            }
-            None => {
-                self.nodes.push(node);
-                NodeId(self.nodes.len() as u32 - 1)
-            }
-        };
-        self.directory.insert(id, hash);
-        id
+        let id = self.nodes.insert(node);
+        self.directory.insert(hash, id);
+        NodeId(id)
     }
 
     /// Removes a node without parent and children.
     pub(crate) fn remove(&mut self, id: NodeId) {
-        self.directory.remove(id);
+        self.directory.remove(self.hash(self.conjunction(id)), id.0);
         let node = self.node_mut(id);
         node.parent = UNUSED;
         node.conjunction = Conjunction::always();
-        self.unused.push(id);
+        self.nodes.vacate(id.0);
         if self.len() == 0 {
             // Nothing is kept of a forest that was once large.
-            *self = Nodes { hasher: self.hasher.clone(), ..Nodes::default() };
+            *self = Nodes::default();
         }
     }
 
@@ -116,7 +113,7 @@ impl Nodes {
         let Some(others) = self.more_owners.get_mut(&id) else { return is_first };
         if is_first {
             let heir = others.pop_first().expect("no set of owners is empty");
-            self.nodes[id.0 as usize].owner = heir;
+            self.nodes[id.0].owner = heir;
         } else {
             others.remove(&owner);
         }
@@ -136,7 +133,7 @@ impl Nodes {
 
     /// All nodes without a parent.
     pub(crate) fn roots(&self) -> impl Iterator<Item = NodeId> {
-        (0..self.nodes.len() as u32).map(NodeId).filter(|&id| self.is_root(id))
+        (0..self.slots()).map(NodeId).filter(|&id| self.is_root(id))
     }
 
     pub(crate) fn root_id(&self, root: NodeId) -> RootId {
@@ -183,10 +180,10 @@ impl Nodes {
     }
 
     fn node(&self, id: NodeId) -> &Node {
-        &self.nodes[id.0 as usize]
+        &self.nodes[id.0]
     }
 
     fn node_mut(&mut self, id: NodeId) -> &mut Node {
-        &mut self.nodes[id.0 as usize]
+        &mut self.nodes[id.0]
     }
 }

@@ -15,9 +15,12 @@
 //! The list is cut into blocks. Only the first key of each is kept; a block is not sorted within, so that a user takes eight
 //! bytes, and what is looked up is a few users more than asked for. They are candidates, to be verified in any case.
 
+mod blocks;
+
 use crate::span::{Code, Group, Keys};
+use blocks::{Blocks, Place};
 use smallvec::SmallVec;
-use std::ops::Range;
+use std::ops::RangeInclusive;
 
 /// Somebody who has a predicate on the attribute.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -28,16 +31,16 @@ pub(crate) struct User {
     pub(crate) signature: u32,
 }
 
+/// The users of one block.
+pub(crate) type Users = Vec<User>;
+
 /// The place of a predicate in the order.
 pub(crate) type Key = (Group, Code);
 
 /// See the [module page](self). A block with more than `MAX_BLOCK` users is cut in half when [`Credit`] allows.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct PredicateForest<const MAX_BLOCK: usize> {
-    /// Sorted by their first keys.
-    blocks: Vec<Block>,
-    /// Of each block the [`rank`] of its first key: most look-ups end here, in little memory.
-    ranks: Vec<u128>,
+    blocks: Blocks,
     /// How many users each group has, sorted; none of them 0.
     groups: Vec<(Group, usize)>,
 }
@@ -68,14 +71,6 @@ impl Credit {
     }
 }
 
-#[derive(Clone, Debug)]
-struct Block {
-    /// Not greater than the key of any user here or in a later block, and greater than those before.
-    /// In a box, as it is seldom needed and blocks are moved often.
-    first: Box<(Key, u32)>,
-    users: Vec<User>,
-}
-
 impl<const MAX_BLOCK: usize> PredicateForest<MAX_BLOCK> {
     /// Two neighbours with at most so many users in all become one.
     const MIN_BLOCK: usize = MAX_BLOCK / 2;
@@ -91,17 +86,17 @@ impl<const MAX_BLOCK: usize> PredicateForest<MAX_BLOCK> {
 
     /// All users, in the order of their blocks.
     pub(crate) fn all_users(&self) -> impl Iterator<Item = &User> {
-        self.blocks.iter().flat_map(|block| &block.users)
+        self.blocks.all().flatten()
     }
 
-    /// Adds a user of a predicate. `keys_of` says the keys of any users, and `rank_of`, which is faster, a number that orders users
+    /// Adds a user of a predicate. `keys_of` says the keys of any users, and `ranks_of`, which is faster, numbers that order users
     /// as their keys do but for ties.
     pub(crate) fn insert(
         &mut self,
         user: User,
         key: Key,
         credit: &mut Credit,
-        rank_of: impl Fn(u32) -> u64,
+        ranks_of: impl Fn(&[User]) -> Vec<u64>,
         keys_of: impl Fn(&[User]) -> Vec<Key>,
     ) {
         credit.earn();
@@ -110,20 +105,15 @@ impl<const MAX_BLOCK: usize> PredicateForest<MAX_BLOCK> {
             Err(index) => self.groups.insert(index, (key.0, 1)),
         }
         let full_key = (key, user.id);
-        if self.blocks.is_empty() {
-            self.insert_block(0, Block { first: Box::new(full_key), users: vec![user] });
-            return;
-        }
-        let index = self.block_of(&full_key);
-        let block = &mut self.blocks[index];
-        if index == 0 && full_key < *block.first {
-            self.ranks[index] = rank(&full_key);
-            *block.first = full_key;
-        }
-        reserve_little(&mut block.users);
-        block.users.push(user);
-        if block.users.len() > MAX_BLOCK && credit.spend(MAX_BLOCK / 2) {
-            self.cut(index, rank_of, keys_of);
+        let place = self.blocks.last_up_to(&full_key).unwrap_or_else(|| {
+            self.blocks.begin_with(full_key);
+            Place::default()
+        });
+        let users = self.blocks.users_mut(place);
+        reserve_little(users);
+        users.push(user);
+        if users.len() > MAX_BLOCK && credit.spend(MAX_BLOCK / 2) {
+            self.cut(place, ranks_of, keys_of);
         }
     }
 
@@ -135,21 +125,21 @@ impl<const MAX_BLOCK: usize> PredicateForest<MAX_BLOCK> {
                 self.groups.remove(index);
             }
         }
-        let index = self.block_of(&(key, id));
-        let users = &mut self.blocks[index].users;
+        let place = self.blocks.last_up_to(&(key, id)).expect("users are in the block of their key");
+        let users = self.blocks.users_mut(place);
         let at = users.iter().position(|user| user.id == id).expect("users are in the block of their key");
         users.swap_remove(at);
         if users.is_empty() {
-            self.remove_block(index);
+            self.blocks.remove(place);
         } else if users.len() <= Self::MIN_BLOCK {
-            self.join(index);
+            self.join(place);
         }
     }
 
     /// Cuts a block in half.
-    fn cut(&mut self, index: usize, rank_of: impl Fn(u32) -> u64, keys_of: impl Fn(&[User]) -> Vec<Key>) {
-        let mut users: Vec<(u64, User)> =
-            self.blocks[index].users.iter().map(|user| (rank_of(user.id), *user)).collect();
+    fn cut(&mut self, place: Place, ranks_of: impl Fn(&[User]) -> Vec<u64>, keys_of: impl Fn(&[User]) -> Vec<Key>) {
+        let users = self.blocks.users(place);
+        let mut users: Vec<(u64, User)> = ranks_of(users).into_iter().zip(users.iter().copied()).collect();
         users.sort_unstable_by_key(|(rank, _)| *rank);
         let middle = users.len() / 2;
         let rank = users[middle].0;
@@ -164,96 +154,55 @@ impl<const MAX_BLOCK: usize> PredicateForest<MAX_BLOCK> {
         for ((_, user), (_, exact)) in tied.iter_mut().zip(&exact) {
             *user = *exact;
         }
-        let first = Box::new(exact.swap_remove(middle - begin).0);
+        let first = exact.swap_remove(middle - begin).0;
         let half = |users: &[(u64, User)]| users.iter().map(|(_, user)| *user).collect();
-        self.blocks[index].users = half(&users[..middle]);
-        self.insert_block(index + 1, Block { first, users: half(&users[middle..]) });
+        *self.blocks.users_mut(place) = half(&users[..middle]);
+        self.blocks.insert_behind(place, first, half(&users[middle..]));
     }
 
-    fn insert_block(&mut self, index: usize, block: Block) {
-        self.ranks.insert(index, rank(&block.first));
-        self.blocks.insert(index, block);
-    }
-
-    fn remove_block(&mut self, index: usize) -> Block {
-        self.ranks.remove(index);
-        self.blocks.remove(index)
-    }
-
-    /// Joins a block with the next one if both are small, and lets go of memory it no longer needs.
-    fn join(&mut self, index: usize) {
-        let has_small_neighbour = |left: usize| {
-            self.blocks
-                .get(left)
-                .zip(self.blocks.get(left + 1))
-                .is_some_and(|(left, right)| left.users.len() + right.users.len() <= Self::MIN_BLOCK)
-        };
-        let left = [Some(index), index.checked_sub(1)].into_iter().flatten().find(|&left| has_small_neighbour(left));
-        let index = match left {
-            Some(left) => {
-                let right = self.remove_block(left + 1);
-                self.blocks[left].users.extend(right.users);
-                left
-            }
-            None => index,
-        };
-        let users = &mut self.blocks[index].users;
+    /// Joins a block with a neighbour if both are small, and lets go of memory it does not need.
+    fn join(&mut self, mut place: Place) {
+        let blocks = &self.blocks;
+        let pairs = [blocks.behind(place).map(|right| (place, right)), blocks.before(place).map(|left| (left, place))];
+        let are_small = |&(left, right): &_| blocks.users(left).len() + blocks.users(right).len() <= Self::MIN_BLOCK;
+        if let Some((left, right)) = pairs.into_iter().flatten().find(are_small) {
+            let users = self.blocks.remove(right);
+            self.blocks.users_mut(left).extend(users);
+            place = left;
+        }
+        let users = self.blocks.users_mut(place);
         if users.len() < users.capacity() / 2 {
             users.shrink_to(users.len() + users.len() / 8);
         }
     }
 
-    /// The block that holds a key, or would.
-    fn block_of(&self, key: &(Key, u32)) -> usize {
-        self.blocks_up_to(key).saturating_sub(1)
-    }
-
-    /// How many blocks begin with a key or before it.
-    fn blocks_up_to(&self, key: &(Key, u32)) -> usize {
-        let rank = rank(key);
-        if !key.0.1.is_long() {
-            return self.ranks.partition_point(|other| *other <= rank);
-        }
-        let begin = self.ranks.partition_point(|other| *other < rank);
-        let tied = self.ranks[begin..].partition_point(|other| *other == rank);
-        begin + self.blocks[begin..begin + tied].partition_point(|block| *block.first <= *key)
-    }
-
-    /// The blocks with what `keys` names, group by group, ascending and apart, and how many users are in them.
+    /// The blocks with what `keys` names, group by group, ascending and apart.
     pub(crate) fn find(&self, keys: impl Fn(Group) -> Option<Keys>) -> Found {
         let mut found = Found::default();
         for &(group, _) in &self.groups {
             let Some((first, last)) = keys(group) else { continue };
-            let begin = self.block_of(&((group, first), 0));
+            let begin = self.blocks.last_up_to(&((group, first), 0)).unwrap_or_default();
             let last = ((group, last), u32::MAX);
             // Mostly it lies in the same block.
-            let is_same =
-                self.ranks[begin] < rank(&last) && self.ranks.get(begin + 1).is_none_or(|next| *next > rank(&last));
-            let end = if is_same { begin + 1 } else { self.blocks_up_to(&last) };
-            let visited = found.runs.last().map_or(0, |run: &Range<usize>| run.end);
-            let run = begin.max(visited)..end;
-            if run.is_empty() {
-                continue;
+            let end = if self.blocks.is_last_up_to(begin, &last) { Some(begin) } else { self.blocks.last_up_to(&last) };
+            let Some(end) = end.filter(|end| begin <= *end) else { continue };
+            match found.runs.last_mut() {
+                Some(run) if begin <= *run.end() => *run = *run.start()..=end.max(*run.end()),
+                Some(_) | None => found.runs.push(begin..=end),
             }
-            let blocks = &self.blocks[run.clone()];
-            let users = |blocks: &[Block]| blocks.iter().map(|block| block.users.len()).sum::<usize>();
-            found.users += users(blocks);
-            found.inner_users += blocks.get(1..blocks.len() - 1).map_or(0, users);
-            found.runs.push(run);
         }
         found
     }
 
-    /// The users in some of its blocks, block by block.
-    pub(crate) fn users<'a>(&'a self, found: &'a Found) -> impl Iterator<Item = &'a [User]> {
-        found.runs.iter().flat_map(|run| &self.blocks[run.clone()]).map(|block| &block.users[..])
+    /// The users in some of its blocks, block by block. Nothing of a block is read for this.
+    pub(crate) fn users<'a>(&'a self, found: &Found) -> impl Iterator<Item = &'a Users> {
+        found.runs.iter().flat_map(|run| self.blocks.run(run))
     }
-}
 
-/// Orders keys with their users. Only long strings that begin alike are tied.
-fn rank(((group, code), user): &(Key, u32)) -> u128 {
-    let last = if code.is_long() { 1 << 32 } else { u128::from(*user) };
-    u128::from(group.number()) << 97 | u128::from(code.head()) << 33 | last
+    /// Those to which a user with this key would probably be added. Nothing of their block is read for this.
+    pub(crate) fn neighbours(&self, key: Key) -> Option<&Users> {
+        self.blocks.last_up_to(&(key, u32::MAX)).map(|place| self.blocks.users(place))
+    }
 }
 
 /// Makes room for one more, and not for twice as many: there are millions.
@@ -266,11 +215,7 @@ fn reserve_little(users: &mut Vec<User>) {
 /// Blocks that hold what was looked for.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Found {
-    runs: SmallVec<[Range<usize>; 2]>,
-    /// How many users they hold.
-    pub(crate) users: usize,
-    /// How many of these are in blocks that hold nothing else: at least so many are what was looked for.
-    pub(crate) inner_users: usize,
+    runs: SmallVec<[RangeInclusive<Place>; 2]>,
 }
 
 #[cfg(test)]
@@ -293,7 +238,13 @@ mod tests {
         let mut shuffled: Vec<u32> = ids.clone().collect();
         shuffled.sort_by_key(order);
         for &id in &shuffled {
-            forest.insert(User { id, signature: 0 }, key_of(id), &mut Credit::default(), rank_of, of_all(key_of));
+            forest.insert(
+                User { id, signature: 0 },
+                key_of(id),
+                &mut Credit::default(),
+                of_all(rank_of),
+                of_all(key_of),
+            );
         }
         for (removed, &id) in shuffled.iter().enumerate() {
             if removed % 16 == 0 {
@@ -319,21 +270,22 @@ mod tests {
         let mut forests = vec![PredicateForest::<8>::default(); FORESTS];
         let mut credit = Credit::default();
         let mut add = |id| {
-            let blocks =
-                |forests: &[PredicateForest<8>]| forests.iter().map(|forest| forest.blocks.len()).sum::<usize>();
+            let blocks = |forests: &[PredicateForest<8>]| {
+                forests.iter().map(|forest| forest.blocks.all().count()).sum::<usize>()
+            };
             let before = blocks(&forests);
             for forest in &mut forests {
-                forest.insert(User { id, signature: 0 }, key_of(id), &mut credit, |_| 0, of_all(key_of));
+                forest.insert(User { id, signature: 0 }, key_of(id), &mut credit, of_all(|_| 0), of_all(key_of));
             }
             blocks(&forests) - before
         };
         let cut: Vec<usize> = (0..24).map(&mut add).collect();
         assert!(cut[7] == 0 && cut[8] > 0 && cut[8] < FORESTS, "{cut:?}");
-        assert!(forests.iter().flat_map(|forest| &forest.blocks).all(|block| block.users.len() <= 11), "{cut:?}");
+        assert!(forests.iter().flat_map(|forest| forest.blocks.all()).all(|users| users.len() <= 11), "{cut:?}");
     }
 
-    fn of_all(key_of: impl Fn(u32) -> Key) -> impl Fn(&[User]) -> Vec<Key> {
-        move |users| users.iter().map(|user| key_of(user.id)).collect()
+    fn of_all<T>(of_one: impl Fn(u32) -> T) -> impl Fn(&[User]) -> Vec<T> {
+        move |users| users.iter().map(|user| of_one(user.id)).collect()
     }
 
     fn assert_finds(
@@ -345,7 +297,6 @@ mod tests {
         let found = forest.find(keys);
         let mut users: Vec<u32> = forest.users(&found).flatten().map(|user| user.id).collect();
         users.sort_unstable();
-        assert_eq!(users.len(), found.users);
         assert!(users.is_sorted_by(|a, b| a < b), "nobody is found twice");
         let is_wanted = |id: u32| {
             let (group, key) = key_of(id);
@@ -353,9 +304,11 @@ mod tests {
         };
         let wanted: Vec<u32> = left.iter().copied().filter(|&id| is_wanted(id)).collect();
         assert!(wanted.iter().all(|id| users.binary_search(id).is_ok()));
-        assert!(found.inner_users <= wanted.len());
         assert!(users.iter().all(|id| left.contains(id)));
-        // A few more than asked for: at most those that share the first and the last block of a run.
-        assert!(users.len() - wanted.len() <= 2 * 4 * found.runs.len());
+        // A few more than asked for: at most those that share the first and the last block of a group.
+        assert!(
+            users.len() - wanted.len()
+                <= 2 * 4 * forest.groups.iter().filter(|(group, _)| keys(*group).is_some()).count()
+        );
     }
 }

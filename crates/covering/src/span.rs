@@ -6,7 +6,8 @@
 //! What the index relies on: a test that covers another one has a span that contains the other's, and each is among what
 //! the other's [`Span::keys_of_covering`] and [`Span::keys_of_covered`] name.
 
-use enroute_filter::{Class, Number, NumberSet, Pattern, StringSet, Symbol, Test, TimeSet, Timestamp, ValueSet};
+use crate::pieces::pieces;
+use enroute_filter::{Class, Number, NumberSet, Pattern, StringSet, Test, TimeSet, Timestamp, ValueSet};
 use std::cmp::{Ordering, Reverse};
 use std::hash::BuildHasher;
 
@@ -271,12 +272,8 @@ impl Span {
         }
         let (start, high) = intervals.next_back().unwrap_or((low, end));
         let span = Span::between(line, code(low), code(high));
-        match hole(end, start) {
-            Some((first, last)) if count == 2 && span.group.kind == Kind::All => {
-                Span::around(line, code(first), code(last))
-            }
-            _ => span,
-        }
+        let hole = if count == 2 && span.group.kind == Kind::All { hole(end, start) } else { None };
+        hole.map_or(span, |(first, last)| Span::around(line, code(first), code(last)))
     }
 
     fn of_strings(set: &StringSet) -> Span {
@@ -428,15 +425,21 @@ impl Span {
             return Outline { kind, low: 0, high: u32::MAX };
         }
         let short = |code: &Code| (self.group.line as u32) << LINE_SHIFT | (code.head >> 35) as u32;
-        let (low, high) = self.ends();
+        let hasher = foldhash::fast::FixedState::default();
         let (low, high) = match self.group.kind {
-            Kind::Point => (short(&low), foldhash::fast::FixedState::default().hash_one(test) as u32),
+            Kind::Point if self.low.is_long() => (short(&self.low), hasher.hash_one(test) as u32),
+            Kind::Point => (short(&self.low), hasher.hash_one(self.low.head) as u32),
             Kind::Pattern => {
                 let pattern = if let Test::In(set) = test { only_pattern(set.strings()) } else { None };
-                let pieces = pattern.map_or(0, pieces);
+                let pieces = pattern.map_or(0, |pattern| pieces(pattern.symbols()));
+                let pieces = pieces as u64 | (pieces >> 64) as u64;
                 (pieces as u32, (pieces >> 32) as u32)
             }
-            Kind::Left | Kind::Right | Kind::All | Kind::Inner(_) | Kind::Hole(_) => (short(&low), short(&high)),
+            Kind::Left | Kind::Right | Kind::All | Kind::Inner(_) => (short(&self.low), short(&self.high)),
+            Kind::Hole(_) => {
+                let (low, high) = self.ends();
+                (short(&low), short(&high))
+            }
         };
         Outline { kind, low, high }
     }
@@ -456,27 +459,6 @@ fn only_pattern(set: &StringSet) -> Option<&Pattern> {
     let is_alone = set.intervals().len() == 0 && term.within().eq([("", None)]) && term.none_of().is_empty();
     let [pattern] = term.all_of() else { return None };
     is_alone.then_some(pattern)
-}
-
-/// The characters that a pattern names, and those that follow one another, as bits.
-///
-/// If one pattern includes another one, what it names is named by the other one: the other one's strings may have, for
-/// each of its wildcards, a character that nobody names.
-fn pieces(pattern: &Pattern) -> u64 {
-    const SPREAD: u64 = 0x9e37_79b9_7f4a_7c15;
-    let bit = |first: char, second: char| {
-        1 << ((u64::from(first) << 21 | u64::from(second)).wrapping_mul(SPREAD) >> (u64::BITS - 6))
-    };
-    let (mut bits, mut last) = (0, None);
-    for symbol in pattern.symbols() {
-        let Symbol::Char(character) = symbol else {
-            last = None;
-            continue;
-        };
-        bits |= bit('\0', character) | last.map_or(0, |last| bit(last, character));
-        last = Some(character);
-    }
-    bits
 }
 
 impl Outline {

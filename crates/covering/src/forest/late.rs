@@ -91,7 +91,7 @@ impl Forest {
         let nodes = &self.nodes;
         let is_covered = |root| root != id && is_above(nodes, id, root, effort);
         let mut covered = Vec::new();
-        for root in self.index.find_covered(reading, narrowest, is_covered) {
+        for root in self.index.find_covered(reading, narrowest, effort, is_covered) {
             if !effort.may_move(nodes.conjunction(root)) {
                 self.late.above.insert(id);
                 break;

@@ -88,6 +88,7 @@ fn run(pool: &[Conjunction], steps: &[Step]) {
         let (conjunction, before) = (&pool[index], roots(&forest));
         let change_told = if is_insert {
             model.insert(owner, conjunction);
+            forest.expect(&[conjunction]);
             forest.insert(owner, conjunction)
         } else {
             model.remove(owner, conjunction);
@@ -419,6 +420,18 @@ fn patterns_are_compared_with_few_others() {
     assert_eq!(forest.len(), 2 * patterns.len());
     assert_eq!(forest.root_count(), patterns.len(), "what ends with a part contains it");
     assert!(compared < 10_000, "{compared} comparisons of {} patterns", 2 * patterns.len());
+}
+
+#[test]
+fn patterns_that_begin_alike_are_compared_with_few_others() {
+    let like = |text: String| single("topic", Test::like(&text, None).unwrap());
+    let mut forest = Forest::new();
+    let compared = comparisons(|| {
+        (1_000..2_000).for_each(|number| drop(forest.insert(1, &like(format!("sensors/%/c{number}")))));
+    });
+    assert_eq!(forest.root_count(), 1_000);
+    assert!(compared < 50_000, "{compared} comparisons of 500,000 pairs");
+    assert_eq!(forest.insert(1, &like("sensors/%/c15%".into())).removed.len(), 100);
 }
 
 /// Of two bounds each, the children of a root that leaves are placed without going through all pairs; nor is there much to do

@@ -1,0 +1,154 @@
+//! Blocks in the order of their first keys, as a B-tree of two levels: a new block moves only those of its shelf.
+
+use super::{Key, Users};
+use enroute_tables::prefetch_all;
+use std::ops::RangeInclusive;
+
+/// A shelf with more blocks is cut in half. Small in tests, which otherwise would never see a second one.
+const SHELF: usize = if cfg!(test) { 3 } else { 64 };
+
+/// Users whose keys lie together.
+#[derive(Clone, Debug)]
+struct Block {
+    /// Not greater than the key of any user here or in a later block, and greater than those before.
+    /// In a box, as it is seldom needed.
+    first: Box<(Key, u32)>,
+    users: Users,
+}
+
+/// Where a block stands, until one comes or goes: its shelf, and its place there.
+pub(super) type Place = (u32, u32);
+
+/// Things in order, each with the [`rank`] of its first key: most look-ups end at these, in little memory.
+#[derive(Clone, Debug)]
+struct Ranked<T> {
+    ranks: Vec<u128>,
+    items: Vec<T>,
+}
+
+impl<T> Default for Ranked<T> {
+    fn default() -> Ranked<T> {
+        Ranked { ranks: Vec::new(), items: Vec::new() }
+    }
+}
+
+impl<T> Ranked<T> {
+    /// The last one that begins with a key or before it.
+    #[inline]
+    fn last_up_to(&self, key: &(Key, u32), first_of: impl Fn(&T) -> &(Key, u32)) -> Option<usize> {
+        let rank = rank(key);
+        let end = self.ranks.partition_point(|other| *other <= rank);
+        if !key.0.1.is_long() {
+            return end.checked_sub(1);
+        }
+        let begin = self.ranks.partition_point(|other| *other < rank);
+        (begin + self.items[begin..end].partition_point(|item| first_of(item) <= key)).checked_sub(1)
+    }
+
+    fn insert(&mut self, at: usize, rank: u128, item: T) {
+        self.ranks.reserve_exact(usize::from(self.ranks.is_empty()));
+        self.items.reserve_exact(usize::from(self.items.is_empty()));
+        self.ranks.insert(at, rank);
+        self.items.insert(at, item);
+    }
+
+    fn remove(&mut self, at: usize) -> T {
+        self.ranks.remove(at);
+        self.items.remove(at)
+    }
+}
+
+/// See the [module page](self). No shelf is empty.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Blocks(Ranked<Ranked<Block>>);
+
+impl Blocks {
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.items.is_empty()
+    }
+
+    /// The last block that begins with a key or before it.
+    pub(super) fn last_up_to(&self, key: &(Key, u32)) -> Option<Place> {
+        let shelf = self.0.last_up_to(key, |shelf| &shelf.items[0].first)?;
+        prefetch_all(&self.0.items[shelf].ranks);
+        Some((shelf as u32, self.0.items[shelf].last_up_to(key, |block| &block.first)? as u32))
+    }
+
+    /// Whether it is plain to see that a block is the [last one up to](Blocks::last_up_to) a key.
+    pub(super) fn is_last_up_to(&self, (shelf, at): Place, key: &(Key, u32)) -> bool {
+        let (ranks, rank) = (&self.0.items[shelf as usize].ranks, rank(key));
+        let next = ranks.get(at as usize + 1).or_else(|| self.0.ranks.get(shelf as usize + 1));
+        ranks[at as usize] < rank && next.is_none_or(|next| *next > rank)
+    }
+
+    pub(super) fn behind(&self, (shelf, at): Place) -> Option<Place> {
+        match at as usize + 1 < self.0.items[shelf as usize].items.len() {
+            true => Some((shelf, at + 1)),
+            false => (shelf as usize + 1 < self.0.items.len()).then_some((shelf + 1, 0)),
+        }
+    }
+
+    pub(super) fn before(&self, (shelf, at): Place) -> Option<Place> {
+        let last_of = |shelf: u32| (shelf, self.0.items[shelf as usize].items.len() as u32 - 1);
+        at.checked_sub(1).map(|at| (shelf, at)).or_else(|| shelf.checked_sub(1).map(last_of))
+    }
+
+    pub(super) fn users(&self, (shelf, at): Place) -> &Users {
+        &self.0.items[shelf as usize].items[at as usize].users
+    }
+
+    pub(super) fn users_mut(&mut self, (shelf, at): Place) -> &mut Users {
+        &mut self.0.items[shelf as usize].items[at as usize].users
+    }
+
+    /// The users of some blocks. Nothing of a block is read for this.
+    pub(super) fn run(&self, run: &RangeInclusive<Place>) -> impl Iterator<Item = &Users> + use<'_> {
+        let last = *run.end();
+        let behind = move |place: &Place| if *place < last { self.behind(*place) } else { None };
+        std::iter::successors(Some(*run.start()), behind).map(|place| self.users(place))
+    }
+
+    pub(super) fn all(&self) -> impl Iterator<Item = &Users> {
+        self.0.items.iter().flat_map(|shelf| &shelf.items).map(|block| &block.users)
+    }
+
+    /// Lets the first block begin with a key that is before all others. There is a block then.
+    pub(super) fn begin_with(&mut self, first: (Key, u32)) {
+        let rank = rank(&first);
+        if self.is_empty() {
+            self.0.insert(0, rank, Ranked::default());
+            return self.0.items[0].insert(0, rank, Block { first: Box::new(first), users: Users::new() });
+        }
+        (self.0.ranks[0], self.0.items[0].ranks[0]) = (rank, rank);
+        *self.0.items[0].items[0].first = first;
+    }
+
+    pub(super) fn insert_behind(&mut self, (shelf, at): Place, first: (Key, u32), users: Users) {
+        let blocks = &mut self.0.items[shelf as usize];
+        blocks.insert(at as usize + 1, rank(&first), Block { first: Box::new(first), users });
+        if blocks.items.len() > SHELF {
+            let half = blocks.items.len() / 2;
+            let later = Ranked { ranks: blocks.ranks.split_off(half), items: blocks.items.split_off(half) };
+            blocks.ranks.shrink_to(SHELF);
+            blocks.items.shrink_to(SHELF);
+            self.0.insert(shelf as usize + 1, later.ranks[0], later);
+        }
+    }
+
+    pub(super) fn remove(&mut self, (shelf, at): Place) -> Users {
+        let (shelf, at) = (shelf as usize, at as usize);
+        let block = self.0.items[shelf].remove(at);
+        match self.0.items[shelf].ranks.first() {
+            Some(first) => self.0.ranks[shelf] = *first,
+            None => _ = self.0.remove(shelf),
+        }
+        block.users
+    }
+}
+
+/// Orders keys with their users. Only long strings that begin alike are tied.
+#[inline]
+fn rank(((group, code), user): &(Key, u32)) -> u128 {
+    let last = if code.is_long() { 1 << 32 } else { u128::from(*user) };
+    u128::from(group.number()) << 97 | u128::from(code.head()) << 33 | last
+}
