@@ -6,8 +6,8 @@ use crate::allocation::live_bytes;
 use crate::forward::input::of_others;
 use crate::steps::{Core, Steps, meet};
 use crate::workload::Workload;
-use enroute_broker::{ClientId, Input};
-use enroute_filter::Filter;
+use enroute_broker::{Broker, ClientId, Input};
+use enroute_filter::{DecodeError, Filter};
 
 /// What to measure.
 #[derive(clap::Args)]
@@ -30,10 +30,13 @@ pub fn run(options: &Options) -> Result<(), String> {
     let filters = of_others(input.as_ref(), count);
     let (mut core, mut placed) = (Core::new(), Steps::default());
     let before = live_bytes();
-    for (number, filter) in filters.enumerate() {
-        // Read from bytes, as they come from clients.
-        let filter = Filter::from_bytes(&filter.to_bytes()).map_err(|error| error.to_string())?;
-        placed.time(|| core.subscribe(number, filter));
+    // Read from bytes, and some at a time, as they come from clients.
+    let read = |(number, filter): (usize, Filter)| Ok((number, Filter::from_bytes(&filter.to_bytes())?));
+    let mut filters = filters.enumerate().map(read).peekable();
+    while filters.peek().is_some() {
+        let some: Result<Vec<_>, DecodeError> = filters.by_ref().take(Broker::EXPECTED).collect();
+        let some = some.map_err(|error| error.to_string())?;
+        placed.time(|| core.subscribe_all(some));
     }
     let bytes = live_bytes().saturating_sub(before + placed.bytes());
     let [told, heard] = meet(&mut core, &mut Core::named("publisher"));
@@ -43,7 +46,9 @@ pub fn run(options: &Options) -> Result<(), String> {
         core.sleep()?;
         forgotten.time(|| core.handle(Input::Timer));
     }
-    println!("| subscriptions | bytes of each | to place all | median | longest | to forget all | a piece | longest |");
+    println!(
+        "| subscriptions | bytes of each | to place all | a batch | longest | to forget all | a piece | longest |"
+    );
     println!("| ---: | ---: | ---: | ---: | ---: | ---: | ---: | ---: |");
     let (bytes, forgetting) = (bytes / count, forgotten.total());
     println!(

@@ -155,6 +155,14 @@ impl Core {
         self.subscribe_as(1, number, filter);
     }
 
+    /// Places some that have come together, each under its number.
+    pub(crate) fn subscribe_all(&mut self, some: Vec<(usize, Filter)>) {
+        let names: Vec<String> = some.iter().map(|(number, _)| number.to_string()).collect();
+        let coming: Vec<_> = names.iter().zip(&some).map(|(name, (_, filter))| (&**name, filter)).collect();
+        self.broker.expect_subscriptions(ClientId(1), &coming);
+        some.into_iter().for_each(|(number, filter)| self.subscribe(number, filter));
+    }
+
     fn subscribe_as(&mut self, client: u64, number: usize, filter: Filter) {
         let command = Command::Subscribe { name: number.to_string().into(), filter };
         self.handle(Input::Command { client: ClientId(client), request: RequestId(number as u64), command });

@@ -4,7 +4,8 @@ use crate::broker::Broker;
 use crate::gone::Room;
 use crate::groups::is_marked;
 use crate::interest::{Asker, Interests, Subscribed};
-use crate::subscribers::{Place, Receiver, Subscribers, Subscription};
+use crate::names::Names;
+use crate::subscribers::{Name, Place, Receiver, Subscribers, Subscription};
 use crate::{ClientId, Command, Delivery, EventId, LinkId, Output, Refusal, Reply, RequestId, Time};
 use enroute_covering::RootChange;
 use enroute_filter::{Event, Filter};
@@ -22,7 +23,7 @@ const LONG_OF_ALL: usize = 96 << 20;
 /// One client.
 #[derive(Debug, Default)]
 struct Client {
-    subscriptions: BTreeMap<Arc<str>, Place>,
+    subscriptions: Names,
     /// By name: the number under which the scope knows the advertisement, and its filter.
     advertisements: BTreeMap<Arc<str>, (u64, Arc<Filter>)>,
     /// Whether it publishes without having advertised.
@@ -45,7 +46,7 @@ impl Client {
 
 /// What a client that has gone wanted and might publish, as far as it is still to be forgotten.
 struct Leaving {
-    subscriptions: btree_map::IntoValues<Arc<str>, Place>,
+    subscriptions: Box<dyn Iterator<Item = Place> + Send>,
     advertisements: btree_map::IntoValues<Arc<str>, (u64, Arc<Filter>)>,
     /// The [weight](weight_of) of one of its filters, on average.
     weight: usize,
@@ -85,8 +86,8 @@ impl Clients {
 
     /// The clients that have a subscription since `latest` or longer.
     pub(crate) fn subscribed_by(&self, latest: Time) -> Vec<ClientId> {
-        let is_old = |place: &Place| self.subscribers[*place].placed <= latest;
-        let subscribed = self.clients.iter().filter(|(_, client)| client.subscriptions.values().any(is_old));
+        let is_old = |place: Place| self.subscribers[place].placed <= latest;
+        let subscribed = self.clients.iter().filter(|(_, client)| client.subscriptions.places().any(is_old));
         subscribed.map(|(&client, _)| client).collect()
     }
 
@@ -118,13 +119,13 @@ impl Clients {
     pub(crate) fn that_want(&self, event: &Event) -> (Vec<&Subscription>, BTreeSet<LinkId>) {
         let (mut subscriptions, leaves) = self.subscribers.that_want(event);
         subscriptions.retain(|it| self.clients.contains_key(&it.client));
-        subscriptions.sort_unstable_by_key(|it| (it.client, &it.name));
+        subscriptions.sort_unstable_by_key(|it| (it.client, it.name.text()));
         (subscriptions, leaves)
     }
 
     /// All subscriptions of clients.
     pub(crate) fn all_subscriptions(&self) -> impl Iterator<Item = &Subscription> {
-        self.clients.values().flat_map(|client| client.subscriptions.values()).map(|place| &self.subscribers[*place])
+        self.clients.values().flat_map(|client| client.subscriptions.places()).map(|place| &self.subscribers[place])
     }
 
     /// A client's filters have become heavier or lighter.
@@ -142,13 +143,13 @@ impl Clients {
         now: Time,
         interests: &mut Interests,
     ) -> RootChange {
-        let entry = self.clients.entry(client).or_default().subscriptions.entry(name.clone());
-        let replaced = if let btree_map::Entry::Occupied(entry) = &entry { Some(*entry.get()) } else { None };
+        let names = &mut self.clients.entry(client).or_default().subscriptions;
         // What one replaces has a claim to older events, which the other takes over.
-        let placed = replaced.map_or(now, |replaced| self.subscribers[replaced].placed);
-        let name = Arc::new([entry.key().clone()]);
-        let place = self.subscribers.insert(Subscription { client, name, placed, filter: Filter::clone(filter) });
-        *entry.or_insert(place) = place;
+        let placed = names.get(name, &self.subscribers).map_or(now, |replaced| self.subscribers[replaced].placed);
+        let subscription =
+            Subscription { client, name: Name::new(name.clone(), names.len()), placed, filter: Filter::clone(filter) };
+        let place = self.subscribers.insert(subscription);
+        let replaced = names.insert(name, place, &self.subscribers);
         let replaced = replaced.map(|replaced| self.subscribers.remove(replaced));
         interests.change(&[(place.in_forest(), filter.clone())], replaced.as_slice())
     }
@@ -167,6 +168,20 @@ impl Broker {
         self.clients_interest_changed(&roots);
     }
 
+    /// So many subscriptions are best [expected](Broker::expect_subscriptions) at a time: what they need stays in the processor's cache.
+    pub const EXPECTED: usize = 32;
+
+    /// Asks the processor for what some subscriptions will need that a client places next. The outputs are the same without; they
+    /// come sooner among very many subscriptions.
+    pub fn expect_subscriptions(&self, client: ClientId, coming: &[(&str, &Filter)]) {
+        let Some(client) = self.clients.clients.get(&client) else { return };
+        coming.iter().for_each(|(name, _)| client.subscriptions.expect(name));
+        let filters: Vec<&Filter> = coming.iter().map(|(_, filter)| *filter).collect();
+        self.clients.subscribers.expect(&filters);
+        let conjunctions: Vec<_> = filters.iter().filter_map(|filter| filter.conjunctions().first()).collect();
+        self.interests.local().clients().expect(&conjunctions);
+    }
+
     pub(crate) fn on_client_connected(&mut self, client: ClientId) {
         self.clients.clients.entry(client).or_default();
     }
@@ -180,7 +195,7 @@ impl Broker {
         self.clients.weight -= client.weight;
         let weight = client.weight / client.names().max(1);
         self.clients.leaving.push_back(Leaving {
-            subscriptions: client.subscriptions.into_values(),
+            subscriptions: Box::new(client.subscriptions.into_places()),
             advertisements: client.advertisements.into_values(),
             weight,
         });
@@ -274,8 +289,8 @@ impl Broker {
     }
 
     fn on_subscribe(&mut self, id: ClientId, request: RequestId, name: Arc<str>, filter: Filter) {
-        let replaced = self.clients.clients[&id].subscriptions.get(&name);
-        let replaced = replaced.map(|place| self.clients.subscribers[*place].filter.clone());
+        let replaced = self.clients.clients[&id].subscriptions.get(&name, &self.clients.subscribers);
+        let replaced = replaced.map(|place| self.clients.subscribers[place].filter.clone());
         if let Err(refusal) = self.admit_filter(id, &filter, replaced.as_ref()) {
             return self.refuse(id, request, refusal);
         }
@@ -287,8 +302,9 @@ impl Broker {
     }
 
     fn on_unsubscribe(&mut self, id: ClientId, request: RequestId, name: Arc<str>) {
-        let subscriptions = self.clients.clients.get_mut(&id).map(|client| &mut client.subscriptions);
-        let Some(place) = subscriptions.and_then(|subscriptions| subscriptions.remove(&name)) else {
+        let Clients { clients, subscribers, .. } = &mut self.clients;
+        let Some(place) = clients.get_mut(&id).and_then(|client| client.subscriptions.remove(&name, subscribers))
+        else {
             let ended =
                 self.end_replay(&(id, name.clone())) || self.leave_group(id, &name) || self.stop_taking(id, &name);
             return match ended {

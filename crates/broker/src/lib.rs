@@ -97,6 +97,7 @@ mod interest;
 mod io;
 mod leaves;
 mod mesh;
+mod names;
 mod patience;
 mod received;
 mod requests;

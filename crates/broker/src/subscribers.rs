@@ -5,6 +5,7 @@ use crate::interest::Subscribed;
 use crate::{ClientId, LinkId, Time};
 use enroute_filter::{Conjunction, Event, Filter, RawText};
 use enroute_matcher::{Enindex, Owner, Scratch, SubscriptionId};
+use enroute_tables::{Pages, prefetch};
 use smallvec::SmallVec;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Index;
@@ -12,8 +13,8 @@ use std::sync::Arc;
 
 /// As many subscriptions that match one event take no memory to be sorted.
 const FEW: usize = 16;
-/// Subscriptions stand in pages of so many, so that growing never copies millions.
-const PAGE: usize = 1024;
+/// So many subscriptions of a client have their list of names ready.
+const LISTED: usize = 1024;
 /// Later than any subscription was placed.
 pub(crate) const ANY_TIME: Time = Time(u64::MAX);
 
@@ -21,15 +22,45 @@ pub(crate) const ANY_TIME: Time = Time(u64::MAX);
 #[derive(Debug)]
 pub(crate) struct Subscription {
     pub(crate) client: ClientId,
-    /// The client's name for it, as the list that a delivery has: mostly nothing else of the client's matches.
-    pub(crate) name: Arc<[Arc<str>; 1]>,
+    pub(crate) name: Name,
     pub(crate) placed: Time,
     pub(crate) filter: Filter,
 }
 
+/// A client's name for a subscription.
+#[derive(Debug)]
+pub(crate) enum Name {
+    /// As the list that a delivery has: mostly nothing else of the client's matches.
+    Listed(Arc<[Arc<str>; 1]>),
+    /// In less memory.
+    Bare(Arc<str>),
+}
+
+impl Name {
+    /// Of a client that has so many other subscriptions.
+    pub(crate) fn new(name: Arc<str>, others: usize) -> Name {
+        if others < LISTED { Name::Listed(Arc::new([name])) } else { Name::Bare(name) }
+    }
+
+    pub(crate) fn text(&self) -> &Arc<str> {
+        match self {
+            Name::Listed(list) => &list[0],
+            Name::Bare(name) => name,
+        }
+    }
+
+    #[inline]
+    fn alone(&self) -> Arc<[Arc<str>]> {
+        match self {
+            Name::Listed(list) => Arc::<[_; 1]>::clone(list),
+            Name::Bare(name) => Arc::new([name.clone()]),
+        }
+    }
+}
+
 /// Where a subscription stands. The place of one that has gone is used again.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Place(u32);
+pub(crate) struct Place(pub(crate) u32);
 
 impl Place {
     /// Who owns its filter in the forest: above all numbers that the broker counts up.
@@ -69,31 +100,15 @@ pub(crate) struct Subscribers {
 /// Whose the ids in the matcher are.
 #[derive(Default)]
 struct Owners {
-    pages: Vec<Vec<Option<Subscription>>>,
-    vacant: Vec<Place>,
+    subscriptions: Pages<Option<Subscription>>,
     leaves: BTreeMap<SubscriptionId, LinkId>,
 }
 
 impl Owners {
-    fn places(&self) -> usize {
-        self.pages.last().map_or(0, |last| (self.pages.len() - 1) * PAGE + last.len())
-    }
-
-    fn new_place(&mut self) -> Place {
-        let place = self.places();
-        self.pages.resize_with(place / PAGE + 1, Vec::new);
-        self.pages[place / PAGE].push(None);
-        Place(place as u32)
-    }
-
-    fn at(&mut self, place: Place) -> &mut Option<Subscription> {
-        &mut self.pages[place.0 as usize / PAGE][place.0 as usize % PAGE]
-    }
-
     /// None if the id is a leaf's.
     fn subscription(&self, id: SubscriptionId) -> Option<&Subscription> {
-        let place = id.0.is_multiple_of(2).then_some((id.0 / 2) as usize)?;
-        self.pages[place / PAGE][place % PAGE].as_ref()
+        let place = id.0.is_multiple_of(2).then_some((id.0 / 2) as u32)?;
+        self.subscriptions[place].as_ref()
     }
 
     /// Who is behind what matches: each client once and in order, for what it had placed by `latest`.
@@ -101,8 +116,12 @@ impl Owners {
         if let [only] = matching
             && let Some(it) = self.subscription(*only).filter(|it| it.placed <= latest)
         {
-            return each(Receiver::Client(it.client, Arc::<[_; 1]>::clone(&it.name)));
+            return each(Receiver::Client(it.client, it.name.alone()));
         }
+        matching
+            .iter()
+            .filter(|id| id.0.is_multiple_of(2))
+            .for_each(|id| prefetch(&self.subscriptions[(id.0 / 2) as u32]));
         // Each with the first bytes of its name, by which nearly all are sorted.
         let mut names = SmallVec::<[_; FEW]>::with_capacity(matching.len());
         for id in matching {
@@ -114,17 +133,18 @@ impl Owners {
         }
         if names.len() > FEW {
             // In steps, each of which waits for the memory of many names at a time.
-            let texts: Vec<&str> = names.iter().map(|(_, _, name)| &*name[0]).collect();
+            let texts: Vec<&str> = names.iter().map(|(_, _, name)| &**name.text()).collect();
+            texts.iter().filter_map(|text| text.as_bytes().first()).for_each(prefetch);
             names
                 .iter_mut()
                 .zip(texts)
                 .for_each(|((_, head, _), text)| *head = RawText::from(text).head().swap_bytes());
         }
-        names.sort_unstable();
+        names.sort_unstable_by(|a, b| (a.0, a.1).cmp(&(b.0, b.1)).then_with(|| a.2.text().cmp(b.2.text())));
         for names in names.chunk_by(|one, other| one.0 == other.0) {
             let all: Arc<[Arc<str>]> = match names {
-                [(_, _, only)] => Arc::<[_; 1]>::clone(only),
-                names => names.iter().map(|(_, _, name)| name[0].clone()).collect(),
+                [(_, _, only)] => only.alone(),
+                names => names.iter().map(|(_, _, name)| name.text().clone()).collect(),
             };
             each(Receiver::Client(names[0].0, all));
         }
@@ -145,11 +165,17 @@ impl Subscribers {
         self.matcher.len()
     }
 
+    /// Asks the processor for what inserting these filters next will need.
+    pub(crate) fn expect(&self, filters: &[&Filter]) {
+        let ids = self.owners.subscriptions.next_numbers().map(|place| Place(place).in_matcher());
+        self.matcher.expect(ids.zip(filters.iter().copied()));
+    }
+
     pub(crate) fn insert(&mut self, subscription: Subscription) -> Place {
-        let place = self.owners.vacant.pop().unwrap_or_else(|| self.owners.new_place());
+        let place = Place(self.owners.subscriptions.insert(None));
         self.ahead.void();
         self.matcher.insert(place.in_matcher(), Owner(subscription.client.0), &subscription.filter);
-        *self.owners.at(place) = Some(subscription);
+        self.owners.subscriptions[place.0] = Some(subscription);
         place
     }
 
@@ -157,10 +183,11 @@ impl Subscribers {
     pub(crate) fn remove(&mut self, place: Place) -> Subscribed {
         self.ahead.void();
         self.matcher.remove(place.in_matcher());
-        let subscription = self.owners.at(place).take().expect("a subscription is removed once");
-        self.owners.vacant.push(place);
-        if self.owners.vacant.len() == self.owners.places() {
-            (self.owners.pages, self.owners.vacant) = Default::default();
+        let subscriptions = &mut self.owners.subscriptions;
+        let subscription = subscriptions[place.0].take().expect("a subscription is removed once");
+        subscriptions.vacate(place.0);
+        if subscriptions.is_empty() {
+            *subscriptions = Pages::default();
         }
         (place.in_forest(), Arc::new(subscription.filter))
     }
@@ -236,14 +263,14 @@ mod tests {
         let name = |number: u64| Arc::<str>::from(format!("{}{number}", "é, ".repeat(number as usize % 7)));
         let subscription = |number: u64| Subscription {
             client: ClientId(number % 2),
-            name: Arc::new([name(number)]),
+            name: Name::new(name(number), number as usize),
             placed: Time(number),
             filter: Filter::always(),
         };
         let places: Vec<Place> = (0..2_000).map(|number| subscribers.insert(subscription(number))).collect();
         places[..500].iter().for_each(|place| drop(subscribers.remove(*place)));
         (2_000..2_500).for_each(|number| _ = subscribers.insert(subscription(number)));
-        assert_eq!(subscribers.owners.places(), 2_000, "places are used again");
+        assert_eq!(subscribers.owners.subscriptions.bound(), 2_000, "places are used again");
         subscribers.insert_of_leaf(LinkId(9), SubscriptionId(700), &Conjunction::always());
 
         let (mut clients, mut leaves) = (Vec::new(), Vec::new());

@@ -123,7 +123,7 @@ impl Judge<'_> {
     ) -> (Distance, SubscriptionTrace) {
         let conjunctions = filter.conjunctions().iter().take(self.left.max(1));
         let (distance, verdict) = self.verdict(wants, conjunctions.cloned());
-        (distance, SubscriptionTrace { client: client.0, name: name[0].to_string(), verdict })
+        (distance, SubscriptionTrace { client: client.0, name: name.text().to_string(), verdict })
     }
 
     /// All that match, and some that come close.

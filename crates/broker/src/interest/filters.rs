@@ -3,7 +3,7 @@
 use crate::ahead::Ahead;
 use crate::gone::Room;
 use crate::received::{Changes, FilterSet, Step};
-use crate::{AnnouncedFilter, BrokerId};
+use crate::{AnnouncedFilter, Broker, BrokerId};
 use enroute_filter::{Event, Filter};
 use enroute_matcher::{Enindex, Owner, Scratch};
 use std::collections::{BTreeMap, VecDeque};
@@ -94,8 +94,10 @@ impl RemoteFilters for OwnFilters {
         let set = self.sets.entry(origin).or_default();
         let changes = set.change(Step { whole, added, removed }, &mut self.last_id);
         self.ahead.void();
-        for (filter, id) in &changes.added {
-            self.matcher.insert(*id, Owner(origin.0), &Filter::from(filter.or_always()));
+        for some in changes.added.chunks(Broker::EXPECTED) {
+            let filters: Vec<_> = some.iter().map(|(filter, id)| (*id, Filter::from(filter.or_always()))).collect();
+            self.matcher.expect(filters.iter().map(|(id, filter)| (*id, filter)));
+            filters.iter().for_each(|(id, filter)| _ = self.matcher.insert(*id, Owner(origin.0), filter));
         }
         for (_, id) in &changes.removed {
             self.matcher.remove(*id);
