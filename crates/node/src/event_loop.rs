@@ -2,6 +2,7 @@
 
 mod inputs;
 mod outputs;
+mod traffic;
 
 pub(crate) use inputs::{ClientRequest, ControlInput, Traffic};
 
@@ -27,7 +28,6 @@ use std::num::NonZero;
 use std::ops::Bound;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::task::Poll;
 use std::time::Duration;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
@@ -45,8 +45,6 @@ const FLOWING: Duration = Duration::from_secs(60);
 /// Why a link that can be spared is dropped, and why somebody is put out.
 const SPARED: &str = "the broker has enough links, and there are other paths";
 const REVOKED: &str = "the network has revoked its invitation";
-/// The time is looked at behind so many inputs: to look is cheap, and handling an event is not much more.
-const CLOCKED: u32 = 8;
 /// How long a subscriber or a link that pushes back can hold up those who publish.
 const PUSH_BACK: Duration = Duration::from_secs(1);
 
@@ -79,10 +77,12 @@ pub(crate) struct EventLoop {
     /// Whose writers are to be woken when the batch is through.
     to_wake: Vec<Receiver>,
     last_event: Option<Instant>,
+    /// Sources whose batch took too long, in turn. Each has what is left of that batch, and all that it has sent since.
+    unfinished: VecDeque<(Receiver, VecDeque<Traffic>)>,
 }
 
-/// A subscriber or a neighbour, for whom something is queued.
-#[derive(Clone, Copy)]
+/// A client or a neighbour, for whom or from whom something is queued.
+#[derive(Clone, Copy, PartialEq)]
 enum Receiver {
     Client(ClientId),
     Link(LinkId),
@@ -119,6 +119,7 @@ impl EventLoop {
             held: VecDeque::new(),
             to_wake: Vec::new(),
             last_event: None,
+            unfinished: VecDeque::new(),
         };
         recovered.into_iter().for_each(|recovered| event_loop.handle(Input::Recovered(recovered)));
         event_loop
@@ -143,10 +144,12 @@ impl EventLoop {
                 () = tokio::time::sleep_until(wake.unwrap_or_else(Instant::now)), if wake.is_some() => {
                     self.handle(Input::Timer);
                 }
+                () = std::future::ready(()), if !self.unfinished.is_empty() => {}
             }
+            self.go_on();
             self.release_held();
             // The writers that were woken may wait for this thread, and so may the look at sockets.
-            if control.is_empty() && traffic.is_empty() {
+            if control.is_empty() && traffic.is_empty() && self.unfinished.is_empty() {
                 gave_way = Instant::now();
             } else if gave_way.elapsed() >= BATCH_TIME {
                 give_way(self.last_event.is_some_and(|at| at.elapsed() < FLOWING)).await;
@@ -155,6 +158,9 @@ impl EventLoop {
         }
         while let Ok(item) = traffic.try_recv() {
             self.on_traffic_after_control(item, &mut control);
+        }
+        while !self.unfinished.is_empty() {
+            self.go_on();
         }
         self.say_goodbye();
         while !(self.links.is_empty() && self.closing.is_empty() && self.clients.is_empty()) {
@@ -272,41 +278,6 @@ impl EventLoop {
         }
     }
 
-    fn on_traffic(&mut self, item: Traffic) {
-        match item {
-            Traffic::Events { link, frames, permit } => {
-                self.note_events();
-                let (length, took) = self.handle_batch(frames.into_iter().map(|frame| Input::Event { link, frame }));
-                self.links.get(&link).into_iter().for_each(|link| link.batch_length.learn(length, took));
-                self.give_back(permit);
-            }
-            Traffic::Requests { client, requests, permit } => {
-                if requests.iter().any(|request| matches!(request, ClientRequest::Publish { .. })) {
-                    self.note_events();
-                }
-                let (length, took) = self.handle_batch(requests.into_iter().map(|request| match request {
-                    ClientRequest::Command { request, command } => Input::Command { client, request, command },
-                    ClientRequest::Publish { request, purpose, event } => {
-                        Input::PublishAs { client, request, purpose, event }
-                    }
-                }));
-                self.clients.get(&client).into_iter().for_each(|entry| entry.batch_length.learn(length, took));
-                self.give_back(permit);
-            }
-            Traffic::LinkEnded(link) => self.on_link_ended(link),
-            Traffic::ClientEnded(client) => {
-                if self.clients.remove(&client).is_some() {
-                    self.handle(Input::ClientDisconnected { client });
-                }
-            }
-        }
-    }
-
-    fn note_events(&mut self) {
-        self.context.long_filters.note_events();
-        self.last_event = Some(Instant::now());
-    }
-
     fn on_link_ended(&mut self, link: LinkId) {
         let (ended, known) = match self.links.remove(&link) {
             Some(ended) => (Some(ended), true),
@@ -371,33 +342,6 @@ impl EventLoop {
         self.wake_writers();
         self.tell_watched();
         self.tell_joined();
-    }
-
-    /// Inputs that have come together. Says how many they were, and how long they took.
-    fn handle_batch(&mut self, inputs: impl ExactSizeIterator<Item = Input>) -> (usize, Duration) {
-        let (length, begun) = (inputs.len(), Instant::now());
-        if self.threads > 1 && self.broker.may_look_ahead(length) {
-            let inputs: Vec<Input> = inputs.collect();
-            self.broker.look_ahead(&inputs, self.threads);
-            self.handle_all(inputs.into_iter());
-        } else {
-            self.handle_all(inputs);
-        }
-        (length, begun.elapsed())
-    }
-
-    /// To the core in the same moment, and what follows to each writer in one piece.
-    fn handle_all(&mut self, inputs: impl Iterator<Item = Input>) {
-        let now = self.now();
-        let mut woken = Instant::now();
-        for (number, input) in (1..).zip(inputs) {
-            self.handle_at(input, now);
-            if number % CLOCKED == 0 && woken.elapsed() >= BATCH_TIME {
-                self.wake_writers();
-                woken = Instant::now();
-            }
-        }
-        self.tell_news();
     }
 
     fn wake_writers(&mut self) {
@@ -574,21 +518,14 @@ impl EventLoop {
     }
 }
 
-/// Lets other tasks have this thread. While events flow, the core goes on after a look at the sockets. Otherwise another thread may
-/// take it over at once, so that subscriptions are read and placed side by side.
+/// Lets other tasks go on. While events flow, they get this thread, and the core goes on after a look at the sockets. Otherwise they get
+/// another thread: subscriptions are read and placed side by side, and the core stays with the processor whose cache has its tables.
 async fn give_way(do_events_flow: bool) {
     if do_events_flow || tokio::runtime::Handle::current().metrics().num_workers() == 1 {
         return tokio::task::yield_now().await;
     }
-    let mut has_waited = false;
-    std::future::poll_fn(|context| {
-        if std::mem::replace(&mut has_waited, true) {
-            return Poll::Ready(());
-        }
-        context.waker().wake_by_ref();
-        Poll::Pending
-    })
-    .await;
+    // tokio keeps the task that was woken last for this thread. An empty one takes that place.
+    drop(tokio::spawn(async {}));
 }
 
 #[cfg(test)]

@@ -56,9 +56,13 @@ impl Standing {
         }
     }
 
-    /// The access rules leave this of a subscription.
+    /// The access rules leave this of a subscription, which may be all of it.
     pub(crate) fn narrow(&self, name: Arc<str>, filter: Filter) {
-        self.lock().narrowed.insert(name, filter);
+        let mut filters = self.lock();
+        match filters.subscriptions.get(&name) == Some(&filter) {
+            true => filters.narrowed.remove(&name),
+            false => filters.narrowed.insert(name, filter),
+        };
     }
 
     /// What the access rules have left of a subscription, if that is not all.

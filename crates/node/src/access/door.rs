@@ -14,8 +14,13 @@ use enroute_broker::{Command, Denial, Purpose, Refusal, Reply, RequestId, Right}
 use enroute_filter::{Event, Filter};
 use enroute_session::{NodeStatus, RefusedStatus};
 use enroute_wire::{Goodbye, ServerFrame, ShortText, refusal_for, tells_judgements};
+use std::ops::Range;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 use tokio::sync::watch;
+
+/// How long subscriptions are judged anew at a time.
+const JUDGING: Duration = Duration::from_millis(1);
 
 /// Between one client and the core.
 pub(crate) struct Door {
@@ -27,6 +32,8 @@ pub(crate) struct Door {
     rules: watch::Receiver<AccessRules>,
     permit: Permit,
     placed: Placed,
+    /// The numbers of those that still stand by earlier rules.
+    unjudged: Range<u32>,
     /// Whether it has ever shared a durable subscription.
     shares: bool,
     pub(crate) pace: Pace,
@@ -44,7 +51,18 @@ impl Door {
         let permit = rules.borrow_and_update().permit_of(&whose);
         let pace = Pace::new(permit.bounds().events_per_second);
         let (context, entry) = (context.clone(), entry.clone());
-        Door { context, entry, version, whose, rules, permit, placed: Placed::default(), shares: false, pace }
+        Door {
+            context,
+            entry,
+            version,
+            whose,
+            rules,
+            permit,
+            placed: Placed::default(),
+            unjudged: 0..0,
+            shares: false,
+            pace,
+        }
     }
 
     /// Gives an event on, if the client may publish it.
@@ -91,27 +109,33 @@ impl Door {
         false
     }
 
-    /// Waits until there are other rules. Cancelling it loses nothing.
+    /// Waits until there is something to [follow](Door::follow). Cancelling it loses nothing.
     pub(crate) async fn changed(&mut self) {
+        if !self.unjudged.is_empty() {
+            return tokio::task::yield_now().await;
+        }
         if self.rules.changed().await.is_err() {
             std::future::pending::<()>().await;
         }
         self.rules.mark_changed();
     }
 
-    /// Holds the client to the rules as they are now; what follows for the core.
+    /// Holds the client to the rules as they are now, some subscriptions at a time; what follows for the core.
     pub(crate) fn follow(&mut self) -> Vec<ClientRequest> {
-        if !self.rules.has_changed().unwrap_or(false) {
-            return Vec::new();
+        if self.rules.has_changed().unwrap_or(false) {
+            self.permit = self.rules.borrow_and_update().permit_of(&self.whose);
+            self.pace.per_second = self.permit.bounds().events_per_second;
+            if self.shares {
+                self.entry.outbox.hold_to(self.permit.clone());
+            }
+            self.unjudged = self.placed.numbers();
         }
-        self.permit = self.rules.borrow_and_update().permit_of(&self.whose);
-        self.pace.per_second = self.permit.bounds().events_per_second;
-        if self.shares {
-            self.entry.outbox.hold_to(self.permit.clone());
-        }
-        let mut commands = Vec::new();
-        for name in self.placed.names() {
-            self.judge_again(&name, &mut commands);
+        let (mut commands, mut begun) = (Vec::new(), None);
+        while let Some(number) = self.unjudged.next() {
+            self.placed.name(number).into_iter().for_each(|name| self.judge_again(&name, &mut commands));
+            if begun.get_or_insert_with(Instant::now).elapsed() >= JUDGING {
+                break;
+            }
         }
         commands.into_iter().map(|command| ClientRequest::Command { request: UNANSWERED, command }).collect()
     }

@@ -1,7 +1,8 @@
 //! The subscriptions of a client, for the day on which the rules change.
 
 use enroute_filter::Filter;
-use std::collections::btree_map::{BTreeMap, Entry};
+use enroute_tables::{Directory, Pages};
+use std::ops::Range;
 use std::sync::Arc;
 
 /// What a subscription is, in the order in which the core ends those of one name.
@@ -34,7 +35,10 @@ enum Named {
 /// All of one client, by their names.
 #[derive(Debug, Default)]
 pub(super) struct Placed {
-    named: BTreeMap<Arc<str>, Named>,
+    /// A name that is gone leaves nothing in its place.
+    named: Pages<Option<(Arc<str>, Named)>>,
+    /// The numbers of these.
+    directory: Directory,
     count: usize,
 }
 
@@ -72,18 +76,26 @@ impl Placed {
     }
 
     fn change(&mut self, name: &Arc<str>, change: impl FnOnce(&mut Vec<One>)) {
-        let entry = self.named.entry(name.clone());
-        let mut all = if let Entry::Occupied(entry) = &entry { entry.get().to_vec() } else { Vec::new() };
+        let (number, mut all) = self.find(name).map_or((None, Vec::new()), |(number, it)| (Some(number), it.to_vec()));
         self.count -= all.len();
         change(&mut all);
         self.count += all.len();
-        match (&all[..], entry) {
-            ([], Entry::Vacant(_)) => {}
-            ([], Entry::Occupied(entry)) => _ = entry.remove(),
-            ([One { kind: Kind::Plain, wanted, has }], entry) if wanted == has => {
-                entry.insert_entry(Named::Plain(all.swap_remove(0).has));
+        let named = match &all[..] {
+            [] => None,
+            [One { kind: Kind::Plain, wanted, has }] if wanted == has => Some(Named::Plain(all.swap_remove(0).has)),
+            _ => Some(Named::Others(all.into())),
+        };
+        let (hash, named) = (self.directory.hash(&**name), named.map(|named| (name.clone(), named)));
+        match (number, named) {
+            (None, None) => {}
+            (None, named) => self.directory.insert(hash, self.named.insert(named)),
+            (Some(_), None) if self.count == 0 => *self = Placed::default(),
+            (Some(number), None) => {
+                self.named[number] = None;
+                self.named.vacate(number);
+                self.directory.remove(hash, number);
             }
-            (_, entry) => _ = entry.insert_entry(Named::Others(all.into())),
+            (Some(number), named) => self.named[number] = named,
         }
     }
 
@@ -95,12 +107,25 @@ impl Placed {
         self.count
     }
 
-    pub(super) fn names(&self) -> Vec<Arc<str>> {
-        self.named.keys().cloned().collect()
+    /// Each name has one of these numbers for as long as it is there.
+    pub(super) fn numbers(&self) -> Range<u32> {
+        0..self.named.bound() as u32
+    }
+
+    /// The name with a number, if there is one.
+    pub(super) fn name(&self, number: u32) -> Option<Arc<str>> {
+        self.numbers().contains(&number).then(|| self.named[number].as_ref())?.map(|(name, _)| name.clone())
     }
 
     /// Those of a name.
     pub(super) fn of(&self, name: &str) -> Vec<One> {
-        self.named.get(name).map_or_else(Vec::new, Named::to_vec)
+        self.find(name).map_or_else(Vec::new, |(_, named)| named.to_vec())
+    }
+
+    /// Those of a name, and their number.
+    fn find(&self, name: &str) -> Option<(u32, &Named)> {
+        let of = |number: u32| self.named[number].as_ref().filter(|(other, _)| **other == *name);
+        let number = self.directory.find(self.directory.hash(name), |number| of(number).is_some())?;
+        of(number).map(|(_, named)| (number, named))
     }
 }

@@ -85,3 +85,21 @@ pub(crate) enum ClientRequest {
     Command { request: RequestId, command: Command },
     Publish { request: RequestId, purpose: Purpose, event: Event },
 }
+
+impl ClientRequest {
+    /// The name and the filter, if it places a plain subscription.
+    pub(super) fn subscription(&self) -> Option<(&str, &Filter)> {
+        match self {
+            ClientRequest::Command { command: Command::Subscribe { name, filter }, .. } => Some((name, filter)),
+            ClientRequest::Command { .. } | ClientRequest::Publish { .. } => None,
+        }
+    }
+
+    #[inline(always)]
+    pub(super) fn into_input(self, client: ClientId) -> Input {
+        match self {
+            ClientRequest::Command { request, command } => Input::Command { client, request, command },
+            ClientRequest::Publish { request, purpose, event } => Input::PublishAs { client, request, purpose, event },
+        }
+    }
+}

@@ -1,3 +1,4 @@
+use super::traffic::CLOCKED;
 use super::*;
 use crate::Settings;
 use crate::config::NodeConfig;
@@ -87,7 +88,7 @@ fn publish(event_loop: &mut EventLoop, subscriber: &ClientEntry, count: u64, mea
         let event = Event::builder().attribute("n", number as i64).build().unwrap();
         Input::Publish { client: PUBLISHER, request: RequestId(number), event }
     };
-    event_loop.handle_all((1..=count).map(publication));
+    event_loop.handle_until::<CLOCKED>((1..=count).map(publication), None);
     turns
 }
 
@@ -111,4 +112,33 @@ fn a_slow_batch_keeps_no_writer_waiting() {
     let clocked = u64::from(CLOCKED);
     let turns = publish(&mut event_loop, &subscriber, 4 * clocked, slowly);
     assert_eq!(turns, [1, 2, 3].map(|looks| looks * clocked + 1));
+}
+
+#[test]
+fn others_have_their_turn_within_a_long_batch_and_its_source_keeps_its_order() {
+    const OTHER: ClientId = ClientId(3);
+    let (mut event_loop, subscriber) = event_loop(1_000);
+    let permits = Arc::new(tokio::sync::Semaphore::new(3));
+    let batch =
+        |client, requests| Traffic::Requests { client, requests, permit: permits.clone().try_acquire_owned().unwrap() };
+    let command = |command| ClientRequest::Command { request: RequestId(1), command };
+    let subscribe =
+        |number: u64| command(Command::Subscribe { name: number.to_string().into(), filter: Filter::never() });
+    let event = Event::builder().build().unwrap();
+    let publish =
+        |_| ClientRequest::Publish { request: RequestId(1), purpose: Default::default(), event: event.clone() };
+    let state = |event_loop: &mut EventLoop| {
+        (event_loop.broker.status().subscriptions, subscriber.outbox.counts().waiting, permits.available_permits())
+    };
+
+    event_loop.on_traffic(batch(OTHER, (0..40).map(subscribe).collect()));
+    event_loop.on_traffic(batch(OTHER, vec![command(Command::Unsubscribe { name: "39".into() })]));
+    event_loop.on_traffic(batch(PUBLISHER, (0..CLOCKED + 3).map(publish).collect()));
+    assert_eq!(state(&mut event_loop), (2, CLOCKED as usize, 0));
+    (0..2).for_each(|_| event_loop.go_on());
+    assert_eq!(state(&mut event_loop), (3, CLOCKED as usize + 3, 1));
+    while !event_loop.unfinished.is_empty() {
+        event_loop.go_on();
+    }
+    assert_eq!(state(&mut event_loop), (40, CLOCKED as usize + 3, 3));
 }

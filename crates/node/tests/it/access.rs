@@ -173,6 +173,7 @@ async fn new_rules_hold_for_what_stands() {
             other => panic!("{other:?}"),
         }
     }
+    ended.sort();
     assert_eq!(ended, ["kept", "small"]);
     assert!(within("the end", durable.next()).await.is_none() && durable.ended().is_some());
     for n in [-1, 2, 3] {
@@ -185,12 +186,21 @@ async fn new_rules_hold_for_what_stands() {
 
     rules.set(&rule(&who, "subscribe = 'n > 2'\nnarrow = true"));
     node.reload_access().unwrap();
-    let notice = within("a notice", known.next_notice()).await.unwrap();
-    assert!(matches!(&notice, Notice::Resubscribed { name, result: Err(_) } if &**name == "even"), "{notice:?}");
-    let notice = within("a notice", known.next_notice()).await.unwrap();
-    assert!(matches!(&notice, Notice::Resubscribed { name, result: Ok(_) } if &**name == "positive"), "{notice:?}");
+    let mut judged = Vec::new();
+    while judged.len() < 2 {
+        match within("a notice", known.next_notice()).await.unwrap() {
+            Notice::Resubscribed { name, result } => judged.push((name, result.is_ok())),
+            other => panic!("{other:?}"),
+        }
+    }
+    judged.sort();
+    assert_eq!(judged, [("even".into(), false), ("positive".into(), true)]);
     assert_eq!(known.narrowed("positive"), Some(filter("n > 2")));
     assert!(within("the end", stream.next()).await.is_none() && stream.ended().is_some());
+    rules.set(&rule(&who, "subscribe = 'TRUE'\nnarrow = true"));
+    node.reload_access().unwrap();
+    within("a notice", known.next_notice()).await.unwrap();
+    assert_eq!(known.narrowed("positive"), None, "nothing is taken away any more");
     rules.set("[[access.rule]]");
     assert!(node.reload_access().is_err());
     denial(within("publish", known.publish(event(1))).await);

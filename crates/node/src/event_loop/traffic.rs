@@ -1,0 +1,143 @@
+//! What clients and links bring, batch by batch. A batch that takes too long is interrupted, and goes on when others have had their turn.
+
+use super::{BATCH_TIME, ClientRequest, EventLoop, Receiver, Traffic};
+use enroute_broker::{Broker, ClientId, Input};
+use std::time::Duration;
+use std::vec::IntoIter;
+use tokio::time::Instant;
+
+/// How long a batch may take at a time: twice what its [length](crate::batches) aims at. Nothing in tests, where only the count of inputs
+/// between two looks at the time decides.
+const TURN: Duration = if cfg!(test) { Duration::ZERO } else { Duration::from_millis(4) };
+/// The time is looked at behind so many events: to look is cheap, and handling an event is not much more.
+pub(super) const CLOCKED: u32 = 8;
+
+impl Traffic {
+    fn source(&self) -> Receiver {
+        match *self {
+            Traffic::Events { link, .. } | Traffic::LinkEnded(link) => Receiver::Link(link),
+            Traffic::Requests { client, .. } | Traffic::ClientEnded(client) => Receiver::Client(client),
+        }
+    }
+}
+
+impl EventLoop {
+    pub(super) fn on_traffic(&mut self, item: Traffic) {
+        let source = item.source();
+        if let Some((_, waiting)) = self.unfinished.iter_mut().find(|(other, _)| *other == source) {
+            return waiting.push_back(item);
+        }
+        if let Some(rest) = self.take_turn(item) {
+            self.unfinished.push_back((source, [rest].into()));
+        }
+    }
+
+    /// Gives the next source with an unfinished batch its turn, if there is one.
+    pub(super) fn go_on(&mut self) {
+        let Some((source, mut waiting)) = self.unfinished.pop_front() else { return };
+        if let Some(rest) = waiting.pop_front().and_then(|item| self.take_turn(item)) {
+            waiting.push_front(rest);
+        }
+        if !waiting.is_empty() {
+            self.unfinished.push_back((source, waiting));
+        }
+    }
+
+    /// Handles as much as there is time for, and gives what is left.
+    fn take_turn(&mut self, item: Traffic) -> Option<Traffic> {
+        let begun = Instant::now();
+        match item {
+            Traffic::Events { link, frames, permit } => {
+                let (length, mut frames) = (frames.len(), frames.into_iter());
+                self.note_events();
+                self.handle_events(frames.by_ref().map(|frame| Input::Event { link, frame }), begun);
+                let (handled, took) = (length - frames.len(), begun.elapsed());
+                self.links.get(&link).into_iter().for_each(|link| link.batch_length.learn(handled, took));
+                self.tell_news();
+                if frames.len() > 0 {
+                    self.pushing_back = None;
+                    return Some(Traffic::Events { link, frames: frames.collect(), permit });
+                }
+                self.give_back(permit);
+            }
+            Traffic::Requests { client, requests, permit } => {
+                let (length, mut requests) = (requests.len(), requests.into_iter());
+                self.handle_requests(client, &mut requests, begun);
+                let (handled, took) = (length - requests.len(), begun.elapsed());
+                self.clients.get(&client).into_iter().for_each(|entry| entry.batch_length.learn(handled, took));
+                self.tell_news();
+                if requests.len() > 0 {
+                    self.pushing_back = None;
+                    return Some(Traffic::Requests { client, requests: requests.collect(), permit });
+                }
+                self.give_back(permit);
+            }
+            Traffic::LinkEnded(link) => self.on_link_ended(link),
+            Traffic::ClientEnded(client) => {
+                if self.clients.remove(&client).is_some() {
+                    self.handle(Input::ClientDisconnected { client });
+                }
+            }
+        }
+        None
+    }
+
+    fn note_events(&mut self) {
+        self.context.long_filters.note_events();
+        self.last_event = Some(Instant::now());
+    }
+
+    fn handle_requests(&mut self, client: ClientId, requests: &mut IntoIter<ClientRequest>, begun: Instant) {
+        let events = requests.as_slice().iter().filter(|it| matches!(it, ClientRequest::Publish { .. })).count();
+        if events > 0 {
+            self.note_events();
+        }
+        if events > 0 && requests.len() - events <= 1 {
+            return self.handle_events(requests.map(|request| request.into_input(client)), begun);
+        }
+        while requests.len() > 0 {
+            let coming = requests.as_slice().iter().take(Broker::EXPECTED).filter_map(ClientRequest::subscription);
+            self.broker.expect_subscriptions(client, &coming.collect::<Vec<_>>());
+            // Any command may take milliseconds.
+            let some = requests.take(Broker::EXPECTED).map(|request| request.into_input(client));
+            if !self.handle_until::<1>(some, Some(begun + TURN)) {
+                break;
+            }
+        }
+    }
+
+    fn handle_events(&mut self, inputs: impl ExactSizeIterator<Item = Input>, begun: Instant) {
+        if self.threads > 1 && self.broker.may_look_ahead(inputs.len()) {
+            let inputs: Vec<Input> = inputs.collect();
+            self.broker.look_ahead(&inputs, self.threads);
+            // What the threads have found would be lost in another source's turn.
+            self.handle_until::<CLOCKED>(inputs.into_iter(), None);
+        } else {
+            self.handle_until::<CLOCKED>(inputs, Some(begun + TURN));
+        }
+    }
+
+    /// To the core in the same moment, and what follows to each writer in one piece. No if the time is over.
+    pub(super) fn handle_until<const EVERY: u32>(
+        &mut self,
+        inputs: impl Iterator<Item = Input>,
+        end: Option<Instant>,
+    ) -> bool {
+        let now = self.now();
+        let mut woken = Instant::now();
+        for (number, input) in (1..).zip(inputs) {
+            self.handle_at(input, now);
+            if number % EVERY == 0 {
+                let time = Instant::now();
+                if end.is_some_and(|end| time >= end) {
+                    return false;
+                }
+                if time - woken >= BATCH_TIME {
+                    self.wake_writers();
+                    woken = time;
+                }
+            }
+        }
+        true
+    }
+}
