@@ -80,6 +80,11 @@ fn read_identity(dir: &Path) -> Result<Keypair, Failure> {
 }
 
 fn no_broker(error: &ClientError) -> Failure {
+    if matches!(error, ClientError::HelloRefused(_)) {
+        return Failure::new("the broker does not take this client")
+            .because(error)
+            .hint("--broker or ENROUTE_BROKER names another");
+    }
     Failure::new("no broker to talk to")
         .because(error)
         .hint("`enroute run` starts one; --broker or ENROUTE_BROKER names another")
@@ -115,7 +120,7 @@ pub(crate) async fn advertise_all(client: &Client, filters: Vec<Filter>) -> Resu
 
 /// Places subscriptions, called 1, 2, …, and says how far each has got; `placed` counts them.
 pub(crate) async fn subscribe_all(client: &Client, filters: Vec<Filter>, placed: &Cell<usize>) -> Result<(), Failure> {
-    let are_few = filters.len() <= FEW;
+    let (are_few, is_only) = (filters.len() <= FEW, filters.len() == 1);
     let asked = (1u64..).zip(filters).map(|(name, filter)| async move {
         let name = name.to_string();
         (client.subscribe(&name, filter).await, name)
@@ -126,14 +131,15 @@ pub(crate) async fn subscribe_all(client: &Client, filters: Vec<Filter>, placed:
         for (answer, name) in some {
             match answer {
                 Ok(answer) => told.push(progress(&answer, client.broker())),
-                Err(error) => refusal = refusal.or(Some(error)),
+                Err(error) => refusal = refusal.or(Some((name.clone(), error))),
             }
             tell_narrowed(client, &name);
         }
         tell_placed(placed.get() + 1, &told, are_few);
         placed.set(placed.get() + told.len());
-        if let Some(error) = refusal {
-            return Err(Failure::new("the subscription was not placed").because(&error));
+        if let Some((name, error)) = refusal {
+            let which = if is_only { "the subscription".to_owned() } else { format!("subscription {name}") };
+            return Err(Failure::new(format!("{which} was not placed")).because(&error));
         }
     }
     Ok(())

@@ -263,7 +263,7 @@ impl<'t> Walk<'_, 't> {
                 }
                 if is_time && self.manner != Manner::Exact {
                     match Timestamp::from_epoch(raw) {
-                        Some(time) => return Ok(Some(Leaf::Time(time))),
+                        Some(time) => return self.within_range(name, raw, time).map(Some),
                         None => self.found.warnings.push(JsonWarning::no_time(name, raw, TimestampError::Malformed)),
                     }
                 }
@@ -289,7 +289,7 @@ impl<'t> Walk<'_, 't> {
 
     fn time(&mut self, name: &str, string: Cow<'t, str>) -> Result<Leaf<'t>, JsonError> {
         let error = match string.parse() {
-            Ok(time) => return Ok(Leaf::Time(time)),
+            Ok(time) => return self.within_range(name, &string, time),
             Err(error) => error,
         };
         // Fewer digits may be anything; these are what a clock shows in each unit.
@@ -298,10 +298,19 @@ impl<'t> Walk<'_, 't> {
             && [10, 13, 16, 19].contains(&whole.len())
             && let Some(time) = Timestamp::from_epoch(&string)
         {
-            return Ok(Leaf::Time(time));
+            return self.within_range(name, &string, time);
         }
         self.odd(JsonWarning::no_time(name, &string, error), JsonError::Time { attribute: name.to_owned(), error })?;
         Ok(Leaf::String(string))
+    }
+
+    /// A time beyond the range has been read as its end.
+    fn within_range(&mut self, name: &str, written: &str, time: Timestamp) -> Result<Leaf<'t>, JsonError> {
+        if self.manner != Manner::Exact && [i64::MIN, i64::MAX].contains(&time.0) && time.to_string() != written {
+            let warning = JsonWarning::FarTime { attribute: name.to_owned(), value: shortened(written), read: time };
+            self.odd(warning, JsonError::Time { attribute: name.to_owned(), error: TimestampError::OutOfRange })?;
+        }
+        Ok(Leaf::Time(time))
     }
 
     fn number(&mut self, name: &str, raw: &'t str) -> Result<Option<Leaf<'t>>, JsonError> {

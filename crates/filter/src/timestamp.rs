@@ -38,7 +38,7 @@ pub enum TimestampError {
     /// More than nine decimals. No text gives this error: further decimals are cut.
     #[error("a time is kept to the nanosecond: at most nine decimals")]
     TooPrecise,
-    /// Before 1677 or after 2262. No text gives this error: such times are the ends of the range.
+    /// Before 1677 or after 2262. Only strict reading of JSON gives this error: elsewhere such times are the ends of the range.
     #[error("the time is out of range; times reach from September 1677 to April 2262")]
     OutOfRange,
 }

@@ -18,7 +18,7 @@ impl<R: BufRead> Gunzip<R> {
 impl<R: BufRead> Read for Gunzip<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         while let Some(member) = &mut self.member {
-            let count = member.read(buffer)?;
+            let count = member.read(buffer).map_err(in_words)?;
             if count > 0 || buffer.is_empty() {
                 return Ok(count);
             }
@@ -27,6 +27,15 @@ impl<R: BufRead> Read for Gunzip<R> {
         }
         Ok(0)
     }
+}
+
+fn in_words(error: io::Error) -> io::Error {
+    let what = match error.kind() {
+        io::ErrorKind::UnexpectedEof => "cut short",
+        io::ErrorKind::InvalidInput | io::ErrorKind::InvalidData => "damaged",
+        _ => return error,
+    };
+    io::Error::new(error.kind(), format!("the gzip data is {what} ({error}): copy or download the file again"))
 }
 
 /// The next member, behind any zeros.
@@ -42,5 +51,20 @@ fn next_member<R: BufRead>(mut reader: R) -> io::Result<Option<GzDecoder<R>>> {
             }
             _ => reader.consume(zeros),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_is_cut_or_damaged_is_called_so() {
+        let mut whole = Vec::new();
+        flate2::read::GzEncoder::new(&[b'a'; 999][..], Default::default()).read_to_end(&mut whole).unwrap();
+        let error = |bytes: &[u8]| Gunzip::new(bytes).read_to_end(&mut Vec::new()).unwrap_err().to_string();
+        assert!((1..whole.len()).all(|length| error(&whole[..length]).contains("cut short")));
+        *whole.last_mut().unwrap() ^= 1;
+        assert!(error(&whole).contains("damaged"));
     }
 }

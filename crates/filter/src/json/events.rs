@@ -2,7 +2,7 @@
 
 use super::{Found, JsonError, JsonReader, Leaf, Manner, shortened};
 use crate::event::ENTRY;
-use crate::{Event, Limit, Limits, TimestampError, ValueRef};
+use crate::{Event, Limit, Limits, Timestamp, TimestampError, ValueRef};
 use std::collections::HashSet;
 use std::mem::{Discriminant, discriminant};
 
@@ -15,7 +15,7 @@ const LONG: usize = 4 << 10;
 /// Reads many events from JSON, one after the other. What is no attribute as it is written is taken as the nearest one that
 /// there is, or left out, and a warning names it; under [`JsonReader::strict`] it is an error. Each thing is said once.
 ///
-/// Attributes that are [times](JsonReader::times) may also count from the epoch; see [`Timestamp::from_epoch`](crate::Timestamp::from_epoch).
+/// Attributes that are [times](JsonReader::times) may also count from the epoch; see [`Timestamp::from_epoch`].
 ///
 /// ```
 /// # use enroute_filter::{JsonEvents, JsonReader};
@@ -101,6 +101,17 @@ pub enum JsonWarning {
         /// Why.
         error: TimestampError,
     },
+    /// A time before 1677 or after 2262.
+    #[error("{attribute:?}: time {value} is out of range and is read as {read}")]
+    #[non_exhaustive]
+    FarTime {
+        /// Where.
+        attribute: String,
+        /// As it was written, shortened.
+        value: String,
+        /// As it was read: an end of the range.
+        read: Timestamp,
+    },
     /// A string with half a character in it, as it comes of cutting a text short.
     #[error("{0:?} has half a character in it, which is replaced")]
     HalfCharacter(String),
@@ -154,6 +165,7 @@ impl JsonWarning {
             JsonWarning::Array(_)
             | JsonWarning::LargeInteger { .. }
             | JsonWarning::NoTime { .. }
+            | JsonWarning::FarTime { .. }
             | JsonWarning::HalfCharacter(_)
             | JsonWarning::TimeNowhere(_)
             | JsonWarning::TimeNever(_)
@@ -169,6 +181,7 @@ impl JsonWarning {
             | JsonWarning::LargeInteger { attribute, .. }
             | JsonWarning::LargeNumber { attribute, .. }
             | JsonWarning::NoTime { attribute, .. }
+            | JsonWarning::FarTime { attribute, .. }
             | JsonWarning::HalfCharacter(attribute)
             | JsonWarning::LongName(attribute)
             | JsonWarning::LongString { attribute, .. }

@@ -259,6 +259,11 @@ fn one_odd_value_costs_no_event() {
             r#""t" is no time but 2013-01-01T06:00:00: a time needs a zone: Z, or an offset like +01:00"#,
         ),
         (
+            r#"{"t":"9999-12-31T23:59:59Z"}"#,
+            r#"{"t":"2262-04-11T23:47:16.854775807Z"}"#,
+            r#""t": time 9999-12-31T23:59:59Z is out of range and is read as 2262-04-11T23:47:16.854775807Z"#,
+        ),
+        (
             r#"{"t":20130101}"#,
             r#"{"t":20130101}"#,
             r#""t" is no time but 20130101: not an RFC 3339 time; expected something like 2013-01-01T06:00:00Z"#,

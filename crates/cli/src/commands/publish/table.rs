@@ -181,6 +181,8 @@ impl Column {
             }
         }
         match kind {
+            // What reads the JSON warns of it.
+            Kind::Unknown if self.kind == Kind::Number && cell.eq_ignore_ascii_case("NaN") => Some("NaN".into()),
             Kind::Unknown => None,
             Kind::Bool if kind == self.kind => Some(cell.to_ascii_lowercase().into()),
             Kind::Number if kind == self.kind => {
@@ -255,12 +257,18 @@ fn columns(mut rows: Rows, notation: Notation, is_whole: bool) -> io::Result<(Ve
     }
     for (column, first_text) in columns.iter().zip(first_texts) {
         if let Some((line, text)) = first_text
-            && (column.typed > column.texts || !notation.cure(&text).is_empty())
+            && (column.typed > column.texts
+                || column.typed > 0 && is_integer(&text)
+                || !notation.cure(&text).is_empty())
         {
             warnings.push((line, column.why_text(&text, notation)));
         }
     }
     Ok((columns, warnings))
+}
+
+fn is_integer(text: &str) -> bool {
+    text.strip_prefix('-').unwrap_or(text).bytes().all(|byte| byte.is_ascii_digit())
 }
 
 /// A comma, if a number has one before its decimals, and none stands between the cells.
@@ -344,6 +352,13 @@ mod tests {
             let (_, warnings) = read(text, b',', head).unwrap();
             assert!(warnings.len() == 1 && warnings[0].ends_with("--decimal point reads it as 1234.5"), "{warnings:?}");
         }
+    }
+
+    #[test]
+    fn odd_numbers_are_not_passed_over_without_a_word() {
+        let (objects, warnings) = whole("a,n\nNaN,123456789012345678901234567890\n1.5,5\n", b',');
+        assert_eq!(objects, [r#"2 {"a":NaN,"n":"123456789012345678901234567890"}"#, r#"3 {"a":1.5,"n":"5"}"#]);
+        assert_eq!(warnings, [r#"2 "n" is "123456789012345678901234567890", which makes text of the whole column"#]);
     }
 
     #[test]
