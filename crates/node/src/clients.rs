@@ -227,18 +227,20 @@ async fn run<S: AsyncRead + AsyncWrite + Unpin>(
     // In this process nobody goes without a word, and the application may hold up whoever says something.
     let silence = Silence::new(keeps_alive && !entry.peer_id.is_empty());
     let mut output = Box::pin(write_all(entry, writer, SignsOfLife::new(keeps_alive), &window));
-    let mut input = Box::pin(read(context, entry, door, frames, silence, &window));
+    let permits = Arc::new(Semaphore::new(BATCHES));
+    let mut input = Box::pin(read(context, entry, door, frames, silence, (&window, &permits)));
     let end = tokio::select! {
         end = &mut input => end,
         told = &mut output => match told {
             Ok(()) => {
                 // Its last words are lost if the connection goes before the client has them, and then it closes the stream.
-                let _ = tokio::time::timeout(STEP, input).await;
+                let _ = tokio::time::timeout(STEP, &mut input).await;
                 End::Gone("it was told to go".into())
             }
             Err(reason) => End::Gone(reason),
         },
     };
+    drop(input);
     match end {
         End::Gone(reason) => tracing::info!(reason, "client gone"),
         End::Unreadable(reason) => {
@@ -251,6 +253,8 @@ async fn run<S: AsyncRead + AsyncWrite + Unpin>(
     }
     entry.outbox.close();
     let _ = context.traffic.send(Traffic::ClientEnded(entry.id)).await;
+    // It keeps its place until the core is through with its requests.
+    let _ = permits.acquire_many(BATCHES as u32).await;
 }
 
 /// Takes in requests until the client ends.
@@ -260,13 +264,13 @@ async fn read<R: AsyncRead + Unpin>(
     mut door: Door,
     mut frames: Frames<R>,
     mut silence: Silence,
-    window: &Semaphore,
+    (window, permits): (&Semaphore, &Arc<Semaphore>),
 ) -> End {
-    let (permits, reads) = (Arc::new(Semaphore::new(BATCHES)), frames.reads());
+    let reads = frames.reads();
     let mut window = Window { open: window, at_hand: 0 };
     loop {
         let withdrawn = door.follow();
-        if let Some(end) = hand_over(context, entry, &permits, withdrawn).await {
+        if let Some(end) = hand_over(context, entry, permits, withdrawn).await {
             return end;
         }
         let next = tokio::select! {
@@ -283,8 +287,14 @@ async fn read<R: AsyncRead + Unpin>(
         let most = door.pace.batch(entry.batch_length.get());
         let (mut batch, mut bytes, mut end) = (batch_for(frames.at_hand(), most), 0, None);
         while let Some(frame) = next.take() {
+            if door.is_judging()
+                && !matches!(frame.kind, Kind::Credit | Kind::KeepAlive)
+                && let Some(end) = finish_judging(context, entry, permits, &mut door).await
+            {
+                return end;
+            }
             if frame.kind == Kind::Request && frame.size() > LONG {
-                if let Some(end) = hand_over(context, entry, &permits, std::mem::take(&mut batch)).await {
+                if let Some(end) = hand_over(context, entry, permits, std::mem::take(&mut batch)).await {
                     return end;
                 }
                 context.long_filters.turn(frame.size()).await;
@@ -307,11 +317,27 @@ async fn read<R: AsyncRead + Unpin>(
                 }
             }
         }
-        if let Some(end) = hand_over(context, entry, &permits, batch).await.or(end) {
+        if let Some(end) = hand_over(context, entry, permits, batch).await.or(end) {
             return end;
         }
         door.pace.keep().await;
     }
+}
+
+/// Holds all subscriptions to the new rules. Gives the end if the event loop is over.
+async fn finish_judging(
+    context: &Shared,
+    entry: &ClientEntry,
+    permits: &Arc<Semaphore>,
+    door: &mut Door,
+) -> Option<End> {
+    while door.is_judging() {
+        tokio::task::yield_now().await;
+        if let Some(end) = hand_over(context, entry, permits, door.follow()).await {
+            return Some(end);
+        }
+    }
+    None
 }
 
 /// Hands requests to the event loop, if there are any. Gives the end if that is over.
@@ -347,6 +373,7 @@ fn take_in_flood(
 ) -> Result<usize, End> {
     let before = frames.pending();
     while batch.len() < most
+        && !door.is_judging()
         && window.at_hand > 0
         && let Some((request, event)) = frames.next_publication()
     {

@@ -32,6 +32,7 @@ use std::time::Duration;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
 use tokio::time::Instant;
+use traffic::Unfinished;
 
 /// Control inputs that may wait; as many are handled between two batches of traffic.
 pub(crate) const CONTROL: usize = 256;
@@ -71,19 +72,19 @@ pub(crate) struct EventLoop {
     /// Links that cannot take what they must, to be reported when the outputs at hand are dispatched.
     overflowed: Vec<LinkId>,
     /// Who asks for those who publish to be held up.
-    pushing_back: Option<Receiver>,
+    pushing_back: Option<Party>,
     /// Until when, at most, somebody is held up for whom.
-    held: VecDeque<(Instant, Receiver)>,
+    held: VecDeque<(Instant, Party)>,
     /// Whose writers are to be woken when the batch is through.
-    to_wake: Vec<Receiver>,
+    to_wake: Vec<Party>,
     last_event: Option<Instant>,
-    /// Sources whose batch took too long, in turn. Each has what is left of that batch, and all that it has sent since.
-    unfinished: VecDeque<(Receiver, VecDeque<Traffic>)>,
+    /// In turn. There is at most one for each client and link.
+    unfinished: VecDeque<Unfinished>,
 }
 
 /// A client or a neighbour, for whom or from whom something is queued.
 #[derive(Clone, Copy, PartialEq)]
-enum Receiver {
+enum Party {
     Client(ClientId),
     Link(LinkId),
 }
@@ -295,11 +296,11 @@ impl EventLoop {
         let Some(slow) = self.pushing_back.take() else { return };
         let until = Instant::now() + PUSH_BACK;
         match slow {
-            Receiver::Client(client) => match self.clients.get(&client) {
+            Party::Client(client) => match self.clients.get(&client) {
                 Some(entry) => entry.outbox.hold(permit, until),
                 None => return,
             },
-            Receiver::Link(link) => match self.links.get(&link) {
+            Party::Link(link) => match self.links.get(&link) {
                 Some(link) => link.events.hold(permit, until),
                 None => return,
             },
@@ -314,10 +315,10 @@ impl EventLoop {
         let now = Instant::now();
         while let Some((_, slow)) = self.held.pop_front_if(|(until, _)| *until <= now) {
             match slow {
-                Receiver::Client(client) => {
+                Party::Client(client) => {
                     self.clients.get(&client).into_iter().for_each(|entry| entry.outbox.release(now))
                 }
-                Receiver::Link(link) => self.links.get(&link).into_iter().for_each(|link| link.events.release(now)),
+                Party::Link(link) => self.links.get(&link).into_iter().for_each(|link| link.events.release(now)),
             }
         }
     }
@@ -345,10 +346,10 @@ impl EventLoop {
     }
 
     fn wake_writers(&mut self) {
-        for receiver in self.to_wake.drain(..) {
-            match receiver {
-                Receiver::Client(client) => self.clients.get(&client).into_iter().for_each(|entry| entry.outbox.wake()),
-                Receiver::Link(link) => self.links.get(&link).into_iter().for_each(|link| link.events.wake()),
+        for party in self.to_wake.drain(..) {
+            match party {
+                Party::Client(client) => self.clients.get(&client).into_iter().for_each(|entry| entry.outbox.wake()),
+                Party::Link(link) => self.links.get(&link).into_iter().for_each(|link| link.events.wake()),
             }
         }
     }

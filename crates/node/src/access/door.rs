@@ -14,7 +14,6 @@ use enroute_broker::{Command, Denial, Purpose, Refusal, Reply, RequestId, Right}
 use enroute_filter::{Event, Filter};
 use enroute_session::{NodeStatus, RefusedStatus};
 use enroute_wire::{Goodbye, ServerFrame, ShortText, refusal_for, tells_judgements};
-use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
@@ -32,8 +31,9 @@ pub(crate) struct Door {
     rules: watch::Receiver<AccessRules>,
     permit: Permit,
     placed: Placed,
-    /// The numbers of those that still stand by earlier rules.
-    unjudged: Range<u32>,
+    /// So many of these may still stand by earlier rules, from the number `next` on and round to the beginning.
+    unjudged: u32,
+    next: u32,
     /// Whether it has ever shared a durable subscription.
     shares: bool,
     pub(crate) pace: Pace,
@@ -59,7 +59,8 @@ impl Door {
             rules,
             permit,
             placed: Placed::default(),
-            unjudged: 0..0,
+            unjudged: 0,
+            next: 0,
             shares: false,
             pace,
         }
@@ -109,9 +110,14 @@ impl Door {
         false
     }
 
+    /// Whether subscriptions are still to be judged by new rules. No request of the client may be taken in until they are.
+    pub(crate) fn is_judging(&self) -> bool {
+        self.unjudged > 0
+    }
+
     /// Waits until there is something to [follow](Door::follow). Cancelling it loses nothing.
     pub(crate) async fn changed(&mut self) {
-        if !self.unjudged.is_empty() {
+        if self.is_judging() {
             return tokio::task::yield_now().await;
         }
         if self.rules.changed().await.is_err() {
@@ -128,10 +134,12 @@ impl Door {
             if self.shares {
                 self.entry.outbox.hold_to(self.permit.clone());
             }
-            self.unjudged = self.placed.numbers();
+            self.unjudged = self.placed.bound();
         }
         let (mut commands, mut begun) = (Vec::new(), None);
-        while let Some(number) = self.unjudged.next() {
+        while self.is_judging() {
+            let number = self.next % self.placed.bound().max(1);
+            (self.next, self.unjudged) = (number + 1, self.unjudged - 1);
             self.placed.name(number).into_iter().for_each(|name| self.judge_again(&name, &mut commands));
             if begun.get_or_insert_with(Instant::now).elapsed() >= JUDGING {
                 break;

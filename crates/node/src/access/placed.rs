@@ -2,7 +2,6 @@
 
 use enroute_filter::Filter;
 use enroute_tables::{Directory, Pages};
-use std::ops::Range;
 use std::sync::Arc;
 
 /// What a subscription is, in the order in which the core ends those of one name.
@@ -107,14 +106,14 @@ impl Placed {
         self.count
     }
 
-    /// Each name has one of these numbers for as long as it is there.
-    pub(super) fn numbers(&self) -> Range<u32> {
-        0..self.named.bound() as u32
+    /// Each name has a smaller number, for as long as it is there.
+    pub(super) fn bound(&self) -> u32 {
+        self.named.bound() as u32
     }
 
     /// The name with a number, if there is one.
     pub(super) fn name(&self, number: u32) -> Option<Arc<str>> {
-        self.numbers().contains(&number).then(|| self.named[number].as_ref())?.map(|(name, _)| name.clone())
+        (number < self.bound()).then(|| self.named[number].as_ref())?.map(|(name, _)| name.clone())
     }
 
     /// Those of a name.

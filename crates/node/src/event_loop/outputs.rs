@@ -1,6 +1,6 @@
 //! Where the outputs of the core go: into the queues of clients and links, and to the log.
 
-use super::{EventLoop, Receiver};
+use super::{EventLoop, Party};
 use crate::backlog::{Put, Queued, Wakes};
 use crate::storage::Work;
 use enroute_broker::{ClientId, Delivery, EventFrame, LinkId, Message, Output, Reply, RequestId};
@@ -28,7 +28,7 @@ impl EventLoop {
     #[inline(always)]
     fn forward(&mut self, link: LinkId, frame: &EventFrame) {
         let Some(queued) = self.links.get(&link).map(|link| link.forward(frame)) else { return };
-        self.note_queued(queued, Receiver::Link(link));
+        self.note_queued(queued, Party::Link(link));
     }
 
     #[inline(always)]
@@ -37,14 +37,14 @@ impl EventLoop {
         if queued.put == Put::CutOff {
             tracing::warn!(client = client.0, "too much waits for this client: cut off");
         }
-        self.note_queued(queued, Receiver::Client(client));
+        self.note_queued(queued, Party::Client(client));
     }
 
     #[inline(always)]
     fn reply(&mut self, client: ClientId, request: RequestId, reply: Reply) {
         let Some(entry) = self.clients.get(&client) else { return };
         if entry.outbox.reply(request, reply) {
-            self.to_wake.push(Receiver::Client(client));
+            self.to_wake.push(Party::Client(client));
         }
     }
 
@@ -69,7 +69,7 @@ impl EventLoop {
             }
             Output::Answer { client, to, event } => {
                 if self.clients.get(&client).is_some_and(|entry| entry.outbox.give_answer(to, event)) {
-                    self.to_wake.push(Receiver::Client(client));
+                    self.to_wake.push(Party::Client(client));
                 }
             }
             Output::TakenOver { client, name } => self.answer(client, ServerFrame::TakenOver(name)),
@@ -79,7 +79,7 @@ impl EventLoop {
             Output::Fetch { read, after, bytes } => self.work(Work::Fetch { read, after, bytes }),
             Output::Gap { client, gap } => {
                 if self.clients.get(&client).is_some_and(|entry| entry.outbox.tell_gap(gap)) {
-                    self.to_wake.push(Receiver::Client(client));
+                    self.to_wake.push(Party::Client(client));
                 }
             }
             Output::Reply { client, request, reply } => self.reply(client, request, reply),
@@ -93,7 +93,7 @@ impl EventLoop {
     /// Sends a client what must not be dropped.
     fn answer(&mut self, client: ClientId, frame: ServerFrame) {
         if self.clients.get(&client).is_some_and(|entry| entry.outbox.send(frame)) {
-            self.to_wake.push(Receiver::Client(client));
+            self.to_wake.push(Party::Client(client));
         }
     }
 
@@ -104,16 +104,16 @@ impl EventLoop {
         }
     }
 
-    fn note_queued(&mut self, queued: Queued, receiver: Receiver) {
+    fn note_queued(&mut self, queued: Queued, party: Party) {
         let Queued { put, wakes } = queued;
         if put == Put::PushBack {
-            self.pushing_back = Some(receiver);
+            self.pushing_back = Some(party);
         }
         match wakes {
             Wakes::Nobody => {}
-            Wakes::WithBatch => self.to_wake.push(receiver),
+            Wakes::WithBatch => self.to_wake.push(party),
             Wakes::AtOnce => {
-                self.to_wake.push(receiver);
+                self.to_wake.push(party);
                 self.wake_writers();
             }
         }

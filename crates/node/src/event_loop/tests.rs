@@ -27,6 +27,10 @@ impl Wake for Woken {
 
 /// A broker with a subscriber to everything, for whom `bound` deliveries may wait before it is cut off.
 fn event_loop(bound: usize) -> (EventLoop, Arc<ClientEntry>) {
+    event_loop_with(bound, SlowSubscriber::Disconnect, "TRUE")
+}
+
+fn event_loop_with(bound: usize, policy: SlowSubscriber, filter: &str) -> (EventLoop, Arc<ClientEntry>) {
     let core = Config::default();
     let context = Arc::new(Context::new(ContextParts {
         config: NodeConfig::default(),
@@ -56,11 +60,11 @@ fn event_loop(bound: usize) -> (EventLoop, Arc<ClientEntry>) {
     let broker = Broker::new(identity, core, Time(0));
     let mut event_loop = EventLoop::new(context, broker, Instant::now(), None, None);
     event_loop.handle(Input::PeersTried);
-    let outbox = Outbox::new(1, SlowSubscriber::Disconnect, bound, usize::MAX);
+    let outbox = Outbox::new(1, policy, bound, usize::MAX);
     let subscriber = Arc::new(ClientEntry::new(SUBSCRIBER, outbox, String::new(), String::new()));
     event_loop.on_control(ControlInput::ClientConnected(subscriber.clone()));
     event_loop.handle(Input::ClientConnected { client: PUBLISHER });
-    let command = Command::Subscribe { name: "all".into(), filter: "TRUE".parse().unwrap() };
+    let command = Command::Subscribe { name: "all".into(), filter: filter.parse().unwrap() };
     event_loop.handle(Input::Command { client: SUBSCRIBER, request: RequestId(1), command });
     subscriber.outbox.add_credit(1_000);
     (event_loop, subscriber)
@@ -141,4 +145,20 @@ fn others_have_their_turn_within_a_long_batch_and_its_source_keeps_its_order() {
         event_loop.go_on();
     }
     assert_eq!(state(&mut event_loop), (40, CLOCKED as usize + 3, 3));
+}
+
+#[test]
+fn a_publisher_is_held_up_for_what_an_earlier_turn_of_its_batch_has_filled() {
+    let (mut event_loop, _subscriber) = event_loop_with(2, SlowSubscriber::PushBack, "n < 4");
+    let permits = Arc::new(tokio::sync::Semaphore::new(1));
+    let publish = |number: u32| {
+        let event = Event::builder().attribute("n", i64::from(number)).build().unwrap();
+        ClientRequest::Publish { request: RequestId(1), purpose: Default::default(), event }
+    };
+    let (requests, permit) =
+        ((0..2 * CLOCKED + 1).map(publish).collect(), permits.clone().try_acquire_owned().unwrap());
+    event_loop.on_traffic(Traffic::Requests { client: PUBLISHER, requests, permit });
+    (0..2).for_each(|_| event_loop.go_on());
+    assert!(event_loop.unfinished.is_empty());
+    assert_eq!(permits.available_permits(), 0);
 }

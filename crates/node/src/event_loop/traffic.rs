@@ -1,7 +1,8 @@
 //! What clients and links bring, batch by batch. A batch that takes too long is interrupted, and goes on when others have had their turn.
 
-use super::{BATCH_TIME, ClientRequest, EventLoop, Receiver, Traffic};
-use enroute_broker::{Broker, ClientId, Input};
+use super::{BATCH_TIME, ClientRequest, EventLoop, Party, Traffic};
+use enroute_broker::{Broker, ClientId, Command, Input};
+use std::collections::VecDeque;
 use std::time::Duration;
 use std::vec::IntoIter;
 use tokio::time::Instant;
@@ -12,11 +13,20 @@ const TURN: Duration = if cfg!(test) { Duration::ZERO } else { Duration::from_mi
 /// The time is looked at behind so many events: to look is cheap, and handling an event is not much more.
 pub(super) const CLOCKED: u32 = 8;
 
+/// A source whose batch took too long.
+pub(super) struct Unfinished {
+    source: Party,
+    /// What is left of that batch, and all that the source has sent since.
+    waiting: VecDeque<Traffic>,
+    /// Who has asked meanwhile for the source to be held up.
+    pushing_back: Option<Party>,
+}
+
 impl Traffic {
-    fn source(&self) -> Receiver {
+    fn source(&self) -> Party {
         match *self {
-            Traffic::Events { link, .. } | Traffic::LinkEnded(link) => Receiver::Link(link),
-            Traffic::Requests { client, .. } | Traffic::ClientEnded(client) => Receiver::Client(client),
+            Traffic::Events { link, .. } | Traffic::LinkEnded(link) => Party::Link(link),
+            Traffic::Requests { client, .. } | Traffic::ClientEnded(client) => Party::Client(client),
         }
     }
 }
@@ -24,22 +34,28 @@ impl Traffic {
 impl EventLoop {
     pub(super) fn on_traffic(&mut self, item: Traffic) {
         let source = item.source();
-        if let Some((_, waiting)) = self.unfinished.iter_mut().find(|(other, _)| *other == source) {
-            return waiting.push_back(item);
+        if let Some(unfinished) = self.unfinished.iter_mut().find(|it| it.source == source) {
+            return unfinished.waiting.push_back(item);
         }
         if let Some(rest) = self.take_turn(item) {
-            self.unfinished.push_back((source, [rest].into()));
+            self.unfinished.push_back(Unfinished {
+                source,
+                waiting: [rest].into(),
+                pushing_back: self.pushing_back.take(),
+            });
         }
     }
 
     /// Gives the next source with an unfinished batch its turn, if there is one.
     pub(super) fn go_on(&mut self) {
-        let Some((source, mut waiting)) = self.unfinished.pop_front() else { return };
-        if let Some(rest) = waiting.pop_front().and_then(|item| self.take_turn(item)) {
-            waiting.push_front(rest);
+        let Some(mut next) = self.unfinished.pop_front() else { return };
+        self.pushing_back = next.pushing_back.take().or(self.pushing_back);
+        if let Some(rest) = next.waiting.pop_front().and_then(|item| self.take_turn(item)) {
+            next.waiting.push_front(rest);
+            next.pushing_back = self.pushing_back.take();
         }
-        if !waiting.is_empty() {
-            self.unfinished.push_back((source, waiting));
+        if !next.waiting.is_empty() {
+            self.unfinished.push_back(next);
         }
     }
 
@@ -55,7 +71,6 @@ impl EventLoop {
                 self.links.get(&link).into_iter().for_each(|link| link.batch_length.learn(handled, took));
                 self.tell_news();
                 if frames.len() > 0 {
-                    self.pushing_back = None;
                     return Some(Traffic::Events { link, frames: frames.collect(), permit });
                 }
                 self.give_back(permit);
@@ -67,7 +82,6 @@ impl EventLoop {
                 self.clients.get(&client).into_iter().for_each(|entry| entry.batch_length.learn(handled, took));
                 self.tell_news();
                 if requests.len() > 0 {
-                    self.pushing_back = None;
                     return Some(Traffic::Requests { client, requests: requests.collect(), permit });
                 }
                 self.give_back(permit);
@@ -88,17 +102,22 @@ impl EventLoop {
     }
 
     fn handle_requests(&mut self, client: ClientId, requests: &mut IntoIter<ClientRequest>, begun: Instant) {
-        let events = requests.as_slice().iter().filter(|it| matches!(it, ClientRequest::Publish { .. })).count();
-        if events > 0 {
+        if requests.as_slice().iter().any(|it| matches!(it, ClientRequest::Publish { .. })) {
             self.note_events();
         }
-        if events > 0 && requests.len() - events <= 1 {
+        let is_quick = |it: &ClientRequest| {
+            matches!(
+                it,
+                ClientRequest::Publish { .. } | ClientRequest::Command { command: Command::Acknowledge { .. }, .. }
+            )
+        };
+        if requests.as_slice().iter().all(is_quick) {
             return self.handle_events(requests.map(|request| request.into_input(client)), begun);
         }
         while requests.len() > 0 {
             let coming = requests.as_slice().iter().take(Broker::EXPECTED).filter_map(ClientRequest::subscription);
             self.broker.expect_subscriptions(client, &coming.collect::<Vec<_>>());
-            // Any command may take milliseconds.
+            // Any other command may take milliseconds.
             let some = requests.take(Broker::EXPECTED).map(|request| request.into_input(client));
             if !self.handle_until::<1>(some, Some(begun + TURN)) {
                 break;
