@@ -63,7 +63,7 @@ pub(crate) struct Options {
     /// Send each event's text along as its payload
     #[arg(long)]
     payload: bool,
-    /// Stop at the first bad line, and take odd values for one, such as arrays, instead of reporting and going on
+    /// Stop at the first bad line instead of reporting it and going on; odd values, such as arrays, make a line bad
     #[arg(long)]
     strict: bool,
     /// Every subscriber gets each event exactly once and in order, whatever links and brokers fail on the way

@@ -149,7 +149,9 @@ fn complaint(error: &JsonError, record: &Record<'_>) -> (u64, String) {
     let JsonError::Syntax(syntax) = error else { return (record.line, message) };
     let (line, column) = (syntax.line(), syntax.column());
     let Some(what) = message.strip_suffix(&format!(" at line {line} column {column}")) else {
-        return (record.line, message);
+        // The row of a table is JSON only in here.
+        let is_row = record.json.as_ref().is_ok_and(|json| json.trim().as_bytes() != record.original.trim_ascii());
+        return (record.line, if is_row { syntax.to_string() } else { message });
     };
     let text = record.json.as_ref().ok().and_then(|json| json.lines().nth(line.saturating_sub(1)));
     let place = text.map_or(String::new(), |text| place(text, column));
