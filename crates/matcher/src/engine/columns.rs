@@ -6,12 +6,13 @@
 //! A group's blocks divide its entries by the order of one predicate's positions, as the leaves of a B-tree would. So most
 //! blocks are passed over as a whole, or need no look at this predicate.
 
-use super::blocks::{BLOCK, Block, Whose};
+use super::blocks::{BLOCK, Block};
 use super::codes::code_of;
 use super::reading::Reading;
 use super::shapes::{About, MOST_COLUMNS, Shape};
 use super::simd::{Probe, Test};
 use super::visits::Visits;
+use super::whose::Whose;
 use enroute_tables::prefetch_all;
 use smallvec::SmallVec;
 use std::mem::size_of;
@@ -157,9 +158,15 @@ impl Group {
         self.blocks[place / BLOCK].swap_remove(place % BLOCK, columns)
     }
 
-    /// Notes that an entry is a group's now.
-    pub(super) fn set_shared(&mut self, place: usize, group: u32) {
-        self.blocks[place / BLOCK].set_whose(place % BLOCK, Whose::Group(group));
+    pub(super) fn set_whose(&mut self, place: usize, whose: Whose) {
+        self.blocks[place / BLOCK].set_whose(place % BLOCK, whose);
+    }
+
+    /// No if the event lacks the value by which entries are ordered.
+    #[inline(always)]
+    pub(super) fn may_match(&self, reading: &Reading) -> bool {
+        let (view, about) = self.predicates[0];
+        (reading.positions[view as usize] == 0) == (about == About::Absence)
     }
 
     /// Asks the processor for what a look at its blocks begins with.
@@ -211,6 +218,9 @@ impl Group {
     /// Tells `visits` of the blocks in which the event may match something.
     #[inline(always)]
     pub(super) fn visit<'a>(&'a self, is_key_sure: bool, visits: &mut Visits<'a>, reading: &mut Reading) {
+        if !self.may_match(reading) {
+            return;
+        }
         let mut probes = [Probe { column: 0, test: Test::Mask(0) }; MOST_COLUMNS];
         let Some(count) = self.probes(reading, &mut probes) else { return };
         let is_sure = self.is_complete && is_key_sure && !reading.has_inexact;
@@ -226,7 +236,7 @@ impl Group {
                 Some(Test::Range(_) | Test::Mask(_)) | None => (false, false),
             };
             if !is_none {
-                visits.add(block, &probes[usize::from(is_all)..count], is_sure, reading);
+                visits.add(block, (probes, is_all.into()..count as u8), is_sure, reading);
             }
         }
     }

@@ -14,11 +14,11 @@
 mod record;
 mod tile;
 
-use super::blocks::Whose;
 use super::keys::Weighed;
 use super::reading::Reading;
 use super::rows::Rows;
 use super::simd::{ones, vectorised};
+use super::whose::Whose;
 use record::{BUCKETS, MOST_SLOTS, Record, bucket};
 use smallvec::SmallVec;
 use tile::{TILE, Tile};
@@ -92,7 +92,7 @@ impl Dense {
     /// Adds an entry, and notes its place in its row.
     pub(super) fn insert(&mut self, row: u32, weighed: &[Weighed], rows: &mut Rows) {
         let header = rows.header_mut(row);
-        let mut record = Record::new(row, Whose::of(header));
+        let mut record = Record::new(row, Whose::of(row, header));
         for weighed in weighed {
             let view = self.number(weighed.view);
             view.into_iter().for_each(|view| record.set(view, weighed.cells()));
@@ -153,9 +153,8 @@ impl Dense {
         }
     }
 
-    /// Notes that it takes the row to know whose an entry is.
-    pub(super) fn forget_whose(&mut self, place: usize) {
-        self.record_mut(place).leave_doubt();
+    pub(super) fn set_whose(&mut self, place: usize, whose: Whose) {
+        self.record_mut(place).set_whose(whose);
     }
 
     fn record_mut(&mut self, place: usize) -> &mut Record {

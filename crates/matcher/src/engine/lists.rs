@@ -3,7 +3,6 @@
 //! A key with one entry has no list: the entry stands in the table of keys itself. In longer lists, entries of a shape that is
 //! frequent there stand in groups of their own: see [`super::columns`]. For the others see [`super::singles`].
 
-use super::blocks::Whose;
 use super::columns::Group;
 use super::gates;
 use super::keys::{ALWAYS, passes};
@@ -12,7 +11,7 @@ use super::rows::{self, HEADER, LISTED, Rows};
 use super::shapes::Shape;
 use super::singles::{Single, Singles, UNKNOWN_SHAPE};
 use super::visits::Visits;
-use crate::SubscriptionId;
+use super::whose::Whose;
 use enroute_tables::{Flat, Item, Pages, hash_number, prefetch, prefetch_all};
 use std::mem::size_of;
 
@@ -118,8 +117,8 @@ impl Lists {
     /// as there is a group for them now, or as more is to be known of them.
     pub(super) fn insert(&mut self, key: u64, row: u32, shape: &Shape, rows: &mut Rows) -> Vec<u32> {
         let (hash, secret) = (self.hash(key), self.secret);
-        let whose = Whose::of(rows.header_mut(row));
-        let single = single(row, whose, shape);
+        let whose = Whose::of(row, rows.header_mut(row));
+        let single = Single { row, words: shape.words(), whose, shape: shape.hash() };
         let Some(posting) = self.postings.find_mut(hash, |posting| posting.key == key) else {
             rows.header_mut(row)[4] = 0;
             let posting = Posting { key, list: row | INLINE, word: single.words[0] };
@@ -129,7 +128,8 @@ impl Lists {
         if posting.list & INLINE != 0 {
             // The rest of its words stays unknown until there are enough entries to choose a gate for.
             let words = std::array::from_fn(|place| if place == 0 { posting.word } else { ALWAYS });
-            let first = Single { row: posting.list & !INLINE, words, id: SubscriptionId(0), shape: UNKNOWN_SHAPE };
+            let row = posting.list & !INLINE;
+            let first = Single { row, words, whose: Whose(row | SURE), shape: UNKNOWN_SHAPE };
             posting.list = self.lists.insert(List { key, ..List::default() });
             self.lists[posting.list].singles.push(&first);
             set_list(rows.header_mut(first.row), posting.list);
@@ -166,17 +166,17 @@ impl Lists {
         if header[5] & LISTED != 0 { self.lists[header[2]].key } else { rows::key(header) }
     }
 
-    /// Notes that the entry with this header is a group's now, of subscriptions.
-    pub(super) fn set_shared(&mut self, header: &[u32; HEADER], subscribers: u32) {
+    /// Notes whose the entry with this header is.
+    pub(super) fn set_whose(&mut self, header: &[u32; HEADER], whose: Whose) {
         if header[5] & LISTED == 0 {
             return;
         }
         let (list, place) = (&mut self.lists[header[2]], header[4]);
         if place & GROUPED != 0 {
             let group = (place >> PLACE_BITS & ((1 << GROUP_BITS) - 1)) as usize;
-            list.groups[group].set_shared((place & ((1 << PLACE_BITS) - 1)) as usize, subscribers);
+            list.groups[group].set_whose((place & ((1 << PLACE_BITS) - 1)) as usize, whose);
         } else {
-            list.singles.forget_whose(place as usize);
+            list.singles.set_whose(place as usize, whose);
         }
     }
 
@@ -255,9 +255,6 @@ impl Lists {
             prefetch_all(&list.groups);
         }
         self.scan_singles(reading);
-        if self.has_groups {
-            self.visit_groups(reading);
-        }
     }
 
     /// Each step is taken in all lists before the next one, for which it asks the memory.
@@ -267,7 +264,7 @@ impl Lists {
         places.clear();
         for &(number, is_key_sure) in &reading.lists {
             let (list, before) = (&self.lists[number], places.len());
-            list.groups.iter().for_each(Group::prefetch);
+            list.groups.iter().filter(|group| group.may_match(reading)).for_each(Group::prefetch);
             list.singles.sift_first(&reading.cells, &mut places);
             if places.len() > before {
                 singles.push((number, is_key_sure && !reading.has_inexact, before..places.len()));
@@ -278,17 +275,18 @@ impl Lists {
                 theirs.start + self.lists[*number].singles.sift_second(&reading.cells, &mut places[theirs.clone()]);
         }
         for (number, is_key_sure, theirs) in &singles {
-            self.lists[*number].singles.decide(&mut places[theirs.clone()], *is_key_sure, reading);
+            self.lists[*number].singles.decide(&places[theirs.clone()], *is_key_sure, reading);
         }
         (reading.places, reading.singles) = (places, singles);
     }
 
+    /// Goes on where [`Lists::scan`] has ended, with the entries that stand in groups.
     #[inline(always)]
-    fn visit_groups(&self, reading: &mut Reading) {
+    pub(super) fn visit_groups(&self, reading: &mut Reading) {
         let mut visits = Visits::new();
         for which in 0..reading.lists.len() {
             let (number, is_key_sure) = reading.lists[which];
-            for group in self.lists[number].groups.iter().filter(|group| group.len() > 0) {
+            for group in &self.lists[number].groups {
                 group.visit(is_key_sure, &mut visits, reading);
             }
         }
@@ -340,12 +338,4 @@ impl Lists {
 fn set_list(header: &mut [u32; HEADER], list: u32) {
     header[2] = list;
     header[5] |= LISTED;
-}
-
-fn single(row: u32, whose: Whose, shape: &Shape) -> Single {
-    let (id, is_alone) = match whose {
-        Whose::Only(id) => (id, true),
-        Whose::Group(_) | Whose::Unsaid => (SubscriptionId(0), false),
-    };
-    Single { row, words: shape.words(is_alone), id, shape: shape.hash() }
 }

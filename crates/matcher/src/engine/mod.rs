@@ -17,7 +17,7 @@
 //!   all entries say about one view what it fails ([`gates`]).
 //! - **Subscription lists.** A list ([`lists`]) has beside each entry its predicates as words about cells; the first stand in a
 //!   column of their own and are tested first ([`singles`]). Entries of a shape that is frequent there (the same slots; [`shapes`]) stand in columns, 32 of which are
-//!   compared at once ([`columns`], [`blocks`], [`visits`], [`simd`]). An event strictly inside of all ranges matches for sure; whatever else is
+//!   compared at once ([`columns`], [`blocks`], [`visits`], [`simd`]). An event strictly inside of all ranges matches for sure, and a word says [`whose`] the entry is; whatever else is
 //!   left is tested in its row ([`reading`]), as is what filters say of [`formulas`]. Those that differ only in constants there share a
 //!   row, and are tested many at a time ([`variants`]).
 //! - **The dense case.** An entry with three predicates or more, all of them likely, is not listed at all, but has its bits in bitmaps of
@@ -62,6 +62,7 @@ mod tests;
 mod translate;
 mod variants;
 mod visits;
+mod whose;
 
 use crate::scratch::Counts;
 use crate::{Owner, Scratch, SubscriptionId};
@@ -78,9 +79,10 @@ use sets::Sets;
 use slots::Slots;
 use statistics::{Observations, Popularity};
 use std::sync::{Mutex, PoisonError};
-use subscribers::{Found, Group, Subscribers};
+use subscribers::{Found, GROUPS_AHEAD, Group, Subscribers};
 use translate::Translator;
 use variants::{Member, Variants};
+use whose::Whose;
 
 /// Something for each predicate of an entry. Nearly all entries need no allocation for it.
 type Each<T> = smallvec::SmallVec<[T; 10]>;
@@ -255,9 +257,9 @@ impl Enindex {
             header[0] = self.subscribers.groups.insert(group) | SHARED;
             let key = self.lists.key(header);
             if key >> 32 == keys::DENSE >> 32 {
-                self.dense[(key & 1) as usize].forget_whose(header[4] as usize);
+                self.dense[(key & 1) as usize].set_whose(header[4] as usize, Whose::of(row, header));
             } else {
-                self.lists.set_shared(header, header[0] & !SHARED);
+                self.lists.set_whose(header, Whose::of(row, header));
             }
         }
         let number = header[0] & !SHARED;
@@ -337,7 +339,7 @@ impl Enindex {
         marks.begin(self.subscribers.bound());
         reading.wants_ids = true;
         self.gather(event, reading, counts);
-        std::mem::swap(out, &mut reading.ids);
+        reading.groups.iter().take(GROUPS_AHEAD).for_each(|&group| self.subscribers.prefetch_group(group));
         let has_variants = self.sets.formulas.variants.bound() > 0;
         let first = &reading.candidates[..reading.candidates.len().min(AHEAD)];
         first.iter().for_each(|candidate| self.rows.prefetch(candidate & !SURE));
@@ -359,15 +361,15 @@ impl Enindex {
                 let variants = &self.sets.formulas.variants[row[0] & !SHARED];
                 variants.matches(&self.sets.formulas, &reading.numbers, room, marks, out);
             } else if row[0] & SHARED != 0 {
-                reading.groups.push(SubscriptionId((row[0] & !SHARED).into()));
+                reading.groups.push(row[0] & !SHARED);
             } else if row[5] & ALONE != 0 || marks.report(row[0]) {
                 out.push(rows::id(row));
             }
         }
-        if !reading.groups.is_empty() {
+        if reading.groups.len() + reading.ids.len() > 0 {
             simd::vectorised(
                 #[inline(always)]
-                || self.subscribers.report(&mut reading.groups, marks, out),
+                || self.subscribers.report(reading, marks, out),
             );
         }
     }
@@ -450,6 +452,7 @@ impl Enindex {
             None if self.find_by_guards(reading) => {}
             None => self.look_up(reading),
         }
+        reading.sort_out();
         counts.add_event(reading.candidates.len(), reading.ids.len() + reading.groups.len());
         if Observations::wants(counts.events) {
             self.observe(reading);
@@ -486,6 +489,11 @@ impl Enindex {
             dense.candidates(reading);
         }
         self.lists.scan(reading);
+        if self.lists.has_groups {
+            // Rows come from memory while groups are visited.
+            reading.candidates.iter().take(AHEAD).for_each(|candidate| self.rows.prefetch(candidate & !SURE));
+            self.lists.visit_groups(reading);
+        }
     }
 
     /// Notes the keys that an event has by one of its slots.

@@ -3,11 +3,12 @@
 use super::codes::{Key, code_of, head_code, implied_key, implied_low, number_of, time_of, with_low};
 use super::dictionary::{Text, UNKNOWN};
 use super::keys::view;
+use super::lists::SURE;
 use super::names::Names;
 use super::rows::{HEADER, Kind, SHARED};
 use super::sets::Sets;
 use super::slots::{Aspect, NO_SLOT, Slots};
-use crate::SubscriptionId;
+use super::whose::Whose;
 use enroute_filter::{Event, Number, RawText, RawValue, Value, ValueRef};
 use enroute_tables::prefetch;
 
@@ -33,9 +34,9 @@ pub(crate) struct Reading {
     /// Whether ids of subscriptions are wanted, rather than owners.
     pub(super) wants_ids: bool,
     /// Subscriptions that the event matches for sure, found without looking at their rows.
-    pub(super) ids: Vec<SubscriptionId>,
-    /// Groups of subscriptions, found likewise: their numbers, in the form of ids.
-    pub(super) groups: Vec<SubscriptionId>,
+    pub(super) ids: Vec<u32>,
+    /// The numbers of groups of subscriptions, found likewise. Until [`Reading::sort_out`], all [`Whose`] that are no ids.
+    pub(super) groups: Vec<u32>,
     /// Places in the lists that are being scanned.
     pub(super) places: Vec<u32>,
     /// Lists with singles that may match: number, whether the key leaves no doubt, and which of the `places` are theirs.
@@ -266,6 +267,24 @@ impl Reading {
         self.patterns = patterns;
     }
 
+    /// Notes an entry that the event matches for sure.
+    #[inline(always)]
+    pub(super) fn note_sure(&mut self, row: u32, whose: Whose) {
+        if !self.wants_ids {
+            return self.candidates.push(row | SURE);
+        }
+        if whose.0 < Whose::GROUP { &mut self.ids } else { &mut self.groups }.push(whose.0);
+    }
+
+    /// Moves the rows among the `groups` to the candidates, and leaves the numbers of groups.
+    #[inline(always)]
+    pub(super) fn sort_out(&mut self) {
+        if self.groups.iter().fold(0, |all, whose| all | whose) & SURE != 0 {
+            self.candidates.extend(self.groups.extract_if(.., |whose| *whose & SURE != 0));
+        }
+        self.groups.iter_mut().for_each(|whose| *whose &= !Whose::GROUP);
+    }
+
     /// Makes all zero again.
     #[inline]
     fn clear(&mut self) {
@@ -305,10 +324,15 @@ impl Reading {
     #[inline]
     pub(super) fn satisfies(&self, row: &[u32], event: &Event, slots: &Slots, sets: &Sets) -> bool {
         let mut rest = &row[HEADER..];
-        while let [head, first, last, ..] = *rest {
-            let (slot, kind) = (head >> 4, Kind::ALL[head as usize & 15]);
-            let key = self.keys[slot as usize];
+        while let [head, first, last, ref later @ ..] = *rest {
+            let (slot, key) = (head >> 4, self.keys[head as usize >> 4]);
             let code = code_of(key);
+            // Most predicates are plain ranges with the value well inside.
+            if (head & 15 <= Kind::Keys as u32) & (first < code) & (code < last) {
+                rest = later;
+                continue;
+            }
+            let kind = Kind::ALL[head as usize & 15];
             let is_within = first <= code && code <= last && key != 0;
             let holds = match kind {
                 Kind::Codes => is_within,

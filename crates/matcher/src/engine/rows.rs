@@ -13,6 +13,7 @@
 //! A predicate is `slot << 4 | kind`, a first and a last code, and the words its [`Kind`] adds.
 
 use super::codes::{implied_key, with_low};
+use super::simd::LINE;
 use crate::SubscriptionId;
 use enroute_tables::prefetch;
 use std::mem::size_of;
@@ -32,6 +33,8 @@ const PAGE: usize = 1 << 14;
 /// The bits of word 5 that are the length.
 const LENGTH: u32 = (1 << 24) - 1;
 const NONE: u32 = u32::MAX;
+/// The most words of a row that the processor is asked for ahead.
+const MOST_ASKED: usize = 4 * LINE;
 
 /// What a predicate's words say. Each but `Absent` asks for a value in the slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -218,6 +221,8 @@ pub(super) struct Rows {
     open: Option<usize>,
     /// Pages that once held a row longer than a page, by itself.
     empty_pages: Vec<usize>,
+    /// The words of the rows that came lately, on average, and at most [`MOST_ASKED`].
+    usual_length: f32,
 }
 
 impl Rows {
@@ -231,11 +236,9 @@ impl Rows {
     #[inline]
     pub(super) fn prefetch(&self, row: u32) {
         let words = &self.pages[row as usize / PAGE][row as usize % PAGE..];
-        prefetch(&words[0]);
-        // Most rows reach into a second cache line.
-        if let Some(word) = words.get(16) {
-            prefetch(word);
-        }
+        // Its own length is not known before it has come. As many lines are asked for wherever it begins, which is easy to predict.
+        let last = (self.usual_length as usize).min(words.len()) - 1;
+        (0..last).step_by(LINE).chain([last]).for_each(|word| prefetch(&words[word]));
     }
 
     /// The words before the predicates.
@@ -249,6 +252,8 @@ impl Rows {
         let length = row.len();
         assert!(length <= LENGTH as usize, "limits keep filters far smaller");
         row[5] = row[5] & !LENGTH | length as u32;
+        self.usual_length =
+            (self.usual_length + (length.min(MOST_ASKED) as f32 - self.usual_length) / 64.0).max(HEADER as f32);
         if length > PAGE {
             let page = self.empty_pages.pop().unwrap_or_else(|| {
                 self.pages.push(Vec::new());

@@ -138,11 +138,11 @@ impl Shape {
         self.cellular.is_empty()
     }
 
-    /// What is said about cells. The words leave a doubt unless they say it all, and `is_alone` says whose the entry is.
-    pub(super) fn words(&self, is_alone: bool) -> [u32; WORDS] {
+    /// What is said about cells. The words leave a doubt unless they say it all.
+    pub(super) fn words(&self) -> [u32; WORDS] {
         let mut words = [SURELY; WORDS];
         words.iter_mut().zip(&self.cellular).for_each(|(word, cellular)| *word = cellular.word);
-        if !(self.is_complete && is_alone && self.cellular.iter().all(|cellular| cellular.is_range)) {
+        if !(self.is_complete && self.cellular.iter().all(|cellular| cellular.is_range)) {
             words[WORDS - 1] = ALWAYS;
         }
         words

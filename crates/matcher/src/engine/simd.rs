@@ -22,7 +22,6 @@ mod avx512;
 mod tests;
 
 use super::keys::passes;
-use crate::SubscriptionId;
 
 /// Entries that are compared at once. Columns are padded to a multiple.
 pub(super) const LANES: usize = 32;
@@ -149,30 +148,33 @@ fn bits(lanes: &[u16; LANES]) -> u32 {
     bits
 }
 
-/// Appends those of the ids whose bits are set, [`LANES`] in each word.
+/// Some numbers, and a bit for each that is chosen.
+pub(super) type Choice<'a> = (&'a [u32; LANES], u32);
+
+/// Appends the chosen numbers below a limit to the first list, and the other chosen ones to the second.
 #[inline]
-pub(super) fn choose(ids: &[u32], chosen: &[u32], into: &mut Vec<SubscriptionId>) {
+pub(super) fn choose(choices: &[Choice<'_>], limit: u32, into: [&mut Vec<u32>; 2]) {
     #[cfg(target_arch = "x86_64")]
     if has!("avx512f", "popcnt") {
         // SAFETY: the processor has the instructions, as was just asked.
-        return unsafe { avx512::choose(ids, chosen, into) };
+        return unsafe { avx512::choose(choices, limit, into) };
     }
-    choose_without_avx512(ids, chosen, into);
+    choose_without_avx512(choices, limit, into);
 }
 
 #[inline]
-fn choose_without_avx512(ids: &[u32], chosen: &[u32], into: &mut Vec<SubscriptionId>) {
+fn choose_without_avx512(choices: &[Choice<'_>], limit: u32, into: [&mut Vec<u32>; 2]) {
     #[cfg(target_arch = "x86_64")]
     if has!("avx2", "popcnt") {
         // SAFETY: the processor has the instructions, as was just asked.
-        return unsafe { avx2::choose(ids, chosen, into) };
+        return unsafe { avx2::choose(choices, limit, into) };
     }
-    choose_each(ids, chosen, into);
+    choose_each(choices, limit, into);
 }
 
-fn choose_each(ids: &[u32], chosen: &[u32], into: &mut Vec<SubscriptionId>) {
-    for (ids, bits) in ids.as_chunks::<LANES>().0.iter().zip(chosen) {
-        into.extend(ones(*bits).map(|lane| SubscriptionId(ids[lane].into())));
+fn choose_each(choices: &[Choice<'_>], limit: u32, into: [&mut Vec<u32>; 2]) {
+    for (numbers, bits) in choices {
+        ones(*bits).for_each(|lane| into[usize::from(numbers[lane] >= limit)].push(numbers[lane]));
     }
 }
 

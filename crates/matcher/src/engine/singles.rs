@@ -2,29 +2,28 @@
 //!
 //! Of each entry one predicate, the one least likely to be true of an event that has the key, stands as a word about cells
 //! ([`super::keys::Weighed::word`]) in a column of all entries' first words, which is all that most of a scan reads. Then follow a
-//! column of second words, and the details: further words, and the id of the subscription. An event strictly inside of all ranges
-//! matches for sure, and then the row is not needed; where that cannot be said by words, one of them is [`ALWAYS`], which nothing is
+//! column of second words, and the details: further words, the row, and [`Whose`] it is. An event strictly inside of all ranges
+//! matches for sure, and then the row is not needed; where that cannot be said by words, one of them is [`super::keys::ALWAYS`], which nothing is
 //! strictly inside of.
 
-use super::keys::{ALWAYS, is_surely_inside, passes};
-use super::lists::SURE;
+use super::keys::{is_surely_inside, passes};
 use super::reading::Reading;
 use super::simd::find_passing;
-use crate::SubscriptionId;
+use super::whose::Whose;
 use enroute_tables::{prefetch, prefetch_all};
 
-/// The columns of one word for each entry: two of its predicates, the shape, and the row.
-const COLUMNS: usize = 4;
+/// The columns of one word for each entry: two of its predicates, and the shape.
+const COLUMNS: usize = 3;
 const FIRST: usize = 0;
 const SECOND: usize = 1;
 const SHAPE: usize = 2;
-const ROW: usize = 3;
-/// The words of an entry's details: the id, and more predicates.
+/// The words of an entry's details: whose it is, its row, and more predicates.
 const DETAILS: usize = 6;
 /// The number of words about cells.
 pub(super) const WORDS: usize = 6;
-/// How many entries are looked at for those of one shape, and how many there have to be among them.
-const WINDOW: usize = 192;
+/// With each so many entries, so many are looked at for those of one shape, and there have to be so many among them.
+const EVERY: usize = 2;
+const WINDOW: usize = 1024;
 const FREQUENT: usize = 12;
 
 /// The shape of an entry of which only the first word is known.
@@ -36,8 +35,7 @@ pub(super) struct Single {
     pub(super) row: u32,
     /// What its predicates say about cells, the least likely first.
     pub(super) words: [u32; WORDS],
-    /// Of its only subscription.
-    pub(super) id: SubscriptionId,
+    pub(super) whose: Whose,
     /// The hash of its shape.
     pub(super) shape: u32,
 }
@@ -67,7 +65,7 @@ impl Singles {
     }
 
     pub(super) fn row(&self, place: usize) -> u32 {
-        self.words[self.at(ROW, place)]
+        self.words[self.details(place).start + 1]
     }
 
     /// The first word about the cells of an entry.
@@ -95,12 +93,12 @@ impl Singles {
         self.count += 1;
         let place = self.len() - 1;
         let [first, second, ref more @ ..] = single.words;
-        for (column, word) in [(FIRST, first), (SECOND, second), (SHAPE, single.shape), (ROW, single.row)] {
+        for (column, word) in [(FIRST, first), (SECOND, second), (SHAPE, single.shape)] {
             self.words[self.at(column, place)] = word;
         }
         let details = self.details(place);
         let details = &mut self.words[details];
-        details[..2].copy_from_slice(&[(single.id.0 >> 32) as u32, single.id.0 as u32]);
+        details[..2].copy_from_slice(&[single.whose.0, single.row]);
         details[2..].copy_from_slice(more);
     }
 
@@ -130,17 +128,20 @@ impl Singles {
         moved
     }
 
-    /// Notes that it takes the row to know whose an entry is.
-    pub(super) fn forget_whose(&mut self, place: usize) {
-        self.words[self.details(place).end - 1] = ALWAYS;
+    pub(super) fn set_whose(&mut self, place: usize, whose: Whose) {
+        self.words[self.details(place).start] = whose.0;
     }
 
     /// The rows of late entries of this shape, if there are so many that it is worth while to have a group for them.
     pub(super) fn frequent(&self, shape: u32) -> Option<Vec<u32>> {
         let shapes = &self.words[self.at(SHAPE, 0)..][..self.len()];
+        if !shapes.len().is_multiple_of(EVERY) {
+            return None;
+        }
         let from = shapes.len().saturating_sub(WINDOW);
         let is_such = |place: &usize| shapes[*place] == shape;
-        let count = (from..shapes.len()).filter(is_such).count();
+        // Counted in 32 bits, so that the compiler makes vector code of it.
+        let count = shapes[from..].iter().map(|&other| u32::from(other == shape)).sum::<u32>() as usize;
         (count >= FREQUENT).then(|| (from..shapes.len()).filter(is_such).map(|place| self.row(place)).collect())
     }
 
@@ -190,18 +191,25 @@ impl Singles {
         count
     }
 
-    /// Appends the rows at those of the places that the event may match, with [`SURE`] if it does, provided that the key leaves no
-    /// doubt. If ids are wanted, they are noted instead where there is no doubt.
+    /// Notes the entries at those of the places that the event may match. None is sure unless the key is.
     #[inline(always)]
-    pub(super) fn decide(&self, places: &mut [u32], is_key_sure: bool, reading: &mut Reading) {
-        let (details, cells) = (self.words[self.at(COLUMNS, 0)..].as_chunks::<DETAILS>().0, &reading.cells[..]);
-        let count = keep(places, |place| details[place][2..].iter().fold(true, |all, &word| all & passes(word, cells)));
-        for place in places[..count].iter().map(|&place| place as usize) {
-            let is_sure = self.words(place).iter().fold(is_key_sure, |all, &word| all & is_surely_inside(word, cells));
-            if is_sure && reading.wants_ids {
-                reading.ids.push(SubscriptionId(u64::from(details[place][0]) << 32 | u64::from(details[place][1])));
-            } else {
-                reading.candidates.push(if is_sure { self.row(place) | SURE } else { self.row(place) });
+    pub(super) fn decide(&self, places: &[u32], is_key_sure: bool, reading: &mut Reading) {
+        let details = self.words[self.at(COLUMNS, 0)..].as_chunks::<DETAILS>().0;
+        let (firsts, seconds) = (self.column(FIRST), self.column(SECOND));
+        for place in places.iter().map(|&place| place as usize) {
+            let cells = &reading.cells[..];
+            let [whose, row, ref more @ ..] = details[place];
+            let (mut may_match, mut is_sure) = (true, is_key_sure);
+            for &word in more {
+                may_match &= passes(word, cells);
+                is_sure &= is_surely_inside(word, cells);
+            }
+            if !may_match {
+                continue;
+            }
+            match is_sure & is_surely_inside(firsts[place], cells) & is_surely_inside(seconds[place], cells) {
+                true => reading.note_sure(row, Whose(whose)),
+                false => reading.candidates.push(row),
             }
         }
     }

@@ -77,6 +77,7 @@ impl Lens {
     /// From samples of codes, in any order.
     pub(super) fn new(generation: u32, present: f32, mut codes: Vec<u32>) -> Lens {
         codes.sort_unstable();
+        let codes = evened(&codes);
         let total = codes.len().max(1);
         let cells = CELLS.min(codes.len().max(1));
         let mut bounds: Vec<u32> = Vec::with_capacity(cells);
@@ -218,6 +219,20 @@ impl Lens {
         let posted = if self.posted.is_some() { size_of::<Posted>() } else { 0 };
         self.bounds.memory_usage() + size_of_val(&*self.cumulative) + posted
     }
+}
+
+/// A sorted sample in which each code among all different ones is the mean of its neighbours. The gaps of a sample differ by chance. Most
+/// values would lie in the wide ones, and share their cell with the ends of many ranges.
+fn evened(codes: &[u32]) -> Vec<u32> {
+    const NEIGHBOURS: usize = 9;
+    let mut evened = codes.to_vec();
+    for (place, some) in (NEIGHBOURS / 2..).zip(codes.windows(NEIGHBOURS)) {
+        if some.is_sorted_by(|a, b| a < b) {
+            evened[place] = (some.iter().map(|&code| u64::from(code)).sum::<u64>() / NEIGHBOURS as u64) as u32;
+        }
+    }
+    evened.sort_unstable();
+    evened
 }
 
 /// How often a value stands in a sample at most that is not frequent there.
@@ -369,6 +384,15 @@ mod tests {
             assert!(lens.probability(cell, cell) < 0.008, "{cell}");
         }
         assert!((lens.probability(1, 128) - 0.5).abs() < 0.02);
+    }
+
+    #[test]
+    fn two_values_seldom_share_a_cell_though_the_sample_is_small() {
+        let code = |number: u64| (hash_number(hash_number(number, 1), 2) >> 40) as u32 + 1;
+        let lens = Lens::new(1, 1.0, (0..SAMPLE as u64).map(code).collect());
+        let shared = (1_000..101_000).filter(|&number| lens.cell(code(number)) == lens.cell(code(!number))).count();
+        // Cells of the very same width would give 395, the sample's own gaps twice as many.
+        assert!((350..550).contains(&shared), "{shared}");
     }
 
     #[test]

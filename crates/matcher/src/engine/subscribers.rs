@@ -1,6 +1,7 @@
 //! Who asks for an entry: subscriptions, their owners, and groups of subscriptions that ask for the same.
 
 use super::places::Places;
+use super::reading::Reading;
 use super::rows::{self, Rows};
 use super::table::Table;
 use crate::scratch::Marks;
@@ -18,6 +19,9 @@ const NUMBER: u32 = 1 << 31;
 
 /// The most subscriptions of a [`Brief`].
 const BRIEF: usize = 7;
+
+/// How many groups ahead the processor is told what will be needed.
+pub(super) const GROUPS_AHEAD: usize = 32;
 
 /// A subscription.
 #[derive(Clone, Copy, Debug)]
@@ -97,22 +101,23 @@ impl Group {
     }
 }
 
-/// A small group in half a cache line: most groups are small, and an event may match thousands.
+/// A small group in half a cache line: most groups are small, and an event may match thousands. First stand the ids, last their count.
 #[derive(Clone, Copy, Debug, Default)]
-#[repr(C, align(32))]
-struct Brief {
-    ids: [u32; BRIEF],
-    /// Zero if the whole group must be read: it is large, or has a long id or a subscription with other entries.
-    count: u32,
-}
+#[repr(align(32))]
+struct Brief([u32; BRIEF + 1]);
 
 impl Brief {
     fn of(group: &Group) -> Option<Brief> {
-        let mut brief = Brief { count: group.alone.len() as u32, ..Brief::default() };
-        for (short, id) in brief.ids.get_mut(..group.alone.len())?.iter_mut().zip(&group.alone) {
+        let mut brief = Brief([group.alone.len() as u32; BRIEF + 1]);
+        for (short, id) in brief.0[..BRIEF].get_mut(..group.alone.len())?.iter_mut().zip(&group.alone) {
             *short = id.0.try_into().ok()?;
         }
         group.others.is_empty().then_some(brief)
+    }
+
+    /// Zero if the whole group must be read: it is large, or has a long id or a subscription with other entries.
+    fn len(&self) -> usize {
+        self.0[BRIEF] as usize
     }
 }
 
@@ -247,23 +252,30 @@ impl Subscribers {
         changed
     }
 
-    /// Appends the subscriptions of the groups with these numbers, which are overwritten.
+    /// Asks the processor for what reporting a group begins with.
+    #[inline]
+    pub(super) fn prefetch_group(&self, group: u32) {
+        prefetch(&self.briefs[group]);
+    }
+
+    /// Appends the subscriptions that the event was found to match, and those of the groups that it was.
     #[inline(always)]
-    pub(super) fn report(&self, groups: &mut [SubscriptionId], marks: &mut Marks, out: &mut Vec<SubscriptionId>) {
-        const AHEAD: usize = 16;
-        groups.iter().take(AHEAD).for_each(|group| prefetch(&self.briefs[group.0 as u32]));
+    pub(super) fn report(&self, reading: &mut Reading, marks: &mut Marks, out: &mut Vec<SubscriptionId>) {
+        let Reading { groups, ids, .. } = reading;
         let mut large = 0;
         for place in 0..groups.len() {
-            groups.get(place + AHEAD).into_iter().for_each(|later| prefetch(&self.briefs[later.0 as u32]));
+            groups.get(place + GROUPS_AHEAD).into_iter().for_each(|&later| self.prefetch_group(later));
             // Without a branch, as nobody could predict it.
-            let (brief, before) = (&self.briefs[groups[place].0 as u32], out.len());
-            out.extend(brief.ids.iter().map(|&id| SubscriptionId(id.into())));
-            out.truncate(before + brief.count as usize);
+            let (brief, before) = (&self.briefs[groups[place]], ids.len());
+            ids.extend_from_slice(&brief.0);
+            ids.truncate(before + brief.len());
             groups[large] = groups[place];
-            large += usize::from(brief.count == 0);
+            large += usize::from(brief.len() == 0);
         }
-        for some in groups[..large].chunks(2 * AHEAD) {
-            let groups = || some.iter().map(|group| &self.groups[group.0 as u32]);
+        groups[..large.min(GROUPS_AHEAD)].iter().for_each(|&group| prefetch(&self.groups[group].alone));
+        out.extend(ids.iter().map(|&id| SubscriptionId(id.into())));
+        for some in groups[..large].chunks(GROUPS_AHEAD) {
+            let groups = || some.iter().map(|&group| &self.groups[group]);
             groups().for_each(|group| prefetch(&group.alone));
             groups().for_each(|group| prefetch_all(&group.alone[..group.alone.len().min(16)]));
             for group in groups() {

@@ -3,76 +3,99 @@
 use super::blocks::{BLOCK, Block};
 use super::reading::Reading;
 use super::shapes::MOST_COLUMNS;
-use super::simd::{LANES, Probe, Test, Verdict, judge, vectorised};
+use super::simd::{Choice, LANES, Probe, Verdict, choose, judge};
+use super::whose::Whose;
+use enroute_tables::prefetch;
+use smallvec::SmallVec;
+use std::ops::Range;
 
 /// Blocks that are visited together.
 const TOGETHER: usize = 8;
 
 /// A block, and what an event has for its columns.
-#[derive(Clone, Copy)]
 struct Visit<'a> {
-    block: Option<&'a Block>,
-    /// The first `count` decide something in this block.
+    block: &'a Block,
     probes: [Probe; MOST_COLUMNS],
-    count: u8,
+    /// The probes that decide something in this block.
+    deciding: Range<u8>,
     /// Whether the columns say all that is to be tested.
     is_sure: bool,
 }
 
+impl Visit<'_> {
+    #[inline(always)]
+    fn probes(&self) -> &[Probe] {
+        &self.probes[self.deciding.start.into()..self.deciding.end.into()]
+    }
+}
+
 /// The visits that are still to be made.
 pub(super) struct Visits<'a> {
-    waiting: [Visit<'a>; TOGETHER],
-    count: usize,
+    waiting: SmallVec<[Visit<'a>; TOGETHER]>,
+    /// Room for the entries that match for sure.
+    hits: [Choice<'a>; TOGETHER * BLOCK / LANES],
 }
 
 impl<'a> Visits<'a> {
+    #[inline(always)]
     pub(super) fn new() -> Visits<'a> {
-        let probes = [Probe { column: 0, test: Test::AtLeast(0) }; MOST_COLUMNS];
-        Visits { waiting: [Visit { block: None, probes, count: 0, is_sure: false }; TOGETHER], count: 0 }
+        Visits { waiting: SmallVec::new(), hits: [(&[0; LANES], 0); _] }
     }
 
-    /// One more, which is made by [`Visits::finish`] at the latest.
+    /// One more, which is made by [`Visits::finish`] at the latest. Only some of the probes decide something in this block.
     #[inline(always)]
-    pub(super) fn add(&mut self, block: &'a Block, probes: &[Probe], is_sure: bool, reading: &mut Reading) {
-        let visit = &mut self.waiting[self.count];
-        (visit.block, visit.count, visit.is_sure) = (Some(block), probes.len() as u8, is_sure);
-        for (kept, &Probe { column, test }) in visit.probes.iter_mut().zip(probes) {
-            *kept = Probe { column, test };
-            block.prefetch_column(column);
-            if let Test::Range(_) = test {
-                block.prefetch_column(column + 1);
-            }
-        }
-        self.count += 1;
-        if self.count == TOGETHER {
+    pub(super) fn add(
+        &mut self,
+        block: &'a Block,
+        (probes, deciding): ([Probe; MOST_COLUMNS], Range<u8>),
+        is_sure: bool,
+        reading: &mut Reading,
+    ) {
+        let visit = Visit { block, probes, deciding, is_sure };
+        block.prefetch(visit.probes());
+        self.waiting.push(visit);
+        if self.waiting.len() == TOGETHER {
             self.finish(reading);
         }
     }
 
     /// Notes what the event may match in the blocks that wait.
     pub(super) fn finish(&mut self, reading: &mut Reading) {
-        let waiting = &self.waiting[..std::mem::take(&mut self.count)];
-        if !waiting.is_empty() {
-            vectorised(
-                #[inline(always)]
-                || make(waiting, reading),
-            );
+        let mut count = 0;
+        for visit in &self.waiting {
+            count += make(visit, &mut self.hits[count..], reading);
         }
+        self.waiting.clear();
+        for (whose, _) in &self.hits[..count] {
+            [0, LANES / 2, LANES - 1].iter().for_each(|&lane| prefetch(&whose[lane]));
+        }
+        choose(&self.hits[..count], Whose::GROUP, [&mut reading.ids, &mut reading.groups]);
     }
 }
 
+/// Judges a block. The entries that need their rows become candidates, the others are hits. Says the count of these.
 #[inline(always)]
-fn make(visits: &[Visit<'_>], reading: &mut Reading) {
-    let mut all = [[Verdict::default(); BLOCK / LANES]; TOGETHER];
-    for (Visit { block, probes, count, .. }, verdicts) in visits.iter().zip(&mut all) {
-        let Some(block) = block else { break };
-        let verdicts = &mut verdicts[..block.len().div_ceil(LANES)];
-        judge(&probes[..usize::from(*count)], &block.words, block.capacity(), verdicts);
-        verdicts.last_mut().expect("no block is empty").maybe &= u32::MAX >> (LANES - 1 - (block.len() - 1) % LANES);
-        block.prefetch_notes(verdicts);
+fn make<'a>(visit: &Visit<'a>, hits: &mut [Choice<'a>], reading: &mut Reading) -> usize {
+    let block = visit.block;
+    let mut verdicts = [Verdict::default(); BLOCK / LANES];
+    let verdicts = &mut verdicts[..block.len().div_ceil(LANES)];
+    judge(visit.probes(), &block.words, block.capacity(), verdicts);
+    verdicts.last_mut().expect("no block is empty").maybe &= u32::MAX >> (LANES - 1 - (block.len() - 1) % LANES);
+    if !(visit.is_sure && reading.wants_ids) {
+        block.note_rows(verdicts, visit.is_sure, reading);
+        return 0;
     }
-    for (Visit { block, is_sure, .. }, verdicts) in visits.iter().zip(&all) {
-        let Some(block) = block else { break };
-        block.note(&verdicts[..block.len().div_ceil(LANES)], *is_sure, reading);
+    let (mut count, mut doubts) = (0, 0);
+    for (verdict, whose) in verdicts.iter_mut().zip(block.all_whose().as_chunks().0) {
+        // Without a branch, as nobody could predict it.
+        let told = verdict.maybe & verdict.surely;
+        hits[count] = (whose, told);
+        count += usize::from(told != 0);
+        verdict.maybe &= !told;
+        doubts |= verdict.maybe;
     }
+    if doubts != 0 {
+        block.note_rows(verdicts, true, reading);
+    }
+    count
 }

@@ -4,9 +4,9 @@ use crate::chance::Random;
 use crate::workloads::{BOXES, QUOTES, SPARSE, Workload, ZIPF};
 use enroute_matcher::{Enindex, NaiveScan, Owner, Scratch, SubscriptionId};
 
-/// Some ids are too long to stand beside columns.
+/// Some ids are too long to stand beside columns, and some of these look like what stands there for a group or a row.
 fn id_of(number: u64) -> SubscriptionId {
-    SubscriptionId(if number.is_multiple_of(3) { number << 32 } else { number })
+    SubscriptionId(number | [1 << 32, 0, 1 << 30, 0, 1 << 31, 0, 1 << 29][number as usize % 7])
 }
 
 /// Inserts, removes and matches on both engines; says how many matches there were.

@@ -1,7 +1,6 @@
 //! What the dense case knows of an entry without its row.
 
-use crate::SubscriptionId;
-use crate::engine::blocks::Whose;
+use crate::engine::whose::Whose;
 
 /// Buckets of eight cells, and the one of absence, which is the last.
 pub(super) const BUCKETS: usize = 33;
@@ -9,13 +8,13 @@ pub(super) const BUCKETS: usize = 33;
 pub(super) const MOST_SLOTS: usize = 27;
 /// Where a record says whether it says everything.
 const WHOLE: usize = MOST_SLOTS;
-/// Where a record has the row and the id.
+/// Where a record has the row, and whose it is.
 const NUMBERS: usize = 28;
 /// The first cell and the span of what every cell is strictly inside of, absence too; there are no cells 254 and 255.
 const ANY: (u8, u8) = (255, 255);
 
 /// An entry in one cache line: by view, and behind that for whether this is all there is to say, the first cell and the span of
-/// those it may be true in; then its row, and its subscription's id if that has 32 bits.
+/// those it may be true in; then its row, and whose it is.
 #[derive(Clone, Copy, Debug)]
 #[repr(align(64))]
 pub(super) struct Record {
@@ -27,12 +26,7 @@ impl Record {
     pub(super) fn new(row: u32, whose: Whose) -> Record {
         let mut record = Record { firsts: [ANY.0; 32], spans: [ANY.1; 32] };
         record.firsts[NUMBERS..].copy_from_slice(&row.to_le_bytes());
-        match whose {
-            Whose::Only(SubscriptionId(id)) if id <= u32::MAX.into() => {
-                record.spans[NUMBERS..].copy_from_slice(&(id as u32).to_le_bytes());
-            }
-            Whose::Only(_) | Whose::Group(_) | Whose::Unsaid => record.leave_doubt(),
-        }
+        record.set_whose(whose);
         record
     }
 
@@ -52,8 +46,12 @@ impl Record {
     }
 
     #[inline(always)]
-    pub(super) fn id(&self) -> SubscriptionId {
-        SubscriptionId(u32::from_le_bytes(std::array::from_fn(|at| self.spans[NUMBERS + at])).into())
+    pub(super) fn whose(&self) -> Whose {
+        Whose(u32::from_le_bytes(std::array::from_fn(|at| self.spans[NUMBERS + at])))
+    }
+
+    pub(super) fn set_whose(&mut self, whose: Whose) {
+        self.spans[NUMBERS..].copy_from_slice(&whose.0.to_le_bytes());
     }
 
     /// Whether an event with these cells may match, and whether it does for sure.

@@ -1,10 +1,10 @@
 //! Tiles: some thousand entries with their bitmaps.
 
 use super::record::{BUCKETS, MOST_SLOTS, Record};
-use crate::engine::blocks::Whose;
 use crate::engine::lists::SURE;
 use crate::engine::reading::Reading;
 use crate::engine::simd::{STRIP, ones, unite};
+use crate::engine::whose::Whose;
 use enroute_tables::{Pages, prefetch};
 
 /// The entries of a tile. Its bitmaps are long enough to be read in long runs, and few enough that an update touches few pages.
@@ -82,7 +82,7 @@ impl Tile {
             narrow.widen(words);
         }
         if place == self.records.bound() {
-            self.records.insert(Record::new(0, Whose::Unsaid));
+            self.records.insert(Record::new(0, Whose(SURE)));
         }
         self.set_record(place, record, views);
     }
@@ -107,10 +107,8 @@ impl Tile {
             let record = &self.records[place];
             match record.judge(cells) {
                 (false, _) => {}
-                (true, false) => reading.candidates.push(record.row()),
-                (true, true) if reading.has_inexact => reading.candidates.push(record.row()),
-                (true, true) if reading.wants_ids => reading.ids.push(record.id()),
-                (true, true) => reading.candidates.push(record.row() | SURE),
+                (true, true) if !reading.has_inexact => reading.note_sure(record.row(), record.whose()),
+                (true, _) => reading.candidates.push(record.row()),
             }
         }
     }
@@ -118,7 +116,7 @@ impl Tile {
     /// Appends the places of entries that are in none of the bitmaps of some views and buckets, and asks the processor for their records.
     #[inline(always)]
     pub(super) fn survivors(&self, chosen: &[(usize, usize)], places: &mut Vec<u32>) {
-        let words = self.len().div_ceil(64);
+        let (words, before) = (self.len().div_ceil(64), places.len());
         let mut bitmaps: [&[u64]; MOST_SLOTS] = [&[]; MOST_SLOTS];
         let own = chosen.iter().filter_map(|&(view, bucket)| Some(self.failing.get(view)?.of_bucket(bucket)));
         let count = bitmaps.iter_mut().zip(own).map(|(bitmap, own)| *bitmap = own).count();
@@ -129,13 +127,10 @@ impl Tile {
         for (part, failing) in failing[..words].chunks(64).enumerate() {
             let some = failing.iter().enumerate().fold(0, |some, (at, &word)| some | u64::from(word != u64::MAX) << at);
             for word in ones(some) {
-                for bit in ones(!failing[word]) {
-                    let place = ((part * 64 + word) * 64 + bit) as u32;
-                    prefetch(&self.records[place]);
-                    places.push(place);
-                }
+                ones(!failing[word]).for_each(|bit| places.push(((part * 64 + word) * 64 + bit) as u32));
             }
         }
+        places[before..].iter().for_each(|&place| prefetch(&self.records[place]));
     }
 
     pub(super) fn memory_usage(&self) -> usize {

@@ -1,7 +1,6 @@
 //! The loops for processors with AVX2.
 
-use super::{LANES, Probe, Test, Verdict, lanes, passes};
-use crate::SubscriptionId;
+use super::{Choice, LANES, Probe, Test, Verdict, lanes, passes};
 use std::arch::x86_64::*;
 
 /// Words of 32 bits in a vector.
@@ -73,24 +72,26 @@ pub(super) fn judge(probes: &[Probe], columns: &[u16], stride: usize, verdicts: 
 
 /// As [`super::choose_each`], eight at a time without a branch.
 #[target_feature(enable = "avx2,popcnt")]
-pub(super) fn choose(ids: &[u32], chosen: &[u32], into: &mut Vec<SubscriptionId>) {
-    into.reserve(chosen.len() * LANES);
-    let mut length = into.len();
-    for (ids, bits) in ids.as_chunks::<LANES>().0.iter().zip(chosen).filter(|(_, bits)| **bits != 0) {
-        for (ids, bits) in ids.as_chunks::<EIGHT>().0.iter().zip(bits.to_le_bytes()) {
-            // SAFETY: eight ids are read. Eight, each a u64, are written from `length` on, which has grown by at most as many as
-            // there were ids before these: there is room for all ids.
-            unsafe {
-                let ids = _mm256_permutevar8x32_epi32(_mm256_loadu_si256(ids.as_ptr().cast()), places_of_ones(bits));
-                let to = into.as_mut_ptr().add(length).cast::<__m256i>();
-                _mm256_storeu_si256(to, _mm256_cvtepu32_epi64(_mm256_castsi256_si128(ids)));
-                _mm256_storeu_si256(to.add(1), _mm256_cvtepu32_epi64(_mm256_extracti128_si256::<1>(ids)));
+pub(super) fn choose(choices: &[Choice<'_>], limit: u32, mut into: [&mut Vec<u32>; 2]) {
+    into.iter_mut().for_each(|into| into.reserve(choices.len() * LANES));
+    let rooms = into.each_mut().map(|into| into.spare_capacity_mut().as_mut_ptr());
+    let (limit, mut counts) = (_mm256_set1_epi32(limit as i32), [0; 2]);
+    for (numbers, bits) in choices {
+        for (eight, bits) in numbers.as_chunks::<EIGHT>().0.iter().zip(bits.to_le_bytes()) {
+            // SAFETY: eight numbers are read.
+            let numbers = unsafe { _mm256_loadu_si256(eight.as_ptr().cast()) };
+            let others = _mm256_cmpeq_epi32(_mm256_max_epu32(numbers, limit), numbers);
+            let others = _mm256_movemask_ps(_mm256_castsi256_ps(others)) as u8;
+            for (list, bits) in [bits & !others, bits & others].into_iter().enumerate() {
+                let chosen = _mm256_permutevar8x32_epi32(numbers, places_of_ones(bits));
+                // SAFETY: eight are written behind at most as many as were read before these: there is room for all.
+                unsafe { _mm256_storeu_si256(rooms[list].add(counts[list]).cast(), chosen) };
+                counts[list] += bits.count_ones() as usize;
             }
-            length += bits.count_ones() as usize;
         }
     }
-    // SAFETY: all up to there was written, and there is room for it, as said above.
-    unsafe { into.set_len(length) };
+    // SAFETY: so many of each room were written.
+    into.into_iter().zip(counts).for_each(|(into, count)| unsafe { into.set_len(into.len() + count) });
 }
 
 /// As [`super::find_passing_each`], eight at a time without a branch.

@@ -1,68 +1,63 @@
 //! The loops for processors with AVX-512.
 
-use super::{LANES, Probe, Test, Verdict, lanes};
-use crate::SubscriptionId;
+use super::{Choice, LANES, Probe, Test, Verdict};
 use std::arch::x86_64::*;
 
 /// As [`super::judge_lanes`], with what the compiler does not find by itself: that comparisons give bits.
 #[target_feature(enable = "avx512bw")]
 pub(super) fn judge(probes: &[Probe], columns: &[u16], stride: usize, verdicts: &mut [Verdict]) {
-    for (block, verdict) in verdicts.iter_mut().enumerate() {
-        let (mut maybe, mut surely) = (u32::MAX, u32::MAX);
-        for probe in probes {
-            let load = |column: u16| {
-                let lanes = lanes(columns, column, stride, block);
-                // SAFETY: the lanes are as many bytes as are loaded, wherever they lie.
-                unsafe { _mm512_loadu_si512(lanes.as_ptr().cast()) }
-            };
-            match probe.test {
-                Test::AtLeast(position) => {
-                    let (position, least) = (_mm512_set1_epi16(position as i16), load(probe.column));
-                    maybe &= _mm512_cmpge_epu16_mask(position, least);
-                    surely &= _mm512_cmpgt_epu16_mask(position, least);
-                }
-                Test::AtMost(position) => {
-                    let (position, most) = (_mm512_set1_epi16(position as i16), load(probe.column));
-                    maybe &= _mm512_cmple_epu16_mask(position, most);
-                    surely &= _mm512_cmplt_epu16_mask(position, most);
-                }
-                Test::Range(position) => {
-                    let distance = _mm512_sub_epi16(_mm512_set1_epi16(position as i16), load(probe.column));
-                    let span = load(probe.column + 1);
-                    maybe &= _mm512_cmple_epu16_mask(distance, span);
-                    surely &= _mm512_cmplt_epu16_mask(distance, span) & _mm512_test_epi16_mask(distance, distance);
-                }
-                Test::Mask(bits) => {
-                    maybe &= _mm512_test_epi16_mask(load(probe.column), _mm512_set1_epi16(bits as i16));
-                }
-            }
+    verdicts.fill(Verdict { maybe: u32::MAX, surely: u32::MAX });
+    let (count, all) = (verdicts.len(), |word: u16| _mm512_set1_epi16(word as i16));
+    let column = |column: u16| {
+        let parts = columns[usize::from(column) * stride..][..count * LANES].as_chunks::<LANES>().0;
+        // SAFETY: the lanes are as many bytes as are loaded, wherever they lie.
+        parts.iter().map(|lanes| unsafe { _mm512_loadu_si512(lanes.as_ptr().cast()) })
+    };
+    for probe in probes {
+        let parts = verdicts.iter_mut().zip(column(probe.column));
+        match probe.test {
+            Test::AtLeast(position) => parts.for_each(|(verdict, least)| {
+                verdict.maybe &= _mm512_cmpge_epu16_mask(all(position), least);
+                verdict.surely &= _mm512_cmpgt_epu16_mask(all(position), least);
+            }),
+            Test::AtMost(position) => parts.for_each(|(verdict, most)| {
+                verdict.maybe &= _mm512_cmple_epu16_mask(all(position), most);
+                verdict.surely &= _mm512_cmplt_epu16_mask(all(position), most);
+            }),
+            Test::Range(position) => parts.zip(column(probe.column + 1)).for_each(|((verdict, first), span)| {
+                let distance = _mm512_sub_epi16(all(position), first);
+                verdict.maybe &= _mm512_cmple_epu16_mask(distance, span);
+                verdict.surely &= _mm512_cmplt_epu16_mask(distance, span) & _mm512_test_epi16_mask(distance, distance);
+            }),
+            Test::Mask(bits) => parts.for_each(|(verdict, mask)| {
+                let has_one = _mm512_test_epi16_mask(mask, all(bits));
+                *verdict = Verdict { maybe: verdict.maybe & has_one, surely: verdict.surely & has_one };
+            }),
         }
-        *verdict = Verdict { maybe, surely: maybe & surely };
     }
 }
 
-/// As [`super::choose_each`], eight at a time without a branch.
+/// As [`super::choose_each`], sixteen at a time without a branch.
 #[target_feature(enable = "avx512f,popcnt")]
-pub(super) fn choose(ids: &[u32], chosen: &[u32], into: &mut Vec<SubscriptionId>) {
-    const EIGHT: usize = 8;
-    let count: usize = chosen.iter().map(|bits| bits.count_ones() as usize).sum();
-    into.reserve(count + EIGHT);
-    let mut length = into.len();
-    for (ids, bits) in ids.as_chunks::<LANES>().0.iter().zip(chosen).filter(|(_, bits)| **bits != 0) {
-        for (part, ids) in ids.as_chunks::<EIGHT>().0.iter().enumerate() {
-            let bits = (bits >> (EIGHT * part)) as u8;
-            // SAFETY: eight ids are read. Eight, each a u64, are written from `length` on, which is at most `count`
-            // more than it was: there is room for so many and eight.
-            unsafe {
-                let ids = _mm512_cvtepu32_epi64(_mm256_loadu_si256(ids.as_ptr().cast()));
-                let ids = _mm512_maskz_compress_epi64(bits, ids);
-                _mm512_storeu_si512(into.as_mut_ptr().add(length).cast(), ids);
+pub(super) fn choose(choices: &[Choice<'_>], limit: u32, mut into: [&mut Vec<u32>; 2]) {
+    into.iter_mut().for_each(|into| into.reserve(choices.len() * LANES));
+    let rooms = into.each_mut().map(|into| into.spare_capacity_mut().as_mut_ptr());
+    let (limit, mut counts) = (_mm512_set1_epi32(limit as i32), [0; 2]);
+    for (numbers, bits) in choices {
+        for (sixteen, bits) in numbers.as_chunks::<16>().0.iter().zip([*bits as u16, (bits >> 16) as u16]) {
+            // SAFETY: sixteen numbers are read.
+            let numbers = unsafe { _mm512_loadu_si512(sixteen.as_ptr().cast()) };
+            let below = _mm512_mask_cmplt_epu32_mask(bits, numbers, limit);
+            for (list, bits) in [below, bits ^ below].into_iter().enumerate() {
+                let chosen = _mm512_maskz_compress_epi32(bits, numbers);
+                // SAFETY: sixteen are written behind at most as many as were read before these: there is room for all.
+                unsafe { _mm512_storeu_si512(rooms[list].add(counts[list]).cast(), chosen) };
+                counts[list] += bits.count_ones() as usize;
             }
-            length += bits.count_ones() as usize;
         }
     }
-    // SAFETY: all up to there was written, and there is room for it, as said above.
-    unsafe { into.set_len(length) };
+    // SAFETY: so many of each room were written.
+    into.into_iter().zip(counts).for_each(|(into, count)| unsafe { into.set_len(into.len() + count) });
 }
 
 /// As [`super::find_passing_each`], sixteen at a time without a branch.

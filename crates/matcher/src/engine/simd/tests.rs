@@ -77,15 +77,20 @@ fn all_variants_of_the_processor_agree() {
 
 #[test]
 fn all_variants_choose_alike() {
-    let ids: Vec<u32> = (0..4 * LANES as u32).map(|place| u32::MAX - place).collect();
+    let numbers: Vec<u32> = (0..4 * LANES as u32).map(|place| place.wrapping_mul(0x9E37_79B9)).collect();
     for chosen in [[0, 0, 0, 0], [1, 0x8000_0000, 0, u32::MAX], [0xF0F0_1234, 0x00FF_0000, 0x0101_0101, 7]] {
-        let plainly = ids.iter().enumerate().filter(|(place, _)| chosen[place / LANES] >> (place % LANES) & 1 == 1);
-        let expected: Vec<SubscriptionId> =
-            std::iter::once(SubscriptionId(5)).chain(plainly.map(|(_, id)| SubscriptionId(u64::from(*id)))).collect();
-        for choose in [choose, choose_without_avx512, choose_each] {
-            let mut into = vec![SubscriptionId(5)];
-            choose(&ids, &chosen, &mut into);
-            assert_eq!(into, expected);
+        let choices: Vec<Choice<'_>> = numbers.as_chunks().0.iter().zip(chosen).collect();
+        for limit in [0, 1 << 30, numbers[100], u32::MAX] {
+            let mut expected = [vec![5], vec![]];
+            for (_, &number) in numbers.iter().enumerate().filter(|(at, _)| chosen[at / LANES] >> (at % LANES) & 1 == 1)
+            {
+                expected[usize::from(number >= limit)].push(number);
+            }
+            for choose in [choose, choose_without_avx512, choose_each] {
+                let mut into = [vec![5], vec![]];
+                choose(&choices, limit, into.each_mut());
+                assert_eq!(into, expected);
+            }
         }
     }
 }
