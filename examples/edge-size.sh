@@ -4,7 +4,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 target=${CARGO_TARGET_DIR:-target}
-# Matching, keys and hashes by their shortest code, and short paths in the messages of panics.
+# Matching, sorting, keys and hashes by their shortest code, and short paths in the messages of panics.
 small=(-C force-unwind-tables=no --cfg 'curve25519_dalek_backend="serial"' --cfg 'chacha20_backend="soft"'
     --cfg enroute_small --cfg 'sha2_backend="soft"' --cfg 'sha2_backend_soft="compact"')
 for sources in "${CARGO_HOME:-$HOME/.cargo}"/registry/src/*; do small+=(--remap-path-prefix "$sources="); done

@@ -10,6 +10,7 @@ use crate::{ClientId, Command, Delivery, EventId, LinkId, Output, Refusal, Reply
 use enroute_covering::RootChange;
 use enroute_filter::{Event, Filter};
 use enroute_matcher::SubscriptionId;
+use enroute_tables::{Order, prefetch_all};
 use std::collections::{BTreeMap, BTreeSet, VecDeque, btree_map};
 use std::sync::Arc;
 
@@ -109,7 +110,7 @@ impl Clients {
             },
         );
         if leaves.len() > 1 {
-            leaves.sort_unstable();
+            leaves.order();
             leaves.dedup();
         }
         leaves
@@ -119,7 +120,7 @@ impl Clients {
     pub(crate) fn that_want(&self, event: &Event) -> (Vec<&Subscription>, BTreeSet<LinkId>) {
         let (mut subscriptions, leaves) = self.subscribers.that_want(event);
         subscriptions.retain(|it| self.clients.contains_key(&it.client));
-        subscriptions.sort_unstable_by_key(|it| (it.client, it.name.text()));
+        subscriptions.order_by_key(|it| (it.client, it.name.text()));
         (subscriptions, leaves)
     }
 
@@ -173,13 +174,16 @@ impl Broker {
 
     /// Asks the processor for what some subscriptions will need that a client places next. The outputs are the same without; they
     /// come sooner among very many subscriptions.
-    pub fn expect_subscriptions(&self, client: ClientId, coming: &[(&str, &Filter)]) {
+    pub fn expect_subscriptions(&mut self, client: ClientId, coming: &[(&str, &Filter)]) {
         let Some(client) = self.clients.clients.get(&client) else { return };
         coming.iter().for_each(|(name, _)| client.subscriptions.expect(name));
         let filters: Vec<&Filter> = coming.iter().map(|(_, filter)| *filter).collect();
-        self.clients.subscribers.expect(&filters);
         let conjunctions: Vec<_> = filters.iter().filter_map(|filter| filter.conjunctions().first()).collect();
-        self.interests.local().clients().expect(&conjunctions);
+        // Another thread has read them.
+        let constraints = conjunctions.iter().flat_map(|conjunction| conjunction.constraints().iter().take(8));
+        constraints.for_each(|constraint| prefetch_all(std::slice::from_ref(constraint.test())));
+        self.clients.subscribers.expect(&filters);
+        self.interests.expect(&conjunctions);
     }
 
     pub(crate) fn on_client_connected(&mut self, client: ClientId) {
@@ -378,5 +382,5 @@ impl Broker {
 
 /// The bytes of a filter that count.
 fn weight_of(filter: &Filter) -> usize {
-    filter.to_bytes().len().saturating_sub(SHORT)
+    if filter.bytes_at_most() <= SHORT { 0 } else { filter.to_bytes().len().saturating_sub(SHORT) }
 }

@@ -5,7 +5,7 @@ use crate::interest::Subscribed;
 use crate::{ClientId, LinkId, Time};
 use enroute_filter::{Conjunction, Event, Filter, RawText};
 use enroute_matcher::{Enindex, Owner, Scratch, SubscriptionId};
-use enroute_tables::{Pages, prefetch};
+use enroute_tables::{Order, Pages, prefetch};
 use smallvec::SmallVec;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Index;
@@ -68,7 +68,7 @@ impl Place {
         SubscriptionId(1 << 63 | u64::from(self.0))
     }
 
-    /// Even, and small: the matcher finds ids of 32 bits soonest.
+    /// Even, and small: the matcher finds ids of 30 bits soonest.
     fn in_matcher(self) -> SubscriptionId {
         SubscriptionId(2 * u64::from(self.0))
     }
@@ -140,7 +140,7 @@ impl Owners {
                 .zip(texts)
                 .for_each(|((_, head, _), text)| *head = RawText::from(text).head().swap_bytes());
         }
-        names.sort_unstable_by(|a, b| (a.0, a.1).cmp(&(b.0, b.1)).then_with(|| a.2.text().cmp(b.2.text())));
+        names.order_by(|a, b| (a.0, a.1).cmp(&(b.0, b.1)).then_with(|| a.2.text().cmp(b.2.text())));
         for names in names.chunk_by(|one, other| one.0 == other.0) {
             let all: Arc<[Arc<str>]> = match names {
                 [(_, _, only)] => only.alone(),

@@ -4,6 +4,7 @@ use enroute_filter::{
     Class, Comparison, Conjunction, Constraint, Event, Filter, Limits, Number, Test, Timestamp, Value, ValueRef,
     ValueSet,
 };
+use enroute_tables::Order;
 use proptest::prelude::*;
 use std::sync::Arc;
 
@@ -64,7 +65,7 @@ pub(crate) fn pattern_tests() -> Vec<Test> {
 
 fn distinct(mut tests: Vec<Test>) -> Vec<Test> {
     tests.retain(|test| !test.is_never());
-    tests.sort_unstable();
+    tests.order();
     tests.dedup();
     tests
 }

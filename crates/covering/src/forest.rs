@@ -38,6 +38,7 @@ use crate::nodes::{NodeId, Nodes};
 use crate::relation::covers_with;
 use crate::summary::{PredicateSummary, RootSummary};
 use enroute_filter::Conjunction;
+use enroute_tables::Order;
 use late::Late;
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, HashMap};
@@ -153,8 +154,8 @@ impl Forest {
     }
 
     /// Asks the processor for what inserting some conjunctions will need. It pays for some dozens that are inserted next, and changes
-    /// nothing.
-    pub fn expect(&self, conjunctions: &[&Conjunction]) {
+    /// no result.
+    pub fn expect(&mut self, conjunctions: &[&Conjunction]) {
         if self.len() >= CACHED {
             conjunctions.iter().for_each(|conjunction| self.nodes.expect(conjunction));
         }
@@ -196,7 +197,7 @@ impl Forest {
     /// The conjunctions that no other one covers, sorted. Goes through all conjunctions.
     pub fn roots(&self) -> impl ExactSizeIterator<Item = &Conjunction> {
         let mut roots: Vec<&Conjunction> = self.unsorted_roots().collect();
-        roots.sort_unstable();
+        roots.order();
         roots.into_iter()
     }
 
@@ -304,7 +305,7 @@ impl Forest {
             let owners = owners.len() + roots.iter().map(|(owners, _)| owners).sum::<usize>();
             return Some(vec![RootSummary { conjunction: conjunction.clone(), owners, example }]);
         }
-        roots.sort_unstable_by_key(|&(owners, root)| (Reverse(owners), root));
+        roots.order_by_key(|&(owners, root)| (Reverse(owners), root));
         let summary = |(owners, root): (usize, NodeId)| {
             let example = self.nodes.children(root).next().map(|child| self.nodes.conjunction(child).clone());
             RootSummary { conjunction: self.nodes.conjunction(root).clone(), owners, example }
@@ -328,7 +329,7 @@ impl Forest {
     /// `may_cover_roots` is whether it is worth looking.
     fn place(&mut self, id: NodeId, may_cover_roots: bool, moves: &mut Moves) -> Option<NodeId> {
         let (nodes, gone, effort) = (&self.nodes, &self.late.gone, moves.effort);
-        let mut reading = self.index.read(nodes.conjunction(id));
+        let mut reading = self.index.read_next(nodes.conjunction(id));
         let may_cover = |root| !gone.contains(&root) && is_above(nodes, root, id, effort);
         if let Some(root) = self.index.find_coverer(&reading, effort, may_cover) {
             self.nodes.hang(id, root);
@@ -361,7 +362,7 @@ impl Forest {
     fn place_orphans(&mut self, orphans: Vec<NodeId>, may_cover_roots: bool, moves: &mut Moves) {
         let width = |id: NodeId| (self.index.read(self.nodes.conjunction(id)).width(), id);
         let mut orphans: Vec<(Width, NodeId)> = orphans.into_iter().map(width).collect();
-        orphans.sort_unstable();
+        orphans.order();
         let mut trail: Vec<NodeId> = Vec::new();
         let mut last_width = None;
         for (width, id) in orphans {
@@ -389,8 +390,8 @@ impl Forest {
     /// What others are to know of the moves, and of a root that is about to go.
     fn tell(&mut self, mut moves: Moves, leaving: Option<NodeId>) -> RootChange {
         // What was raised and then lowered was no root before.
-        moves.raised.sort_unstable();
-        moves.lowered.sort_unstable();
+        moves.raised.order();
+        moves.lowered.order();
         moves.lowered.retain(|id| moves.raised.binary_search(id).is_err());
         moves.raised.retain(|&id| self.nodes.is_root(id));
         moves.lowered.extend(leaving);
@@ -409,8 +410,8 @@ impl Forest {
 }
 
 fn sorted(mut change: RootChange) -> RootChange {
-    change.added.sort_unstable();
-    change.removed.sort_unstable();
+    change.added.order();
+    change.removed.order();
     change
 }
 
@@ -447,7 +448,7 @@ impl RootDifference {
             return self.only;
         }
         let mut changes: Vec<_> = self.changes.into_iter().collect();
-        changes.sort_unstable_by_key(|(_, (_, place))| *place);
+        changes.order_by_key(|(_, (_, place))| *place);
         let (added, removed): (Vec<_>, Vec<_>) = changes.into_iter().partition(|(_, (is_added, _))| *is_added);
         let [added, removed] = [added, removed].map(|changes| changes.into_iter().map(|(root, _)| root).collect());
         RootChange { added, removed }

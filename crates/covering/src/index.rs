@@ -23,15 +23,15 @@ mod records;
 use crate::effort::Effort;
 use crate::nodes::{NodeId, Nodes, RootId};
 use crate::pieces::Pieces;
-use crate::predicate_forest::{Credit, Found, Key, PredicateForest, User, Users};
+use crate::predicate_forest::{Credit, Found, Key, NOWHERE, Place, PredicateForest, User, Users};
 use crate::span::{Outline, Span};
 use crate::summary::{PredicateShape, PredicateSummary};
 use enroute_filter::{Conjunction, Constraint, Test};
-use enroute_tables::{prefetch, prefetch_all};
+use enroute_tables::{Order, prefetch, prefetch_all};
 use records::{Record, Records};
 use smallvec::SmallVec;
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
 
 /// See the [module page](self).
@@ -45,6 +45,8 @@ pub(crate) struct RootIndex {
     records: Records,
     /// Roots that there is no room for; looked at one by one.
     unnumbered: BTreeSet<NodeId>,
+    /// What is [expected](RootIndex::expect) next, as it was read. Forgotten when an attribute gets or loses a number.
+    expected: VecDeque<(Conjunction, Reading)>,
 }
 
 /// What the roots say of one attribute.
@@ -61,9 +63,9 @@ impl Attribute {
     }
 
     /// Where the predicates are that a span may cover.
-    fn find_covered(&self, span: &Span) -> [Found; 2] {
+    fn find_covered(&self, span: &Span, [posted, others]: Near) -> [Found; 2] {
         let keys = |group| span.keys_of_covered(group);
-        [self.posted.find(keys), self.others.find(keys)]
+        [self.posted.find(keys, posted), self.others.find(keys, others)]
     }
 
     /// The users of these.
@@ -84,6 +86,9 @@ const FEW: usize = 4;
 /// One look-up rules out so many roots by their pieces at most.
 const MOST_RULED_OUT: usize = 8_192;
 
+/// So many conjunctions are expected at most.
+const MOST_EXPECTED: usize = 64;
+
 /// So many blocks of one look-up are asked for ahead.
 const BLOCKS_AHEAD: usize = 4;
 
@@ -94,9 +99,14 @@ pub(crate) struct Reading {
     spans: SmallVec<[Span; FEW]>,
     /// Likewise.
     glances: SmallVec<[Glance; FEW]>,
+    /// Of the first ones.
+    near: [Near; FEW],
     signature: u32,
     pieces: Option<Pieces>,
 }
+
+/// Where a predicate stood among the posted ones and among the others a short while ago. It decides about time only.
+type Near = [Place; 2];
 
 /// A predicate in few bytes.
 #[derive(Clone, Copy, Debug)]
@@ -152,7 +162,16 @@ impl RootIndex {
         };
         let glances: SmallVec<[Glance; FEW]> = constraints.iter().zip(&spans).map(glance).collect();
         let signature = signature(&glances);
-        Reading { spans, glances, signature, pieces: Pieces::of(conjunction) }
+        Reading { spans, glances, near: [[NOWHERE; 2]; FEW], signature, pieces: Pieces::of(conjunction) }
+    }
+
+    /// As [`RootIndex::read`], and sooner if it was expected.
+    pub(crate) fn read_next(&mut self, conjunction: &Conjunction) -> Reading {
+        let Some(place) = self.expected.iter().position(|(expected, _)| expected == conjunction) else {
+            return self.read(conjunction);
+        };
+        self.expected.drain(..place);
+        self.expected.pop_front().expect("it was just found").1
     }
 
     /// The first root found that `covers` confirms, asked about those that may cover what was read.
@@ -162,9 +181,9 @@ impl RootIndex {
         effort: &Effort,
         covers: impl Fn(NodeId) -> bool,
     ) -> Option<NodeId> {
-        let posted = reading.spans.iter().zip(&reading.glances).find_map(|(span, glance)| {
+        let posted = reading.spans.iter().zip(&reading.glances).enumerate().find_map(|(constraint, (span, glance))| {
             let posted = &self.attributes.get(glance.attribute as usize)?.posted;
-            let found = posted.find(|group| span.keys_of_covering(group));
+            let found = posted.find(|group| span.keys_of_covering(group), reading.near(constraint)[0]);
             let sift = |users: &Users| self.records.sift(users, |signature| signature & !reading.signature == 0);
             let records = posted.users(&found).flat_map(sift).map(|id| self.records.get(id));
             let records = records.filter(|record| may_cover(record.glances(), reading.glances.iter().copied()));
@@ -186,7 +205,7 @@ impl RootIndex {
             let Some(attribute) = self.attributes.get(glance.attribute as usize) else {
                 return Some(Narrowest { constraint, found: Default::default() });
             };
-            let found = attribute.find_covered(span);
+            let found = attribute.find_covered(span, reading.near(constraint));
             // Single values mostly share their blocks with many others.
             let strangers = if glance.outline.is_point() { OTHERS_BLOCK + 2 * POSTED_BLOCK } else { 0 };
             let users = count(attribute.users(&found), fewest.saturating_add(strangers)).saturating_sub(strangers);
@@ -218,20 +237,31 @@ impl RootIndex {
         by_pieces(records, effort, fits).chain(self.unnumbered.iter().copied()).filter(move |&root| is_covered(root))
     }
 
-    /// Asks the processor for what placing some conjunctions as roots will need. Each step is taken for all before the next one.
-    pub(crate) fn expect(&self, conjunctions: &[&Conjunction]) {
-        let (mut searched, mut joined): (Vec<(&Users, u32)>, Vec<&Users>) = (Vec::new(), Vec::new());
-        for conjunction in conjunctions.iter().filter(|it| it.constraints().len() <= 2 * FEW) {
-            let Reading { spans, glances, signature, .. } = self.read(conjunction);
-            for (span, glance) in spans.into_iter().zip(glances) {
+    /// Asks the processor for what placing some conjunctions as roots will need, and keeps what it finds out. Each step is taken for
+    /// all before the next one.
+    pub(crate) fn expect(&mut self, conjunctions: &[&Conjunction]) {
+        if self.names.is_empty() {
+            return;
+        }
+        self.expected.clear();
+        let room = FEW * conjunctions.len();
+        let (mut searched, mut joined) = (Vec::with_capacity(room), Vec::with_capacity(room));
+        for &conjunction in conjunctions.iter().filter(|it| it.constraints().len() <= 2 * FEW).take(MOST_EXPECTED) {
+            let mut reading = self.read(conjunction);
+            for (constraint, (span, glance)) in reading.spans.iter().zip(&reading.glances).enumerate() {
                 let Some(Attribute { posted, others }) = self.attributes.get(glance.attribute as usize) else {
                     continue;
                 };
-                let found = posted.find(|group| span.keys_of_covering(group));
+                let found = posted.find(|group| span.keys_of_covering(group), NOWHERE);
                 let blocks = posted.users(&found).take(BLOCKS_AHEAD).inspect(|users| prefetch(*users));
-                searched.extend(blocks.map(|users| (users, signature)));
-                joined.extend(others.neighbours(key(span)).inspect(|users| prefetch(*users)));
+                searched.extend(blocks.map(|users| (users, reading.signature)));
+                let (place, users) = others.neighbours(key(span)).unzip();
+                joined.extend(users.inspect(|users| prefetch(*users)));
+                if let Some(near) = reading.near.get_mut(constraint) {
+                    *near = [found.first(), place.unwrap_or(NOWHERE)];
+                }
             }
+            self.expected.push_back((conjunction.clone(), reading));
         }
         searched.iter().for_each(|(users, _)| prefetch_all(users));
         joined.iter().filter_map(|users| users.last()).for_each(prefetch);
@@ -246,13 +276,17 @@ impl RootIndex {
             self.unnumbered.insert(node);
             return UNNUMBERED;
         }
-        let constraints = nodes.conjunction(node).constraints();
+        let (constraints, mut is_renumbered) = (nodes.conjunction(node).constraints(), false);
         for (glance, constraint) in reading.glances.iter_mut().zip(constraints) {
             if glance.attribute == UNKNOWN {
                 glance.attribute = self.number(constraint.attribute());
+                is_renumbered = true;
             }
         }
-        reading.signature = signature(&reading.glances);
+        if is_renumbered {
+            self.expected.clear();
+            reading.signature = signature(&reading.glances);
+        }
         let id = self.records.add(node, posted.constraint, reading);
         let user = User { id, signature: reading.signature };
         for (constraint, (span, glance)) in reading.spans.iter().zip(&reading.glances).enumerate() {
@@ -260,9 +294,10 @@ impl RootIndex {
             let ranks_of = |users: &[User]| records.ranks(users, glance.attribute);
             let keys_of = |users: &[User]| records.keys(users, glance.attribute, nodes);
             let attribute = &mut self.attributes[glance.attribute as usize];
+            let (key, near) = (key(span), reading.near(constraint));
             match constraint == posted.constraint {
-                true => attribute.posted.insert(user, key(span.clone()), &mut self.credit, ranks_of, keys_of),
-                false => attribute.others.insert(user, key(span.clone()), &mut self.credit, ranks_of, keys_of),
+                true => attribute.posted.insert(user, (key, near[0]), &mut self.credit, ranks_of, keys_of),
+                false => attribute.others.insert(user, (key, near[1]), &mut self.credit, ranks_of, keys_of),
             }
         }
         RootId(id)
@@ -311,7 +346,7 @@ impl RootIndex {
         let posted = record.posted();
         let numbers: Vec<u32> = record.glances().map(|glance| glance.attribute).collect();
         for (index, (&number, constraint)) in numbers.iter().zip(conjunction.constraints()).enumerate() {
-            let key = key(Span::of(constraint.test()));
+            let key = key(&Span::of(constraint.test()));
             let attribute = &mut self.attributes[number as usize];
             match index == posted {
                 true => attribute.posted.remove(id, key),
@@ -320,6 +355,7 @@ impl RootIndex {
             if attribute.posted.is_empty() && attribute.others.is_empty() {
                 self.names.remove(&**constraint.attribute());
                 self.unused.push(number);
+                self.expected.clear();
             }
         }
         self.records.remove(id);
@@ -373,7 +409,7 @@ pub(crate) fn predicates(forests: &[(&RootIndex, &Nodes)]) -> Vec<PredicateSumma
         attributes.select_nth_unstable(MOST_SUMMARIES);
         attributes.truncate(MOST_SUMMARIES);
     }
-    attributes.sort_unstable();
+    attributes.order();
     let mut left = MOST_SORTED;
     let summary = |(Reverse(users), name): (Reverse<usize>, &Arc<str>)| {
         let tests = forests.iter().flat_map(|(index, nodes)| index.tests(name, nodes));
@@ -384,6 +420,10 @@ pub(crate) fn predicates(forests: &[(&RootIndex, &Nodes)]) -> Vec<PredicateSumma
 }
 
 impl Reading {
+    fn near(&self, constraint: usize) -> Near {
+        self.near.get(constraint).copied().unwrap_or([NOWHERE; 2])
+    }
+
     /// See [`Width`]; to be compared with that of others read from the index as it is now.
     pub(crate) fn width(&self) -> Width {
         let ends = self.glances.iter().map(|glance| {
@@ -418,6 +458,6 @@ fn signature(glances: &[Glance]) -> u32 {
     glances.iter().fold(0, |all, glance| all | bits(glance))
 }
 
-fn key(span: Span) -> Key {
+fn key(span: &Span) -> Key {
     (span.group, span.key())
 }

@@ -8,6 +8,7 @@ use crate::forest::{Forest, RootChange, RootDifference};
 use crate::index::predicates;
 use crate::summary::PredicateSummary;
 use enroute_filter::Conjunction;
+use enroute_tables::Order;
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
 
@@ -75,7 +76,7 @@ impl Side {
 
     fn shown(&self) -> impl Iterator<Item = &Conjunction> {
         let mut late: Vec<_> = self.late.iter().collect();
-        late.sort_unstable_by_key(|(_, number)| **number);
+        late.order_by_key(|(_, number)| **number);
         let late = late.into_iter().map(|(root, _)| &**root);
         self.forest.unsorted_roots().chain(late).filter(|root| !self.hidden.contains_key(*root))
     }

@@ -18,7 +18,9 @@
 mod blocks;
 
 use crate::span::{Code, Group, Keys};
-use blocks::{Blocks, Place};
+use blocks::{Blocks, is_next_of_its_key, rank};
+pub(crate) use blocks::{NOWHERE, Place};
+use enroute_tables::Order;
 use smallvec::SmallVec;
 use std::ops::RangeInclusive;
 
@@ -89,12 +91,12 @@ impl<const MAX_BLOCK: usize> PredicateForest<MAX_BLOCK> {
         self.blocks.all().flatten()
     }
 
-    /// Adds a user of a predicate. `keys_of` says the keys of any users, and `ranks_of`, which is faster, numbers that order users
+    /// Adds a user of a predicate, soonest if its block is `near`. `keys_of` says the keys of any users, and `ranks_of`, which is faster, numbers that order users
     /// as their keys do but for ties.
     pub(crate) fn insert(
         &mut self,
         user: User,
-        key: Key,
+        (key, near): (Key, Place),
         credit: &mut Credit,
         ranks_of: impl Fn(&[User]) -> Vec<u64>,
         keys_of: impl Fn(&[User]) -> Vec<Key>,
@@ -105,10 +107,17 @@ impl<const MAX_BLOCK: usize> PredicateForest<MAX_BLOCK> {
             Err(index) => self.groups.insert(index, (key.0, 1)),
         }
         let full_key = (key, user.id);
-        let place = self.blocks.last_up_to(&full_key).unwrap_or_else(|| {
-            self.blocks.begin_with(full_key);
+        let place = self.blocks.last_up_to(&full_key, near).unwrap_or_else(|| {
+            self.blocks.begin_with(full_key.clone());
             Place::default()
         });
+        let (rank, is_full) = (rank(&full_key), self.blocks.users(place).len() >= MAX_BLOCK);
+        let most = self.blocks.most_mut(place);
+        // Users of one predicate mostly come in their order. Behind a full block such a one begins the next, and no keys are needed.
+        if is_full && is_next_of_its_key(rank, *most) {
+            return self.blocks.insert_behind(place, full_key, vec![user], rank);
+        }
+        *most = rank.max(*most);
         let users = self.blocks.users_mut(place);
         reserve_little(users);
         users.push(user);
@@ -125,7 +134,7 @@ impl<const MAX_BLOCK: usize> PredicateForest<MAX_BLOCK> {
                 self.groups.remove(index);
             }
         }
-        let place = self.blocks.last_up_to(&(key, id)).expect("users are in the block of their key");
+        let place = self.blocks.last_up_to(&(key, id), NOWHERE).expect("users are in the block of their key");
         let users = self.blocks.users_mut(place);
         let at = users.iter().position(|user| user.id == id).expect("users are in the block of their key");
         users.swap_remove(at);
@@ -140,13 +149,13 @@ impl<const MAX_BLOCK: usize> PredicateForest<MAX_BLOCK> {
     fn cut(&mut self, place: Place, ranks_of: impl Fn(&[User]) -> Vec<u64>, keys_of: impl Fn(&[User]) -> Vec<Key>) {
         let users = self.blocks.users(place);
         let mut users: Vec<(u64, User)> = ranks_of(users).into_iter().zip(users.iter().copied()).collect();
-        users.sort_unstable_by_key(|(rank, _)| *rank);
+        users.order_by_key(|(rank, _)| *rank);
         let middle = users.len() / 2;
-        let rank = users[middle].0;
+        let median = users[middle].0;
         // Where to cut between those of one rank, their keys decide.
-        let begin = users.partition_point(|(lesser, _)| *lesser < rank);
+        let begin = users.partition_point(|(lesser, _)| *lesser < median);
         let tied = &mut users[begin..];
-        let end = tied.partition_point(|(same, _)| *same == rank);
+        let end = tied.partition_point(|(same, _)| *same == median);
         let alike: Vec<User> = tied[..end].iter().map(|(_, user)| *user).collect();
         let mut exact: Vec<((Key, u32), User)> =
             keys_of(&alike).into_iter().zip(alike).map(|(key, user)| ((key, user.id), user)).collect();
@@ -157,7 +166,8 @@ impl<const MAX_BLOCK: usize> PredicateForest<MAX_BLOCK> {
         let first = exact.swap_remove(middle - begin).0;
         let half = |users: &[(u64, User)]| users.iter().map(|(_, user)| *user).collect();
         *self.blocks.users_mut(place) = half(&users[..middle]);
-        self.blocks.insert_behind(place, first, half(&users[middle..]));
+        let most = std::mem::replace(self.blocks.most_mut(place), rank(&first));
+        self.blocks.insert_behind(place, first, half(&users[middle..]), most);
     }
 
     /// Joins a block with a neighbour if both are small, and lets go of memory it does not need.
@@ -166,6 +176,7 @@ impl<const MAX_BLOCK: usize> PredicateForest<MAX_BLOCK> {
         let pairs = [blocks.behind(place).map(|right| (place, right)), blocks.before(place).map(|left| (left, place))];
         let are_small = |&(left, right): &_| blocks.users(left).len() + blocks.users(right).len() <= Self::MIN_BLOCK;
         if let Some((left, right)) = pairs.into_iter().flatten().find(are_small) {
+            *self.blocks.most_mut(left) = *self.blocks.most_mut(right);
             let users = self.blocks.remove(right);
             self.blocks.users_mut(left).extend(users);
             place = left;
@@ -176,15 +187,13 @@ impl<const MAX_BLOCK: usize> PredicateForest<MAX_BLOCK> {
         }
     }
 
-    /// The blocks with what `keys` names, group by group, ascending and apart.
-    pub(crate) fn find(&self, keys: impl Fn(Group) -> Option<Keys>) -> Found {
+    /// The blocks with what `keys` names, group by group, ascending and apart. The first one is found soonest if it is `near`.
+    pub(crate) fn find(&self, keys: impl Fn(Group) -> Option<Keys>, near: Place) -> Found {
         let mut found = Found::default();
         for &(group, _) in &self.groups {
             let Some((first, last)) = keys(group) else { continue };
-            let begin = self.blocks.last_up_to(&((group, first), 0)).unwrap_or_default();
-            let last = ((group, last), u32::MAX);
-            // Mostly it lies in the same block.
-            let end = if self.blocks.is_last_up_to(begin, &last) { Some(begin) } else { self.blocks.last_up_to(&last) };
+            let begin = self.blocks.last_up_to(&((group, first), 0), near).unwrap_or_default();
+            let end = self.blocks.last_up_to(&((group, last), u32::MAX), begin);
             let Some(end) = end.filter(|end| begin <= *end) else { continue };
             match found.runs.last_mut() {
                 Some(run) if begin <= *run.end() => *run = *run.start()..=end.max(*run.end()),
@@ -199,9 +208,9 @@ impl<const MAX_BLOCK: usize> PredicateForest<MAX_BLOCK> {
         found.runs.iter().flat_map(|run| self.blocks.run(run))
     }
 
-    /// Those to which a user with this key would probably be added. Nothing of their block is read for this.
-    pub(crate) fn neighbours(&self, key: Key) -> Option<&Users> {
-        self.blocks.last_up_to(&(key, u32::MAX)).map(|place| self.blocks.users(place))
+    /// The block to which a user with this key would probably be added. Nothing of it is read for this.
+    pub(crate) fn neighbours(&self, key: Key) -> Option<(Place, &Users)> {
+        self.blocks.last_up_to(&(key, u32::MAX), NOWHERE).map(|place| (place, self.blocks.users(place)))
     }
 }
 
@@ -216,6 +225,13 @@ fn reserve_little(users: &mut Vec<User>) {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Found {
     runs: SmallVec<[RangeInclusive<Place>; 2]>,
+}
+
+impl Found {
+    /// The first of them.
+    pub(crate) fn first(&self) -> Place {
+        self.runs.first().map_or(NOWHERE, |run| *run.start())
+    }
 }
 
 #[cfg(test)]
@@ -240,7 +256,7 @@ mod tests {
         for &id in &shuffled {
             forest.insert(
                 User { id, signature: 0 },
-                key_of(id),
+                (key_of(id), (id % 5, id % 3)),
                 &mut Credit::default(),
                 of_all(rank_of),
                 of_all(key_of),
@@ -275,13 +291,36 @@ mod tests {
             };
             let before = blocks(&forests);
             for forest in &mut forests {
-                forest.insert(User { id, signature: 0 }, key_of(id), &mut credit, of_all(|_| 0), of_all(key_of));
+                forest.insert(
+                    User { id, signature: 0 },
+                    (key_of(id), NOWHERE),
+                    &mut credit,
+                    of_all(|_| 0),
+                    of_all(key_of),
+                );
             }
             blocks(&forests) - before
         };
-        let cut: Vec<usize> = (0..24).map(&mut add).collect();
+        let cut: Vec<usize> = (0..24).rev().map(&mut add).collect();
         assert!(cut[7] == 0 && cut[8] > 0 && cut[8] < FORESTS, "{cut:?}");
         assert!(forests.iter().flat_map(|forest| forest.blocks.all()).all(|users| users.len() <= 11), "{cut:?}");
+    }
+
+    #[test]
+    fn users_of_one_predicate_fill_their_blocks_and_others_get_no_block_each() {
+        let lengths = |value_of: fn(u32) -> i64| {
+            let test = |id| Test::compare(enroute_filter::Comparison::Eq, value_of(id));
+            let key_of = |id| (Span::of(&test(id)).group, Span::of(&test(id)).key());
+            let (mut forest, mut credit) = (PredicateForest::<8>::default(), Credit::default());
+            for id in 0..80 {
+                let user = User { id, signature: 0 };
+                forest.insert(user, (key_of(id), NOWHERE), &mut credit, of_all(|_| 0), of_all(key_of));
+            }
+            forest.blocks.all().map(Vec::len).collect::<Vec<_>>()
+        };
+        assert_eq!(lengths(|_| 7), [8; 10]);
+        let falling_behind_a_full_block = lengths(|id| if id < 8 { 0 } else { 1_000 - i64::from(id) });
+        assert!(falling_behind_a_full_block.iter().all(|length| *length >= 4), "{falling_behind_a_full_block:?}");
     }
 
     fn of_all<T>(of_one: impl Fn(u32) -> T) -> impl Fn(&[User]) -> Vec<T> {
@@ -294,7 +333,10 @@ mod tests {
         keys: &dyn Fn(Group) -> Option<Keys>,
         key_of: &dyn Fn(u32) -> Key,
     ) {
-        let found = forest.find(keys);
+        let found = forest.find(keys, NOWHERE);
+        for near in [found.first(), (0, 0), (1, 1), (2, 9)] {
+            assert_eq!(forest.find(keys, near).runs, found.runs);
+        }
         let mut users: Vec<u32> = forest.users(&found).flatten().map(|user| user.id).collect();
         users.sort_unstable();
         assert!(users.is_sorted_by(|a, b| a < b), "nobody is found twice");

@@ -6,23 +6,19 @@
 //! What the index relies on: a test that covers another one has a span that contains the other's, and each is among what
 //! the other's [`Span::keys_of_covering`] and [`Span::keys_of_covered`] name.
 
-use crate::pieces::pieces;
+mod outline;
+
 use enroute_filter::{Class, Number, NumberSet, Pattern, StringSet, Test, TimeSet, Timestamp, ValueSet};
 use std::cmp::{Ordering, Reverse};
-use std::hash::BuildHasher;
+
+pub(crate) use outline::Outline;
 
 /// How many bytes of a string count: enough for what topics and paths have in common, few enough to bound the work.
 const MAX_STRING: usize = 64;
 
-/// Where in an outline's ends the line is.
-const LINE_SHIFT: u32 = 29;
-
 const POINT: u8 = 0;
 const LEFT: u8 = 1;
 const PATTERN: u8 = 4;
-const STRING_LINE: u32 = Line::String as u32;
-/// Digits that are alike in a cell, of either size: of numbers, what is between two powers of two is 16 large cells or 256 small ones.
-const CELL_DIGITS: [u8; 2] = [4, 5];
 /// Behind all of [`Kind::Inner`].
 const HOLE: u8 = PATTERN + 1 + 16 + 2 * (MAX_STRING as u8 - 8) + 1;
 
@@ -87,17 +83,6 @@ pub(crate) struct Span {
 
 /// Of a group, all spans from the first key to the second, both included.
 pub(crate) type Keys = (Code, Code);
-
-/// A span in few bytes, to be compared at a glance.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Outline {
-    /// Of the kind, its [`Kind::number`].
-    pub(crate) kind: u8,
-    /// The line, and the first bits of the low code. Of a pattern, half of its pieces.
-    pub(crate) low: u32,
-    /// Likewise of the high code; of a single value, a hash of it; of a pattern, the other half.
-    pub(crate) high: u32,
-}
 
 impl Ord for Code {
     fn cmp(&self, other: &Code) -> Ordering {
@@ -331,10 +316,10 @@ impl Span {
     }
 
     /// What orders it within its group: the end that is not the line's own, of two the low one.
-    pub(crate) fn key(self) -> Code {
+    pub(crate) fn key(&self) -> Code {
         match self.group.kind {
-            Kind::Left => self.high,
-            Kind::Point | Kind::Right | Kind::All | Kind::Pattern | Kind::Inner(_) | Kind::Hole(_) => self.low,
+            Kind::Left => self.high.clone(),
+            Kind::Point | Kind::Right | Kind::All | Kind::Pattern | Kind::Inner(_) | Kind::Hole(_) => self.low.clone(),
         }
     }
 
@@ -417,32 +402,6 @@ impl Span {
         let ((low, high), (other_low, other_high)) = (self.ends(), other.ends());
         line(self).cmp(&line(other)).then_with(|| low.cmp(&other_low)).then_with(|| other_high.cmp(&high))
     }
-
-    /// The span of this test in few bytes.
-    pub(crate) fn outline(&self, test: &Test) -> Outline {
-        let kind = self.group.kind.number();
-        if self.is_mixed() {
-            return Outline { kind, low: 0, high: u32::MAX };
-        }
-        let short = |code: &Code| (self.group.line as u32) << LINE_SHIFT | (code.head >> 35) as u32;
-        let hasher = foldhash::fast::FixedState::default();
-        let (low, high) = match self.group.kind {
-            Kind::Point if self.low.is_long() => (short(&self.low), hasher.hash_one(test) as u32),
-            Kind::Point => (short(&self.low), hasher.hash_one(self.low.head) as u32),
-            Kind::Pattern => {
-                let pattern = if let Test::In(set) = test { only_pattern(set.strings()) } else { None };
-                let pieces = pattern.map_or(0, |pattern| pieces(pattern.symbols()));
-                let pieces = pieces as u64 | (pieces >> 64) as u64;
-                (pieces as u32, (pieces >> 32) as u32)
-            }
-            Kind::Left | Kind::Right | Kind::All | Kind::Inner(_) => (short(&self.low), short(&self.high)),
-            Kind::Hole(_) => {
-                let (low, high) = self.ends();
-                (short(&low), short(&high))
-            }
-        };
-        Outline { kind, low, high }
-    }
 }
 
 /// Where the first of some ascending intervals starts, and what is behind the last.
@@ -459,53 +418,6 @@ fn only_pattern(set: &StringSet) -> Option<&Pattern> {
     let is_alone = set.intervals().len() == 0 && term.within().eq([("", None)]) && term.none_of().is_empty();
     let [pattern] = term.all_of() else { return None };
     is_alone.then_some(pattern)
-}
-
-impl Outline {
-    pub(crate) fn is_point(self) -> bool {
-        self.kind == POINT
-    }
-
-    /// The least and the greatest place, both of the low one's form.
-    pub(crate) fn ends(self) -> (u32, u32) {
-        match self.kind {
-            POINT => (self.low, self.low),
-            PATTERN => (STRING_LINE << LINE_SHIFT, ((STRING_LINE + 1) << LINE_SHIFT) - 1),
-            _ => (self.low, self.high),
-        }
-    }
-
-    /// The cells of its line, a large and a small one, in which the span is as a whole, if it is in one. Whatever a span contains is in
-    /// the same.
-    pub(crate) fn cells(self) -> impl Iterator<Item = u32> {
-        let common = match self.kind {
-            POINT => u8::MAX,
-            kind if kind > PATTERN && kind < HOLE => kind - PATTERN - 1,
-            _ => 0,
-        };
-        let begins = self.low << (u32::BITS - LINE_SHIFT);
-        let cell = move |digits: u8| begins >> (u32::BITS - 4 * u32::from(digits)) | u32::from(digits) << 24;
-        CELL_DIGITS.into_iter().filter(move |&digits| common >= digits).map(cell)
-    }
-
-    /// Whether the span may contain the other one.
-    pub(crate) fn may_contain(self, other: Outline) -> bool {
-        match (self.kind, other.kind) {
-            (POINT, _) => self == other,
-            (PATTERN, PATTERN) => self.low & !other.low == 0 && self.high & !other.high == 0,
-            _ => {
-                let ((low, high), (first, last)) = (self.ends(), other.ends());
-                low <= first && last <= high
-            }
-        }
-    }
-
-    /// Orders outlines as the groups and keys of their spans are, though different ones may share a rank.
-    pub(crate) fn rank(self) -> u64 {
-        let (low, high) = self.ends();
-        let end = if self.kind == LEFT { high } else { low };
-        u64::from(high >> LINE_SHIFT) << 40 | u64::from(self.kind) << 32 | u64::from(end)
-    }
 }
 
 fn everywhere() -> Keys {

@@ -3,6 +3,7 @@
 use crate::pattern::size;
 use crate::span::{Code, Span};
 use enroute_filter::{Conjunction, Test};
+use enroute_tables::Order;
 use std::cmp::Ordering;
 use std::sync::Arc;
 
@@ -62,7 +63,7 @@ impl PredicateShape {
     }
 
     fn of(mut tests: Vec<&Test>) -> PredicateShape {
-        tests.sort_unstable();
+        tests.order();
         tests.dedup();
         PredicateShape { predicates: tests.len(), depth: depth(&tests) }
     }
@@ -71,7 +72,7 @@ impl PredicateShape {
 /// The length of the longest chain of different spans, each of which contains the next one.
 fn depth(tests: &[&Test]) -> usize {
     let mut spans: Vec<Span> = tests.iter().map(|test| Span::of(test)).collect();
-    spans.sort_unstable_by(Span::wider_first);
+    spans.order_by(Span::wider_first);
     spans.dedup_by(|next, last| next.wider_first(last) == Ordering::Equal);
     // In this order a span contains exactly those behind it, on its line, that end no later. So the chains are the sequences
     // of ends that never grow. By its length less one: the end, as late as can be, of a chain.

@@ -75,6 +75,30 @@ impl Filter {
         writer.0
     }
 
+    /// No fewer than the bytes that [`Filter::to_bytes`] gives, and found much sooner. With patterns or formulas it is `usize::MAX`.
+    pub fn bytes_at_most(&self) -> usize {
+        /// Counts and lengths take no more bytes, nor does a number.
+        const VARINT: usize = 10;
+        let of_set = |set: &ValueSet| {
+            let strings =
+                set.strings().intervals.iter().map(|it| it.start.len() + it.end.as_deref().map_or(0, str::len));
+            let intervals = set.numbers().intervals().len() + set.times().intervals().len() + strings.len();
+            intervals * (1 + 3 * VARINT) + strings.sum::<usize>()
+        };
+        let mut bytes = 1 + VARINT;
+        for conjunction in self.conjunctions() {
+            if conjunction.has_patterns() || !conjunction.formulas().is_empty() {
+                return usize::MAX;
+            }
+            bytes += VARINT;
+            for constraint in conjunction.constraints() {
+                let values = if let Test::In(set) = constraint.test() { of_set(set) } else { 0 };
+                bytes += VARINT + constraint.attribute().len() + 1 + values;
+            }
+        }
+        bytes
+    }
+
     /// Reads and checks what [`Filter::to_bytes`] wrote.
     ///
     /// # Errors

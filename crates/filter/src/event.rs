@@ -32,6 +32,7 @@
 
 use crate::{Limit, LimitExceeded, Limits, Timestamp, Value, ValueRef};
 use bytes::Bytes;
+use enroute_tables::Order;
 use std::cmp::Ordering;
 use std::fmt;
 
@@ -206,7 +207,7 @@ impl Event {
     ) -> Result<Event, EventError> {
         limits.check(Limit::Attributes, attributes.len())?;
         limits.check(Limit::Payload, payload.len())?;
-        attributes.sort_unstable_by_key(|&(name, _)| name);
+        attributes.order_by_key(|&(name, _)| name);
         let mut text = 0;
         for (name, value) in attributes.iter() {
             limits.check(Limit::AttributeName, name.len())?;

@@ -3,6 +3,7 @@
 use crate::conjunction::{Pair, pairs};
 use crate::few::Few;
 use crate::{Conjunction, Event, Limit, LimitExceeded, Limits, Test, ValueSet};
+use enroute_tables::Order;
 use std::sync::Arc;
 
 /// A disjunction of conjunctions in canonical form. None at all is FALSE; one empty conjunction is TRUE.
@@ -170,11 +171,11 @@ impl<'a> Union<'a> {
     /// Absorbs and merges until nothing changes, in an order that depends on the conjunctions alone.
     fn normalise(&mut self) -> Result<(), LimitExceeded> {
         let mut conjunctions = std::mem::take(&mut self.conjunctions);
-        conjunctions.sort_unstable();
+        conjunctions.order();
         for conjunction in conjunctions {
             insert(&mut self.conjunctions, conjunction);
         }
-        self.conjunctions.sort_unstable();
+        self.conjunctions.order();
         let patterns = self.conjunctions.iter().map(Conjunction::pattern_count).sum();
         self.weight = self.conjunctions.len() + patterns;
         self.cost = self.conjunctions.iter().map(Conjunction::cost).sum();

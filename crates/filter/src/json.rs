@@ -9,6 +9,7 @@ mod mend;
 pub use events::{JsonEvent, JsonEvents, JsonWarning};
 
 use crate::{Event, EventError, Limit, LimitExceeded, Limits, Timestamp, TimestampError, ValueRef};
+use enroute_tables::Order;
 use mend::Mended;
 use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, Visitor};
 use serde::ser::{Serialize, SerializeMap, Serializer};
@@ -141,7 +142,7 @@ impl JsonReader {
         let mut attributes: Vec<_> = leaves.iter().map(|(name, leaf)| (name.as_ref(), leaf.as_value())).collect();
         let event = Event::encode(&mut attributes, &[], &self.limits)?;
         // What gives no attribute may not share its name with anything either.
-        valueless.sort_unstable();
+        valueless.order();
         let twice = valueless.windows(2).find(|pair| pair[0] == pair[1]).map(|pair| &pair[0]);
         match twice.or_else(|| valueless.iter().find(|name| event.get(name).is_some())) {
             Some(name) => Err(JsonError::Duplicate(name.to_string())),

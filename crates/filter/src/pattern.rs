@@ -2,6 +2,7 @@
 
 mod search;
 
+use enroute_tables::Order;
 use std::borrow::Cow;
 use std::cmp::Ordering;
 use std::fmt;
@@ -167,7 +168,7 @@ impl Pattern {
     /// Brings symbols into canonical form.
     pub(crate) fn from_symbols(mut symbols: Vec<Symbol>) -> Like {
         for run in symbols.chunk_by_mut(|a, b| !matches!(a, Symbol::Char(_)) && !matches!(b, Symbol::Char(_))) {
-            run.sort_unstable();
+            run.order();
         }
         symbols.dedup_by(|a, b| *a == Symbol::Many && *b == Symbol::Many);
 

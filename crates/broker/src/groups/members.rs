@@ -13,6 +13,7 @@ use crate::{
 };
 use enroute_filter::{Event, Filter};
 use enroute_matcher::SubscriptionId;
+use enroute_tables::Order;
 use smallvec::smallvec;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -303,7 +304,7 @@ impl Broker {
             Taker::Leaf(link) => self.leaves.that_asks(*link).is_some(),
         };
         let mut takers: Vec<Taker> = takers.filter(is_there).collect();
-        takers.sort_unstable();
+        takers.order();
         takers.dedup();
         group.entitled(&share.event, takers)
     }

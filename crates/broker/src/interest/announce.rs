@@ -13,6 +13,7 @@ use crate::told::{EACH, Told};
 use crate::{AnnouncedFilter, BrokerId, Interest, InterestPart, Payload, Version};
 use enroute_covering::RootChange;
 use enroute_filter::Conjunction;
+use enroute_tables::Order;
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
@@ -94,7 +95,7 @@ impl Interests {
     pub(crate) fn announced(&self) -> Vec<AnnouncedFilter> {
         let mut announced: Vec<_> = self.local.announced().map(AnnouncedFilter::of).collect();
         announced.extend(self.announcements.marked.keys().cloned());
-        announced.sort_unstable();
+        announced.order();
         announced
     }
 }
@@ -122,7 +123,7 @@ fn at_once<'a>(wanted: impl Iterator<Item = &'a Conjunction>) -> Option<Vec<Anno
         room = room.checked_sub(filter.0.len() + EACH)?;
         all.push(filter);
     }
-    all.sort_unstable();
+    all.order();
     Some(all)
 }
 

@@ -96,6 +96,10 @@ impl LocalInterest {
         self.forests.forest_mut(CLIENTS).change(added, removed)
     }
 
+    pub(super) fn expect(&mut self, conjunctions: &[&Conjunction]) {
+        self.forests.forest_mut(CLIENTS).expect(conjunctions);
+    }
+
     /// Whether all changes are complete.
     pub(crate) fn is_settled(&self) -> bool {
         self.forests.is_settled()

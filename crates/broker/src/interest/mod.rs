@@ -114,6 +114,11 @@ impl Interests {
         self.local.change(added, removed)
     }
 
+    /// Clients will want these next: see [`enroute_covering::Forest::expect`].
+    pub(crate) fn expect(&mut self, conjunctions: &[&Conjunction]) {
+        self.local.expect(conjunctions);
+    }
+
     /// A leaf wants some of this, and does not want the rest any more.
     pub(crate) fn change_of_leaf(
         &mut self,

@@ -118,8 +118,13 @@ impl Broker {
             Asker::Leaf { .. } => self.config.subscribe_wait * 3 / 4,
         };
         let deadline = self.now + wait;
-        let until = Until::Held { filter, version: self.interests.announcements.version, missing: BTreeSet::new() };
-        let number = self.interests.waits.insert(Wait { asker, deadline, until });
+        let version = self.interests.announcements.version;
+        let is_held = !self.mesh.is_starting() && self.lacking(&filter, version).next().is_none();
+        let wait = Wait { asker, deadline, until: Until::Held { filter, version, missing: BTreeSet::new() } };
+        if is_held {
+            return self.answer_as_it_is(wait);
+        }
+        let number = self.interests.waits.insert(wait);
         self.check_wait(number);
         self.time_answers();
     }
@@ -176,7 +181,7 @@ impl Broker {
         let deadline = wait.deadline;
         let over = match &wait.until {
             Until::Held { filter, version, .. } => {
-                let missing = self.missing(filter, *version);
+                let missing: BTreeSet<BrokerId> = self.lacking(filter, *version).collect();
                 let is_there = |broker: &&BrokerId| self.mesh.topology().unreachable_since(**broker).is_none();
                 for &broker in missing.iter().filter(is_there) {
                     self.interests.waits.patience.wait_for(broker, self.now, deadline);
@@ -197,10 +202,10 @@ impl Broker {
     /// The brokers that might publish what the filter matches and do not hold the interest of this version yet: core
     /// brokers, leaves that rely on what they hold, and for a leaf broker the uplink, which speaks for all beyond. A
     /// leaf broker without an uplink is missing itself.
-    fn missing(&self, filter: &Filter, version: u64) -> BTreeSet<BrokerId> {
+    fn lacking(&self, filter: &Filter, version: u64) -> impl Iterator<Item = BrokerId> {
         let above = self.uplink.as_ref().map(|uplink| uplink.parent().unwrap_or(self.identity.id));
         let all = self.concerned(filter).chain(self.leaves.concerned(filter)).chain(above);
-        all.filter(|&broker| !self.holds(broker, version)).collect()
+        all.filter(move |&broker| !self.holds(broker, version))
     }
 
     /// Whether a wait is over that misses these: none of them is waited for any more.
@@ -289,7 +294,12 @@ impl Broker {
 
     /// Ends a wait with the answer that is true now.
     fn answer(&mut self, number: u64) {
-        let Some(wait) = self.interests.waits.remove(number) else { return };
+        if let Some(wait) = self.interests.waits.remove(number) {
+            self.answer_as_it_is(wait);
+        }
+    }
+
+    fn answer_as_it_is(&mut self, wait: Wait) {
         let here = match &wait.until {
             Until::Held { filter, .. } => self.concerned(filter).count(),
             Until::Complete { .. } => self.mesh.topology().reachable().count(),

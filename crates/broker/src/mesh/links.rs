@@ -10,6 +10,7 @@ use super::cost::{Cost, DAMPING, Effect};
 use super::lives::not_begun;
 use crate::broker::Broker;
 use crate::{BrokerId, CloseReason, Held, LinkEnd, LinkId, LinkStatus, Message, Neighbour, Output, Version};
+use enroute_tables::Order;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -134,7 +135,7 @@ impl Links {
 
 /// Equal at both ends, and another one in each pair of lives.
 fn link_nonce(mut lives: [(BrokerId, u64, u64); 2]) -> u64 {
-    lives.sort_unstable();
+    lives.order();
     let mut bytes = Vec::with_capacity(48);
     for (broker, incarnation, start_nonce) in lives {
         for number in [broker.0, incarnation, start_nonce] {

@@ -6,6 +6,7 @@ use crate::interest::{MAX_BYTES, MAX_FILTERS};
 use crate::{AnnouncedFilter, BrokerId, Held, LinkState, Scope, ScopeRecord, Time, Version};
 use enroute_covering::overlaps;
 use enroute_filter::{Conjunction, Filter};
+use enroute_tables::Order;
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -364,7 +365,7 @@ impl Topology {
         let named = judged.iter().filter_map(|&number| Some((self.link_states.numbers.id(number)?, number)));
         let mut named: Vec<(BrokerId, u32)> = named.collect();
         // What follows is done in an order that does not depend on who was heard of first.
-        named.sort_unstable();
+        named.order();
         for (broker, number) in named {
             let present = self.routes.get(number);
             match (before.get(&number), present) {

@@ -84,11 +84,14 @@ type Step = (u64, usize, bool);
 fn run(pool: &[Conjunction], steps: &[Step]) {
     let (mut forest, mut model) = (Forest::new(), Model::default());
     let finally = model_removals(pool);
-    for &(owner, index, is_insert) in steps.iter().chain(&finally) {
+    for (number, &(owner, index, is_insert)) in steps.iter().chain(&finally).enumerate() {
         let (conjunction, before) = (&pool[index], roots(&forest));
+        // Much changes between what is expected and its turn.
+        if number % 8 == 0 {
+            forest.expect(&steps.iter().skip(number).take(6).map(|step| &pool[step.1]).collect::<Vec<_>>());
+        }
         let change_told = if is_insert {
             model.insert(owner, conjunction);
-            forest.expect(&[conjunction]);
             forest.insert(owner, conjunction)
         } else {
             model.remove(owner, conjunction);
@@ -478,4 +481,19 @@ fn the_largest_roots_stand_for_all_below_them() {
     (0..=LOOKED_THROUGH as i64)
         .for_each(|value| drop(forest.insert(1, &single("c", Test::compare(Comparison::Eq, value)))));
     assert_eq!(forest.largest_roots(9), None);
+}
+
+#[test]
+fn lists_of_values_are_compared_with_few_others() {
+    let mut forest = Forest::new();
+    let value = |number: u64| format!("airport {}", enroute_tables::hash_number(number, 7) % 200);
+    let compared = comparisons(|| {
+        for owner in 0..2_000 {
+            let values = [0, 1, 2, 3].map(|which| value(4 * owner + which));
+            forest.insert(owner, &single("dest", Test::one_of(values.iter().map(|value| value.as_str().into()))));
+        }
+    });
+    assert!(forest.root_count() > 1_990, "{}", forest.root_count());
+    // By their ends alone it would be some 600,000.
+    assert!(compared < 5_000, "{compared}");
 }

@@ -105,16 +105,20 @@ impl Records {
     /// The users whose signatures fit. Asks the processor for their records.
     pub(super) fn sift(&self, users: &[User], fits: impl Fn(u32) -> bool) -> SmallVec<[u32; 16]> {
         let mut ids = SmallVec::new();
-        for users in users.chunks(u32::BITS as usize) {
-            let bit = |(place, user): (usize, &User)| u32::from(fits(user.signature)) << place;
-            let mut fitting = users.iter().enumerate().map(bit).fold(0, |bits, bit| bits | bit);
+        let mut take = |user: &User| {
+            self.prefetch(user.id);
+            ids.push(user.id);
+        };
+        let (eights, rest) = users.as_chunks::<8>();
+        for users in eights {
+            // A byte for each, so that the compiler makes vector code of it.
+            let mut fitting = u64::from_le_bytes(users.map(|user| fits(user.signature).into()));
             while fitting != 0 {
-                let id = users[fitting.trailing_zeros() as usize].id;
-                self.prefetch(id);
-                ids.push(id);
+                take(&users[fitting.trailing_zeros() as usize / 8]);
                 fitting &= fitting - 1;
             }
         }
+        rest.iter().filter(|user| fits(user.signature)).for_each(take);
         ids
     }
 
@@ -132,7 +136,7 @@ impl Records {
             records().map(|record| (nodes.conjunction(record.node()), record.glance(attribute).0)).collect();
         let tests: Vec<&Test> = all.iter().map(|&(it, place)| it.constraints()[place].test()).collect();
         tests.iter().for_each(|test| prefetch(*test));
-        tests.into_iter().map(|test| key(Span::of(test))).collect()
+        tests.into_iter().map(|test| key(&Span::of(test))).collect()
     }
 
     /// Leaves room for no record.

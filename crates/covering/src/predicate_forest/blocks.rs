@@ -7,6 +7,9 @@ use std::ops::RangeInclusive;
 /// A shelf with more blocks is cut in half. Small in tests, which otherwise would never see a second one.
 const SHELF: usize = if cfg!(test) { 3 } else { 64 };
 
+/// So many blocks are looked at one by one before all are searched.
+const FEW: usize = 4;
+
 /// Users whose keys lie together.
 #[derive(Clone, Debug)]
 struct Block {
@@ -14,10 +17,15 @@ struct Block {
     /// In a box, as it is seldom needed.
     first: Box<(Key, u32)>,
     users: Users,
+    /// No user has a greater [`rank`].
+    most: u128,
 }
 
 /// Where a block stands, until one comes or goes: its shelf, and its place there.
-pub(super) type Place = (u32, u32);
+pub(crate) type Place = (u32, u32);
+
+/// Nothing is near it.
+pub(crate) const NOWHERE: Place = (u32::MAX, 0);
 
 /// Things in order, each with the [`rank`] of its first key: most look-ups end at these, in little memory.
 #[derive(Clone, Debug)]
@@ -67,18 +75,25 @@ impl Blocks {
         self.0.items.is_empty()
     }
 
-    /// The last block that begins with a key or before it.
-    pub(super) fn last_up_to(&self, key: &(Key, u32)) -> Option<Place> {
+    /// The last block that begins with a key or before it. It is found soonest if it is `near` or a few behind. Any place will do for that.
+    #[inline]
+    pub(super) fn last_up_to(&self, key: &(Key, u32), near: Place) -> Option<Place> {
+        self.few_behind(near, rank(key)).or_else(|| self.search(key))
+    }
+
+    /// The block for a rank, if it is plain to see that it is this one or one of the next few on its shelf.
+    #[inline]
+    fn few_behind(&self, (shelf, at): Place, rank: u128) -> Option<Place> {
+        let ranks = self.0.items.get(shelf as usize)?.ranks.get(at as usize..)?;
+        let before = ranks.iter().take(FEW).take_while(|other| **other < rank).count();
+        let next = ranks.get(before).or_else(|| self.0.ranks.get(shelf as usize + 1));
+        (before > 0 && next.is_none_or(|next| *next > rank)).then(|| (shelf, at + before as u32 - 1))
+    }
+
+    fn search(&self, key: &(Key, u32)) -> Option<Place> {
         let shelf = self.0.last_up_to(key, |shelf| &shelf.items[0].first)?;
         prefetch_all(&self.0.items[shelf].ranks);
         Some((shelf as u32, self.0.items[shelf].last_up_to(key, |block| &block.first)? as u32))
-    }
-
-    /// Whether it is plain to see that a block is the [last one up to](Blocks::last_up_to) a key.
-    pub(super) fn is_last_up_to(&self, (shelf, at): Place, key: &(Key, u32)) -> bool {
-        let (ranks, rank) = (&self.0.items[shelf as usize].ranks, rank(key));
-        let next = ranks.get(at as usize + 1).or_else(|| self.0.ranks.get(shelf as usize + 1));
-        ranks[at as usize] < rank && next.is_none_or(|next| *next > rank)
     }
 
     pub(super) fn behind(&self, (shelf, at): Place) -> Option<Place> {
@@ -101,6 +116,11 @@ impl Blocks {
         &mut self.0.items[shelf as usize].items[at as usize].users
     }
 
+    /// No user of a block has a greater [`rank`].
+    pub(super) fn most_mut(&mut self, (shelf, at): Place) -> &mut u128 {
+        &mut self.0.items[shelf as usize].items[at as usize].most
+    }
+
     /// The users of some blocks. Nothing of a block is read for this.
     pub(super) fn run(&self, run: &RangeInclusive<Place>) -> impl Iterator<Item = &Users> + use<'_> {
         let last = *run.end();
@@ -117,15 +137,15 @@ impl Blocks {
         let rank = rank(&first);
         if self.is_empty() {
             self.0.insert(0, rank, Ranked::default());
-            return self.0.items[0].insert(0, rank, Block { first: Box::new(first), users: Users::new() });
+            return self.0.items[0].insert(0, rank, Block { first: Box::new(first), users: Users::new(), most: 0 });
         }
         (self.0.ranks[0], self.0.items[0].ranks[0]) = (rank, rank);
         *self.0.items[0].items[0].first = first;
     }
 
-    pub(super) fn insert_behind(&mut self, (shelf, at): Place, first: (Key, u32), users: Users) {
+    pub(super) fn insert_behind(&mut self, (shelf, at): Place, first: (Key, u32), users: Users, most: u128) {
         let blocks = &mut self.0.items[shelf as usize];
-        blocks.insert(at as usize + 1, rank(&first), Block { first: Box::new(first), users });
+        blocks.insert(at as usize + 1, rank(&first), Block { first: Box::new(first), users, most });
         if blocks.items.len() > SHELF {
             let half = blocks.items.len() / 2;
             let later = Ranked { ranks: blocks.ranks.split_off(half), items: blocks.items.split_off(half) };
@@ -148,7 +168,12 @@ impl Blocks {
 
 /// Orders keys with their users. Only long strings that begin alike are tied.
 #[inline]
-fn rank(((group, code), user): &(Key, u32)) -> u128 {
+pub(super) fn rank(((group, code), user): &(Key, u32)) -> u128 {
     let last = if code.is_long() { 1 << 32 } else { u128::from(*user) };
     u128::from(group.number()) << 97 | u128::from(code.head()) << 33 | last
+}
+
+/// Whether a rank is greater than another one, though both keys begin alike.
+pub(super) fn is_next_of_its_key(rank: u128, other: u128) -> bool {
+    rank > other && rank >> 33 == other >> 33
 }

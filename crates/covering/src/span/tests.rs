@@ -1,6 +1,6 @@
 use super::*;
 use crate::domain::{mixed_tests, number_tests, pattern_tests};
-use enroute_filter::Comparison;
+use enroute_filter::{Comparison, ValueRef};
 
 #[test]
 fn a_test_that_covers_another_is_where_the_other_looks_for_it() {
@@ -12,10 +12,16 @@ fn a_test_that_covers_another_is_where_the_other_looks_for_it() {
             tests.extend(comparisons.map(|comparison| Test::compare(comparison, &*string)));
             tests.push(Test::between(&*string, &*format!("{string}bc")));
             tests.push(Test::prefix(&string));
+            let list = [beginning, &string, "a", "b"].map(ValueRef::String);
+            tests.extend((2..=4).map(|count| Test::one_of(list[..count].iter().copied())));
         }
     }
     for low in [-1e300, -70_000.0, -3.0, 0.0, 0.1, 17.0, 1e18] {
         tests.extend([0.0, 0.1, 5.0, 90_000.0, 1e30].map(|width| Test::between(low, low + width)));
+    }
+    for count in [1, 2, 3, 64, 65, 66] {
+        tests.push(Test::one_of((0..count).map(|number| ValueRef::Int(i64::MAX - 2 * number))));
+        tests.push(Test::one_of((0..count).map(|number| ValueRef::Time(Timestamp(2 * number)))));
     }
     tests.retain(|test| !test.is_never());
     let contains = |keys: Option<Keys>, key: Code| keys.is_some_and(|(first, last)| first <= key && key <= last);
@@ -29,7 +35,7 @@ fn a_test_that_covers_another_is_where_the_other_looks_for_it() {
             let same = |cell: &u32| inner.outline(lower).cells().any(|other| other == *cell);
             assert!(cells.iter().all(same), "{upper:?} and {lower:?}");
             in_a_cell += usize::from(!cells.is_empty() && outer_group.kind != Kind::Point);
-            assert!(contains(inner.keys_of_covering(outer_group), outer.clone().key()), "{upper:?} and {lower:?}");
+            assert!(contains(inner.keys_of_covering(outer_group), outer.key()), "{upper:?} and {lower:?}");
             assert!(contains(outer.keys_of_covered(inner_group), inner.key()), "{upper:?} and {lower:?}");
             covering += 1;
         }
@@ -38,7 +44,7 @@ fn a_test_that_covers_another_is_where_the_other_looks_for_it() {
     let mut ordered: Vec<_> = tests
         .iter()
         .map(|test| (Span::of(test), test))
-        .map(|(span, test)| (span.group, span.clone().key(), span.outline(test).rank()))
+        .map(|(span, test)| (span.group, span.key(), span.outline(test).rank()))
         .collect();
     ordered.sort_by(|a, b| (a.0, &a.1).cmp(&(b.0, &b.1)));
     assert!(ordered.is_sorted_by_key(|(_, _, rank)| *rank));

@@ -32,6 +32,7 @@ proptest! {
 
     #[test]
     fn what_is_written_is_read(filter in filter(), conjunction in conjunction()) {
+        prop_assert!(filter.to_bytes().len() <= filter.bytes_at_most());
         prop_assert_eq!(Filter::from_bytes(&filter.to_bytes()), Ok(filter));
         prop_assert_eq!(Conjunction::from_bytes(&conjunction.to_bytes()), Ok(conjunction));
     }

@@ -3,6 +3,7 @@
 use super::reckon::Quantity;
 use super::{Constant, Formula, Operation, Step};
 use crate::{Class, LimitExceeded, Number, ValueRef};
+use enroute_tables::Order;
 
 /// What a formula comes to before there is an event.
 #[derive(Clone, Debug, PartialEq)]
@@ -39,7 +40,7 @@ impl Formula {
             }
             // Longer operands stay where they are, as others might take more intermediate results.
             if operation.commutes() && taken.iter().all(|operand| operand.len() == 1) {
-                taken.sort_unstable();
+                taken.order();
             }
             // The first may be long, and grows in place.
             let mut steps = taken.remove(0);
@@ -96,7 +97,7 @@ impl Formula {
     pub(crate) fn compared_with(&self, operation: Operation, other: &Formula) -> Result<Formula, LimitExceeded> {
         let mut operands = [self, other];
         if operation.commutes() {
-            operands.sort_unstable();
+            operands.order();
         }
         let steps = operands.iter().flat_map(|formula| formula.steps()).cloned();
         Formula::new(steps.chain([Step::Apply(operation)]).collect())

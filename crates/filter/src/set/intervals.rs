@@ -1,6 +1,7 @@
 //! Sets of points of an ordered line, as sorted intervals: the one algebra behind numbers, times and strings.
 
 use crate::few::Few;
+use enroute_tables::Order;
 use std::borrow::Borrow;
 use std::cmp::Ordering;
 
@@ -99,7 +100,7 @@ impl<P: Line> Intervals<P> {
 
     /// The union of intervals in any order.
     pub(crate) fn merged(mut intervals: Vec<Interval<P>>) -> Self {
-        intervals.sort_unstable_by(|a, b| a.start.cmp(&b.start));
+        intervals.order_by(|a, b| a.start.cmp(&b.start));
         intervals.dedup_by(|next, last| {
             let joins = last.end.as_ref().is_none_or(|end| *end >= next.start);
             if joins && compare_ends(last.end.as_ref(), next.end.as_ref()) == Ordering::Less {

@@ -3,6 +3,7 @@
 use super::{Interval, Intervals, Line};
 use crate::Pattern;
 use crate::pattern::Like;
+use enroute_tables::Order;
 use std::sync::Arc;
 
 /// A set of strings: intervals in the order of code points, and terms that need patterns to say.
@@ -163,7 +164,7 @@ impl StringTerm {
 
 /// Sorts, and drops each pattern that another one, which stays, makes redundant.
 fn keep_least_redundant(patterns: &mut Vec<Pattern>, makes_redundant: impl Fn(&Pattern, &Pattern) -> bool) {
-    patterns.sort_unstable();
+    patterns.order();
     patterns.dedup();
     let mut index = 0;
     while index < patterns.len() {
@@ -211,7 +212,7 @@ impl StringSet {
     fn with_terms(self, mut new: Vec<StringTerm>) -> StringSet {
         let StringSet { mut intervals, terms } = self;
         let mut terms = terms.map(Arc::unwrap_or_clone).unwrap_or_default();
-        new.sort_unstable();
+        new.order();
         new.dedup_by(|next, last| last.join(next));
         for term in &mut new {
             terms.retain(|old| !term.join(old));
@@ -222,7 +223,7 @@ impl StringSet {
                 insert(&mut terms, term);
             }
         }
-        terms.sort_unstable();
+        terms.order();
         if !terms.is_empty() {
             let in_a_term = |string: &str| terms.iter().any(|term| term.contains(string));
             let kept = intervals.into_iter().filter(|interval| !interval.is_point() || !in_a_term(&interval.start));

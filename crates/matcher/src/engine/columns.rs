@@ -13,7 +13,7 @@ use super::shapes::{About, MOST_COLUMNS, Shape};
 use super::simd::{Probe, Test};
 use super::visits::Visits;
 use super::whose::Whose;
-use enroute_tables::prefetch_all;
+use enroute_tables::{Order, prefetch_all};
 use smallvec::SmallVec;
 use std::mem::size_of;
 
@@ -112,7 +112,7 @@ impl Group {
         }
         let places = &block.words[..if self.predicates[0].1.has_order() { BLOCK } else { 0 }];
         let mut sorted = places.to_vec();
-        sorted.sort_unstable();
+        sorted.order();
         let Some(&middle) = sorted.get(BLOCK / 2).filter(|&&middle| middle > sorted[0]) else {
             // They are all about the same.
             return self.new_block(place);

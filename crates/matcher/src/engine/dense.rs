@@ -19,6 +19,7 @@ use super::reading::Reading;
 use super::rows::Rows;
 use super::simd::{ones, vectorised};
 use super::whose::Whose;
+use enroute_tables::Order;
 use record::{BUCKETS, MOST_SLOTS, Record, bucket};
 use smallvec::SmallVec;
 use tile::{TILE, Tile};
@@ -202,7 +203,7 @@ impl Dense {
     fn worth_reading(&self, cells: &[u8; 32], entries: usize) -> SmallVec<[(usize, usize); 32]> {
         let failing = |&(view, bucket): &(usize, usize)| self.failing[view][bucket];
         let mut bitmaps: SmallVec<[_; 32]> = (0..self.views.len()).zip(cells.map(bucket)).collect();
-        bitmaps.sort_unstable_by_key(|bitmap| std::cmp::Reverse(failing(bitmap)));
+        bitmaps.order_by_key(|bitmap| std::cmp::Reverse(failing(bitmap)));
         // As if slots had nothing to do with each other.
         let mut left = self.count as f32;
         let pays = |bitmap: &(usize, usize)| {

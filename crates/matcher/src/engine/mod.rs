@@ -24,7 +24,7 @@
 //!   what fails ([`dense`]).
 //! - **The sparse case.** An event that has the attributes of hardly any of few entries finds these without keys ([`guards`]).
 //! - **No rebuild.** Tables, arenas and lists grow piece by piece ([`table`], [`enroute_tables`]); removing moves the last entry of a list
-//!   into the gap. When lenses no longer fit what is seen, or the number of entries has grown by a factor of four, new lenses
+//!   into the gap. When lenses no longer fit what is seen, or a small number of entries has grown by a factor of four, new lenses
 //!   are made and entries placed anew, a few with each insert ([`placement`]).
 //! - **Many at a time.** Who has many filters to insert says so first, and memory brings what they need side by side ([`expect`]).
 //!
@@ -68,7 +68,7 @@ use crate::scratch::Counts;
 use crate::{Owner, Scratch, SubscriptionId};
 use dense::Dense;
 use enroute_filter::{Conjunction, Event, Filter};
-use enroute_tables::{Directory, hash_number, prefetch};
+use enroute_tables::{Directory, Order, hash_number, prefetch};
 use guards::Guards;
 use keys::{keys_of, view};
 use lists::{Lists, SURE};
@@ -188,6 +188,9 @@ impl Enindex {
         let mut translator = Translator { slots: &mut self.slots, sets: &mut self.sets };
         let (predicates, constants) = translator.acquire_all(conjunction);
         let piece = self.piece(predicates.iter().copied());
+        // An equal entry is looked for when its place has come from memory. Mostly there is none.
+        self.by_predicates.prefetch(piece);
+        let weighed = self.weigh_new(&predicates);
         if let Some(row) = self.by_predicates.find(piece, |row| is_same(self.rows.row(row), &predicates)) {
             self.release(&predicates);
             if constants.is_empty() {
@@ -197,7 +200,7 @@ impl Enindex {
             }
             return row;
         }
-        let row = self.store(subscription, flags, &predicates, &constants);
+        let row = self.store(subscription, flags, &weighed, (predicates.last(), &constants));
         self.by_predicates.insert(piece, row);
         row
     }
@@ -427,7 +430,7 @@ impl Enindex {
                 out.extend(owners().filter(|&owner| marks.report(owner)).map(|owner| self.subscribers.owner(owner)));
             }
         }
-        out.sort_unstable();
+        out.order();
     }
 
     /// Reads the event, and collects the rows that it may match.
@@ -447,7 +450,7 @@ impl Enindex {
                 reading.read_words(&self.slots);
                 reading.candidates.extend(rows);
                 // Hashes differ from run to run, and what is found should not.
-                reading.candidates.sort_unstable();
+                reading.candidates.order();
             }
             None if self.find_by_guards(reading) => {}
             None => self.look_up(reading),
@@ -553,7 +556,7 @@ fn is_same(row: &[u32], theirs: &[Predicate]) -> bool {
         return mine.len() == theirs.len() && mine.iter().all(|predicate| theirs.contains(predicate));
     }
     let mut theirs = theirs.to_vec();
-    mine.sort_unstable_by_key(|predicate| (predicate.slot, predicate.words));
-    theirs.sort_unstable_by_key(|predicate| (predicate.slot, predicate.words));
+    mine.order_by_key(|predicate| (predicate.slot, predicate.words));
+    theirs.order_by_key(|predicate| (predicate.slot, predicate.words));
     *mine == *theirs
 }

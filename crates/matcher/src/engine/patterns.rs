@@ -7,7 +7,7 @@
 
 use super::table::Table;
 use enroute_filter::{Pattern, PatternKind, StringSet, Symbol};
-use enroute_tables::hash_number;
+use enroute_tables::{Order, hash_number};
 use std::mem::size_of;
 
 const LONGEST: usize = 4;
@@ -51,7 +51,7 @@ fn length_of(key: u64) -> usize {
 }
 
 fn sort_and_dedup<T: Ord>(items: &mut Vec<T>) {
-    items.sort_unstable();
+    items.order();
     items.dedup();
 }
 

@@ -22,6 +22,10 @@ const LOOKED_AT: usize = 16;
 /// which more than one in so many predicates is seen.
 const GROWTH: usize = 4;
 const DRIFTED: u64 = 16;
+/// A generation that began with so many entries is replaced for drift only. Few in unit tests.
+const MANY: usize = if cfg!(test) { 4_096 } else { 16_384 };
+/// Drift is looked for so many times at most while as many entries come as there are.
+const ROUNDS: usize = 32;
 /// The first is not replaced before there are so many entries, and none for drift before so many inserts.
 const LEAST: usize = 256;
 /// Keys that events have more often than this are worse than bitmaps.
@@ -48,10 +52,10 @@ pub(super) struct Drift {
 }
 
 impl Enindex {
-    /// Stores a new entry and posts it.
-    pub(super) fn store(&mut self, subscription: u32, flags: u32, predicates: &[Predicate], constants: &[f64]) -> u32 {
-        let outline = predicates.last().filter(|predicate| predicate.kind == Kind::Outline);
-        let predicates = &predicates[..predicates.len() - usize::from(outline.is_some())];
+    /// Notes the operands of an entry that comes, and weighs its predicates but for an outline. The least likely is first.
+    pub(super) fn weigh_new(&mut self, predicates: &[Predicate]) -> Each<Weighed> {
+        let has_outline = predicates.last().is_some_and(|predicate| predicate.kind == Kind::Outline);
+        let predicates = &predicates[..predicates.len() - usize::from(has_outline)];
         for predicate in predicates {
             let (first, last) = (predicate.first(), predicate.last());
             let operands = &mut self.slots[predicate.slot].operands;
@@ -65,12 +69,24 @@ impl Enindex {
                 }
             }
         }
-        self.row_count += 1;
         let mut weighed = self.weigh(predicates);
         let is_reckoned = |weighed: &Weighed| weighed.predicate.kind == Kind::Formula;
         weighed.sort_by(|a, b| {
             is_reckoned(a).cmp(&is_reckoned(b)).then_with(|| a.probability().total_cmp(&b.probability()))
         });
+        weighed
+    }
+
+    /// Stores a new entry and posts it. Its last predicate may be an outline, which has constants.
+    pub(super) fn store(
+        &mut self,
+        subscription: u32,
+        flags: u32,
+        weighed: &[Weighed],
+        (last, constants): (Option<&Predicate>, &[f64]),
+    ) -> u32 {
+        let outline = last.filter(|predicate| predicate.kind == Kind::Outline);
+        self.row_count += 1;
         let words = &mut self.new_row;
         words.clear();
         words.resize(HEADER, 0);
@@ -83,8 +99,8 @@ impl Enindex {
         outline.iter().for_each(|outline| outline.write(words));
         words.extend(constants.iter().flat_map(|constant| constant_words(*constant)));
         let row = self.rows.insert(words);
-        self.guards.insert(row, &weighed, self.row_count);
-        self.post(row, &weighed);
+        self.guards.insert(row, weighed, self.row_count);
+        self.post(row, weighed);
         row
     }
 
@@ -92,7 +108,7 @@ impl Enindex {
     fn weigh(&mut self, predicates: &[Predicate]) -> Each<Weighed> {
         let (current, parity) = (self.generations.current, self.generations.parity());
         let observations = self.observations.get_mut().unwrap_or_else(PoisonError::into_inner);
-        let rows = self.row_count as f32;
+        let rows = self.row_count.max(1) as f32;
         predicates
             .iter()
             .map(|&predicate| {
@@ -202,7 +218,7 @@ impl Enindex {
         self.updates += 1;
         if self.generations.is_mixed {
             self.place_some_anew();
-        } else if self.row_count >= LEAST.max(GROWTH * self.rows_then) || self.has_drifted() {
+        } else if self.has_grown() && self.rows_then < MANY || self.has_drifted() {
             self.updates = 0;
             self.rows_then = self.row_count;
             self.sweep = 0..self.subscribers.bound() as u32;
@@ -211,25 +227,37 @@ impl Enindex {
         }
     }
 
-    /// Looks at one slot; at the end of a round through all, says whether those of many predicates have drifted.
+    fn has_grown(&self) -> bool {
+        self.row_count >= LEAST.max(GROWTH * self.rows_then)
+    }
+
+    /// Looks at one slot; at the end of a round through all, says whether those of many predicates have drifted. While few events
+    /// were seen, operands say that of an engine that has grown.
     fn has_drifted(&mut self) -> bool {
+        let has_grown = self.has_grown();
         let observations = self.observations.get_mut().unwrap_or_else(PoisonError::into_inner);
-        if observations.events < ENOUGH_EVENTS || self.updates < LEAST {
+        let knows_events = observations.events >= ENOUGH_EVENTS;
+        if !(knows_events || has_grown) || self.updates < LEAST {
             return false;
         }
         self.drift.next += 1;
-        if self.drift.next as usize >= self.slots.bound() {
+        let number = self.drift.next;
+        if number as usize >= self.slots.bound() {
+            if (number as usize) < self.row_count / ROUNDS {
+                return false;
+            }
             let drift = std::mem::take(&mut self.drift);
             return drift.drifted * DRIFTED > drift.looked_at;
         }
-        let number = self.drift.next;
         let slot = &self.slots[number];
         let lens = &slot.lenses[self.generations.parity() as usize];
         if slot.users > 0 && lens.generation == self.generations.current {
             let present = observations.present(number, slot.users as f32 / self.row_count as f32);
             let users = u64::from(slot.users);
             self.drift.looked_at += users;
-            if observations.slots.get(number as usize).is_some_and(|seen| lens.has_drifted(present, &seen.sample)) {
+            let seen = observations.slots.get(number as usize).map(|seen| &seen.sample);
+            let sample = if knows_events { seen } else { Some(&slot.operands) };
+            if sample.is_some_and(|sample| lens.has_drifted(present, sample)) {
                 self.drift.drifted += users;
             }
         }

@@ -2,7 +2,7 @@
 
 use super::bounds::Bounds;
 use super::codes::{code_of, implied_key};
-use enroute_tables::{hash_number, prefetch};
+use enroute_tables::{Order, hash_number, prefetch};
 use std::cmp::Ordering;
 use std::mem::size_of;
 
@@ -76,7 +76,7 @@ pub(super) struct Lens {
 impl Lens {
     /// From samples of codes, in any order.
     pub(super) fn new(generation: u32, present: f32, mut codes: Vec<u32>) -> Lens {
-        codes.sort_unstable();
+        codes.order();
         let codes = evened(&codes);
         let total = codes.len().max(1);
         let cells = CELLS.min(codes.len().max(1));
@@ -231,7 +231,7 @@ fn evened(codes: &[u32]) -> Vec<u32> {
             evened[place] = (some.iter().map(|&code| u64::from(code)).sum::<u64>() / NEIGHBOURS as u64) as u32;
         }
     }
-    evened.sort_unstable();
+    evened.order();
     evened
 }
 

@@ -48,6 +48,20 @@ fn keys_follow_the_events() {
 }
 
 #[test]
+fn a_large_engine_is_placed_anew_only_if_its_filters_change() {
+    let generations = |later_values: i64| {
+        let mut engine = Enindex::new();
+        for number in 0..40_000 {
+            let first = if number < 8_000 { 0 } else { later_values };
+            let value = first + (hash_number(hash_number(number, 1), 2) % 100_000) as i64;
+            engine.insert(SubscriptionId(number), Owner(0), &filter([equal("a", value)]));
+        }
+        engine.generations.current
+    };
+    assert_eq!((generations(0), generations(1_000_000)), (4, 5));
+}
+
+#[test]
 fn names_that_were_seen_lead_to_their_attributes_whatever_changes() {
     let long = "a name that is longer than what is remembered";
     let event = event([("a", 1), ("b", 2), (long, 3), ("c", 4)]);
