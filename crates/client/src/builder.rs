@@ -17,7 +17,7 @@ use tracing::Instrument;
 /// Threads for sessions, if there are as many processors. Most programs have one session, which keeps hardly more than one busy.
 const THREADS: usize = 4;
 
-/// Where sessions and their connections run. Not on the application's runtime: that stands still for as long as a slow handler or the
+/// Where sessions and their connections run. Not on the application's runtime, unless it says so: that stands still for as long as a slow handler or the
 /// time between two calls of `block_on` takes, and whoever says nothing meanwhile is taken for gone.
 ///
 /// Sessions take turns among runtimes of one thread each: the tasks of a session hand each event to each other, which is cheapest
@@ -66,6 +66,7 @@ pub struct Builder {
     keypair: Option<Keypair>,
     options: Options,
     settings: Settings,
+    runtime: Option<Handle>,
 }
 
 impl Builder {
@@ -73,7 +74,7 @@ impl Builder {
     pub fn new(address: Multiaddr) -> Builder {
         let software = concat!("enroute-client ", env!("CARGO_PKG_VERSION")).to_owned();
         let options = Options { software, ..Options::default() };
-        Builder { addresses: vec![address], keypair: None, options, settings: Settings::default() }
+        Builder { addresses: vec![address], keypair: None, options, settings: Settings::default(), runtime: None }
     }
 
     /// Names one more broker that may serve this client. They are tried in the order in which they are named; after a loss the next
@@ -156,7 +157,17 @@ impl Builder {
         self
     }
 
-    /// Connects. The session runs on threads of its own.
+    /// Runs the session on this runtime, which must have I/O and time enabled. By default it runs on threads of its own.
+    ///
+    /// An event then comes a little sooner, as no other thread has to be woken. But the runtime must never stand still for seconds:
+    /// the session is silent meanwhile, and the broker takes it for gone.
+    #[must_use]
+    pub fn runtime(mut self, runtime: Handle) -> Builder {
+        self.runtime = Some(runtime);
+        self
+    }
+
+    /// Connects.
     ///
     /// # Errors
     /// [`ClientError::Address`] alone, if the session may begin [offline](Builder::offline). Otherwise
@@ -172,7 +183,8 @@ impl Builder {
     }
 
     async fn begin(self) -> Result<Client, ClientError> {
-        let runtime = runtime().as_ref().map_err(|error| ClientError::Unreachable {
+        let runtime = self.runtime.clone().map_or_else(|| runtime().as_ref().cloned(), Ok);
+        let runtime = runtime.map_err(|error| ClientError::Unreachable {
             address: self.addresses[0].to_string(),
             reason: format!("there can be no threads for it: {error}"),
         })?;
