@@ -2,13 +2,14 @@
 //!
 //! The broker is the program `enroute`. Times are those of the clock on the wall, and the client has its filters ready.
 
-use crate::forward::enroute::place;
+use crate::forward::enroute::{WINDOW, place};
 use crate::forward::input::foreign;
 use crate::forward::network::free_port;
 use crate::siege::start_broker;
 use enroute_client::{Builder, connect};
 use enroute_filter::Filter;
 use std::error::Error;
+use std::num::NonZeroUsize;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
@@ -24,6 +25,9 @@ pub struct Options {
     /// How many subscriptions
     #[arg(long, default_value_t = 1_000_000)]
     subscriptions: usize,
+    /// How many of them the client has under way at a time
+    #[arg(long, default_value_t = NonZeroUsize::new(WINDOW).expect("some"))]
+    window: NonZeroUsize,
 }
 
 /// Measures, and prints the table.
@@ -42,7 +46,7 @@ async fn measure(options: &Options) -> Result<(), Box<dyn Error + Send + Sync>> 
     let broker = start_broker(&options.enroute, port)?;
     let client = Builder::new(broker.address.parse()?).reconnect(true).connect().await?;
     let begun = Instant::now();
-    place(&client, filters.into_iter()).await?;
+    place(&client, filters.into_iter(), options.window.get()).await?;
     let (placing, megabytes) = (begun.elapsed(), broker.resident_bytes() / 1_000_000);
 
     drop(broker);

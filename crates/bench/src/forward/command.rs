@@ -132,7 +132,9 @@ pub fn play(options: &RoleOptions) -> Result<(), String> {
             enroute::publish(address, mode, input.as_ref().map_or_else(|| Events::new(*body), Events::of))
         }
         Role::Subscriber { system, address, .. } if system == System::Stream.name() => stream::subscribe(address),
-        Role::Subscriber { address, connections, .. } => enroute::subscribe(address, *connections),
+        Role::Subscriber { system, address, connections } => {
+            enroute::subscribe(address, *connections, system == System::EnrouteInline.name())
+        }
         Role::Foreign { address, subscriptions } => {
             enroute::subscribe_foreign(address, of_others(input.as_ref(), *subscriptions))
         }

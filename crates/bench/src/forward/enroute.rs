@@ -14,8 +14,8 @@ use tokio::runtime;
 
 type Failure = Box<dyn Error + Send + Sync>;
 
-/// Requests of the foreign client under way at a time.
-const WINDOW: usize = 512;
+/// Subscriptions of one client that are under way at a time. With few, the broker waits for the client.
+pub(crate) const WINDOW: usize = 4_096;
 
 /// Runs a broker until the standard input ends.
 ///
@@ -82,17 +82,18 @@ impl Sender for Publisher {
     }
 }
 
-/// Subscribes and counts.
+/// Subscribes and counts. An inline session runs on the thread that counts.
 ///
 /// # Errors
 /// If it cannot connect or subscribe.
-pub fn subscribe(address: &str, connections: usize) -> Result<(), Failure> {
+pub fn subscribe(address: &str, connections: usize, is_inline: bool) -> Result<(), Failure> {
     let runtime = runtime::Builder::new_current_thread().enable_all().build()?;
     let meter = Arc::new(Meter::default());
     let clients = runtime.block_on(async {
         let mut clients = Vec::new();
         for _ in 0..connections {
-            let client = Builder::new(address.parse()?).connect().await?;
+            let builder = Builder::new(address.parse()?);
+            let client = if is_inline { builder.runtime(runtime.handle().clone()) } else { builder }.connect().await?;
             client.subscribe("all", wanted()).await?;
             clients.push(client);
         }
@@ -127,7 +128,7 @@ pub fn subscribe_foreign(address: &str, filters: impl Iterator<Item = Filter>) -
     let runtime = runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {
         let client = enroute_client::connect(address.parse()?).await?;
-        place(&client, filters).await?;
+        place(&client, filters, WINDOW).await?;
         let reading = tokio::spawn(async move { while client.next().await.is_some() {} });
         tell_ready("");
         tokio::task::spawn_blocking(|| commands::<Command>().for_each(drop)).await?;
@@ -136,11 +137,15 @@ pub fn subscribe_foreign(address: &str, filters: impl Iterator<Item = Filter>) -
     })
 }
 
-/// Places subscriptions, many at a time, and waits until all are in force.
-pub(crate) async fn place(client: &Client, filters: impl Iterator<Item = Filter>) -> Result<(), Failure> {
+/// Places subscriptions, so many at a time, and waits until all are in force.
+pub(crate) async fn place(
+    client: &Client,
+    filters: impl Iterator<Item = Filter>,
+    window: usize,
+) -> Result<(), Failure> {
     let subscribe =
         |(number, filter): (usize, Filter)| async move { client.subscribe(&number.to_string(), filter).await };
-    let mut placing = futures::stream::iter(filters.enumerate()).map(subscribe).buffer_unordered(WINDOW);
+    let mut placing = futures::stream::iter(filters.enumerate()).map(subscribe).buffer_unordered(window);
     while placing.next().await.transpose()?.is_some() {}
     Ok(())
 }

@@ -1,7 +1,8 @@
 //! The processes of one measurement.
 
 use crate::forward::process::Process;
-use crate::forward::role::{Arrived, Command, Role, Sent, with_trust};
+use crate::forward::role::{Arrived, Command, Role, Sent};
+use crate::forward::servers::{Chain, certify};
 use crate::workload::Workload;
 use serde::Serialize;
 use std::net::TcpListener;
@@ -13,6 +14,8 @@ use std::path::{Path, PathBuf};
 pub enum System {
     /// Enroute, which promises nothing.
     Enroute,
+    /// The same, with the subscriber's session on the subscriber's own runtime.
+    EnrouteInline,
     /// Enroute with reliable events.
     #[value(skip)]
     EnrouteReliable,
@@ -65,6 +68,7 @@ impl System {
     pub fn name(self) -> &'static str {
         match self {
             System::Enroute => "enroute",
+            System::EnrouteInline => "enroute-inline",
             System::EnrouteReliable => "enroute-reliable",
             System::EnrouteDurable => "enroute-durable",
             System::Stream => "stream",
@@ -82,7 +86,7 @@ impl System {
 
     /// Whether it is Enroute, in whatever mode.
     pub fn is_enroute(self) -> bool {
-        matches!(self, System::Enroute | System::EnrouteReliable | System::EnrouteDurable)
+        matches!(self, System::Enroute | System::EnrouteInline | System::EnrouteReliable | System::EnrouteDurable)
     }
 
     /// Whether its brokers store what they get.
@@ -96,7 +100,7 @@ impl System {
     }
 
     /// Whether its brokers show a certificate, which is in their directory.
-    fn has_certificate(self) -> bool {
+    pub(crate) fn has_certificate(self) -> bool {
         matches!(self, System::ZenohTls | System::NatsTls)
     }
 
@@ -106,6 +110,7 @@ impl System {
             System::Nats | System::NatsLibrary | System::NatsTls | System::Jetstream => Some("nats-server"),
             System::Mosquitto | System::Mosquitto1 | System::Mosquitto2 => Some("mosquitto"),
             System::Enroute
+            | System::EnrouteInline
             | System::EnrouteReliable
             | System::EnrouteDurable
             | System::Stream
@@ -119,10 +124,10 @@ impl System {
         self.is_enroute() || self == System::Stream
     }
 
-    /// Whether it is measured in a case: others' subscriptions mean nothing where topics are exact, and only Zenoh has chains
-    /// like ours.
+    /// Whether it is measured in a case: others' subscriptions mean nothing where topics are exact, and servers that store
+    /// stand alone.
     pub fn takes(self, case: &Case) -> bool {
-        let has_topics = case.foreign == 0 && (self.server().is_none() || case.brokers == 1);
+        let has_topics = case.foreign == 0 && (!self.stores() || case.brokers == 1);
         self.is_enroute() || has_topics && (self != System::Stream || case.subscribers == 1)
     }
 }
@@ -193,7 +198,7 @@ impl Network {
     /// If a process does not start, or nothing arrives.
     pub fn start(programs: &Programs, system: System, case: &Case) -> Result<Network, String> {
         let data = Data::beside(&programs.own, system);
-        let mut brokers: Vec<Process> = Vec::new();
+        let (mut brokers, mut chain) = (Vec::<Process>::new(), Chain::default());
         for number in 1..=case.brokers {
             let name = format!("broker {number}");
             let port = free_port()?;
@@ -203,7 +208,7 @@ impl Network {
                 certify(directory)?;
             }
             brokers.push(match system.server() {
-                Some(server) => start_server(&name, system, server, port, data_dir.as_deref())?,
+                Some(_) => chain.start(&name, system, port, &data.directory(number)?)?,
                 None => {
                     let role = Role::Broker { system: system.name().into(), port, upstream, data_dir };
                     programs.start(&name, system, &role)?
@@ -260,63 +265,4 @@ impl Network {
 pub(crate) fn free_port() -> Result<u16, String> {
     let listener = TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr());
     listener.map(|address| address.port()).map_err(|error| error.to_string())
-}
-
-/// Finds a program of Debian's, whose servers stand where not everybody's PATH leads.
-pub fn find(program: &str) -> Option<PathBuf> {
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    let directories = std::env::split_paths(&path).chain([Path::new("/usr/sbin").to_owned()]);
-    directories.map(|directory| directory.join(program)).find(|file| file.is_file())
-}
-
-/// Makes a key and a certificate for this machine, which whoever connects is to trust.
-fn certify(directory: &Path) -> Result<(), String> {
-    let names = "subjectAltName=DNS:localhost,IP:127.0.0.1";
-    let mut command = std::process::Command::new("openssl");
-    command.args(["req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-days", "2"]);
-    command.args(["-subj", "/CN=localhost", "-addext", names, "-addext", "basicConstraints=critical,CA:FALSE"]);
-    command.arg("-keyout").arg(directory.join("key.pem")).arg("-out").arg(directory.join("certificate.pem"));
-    let made = command.output().map_err(|error| format!("cannot start openssl: {error}"))?;
-    if made.status.success() { Ok(()) } else { Err(format!("openssl: {}", String::from_utf8_lossy(&made.stderr))) }
-}
-
-fn start_server(
-    name: &str,
-    system: System,
-    server: &str,
-    port: u16,
-    data_dir: Option<&Path>,
-) -> Result<Process, String> {
-    let program = find(server).ok_or_else(|| format!("there is no {server}"))?;
-    let mut command = std::process::Command::new(program);
-    if server == "mosquitto" {
-        command.arg("-c").arg(configure_mosquitto(data_dir.ok_or("no directory")?, port)?);
-        return Process::start_server(name, &mut command, port, " running");
-    }
-    command.args(["--addr", "127.0.0.1", "--port", &port.to_string()]);
-    match data_dir {
-        Some(directory) if system.has_certificate() => {
-            command.arg("--tls").arg("--tlscert").arg(directory.join("certificate.pem"));
-            command.arg("--tlskey").arg(directory.join("key.pem"));
-        }
-        Some(directory) => _ = command.arg("-js").arg("-sd").arg(directory),
-        None => {}
-    }
-    let mut process = Process::start_server(name, &mut command, port, "Server is ready")?;
-    if let Some(directory) = data_dir.filter(|_| system.has_certificate()) {
-        process.address = with_trust(&process.address, directory);
-    }
-    Ok(process)
-}
-
-/// Writes a configuration with which it stores what it promises, and drops nothing that waits.
-fn configure_mosquitto(directory: &Path, port: u16) -> Result<PathBuf, String> {
-    let file = directory.join("mosquitto.conf");
-    let text = format!(
-        "listener {port} 127.0.0.1\nallow_anonymous true\npersistence true\npersistence_location {}/\n\
-         max_inflight_messages 4096\nmax_queued_messages 0\nset_tcp_nodelay true\n",
-        directory.display()
-    );
-    std::fs::write(&file, text).map_err(|error| format!("cannot write {}: {error}", file.display()))?;
-    Ok(file)
 }

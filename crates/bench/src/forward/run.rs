@@ -1,7 +1,8 @@
 //! The measurements: case by case, round by round, the systems in turn.
 
-use crate::forward::network::{Case, Network, Programs, System, find};
+use crate::forward::network::{Case, Network, Programs, System};
 use crate::forward::report::{Load, Measured, Report, Use};
+use crate::forward::servers::find;
 use crate::workload::Workload;
 use std::path::PathBuf;
 
