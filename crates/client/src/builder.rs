@@ -17,8 +17,8 @@ use tracing::Instrument;
 /// Threads for sessions, if there are as many processors. Most programs have one session, which keeps hardly more than one busy.
 const THREADS: usize = 4;
 
-/// Where sessions and their connections run. Not on the application's runtime, unless it says so: that stands still for as long as a slow handler or the
-/// time between two calls of `block_on` takes, and whoever says nothing meanwhile is taken for gone.
+/// Where sessions and their connections run, unless the application names a runtime. The application's own stands still during a slow
+/// handler, or between two calls of `block_on`. Whoever says nothing meanwhile is taken for gone.
 ///
 /// Sessions take turns among runtimes of one thread each: the tasks of a session hand each event to each other, which is cheapest
 /// within a thread.
@@ -204,7 +204,13 @@ impl Builder {
         let starting = runtime.spawn(starting);
         match AbortOnDropHandle::new(starting).await {
             Ok(result) => Ok(result?.with_elsewhere(Arc::new(move |home| elsewhere.clone().connect_to(home)))),
-            Err(failed) => std::panic::resume_unwind(failed.into_panic()),
+            Err(failed) => match failed.try_into_panic() {
+                Ok(panic) => std::panic::resume_unwind(panic),
+                Err(_) => Err(ClientError::Unreachable {
+                    address: elsewhere.addresses[0].to_string(),
+                    reason: "the runtime that was named for the session has ended".into(),
+                }),
+            },
         }
     }
 

@@ -120,7 +120,7 @@ struct Glance {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Width {
     constraints: usize,
-    /// Of each the attribute, the place of the low end, and the place of the high end, the greatest first.
+    /// Of each the attribute, the place of the low end, and the place of the high end, the greatest first. A list has its low end twice.
     ends: Vec<(u32, u32, Reverse<u32>)>,
 }
 

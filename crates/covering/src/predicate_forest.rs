@@ -114,10 +114,10 @@ impl<const MAX_BLOCK: usize> PredicateForest<MAX_BLOCK> {
         let (rank, is_full) = (rank(&full_key), self.blocks.users(place).len() >= MAX_BLOCK);
         let most = self.blocks.most_mut(place);
         // Users of one predicate mostly come in their order. Behind a full block such a one begins the next, and no keys are needed.
-        if is_full && is_next_of_its_key(rank, *most) {
+        let before = std::mem::replace(most, rank.max(*most));
+        if is_full && is_next_of_its_key(rank, before) {
             return self.blocks.insert_behind(place, full_key, vec![user], rank);
         }
-        *most = rank.max(*most);
         let users = self.blocks.users_mut(place);
         reserve_little(users);
         users.push(user);
@@ -308,19 +308,22 @@ mod tests {
 
     #[test]
     fn users_of_one_predicate_fill_their_blocks_and_others_get_no_block_each() {
-        let lengths = |value_of: fn(u32) -> i64| {
+        let lengths = |ids: &[u32], value_of: fn(u32) -> i64| {
             let test = |id| Test::compare(enroute_filter::Comparison::Eq, value_of(id));
             let key_of = |id| (Span::of(&test(id)).group, Span::of(&test(id)).key());
             let (mut forest, mut credit) = (PredicateForest::<8>::default(), Credit::default());
-            for id in 0..80 {
+            for &id in ids {
                 let user = User { id, signature: 0 };
                 forest.insert(user, (key_of(id), NOWHERE), &mut credit, of_all(|_| 0), of_all(key_of));
             }
             forest.blocks.all().map(Vec::len).collect::<Vec<_>>()
         };
-        assert_eq!(lengths(|_| 7), [8; 10]);
-        let falling_behind_a_full_block = lengths(|id| if id < 8 { 0 } else { 1_000 - i64::from(id) });
-        assert!(falling_behind_a_full_block.iter().all(|length| *length >= 4), "{falling_behind_a_full_block:?}");
+        let (rising, falling) = (Vec::from_iter(0..80), Vec::from_iter((0..8).chain((8..80).rev())));
+        assert_eq!(lengths(&rising, |_| 7), [8; 10]);
+        let falling_values = lengths(&rising, |id| if id < 8 { 0 } else { 1_000 - i64::from(id) });
+        for lengths in [falling_values, lengths(&falling, |_| 7)] {
+            assert!(lengths.len() <= 80 / 4, "{lengths:?}");
+        }
     }
 
     fn of_all<T>(of_one: impl Fn(u32) -> T) -> impl Fn(&[User]) -> Vec<T> {

@@ -162,7 +162,7 @@ impl Group {
         self.blocks[place / BLOCK].set_whose(place % BLOCK, whose);
     }
 
-    /// No if the event lacks the value by which entries are ordered.
+    /// No if the first predicate wants a value that the event lacks, or none where it has one.
     #[inline(always)]
     pub(super) fn may_match(&self, reading: &Reading) -> bool {
         let (view, about) = self.predicates[0];

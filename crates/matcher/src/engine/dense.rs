@@ -16,7 +16,7 @@ mod tile;
 
 use super::keys::Weighed;
 use super::reading::Reading;
-use super::rows::Rows;
+use super::rows::{Rows, VARIANTS};
 use super::simd::{ones, vectorised};
 use super::whose::Whose;
 use enroute_tables::Order;
@@ -94,6 +94,10 @@ impl Dense {
     pub(super) fn insert(&mut self, row: u32, weighed: &[Weighed], rows: &mut Rows) {
         let header = rows.header_mut(row);
         let mut record = Record::new(row, Whose::of(row, header));
+        // What it says of formulas is not among the weighed predicates.
+        if header[5] & VARIANTS != 0 {
+            record.leave_doubt();
+        }
         for weighed in weighed {
             let view = self.number(weighed.view);
             view.into_iter().for_each(|view| record.set(view, weighed.cells()));

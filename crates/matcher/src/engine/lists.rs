@@ -232,8 +232,7 @@ impl Lists {
         reading.asked.push((hash, key, is_key_sure));
     }
 
-    /// Appends the rows under the noted keys that the event may match; marked [`SURE`] if it does, provided that the key leaves no
-    /// doubt.
+    /// Notes the entries under the noted keys that the event may match, but for those in groups: see [`Lists::visit_groups`].
     #[inline(always)]
     pub(super) fn scan(&self, reading: &mut Reading) {
         for place in 0..reading.asked.len() {
@@ -280,7 +279,7 @@ impl Lists {
         (reading.places, reading.singles) = (places, singles);
     }
 
-    /// Goes on where [`Lists::scan`] has ended, with the entries that stand in groups.
+    /// Notes the entries that the event may match in the groups of the lists that were [scanned](Lists::scan).
     #[inline(always)]
     pub(super) fn visit_groups(&self, reading: &mut Reading) {
         let mut visits = Visits::new();

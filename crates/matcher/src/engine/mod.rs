@@ -188,7 +188,7 @@ impl Enindex {
         let mut translator = Translator { slots: &mut self.slots, sets: &mut self.sets };
         let (predicates, constants) = translator.acquire_all(conjunction);
         let piece = self.piece(predicates.iter().copied());
-        // An equal entry is looked for when its place has come from memory. Mostly there is none.
+        // Mostly there is no equal entry. So the predicates are weighed in any case, while its place comes from memory.
         self.by_predicates.prefetch(piece);
         let weighed = self.weigh_new(&predicates);
         if let Some(row) = self.by_predicates.find(piece, |row| is_same(self.rows.row(row), &predicates)) {

@@ -24,7 +24,7 @@ const GROWTH: usize = 4;
 const DRIFTED: u64 = 16;
 /// A generation that began with so many entries is replaced for drift only. Few in unit tests.
 const MANY: usize = if cfg!(test) { 4_096 } else { 16_384 };
-/// Drift is looked for so many times at most while as many entries come as there are.
+/// A round of looking for drift takes at least one insert for so many entries.
 const ROUNDS: usize = 32;
 /// The first is not replaced before there are so many entries, and none for drift before so many inserts.
 const LEAST: usize = 256;
@@ -231,8 +231,8 @@ impl Enindex {
         self.row_count >= LEAST.max(GROWTH * self.rows_then)
     }
 
-    /// Looks at one slot; at the end of a round through all, says whether those of many predicates have drifted. While few events
-    /// were seen, operands say that of an engine that has grown.
+    /// Looks at one slot; at the end of a round through all, says whether those of many predicates have drifted. Until enough
+    /// events were seen, an engine that has grown judges by its operands.
     fn has_drifted(&mut self) -> bool {
         let has_grown = self.has_grown();
         let observations = self.observations.get_mut().unwrap_or_else(PoisonError::into_inner);

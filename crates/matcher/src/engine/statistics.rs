@@ -221,8 +221,8 @@ impl Lens {
     }
 }
 
-/// A sorted sample in which each code among all different ones is the mean of its neighbours. The gaps of a sample differ by chance. Most
-/// values would lie in the wide ones, and share their cell with the ends of many ranges.
+/// Replaces each code of a sorted sample by the mean of the nine around it, if these all differ. The gaps of a sample differ by chance.
+/// Most values would lie in the wide ones, and share their cell with the ends of many ranges.
 fn evened(codes: &[u32]) -> Vec<u32> {
     const NEIGHBOURS: usize = 9;
     let mut evened = codes.to_vec();

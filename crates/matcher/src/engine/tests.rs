@@ -363,7 +363,11 @@ fn entries_on_shelves_are_found_as_by_a_scan() {
             let start = drawn(number % 8_500, place);
             (start < 500).then(|| Constraint::new(&**name, Test::between(start, start + 400 + start % 3 * 100)))
         };
-        let filter = filter((0..).zip(&names).filter_map(range));
+        let mut filter = filter((0..).zip(&names).filter_map(range));
+        if number % 11 < 3 {
+            let formula = Filter::parse(&format!("d0 + d1 > {}", 700 + number % 600)).unwrap();
+            filter = filter.and(&formula, &Default::default()).unwrap();
+        }
         engine.insert(id(number), Owner(0), &filter);
         naive.insert(id(number), Owner(0), &filter);
     }

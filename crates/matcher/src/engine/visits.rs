@@ -1,4 +1,4 @@
-//! Visits of an event to blocks, some at a time: memory brings the columns of all of them side by side, and then the ids of all.
+//! Visits of an event to blocks, some at a time: memory brings the columns of all of them side by side, and then [`Whose`] the entries are.
 
 use super::blocks::{BLOCK, Block};
 use super::reading::Reading;

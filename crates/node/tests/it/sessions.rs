@@ -45,13 +45,15 @@ async fn an_application_may_keep_its_own_thread_busy() {
 async fn a_session_runs_on_the_runtime_that_is_named() {
     let node = listening().await;
     let named = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
-    let connecting = Builder::new(address(&node)).runtime(named.handle().clone()).connect();
-    let client = within("connect", connecting).await.unwrap();
+    let builder = Builder::new(address(&node)).runtime(named.handle().clone());
+    let client = within("connect", builder.clone().connect()).await.unwrap();
     assert_delivers(&client, &client, 1).await;
     named.shutdown_background();
     until(&node, "its end", |status| status.clients.is_empty()).await;
     assert!(within("subscribe", client.subscribe("late", filter("TRUE"))).await.is_err());
     assert!(within("the last delivery", client.next()).await.is_none());
+    let error = within("connect", builder.connect()).await.unwrap_err();
+    assert!(error.to_string().contains("runtime"), "{error}");
 }
 
 #[tokio::test]
