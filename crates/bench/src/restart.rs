@@ -9,7 +9,6 @@ use crate::siege::start_broker;
 use enroute_client::{Builder, connect};
 use enroute_filter::Filter;
 use std::error::Error;
-use std::num::NonZeroUsize;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
@@ -25,9 +24,9 @@ pub struct Options {
     /// How many subscriptions
     #[arg(long, default_value_t = 1_000_000)]
     subscriptions: usize,
-    /// How many of them the client has under way at a time
-    #[arg(long, default_value_t = NonZeroUsize::new(WINDOW).expect("some"))]
-    window: NonZeroUsize,
+    /// How many of them the client sends ahead of their answers, when it first places them
+    #[arg(long, default_value_t = WINDOW as u32, value_parser = clap::value_parser!(u32).range(1..))]
+    window: u32,
 }
 
 /// Measures, and prints the table.
@@ -46,7 +45,7 @@ async fn measure(options: &Options) -> Result<(), Box<dyn Error + Send + Sync>> 
     let broker = start_broker(&options.enroute, port)?;
     let client = Builder::new(broker.address.parse()?).reconnect(true).connect().await?;
     let begun = Instant::now();
-    place(&client, filters.into_iter(), options.window.get()).await?;
+    place(&client, filters.into_iter(), options.window as usize).await?;
     let (placing, megabytes) = (begun.elapsed(), broker.resident_bytes() / 1_000_000);
 
     drop(broker);

@@ -157,7 +157,7 @@ impl Builder {
         self
     }
 
-    /// Runs the session on this runtime, which must have I/O and time enabled. By default it runs on threads of its own.
+    /// Runs the session on this runtime, which must have I/O and time enabled. By default it runs on a thread of this library.
     ///
     /// An event then comes a little sooner, as no other thread has to be woken. But the runtime must never stand still for seconds:
     /// the session is silent meanwhile, and the broker takes it for gone.

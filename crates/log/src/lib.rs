@@ -79,6 +79,7 @@ mod disk;
 mod error;
 mod format;
 mod gathered;
+mod lock;
 mod log;
 mod reader;
 mod recovery;

@@ -3,6 +3,7 @@
 use crate::disk::{Disk, RealDisk, is_full, sync_directory};
 use crate::format::{MAX_BYTES, Stamp};
 use crate::gathered::Gathered;
+use crate::lock::Lock;
 use crate::reader::{After, Found, Reader};
 use crate::recovery::{self, Recovered};
 use crate::segment::{self, Mark, SPARE, mark_place};
@@ -54,7 +55,7 @@ pub struct Log {
     /// Why nothing more is taken.
     pub(crate) failed: Option<String>,
     pub(crate) reader: Reader,
-    pub(crate) lock: File,
+    pub(crate) _lock: Lock,
 }
 
 impl Log {
@@ -222,12 +223,5 @@ impl Log {
         let reason = error.to_string();
         self.failed = Some(reason.clone());
         Error::Failed { reason }
-    }
-}
-
-impl Drop for Log {
-    /// Closing the file would not do: a process that is just being started elsewhere in the program may still hold a copy of it.
-    fn drop(&mut self) {
-        let _ = self.lock.unlock();
     }
 }

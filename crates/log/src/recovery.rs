@@ -4,12 +4,13 @@ use crate::Error;
 use crate::disk::{Disk, is_full, sync_directory};
 use crate::format::{HEADER_BYTES, Stamp};
 use crate::gathered::Gathered;
+use crate::lock::Lock;
 use crate::log::{Log, Settings};
 use crate::reader::{After, Entries, Reader, Table};
 use crate::segment::{self, NEW, Segment, Walk, look_behind, mark_place, path, read_header};
 use crc32c::crc32c;
 use std::collections::VecDeque;
-use std::fs::{self, File, TryLockError};
+use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom};
 use std::path::Path;
 use std::time::Duration;
@@ -29,7 +30,7 @@ pub struct Recovered {
 
 pub(crate) fn open(dir: &Path, settings: Settings, mut disk: Box<dyn Disk>) -> Result<(Log, Recovered), Error> {
     create_directory(dir).map_err(Error::io("create", dir))?;
-    let lock = lock(dir)?;
+    let lock = Lock::take(dir)?;
     // A crash may have left a segment that was not whole.
     let _ = fs::remove_file(dir.join(NEW));
     let mut segments = segments(dir)?;
@@ -62,7 +63,7 @@ pub(crate) fn open(dir: &Path, settings: Settings, mut disk: Box<dyn Disk>) -> R
         gathered: Gathered::default(),
         failed: None,
         reader,
-        lock,
+        _lock: lock,
     };
     Ok((log, recovered))
 }
@@ -73,17 +74,6 @@ fn create_directory(dir: &Path) -> io::Result<()> {
     #[cfg(unix)]
     std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
     builder.recursive(true).create(dir)
-}
-
-fn lock(dir: &Path) -> Result<File, Error> {
-    let path = dir.join("lock");
-    let lock = File::options().write(true).create(true).truncate(false).open(&path);
-    let lock = lock.map_err(Error::io("open", &path))?;
-    match lock.try_lock() {
-        Ok(()) => Ok(lock),
-        Err(TryLockError::WouldBlock) => Err(Error::InUse { dir: dir.to_owned() }),
-        Err(TryLockError::Error(source)) => Err(Error::io("lock", &path)(source)),
-    }
 }
 
 /// The segments by their headers, oldest first.

@@ -12,9 +12,9 @@ use std::path::{Path, PathBuf};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, clap::ValueEnum)]
 #[serde(rename_all = "snake_case")]
 pub enum System {
-    /// Enroute, which promises nothing.
+    /// Enroute, in each of the modes.
     Enroute,
-    /// The same, with the subscriber's session on the subscriber's own runtime.
+    /// Enroute with best effort, and the subscriber's session on the subscriber's own runtime.
     EnrouteInline,
     /// Enroute with reliable events.
     #[value(skip)]

@@ -185,7 +185,7 @@ pub(crate) fn start_broker(program: &Path, port: u16) -> Result<Process, Failure
     let address = format!("/ip4/127.0.0.1/tcp/{port}");
     let mut command = Command::new(program);
     command.args(["run", "--config", CONFIG, "--listen", &address]);
-    let mut broker = Process::start_server("enroute", &mut command, port, "node started")?;
+    let mut broker = Process::start_server(&program.display().to_string(), &mut command, port, "node started")?;
     broker.address = address;
     Ok(broker)
 }
