@@ -52,23 +52,10 @@ pub(super) struct Drift {
 }
 
 impl Enindex {
-    /// Notes the operands of an entry that comes, and weighs its predicates but for an outline. The least likely is first.
+    /// Weighs the predicates of an entry that comes, but for an outline. The least likely is first.
     pub(super) fn weigh_new(&mut self, predicates: &[Predicate]) -> Each<Weighed> {
         let has_outline = predicates.last().is_some_and(|predicate| predicate.kind == Kind::Outline);
         let predicates = &predicates[..predicates.len() - usize::from(has_outline)];
-        for predicate in predicates {
-            let (first, last) = (predicate.first(), predicate.last());
-            let operands = &mut self.slots[predicate.slot].operands;
-            match predicate.kind {
-                Kind::Absent => {}
-                Kind::Mask | Kind::WideMask => predicate.codes().for_each(|code| operands.add(code)),
-                _ if first == last => operands.add(first),
-                _ => {
-                    // The ends of the line are no operands.
-                    [first, last].into_iter().filter(|&code| !is_end(code)).for_each(|code| operands.add(code));
-                }
-            }
-        }
         let mut weighed = self.weigh(predicates);
         let is_reckoned = |weighed: &Weighed| weighed.predicate.kind == Kind::Formula;
         weighed.sort_by(|a, b| {
@@ -86,6 +73,7 @@ impl Enindex {
         (last, constants): (Option<&Predicate>, &[f64]),
     ) -> u32 {
         let outline = last.filter(|predicate| predicate.kind == Kind::Outline);
+        weighed.iter().for_each(|weighed| self.note_operands(&weighed.predicate));
         self.row_count += 1;
         let words = &mut self.new_row;
         words.clear();
@@ -102,6 +90,21 @@ impl Enindex {
         self.guards.insert(row, weighed, self.row_count);
         self.post(row, weighed);
         row
+    }
+
+    /// Only those of new entries count. Else one filter that very many have would take all cells of its slots.
+    fn note_operands(&mut self, predicate: &Predicate) {
+        let (first, last) = (predicate.first(), predicate.last());
+        let operands = &mut self.slots[predicate.slot].operands;
+        match predicate.kind {
+            Kind::Absent => {}
+            Kind::Mask | Kind::WideMask => predicate.codes().for_each(|code| operands.add(code)),
+            _ if first == last => operands.add(first),
+            _ => {
+                // The ends of the line are no operands.
+                [first, last].into_iter().filter(|&code| !is_end(code)).for_each(|code| operands.add(code));
+            }
+        }
     }
 
     /// Looks at predicates through the lenses of the current generation, which are made where they are missing.

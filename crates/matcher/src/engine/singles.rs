@@ -21,9 +21,11 @@ const SHAPE: usize = 2;
 const DETAILS: usize = 6;
 /// The number of words about cells.
 pub(super) const WORDS: usize = 6;
-/// With each so many entries, so many are looked at for those of one shape, and there have to be so many among them.
+/// One in so many new entries looks for others of its shape.
 const EVERY: usize = 2;
+/// It looks among so many of the last entries.
 const WINDOW: usize = 1024;
+/// So many of them make a group.
 const FREQUENT: usize = 12;
 
 /// The shape of an entry of which only the first word is known.

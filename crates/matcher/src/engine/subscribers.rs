@@ -258,7 +258,7 @@ impl Subscribers {
         prefetch(&self.briefs[group]);
     }
 
-    /// Appends the subscriptions that the event was found to match, and those of the groups that it was.
+    /// Appends the ids in a reading, and the subscriptions of its groups.
     #[inline(always)]
     pub(super) fn report(&self, reading: &mut Reading, marks: &mut Marks, out: &mut Vec<SubscriptionId>) {
         let Reading { groups, ids, .. } = reading;

@@ -62,6 +62,19 @@ fn a_large_engine_is_placed_anew_only_if_its_filters_change() {
 }
 
 #[test]
+fn a_filter_that_very_many_have_leaves_the_cells_to_the_others() {
+    let mut engine = Enindex::new();
+    for number in 0..40_000 {
+        let value = if number % 30 == 0 { (hash_number(number, 1) % 100_000) as i64 } else { 7 };
+        engine.insert(SubscriptionId(number), Owner(0), &filter([equal("a", value)]));
+    }
+    let attribute = engine.slots.attribute_number("a".into()).unwrap();
+    let slot = &engine.slots[engine.slots.attribute_at(attribute).slot(slots::Aspect::Number)];
+    let different: std::collections::BTreeSet<&u32> = slot.operands.codes().iter().collect();
+    assert!(different.len() > 200, "{}", different.len());
+}
+
+#[test]
 fn names_that_were_seen_lead_to_their_attributes_whatever_changes() {
     let long = "a name that is longer than what is remembered";
     let event = event([("a", 1), ("b", 2), (long, 3), ("c", 4)]);
