@@ -179,7 +179,7 @@ impl Broker {
         coming.iter().for_each(|(name, _)| client.subscriptions.expect(name));
         let filters: Vec<&Filter> = coming.iter().map(|(_, filter)| *filter).collect();
         let conjunctions: Vec<_> = filters.iter().filter_map(|filter| filter.conjunctions().first()).collect();
-        // Another thread has read them.
+        // Another thread has decoded them, so they are not in this processor's cache.
         let constraints = conjunctions.iter().flat_map(|conjunction| conjunction.constraints().iter().take(8));
         constraints.for_each(|constraint| prefetch_all(std::slice::from_ref(constraint.test())));
         self.clients.subscribers.expect(&filters);

@@ -2,6 +2,7 @@
 
 use crate::forward::process::Process;
 use crate::forward::role::{Arrived, Command, Role, Sent};
+pub use crate::forward::servers::find;
 use crate::forward::servers::{Chain, certify};
 use crate::workload::Workload;
 use serde::Serialize;

@@ -6,7 +6,7 @@ use crate::forward::role::with_trust;
 use std::path::{Path, PathBuf};
 
 /// Finds a program of Debian's, whose servers stand where not everybody's PATH leads.
-pub(crate) fn find(program: &str) -> Option<PathBuf> {
+pub fn find(program: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let directories = std::env::split_paths(&path).chain([Path::new("/usr/sbin").to_owned()]);
     directories.map(|directory| directory.join(program)).find(|file| file.is_file())
