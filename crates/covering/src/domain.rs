@@ -20,6 +20,7 @@ pub(crate) fn number_tests() -> Vec<Test> {
         tests.extend(COMPARISONS.map(|comparison| Test::compare(comparison, value)));
         tests.extend((value + 1..4).map(|high| Test::between(value, high)));
         tests.extend((value + 1..4).map(|other| Test::one_of([value.into(), other.into()])));
+        tests.extend((value + 1..4).map(|other| Test::none_of([value.into(), other.into()])));
         tests.extend((value + 1..4).map(|high| Test::not_between(value, high)));
     }
     distinct(tests)

@@ -18,6 +18,7 @@ const MAX_STRING: usize = 64;
 
 const POINT: u8 = 0;
 const LEFT: u8 = 1;
+const ALL: u8 = 3;
 const PATTERN: u8 = 4;
 /// Behind all of [`Kind::Inner`].
 const HOLE: u8 = PATTERN + 1 + 16 + 2 * (MAX_STRING as u8 - 8) + 1;
@@ -181,7 +182,7 @@ impl Kind {
             Kind::Point => POINT,
             Kind::Left => LEFT,
             Kind::Right => 2,
-            Kind::All => 3,
+            Kind::All => ALL,
             Kind::Pattern => PATTERN,
             Kind::Inner(digits) => PATTERN + 1 + digits,
             Kind::Hole(digits) => HOLE + digits,

@@ -485,15 +485,19 @@ fn the_largest_roots_stand_for_all_below_them() {
 
 #[test]
 fn lists_of_values_are_compared_with_few_others() {
-    let mut forest = Forest::new();
     let value = |number: u64| format!("airport {}", enroute_tables::hash_number(number, 7) % 200);
-    let compared = comparisons(|| {
-        for owner in 0..2_000 {
-            let values = [0, 1, 2, 3].map(|which| value(4 * owner + which));
-            forest.insert(owner, &single("dest", Test::one_of(values.iter().map(|value| value.as_str().into()))));
-        }
-    });
-    assert!(forest.root_count() > 1_990, "{}", forest.root_count());
-    // By their ends alone it would be some 600,000.
-    assert!(compared < 5_000, "{compared}");
+    for is_negated in [false, true] {
+        let mut forest = Forest::new();
+        let compared = comparisons(|| {
+            for owner in 0..2_000 {
+                let values = [0, 1, 2, 3].map(|which| value(4 * owner + which));
+                let values = values.iter().map(|value| value.as_str().into());
+                let test = if is_negated { Test::none_of(values) } else { Test::one_of(values) };
+                forest.insert(owner, &single("dest", test));
+            }
+        });
+        assert!(forest.root_count() > 1_990, "{}", forest.root_count());
+        // Of four million pairs.
+        assert!(compared < 10_000, "{compared}");
+    }
 }

@@ -1,6 +1,6 @@
 //! Spans in few bytes, to be compared at a glance.
 
-use super::{Code, HOLE, Kind, LEFT, Line, PATTERN, POINT, Span, only_pattern};
+use super::{ALL, Code, HOLE, Kind, LEFT, Line, PATTERN, POINT, Span, only_pattern};
 use crate::pieces::pieces;
 use enroute_filter::{Test, ValueSet};
 use std::hash::{BuildHasher, Hash};
@@ -10,7 +10,7 @@ const LINE_SHIFT: u32 = 29;
 const STRING_LINE: u32 = Line::String as u32;
 /// Digits that are alike in a cell, of either size: of numbers, what is between two powers of two is 16 large cells or 256 small ones.
 const CELL_DIGITS: [u8; 2] = [4, 5];
-/// Marks the low end of a list of single values, as `IN` gives.
+/// Marks the low end of a list of single values, as `IN` gives. With the kind `All` they are the values that `NOT IN` leaves out.
 const LIST: u32 = 1;
 /// A longer list would have nearly all bits, and counts as an interval.
 const LONGEST_LIST: usize = 64;
@@ -33,7 +33,7 @@ impl Span {
         if self.is_mixed() {
             return Outline { kind, low: 0, high: u32::MAX };
         }
-        let short = |code: &Code| (self.group.line as u32) << LINE_SHIFT | (code.head >> 35) as u32;
+        let short = |code: &Code| short(self.group.line, code);
         let low = short(&self.low) & !LIST;
         let set = if let Test::In(set) = test { Some(set) } else { None };
         let (low, high) = match self.group.kind {
@@ -48,6 +48,7 @@ impl Span {
                 (pieces as u32, (pieces >> 32) as u32)
             }
             Kind::Inner(_) if let Some(bits) = set.and_then(bits_of_list) => (low | LIST, bits),
+            Kind::All if let Some(bits) = set.and_then(bits_of_gaps) => (low | LIST, bits),
             Kind::Left | Kind::Right | Kind::All | Kind::Inner(_) => (low, short(&self.high)),
             Kind::Hole(_) => {
                 let (low, high) = self.ends();
@@ -56,6 +57,10 @@ impl Span {
         };
         Outline { kind, low, high }
     }
+}
+
+fn short(line: Line, code: &Code) -> u32 {
+    (line as u32) << LINE_SHIFT | (code.head >> 35) as u32
 }
 
 fn hash(value: impl Hash) -> u32 {
@@ -78,6 +83,13 @@ fn bits_of_list(set: &ValueSet) -> Option<u32> {
     numbers.chain(times).chain(strings).try_fold(0, |bits, hash| Some(bits | bit(hash?)))
 }
 
+/// A bit for each value that a set of one class lacks, if these are a short list of single values.
+fn bits_of_gaps(set: &ValueSet) -> Option<u32> {
+    let intervals = set.numbers().intervals().len() + set.times().intervals().len() + set.strings().intervals().len();
+    let class = set.classes().next().filter(|_| (3..=LONGEST_LIST).contains(&intervals) && !set.has_patterns())?;
+    bits_of_list(&set.complement_within(class))
+}
+
 impl Outline {
     pub(crate) fn is_point(self) -> bool {
         self.kind == POINT
@@ -87,11 +99,16 @@ impl Outline {
         self.kind != PATTERN && self.low & LIST != 0
     }
 
-    /// The least and the greatest place, both of the low one's form. Of a list only the least is known, which stands for both.
+    /// The least and the greatest place, both of the low one's form. Of `IN` only the least is known, which stands for both.
     pub(crate) fn ends(self) -> (u32, u32) {
         match self.kind {
             POINT => (self.low, self.low),
             PATTERN => (STRING_LINE << LINE_SHIFT, ((STRING_LINE + 1) << LINE_SHIFT) - 1),
+            ALL if self.is_list() => {
+                let lines = [Line::Number, Line::String, Line::Time];
+                let line = lines.into_iter().find(|line| *line as u32 == self.low >> LINE_SHIFT);
+                (self.low & !LIST, line.map_or(u32::MAX, |line| short(line, &line.ends().1)))
+            }
             _ if self.is_list() => (self.low & !LIST, self.low & !LIST),
             _ => (self.low, self.high),
         }
@@ -115,8 +132,9 @@ impl Outline {
         match (self.kind, other.kind) {
             (POINT, _) => self == other,
             (PATTERN, PATTERN) => self.low & !other.low == 0 && self.high & !other.high == 0,
-            (_, POINT) if self.is_list() => self.high & bit(other.high) != 0,
-            _ if self.is_list() => other.is_list() && other.high & !self.high == 0,
+            (ALL, ALL) if self.is_list() && other.is_list() => self.high & !other.high == 0,
+            (mine, POINT) if mine != ALL && self.is_list() => self.high & bit(other.high) != 0,
+            (mine, _) if mine != ALL && self.is_list() => other.is_list() && other.high & !self.high == 0,
             _ => {
                 let ((low, high), (first, last)) = (self.ends(), other.ends());
                 low <= first && last <= high

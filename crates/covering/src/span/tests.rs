@@ -14,6 +14,7 @@ fn a_test_that_covers_another_is_where_the_other_looks_for_it() {
             tests.push(Test::prefix(&string));
             let list = [beginning, &string, "a", "b"].map(ValueRef::String);
             tests.extend((2..=4).map(|count| Test::one_of(list[..count].iter().copied())));
+            tests.extend((1..=4).map(|count| Test::none_of(list[..count].iter().copied())));
         }
     }
     for low in [-1e300, -70_000.0, -3.0, 0.0, 0.1, 17.0, 1e18] {
@@ -21,6 +22,8 @@ fn a_test_that_covers_another_is_where_the_other_looks_for_it() {
     }
     for count in [1, 2, 3, 64, 65, 66] {
         tests.push(Test::one_of((0..count).map(|number| ValueRef::Int(i64::MAX - 2 * number))));
+        tests.push(Test::none_of((0..count).map(ValueRef::Int)));
+        tests.push(Test::none_of((0..count).map(|number| ValueRef::Time(Timestamp(2 * number)))));
         tests.push(Test::one_of((0..count).map(|number| ValueRef::Time(Timestamp(2 * number)))));
     }
     tests.retain(|test| !test.is_never());
@@ -31,6 +34,8 @@ fn a_test_that_covers_another_is_where_the_other_looks_for_it() {
             let (outer, inner) = (Span::of(upper), Span::of(lower));
             let (outer_group, inner_group) = (outer.group, inner.group);
             assert!(outer.outline(upper).may_contain(inner.outline(lower)), "{upper:?} and {lower:?}");
+            let ((low, high), (first, last)) = (outer.outline(upper).ends(), inner.outline(lower).ends());
+            assert!(low < first || low == first && high >= last, "the wider is first: {upper:?} and {lower:?}");
             let cells: Vec<u32> = outer.outline(upper).cells().collect();
             let same = |cell: &u32| inner.outline(lower).cells().any(|other| other == *cell);
             assert!(cells.iter().all(same), "{upper:?} and {lower:?}");
