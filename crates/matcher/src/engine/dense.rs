@@ -2,8 +2,8 @@
 //!
 //! For each slot and each *bucket* of its cells there is a bitmap of the entries that fail if the event's value lies there; a
 //! further one is for events without a value. The bitmaps that an event selects, one for each slot, are united ([`tile`]). What is in
-//! none of them is compared cell by cell with its [`Record`], and where that leaves a doubt, tested in its row. The bits of an entry
-//! are 33 for each slot.
+//! none of them is compared with its [`Record`], and where that leaves a doubt, tested in its row. The bits of an entry
+//! are 64 for each slot.
 //!
 //! The time goes into reading memory, so an event reads as few bitmaps as it can:
 //!
@@ -14,20 +14,24 @@
 mod record;
 mod tile;
 
+use super::Each;
 use super::keys::Weighed;
 use super::reading::Reading;
 use super::rows::{Rows, VARIANTS};
 use super::simd::{ones, vectorised};
+use super::slots::Slots;
 use super::whose::Whose;
 use enroute_tables::Order;
-use record::{BUCKETS, MOST_SLOTS, Record, bucket};
+use record::{BUCKETS, Cells, MOST_VIEWS, Record, Seen, bucket};
 use smallvec::SmallVec;
-use tile::{TILE, Tile};
+use tile::{Room, TILE, Tile};
 
 /// So many entries stand on the first shelf, which no event passes by: short bitmaps are not worth dividing. Few in unit tests.
-const UNDIVIDED: usize = if cfg!(test) { 64 } else { 2 * TILE };
+const UNDIVIDED: usize = if cfg!(test) { 64 } else { 4 * TILE };
+/// The rows of fewer entries stay in the cache, where a doubt costs less than the positions of an event. Few in unit tests.
+const FINE_FROM: usize = if cfg!(test) { 32 } else { 16_384 };
 /// How many first or last buckets a shelf may be for.
-const WINDOWS: [u32; 4] = [10, 14, 19, 25];
+const WINDOWS: [u32; 4] = [18, 27, 36, 48];
 /// A record takes as long to read as the bits of so many entries in a bitmap.
 const RECORD: f32 = 1024.0;
 /// The bits of an entry's place that say where it is on its shelf. The others say the shelf.
@@ -43,6 +47,8 @@ pub(super) struct Dense {
     /// At most 256. They keep their numbers, so some may be empty.
     shelves: Vec<Shelf>,
     count: usize,
+    /// Whether a record may have positions.
+    wants_positions: bool,
 }
 
 /// Entries that fail unless the event lies in a window.
@@ -64,10 +70,10 @@ const EVERYWHERE: Window = Window { view: 0, buckets: u64::MAX };
 
 impl Window {
     /// The smallest window outside of which an entry fails.
-    fn of(record: &Record, views: usize) -> Window {
-        let ends = |count: u32| [u32::MAX >> (32 - count), u32::MAX << (32 - count)].map(u64::from);
+    fn of(cells: &Cells, views: usize) -> Window {
+        let ends = |count: u32| [0, BUCKETS as u32 - 1 - count].map(|first| ((1_u64 << count) - 1) << first);
         let smallest = (0..views).filter_map(|view| {
-            let passing = record.passing(view);
+            let passing = cells.passing(view);
             let buckets = WINDOWS.into_iter().flat_map(ends).find(|buckets| passing & !buckets == 0)?;
             Some(Window { view, buckets })
         });
@@ -93,32 +99,26 @@ impl Dense {
     /// Adds an entry, and notes its place in its row.
     pub(super) fn insert(&mut self, row: u32, weighed: &[Weighed], rows: &mut Rows) {
         let header = rows.header_mut(row);
-        let mut record = Record::new(row, Whose::of(row, header));
+        let with_views: Each<_> = weighed.iter().filter_map(|it| Some((self.number(it.view)?, it))).collect();
         // What it says of formulas is not among the weighed predicates.
-        if header[5] & VARIANTS != 0 {
-            record.leave_doubt();
-        }
-        for weighed in weighed {
-            let view = self.number(weighed.view);
-            view.into_iter().for_each(|view| record.set(view, weighed.cells()));
-            if view.is_none() || !weighed.is_range() {
-                record.leave_doubt();
-            }
-        }
+        let is_all = with_views.len() == weighed.len() && header[5] & VARIANTS == 0;
+        self.wants_positions |= self.count >= FINE_FROM;
+        let record = Record::new(row, Whose::of(row, header), &with_views, is_all, self.wants_positions);
+        let cells = record.cells();
         let is_divided = self.shelves.first().is_some_and(|first| first.len() >= UNDIVIDED);
-        let number = self.shelf_for(if is_divided { Window::of(&record, self.views.len()) } else { EVERYWHERE });
+        let number = self.shelf_for(if is_divided { Window::of(&cells, self.views.len()) } else { EVERYWHERE });
         let shelf = &mut self.shelves[number];
         header[4] = (number << PLACE_BITS | shelf.len()) as u32;
         if shelf.tiles.last().is_none_or(|last| last.len() == TILE) {
             shelf.tiles.push(Tile::default());
         }
         shelf.tiles.last_mut().expect("one was just made, if there was none").push(record, self.views.len());
-        self.count_in(&record, 1);
+        self.count_in(&cells, 1);
     }
 
     /// The number of a view among those with bitmaps, if there is room for it.
     fn number(&mut self, view: u32) -> Option<usize> {
-        if !self.views.contains(&view) && self.views.len() < MOST_SLOTS {
+        if !self.views.contains(&view) && self.views.len() < MOST_VIEWS {
             self.views.push(view);
             self.failing.push([0; BUCKETS]);
         }
@@ -126,10 +126,10 @@ impl Dense {
     }
 
     /// One entry more or less.
-    fn count_in(&mut self, record: &Record, more: i32) {
+    fn count_in(&mut self, cells: &Cells, more: i32) {
         self.count = self.count.wrapping_add_signed(more as isize);
         for (view, counts) in self.failing.iter_mut().enumerate() {
-            ones(record.failing(view)).for_each(|bucket| counts[bucket] = counts[bucket].wrapping_add_signed(more));
+            ones(cells.failing(view)).for_each(|bucket| counts[bucket] = counts[bucket].wrapping_add_signed(more));
         }
     }
 
@@ -144,13 +144,13 @@ impl Dense {
 
     /// Removes the entry at a place; the last one of its shelf takes it.
     pub(super) fn remove(&mut self, place: usize, rows: &mut Rows) {
-        let gone = *self.record_mut(place);
+        let gone = self.record_mut(place).cells();
         let (shelf, at) = (&mut self.shelves[place >> PLACE_BITS], place % (1 << PLACE_BITS));
         let record = shelf.tiles.last_mut().and_then(Tile::pop).expect("there is an entry to remove");
         shelf.tiles.pop_if(|tile| tile.len() == 0);
         if at < shelf.len() {
             shelf.tiles[at / TILE].set_record(at % TILE, record, self.views.len());
-            rows.header_mut(record.row())[4] = place as u32;
+            rows.header_mut(record.row)[4] = place as u32;
         }
         self.count_in(&gone, -1);
         if self.is_empty() {
@@ -159,7 +159,7 @@ impl Dense {
     }
 
     pub(super) fn set_whose(&mut self, place: usize, whose: Whose) {
-        self.record_mut(place).set_whose(whose);
+        self.record_mut(place).whose = whose;
     }
 
     fn record_mut(&mut self, place: usize) -> &mut Record {
@@ -169,38 +169,41 @@ impl Dense {
 
     /// Appends the rows that the event may match, with [`SURE`](super::lists::SURE) if it does. If ids are wanted, they are noted instead where there is
     /// no doubt.
-    pub(super) fn candidates(&self, reading: &mut Reading) {
+    pub(super) fn candidates(&self, reading: &mut Reading, slots: &Slots) {
         vectorised(
             #[inline(always)]
-            || self.scan(reading),
+            || self.scan(reading, slots),
         );
     }
 
     #[inline(always)]
-    fn scan(&self, reading: &mut Reading) {
-        let mut cells = [0; 32];
-        for (cell, &view) in cells.iter_mut().zip(&self.views) {
-            *cell = reading.cells[view as usize];
-        }
-        let mut places = std::mem::take(&mut reading.places);
-        places.clear();
-        // The survivors of a tile are judged while the next one's bitmaps are read, when their records have come from memory.
-        let (mut last, mut judged) = (None, 0);
-        let is_open = |shelf: &&Shelf| shelf.window.buckets >> bucket(cells[shelf.window.view]) & 1 == 1;
+    fn scan(&self, reading: &mut Reading, slots: &Slots) {
+        let seen = self.see(reading, slots);
+        let is_open = |shelf: &&Shelf| shelf.window.buckets >> bucket(seen.cells[shelf.window.view]) & 1 == 1;
         let tiles = || self.shelves.iter().filter(is_open).flat_map(|shelf| &shelf.tiles);
-        let bitmaps = self.worth_reading(&cells, tiles().map(Tile::len).sum());
+        let bitmaps = self.worth_reading(&seen.cells, tiles().map(Tile::len).sum());
+        let mut places = std::mem::take(&mut reading.places);
+        let mut room = Room::new();
         for tile in tiles() {
-            let found = places.len();
-            tile.survivors(&bitmaps, &mut places);
-            if let Some(last) = last.replace(tile) {
-                last.judge(&places[judged..found], &cells, reading);
-            }
-            judged = found;
-        }
-        if let Some(last) = last {
-            last.judge(&places[judged..], &cells, reading);
+            places.clear();
+            tile.survivors(&bitmaps, &mut room, &mut places);
+            tile.judge(&places, &seen, reading);
         }
         reading.places = places;
+    }
+
+    /// An event by the views that have bitmaps.
+    #[inline(always)]
+    fn see(&self, reading: &Reading, slots: &Slots) -> Seen {
+        let mut seen = Seen::default();
+        for (number, &view) in self.views.iter().enumerate() {
+            seen.cells[number] = reading.cells[view as usize];
+            if self.wants_positions && seen.cells[number] != 0 {
+                let (slot, key) = (&slots[view >> 1], reading.keys[view as usize >> 1]);
+                seen.positions[number] = slot.lenses[view as usize & 1].position(slot.aspect.full_key(key));
+            }
+        }
+        seen
     }
 
     /// The views and buckets whose bitmaps are to be read for an event with these cells, among so many entries.

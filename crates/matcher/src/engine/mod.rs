@@ -489,7 +489,7 @@ impl Enindex {
             self.ask(place, reading);
         }
         for dense in self.dense.iter().filter(|dense| !dense.is_empty()) {
-            dense.candidates(reading);
+            dense.candidates(reading, &self.slots);
         }
         self.lists.scan(reading);
         if self.lists.has_groups {

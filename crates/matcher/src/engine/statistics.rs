@@ -360,8 +360,8 @@ impl Popularity {
         }
         let count = &mut self.counts[hash as usize % Self::PLACES];
         *count += 1;
-        // What shares the place by chance is subtracted.
-        (*count as f32 - self.total as f32 / Self::PLACES as f32).max(0.0) / self.total as f32
+        // What shares the place by chance is subtracted: twice the average, as some places get far more.
+        (*count as f32 - 2.0 * self.total as f32 / Self::PLACES as f32).max(0.0) / self.total as f32
     }
 
     pub(super) fn memory_usage(&self) -> usize {

@@ -1,5 +1,5 @@
 use super::*;
-use enroute_filter::{Comparison, Conjunction, Constraint, Test};
+use enroute_filter::{Comparison, Conjunction, Constraint, EventBuilder, Test, Value};
 
 fn equal(name: &str, value: i64) -> Constraint {
     Constraint::compare(name, Comparison::Eq, value)
@@ -397,6 +397,50 @@ fn entries_on_shelves_are_found_as_by_a_scan() {
         total += found.len();
     }
     assert!(total > 5_000, "{total}");
+}
+
+/// Events lie at the ends of ranges and right beside them. Some ranges have one end, some numbers share their keys, and some entries have
+/// more ranges than a record has positions for.
+#[test]
+fn records_tell_the_ends_of_ranges_as_a_scan_does() {
+    let (mut engine, mut naive, mut scratch) = (Enindex::new(), crate::NaiveScan::new(), Scratch::default());
+    let drawn = |number: u64, name: u64| hash_number(hash_number(number, name), 7) % 1_000;
+    let value = |name: u64, number: u64| match name % 4 {
+        0 => Value::from(number as i64),
+        1 => Value::from(1.0 + number as f64 / 1e7),
+        2 => Value::from(format!("w{number:04}")),
+        _ => Value::from(if name == 3 { (1 << 60) + number as i64 } else { number as i64 / 100 }),
+    };
+    for number in 0..7_000 {
+        let range = |name: u64| {
+            let (start, kind) = (drawn(number, name) / 3, drawn(number, name + 50) % 10);
+            let (low, high) = (value(name, start), value(name, start + 666));
+            let has_range = kind <= 2 + number % 8 || name == 0;
+            let name = format!("d{name}");
+            has_range.then(|| match kind % 3 {
+                0 => Constraint::compare(name, Comparison::Gt, &low),
+                1 => Constraint::compare(name, Comparison::Lt, &high),
+                _ => Constraint::new(name, Test::between(&low, &high)),
+            })
+        };
+        let filter = filter((0..14).filter_map(range));
+        engine.insert(SubscriptionId(number), Owner(0), &filter);
+        naive.insert(SubscriptionId(number), Owner(0), &filter);
+    }
+    assert!((0..7_000).step_by(5).map(SubscriptionId).all(|id| engine.remove(id) && naive.remove(id)));
+    assert!(engine.dense.iter().map(Dense::len).sum::<usize>() > 2_000);
+    let (mut found, mut expected, mut total) = (Vec::new(), Vec::new(), 0);
+    for number in 10_000..10_300 {
+        let names = (0..14).filter(|&name| name != number % 30 && (name != 3 || number % 2 == 0));
+        let with = |event: EventBuilder, name| event.attribute(format!("d{name}"), value(name, drawn(number, name)));
+        let event = names.fold(Event::builder(), with).build().unwrap();
+        engine.matches(&event, &mut scratch, &mut found);
+        naive.matches(&event, &mut scratch, &mut expected);
+        found.sort_unstable();
+        assert_eq!(found, expected, "{event:?}");
+        total += found.len();
+    }
+    assert!(total > 50_000, "{total}");
 }
 
 /// Each filter names few attributes of a wide table, of which events have all.

@@ -1,14 +1,13 @@
 //! Tiles: some thousand entries with their bitmaps.
 
-use super::record::{BUCKETS, MOST_SLOTS, Record};
-use crate::engine::lists::SURE;
+use super::record::{BUCKETS, MOST_VIEWS, Record, Seen};
 use crate::engine::reading::Reading;
 use crate::engine::simd::{STRIP, ones, unite};
 use crate::engine::whose::Whose;
 use enroute_tables::{Pages, prefetch};
 
 /// The entries of a tile. Its bitmaps are long enough to be read in long runs, and few enough that an update touches few pages.
-pub(super) const TILE: usize = 16_384;
+pub(super) const TILE: usize = 24_576;
 /// Bitmaps have at first so many words, and are widened by and by.
 const LEAST_WORDS: usize = STRIP;
 
@@ -27,6 +26,21 @@ struct Bitmaps {
     bits: Box<[u64]>,
     /// Of each bitmap.
     words: usize,
+}
+
+/// What is written while the survivors of a tile are found.
+pub(super) struct Room {
+    /// The union of the bitmaps.
+    failing: [u64; TILE / 64],
+    /// The numbers of its words that have survivors left.
+    open: [u16; TILE / 64],
+}
+
+impl Room {
+    #[inline(always)]
+    pub(super) fn new() -> Room {
+        Room { failing: [0; _], open: [0; _] }
+    }
 }
 
 impl Bitmaps {
@@ -82,16 +96,16 @@ impl Tile {
             narrow.widen(words);
         }
         if place == self.records.bound() {
-            self.records.insert(Record::new(0, Whose(SURE)));
+            self.records.insert(Record::NONE);
         }
         self.set_record(place, record, views);
     }
 
     /// Puts another record in a place, and flips its bits wherever they differ; `views` is how many views there are.
     pub(super) fn set_record(&mut self, place: usize, record: Record, views: usize) {
-        let old = std::mem::replace(&mut self.records[place as u32], record);
+        let (old, new) = (std::mem::replace(&mut self.records[place as u32], record).cells(), record.cells());
         for view in 0..views {
-            let differing = old.failing(view) ^ record.failing(view);
+            let differing = old.failing(view) ^ new.failing(view);
             if differing != 0 && self.failing.len() <= view {
                 let words = Tile::words(self.len());
                 self.failing.resize_with(view + 1, || Bitmaps::new(words));
@@ -102,35 +116,61 @@ impl Tile {
 
     /// Appends those of some entries that an event with these cells may match, as [`super::Dense::candidates`] does.
     #[inline(always)]
-    pub(super) fn judge(&self, places: &[u32], cells: &[u8; 32], reading: &mut Reading) {
-        for &place in places {
-            let record = &self.records[place];
-            match record.judge(cells) {
-                (false, _) => {}
-                (true, true) if !reading.has_inexact => reading.note_sure(record.row(), record.whose()),
-                (true, _) => reading.candidates.push(record.row()),
+    pub(super) fn judge(&self, places: &[u32], seen: &Seen, reading: &mut Reading) {
+        // The processor drops some of the hints. A short loop of reads waits for many records at a time.
+        std::hint::black_box(places.iter().fold(0, |rows, &place| rows ^ self.records[place].row));
+        for places in places.chunks(64) {
+            // Nobody could predict the verdicts, so they are noted without a branch.
+            let (mut sure, mut doubtful) = (0_u64, 0_u64);
+            let (mut rows, mut whose) = ([0; 64], [0; 64]);
+            for (at, &place) in places.iter().enumerate() {
+                let record = &self.records[place];
+                let (may, surely) = record.judge(seen);
+                let surely = surely & !reading.has_inexact;
+                sure |= u64::from(surely) << at;
+                doubtful |= u64::from(may & !surely) << at;
+                (rows[at], whose[at]) = (record.row, record.whose.0);
             }
+            ones(sure).for_each(|at| reading.note_sure(rows[at], Whose(whose[at])));
+            ones(doubtful).for_each(|at| reading.candidates.push(rows[at]));
         }
     }
 
     /// Appends the places of entries that are in none of the bitmaps of some views and buckets, and asks the processor for their records.
     #[inline(always)]
-    pub(super) fn survivors(&self, chosen: &[(usize, usize)], places: &mut Vec<u32>) {
-        let (words, before) = (self.len().div_ceil(64), places.len());
-        let mut bitmaps: [&[u64]; MOST_SLOTS] = [&[]; MOST_SLOTS];
+    pub(super) fn survivors(
+        &self,
+        chosen: &[(usize, usize)],
+        Room { failing, open }: &mut Room,
+        places: &mut Vec<u32>,
+    ) {
+        let words = self.len().div_ceil(64);
+        let mut bitmaps: [&[u64]; MOST_VIEWS] = [&[]; MOST_VIEWS];
         let own = chosen.iter().filter_map(|&(view, bucket)| Some(self.failing.get(view)?.of_bucket(bucket)));
         let count = bitmaps.iter_mut().zip(own).map(|(bitmap, own)| *bitmap = own).count();
-        let mut failing = [0_u64; TILE / 64];
         unite(&mut failing[..words.next_multiple_of(STRIP)], &bitmaps[..count]);
         failing[words - 1] |= !(u64::MAX >> (words * 64 - self.len()));
-        // Few words have a survivor, and nobody could predict which: they are found without a branch.
+        // Few words have a survivor, and nobody could predict which or how many: each round takes one of each word that has any left.
+        let mut count = 0;
         for (part, failing) in failing[..words].chunks(64).enumerate() {
             let some = failing.iter().enumerate().fold(0, |some, (at, &word)| some | u64::from(word != u64::MAX) << at);
             for word in ones(some) {
-                ones(!failing[word]).for_each(|bit| places.push(((part * 64 + word) * 64 + bit) as u32));
+                open[count] = (part * 64 + word) as u16;
+                count += 1;
             }
         }
-        places[before..].iter().for_each(|&place| prefetch(&self.records[place]));
+        while count > 0 {
+            let round = std::mem::take(&mut count);
+            for at in 0..round {
+                let word = usize::from(open[at]);
+                let place = (word * 64) as u32 + failing[word].trailing_ones();
+                prefetch(&self.records[place]);
+                places.push(place);
+                failing[word] |= failing[word].wrapping_add(1);
+                open[count] = word as u16;
+                count += usize::from(failing[word] != u64::MAX);
+            }
+        }
     }
 
     pub(super) fn memory_usage(&self) -> usize {
