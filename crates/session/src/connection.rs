@@ -2,17 +2,18 @@
 
 use crate::inbox::Inbox;
 use crate::keeper::{Ends, Outgoing, Request, Waiter};
-use crate::pending::Pending;
+use crate::pending::{Pending, Sent};
 use crate::receipts::Ticket;
 use crate::requests::Requests;
+use crate::run::Run;
 use crate::{ClientError, Delivery, Options, SignsOfLife, Silence};
 use bytes::{Bytes, BytesMut};
 use enroute_filter::{Event, Limits};
-use enroute_protocol::{BrokerId, Purpose, Receipt, Refusal, Reply};
+use enroute_protocol::{BrokerId, EventId, Purpose, Receipt, Refusal, Reply, RequestId};
 use enroute_wire::{
     CLIENT_VERSIONS, ClientFrame, ClientHello, FEW_ATTRIBUTES, FrameReader, Goodbye, Kind, Names, ServerFrame,
-    ServerHello, ShortText, Traffic, WireError, carries, check_command, encode_publish_as, keeps_alive, promises,
-    traces,
+    ServerHello, ShortText, Traffic, WireError, carries, check_command, encode_publish, encode_publish_as, keeps_alive,
+    promises, traces,
 };
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -169,7 +170,8 @@ struct Incoming<'a> {
 #[derive(Default)]
 struct Arrived {
     deliveries: Vec<Delivery>,
-    receipts: Vec<(Ticket, Receipt)>,
+    /// Of one frame of receipts: whom they are for, and which of them.
+    tickets: Vec<(Ticket, u32)>,
 }
 
 impl Arrived {
@@ -193,9 +195,6 @@ impl Incoming<'_> {
         let (mut arrived, reads, mut chunk) = (Arrived::default(), AtomicU64::new(0), HELLO);
         loop {
             let taken = self.take_in_all(&mut arrived, on_reply);
-            if !arrived.receipts.is_empty() {
-                self.ends.requests.answer(arrived.receipts.drain(..).map(|(ticket, receipt)| (ticket, Ok(receipt))));
-            }
             if !inbox.push(&mut arrived.deliveries) {
                 return ClientError::protocol("a delivery beyond the credit");
             }
@@ -225,7 +224,31 @@ impl Incoming<'_> {
         }
     }
 
-    /// Takes in the frames that are here; deliveries and receipts are only collected.
+    /// Hands out the receipts of publications that follow each other.
+    fn on_receipts(
+        &self,
+        (first, count, receipt): (RequestId, u32, Receipt),
+        tickets: &mut Vec<(Ticket, u32)>,
+        on_reply: &mut impl FnMut(Waiter, ServerFrame),
+    ) -> Result<(), ClientError> {
+        let nth = |place: u32| {
+            let id = EventId { sequence: receipt.id.sequence.wrapping_add(place.into()), ..receipt.id };
+            Receipt { id, ..receipt }
+        };
+        let answered = self.pending.answered(first, count, |request, waiter| {
+            let place = (request.0 - first.0) as u32;
+            match waiter {
+                Waiter::Publish { ticket, .. } => tickets.push((ticket, place)),
+                waiter @ (Waiter::Command { .. } | Waiter::Status { .. }) => {
+                    on_reply(waiter, ServerFrame::Reply { request, reply: Reply::Published(nth(place)) });
+                }
+            }
+        });
+        self.ends.requests.answer(tickets.drain(..).map(|(ticket, place)| (ticket, Ok(nth(place)))));
+        answered
+    }
+
+    /// Takes in the frames that are here; deliveries are only collected.
     fn take_in_all(
         &mut self,
         arrived: &mut Arrived,
@@ -239,16 +262,8 @@ impl Incoming<'_> {
                         arrived.deliver(delivery, self.limits)?;
                     }
                 }
-                ServerFrame::Receipts { first, count, mut receipt } => {
-                    self.pending.answered(first, count, |request, waiter| {
-                        match waiter {
-                            Waiter::Publish { ticket, .. } => arrived.receipts.push((ticket, receipt)),
-                            waiter @ (Waiter::Command { .. } | Waiter::Status { .. }) => {
-                                on_reply(waiter, ServerFrame::Reply { request, reply: Reply::Published(receipt) });
-                            }
-                        }
-                        receipt.id.sequence = receipt.id.sequence.wrapping_add(1);
-                    })?;
+                ServerFrame::Receipts { first, count, receipt } => {
+                    self.on_receipts((first, count, receipt), &mut arrived.tickets, on_reply)?;
                 }
                 frame @ (ServerFrame::Reply { request, .. } | ServerFrame::Status { request, .. }) => {
                     let mut answered = None;
@@ -371,6 +386,13 @@ impl<S: AsyncWrite> Output<S> {
                 sent.unsent.push_front(request);
                 return if pending.has_room(&sent) { Progress::Enough } else { Progress::NoRoom };
             }
+            if let Request::Run(mut run) = request {
+                self.put_run(&mut run, pending, &mut sent);
+                if !run.is_empty() {
+                    sent.unsent.push_front(Request::Run(run));
+                }
+                continue;
+            }
             let number = sent.next();
             let encoded = match &request {
                 Request::Publish(Outgoing { purpose, event, .. }) => check_publication(*purpose, event, self.version)
@@ -386,7 +408,7 @@ impl<S: AsyncWrite> Output<S> {
                     ClientFrame::Trace { request: number, event: event.as_bytes().clone() }.encode(&mut self.buffer)
                 }
                 Request::Status { event: Some(_), .. } => Err(WireError::Older { what: "traces" }),
-                Request::Close { .. } => Ok(()),
+                Request::Close { .. } | Request::Run(_) => Ok(()),
             };
             match (request, encoded) {
                 (Request::Close { done }, _) => return Progress::Close(done),
@@ -401,6 +423,17 @@ impl<S: AsyncWrite> Output<S> {
             }
         }
         Progress::Done
+    }
+
+    /// Puts publications of a run into the buffer, as many as go.
+    fn put_run(&mut self, run: &mut Run, pending: &Pending, sent: &mut Sent) {
+        while self.buffer.len() < WRITE
+            && pending.has_room(sent)
+            && let Some((ticket, event)) = run.pop()
+        {
+            encode_publish(sent.next(), event, &mut self.buffer).expect("a short event fits into a frame");
+            sent.push(Waiter::Publish { ticket, again: None });
+        }
     }
 
     fn put(&mut self, frame: &ClientFrame) -> Result<(), ClientError> {

@@ -9,6 +9,7 @@ use crate::notices::Notices;
 use crate::pending::{Abandoned, Pending};
 use crate::receipts::Ticket;
 use crate::requests::Requests;
+use crate::run::Run;
 use crate::standing::{notice_of, reply_without};
 use crate::{ClientError, ConnectionState, ConnectionStatus, Subscribed};
 use enroute_filter::{Event, Filter};
@@ -119,6 +120,7 @@ pub(crate) enum Request {
         command: Box<Command>,
     },
     Publish(Outgoing),
+    Run(Run),
     /// How the broker is; or where an event would go, if there is one.
     Status {
         event: Option<Event>,
@@ -130,7 +132,16 @@ pub(crate) enum Request {
 }
 
 impl Request {
-    /// Who waits for the answer. Nobody if it is the last request, whose `done` is told by being dropped.
+    /// The requests of a run, or else this one.
+    pub(crate) fn into_single(self) -> impl Iterator<Item = Request> {
+        let (run, single) = match self {
+            Request::Run(run) => (Some(run), None),
+            single => (None, Some(single)),
+        };
+        run.into_iter().flat_map(Run::into_single).map(Request::Publish).chain(single)
+    }
+
+    /// Who waits for the answer to a [single](Request::into_single) request. Nobody if it is the last request, whose `done` is told by being dropped.
     #[inline(always)]
     pub(crate) fn into_waiter(self) -> Option<Waiter> {
         match self {
@@ -143,6 +154,7 @@ impl Request {
             }
             Request::Status { event: _, answer } => Some(Waiter::Status { answer }),
             Request::Close { done: _ } => None,
+            Request::Run(_) => unreachable!("a run is taken apart first"),
         }
     }
 }
@@ -264,6 +276,7 @@ impl Ends {
                 });
                 self.requests.answer(dropped.into_iter().map(|ticket| (ticket, Err(error.clone()))));
             }
+            Request::Run(run) => run.into_single().for_each(|it| self.set_aside(Request::Publish(it), error)),
             Request::Close { done } => self.later.close(done),
             request => request.into_waiter().into_iter().for_each(|waiter| waiter.abandon(self, true, error)),
         }
@@ -362,7 +375,8 @@ where
             unsent.into_iter().for_each(|request| ends.set_aside(request, &error));
             return Err(error);
         }
-        unsent.into_iter().filter_map(Request::into_waiter).for_each(|waiter| waiter.abandon(ends, false, &error));
+        let waiters = unsent.into_iter().flat_map(Request::into_single).filter_map(Request::into_waiter);
+        waiters.for_each(|waiter| waiter.abandon(ends, false, &error));
         self.ends.reason = error;
         Ok(())
     }

@@ -34,6 +34,7 @@ mod queue;
 mod receipts;
 mod replay;
 mod requests;
+mod run;
 mod shared;
 mod signs;
 mod standing;

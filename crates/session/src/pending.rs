@@ -69,7 +69,16 @@ impl Pending {
     ) -> Result<(), ClientError> {
         let mut sent = self.lock();
         let was_full = !self.has_room(&sent);
-        for request in (first.0..=u64::MAX).take(count as usize).map(RequestId) {
+        // Mostly they are the oldest.
+        let mut oldest = 0;
+        if first.0 == sent.first {
+            oldest = sent.waiters.iter().take(count as usize).take_while(|waiter| waiter.is_some()).count();
+            (first.0..).zip(sent.waiters.drain(..oldest).flatten()).for_each(|(at, it)| each(RequestId(at), it));
+            sent.first += oldest as u64;
+            sent.unanswered -= oldest;
+            sent.pass_answered();
+        }
+        for request in (first.0..=u64::MAX).take(count as usize).skip(oldest).map(RequestId) {
             let waiter = sent.take(request);
             let unasked = || ClientError::protocol(format!("an answer to no request: {}", request.0));
             each(request, waiter.ok_or_else(unasked)?);
@@ -109,10 +118,15 @@ impl Sent {
         let index = usize::try_from(request.0.checked_sub(self.first)?).ok()?;
         let waiter = self.waiters.get_mut(index)?.take()?;
         self.unanswered -= 1;
+        self.pass_answered();
+        Some(waiter)
+    }
+
+    /// Forgets the oldest requests, as far as they are answered.
+    fn pass_answered(&mut self) {
         while self.waiters.front().is_some_and(Option::is_none) {
             self.waiters.pop_front();
             self.first += 1;
         }
-        Some(waiter)
     }
 }

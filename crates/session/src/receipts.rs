@@ -10,7 +10,7 @@ const KEPT: usize = 16 * 1024;
 
 /// Where the receipt of a publication will be. Whoever has asked has one, and whoever will answer.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Ticket(u32);
+pub(crate) struct Ticket(pub(crate) u32);
 
 /// All publications that are not answered or whose answer has not been taken.
 ///
@@ -44,6 +44,7 @@ struct Wanted {
 
 impl Receipts {
     /// A place for one more.
+    #[inline]
     pub(crate) fn open(&mut self) -> Ticket {
         self.unanswered += 1;
         match self.free.pop() {

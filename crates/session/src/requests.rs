@@ -4,6 +4,7 @@
 use crate::ClientError;
 use crate::keeper::{Outgoing, Request};
 use crate::receipts::{Receipts, Ticket};
+use crate::run::Run;
 use crate::standing::Standing;
 use enroute_filter::Event;
 use enroute_protocol::{Purpose, Receipt};
@@ -17,6 +18,8 @@ const REQUESTS: usize = 256;
 /// Four short events take the room of one request: the application and the session wake each other less often so.
 const SHORT_IN_ONE: usize = 4;
 const SHORT_BYTES: usize = 1 << 10;
+/// Behind so many short events, further ones are gathered in runs.
+const RUN_FROM: usize = 8;
 
 /// Filled by the handles, emptied by the session's task.
 #[derive(Default)]
@@ -70,6 +73,16 @@ impl State {
     fn has_room(&self) -> bool {
         self.weight < REQUESTS * SHORT_IN_ONE
     }
+
+    /// A run behind all other requests that has room for a short event.
+    #[inline(always)]
+    fn run_for(&mut self, event: &[u8]) -> &mut Run {
+        if !matches!(self.waiting.back(), Some(Request::Run(run)) if run.has_room_for(event)) {
+            self.waiting.push_back(Request::Run(Run::new()));
+        }
+        let Some(Request::Run(run)) = self.waiting.back_mut() else { unreachable!("there is one") };
+        run
+    }
 }
 
 impl Requests {
@@ -112,6 +125,13 @@ impl Requests {
     #[inline(always)]
     fn enter_publication(&self, mut state: MutexGuard<'_, State>, purpose: Purpose, event: Event) -> Ticket {
         let ticket = state.receipts.open();
+        // Each version of the protocol carries a short event.
+        let bytes = event.as_bytes();
+        if state.weight >= RUN_FROM && purpose == Purpose::default() && bytes.len() <= SHORT_BYTES {
+            state.run_for(bytes).push(ticket, bytes);
+            state.weight += 1;
+            return ticket;
+        }
         self.enter(state, Request::Publish(Outgoing { purpose, event, ticket }));
         ticket
     }
@@ -265,9 +285,8 @@ mod tests {
         assert!(one_more.as_mut().now_or_never().is_none());
         let mut taken = VecDeque::new();
         assert_eq!(requests.take(&mut taken).now_or_never(), Some(true));
-        assert_eq!(taken.len(), REQUESTS * SHORT_IN_ONE);
+        assert_eq!(taken.drain(..).flat_map(Request::into_single).count(), REQUESTS * SHORT_IN_ONE);
         assert!(one_more.now_or_never().is_some());
-        taken.clear();
         requests.abandon();
         assert_eq!(requests.take(&mut taken).now_or_never(), Some(true), "what was handed over comes before the end");
         taken.clear();

@@ -312,6 +312,7 @@ impl ClientFrame {
 ///
 /// # Errors
 /// If the event is beyond the limits; `out` is then as it was.
+#[inline]
 pub fn encode_publish(request: RequestId, event: &[u8], out: &mut BytesMut) -> Result<(), WireError> {
     put_frame(out, Kind::Publish, |out| {
         out.put_u64_le(request.0);

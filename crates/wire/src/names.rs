@@ -39,7 +39,10 @@ impl Names {
     #[inline]
     pub(crate) fn split_latest<'a>(&self, bytes: &'a [u8]) -> Option<(Shared, &'a [u8])> {
         let latest = self.lists.first()?;
-        bytes.strip_prefix(&*latest.bytes).map(|rest| (Arc::clone(&latest.names), rest))
+        let (head, rest) = bytes.split_at_checked(latest.bytes.len())?;
+        // Most lists are shorter than the call of a function that compares.
+        let is_same = if head.len() <= 16 { head.iter().eq(&*latest.bytes) } else { *head == *latest.bytes };
+        is_same.then(|| (Arc::clone(&latest.names), rest))
     }
 
     fn read_new(&mut self, reader: &mut Reader) -> Result<Shared, WireError> {
