@@ -422,11 +422,19 @@ fn check(bytes: &[u8], limits: &Limits) -> Result<(), EventError> {
 /// Whether attributes are as the module's page says; `text` is how many of the bytes behind their table are theirs.
 fn check_table(table: &[u8], text: usize, rest: &[u8], limits: &Limits) -> Result<(), EventError> {
     let text = &rest[..text];
-    if text.is_ascii() {
+    if is_ascii(text) {
         return check_entries(table, text, rest, limits, |end| end <= text.len());
     }
     let characters = std::str::from_utf8(text).map_err(|_| EventError::Malformed("text is not UTF-8"))?;
     check_entries(table, text, rest, limits, |end| characters.is_char_boundary(end))
+}
+
+/// As that of slices, which is made for long ones.
+#[inline(always)]
+fn is_ascii(text: &[u8]) -> bool {
+    let Some(last) = text.last_chunk::<16>() else { return text.is_ascii() };
+    let all = text.as_chunks().0.iter().fold(u128::from_ne_bytes(*last), |all, part| all | u128::from_ne_bytes(*part));
+    all & u128::from_ne_bytes([0x80; 16]) == 0
 }
 
 /// `is_boundary` says where in the text a name or a string may end.
@@ -442,12 +450,15 @@ fn check_entries(
         std::hint::cold_path();
         Err(EventError::Malformed(what))
     };
-    let mut end = 0;
+    let (mut end, longest) = (0, limits.maximum(Limit::AttributeName));
     let (mut before, mut head_before): (&[u8], u64) = (&[], 0);
     for entry in table.as_chunks::<ENTRY>().0 {
         let entry = Entry(entry);
         let name = entry.name();
-        limits.check(Limit::AttributeName, name.len())?;
+        if entry.name_length() > longest {
+            std::hint::cold_path();
+            limits.check(Limit::AttributeName, name.len())?;
+        }
         if name.start != end {
             return malformed("a name does not start where the attribute before ends");
         }
