@@ -127,6 +127,11 @@ impl Block {
         self.words.chunks(self.capacity()).for_each(|column| prefetch(&column[lane]));
     }
 
+    /// Asks the processor for its first columns.
+    pub(super) fn prefetch_columns(&self) {
+        self.words.chunks(self.capacity()).take(4).for_each(|column| prefetch_all(&column[..self.len()]));
+    }
+
     /// Asks the processor for what judging by some probes will need.
     #[inline(always)]
     pub(super) fn prefetch(&self, probes: &[Probe]) {

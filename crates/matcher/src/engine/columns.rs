@@ -182,6 +182,13 @@ impl Group {
         }
     }
 
+    /// Asks the processor for what a visit will need, if it is known in which block.
+    pub(super) fn prefetch_columns(&self) {
+        if let [only] = &self.blocks[..] {
+            only.prefetch_columns();
+        }
+    }
+
     /// Fills in what the event has for each predicate, and says the count. None if the event has no value where all entries want
     /// one.
     #[inline(always)]

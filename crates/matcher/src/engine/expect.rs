@@ -1,15 +1,23 @@
-//! Filters that are about to be inserted. One insertion waits for memory eight times in a row; many of them can wait together.
+//! Filters that are about to be inserted, and events that are about to be matched. Each waits for memory up to eight times in a row; many of
+//! them can wait together.
 //!
-//! Nothing here changes anything. It follows an entry that is posted under a string, as most are where there are millions.
+//! Nothing here changes anything. It follows entries that are posted under a single value, as most are where there are millions.
 
+use super::codes::{Key, code_of};
 use super::dictionary::Text;
 use super::slots::{Aspect, NO_SLOT};
 use super::{Enindex, keys};
-use crate::SubscriptionId;
-use enroute_filter::{Constraint, Filter, RawText, Test};
+use crate::{Scratch, SubscriptionId};
+use enroute_filter::{Constraint, Event, Filter, RawText, RawValue, Test};
+use smallvec::SmallVec;
 
 /// An engine with fewer entries stands in the processor's cache.
 const FEWEST: usize = if cfg!(test) { 1 } else { 8_192 };
+/// Matching waits for less memory than inserting does, and hints pay later.
+const FEWEST_FOR_EVENTS: usize = if cfg!(test) { 1 } else { 262_144 };
+/// An event that has more attributes, or concerns more entries, has enough of its own to wait for together.
+const MOST_ATTRIBUTES: usize = 24;
+const MOST_TESTED: usize = 32;
 /// So many constraints of a filter are looked at.
 const LOOKED_AT: usize = 8;
 
@@ -28,6 +36,42 @@ impl Enindex {
         words.iter().for_each(|&(slot, text)| self.slots.prefetch_word(slot, text));
         let key = |(slot, text)| Some(keys::equality(slot, self.slots.expect_word(slot, text)?));
         self.lists.expect(&words.into_iter().filter_map(key).collect::<Vec<_>>());
+    }
+
+    /// Whether it pays to [expect events](Enindex::expect_events): there are very many entries, and the last events concerned few.
+    #[inline]
+    pub fn expects_events(&self, scratch: &Scratch) -> bool {
+        !cfg!(enroute_small) && self.row_count >= FEWEST_FOR_EVENTS && scratch.tested() <= MOST_TESTED
+    }
+
+    /// Asks the processor for what matching some events will need. It pays for a dozen or two that are matched next.
+    pub fn expect_events(&self, events: &[&Event], scratch: &mut Scratch) {
+        if !self.expects_events(scratch) {
+            return;
+        }
+        let (mut words, mut keys) = (SmallVec::<[_; 64]>::new(), SmallVec::<[_; 64]>::new());
+        let is_key = |slot: u32| slot != NO_SLOT && self.slots[slot].equalities > 0;
+        let names = &mut scratch.reading.names;
+        names.begin(&self.slots);
+        for event in events.iter().filter(|event| event.attribute_count() <= MOST_ATTRIBUTES) {
+            for (place, attribute) in event.raw_attributes().lazily().enumerate() {
+                let Some(number) = names.attribute_number(place, attribute.name(), &self.slots) else { continue };
+                let [word, numeric] = [Aspect::Word, Aspect::Number].map(|it| self.slots.attribute_at(number).slot(it));
+                match attribute.value() {
+                    RawValue::String(string) if is_key(word) => {
+                        let text = Text::of_raw(string);
+                        self.slots.prefetch_word(word, text);
+                        words.push((word, text));
+                    }
+                    value @ (RawValue::Int(_) | RawValue::Float(_)) if is_key(numeric) => {
+                        keys.extend(Key::of_value(value).map(|key| keys::equality(numeric, code_of(key.bits))));
+                    }
+                    _ => {}
+                }
+            }
+        }
+        keys.extend(words.into_iter().map(|(slot, text)| keys::equality(slot, self.slots.word(slot, text))));
+        self.lists.expect_scans(&keys);
     }
 
     /// The string that a constraint probably asks for, and its slot.

@@ -294,17 +294,26 @@ impl Lists {
 
     /// Asks the processor for what posting under these keys will need. Each step is taken for all keys before the next one.
     pub(super) fn expect(&self, keys: &[u64]) {
+        let lists = self.fetch(keys);
+        lists.iter().filter(|list| list.grouped == 0).for_each(|list| list.singles.prefetch_end());
+        fetch_groups(&lists).for_each(Group::prefetch_end);
+    }
+
+    /// As [`Lists::expect`], for scanning the lists.
+    pub(super) fn expect_scans(&self, keys: &[u64]) {
+        let lists = self.fetch(keys);
+        lists.iter().for_each(|list| list.singles.prefetch());
+        fetch_groups(&lists).for_each(Group::prefetch_columns);
+    }
+
+    /// The lists under some keys, which the processor is asked for.
+    fn fetch(&self, keys: &[u64]) -> Vec<&List> {
         keys.iter().for_each(|&key| self.postings.prefetch(self.hash(key)));
         let postings = keys.iter().filter_map(|&key| self.postings.find(self.hash(key), |posting| posting.key == key));
-        let lists: Vec<&List> =
-            postings.filter(|posting| posting.list & INLINE == 0).map(|posting| &self.lists[posting.list]).collect();
-        lists.iter().for_each(|list| prefetch(*list));
-        // Of many groups nobody knows yet which one it will be.
-        let groups = || lists.iter().filter(|list| list.groups.len() <= 2).map(|list| &list.groups);
-        lists.iter().filter(|list| list.grouped == 0).for_each(|list| list.singles.prefetch_end());
-        groups().for_each(|groups| prefetch_all(groups));
-        groups().flatten().for_each(Group::prefetch);
-        groups().flatten().for_each(Group::prefetch_end);
+        let mut lists = Vec::with_capacity(keys.len());
+        lists.extend(postings.filter(|posting| posting.list & INLINE == 0).map(|posting| &self.lists[posting.list]));
+        lists.iter().for_each(|list| prefetch::<List>(list));
+        lists
     }
 
     /// Asks the processor for what removing the entry with this header will need.
@@ -331,6 +340,14 @@ impl Lists {
         };
         self.postings.memory_usage() + self.lists.memory_usage() + self.lists.iter().map(list).sum::<usize>()
     }
+}
+
+/// The groups of those lists that have few: of many, nobody knows yet which will be needed. The processor is asked for them and their blocks.
+fn fetch_groups<'a>(lists: &[&'a List]) -> impl Iterator<Item = &'a Group> {
+    let groups = || lists.iter().filter(|list| list.groups.len() <= 2).map(|list| &list.groups);
+    groups().for_each(|groups| prefetch_all(groups));
+    groups().flatten().for_each(Group::prefetch);
+    groups().flatten()
 }
 
 /// Notes the list of a row in its header.

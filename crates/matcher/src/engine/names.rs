@@ -2,7 +2,7 @@
 //! need not be looked up again.
 
 use super::slots::Slots;
-use enroute_filter::RawText;
+use enroute_filter::{Event, RawText};
 
 /// What was found out about a name.
 #[derive(Clone, Copy, Debug)]
@@ -24,6 +24,8 @@ pub(super) struct Names {
     pub(super) first: usize,
     /// Which names of which engine this is about: see [`Slots::edition`].
     edition: u64,
+    /// How many attributes the last event had, and how the name in their middle began.
+    last: (usize, u128),
 }
 
 impl Names {
@@ -34,6 +36,14 @@ impl Names {
             self.known.clear();
             self.edition = slots.edition();
         }
+    }
+
+    /// Whether an event seems to have the names of the last one that this was asked of.
+    #[inline(always)]
+    pub(super) fn is_like_the_last(&mut self, event: &Event) -> bool {
+        let attributes = event.raw_attributes();
+        let mine = (attributes.len(), attributes.get(attributes.len() / 2).map_or(0, |middle| middle.name().head()));
+        std::mem::replace(&mut self.last, mine) == mine
     }
 
     /// The number of the attribute of the name at this place of an event, if there is a predicate on it.

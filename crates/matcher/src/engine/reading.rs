@@ -7,10 +7,14 @@ use super::lists::SURE;
 use super::names::Names;
 use super::rows::{HEADER, Kind, SHARED};
 use super::sets::Sets;
+use super::simd::ones;
 use super::slots::{Aspect, NO_SLOT, Slots};
 use super::whose::Whose;
 use enroute_filter::{Event, Number, RawText, RawValue, Value, ValueRef};
 use enroute_tables::prefetch;
+
+/// An engine that knows more names may get events with any of them. Few in unit tests.
+const MANY_NAMES: usize = if cfg!(test) { 4 } else { 24 };
 
 /// An event as slots see it. All that the event says nothing about is zero, but what slot 0 has.
 #[derive(Clone, Debug, Default)]
@@ -41,7 +45,7 @@ pub(crate) struct Reading {
     pub(super) places: Vec<u32>,
     /// Lists with singles that may match: number, whether the key leaves no doubt, and which of the `places` are theirs.
     pub(super) singles: Vec<(u32, bool, std::ops::Range<usize>)>,
-    names: Names,
+    pub(super) names: Names,
     /// Words to be looked up: slot, text, and hash.
     words: Vec<(u32, u64, u64)>,
     /// Tests of patterns that a string may pass, and the grams that say so.
@@ -90,7 +94,11 @@ impl Reading {
             self.cells[..2].fill(1);
         }
         self.names.begin(slots);
-        self.read_attributes(event, if in_any_order { self.names.first } else { 0 }, slots, sets);
+        if slots.attribute_count > MANY_NAMES && !self.names.is_like_the_last(event) {
+            self.read_sifted(event, slots, sets);
+        } else {
+            self.read_attributes(event, if in_any_order { self.names.first } else { 0 }, slots, sets);
+        }
         if !sets.formulas.attributes().is_empty() {
             self.read_formulas(event, slots, sets);
         }
@@ -114,6 +122,21 @@ impl Reading {
                 missing -= 1;
                 if missing == 0 {
                     return;
+                }
+            }
+        }
+    }
+
+    /// Reads an event whose names may be any. Nobody could predict which are known, so most others are sifted out without a branch.
+    #[inline(never)]
+    fn read_sifted(&mut self, event: &Event, slots: &Slots, sets: &Sets) {
+        let attributes = event.raw_attributes();
+        for first in (0..attributes.len()).step_by(64) {
+            let names = (first..first + 64).map_while(|place| attributes.get(place)).map(|it| it.name());
+            let known = names.enumerate().fold(0, |known, (at, name)| known | u64::from(slots.sifts_in(name)) << at);
+            for attribute in ones(known).filter_map(|at| attributes.get(first + at)) {
+                if let Some(number) = slots.attribute_number(attribute.name()) {
+                    self.read_value(number, attribute.value(), slots, sets);
                 }
             }
         }

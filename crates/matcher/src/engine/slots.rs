@@ -110,6 +110,9 @@ pub(super) struct Slot {
     words: Option<Box<Codes>>,
 }
 
+/// Bits of the sieve of names.
+const SIEVE: usize = 4_096;
+
 /// All attributes and slots.
 #[derive(Clone, Debug)]
 pub(super) struct Slots {
@@ -118,6 +121,8 @@ pub(super) struct Slots {
     by_name: Flat<(u32, u32)>,
     /// The [`initial`] of each name that is or was there.
     initials: u64,
+    /// Likewise a bit by the hash of each name.
+    sieve: Box<[u64; SIEVE / 64]>,
     slots: Vec<Slot>,
     vacant: Vec<u32>,
     dictionary: Dictionary,
@@ -142,6 +147,7 @@ impl Default for Slots {
             attributes: Pages::default(),
             by_name: Flat::default(),
             initials: 0,
+            sieve: Box::new([0; _]),
             slots: Vec::new(),
             vacant: Vec::new(),
             dictionary: Dictionary::default(),
@@ -168,6 +174,18 @@ impl Slots {
     #[inline]
     pub(super) fn may_know(&self, name: RawText<'_>) -> bool {
         self.initials & initial(name) != 0
+    }
+
+    /// No for most names on which there is no predicate, among hundreds that have one. It takes longer than [`Slots::may_know`].
+    #[inline(always)]
+    pub(super) fn sifts_in(&self, name: RawText<'_>) -> bool {
+        let bit = self.sieve_bit(name);
+        self.sieve[bit / 64] >> (bit % 64) & 1 == 1
+    }
+
+    #[inline(always)]
+    fn sieve_bit(&self, name: RawText<'_>) -> usize {
+        (self.hash(name) >> 40) as usize % SIEVE
     }
 
     /// Which names have which numbers: see [`super::names`].
@@ -242,6 +260,8 @@ impl Slots {
         };
         let number = self.attributes.insert(attribute);
         self.initials |= initial(raw);
+        let bit = self.sieve_bit(raw);
+        self.sieve[bit / 64] |= 1 << (bit % 64);
         self.attribute_count += 1;
         self.edition = next_edition();
         let mut by_name = std::mem::take(&mut self.by_name);

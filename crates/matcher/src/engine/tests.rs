@@ -443,6 +443,39 @@ fn records_tell_the_ends_of_ranges_as_a_scan_does() {
     assert!(total > 50_000, "{total}");
 }
 
+/// Lists are short and long, under words and numbers. Events have known names, others, and more than 64.
+#[test]
+fn events_that_were_expected_match_as_by_a_scan() {
+    let (mut engine, mut naive, mut scratch) = (Enindex::new(), crate::NaiveScan::new(), Scratch::default());
+    for number in 0..3_000_u64 {
+        let (key, low) = (number.isqrt(), number % 89);
+        let key = [format!("word = 'w{key}'"), format!("n{} = {key}", key % 9)][number as usize % 2].clone();
+        let filter = Filter::parse(&format!("{key} AND size BETWEEN {low} AND {}", low + 9)).unwrap();
+        engine.insert(SubscriptionId(number), Owner(0), &filter);
+        naive.insert(SubscriptionId(number), Owner(0), &filter);
+    }
+    let event = |number: i64| {
+        let others = (0..[0, 5, 140][number as usize % 3]).map(|other| format!("a{other}"));
+        let event = others.fold(Event::builder(), |event, name| event.attribute(name, 1));
+        let event = event.attribute("word", format!("w{}", number % 60)).attribute("size", number % 97);
+        event.attribute(format!("n{}", number % 61 % 9), number % 61).build().unwrap()
+    };
+    let (events, mut total) = (Vec::from_iter((0..640).map(event)), 0);
+    let (mut found, mut expected) = (Vec::new(), Vec::new());
+    for events in events.chunks(32) {
+        assert!(engine.expects_events(&scratch));
+        engine.expect_events(&Vec::from_iter(events), &mut scratch);
+        for event in events {
+            engine.matches(event, &mut scratch, &mut found);
+            naive.matches(event, &mut Scratch::default(), &mut expected);
+            found.sort_unstable();
+            assert_eq!(found, expected, "{event:?}");
+            total += found.len();
+        }
+    }
+    assert!(total > 2_000, "{total}");
+}
+
 /// Each filter names few attributes of a wide table, of which events have all.
 #[test]
 fn an_event_with_all_attributes_goes_by_its_keys() {
