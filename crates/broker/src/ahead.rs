@@ -2,12 +2,15 @@
 //!
 //! Nothing else changes: an answer is that which the matcher would give when the event's turn comes. So what subscribes or goes
 //! in between voids the answers that are left.
+//!
+//! Events that take too little work for threads may still wait for memory, among very many filters. Those wait together.
 
 use crate::broker::Broker;
 use crate::{Input, Mode, Purpose};
 use bytes::Bytes;
 use enroute_filter::Event;
-use enroute_matcher::{Scratch, answer_all};
+use enroute_matcher::{Enindex, Scratch, answer_all};
+use std::borrow::Cow;
 use std::collections::VecDeque;
 
 /// An event that is compared with fewer filters is matched too fast for other threads to pay.
@@ -40,6 +43,11 @@ impl<T: Send> Ahead<T> {
     /// Whether the last events took so much work that threads pay.
     pub(crate) fn pays(&self) -> bool {
         self.scratches[0].tested() >= TESTED
+    }
+
+    /// Whether it pays to tell the matcher of the events that come next.
+    pub(crate) fn expecting_pays(&self, matcher: &Enindex) -> bool {
+        matcher.expects_events(&self.scratches[0])
     }
 
     /// Has the events answered in place of what there was, if that pays.
@@ -93,11 +101,28 @@ impl Broker {
     /// Matches the events of inputs that will be handled next, by several threads. The outputs are the same without; they come sooner where
     /// events are compared with very many filters, and processors have nothing else to do.
     pub fn look_ahead(&mut self, inputs: &[Input], threads: usize) {
-        let published: Vec<Event> = inputs.iter().filter_map(published_by).collect();
+        let published: Vec<Event> = inputs.iter().filter_map(published_by).cloned().collect();
         self.interests.look_ahead(&published, threads);
-        let event = |input| published_by(input).or_else(|| self.arriving(input));
+        let event = |input| published_by(input).cloned().or_else(|| self.arriving(input));
         let events: Vec<Event> = inputs.iter().filter_map(event).collect();
         self.clients.subscribers.look_ahead(&events, threads);
+    }
+
+    /// Whether it pays to [expect events](Broker::expect_events).
+    pub fn expects_events(&self) -> bool {
+        self.clients.subscribers.expects_events() || self.interests.remote().expects_events()
+    }
+
+    /// Asks the processor for what matching the events of a few dozen inputs will need. The outputs are the same without.
+    pub fn expect_events(&mut self, inputs: &[Input]) {
+        if self.interests.remote().expects_events() {
+            self.interests.expect_events(&inputs.iter().filter_map(published_by).collect::<Vec<_>>());
+        }
+        if self.clients.subscribers.expects_events() {
+            let event = |input| published_by(input).map(Cow::Borrowed).or_else(|| self.arriving(input).map(Cow::Owned));
+            let events: Vec<Cow<'_, Event>> = inputs.iter().filter_map(event).collect();
+            self.clients.subscribers.expect_events(&events.iter().map(|event| &**event).collect::<Vec<_>>());
+        }
     }
 
     /// The event that comes here by a link.
@@ -109,12 +134,10 @@ impl Broker {
 }
 
 /// The event that is published, if it is matched at once.
-fn published_by(input: &Input) -> Option<Event> {
+fn published_by(input: &Input) -> Option<&Event> {
     match input {
         Input::Publish { event, .. }
-        | Input::PublishAs { purpose: Purpose::Event(Mode::BestEffort | Mode::Reliable), event, .. } => {
-            Some(event.clone())
-        }
+        | Input::PublishAs { purpose: Purpose::Event(Mode::BestEffort | Mode::Reliable), event, .. } => Some(event),
         _ => None,
     }
 }

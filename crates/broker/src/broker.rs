@@ -109,7 +109,26 @@ impl Broker {
         std::mem::swap(&mut self.out, out);
     }
 
-    #[inline(always)]
+    /// As [`Broker::handle`] with one input after the other, which takes less time. Stops early when `out` has a few dozen outputs. Says how
+    /// many inputs it has taken.
+    #[inline]
+    pub fn handle_some(&mut self, inputs: impl Iterator<Item = Input>, now: Time, out: &mut Vec<Output>) -> usize {
+        const ENOUGH: usize = 64;
+        self.now = self.now.max(now);
+        std::mem::swap(&mut self.out, out);
+        let mut taken = 0;
+        for input in inputs {
+            self.take_in(input);
+            taken += 1;
+            if self.out.len() >= ENOUGH {
+                break;
+            }
+        }
+        std::mem::swap(&mut self.out, out);
+        taken
+    }
+
+    #[cfg_attr(not(enroute_small), inline(always))]
     fn take_in(&mut self, input: Input) {
         // Nothing more goes over a link that is gone, also not what is due.
         let gone = matches!(input, Input::LinkDown { .. });
@@ -147,6 +166,13 @@ impl Broker {
         if gone {
             self.on_timers();
         }
+        // Most events leave nothing to do.
+        if !(self.mesh.is_settled() && self.interests.is_settled() && !self.has_loopback()) {
+            self.settle_all();
+        }
+    }
+
+    fn settle_all(&mut self) {
         self.settle();
         while self.take_loopback() {
             self.settle();

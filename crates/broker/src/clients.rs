@@ -4,6 +4,7 @@ use crate::broker::Broker;
 use crate::gone::Room;
 use crate::groups::is_marked;
 use crate::interest::{Asker, Interests, Subscribed};
+use crate::io::put;
 use crate::names::Names;
 use crate::subscribers::{Name, Place, Receiver, Subscribers, Subscription};
 use crate::{ClientId, Command, Delivery, EventId, LinkId, Output, Refusal, Reply, RequestId, Time};
@@ -103,8 +104,8 @@ impl Clients {
             |receiver| match receiver {
                 Receiver::Client(client, _) if !self.leaving.is_empty() && !self.clients.contains_key(&client) => {}
                 Receiver::Client(client, subscriptions) => {
-                    let delivery = Delivery { id, event: event.as_bytes().clone(), subscriptions };
-                    out.push(Output::Deliver { client, delivery });
+                    let event = event.as_bytes().clone();
+                    put(out, || Output::Deliver { client, delivery: Delivery { id, event, subscriptions } });
                 }
                 Receiver::Leaf(link) => leaves.push(link),
             },

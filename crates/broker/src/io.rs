@@ -313,6 +313,12 @@ pub enum Output {
     Notice(Notice),
 }
 
+/// Appends an output that is made in its place. To make it first and move it there takes twice as long, which counts for each event.
+#[inline(always)]
+pub(crate) fn put(out: &mut Vec<Output>, make: impl FnOnce() -> Output) {
+    out.extend(std::iter::once_with(make));
+}
+
 /// Whether anybody wants an event; see [`Broker::interested`](crate::Broker::interested).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Interested {

@@ -234,6 +234,15 @@ impl Subscribers {
         self.ahead.len()
     }
 
+    pub(crate) fn expects_events(&self) -> bool {
+        self.ahead.expecting_pays(&self.matcher)
+    }
+
+    /// Asks the processor for what matching these events next will need.
+    pub(crate) fn expect_events(&mut self, events: &[&Event]) {
+        self.matcher.expect_events(events, self.ahead.scratch());
+    }
+
     pub(crate) fn looking_ahead_pays(&self) -> bool {
         !self.matcher.is_empty() && self.ahead.pays()
     }

@@ -2,6 +2,7 @@
 //! a writer takes a write's worth without touching single frames.
 
 use bytes::{Buf, BytesMut};
+use enroute_tables::prefetch_all;
 use enroute_wire::{WireError, first_frame_size};
 use std::collections::VecDeque;
 
@@ -13,6 +14,8 @@ const SMALLEST: usize = 512;
 /// One that has become so long gets room for all that a piece may have: growing by and by would copy it again and again, and
 /// blocks of many sizes come and go at a price.
 const LONG: usize = PIECE / 4;
+/// The processor is asked for the memory of a piece so many bytes before it is written.
+const AHEAD: usize = 512;
 
 /// A queue of frames, in pieces.
 #[derive(Default)]
@@ -58,6 +61,9 @@ impl Encoded {
                     piece.bytes.reserve(PIECE - before);
                 }
                 encode(&mut piece.bytes)?;
+                // The memory of a piece has mostly been in another processor's cache. The lock behind this would wait for it.
+                let coming = piece.bytes.spare_capacity_mut();
+                prefetch_all(coming.get(AHEAD..AHEAD + size.min(AHEAD)).unwrap_or_default());
                 piece.frames += 1;
                 self.bytes += piece.bytes.len() - before;
             }

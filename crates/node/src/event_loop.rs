@@ -334,7 +334,9 @@ impl EventLoop {
     }
 
     fn handle(&mut self, input: Input) {
-        self.handle_at(input, self.now());
+        let now = self.now();
+        self.broker.handle(input, now, &mut self.outputs);
+        self.follow_up(now);
         self.tell_news();
     }
 
@@ -354,10 +356,8 @@ impl EventLoop {
         }
     }
 
-    /// One input to the core, and all that follows.
-    #[inline(always)]
-    fn handle_at(&mut self, input: Input, now: Time) {
-        self.broker.handle(input, now, &mut self.outputs);
+    /// Dispatches the outputs of the core, and all that follows from that.
+    fn follow_up(&mut self, now: Time) {
         loop {
             self.dispatch_all();
             let Some(link) = self.overflowed.pop() else { break };

@@ -437,10 +437,7 @@ async fn read_events<R: AsyncRead + Unpin>(context: Shared, link: Arc<Link>, mut
             if end.is_none() {
                 let (frames, room) = (frames.at_hand(), most - batch.len());
                 let before = frames.pending();
-                for _ in 0..room {
-                    let Some(event) = frames.next_event() else { break };
-                    batch.push(event);
-                }
+                batch.extend(std::iter::from_fn(|| frames.next_event()).take(room));
                 bytes += (before - frames.pending()) as u64;
             }
             if batch.len() < most && bytes < BATCH_BYTES as u64 && end.is_none() {

@@ -5,6 +5,7 @@ mod answers;
 use crate::access::Permit;
 use crate::backlog::{Backlog, Put, Queued, Wakes};
 use answers::Answers;
+pub(crate) use answers::Receipts;
 use bytes::{Bytes, BytesMut};
 use enroute_broker::{Delivery, EventId, Gap, Reply, RequestId};
 use enroute_session::SlowSubscriber;
@@ -110,7 +111,6 @@ impl Outbox {
     /// Appends the answer to a request; whether that [wakes](Outbox::wake). There are never more than the client may have requests
     /// outstanding. Receipts that continue each other become one.
     #[must_use]
-    #[inline(always)]
     pub(crate) fn reply(&self, request: RequestId, reply: Reply) -> bool {
         if request == UNANSWERED {
             return false;
@@ -118,13 +118,20 @@ impl Outbox {
         let mut state = self.lock();
         match reply {
             _ if state.deliveries.finished => false,
-            Reply::Published(receipt) => state.answers.push_receipt(request, receipt),
+            Reply::Published(receipt) => state.answers.push_receipts(Receipts::one(request, receipt)),
             reply => {
                 let reply =
                     if let Reply::Refused(it) = reply { Reply::Refused(refusal_for(self.version, it)) } else { reply };
                 state.answers.push(ServerFrame::Reply { request, reply }, None)
             }
         }
+    }
+
+    /// As [`Outbox::reply`] with each of some receipts.
+    #[must_use]
+    pub(crate) fn give_receipts(&self, receipts: Receipts) -> bool {
+        let mut state = self.lock();
+        receipts.first != UNANSWERED && !state.deliveries.finished && state.answers.push_receipts(receipts)
     }
 
     /// Appends what is no answer and must not be dropped. Says whether the client's writer is to be woken.

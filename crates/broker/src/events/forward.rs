@@ -8,6 +8,7 @@ use super::deliver::Reached;
 use super::publish::FromBelow;
 use crate::broker::Broker;
 use crate::groups::is_share;
+use crate::io::put;
 use crate::requests::is_about_request;
 use crate::storage::is_about_search;
 use crate::streams::{Stream, is_parcel};
@@ -85,7 +86,8 @@ impl Broker {
         }
         match frame.hop_limit.checked_sub(1) {
             Some(hop_limit) => {
-                self.split(EventFrame { hop_limit, ..frame }, from);
+                frame.hop_limit = hop_limit;
+                self.split(frame, from);
             }
             None => self.counters.lost_hop_limit += frame.destinations.len() as u64,
         }
@@ -206,7 +208,16 @@ impl Broker {
 
     /// Sends an event to the next hops of its destinations, a copy each. What has none, or only the neighbour the event
     /// came `from`, is parked until the tables change; gives how many destinations that is.
+    #[inline]
     pub(crate) fn split(&mut self, frame: EventFrame, from: Option<BrokerId>) -> usize {
+        // Mostly all go the same way: then the frame goes on as it is.
+        let mut links = frame.destinations.iter().map(|&destination| self.mesh.link_towards(destination, from));
+        if let Some(Some(first)) = links.next()
+            && links.all(|link| link == Some(first))
+        {
+            self.send_copy(first, frame);
+            return 0;
+        }
         let Some(stuck) = self.send_copies(frame, from) else { return 0 };
         let count = stuck.destinations.len();
         self.park(stuck);
@@ -215,14 +226,6 @@ impl Broker {
 
     /// Sends the copies that can be sent; gives what is left.
     fn send_copies(&mut self, frame: EventFrame, from: Option<BrokerId>) -> Option<EventFrame> {
-        // Mostly all go the same way: then the frame goes on as it is.
-        let mut links = frame.destinations.iter().map(|&destination| self.mesh.link_towards(destination, from));
-        if let Some(Some(first)) = links.next()
-            && links.all(|link| link == Some(first))
-        {
-            self.send_copy(first, frame);
-            return None;
-        }
         let mut copies: BTreeMap<LinkId, SmallVec<[BrokerId; 2]>> = BTreeMap::new();
         let mut stuck = SmallVec::new();
         for &destination in &frame.destinations {
@@ -237,10 +240,11 @@ impl Broker {
         (!stuck.is_empty()).then_some(EventFrame { destinations: stuck, ..frame })
     }
 
+    #[inline]
     fn send_copy(&mut self, link: LinkId, frame: EventFrame) {
         self.mesh.count_event_sent(link);
         self.counters.forwarded += 1;
-        self.out.push(Output::Forward { link, frame });
+        put(&mut self.out, || Output::Forward { link, frame });
     }
 
     fn park(&mut self, mut frame: EventFrame) {

@@ -11,6 +11,7 @@
 
 use super::deliver::{Reached, Sent};
 use crate::broker::Broker;
+use crate::io::put;
 use crate::requests::Asker;
 use crate::streams::{Stream, largest_event};
 use crate::timers::Timer;
@@ -162,7 +163,7 @@ impl Broker {
         self.counters.published += 1;
         self.counters.published_incomplete += u64::from(!complete);
         let receipt = Receipt { id, destinations: destinations as u32, complete };
-        self.out.push(Output::Reply { client, request, reply: Reply::Published(receipt) });
+        put(&mut self.out, || Output::Reply { client, request, reply: Reply::Published(receipt) });
     }
 
     /// Publishes an event that has come up from a leaf.

@@ -58,6 +58,14 @@ pub trait RemoteFilters: Send {
     fn looking_ahead_pays(&self) -> bool {
         false
     }
+
+    /// Asks the processor for what finding out who wants these events will need. Need do nothing.
+    fn expect_events(&mut self, _events: &[&Event]) {}
+
+    /// Whether that saves time.
+    fn expects_events(&self) -> bool {
+        false
+    }
 }
 
 /// The filters of others, and a matcher over them, of one broker alone.
@@ -145,6 +153,14 @@ impl RemoteFilters for OwnFilters {
         if !self.forgotten.is_empty() {
             origins.retain(|origin| self.sets.contains_key(&BrokerId(origin.0)));
         }
+    }
+
+    fn expect_events(&mut self, events: &[&Event]) {
+        self.matcher.expect_events(events, self.ahead.scratch());
+    }
+
+    fn expects_events(&self) -> bool {
+        self.ahead.expecting_pays(&self.matcher)
     }
 
     fn look_ahead(&mut self, events: &[Event], threads: usize) {

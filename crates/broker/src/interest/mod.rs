@@ -64,6 +64,13 @@ struct Unsettled {
 }
 
 impl Interests {
+    /// Whether no consequence is still to be drawn.
+    #[inline]
+    pub(crate) fn is_settled(&self) -> bool {
+        let Unsettled { view, scopes, merging } = self.unsettled;
+        !view && !scopes && !merging
+    }
+
     /// None yet. `filters` is where those of others will stand.
     pub(crate) fn new(merging: MergingConfig, filters: Box<dyn RemoteFilters>) -> Interests {
         Interests {
@@ -141,6 +148,11 @@ impl Interests {
     /// Finds out by several threads who wants what will be published next.
     pub(crate) fn look_ahead(&mut self, events: &[Event], threads: usize) {
         self.remote.look_ahead(events, threads);
+    }
+
+    /// Asks the processor for what finding out who wants these events will need.
+    pub(crate) fn expect_events(&mut self, events: &[&Event]) {
+        self.remote.expect_events(events);
     }
 
     /// The reachable brokers that have not said what they want of what may be published here.

@@ -82,6 +82,14 @@ impl RemoteInterest {
         self.filters.look_ahead(events, threads);
     }
 
+    pub(super) fn expect_events(&mut self, events: &[&Event]) {
+        self.filters.expect_events(events);
+    }
+
+    pub(crate) fn expects_events(&self) -> bool {
+        self.filters.expects_events()
+    }
+
     pub(crate) fn looking_ahead_pays(&self) -> bool {
         self.filters.looking_ahead_pays()
     }

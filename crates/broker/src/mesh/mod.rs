@@ -65,6 +65,13 @@ struct Unsettled {
 }
 
 impl Mesh {
+    /// Whether no consequence is still to be drawn.
+    #[inline]
+    pub(crate) fn is_settled(&self) -> bool {
+        let Unsettled { links, routes, batches, stray } = &self.unsettled;
+        !links && !routes && batches.is_empty() && stray.is_empty()
+    }
+
     /// Of a broker that knows itself alone, and at most so many.
     pub(crate) fn new(me: BrokerId, brokers: usize) -> Mesh {
         Mesh {

@@ -281,9 +281,15 @@ impl Broker {
         }
     }
 
+    /// Whether this broker has sent something to itself.
+    #[inline]
+    pub(crate) fn has_loopback(&self) -> bool {
+        !self.streams.below.loopback.is_empty()
+    }
+
     /// Takes in what this broker has sent to itself; says whether that was anything.
     pub(crate) fn take_loopback(&mut self) -> bool {
-        if self.streams.below.loopback.is_empty() {
+        if !self.has_loopback() {
             return false;
         }
         let said = std::mem::take(&mut self.streams.below.loopback);

@@ -2,6 +2,7 @@
 
 use super::{EventLoop, Party};
 use crate::backlog::{Put, Queued, Wakes};
+use crate::outbox::Receipts;
 use crate::storage::Work;
 use enroute_broker::{ClientId, Delivery, EventFrame, LinkId, Message, Output, Reply, RequestId};
 use enroute_wire::ServerFrame;
@@ -9,18 +10,27 @@ use enroute_wire::ServerFrame;
 impl EventLoop {
     pub(super) fn dispatch_all(&mut self) {
         let mut outputs = std::mem::take(&mut self.outputs);
+        // Receipts that continue each other are queued as one.
+        let mut held: Option<(ClientId, Receipts)> = None;
         for output in &mut outputs {
             // The common outputs are read in place: to move one takes as long as to queue it.
             match output {
                 Output::Forward { link, frame } => self.forward(*link, frame),
                 Output::Deliver { client, delivery } => self.deliver(*client, delivery),
-                &mut Output::Reply { client, request, reply: Reply::Published(receipt) } => {
-                    self.reply(client, request, Reply::Published(receipt));
+                Output::Reply { client, request, reply: Reply::Published(receipt) } => match &mut held {
+                    Some((to, receipts)) if to == client && receipts.is_followed_by(*request, receipt) => {
+                        receipts.count += 1
+                    }
+                    _ => self.give_receipts(held.replace((*client, Receipts::one(*request, *receipt)))),
+                },
+                output => {
+                    self.give_receipts(held.take());
+                    // What is left in its place is cleared unread.
+                    self.dispatch(std::mem::replace(output, Output::IdentityInUse));
                 }
-                // What is left in its place is cleared unread.
-                output => self.dispatch(std::mem::replace(output, Output::IdentityInUse)),
             }
         }
+        self.give_receipts(held);
         outputs.clear();
         self.outputs = outputs;
     }
@@ -40,7 +50,14 @@ impl EventLoop {
         self.note_queued(queued, Party::Client(client));
     }
 
-    #[inline(always)]
+    fn give_receipts(&mut self, held: Option<(ClientId, Receipts)>) {
+        if let Some((client, receipts)) = held
+            && self.clients.get(&client).is_some_and(|entry| entry.outbox.give_receipts(receipts))
+        {
+            self.to_wake.push(Party::Client(client));
+        }
+    }
+
     fn reply(&mut self, client: ClientId, request: RequestId, reply: Reply) {
         let Some(entry) = self.clients.get(&client) else { return };
         if entry.outbox.reply(request, reply) {

@@ -92,7 +92,7 @@ fn publish(event_loop: &mut EventLoop, subscriber: &ClientEntry, count: u64, mea
         let event = Event::builder().attribute("n", number as i64).build().unwrap();
         Input::Publish { client: PUBLISHER, request: RequestId(number), event }
     };
-    event_loop.handle_until::<CLOCKED>((1..=count).map(publication), None);
+    event_loop.handle_until::<CLOCKED>((1..count as u32 + 1).map(u64::from).map(publication), None);
     turns
 }
 

@@ -125,12 +125,21 @@ impl EventLoop {
         }
     }
 
-    fn handle_events(&mut self, inputs: impl ExactSizeIterator<Item = Input>, begun: Instant) {
+    fn handle_events(&mut self, mut inputs: impl ExactSizeIterator<Item = Input>, begun: Instant) {
         if self.threads > 1 && self.broker.may_look_ahead(inputs.len()) {
             let inputs: Vec<Input> = inputs.collect();
             self.broker.look_ahead(&inputs, self.threads);
             // What the threads have found would be lost in another source's turn.
             self.handle_until::<CLOCKED>(inputs.into_iter(), None);
+        } else if inputs.len() > 1 && self.broker.expects_events() {
+            while inputs.len() > 0 {
+                let some: Vec<Input> = inputs.by_ref().take(Broker::EXPECTED).collect();
+                self.broker.expect_events(&some);
+                self.handle_until::<CLOCKED>(some.into_iter(), None);
+                if begun.elapsed() >= TURN {
+                    break;
+                }
+            }
         } else {
             self.handle_until::<CLOCKED>(inputs, Some(begun + TURN));
         }
@@ -139,22 +148,24 @@ impl EventLoop {
     /// To the core in the same moment, and what follows to each writer in one piece. No if the time is over.
     pub(super) fn handle_until<const EVERY: u32>(
         &mut self,
-        inputs: impl Iterator<Item = Input>,
+        mut inputs: impl ExactSizeIterator<Item = Input>,
         end: Option<Instant>,
     ) -> bool {
         let now = self.now();
         let mut woken = Instant::now();
-        for (number, input) in (1..).zip(inputs) {
-            self.handle_at(input, now);
-            if number % EVERY == 0 {
-                let time = Instant::now();
-                if end.is_some_and(|end| time >= end) {
-                    return false;
-                }
-                if time - woken >= BATCH_TIME {
-                    self.wake_writers();
-                    woken = time;
-                }
+        while inputs.len() > 0 {
+            let taken = self.broker.handle_some(inputs.by_ref().take(EVERY as usize), now, &mut self.outputs);
+            self.follow_up(now);
+            if taken < EVERY as usize && inputs.len() == 0 {
+                break;
+            }
+            let time = Instant::now();
+            if end.is_some_and(|end| time >= end) {
+                return false;
+            }
+            if time - woken >= BATCH_TIME {
+                self.wake_writers();
+                woken = time;
             }
         }
         true

@@ -1,6 +1,6 @@
 //! What a client must get: answers to its requests, and all else that is never dropped.
 
-use super::Batch;
+use super::{Batch, UNANSWERED};
 use enroute_broker::{Receipt, RequestId};
 use enroute_wire::{ServerFrame, WireError};
 use std::collections::VecDeque;
@@ -33,16 +33,17 @@ impl Answers {
         self.waiting.len() == 1
     }
 
-    /// Appends the receipt for a publication; whether it is the first to wait. Receipts that continue each other become one.
-    pub(super) fn push_receipt(&mut self, request: RequestId, receipt: Receipt) -> bool {
+    /// Appends receipts; whether they are the first to wait. Receipts that continue each other become one frame.
+    pub(super) fn push_receipts(&mut self, Receipts { first, count, receipt }: Receipts) -> bool {
         let last = self.waiting.back_mut().map(|answer| &mut answer.frame);
-        if let Some(ServerFrame::Receipts { first, count, receipt: begun }) = last
-            && continues(*first, *count, begun, request, &receipt)
+        if let Some(ServerFrame::Receipts { first: begun, count: so_far, receipt: before }) = last
+            && (Receipts { first: *begun, count: *so_far, receipt: *before }).is_followed_by(first, &receipt)
+            && let Some(all) = so_far.checked_add(count)
         {
-            *count += 1;
+            *so_far = all;
             return false;
         }
-        self.push(ServerFrame::Receipts { first: request, count: 1, receipt }, None)
+        self.push(ServerFrame::Receipts { first, count, receipt }, None)
     }
 
     /// Answers that wait.
@@ -81,9 +82,24 @@ impl Answers {
     }
 }
 
-/// Whether a receipt is the next after `count` receipts that begin with another: it differs in its numbers alone, and they follow.
-fn continues(first: RequestId, count: u32, begun: &Receipt, request: RequestId, receipt: &Receipt) -> bool {
-    let mut expected = *begun;
-    expected.id.sequence += u64::from(count);
-    first.0.checked_add(u64::from(count)) == Some(request.0) && *receipt == expected && count < u32::MAX
+/// The receipts of publications that follow each other. They differ from the first in their numbers alone.
+#[derive(Clone, Copy)]
+pub(crate) struct Receipts {
+    pub(super) first: RequestId,
+    pub(crate) count: u32,
+    receipt: Receipt,
+}
+
+impl Receipts {
+    pub(crate) fn one(request: RequestId, receipt: Receipt) -> Receipts {
+        Receipts { first: request, count: 1, receipt }
+    }
+
+    /// Whether a receipt is the next one of these.
+    #[inline]
+    pub(crate) fn is_followed_by(&self, request: RequestId, receipt: &Receipt) -> bool {
+        let mut expected = self.receipt;
+        expected.id.sequence = expected.id.sequence.wrapping_add(self.count.into());
+        self.first.0.checked_add(self.count.into()) == Some(request.0) && request != UNANSWERED && *receipt == expected
+    }
 }
