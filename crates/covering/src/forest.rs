@@ -24,7 +24,8 @@
 //! [`Ord`]: the smaller one stands above, so that there is one root whoever came first.
 //!
 //! **Very many patterns.** Comparing them one by one is given up after some milliseconds of one change, be it of a single conjunction
-//! or of many together. What was not compared counts as not covered, and is a root more than need be.
+//! or of many together. What was not compared counts as not covered, and is a root more than need be. So does what a look-up has not
+//! reached when it has ruled out thousands of `IN` lists.
 //!
 //! **TRUE** covers all, and stands beside the nodes: who comes to want everything, or no longer does, moves none of them.
 //!

@@ -15,8 +15,8 @@
 //!
 //! Of the users so found, most are ruled out by two looks, before `covers` decides: at the signature, which is kept beside the
 //! user's number and tells of the attributes and single values it asks for; and at the outlines of its predicates, which are
-//! kept together. Patterns are ruled out by their [`Pieces`], too. Nothing orders patterns that begin alike, so a look-up ends when it has
-//! ruled out very many.
+//! kept together. Patterns are ruled out by their [`Pieces`], too. Nothing orders lists, or patterns that begin alike. So a look-up
+//! ends when it has ruled out very many of these.
 
 mod records;
 
@@ -85,6 +85,9 @@ const FEW: usize = 4;
 
 /// One look-up rules out so many roots by their pieces at most.
 const MOST_RULED_OUT: usize = 8_192;
+
+/// Likewise by their lists. Small in tests, which otherwise would never see it reached.
+const MOST_LISTS: usize = if cfg!(test) { 200 } else { MOST_RULED_OUT };
 
 /// So many conjunctions are expected at most.
 const MOST_EXPECTED: usize = 64;
@@ -186,7 +189,7 @@ impl RootIndex {
             let found = posted.find(|group| span.keys_of_covering(group), reading.near(constraint)[0]);
             let sift = |users: &Users| self.records.sift(users, |signature| signature & !reading.signature == 0);
             let records = posted.users(&found).flat_map(sift).map(|id| self.records.get(id));
-            let records = records.filter(|record| may_cover(record.glances(), reading.glances.iter().copied()));
+            let records = by_outlines(records, |record| may_cover(record.glances(), reading.glances.iter().copied()));
             let fits = |theirs: Pieces| reading.pieces.is_none_or(|mine| theirs.may_cover(mine));
             by_pieces(records, effort, fits).find(|root| covers(*root))
         });
@@ -232,7 +235,7 @@ impl RootIndex {
         let sift = |users: &Users| self.records.sift(users, |signature| reading.signature & !signature == 0);
         let users = attribute.into_iter().flat_map(|attribute| attribute.users(&narrowest.found));
         let records = users.flat_map(sift).map(|id| self.records.get(id));
-        let records = records.filter(|record| may_cover(reading.glances.iter().copied(), record.glances()));
+        let records = by_outlines(records, |record| may_cover(reading.glances.iter().copied(), record.glances()));
         let fits = |theirs| reading.pieces.is_none_or(|mine| mine.may_cover(theirs));
         by_pieces(records, effort, fits).chain(self.unnumbered.iter().copied()).filter(move |&root| is_covered(root))
     }
@@ -371,6 +374,22 @@ impl RootIndex {
             })
         })
     }
+}
+
+/// The records whose outlines fit. It ends when too many with lists did not fit.
+fn by_outlines<'a>(
+    records: impl Iterator<Item = Record<'a>>,
+    fits: impl Fn(&Record<'a>) -> bool,
+) -> impl Iterator<Item = Record<'a>> {
+    let mut ruled_out = 0;
+    let judge = move |record: Record<'a>| {
+        if fits(&record) {
+            return Some(Some(record));
+        }
+        ruled_out += usize::from(record.glances().any(|glance| glance.outline.is_list()));
+        (ruled_out < MOST_LISTS).then_some(None)
+    };
+    records.map_while(judge).flatten()
 }
 
 /// The roots of those records whose pieces fit, or that have none. It ends when too many did not fit.

@@ -437,6 +437,27 @@ fn patterns_that_begin_alike_are_compared_with_few_others() {
     assert_eq!(forest.insert(1, &like("sensors/%/c15%".into())).removed.len(), 100);
 }
 
+/// A look-up ends among very many lists. A filter that covers them all still finds each.
+#[test]
+fn a_look_up_gives_up_on_lists_that_it_rules_out_and_on_no_others() {
+    let list = |values: &[u32]| {
+        let values: Vec<String> = values.iter().map(|value| format!("'v{value:05}'")).collect();
+        enroute_filter::Filter::parse(&format!("name IN ('a', {}, 'z')", values.join(", "))).unwrap().conjunctions()[0]
+            .clone()
+    };
+    let lists: Vec<Conjunction> = (0..400).map(|number| list(&[number, number + 1_000, number + 2_000])).collect();
+    let mut forest = Forest::new();
+    lists.iter().for_each(|list| drop(forest.insert(1, list)));
+    let is_covered = |number: &u32| forest.insert(2, &list(&[*number, number + 1_000])).added.is_empty();
+    let covered = (0..400).filter(is_covered).count();
+    assert!((50..350).contains(&covered), "{covered}");
+    forest.insert(3, &single("name", Test::between("a", "z")));
+    while !forest.is_settled() {
+        forest.settle();
+    }
+    assert_eq!(forest.root_count(), 1);
+}
+
 /// Of two bounds each, the children of a root that leaves are placed without going through all pairs; nor is there much to do
 /// when those leave that take its place.
 #[test]

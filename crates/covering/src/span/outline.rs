@@ -95,7 +95,7 @@ impl Outline {
         self.kind == POINT
     }
 
-    fn is_list(self) -> bool {
+    pub(crate) fn is_list(self) -> bool {
         self.kind != PATTERN && self.low & LIST != 0
     }
 
