@@ -18,8 +18,8 @@ const REQUESTS: usize = 256;
 /// Four short events take the room of one request: the application and the session wake each other less often so.
 const SHORT_IN_ONE: usize = 4;
 const SHORT_BYTES: usize = 1 << 10;
-/// Behind so many short events, further ones are gathered in runs.
-const RUN_FROM: usize = 8;
+/// Behind so many plain short events in a row, further ones are gathered in runs.
+const RUN_FROM: usize = 4;
 
 /// Filled by the handles, emptied by the session's task.
 #[derive(Default)]
@@ -74,6 +74,14 @@ impl State {
         self.weight < REQUESTS * SHORT_IN_ONE
     }
 
+    /// Whether the last requests are a run, or enough to begin one.
+    #[inline(always)]
+    fn ends_in_a_row(&self) -> bool {
+        let fits = |it: &&Request| matches!(it, Request::Publish(it) if is_plain_and_short(it.purpose, &it.event));
+        matches!(self.waiting.back(), Some(Request::Run(_)))
+            || self.waiting.iter().rev().take(RUN_FROM).take_while(fits).count() == RUN_FROM
+    }
+
     /// A run behind all other requests that has room for a short event.
     #[inline(always)]
     fn run_for(&mut self, event: &[u8]) -> &mut Run {
@@ -125,11 +133,11 @@ impl Requests {
     #[inline(always)]
     fn enter_publication(&self, mut state: MutexGuard<'_, State>, purpose: Purpose, event: Event) -> Ticket {
         let ticket = state.receipts.open();
-        // Each version of the protocol carries a short event.
         let bytes = event.as_bytes();
-        if state.weight >= RUN_FROM && purpose == Purpose::default() && bytes.len() <= SHORT_BYTES {
+        if is_plain_and_short(purpose, &event) && state.ends_in_a_row() {
             state.run_for(bytes).push(ticket, bytes);
             state.weight += 1;
+            drop(state);
             return ticket;
         }
         self.enter(state, Request::Publish(Outgoing { purpose, event, ticket }));
@@ -259,6 +267,12 @@ impl Requests {
     fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// Whether a publication may stand in a run. Each version of the protocol carries such a one.
+#[inline(always)]
+fn is_plain_and_short(purpose: Purpose, event: &Event) -> bool {
+    purpose == Purpose::default() && event.as_bytes().len() <= SHORT_BYTES
 }
 
 /// The session's task is gone.

@@ -414,5 +414,6 @@ async fn a_stream_that_ends_before_the_hello_is_answered_is_opened_again() {
 mod durable;
 mod groups;
 mod offline;
+mod runs;
 mod shared;
 mod streams;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 /// An offline session, whose connections come out of the receiver once there is a broker.
-async fn start_offline(waiting: usize) -> (Client, Arc<AtomicBool>, mpsc::UnboundedReceiver<DuplexStream>) {
+pub(super) async fn start_offline(waiting: usize) -> (Client, Arc<AtomicBool>, mpsc::UnboundedReceiver<DuplexStream>) {
     let (sender, streams) = mpsc::unbounded_channel();
     let is_there = Arc::new(AtomicBool::new(false));
     let there = Arc::clone(&is_there);
