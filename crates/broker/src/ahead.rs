@@ -176,6 +176,24 @@ mod tests {
         command(Command::Subscribe { name: name.into(), filter: filter.parse().expect("a filter") })
     }
 
+    #[test]
+    fn inputs_that_are_handled_together_give_the_same_outputs_a_few_dozen_at_a_time() {
+        let publish = |n: u64| Input::Publish {
+            client: ClientId(2),
+            request: RequestId(n),
+            event: Event::builder().attribute("n", n as i64).build().expect("an event"),
+        };
+        let inputs: Vec<Input> = [subscribe("most", "n >= 3")].into_iter().chain((0..100).map(publish)).collect();
+        let (mut together, mut left, mut all) = (broker(), inputs.iter().cloned(), Vec::new());
+        while left.len() > 0 {
+            let (before, mut out) = (left.len(), Vec::new());
+            assert_eq!(together.handle_some(left.by_ref(), Time(0), &mut out), before - left.len());
+            assert!(out.len() < 70, "{}", out.len());
+            all.extend(out);
+        }
+        assert_eq!(format!("{all:?}"), format!("{:?}", handle(&mut broker(), &inputs)));
+    }
+
     /// Subscriptions come and go among the events.
     #[test]
     fn who_looks_ahead_gives_the_same_outputs() {

@@ -109,25 +109,17 @@ impl Outbox {
     }
 
     /// Appends the answer to a request; whether that [wakes](Outbox::wake). There are never more than the client may have requests
-    /// outstanding. Receipts that continue each other become one.
+    /// outstanding.
     #[must_use]
     pub(crate) fn reply(&self, request: RequestId, reply: Reply) -> bool {
         if request == UNANSWERED {
             return false;
         }
-        let mut state = self.lock();
-        match reply {
-            _ if state.deliveries.finished => false,
-            Reply::Published(receipt) => state.answers.push_receipts(Receipts::one(request, receipt)),
-            reply => {
-                let reply =
-                    if let Reply::Refused(it) = reply { Reply::Refused(refusal_for(self.version, it)) } else { reply };
-                state.answers.push(ServerFrame::Reply { request, reply }, None)
-            }
-        }
+        let reply = if let Reply::Refused(it) = reply { Reply::Refused(refusal_for(self.version, it)) } else { reply };
+        self.lock().answer(ServerFrame::Reply { request, reply }, None)
     }
 
-    /// As [`Outbox::reply`] with each of some receipts.
+    /// As [`Outbox::reply`], for publications. Receipts that continue each other become one answer.
     #[must_use]
     pub(crate) fn give_receipts(&self, receipts: Receipts) -> bool {
         let mut state = self.lock();

@@ -16,7 +16,11 @@ impl EventLoop {
             // The common outputs are read in place: to move one takes as long as to queue it.
             match output {
                 Output::Forward { link, frame } => self.forward(*link, frame),
-                Output::Deliver { client, delivery } => self.deliver(*client, delivery),
+                Output::Deliver { client, delivery } => {
+                    // A delivery may cut its client off, who then gets only the receipts that are queued.
+                    self.give_receipts(held.take_if(|(to, _)| to == client));
+                    self.deliver(*client, delivery);
+                }
                 Output::Reply { client, request, reply: Reply::Published(receipt) } => match &mut held {
                     Some((to, receipts)) if to == client && receipts.is_followed_by(*request, receipt) => {
                         receipts.count += 1
@@ -50,6 +54,7 @@ impl EventLoop {
         self.note_queued(queued, Party::Client(client));
     }
 
+    #[inline]
     fn give_receipts(&mut self, held: Option<(ClientId, Receipts)>) {
         if let Some((client, receipts)) = held
             && self.clients.get(&client).is_some_and(|entry| entry.outbox.give_receipts(receipts))

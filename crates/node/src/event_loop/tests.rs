@@ -8,6 +8,7 @@ use crate::outbox::Outbox;
 use enroute_broker::{Command, Config, Identity, RequestId};
 use enroute_filter::Event;
 use enroute_session::SlowSubscriber;
+use futures::FutureExt;
 use std::pin::pin;
 use std::sync::atomic::AtomicBool;
 use std::task::{Wake, Waker};
@@ -161,4 +162,27 @@ fn a_publisher_is_held_up_for_what_an_earlier_turn_of_its_batch_has_filled() {
     (0..2).for_each(|_| event_loop.go_on());
     assert!(event_loop.unfinished.is_empty());
     assert_eq!(permits.available_permits(), 0);
+}
+
+fn publication(client: ClientId, number: u32) -> Input {
+    let event = Event::builder().attribute("n", i64::from(number)).build().unwrap();
+    Input::Publish { client, request: RequestId(number.into()), event }
+}
+
+#[test]
+fn a_client_that_its_own_events_cut_off_gets_the_receipts_of_those_that_were_queued() {
+    let (mut event_loop, subscriber) = event_loop_with(5, SlowSubscriber::Disconnect, "n >= 0");
+    event_loop.handle_until::<CLOCKED>((0..CLOCKED).map(|number| publication(SUBSCRIBER, number)), None);
+    let batch = subscriber.outbox.take().now_or_never().unwrap().unwrap().unwrap();
+    assert_eq!(batch.answered, 1 + 5, "its subscription, and five events");
+}
+
+#[test]
+fn events_that_are_expected_all_arrive_or_are_left_to_their_source() {
+    let (mut event_loop, subscriber) = event_loop(1_000);
+    let mut inputs = (0..100).map(|number| publication(PUBLISHER, number));
+    event_loop.handle_expected(inputs.by_ref(), Instant::now());
+    assert_eq!((subscriber.outbox.counts().waiting, inputs.len()), (Broker::EXPECTED, 100 - Broker::EXPECTED));
+    event_loop.handle_expected(inputs, Instant::now() + Duration::from_secs(3_600));
+    assert_eq!(subscriber.outbox.counts().waiting, 100);
 }

@@ -125,23 +125,29 @@ impl EventLoop {
         }
     }
 
-    fn handle_events(&mut self, mut inputs: impl ExactSizeIterator<Item = Input>, begun: Instant) {
+    fn handle_events(&mut self, inputs: impl ExactSizeIterator<Item = Input>, begun: Instant) {
         if self.threads > 1 && self.broker.may_look_ahead(inputs.len()) {
             let inputs: Vec<Input> = inputs.collect();
             self.broker.look_ahead(&inputs, self.threads);
             // What the threads have found would be lost in another source's turn.
             self.handle_until::<CLOCKED>(inputs.into_iter(), None);
         } else if inputs.len() > 1 && self.broker.expects_events() {
-            while inputs.len() > 0 {
-                let some: Vec<Input> = inputs.by_ref().take(Broker::EXPECTED).collect();
-                self.broker.expect_events(&some);
-                self.handle_until::<CLOCKED>(some.into_iter(), None);
-                if begun.elapsed() >= TURN {
-                    break;
-                }
-            }
+            self.handle_expected(inputs, begun + TURN);
         } else {
             self.handle_until::<CLOCKED>(inputs, Some(begun + TURN));
+        }
+    }
+
+    /// Tells the core of some events, and then hands them over, until the time is over.
+    pub(super) fn handle_expected(&mut self, mut inputs: impl ExactSizeIterator<Item = Input>, end: Instant) {
+        let mut woken = Instant::now();
+        while inputs.len() > 0 {
+            let some: Vec<Input> = inputs.by_ref().take(Broker::EXPECTED).collect();
+            self.broker.expect_events(&some);
+            self.handle_until::<CLOCKED>(some.into_iter(), None);
+            if !self.has_time(Some(end), &mut woken) {
+                break;
+            }
         }
     }
 
@@ -156,17 +162,24 @@ impl EventLoop {
         while inputs.len() > 0 {
             let taken = self.broker.handle_some(inputs.by_ref().take(EVERY as usize), now, &mut self.outputs);
             self.follow_up(now);
-            if taken < EVERY as usize && inputs.len() == 0 {
-                break;
-            }
-            let time = Instant::now();
-            if end.is_some_and(|end| time >= end) {
+            // A few last events are not worth a look at the time.
+            let is_rest = taken < EVERY as usize && inputs.len() == 0;
+            if !is_rest && !self.has_time(end, &mut woken) {
                 return false;
             }
-            if time - woken >= BATCH_TIME {
-                self.wake_writers();
-                woken = time;
-            }
+        }
+        true
+    }
+
+    /// Looks at the time, and wakes the writers if it has been long since they were `woken`. No if the time is over.
+    fn has_time(&mut self, end: Option<Instant>, woken: &mut Instant) -> bool {
+        let time = Instant::now();
+        if end.is_some_and(|end| time >= end) {
+            return false;
+        }
+        if time - *woken >= BATCH_TIME {
+            self.wake_writers();
+            *woken = time;
         }
         true
     }

@@ -153,13 +153,15 @@ fn what_waits_already_wakes_nobody_again() {
 fn receipts_that_continue_each_other_are_one_answer() {
     let outbox = Outbox::new(1, SlowSubscriber::DropOldest, 2, 1 << 20);
     let receipt = |sequence, destinations| Receipt { id: delivery(sequence).id, destinations, complete: true };
-    let published = [(1, 11, 0), (2, 12, 0), (3, 13, 0), (4, 14, 7), (5, 15, 7), (6, 17, 7), (8, 18, 7)];
-    let wakes = published.map(|(request, sequence, destinations)| {
-        outbox.reply(RequestId(request), Reply::Published(receipt(sequence, destinations)))
+    let published = [(1, 1, 11, 0), (2, 2, 12, 0), (4, 1, 14, 7), (5, 1, 15, 7), (6, 1, 17, 7), (8, 1, 18, 7)];
+    let wakes = published.map(|(request, count, sequence, destinations)| {
+        let mut receipts = Receipts::one(RequestId(request), receipt(sequence, destinations));
+        receipts.count = count;
+        outbox.give_receipts(receipts)
     });
-    assert_eq!(wakes, [true, false, false, false, false, false, false]);
+    assert_eq!(wakes, [true, false, false, false, false, false]);
     let batch = outbox.take().now_or_never().unwrap().unwrap().unwrap();
-    assert_eq!(batch.answered, published.len());
+    assert_eq!(batch.answered, 7);
     let mut frames = FrameReader::new(Traffic::ToClient);
     frames.push(&batch.answers);
     let frames = std::iter::from_fn(|| frames.next_frame().unwrap());
