@@ -296,3 +296,16 @@ fn an_unshared_event_lets_go_of_what_it_was_read_with() {
     assert!(read.is_unique());
     assert_eq!(unshared, event);
 }
+
+#[test]
+fn a_byte_beyond_ascii_is_seen_wherever_it_stands() {
+    for length in 0..70 {
+        let mut text = vec![b'a'; length];
+        assert!(is_ascii(&text));
+        for place in 0..length {
+            text[place] = 0x80;
+            assert!(!is_ascii(&text), "{place} of {length}");
+            text[place] = 0x7f;
+        }
+    }
+}

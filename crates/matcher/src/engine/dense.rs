@@ -27,7 +27,7 @@ use smallvec::SmallVec;
 use tile::{Room, TILE, Tile};
 
 /// So many entries stand on the first shelf, which no event passes by: short bitmaps are not worth dividing. Few in unit tests.
-const UNDIVIDED: usize = if cfg!(test) { 64 } else { 4 * TILE };
+const UNDIVIDED: usize = if cfg!(test) { TILE + 64 } else { 4 * TILE };
 /// The rows of fewer entries stay in the cache, where a doubt costs less than the positions of an event. Few in unit tests.
 const FINE_FROM: usize = if cfg!(test) { 32 } else { 16_384 };
 /// How many first or last buckets a shelf may be for.
@@ -102,7 +102,7 @@ impl Dense {
         let with_views: Each<_> = weighed.iter().filter_map(|it| Some((self.number(it.view)?, it))).collect();
         // What it says of formulas is not among the weighed predicates.
         let is_all = with_views.len() == weighed.len() && header[5] & VARIANTS == 0;
-        self.wants_positions |= self.count >= FINE_FROM;
+        self.wants_positions |= !cfg!(enroute_small) && self.count >= FINE_FROM;
         let record = Record::new(row, Whose::of(row, header), &with_views, is_all, self.wants_positions);
         let cells = record.cells();
         let is_divided = self.shelves.first().is_some_and(|first| first.len() >= UNDIVIDED);

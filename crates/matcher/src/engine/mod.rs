@@ -26,7 +26,7 @@
 //! - **No rebuild.** Tables, arenas and lists grow piece by piece ([`table`], [`enroute_tables`]); removing moves the last entry of a list
 //!   into the gap. When lenses no longer fit what is seen, or a small number of entries has grown by a factor of four, new lenses
 //!   are made and entries placed anew, a few with each insert ([`placement`]).
-//! - **Many at a time.** Who has many filters to insert says so first, and memory brings what they need side by side ([`expect`]).
+//! - **Many at a time.** Who has many filters to insert or events to match says so first, and memory brings what they need side by side ([`expect`]).
 //!
 //! Candidates by cells and codes are always more than what matches, never less; so what statistics say decides about time only,
 //! and results are exact.

@@ -94,7 +94,7 @@ impl Reading {
             self.cells[..2].fill(1);
         }
         self.names.begin(slots);
-        if slots.attribute_count > MANY_NAMES && !self.names.is_like_the_last(event) {
+        if !cfg!(enroute_small) && slots.attribute_count > MANY_NAMES && !self.names.is_like_the_last(event) {
             self.read_sifted(event, slots, sets);
         } else {
             self.read_attributes(event, if in_any_order { self.names.first } else { 0 }, slots, sets);

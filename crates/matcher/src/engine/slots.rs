@@ -375,6 +375,7 @@ impl Slots {
         self.attributes.memory_usage()
             + self.attributes.iter().map(|attribute| attribute.name.len() + 16).sum::<usize>()
             + self.by_name.memory_usage()
+            + size_of_val(&*self.sieve)
             + self.slots.capacity() * size_of::<Slot>()
             + self.slots.iter().map(slot).sum::<usize>()
             + self.vacant.capacity() * size_of::<u32>()

@@ -7,7 +7,8 @@ use crate::engine::whose::Whose;
 use enroute_tables::{Pages, prefetch};
 
 /// The entries of a tile. Its bitmaps are long enough to be read in long runs, and few enough that an update touches few pages.
-pub(super) const TILE: usize = 24_576;
+/// Few in unit tests.
+pub(super) const TILE: usize = if cfg!(test) { 1_536 } else { 24_576 };
 /// Bitmaps have at first so many words, and are widened by and by.
 const LEAST_WORDS: usize = STRIP;
 
@@ -114,7 +115,7 @@ impl Tile {
         }
     }
 
-    /// Appends those of some entries that an event with these cells may match, as [`super::Dense::candidates`] does.
+    /// Appends those of some entries that an event may match, as [`super::Dense::candidates`] does.
     #[inline(always)]
     pub(super) fn judge(&self, places: &[u32], seen: &Seen, reading: &mut Reading) {
         // The processor drops some of the hints. A short loop of reads waits for many records at a time.
