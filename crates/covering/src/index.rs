@@ -465,7 +465,7 @@ fn may_cover(mut outer: impl Iterator<Item = Glance>, mut inner: impl Iterator<I
 /// cells of their lines that they do not leave. The attributes numbered first, mostly the common ones, have a bit of their own; the
 /// other bits stand for several things.
 fn signature(glances: &[Glance]) -> u32 {
-    const OWN: u32 = 10;
+    const OWN: u32 = 6;
     let shared = |number: u32| 1 << (OWN + number % (u32::BITS - OWN));
     let bits = |glance: &Glance| {
         let Glance { attribute, outline } = *glance;

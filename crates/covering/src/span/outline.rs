@@ -115,9 +115,10 @@ impl Outline {
     }
 
     /// The cells of its line, a large and a small one, in which the span is as a whole, if it is in one. Whatever a span contains is in
-    /// the same.
+    /// the same. Strings have none: most are single values, whose cells would take bits of a signature and tell nothing more.
     pub(crate) fn cells(self) -> impl Iterator<Item = u32> {
         let common = match self.kind {
+            _ if self.low >> LINE_SHIFT == STRING_LINE => 0,
             POINT => u8::MAX,
             kind if kind > PATTERN && kind < HOLE => kind - PATTERN - 1,
             _ => 0,
