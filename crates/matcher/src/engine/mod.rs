@@ -23,6 +23,7 @@
 //! - **The dense case.** An entry with three predicates or more, all of them likely, is not listed at all, but has its bits in bitmaps of
 //!   what fails ([`dense`]).
 //! - **The sparse case.** An event that has the attributes of hardly any of few entries finds these without keys ([`guards`]).
+//!   Among many attributes, a [`sieve`] rules out the names that no entry has.
 //! - **No rebuild.** Tables, arenas and lists grow piece by piece ([`table`], [`enroute_tables`]); removing moves the last entry of a list
 //!   into the gap. When lenses no longer fit what is seen, or a small number of entries has grown by a factor of four, new lenses
 //!   are made and entries placed anew, a few with each insert ([`placement`]).
@@ -51,6 +52,7 @@ mod reading;
 mod rows;
 mod sets;
 mod shapes;
+mod sieve;
 mod simd;
 mod singles;
 mod slots;

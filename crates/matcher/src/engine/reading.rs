@@ -7,14 +7,12 @@ use super::lists::SURE;
 use super::names::Names;
 use super::rows::{HEADER, Kind, SHARED};
 use super::sets::Sets;
+use super::sieve::Sifted;
 use super::simd::ones;
 use super::slots::{Aspect, NO_SLOT, Slots};
 use super::whose::Whose;
 use enroute_filter::{Event, Number, RawText, RawValue, Value, ValueRef};
 use enroute_tables::prefetch;
-
-/// An engine that knows more names may get events with any of them. Few in unit tests.
-const MANY_NAMES: usize = if cfg!(test) { 4 } else { 24 };
 
 /// An event as slots see it. All that the event says nothing about is zero, but what slot 0 has.
 #[derive(Clone, Debug, Default)]
@@ -94,7 +92,7 @@ impl Reading {
             self.cells[..2].fill(1);
         }
         self.names.begin(slots);
-        if !cfg!(enroute_small) && slots.attribute_count > MANY_NAMES && !self.names.is_like_the_last(event) {
+        if slots.has_sieve() && !self.names.is_like_the_last(event) {
             self.read_sifted(event, slots, sets);
         } else {
             self.read_attributes(event, if in_any_order { self.names.first } else { 0 }, slots, sets);
@@ -132,10 +130,15 @@ impl Reading {
     fn read_sifted(&mut self, event: &Event, slots: &Slots, sets: &Sets) {
         let attributes = event.raw_attributes();
         for first in (0..attributes.len()).step_by(64) {
-            let names = (first..first + 64).map_while(|place| attributes.get(place)).map(|it| it.name());
-            let known = names.enumerate().fold(0, |known, (at, name)| known | u64::from(slots.sifts_in(name)) << at);
-            for attribute in ones(known).filter_map(|at| attributes.get(first + at)) {
-                if let Some(number) = slots.attribute_number(attribute.name()) {
+            let (mut sifted, mut known) = ([Sifted::NONE; 64], 0_u64);
+            for (at, attribute) in (first..first + 64).map_while(|place| attributes.get(place)).enumerate() {
+                sifted[at] = slots.sift(attribute.name());
+                known |= u64::from(sifted[at].is_any()) << at;
+            }
+            for at in ones(known) {
+                if let Some(attribute) = attributes.get(first + at)
+                    && let Some(number) = slots.sifted_number(attribute.name(), sifted[at])
+                {
                     self.read_value(number, attribute.value(), slots, sets);
                 }
             }

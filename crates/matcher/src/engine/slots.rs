@@ -6,6 +6,7 @@
 
 use super::codes::{Key, code_of, implied_key};
 use super::dictionary::{Codes, Dictionary, Text, UNKNOWN};
+use super::sieve::{Sieve, Sifted};
 use super::statistics::{Lens, Sample};
 use super::table::random_secrets;
 use enroute_filter::{Number, RawText};
@@ -110,8 +111,8 @@ pub(super) struct Slot {
     words: Option<Box<Codes>>,
 }
 
-/// Bits of the sieve of names.
-const SIEVE: usize = 4_096;
+/// An engine that knows more names may get events with any of them. Few in unit tests.
+const MANY_NAMES: usize = if cfg!(test) { 4 } else { 24 };
 
 /// All attributes and slots.
 #[derive(Clone, Debug)]
@@ -121,8 +122,7 @@ pub(super) struct Slots {
     by_name: Flat<(u32, u32)>,
     /// The [`initial`] of each name that is or was there.
     initials: u64,
-    /// Likewise a bit by the hash of each name.
-    sieve: Box<[u64; SIEVE / 64]>,
+    sieve: Option<Sieve>,
     slots: Vec<Slot>,
     vacant: Vec<u32>,
     dictionary: Dictionary,
@@ -147,7 +147,7 @@ impl Default for Slots {
             attributes: Pages::default(),
             by_name: Flat::default(),
             initials: 0,
-            sieve: Box::new([0; _]),
+            sieve: None,
             slots: Vec::new(),
             vacant: Vec::new(),
             dictionary: Dictionary::default(),
@@ -176,16 +176,38 @@ impl Slots {
         self.initials & initial(name) != 0
     }
 
-    /// No for most names on which there is no predicate, among hundreds that have one. It takes longer than [`Slots::may_know`].
-    #[inline(always)]
-    pub(super) fn sifts_in(&self, name: RawText<'_>) -> bool {
-        let bit = self.sieve_bit(name);
-        self.sieve[bit / 64] >> (bit % 64) & 1 == 1
+    /// Whether there are or were so many attributes that names can be [sifted](Slots::sift).
+    #[inline]
+    pub(super) fn has_sieve(&self) -> bool {
+        !cfg!(enroute_small) && self.sieve.is_some()
     }
 
+    /// Which attributes a name may be, if there is a sieve.
     #[inline(always)]
-    fn sieve_bit(&self, name: RawText<'_>) -> usize {
-        (self.hash(name) >> 40) as usize % SIEVE
+    pub(super) fn sift(&self, name: RawText<'_>) -> Sifted {
+        self.sieve.as_ref().map_or(Sifted::NONE, |sieve| sieve.get(self.hash(name)))
+    }
+
+    /// As [`Slots::attribute_number`], of a name that was sifted.
+    #[inline(always)]
+    pub(super) fn sifted_number(&self, name: RawText<'_>, sifted: Sifted) -> Option<u32> {
+        match sifted.only() {
+            Some(number) => self.attributes[number].has_name(name, name.head()).then_some(number),
+            None => self.attribute_number(name),
+        }
+    }
+
+    /// Puts a new attribute into the sieve. Makes the sieve when there are many.
+    fn sift_in(&mut self, hash: u64, number: u32) {
+        if let Some(sieve) = &mut self.sieve {
+            sieve.insert(hash, number);
+        } else if self.attribute_count > MANY_NAMES {
+            let mut sieve = Sieve::new();
+            for (number, attribute) in (0..).zip(self.attributes.iter()).filter(|(_, attribute)| attribute.users > 0) {
+                sieve.insert(self.hash(RawText::from(&*attribute.name)), number);
+            }
+            self.sieve = Some(sieve);
+        }
     }
 
     /// Which names have which numbers: see [`super::names`].
@@ -260,8 +282,6 @@ impl Slots {
         };
         let number = self.attributes.insert(attribute);
         self.initials |= initial(raw);
-        let bit = self.sieve_bit(raw);
-        self.sieve[bit / 64] |= 1 << (bit % 64);
         self.attribute_count += 1;
         self.edition = next_edition();
         let mut by_name = std::mem::take(&mut self.by_name);
@@ -269,6 +289,7 @@ impl Slots {
         let hash = self.hash(raw);
         by_name.insert(hash, (piece_of(hash), number), hash_of);
         self.by_name = by_name;
+        self.sift_in(hash, number);
         number
     }
 
@@ -279,7 +300,9 @@ impl Slots {
             self.edition = next_edition();
             let mut by_name = std::mem::take(&mut self.by_name);
             let hash_of = |&(_, number): &(u32, u32)| self.hash(RawText::from(&*self.attributes[number].name));
-            by_name.remove(hash_of(&(0, number)), |&(_, other)| other == number, hash_of);
+            let hash = hash_of(&(0, number));
+            by_name.remove(hash, |&(_, other)| other == number, hash_of);
+            self.sieve.iter_mut().for_each(|sieve| sieve.remove(hash));
             self.by_name = by_name;
             self.attributes[number].name = Arc::from("");
             self.attributes.vacate(number);
@@ -375,7 +398,7 @@ impl Slots {
         self.attributes.memory_usage()
             + self.attributes.iter().map(|attribute| attribute.name.len() + 16).sum::<usize>()
             + self.by_name.memory_usage()
-            + size_of_val(&*self.sieve)
+            + self.sieve.as_ref().map_or(0, |_| Sieve::BYTES)
             + self.slots.capacity() * size_of::<Slot>()
             + self.slots.iter().map(slot).sum::<usize>()
             + self.vacant.capacity() * size_of::<u32>()

@@ -476,6 +476,24 @@ fn events_that_were_expected_match_as_by_a_scan() {
     assert!(total > 2_000, "{total}");
 }
 
+/// Numbers of attributes are used again, and no event is like the one before.
+#[test]
+fn names_that_come_and_go_are_sifted_rightly() {
+    let names: Vec<String> = (0..40).map(|number| format!("name {number}")).collect();
+    let (mut engine, mut scratch, mut found) = (Enindex::new(), Scratch::default(), Vec::new());
+    for newest in 0..names.len() {
+        engine.insert(SubscriptionId(newest as u64), Owner(0), &filter([equal(&names[newest], 1)]));
+        let oldest = newest.saturating_sub(5);
+        oldest.checked_sub(1).into_iter().for_each(|gone| assert!(engine.remove(SubscriptionId(gone as u64))));
+        for (number, name) in names.iter().enumerate() {
+            engine.matches(&event([(&**name, 1)]), &mut scratch, &mut found);
+            let expected = (oldest..=newest).contains(&number).then_some(SubscriptionId(number as u64));
+            assert_eq!(found, Vec::from_iter(expected), "{name} after {newest}");
+        }
+    }
+    assert!(engine.slots.has_sieve());
+}
+
 /// Each filter names few attributes of a wide table, of which events have all.
 #[test]
 fn an_event_with_all_attributes_goes_by_its_keys() {
