@@ -20,6 +20,9 @@ fn a_test_that_covers_another_is_where_the_other_looks_for_it() {
     for low in [-1e300, -70_000.0, -3.0, 0.0, 0.1, 17.0, 1e18] {
         tests.extend([0.0, 0.1, 5.0, 90_000.0, 1e30].map(|width| Test::between(low, low + width)));
     }
+    for low in (0..8).map(|step| 100.0 + f64::from(step) / 16.0) {
+        tests.extend([0.0, 0.1, 0.3, 3.0].map(|width| Test::between(low, low + width)));
+    }
     for count in [1, 2, 3, 64, 65, 66] {
         tests.push(Test::one_of((0..count).map(|number| ValueRef::Int(i64::MAX - 2 * number))));
         tests.push(Test::none_of((0..count).map(ValueRef::Int)));
