@@ -123,7 +123,7 @@ struct Glance {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Width {
     constraints: usize,
-    /// Of each the attribute, the place of the low end, and the place of the high end, the greatest first. A list has its low end twice.
+    /// Of each the attribute, the place of the low end, and the place of the high end, the greatest first.
     ends: Vec<(u32, u32, Reverse<u32>)>,
 }
 
@@ -445,8 +445,8 @@ impl Reading {
 
     /// See [`Width`]; to be compared with that of others read from the index as it is now.
     pub(crate) fn width(&self) -> Width {
-        let ends = self.glances.iter().map(|glance| {
-            let (low, high) = glance.outline.ends();
+        let ends = self.glances.iter().zip(&self.spans).map(|(glance, span)| {
+            let (low, high) = span.places(glance.outline);
             (glance.attribute, low, Reverse(high))
         });
         Width { constraints: self.glances.len(), ends: ends.collect() }

@@ -12,6 +12,8 @@ const STRING_LINE: u32 = Line::String as u32;
 const CELL_DIGITS: [u8; 2] = [4, 5];
 /// Marks the low end of a list of single values, as `IN` gives. With the kind `All` they are the values that `NOT IN` leaves out.
 const LIST: u32 = 1;
+/// Marks the high end of an interval with patterns. They may leave so few of its values that a list has all.
+const PATTERNS: u32 = 1;
 /// A longer list would have nearly all bits, and counts as an interval.
 const LONGEST_LIST: usize = 64;
 
@@ -22,7 +24,8 @@ pub(crate) struct Outline {
     pub(crate) kind: u8,
     /// The line, the first bits of the low code, and perhaps [`LIST`]. Of a pattern, half of its pieces.
     pub(crate) low: u32,
-    /// Likewise of the high code. Of a single value, a hash of it. Of a list, a bit for each value. Of a pattern, the other half.
+    /// Likewise of the high code, and perhaps [`PATTERNS`]. Of a single value, a hash of it. Of a list, a bit for each value.
+    /// Of a pattern, the other half.
     pub(crate) high: u32,
 }
 
@@ -36,6 +39,7 @@ impl Span {
         let short = |code: &Code| short(self.group.line, code);
         let low = short(&self.low) & !LIST;
         let set = if let Test::In(set) = test { Some(set) } else { None };
+        let high = |code: &Code| short(code) & !PATTERNS | u32::from(set.is_some_and(ValueSet::has_patterns));
         let (low, high) = match self.group.kind {
             Kind::Point => {
                 let string = set.and_then(|set| set.strings().intervals().next());
@@ -49,13 +53,20 @@ impl Span {
             }
             Kind::Inner(_) if let Some(bits) = set.and_then(bits_of_list) => (low | LIST, bits),
             Kind::All if let Some(bits) = set.and_then(bits_of_gaps) => (low | LIST, bits),
-            Kind::Left | Kind::Right | Kind::All | Kind::Inner(_) => (low, short(&self.high)),
+            Kind::Left | Kind::Right | Kind::All | Kind::Inner(_) => (low, high(&self.high)),
             Kind::Hole(_) => {
-                let (low, high) = self.ends();
-                (short(&low) & !LIST, short(&high))
+                let (first, last) = self.ends();
+                (short(&first) & !LIST, high(&last))
             }
         };
         Outline { kind, low, high }
+    }
+
+    /// The least and the greatest place of the span that has this outline.
+    pub(crate) fn places(&self, outline: Outline) -> (u32, u32) {
+        let (low, high) = outline.ends();
+        let is_in = outline.is_list() && outline.kind != ALL;
+        (low, if is_in { short(self.group.line, &self.high) | PATTERNS } else { high })
     }
 }
 
@@ -100,17 +111,17 @@ impl Outline {
     }
 
     /// The least and the greatest place, both of the low one's form. Of `IN` only the least is known, which stands for both.
-    pub(crate) fn ends(self) -> (u32, u32) {
+    fn ends(self) -> (u32, u32) {
         match self.kind {
             POINT => (self.low, self.low),
             PATTERN => (STRING_LINE << LINE_SHIFT, ((STRING_LINE + 1) << LINE_SHIFT) - 1),
             ALL if self.is_list() => {
                 let lines = [Line::Number, Line::String, Line::Time];
                 let line = lines.into_iter().find(|line| *line as u32 == self.low >> LINE_SHIFT);
-                (self.low & !LIST, line.map_or(u32::MAX, |line| short(line, &line.ends().1)))
+                (self.low & !LIST, line.map_or(u32::MAX, |line| short(line, &line.ends().1) | PATTERNS))
             }
             _ if self.is_list() => (self.low & !LIST, self.low & !LIST),
-            _ => (self.low, self.high),
+            _ => (self.low, self.high | PATTERNS),
         }
     }
 
@@ -135,7 +146,8 @@ impl Outline {
             (PATTERN, PATTERN) => self.low & !other.low == 0 && self.high & !other.high == 0,
             (ALL, ALL) if self.is_list() && other.is_list() => self.high & !other.high == 0,
             (mine, POINT) if mine != ALL && self.is_list() => self.high & bit(other.high) != 0,
-            (mine, _) if mine != ALL && self.is_list() => other.is_list() && other.high & !self.high == 0,
+            (mine, _) if mine != ALL && self.is_list() && other.is_list() => other.high & !self.high == 0,
+            (mine, _) if mine != ALL && self.is_list() => other.high & PATTERNS != 0,
             _ => {
                 let ((low, high), (first, last)) = (self.ends(), other.ends());
                 low <= first && last <= high

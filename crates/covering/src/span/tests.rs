@@ -1,5 +1,5 @@
 use super::*;
-use crate::domain::{mixed_tests, number_tests, pattern_tests};
+use crate::domain::{mixed_tests, number_tests, pattern_tests, single};
 use enroute_filter::{Comparison, ValueRef};
 
 #[test]
@@ -29,15 +29,19 @@ fn a_test_that_covers_another_is_where_the_other_looks_for_it() {
         tests.push(Test::none_of((0..count).map(|number| ValueRef::Time(Timestamp(2 * number)))));
         tests.push(Test::one_of((0..count).map(|number| ValueRef::Time(Timestamp(2 * number)))));
     }
+    // Patterns may leave so little of an interval that this covers it.
+    tests.push(Test::one_of(["a", "b"].map(ValueRef::String)));
     tests.retain(|test| !test.is_never());
     let contains = |keys: Option<Keys>, key: Code| keys.is_some_and(|(first, last)| first <= key && key <= last);
     let (mut covering, mut in_a_cell) = (0, 0);
     for upper in &tests {
-        for lower in tests.iter().filter(|lower| upper.covers(lower)) {
+        for lower in
+            tests.iter().filter(|lower| crate::covers(&single("a", upper.clone()), &single("a", (*lower).clone())))
+        {
             let (outer, inner) = (Span::of(upper), Span::of(lower));
             let (outer_group, inner_group) = (outer.group, inner.group);
             assert!(outer.outline(upper).may_contain(inner.outline(lower)), "{upper:?} and {lower:?}");
-            let ((low, high), (first, last)) = (outer.outline(upper).ends(), inner.outline(lower).ends());
+            let ((low, high), (first, last)) = (outer.places(outer.outline(upper)), inner.places(inner.outline(lower)));
             assert!(low < first || low == first && high >= last, "the wider is first: {upper:?} and {lower:?}");
             let cells: Vec<u32> = outer.outline(upper).cells().collect();
             let same = |cell: &u32| inner.outline(lower).cells().any(|other| other == *cell);
