@@ -93,7 +93,10 @@ impl Tile {
         let place = self.len();
         self.count += 1;
         let words = Tile::words(place);
-        if let Some(narrow) = self.failing.iter_mut().find(|bitmaps| bitmaps.words < words) {
+        // One insertion may move several entries. Long bitmaps are widened seldom, so that it meets one view at most.
+        if place.is_multiple_of(words / STRIP)
+            && let Some(narrow) = self.failing.iter_mut().find(|bitmaps| bitmaps.words < words)
+        {
             narrow.widen(words);
         }
         if place == self.records.bound() {
