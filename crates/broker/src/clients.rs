@@ -12,7 +12,7 @@ use enroute_covering::RootChange;
 use enroute_filter::{Event, Filter};
 use enroute_matcher::SubscriptionId;
 use enroute_tables::{Order, prefetch_all};
-use std::collections::{BTreeMap, BTreeSet, VecDeque, btree_map};
+use std::collections::{BTreeMap, VecDeque, btree_map};
 use std::sync::Arc;
 
 /// So many bytes of a filter are not counted: short filters are bounded by their number.
@@ -117,12 +117,12 @@ impl Clients {
         leaves
     }
 
-    /// The subscriptions that match an event, sorted, and the links to the leaf brokers that want it.
-    pub(crate) fn that_want(&self, event: &Event) -> (Vec<&Subscription>, BTreeSet<LinkId>) {
-        let (mut subscriptions, leaves) = self.subscribers.that_want(event);
-        subscriptions.retain(|it| self.clients.contains_key(&it.client));
+    /// The subscriptions at these places, sorted, but for those of clients that have gone.
+    pub(crate) fn subscriptions_at(&self, places: &[Place]) -> Vec<&Subscription> {
+        let subscriptions = places.iter().map(|place| &self.subscribers[*place]);
+        let mut subscriptions: Vec<_> = subscriptions.filter(|it| self.clients.contains_key(&it.client)).collect();
         subscriptions.order_by_key(|it| (it.client, it.name.text()));
-        (subscriptions, leaves)
+        subscriptions
     }
 
     /// All subscriptions of clients.

@@ -1,10 +1,11 @@
 //! Who wants an event here: the subscriptions of clients and the filters of leaf brokers, in one matcher.
 
 use crate::ahead::Ahead;
+use crate::insertions::Matcher;
 use crate::interest::Subscribed;
 use crate::{ClientId, LinkId, Time};
 use enroute_filter::{Conjunction, Event, Filter, RawText};
-use enroute_matcher::{Enindex, Owner, Scratch, SubscriptionId};
+use enroute_matcher::{Owner, Scratch, SubscriptionId};
 use enroute_tables::{Order, Pages, prefetch};
 use smallvec::SmallVec;
 use std::collections::{BTreeMap, BTreeSet};
@@ -72,6 +73,11 @@ impl Place {
     fn in_matcher(self) -> SubscriptionId {
         SubscriptionId(2 * u64::from(self.0))
     }
+
+    /// None if the matcher's id is a leaf's.
+    fn of(id: SubscriptionId) -> Option<Place> {
+        id.0.is_multiple_of(2).then_some(Place((id.0 / 2) as u32))
+    }
 }
 
 /// The filters of leaves have the odd ids of the matcher.
@@ -91,7 +97,7 @@ pub(crate) enum Receiver {
 #[derive(Default)]
 pub(crate) struct Subscribers {
     owners: Owners,
-    matcher: Enindex,
+    pub(crate) matcher: Matcher,
     ahead: Ahead<Receiver>,
     /// Room for the matcher's answer, kept from event to event.
     matching: Vec<SubscriptionId>,
@@ -107,8 +113,7 @@ struct Owners {
 impl Owners {
     /// None if the id is a leaf's.
     fn subscription(&self, id: SubscriptionId) -> Option<&Subscription> {
-        let place = id.0.is_multiple_of(2).then_some((id.0 / 2) as u32)?;
-        self.subscriptions[place].as_ref()
+        self.subscriptions[Place::of(id)?.0].as_ref()
     }
 
     /// Who is behind what matches: each client once and in order, for what it had placed by `latest`.
@@ -167,8 +172,10 @@ impl Subscribers {
 
     /// Asks the processor for what inserting these filters next will need.
     pub(crate) fn expect(&self, filters: &[&Filter]) {
-        let ids = self.owners.subscriptions.next_numbers().map(|place| Place(place).in_matcher());
-        self.matcher.expect(ids.zip(filters.iter().copied()));
+        if !self.matcher.is_putting_off() {
+            let ids = self.owners.subscriptions.next_numbers().map(|place| Place(place).in_matcher());
+            self.matcher.at_hand().expect(ids.zip(filters.iter().copied()));
+        }
     }
 
     pub(crate) fn insert(&mut self, subscription: Subscription) -> Place {
@@ -210,9 +217,9 @@ impl Subscribers {
     pub(crate) fn receivers(&mut self, event: &Event, latest: Time, each: impl FnMut(Receiver)) {
         match self.ahead.take(event).filter(|_| latest == ANY_TIME) {
             Some(receivers) => receivers.into_iter().for_each(each),
-            None if self.matcher.is_empty() => {}
+            None if self.len() == 0 => {}
             None => {
-                self.matcher.matches(event, self.ahead.scratch(), &mut self.matching);
+                self.matcher.index().matches(event, self.ahead.scratch(), &mut self.matching);
                 self.owners.receivers(&self.matching, latest, each);
             }
         }
@@ -221,6 +228,7 @@ impl Subscribers {
     /// Finds out by several threads who gets the events that come next.
     pub(crate) fn look_ahead(&mut self, events: &[Event], threads: usize) {
         let Subscribers { owners, matcher, ahead, .. } = self;
+        let matcher = &*matcher.index();
         ahead.find(events, threads, |event: &Event, scratch: &mut Scratch, out: &mut Vec<Receiver>| {
             let mut matching = Vec::new();
             matcher.matches(event, scratch, &mut matching);
@@ -235,29 +243,29 @@ impl Subscribers {
     }
 
     pub(crate) fn expects_events(&self) -> bool {
-        self.ahead.expecting_pays(&self.matcher)
+        self.ahead.expecting_pays(self.matcher.at_hand())
     }
 
     /// Asks the processor for what matching these events next will need.
     pub(crate) fn expect_events(&mut self, events: &[&Event]) {
-        self.matcher.expect_events(events, self.ahead.scratch());
+        self.matcher.at_hand().expect_events(events, self.ahead.scratch());
     }
 
     pub(crate) fn looking_ahead_pays(&self) -> bool {
-        !self.matcher.is_empty() && self.ahead.pays()
+        self.len() > 0 && self.ahead.pays()
     }
 
     /// The subscriptions that match an event, and the links to the leaf brokers that want it.
-    pub(crate) fn that_want(&self, event: &Event) -> (Vec<&Subscription>, BTreeSet<LinkId>) {
+    pub(crate) fn that_want(&mut self, event: &Event) -> (Vec<Place>, BTreeSet<LinkId>) {
         let mut matching = Vec::new();
-        self.matcher.matches(event, &mut Scratch::default(), &mut matching);
-        let subscriptions = matching.iter().filter_map(|id| self.owners.subscription(*id)).collect();
+        self.matcher.index().matches(event, &mut Scratch::default(), &mut matching);
+        let subscriptions = matching.iter().filter_map(|id| Place::of(*id)).collect();
         (subscriptions, matching.iter().filter_map(|id| self.owners.leaves.get(id).copied()).collect())
     }
 
     /// Whether anybody here wants an event.
     pub(crate) fn want(&mut self, event: &Event) -> bool {
-        self.matcher.matches(event, self.ahead.scratch(), &mut self.matching);
+        self.matcher.index().matches(event, self.ahead.scratch(), &mut self.matching);
         !self.matching.is_empty()
     }
 }

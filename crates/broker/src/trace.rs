@@ -27,8 +27,8 @@ impl Broker {
         let brokers = self.mesh.topology().brokers().count() + self.leaves.interests().count();
         let mut here = Judge { event, left: COMPARED, brokers: 0 };
         let mut judge = Judge { event, left: COMPARED, brokers };
-        let (subscriptions, links) = self.clients.that_want(event);
-        let subscriptions = here.subscriptions(subscriptions, self.clients.all_subscriptions());
+        let (places, links) = self.clients.subscribers.that_want(event);
+        let subscriptions = here.subscriptions(self.clients.subscriptions_at(&places), self.clients.all_subscriptions());
         let wanting = self.interests.interested(event).iter().map(|owner| BrokerId(owner.0)).collect();
         Trace {
             complete: self.has_event_in_scope(event) && self.view_is_complete_for(event),

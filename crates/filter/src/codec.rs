@@ -29,7 +29,7 @@ mod formula;
 use crate::pattern::{Like, Pattern};
 use crate::pool::Shared;
 use crate::set::{BoolSet, Interval, Intervals, Line, NumberSet, StringSet, StringTerm, TimeSet, prefix_interval};
-use crate::{Conjunction, Constraint, Filter, Limit, Number, Test, Timestamp, ValueRef, ValueSet, names};
+use crate::{Conjunction, Constraint, Filter, Limit, Number, Test, Timestamp, ValueRef, ValueSet};
 
 /// The version of the layout.
 const VERSION: u8 = 1;
@@ -351,7 +351,7 @@ impl<'a> Reader<'a> {
         if attribute.len() > Limit::AttributeName.default_maximum() {
             return Err(DecodeError("an attribute's name is too long"));
         }
-        Ok(Constraint(Shared::pooled(names::shared(attribute), self.test()?)))
+        Ok(Constraint(Shared::pooled(attribute, self.test()?)))
     }
 
     fn test(&mut self) -> Result<Test, DecodeError> {

@@ -3,7 +3,7 @@
 //! A million subscriptions name a few thousand symbols, places and bounds. Filters that are read from bytes, as all in a broker are, take
 //! their constraints from a pool of the process. A constraint leaves the pool with its last user. The pool changes no result.
 
-use crate::Test;
+use crate::{Test, names};
 use hashbrown::HashTable;
 use std::cmp::Ordering;
 use std::hash::BuildHasher;
@@ -32,45 +32,46 @@ pub(crate) struct Said {
 #[derive(Clone)]
 pub(crate) struct Shared(triomphe::Arc<Said>);
 
+fn hash_of(attribute: &str, test: &Test) -> u32 {
+    HASHER.hash_one((attribute, test)) as u32
+}
+
+fn part_of(hash: u32) -> MutexGuard<'static, Option<Part>> {
+    POOL[hash as usize % PARTS].lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// The hash within its part: a table looks at the lowest and the highest bits.
+fn place_of(hash: u32) -> u64 {
+    u64::from(hash) << 32 | u64::from(hash / PARTS as u32)
+}
+
 impl Said {
-    fn new(attribute: Arc<str>, test: Test, is_pooled: bool) -> Said {
-        Said { hash: HASHER.hash_one((&attribute, &test)) as u32, is_pooled, attribute, test }
-    }
-
-    fn is_same(&self, other: &Said) -> bool {
-        self.hash == other.hash && self.attribute == other.attribute && self.test == other.test
-    }
-
-    fn part(&self) -> MutexGuard<'static, Option<Part>> {
-        POOL[self.hash as usize % PARTS].lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// The hash within its part: a table looks at the lowest and the highest bits.
-    fn place(&self) -> u64 {
-        u64::from(self.hash) << 32 | u64::from(self.hash / PARTS as u32)
+    fn says(&self, hash: u32, attribute: &str, test: &Test) -> bool {
+        self.hash == hash && *self.attribute == *attribute && self.test == *test
     }
 }
 
 impl Shared {
     /// Shared by its clones alone.
     pub(crate) fn new(attribute: Arc<str>, test: Test) -> Shared {
-        Shared(triomphe::Arc::new(Said::new(attribute, test, false)))
+        Shared(triomphe::Arc::new(Said { hash: hash_of(&attribute, &test), is_pooled: false, attribute, test }))
     }
 
     /// Shared with all equal ones that come from the pool.
-    pub(crate) fn pooled(attribute: Arc<str>, test: Test) -> Shared {
-        let said = Said::new(attribute, test, true);
-        let mut part = said.part();
+    pub(crate) fn pooled(attribute: &str, test: Test) -> Shared {
+        let hash = hash_of(attribute, &test);
+        let mut part = part_of(hash);
         let part = part.get_or_insert_default();
-        if let Some(known) = part.find(said.place(), |known| known.is_same(&said)) {
+        if let Some(known) = part.find(place_of(hash), |known| known.says(hash, attribute, &test)) {
             return Shared(known.clone());
         }
         if part.len() == part.capacity() {
             // Two last users that go at the same time both leave it here.
             part.retain(|known| !known.is_unique());
         }
-        let said = triomphe::Arc::new(said);
-        part.insert_unique(said.place(), said.clone(), |known| known.place());
+        // Only here is a name counted once more. That takes it from the caches of all threads that read it.
+        let said = triomphe::Arc::new(Said { hash, is_pooled: true, attribute: names::shared(attribute), test });
+        part.insert_unique(place_of(hash), said.clone(), |known| place_of(known.hash));
         Shared(said)
     }
 
@@ -80,14 +81,14 @@ impl Shared {
     }
 
     fn leave_pool(&self) {
-        let mut part = self.part();
+        let mut part = part_of(self.hash);
         // Somebody may have taken it from the pool meanwhile.
         let Some(part) = part.as_mut().filter(|_| self.is_last()) else { return };
-        if let Ok(entry) = part.find_entry(self.place(), |known| triomphe::Arc::ptr_eq(known, &self.0)) {
+        if let Ok(entry) = part.find_entry(place_of(self.hash), |known| triomphe::Arc::ptr_eq(known, &self.0)) {
             entry.remove();
         }
         if part.len() <= part.capacity() / 8 {
-            part.shrink_to(2 * part.len(), |known| known.place());
+            part.shrink_to(2 * part.len(), |known| place_of(known.hash));
         }
     }
 }
@@ -111,7 +112,7 @@ impl Deref for Shared {
 
 impl PartialEq for Shared {
     fn eq(&self, other: &Shared) -> bool {
-        triomphe::Arc::ptr_eq(&self.0, &other.0) || self.is_same(other)
+        triomphe::Arc::ptr_eq(&self.0, &other.0) || self.says(other.hash, &other.attribute, &other.test)
     }
 }
 
@@ -139,16 +140,16 @@ mod tests {
 
     #[test]
     fn equal_constraints_are_in_memory_once_and_go_with_their_last_user() {
-        // Each constraint in memory holds the name once.
-        let name: Arc<str> = "only in this test".into();
-        let in_memory = || Arc::strong_count(&name) - 1;
+        // Each constraint in memory holds the name once, and so do this test and its thread.
+        let name = names::shared("only in this test");
+        let in_memory = || Arc::strong_count(&name) - 2;
         let test = |number: i64| Test::compare(Comparison::Ge, number % 10_000);
-        let mut all: Vec<Shared> = (0..30_000).map(|number| Shared::pooled(name.clone(), test(number))).collect();
+        let mut all: Vec<Shared> = (0..30_000).map(|number| Shared::pooled(&name, test(number))).collect();
         assert_eq!(in_memory(), 10_000);
         assert!((0..).zip(&all).all(|(number, pooled)| *pooled == Shared::new(name.clone(), test(number))));
         all.truncate(100);
         assert_eq!(in_memory(), 100);
-        all.push(Shared::pooled(name.clone(), test(7)));
+        all.push(Shared::pooled(&name, test(7)));
         assert_eq!(in_memory(), 100);
         all.clear();
         assert_eq!(in_memory(), 0);

@@ -1,6 +1,7 @@
 //! The core's task: inputs in, outputs out, and never a wait for anybody.
 
 mod inputs;
+mod inserter;
 mod outputs;
 mod traffic;
 
@@ -23,12 +24,14 @@ use enroute_broker::{
 use enroute_filter::Filter;
 use enroute_session::NodeStatus;
 use enroute_wire::{Goodbye, ShortText};
+use inserter::Inserter;
 use std::collections::{BTreeMap, VecDeque};
 use std::num::NonZero;
 use std::ops::Bound;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
+use tokio::runtime::Handle;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
 use tokio::time::Instant;
@@ -67,6 +70,7 @@ pub(crate) struct EventLoop {
     outputs: Vec<Output>,
     /// By how many threads events may be matched together.
     threads: usize,
+    inserter: Inserter,
     signer: Signer,
     codes: Codes,
     /// Links that cannot take what they must, to be reported when the outputs at hand are dispatched.
@@ -115,6 +119,7 @@ impl EventLoop {
             joining: Vec::new(),
             outputs: Vec::new(),
             threads: std::thread::available_parallelism().map_or(1, NonZero::get),
+            inserter: Inserter::default(),
             overflowed: Vec::new(),
             pushing_back: None,
             held: VecDeque::new(),
@@ -153,7 +158,7 @@ impl EventLoop {
             if control.is_empty() && traffic.is_empty() && self.unfinished.is_empty() {
                 gave_way = Instant::now();
             } else if gave_way.elapsed() >= BATCH_TIME {
-                give_way(self.last_event.is_some_and(|at| at.elapsed() < FLOWING)).await;
+                give_way(self.do_events_flow()).await;
                 gave_way = Instant::now();
             }
         }
@@ -170,6 +175,10 @@ impl EventLoop {
                 Some(item) = traffic.recv() => self.on_last_traffic(item),
             }
         }
+    }
+
+    fn do_events_flow(&self) -> bool {
+        self.last_event.is_some_and(|at| at.elapsed() < FLOWING)
     }
 
     /// What a source has said by way of control before it sent this comes first: without a link, for one, its events make no
@@ -522,11 +531,16 @@ impl EventLoop {
 /// Lets other tasks go on. While events flow, they get this thread, and the core goes on after a look at the sockets. Otherwise they get
 /// another thread: subscriptions are read and placed side by side, and the core stays with the processor whose cache has its tables.
 async fn give_way(do_events_flow: bool) {
-    if do_events_flow || tokio::runtime::Handle::current().metrics().num_workers() == 1 {
+    if do_events_flow || !has_threads() {
         return tokio::task::yield_now().await;
     }
     // tokio keeps the task that was woken last for this thread. An empty one takes that place.
     drop(tokio::spawn(async {}));
+}
+
+/// Whether the runtime has more threads than this one.
+fn has_threads() -> bool {
+    !cfg!(enroute_small) && Handle::try_current().is_ok_and(|runtime| runtime.metrics().num_workers() > 1)
 }
 
 #[cfg(test)]

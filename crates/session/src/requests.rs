@@ -62,6 +62,8 @@ struct State {
     waiting: VecDeque<Request>,
     /// The room that they take, in short events.
     weight: usize,
+    /// How many wait for room. Those who have given up count too.
+    crowd: usize,
     receipts: Receipts,
     /// The last handle is gone.
     abandoned: bool,
@@ -149,13 +151,14 @@ impl Requests {
             // Begins to listen before it looks.
             let emptied = self.emptied.notified();
             {
-                let state = self.lock();
+                let mut state = self.lock();
                 if let Some(reason) = &state.ended {
                     return Err(reason.clone());
                 }
                 if state.has_room() {
                     return Ok(state);
                 }
+                state.crowd += 1;
             }
             emptied.await;
         }
@@ -184,13 +187,19 @@ impl Requests {
                 if !state.waiting.is_empty() {
                     std::mem::swap(&mut state.waiting, taken);
                     state.weight = 0;
+                    state.crowd = state.crowd.saturating_sub(REQUESTS);
+                    let is_crowded = state.crowd > 0;
                     drop(state);
                     for request in taken.iter() {
                         if let Request::Command { command, .. } = request {
                             self.standing.ask(command);
                         }
                     }
-                    self.emptied.notify_waiters();
+                    match is_crowded {
+                        // If all were woken each time, a crowd would take quadratic time.
+                        true => (0..REQUESTS).for_each(|_| self.emptied.notify_one()),
+                        false => self.emptied.notify_waiters(),
+                    }
                     return true;
                 }
                 if state.abandoned {
@@ -283,7 +292,9 @@ pub(crate) fn over() -> ClientError {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use futures::FutureExt;
+    use enroute_protocol::Command;
+    use futures::stream::FuturesUnordered;
+    use futures::{FutureExt, StreamExt};
 
     fn event() -> Event {
         Event::builder().build().unwrap()
@@ -305,6 +316,35 @@ mod tests {
         assert_eq!(requests.take(&mut taken).now_or_never(), Some(true), "what was handed over comes before the end");
         taken.clear();
         assert_eq!(requests.take(&mut taken).now_or_never(), Some(false));
+    }
+
+    #[test]
+    fn a_crowd_enters_in_its_order_and_each_is_woken_once() {
+        const CROWD: usize = 40 * REQUESTS;
+        let (requests, polls) = (Requests::default(), std::cell::Cell::new(0));
+        let put = |number: usize| {
+            let command = Box::new(Command::Unsubscribe { name: number.to_string().into() });
+            let (mut put, polls) = (Box::pin(requests.put(Request::Again { command })), &polls);
+            std::future::poll_fn(move |context| {
+                polls.set(polls.get() + 1);
+                put.poll_unpin(context)
+            })
+        };
+        let (mut crowd, mut all): (FuturesUnordered<_>, _) = ((0..CROWD).map(put).collect(), Vec::new());
+        while all.len() < CROWD {
+            while let Some(Some(result)) = crowd.next().now_or_never() {
+                result.unwrap();
+            }
+            let mut taken = VecDeque::new();
+            assert_eq!(requests.take(&mut taken).now_or_never(), Some(true));
+            all.extend(taken);
+        }
+        let is_at = |(number, request): (usize, &Request)| {
+            let expected = Command::Unsubscribe { name: number.to_string().into() };
+            matches!(request, Request::Again { command } if **command == expected)
+        };
+        assert!(all.iter().enumerate().all(is_at));
+        assert_eq!(polls.get(), 2 * CROWD - REQUESTS);
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! What clients and links bring, batch by batch. A batch that takes too long is interrupted, and goes on when others have had their turn.
 
-use super::{BATCH_TIME, ClientRequest, EventLoop, Party, Traffic};
+use super::{BATCH_TIME, ClientRequest, EventLoop, Party, Traffic, has_threads};
 use enroute_broker::{Broker, ClientId, Command, Input};
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -114,6 +114,10 @@ impl EventLoop {
         if requests.as_slice().iter().all(is_quick) {
             return self.handle_events(requests.map(|request| request.into_input(client)), begun);
         }
+        // Events need the matcher at once, and the other processors.
+        if requests.len() >= Broker::EXPECTED && !self.do_events_flow() && has_threads() {
+            self.broker.put_off_insertions();
+        }
         while requests.len() > 0 {
             let coming = requests.as_slice().iter().take(Broker::EXPECTED).filter_map(ClientRequest::subscription);
             self.broker.expect_subscriptions(client, &coming.collect::<Vec<_>>());
@@ -122,6 +126,9 @@ impl EventLoop {
             if !self.handle_until::<1>(some, Some(begun + TURN)) {
                 break;
             }
+        }
+        if let Some(insertions) = self.broker.take_insertions() {
+            self.inserter.give(insertions);
         }
     }
 

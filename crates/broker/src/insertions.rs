@@ -1,0 +1,160 @@
+//! The matcher's insertions, put off so that another thread can make them while the core goes on.
+//!
+//! An insertion has no output. Whoever needs the matcher first takes it back, and makes the insertions that nobody has made. So the outputs
+//! are the same whether, when and where the driver [makes](Insertions::make) them.
+
+use crate::broker::Broker;
+use enroute_filter::Filter;
+use enroute_matcher::{Enindex, Owner, SubscriptionId};
+use std::sync::{Arc, Mutex, MutexGuard};
+
+type Insertion = (SubscriptionId, Owner, Filter);
+
+/// A matcher whose insertions may be put off.
+#[derive(Default)]
+pub(crate) struct Matcher {
+    /// Empty while it is lent.
+    index: Enindex,
+    lent: Option<Insertions>,
+    /// What is put off behind that which is lent. None if nothing is to be put off.
+    put_off: Option<Vec<Insertion>>,
+    len: usize,
+}
+
+/// Work that another thread can do for a broker: see [`Broker::put_off_insertions`].
+pub struct Insertions(Arc<Mutex<(Enindex, Vec<Insertion>)>>);
+
+impl Insertions {
+    /// Does the work, unless the broker has done it meanwhile. The broker may wait for its end.
+    pub fn make(self) {
+        drop(self.made());
+    }
+
+    fn made(&self) -> MutexGuard<'_, (Enindex, Vec<Insertion>)> {
+        let mut work = self.0.lock().expect("no insertion has panicked");
+        let (index, insertions) = &mut *work;
+        insert_all(index, insertions);
+        work
+    }
+}
+
+fn insert_all(index: &mut Enindex, insertions: &mut Vec<Insertion>) {
+    for some in insertions.chunks(Broker::EXPECTED) {
+        index.expect(some.iter().map(|(id, _, filter)| (*id, filter)));
+        some.iter().for_each(|(id, owner, filter)| _ = index.insert(*id, *owner, filter));
+    }
+    insertions.clear();
+}
+
+impl Matcher {
+    pub(crate) fn len(&self) -> usize {
+        self.len
+    }
+
+    /// The index with all filters.
+    #[inline]
+    pub(crate) fn index(&mut self) -> &mut Enindex {
+        if !cfg!(enroute_small) && (self.lent.is_some() || self.put_off.is_some()) {
+            self.catch_up();
+        }
+        &mut self.index
+    }
+
+    /// The index as it is, which may lack any filter. It tells what pays, and never what matches.
+    pub(crate) fn at_hand(&self) -> &Enindex {
+        &self.index
+    }
+
+    pub(crate) fn is_putting_off(&self) -> bool {
+        self.put_off.is_some()
+    }
+
+    #[cold]
+    fn catch_up(&mut self) {
+        self.take_back();
+        if let Some(insertions) = &mut self.put_off {
+            insert_all(&mut self.index, insertions);
+        }
+    }
+
+    fn take_back(&mut self) {
+        if let Some(lent) = self.lent.take() {
+            std::mem::swap(&mut self.index, &mut lent.made().0);
+        }
+    }
+
+    /// The id must be a new one.
+    pub(crate) fn insert(&mut self, id: SubscriptionId, owner: Owner, filter: &Filter) {
+        self.len += 1;
+        match &mut self.put_off {
+            Some(insertions) if !cfg!(enroute_small) => insertions.push((id, owner, filter.clone())),
+            Some(_) | None => _ = self.index().insert(id, owner, filter),
+        }
+    }
+
+    pub(crate) fn remove(&mut self, id: SubscriptionId) {
+        self.len -= usize::from(self.index().remove(id));
+    }
+
+    fn lend(&mut self) -> Option<Insertions> {
+        let insertions = self.put_off.take().filter(|insertions| !insertions.is_empty())?;
+        self.take_back();
+        let work = Arc::new(Mutex::new((std::mem::take(&mut self.index), insertions)));
+        self.lent = Some(Insertions(Arc::clone(&work)));
+        Some(Insertions(work))
+    }
+}
+
+impl Broker {
+    /// Puts off a third of what placing subscriptions takes, until [`Broker::take_insertions`]. The outputs are the same without. They come
+    /// sooner where hundreds of subscriptions come together, and a processor has nothing else to do.
+    pub fn put_off_insertions(&mut self) {
+        if !cfg!(enroute_small) {
+            self.clients.subscribers.matcher.put_off.get_or_insert_default();
+        }
+    }
+
+    /// What was put off, for another thread. Nothing more is put off then. It waits until what was taken last is done.
+    pub fn take_insertions(&mut self) -> Option<Insertions> {
+        if cfg!(enroute_small) { None } else { self.clients.subscribers.matcher.lend() }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use enroute_filter::Event;
+    use enroute_matcher::Scratch;
+    use std::collections::BTreeSet;
+
+    /// Insertions are made by a thread, too late, or never. Removals and events come at any point.
+    #[test]
+    fn the_index_has_all_filters_whoever_inserts_them() {
+        let (mut matcher, mut model, mut late) = (Matcher::default(), BTreeSet::new(), Vec::new());
+        let event = Event::builder().attribute("n", 5_000).build().expect("an event");
+        std::thread::scope(|scope| {
+            for step in 0..3_000_u64 {
+                match step.wrapping_mul(0x9E37_79B9_7F4A_7C15).rotate_left(17).wrapping_mul(step | 1) % 31 {
+                    0..4 => _ = matcher.put_off.get_or_insert_default(),
+                    4 => matcher.lend().into_iter().for_each(|work| _ = scope.spawn(|| work.make())),
+                    5 => late.extend(matcher.lend()),
+                    6 => drop(matcher.lend()),
+                    7 => late.pop().into_iter().for_each(Insertions::make),
+                    8 => model.pop_last().into_iter().for_each(|id| matcher.remove(id)),
+                    9 => {
+                        let mut matching = Vec::new();
+                        matcher.index().matches(&event, &mut Scratch::default(), &mut matching);
+                        assert_eq!(BTreeSet::from_iter(matching), model);
+                    }
+                    _ => {
+                        let filter = format!("n >= {step}").parse().expect("a filter");
+                        matcher.insert(SubscriptionId(step), Owner(step % 3), &filter);
+                        model.insert(SubscriptionId(step));
+                    }
+                }
+                assert_eq!(matcher.len(), model.len());
+            }
+        });
+        assert_eq!(matcher.index().len(), model.len());
+    }
+}
