@@ -550,6 +550,13 @@ impl World {
         }
         let mut outputs = std::mem::take(&mut self.outputs);
         if let Some(core) = &mut self.hosts[host].core {
+            // Another thread makes the matcher's insertions in time, or never.
+            match self.scheduled % 7 {
+                0 | 1 => core.put_off_insertions(),
+                2 => core.take_insertions().into_iter().for_each(enroute_broker::Insertions::make),
+                3 => drop(core.take_insertions()),
+                _ => {}
+            }
             core.handle(input, self.now, &mut outputs);
         }
         for output in outputs.drain(..) {

@@ -28,7 +28,8 @@ impl Broker {
         let mut here = Judge { event, left: COMPARED, brokers: 0 };
         let mut judge = Judge { event, left: COMPARED, brokers };
         let (places, links) = self.clients.subscribers.that_want(event);
-        let subscriptions = here.subscriptions(self.clients.subscriptions_at(&places), self.clients.all_subscriptions());
+        let subscriptions =
+            here.subscriptions(self.clients.subscriptions_at(&places), self.clients.all_subscriptions());
         let wanting = self.interests.interested(event).iter().map(|owner| BrokerId(owner.0)).collect();
         Trace {
             complete: self.has_event_in_scope(event) && self.view_is_complete_for(event),

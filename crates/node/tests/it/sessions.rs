@@ -41,6 +41,19 @@ async fn an_application_may_keep_its_own_thread_busy() {
     within("the application", application).await.unwrap();
 }
 
+/// With two threads, the matcher's insertions are made beside the core.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn thousands_of_subscriptions_at_once_are_in_force_with_their_answers() {
+    let node = listening().await;
+    let client = client(&node).await;
+    let subscribe = async |n: i64| client.subscribe(&n.to_string(), filter(&format!("n = {n}"))).await.unwrap();
+    within("all answers", futures::future::join_all((0..5_000).map(subscribe))).await;
+    for n in (0..=5_000).rev() {
+        client.publish_nowait(event(n)).await.unwrap();
+    }
+    assert_eq!(take(&client, 5_000).await, Vec::from_iter((0..5_000).rev()));
+}
+
 #[tokio::test]
 async fn a_session_runs_on_the_runtime_that_is_named() {
     let node = listening().await;
