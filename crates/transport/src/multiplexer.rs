@@ -2,21 +2,24 @@
 //!
 //! libp2p's own wrapping of yamux lets one set the number of streams, of the three things that are set here.
 
+mod mover;
+
 use futures::io::{AsyncRead, AsyncWrite};
 use futures::ready;
 use futures::task::AtomicWaker;
 use libp2p::core::UpgradeInfo;
 use libp2p::core::muxing::{StreamMuxer, StreamMuxerEvent};
 use libp2p::core::upgrade::{InboundConnectionUpgrade, OutboundConnectionUpgrade};
+use mover::Mover;
 use std::collections::VecDeque;
-use std::future::{Ready, ready};
+use std::future::{Ready, poll_fn, ready};
 use std::io;
 use std::iter::{Once, once};
 use std::pin::Pin;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
-use std::task::{Context, Poll, Wake, Waker};
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
+use tokio::task::AbortHandle;
 use tokio::time::Sleep;
 use yamux::{Connection, ConnectionError, Mode};
 
@@ -29,6 +32,8 @@ const WINDOW: usize = 256 << 10;
 const MORE: usize = 16 << 20;
 /// A piece of a stream, with its head, is one message of noise, of which libp2p makes no longer ones.
 const PIECE: usize = 65_535 - 1_024 - 12;
+/// So many streams of a connection write to its socket themselves. What more of them write is better gathered by the connection's task.
+const FEW: usize = 8;
 /// How long the last words of a connection may take to go out. Whoever is there may have gone without a word.
 const CLOSING: Duration = Duration::from_secs(5);
 
@@ -83,24 +88,24 @@ impl<S: AsyncRead + AsyncWrite + Unpin> OutboundConnectionUpgrade<S> for Multipl
 /// comes out before anybody wants a new stream is kept.
 #[derive(Debug)]
 pub struct Streams<S> {
-    connection: Connection<S>,
+    mover: Arc<Mover<S>>,
     /// At most as many as may be open.
     opened: VecDeque<yamux::Stream>,
     /// Whoever wants one that the other side has opened.
     wanting: Option<Waker>,
-    again: Arc<Again>,
-    /// Whether the connection has nothing to do until it is woken.
-    is_waiting: bool,
     /// Who waits for something of the streams that are in use.
     waiting: Vec<Weak<Waiting>>,
     /// Until when the connection may take to close.
     closing: Option<Pin<Box<Sleep>>>,
+    task: Option<AbortHandle>,
 }
 
 /// A stream of a connection. Its reads and writes end with the connection, whichever side closes that.
 #[derive(Debug)]
-pub struct Stream {
+pub struct Stream<S> {
     stream: yamux::Stream,
+    /// Empty if the connection had many streams when this one came.
+    mover: Weak<Mover<S>>,
     waiting: Arc<Waiting>,
 }
 
@@ -111,7 +116,7 @@ struct Waiting {
     writer: AtomicWaker,
 }
 
-impl AsyncRead for Stream {
+impl<S> AsyncRead for Stream<S> {
     fn poll_read(self: Pin<&mut Self>, context: &mut Context<'_>, into: &mut [u8]) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
         // Before it is looked whether the connection stands: whoever closes it does so before he wakes.
@@ -120,11 +125,15 @@ impl AsyncRead for Stream {
     }
 }
 
-impl AsyncWrite for Stream {
+impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Stream<S> {
     fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
         this.waiting.writer.register(context.waker());
-        Pin::new(&mut this.stream).poll_write(context, bytes)
+        let mut write = || Pin::new(&mut this.stream).poll_write(context, bytes);
+        match this.mover.upgrade() {
+            Some(mover) => mover.write_through(write),
+            None => write(),
+        }
     }
 
     fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -140,88 +149,57 @@ impl AsyncWrite for Stream {
     }
 }
 
-/// Wakes the task in which the connection is polled, unless it is being polled just then.
-///
-/// A stream that puts a flush off, as [`Gathering`](crate::Gathering) and that of TLS do, asks to be polled again at once. That is
-/// done at once: a task that wakes itself goes behind all others, and to another thread, which is woken for it.
-#[derive(Debug, Default)]
-struct Again {
-    is_polled: AtomicBool,
-    is_wanted: AtomicBool,
-    task: AtomicWaker,
-}
-
-impl Wake for Again {
-    fn wake(self: Arc<Self>) {
-        self.wake_by_ref();
-    }
-
-    fn wake_by_ref(self: &Arc<Self>) {
-        // In this order, as against that of `poll`: one of the two sees what the other has done.
-        self.is_wanted.store(true, Ordering::SeqCst);
-        if !self.is_polled.load(Ordering::SeqCst) {
-            self.task.wake();
-        }
-    }
-}
-
-impl Again {
-    /// Polls; whether that is to be done again.
-    fn poll<T>(self: &Arc<Self>, poll: impl FnOnce(&mut Context<'_>) -> T) -> (T, bool) {
-        self.is_polled.store(true, Ordering::SeqCst);
-        self.is_wanted.store(false, Ordering::SeqCst);
-        let polled = poll(&mut Context::from_waker(&Waker::from(Arc::clone(self))));
-        self.is_polled.store(false, Ordering::SeqCst);
-        (polled, self.is_wanted.load(Ordering::SeqCst))
-    }
-}
-
 impl<S: AsyncRead + AsyncWrite + Unpin> Streams<S> {
     fn new(connection: Connection<S>) -> Streams<S> {
         Streams {
-            connection,
+            mover: Arc::new(Mover::new(connection)),
             opened: VecDeque::new(),
             wanting: None,
-            again: Arc::default(),
-            is_waiting: false,
             waiting: Vec::new(),
             closing: None,
+            task: None,
         }
+    }
+
+    /// Has the connection moved by a task of its own.
+    pub(crate) fn with_task(mut self) -> Streams<S>
+    where
+        S: Send + 'static,
+    {
+        let mover = Arc::downgrade(&self.mover);
+        let task = tokio::spawn(poll_fn(move |context| {
+            mover.upgrade().inspect(|mover| mover.move_by_task(context));
+            Poll::<()>::Pending
+        }));
+        self.task = Some(task.abort_handle());
+        self
     }
 
     /// Hands a stream out.
-    fn hand_out(&mut self, stream: yamux::Stream) -> Stream {
+    fn hand_out(&mut self, stream: yamux::Stream) -> Stream<S> {
         let waiting = Arc::default();
         self.waiting.retain(|other| other.strong_count() > 0);
         self.waiting.push(Arc::downgrade(&waiting));
-        Stream { stream, waiting }
+        let mover = if self.waiting.len() <= FEW { Arc::downgrade(&self.mover) } else { Weak::new() };
+        Stream { stream, mover, waiting }
     }
 
     fn poll_opened(&mut self, context: &mut Context<'_>) -> Poll<io::Result<yamux::Stream>> {
-        self.again.task.register(context.waker());
-        // libp2p asks several times whenever anything happens.
-        if self.is_waiting && !self.again.is_wanted.load(Ordering::SeqCst) {
-            return Poll::Pending;
-        }
-        let mut poll = || self.again.poll(|context| self.connection.poll_next_inbound(context));
-        let (mut opened, mut is_wanted) = poll();
-        if opened.is_pending() && is_wanted {
-            (opened, is_wanted) = poll();
-        }
-        self.is_waiting = opened.is_pending();
-        if is_wanted {
-            // Once more at once is enough: others want their turn.
-            context.waker().wake_by_ref();
-        }
-        Poll::Ready(ready!(opened).unwrap_or(Err(ConnectionError::Closed)).map_err(into_io))
+        self.mover.poll_opened(context).map_err(into_io)
+    }
+}
+
+impl<S> Drop for Streams<S> {
+    fn drop(&mut self) {
+        self.task.iter().for_each(AbortHandle::abort);
     }
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> StreamMuxer for Streams<S> {
-    type Substream = Stream;
+    type Substream = Stream<S>;
     type Error = io::Error;
 
-    fn poll_inbound(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<Stream>> {
+    fn poll_inbound(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<Stream<S>>> {
         let this = self.get_mut();
         if let Some(stream) = this.opened.pop_front() {
             return Poll::Ready(Ok(this.hand_out(stream)));
@@ -233,17 +211,15 @@ impl<S: AsyncRead + AsyncWrite + Unpin> StreamMuxer for Streams<S> {
         polled.map_ok(|stream| this.hand_out(stream))
     }
 
-    fn poll_outbound(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<Stream>> {
+    fn poll_outbound(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<Stream<S>>> {
         let this = self.get_mut();
-        this.is_waiting = false;
-        let polled = this.connection.poll_new_outbound(context).map_err(into_io);
+        let polled = this.mover.change(|connection| connection.poll_new_outbound(context)).map_err(into_io);
         polled.map_ok(|stream| this.hand_out(stream))
     }
 
     fn poll_close(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
-        this.is_waiting = false;
-        let polled = this.connection.poll_close(context).map_err(into_io);
+        let polled = this.mover.change(|connection| connection.poll_close(context)).map_err(into_io);
         // Its streams are as good as closed from the first call on.
         for waiting in this.waiting.drain(..).filter_map(|waiting| waiting.upgrade()) {
             waiting.reader.wake();
@@ -277,12 +253,13 @@ fn into_io(error: ConnectionError) -> io::Error {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use futures::future::{Either, join, poll_fn, select};
-    use futures::{AsyncReadExt, AsyncWriteExt};
+    use futures::future::{Either, join, select};
+    use futures::{AsyncReadExt, AsyncWriteExt, FutureExt};
     use std::pin::pin;
     use tokio_util::compat::{Compat, TokioAsyncReadCompatExt};
 
     type End = Streams<Compat<tokio::io::DuplexStream>>;
+    type Stream = super::Stream<Compat<tokio::io::DuplexStream>>;
 
     fn pair() -> (End, End) {
         let (near, far) = tokio::io::duplex(1 << 16);
@@ -340,6 +317,69 @@ mod tests {
             Either::Right(((written, came), _)) => written.and(came).unwrap(),
         }
         assert!(read == sent);
+    }
+
+    /// Polls a connection once, as libp2p does when it is woken.
+    fn poll_once(end: &mut End) {
+        assert!(Pin::new(end).poll(&mut Context::from_waker(Waker::noop())).is_pending());
+    }
+
+    #[tokio::test]
+    async fn few_streams_write_to_the_socket_themselves() {
+        let (socket, mut peer) = tokio::io::duplex(1 << 16);
+        let mut end = Streams::new(Connection::new(socket.compat(), Multiplexer::new().0, Mode::Client));
+        let mut arrived = || {
+            let mut bytes = Vec::new();
+            let _ = tokio::io::AsyncReadExt::read_to_end(&mut peer, &mut bytes).now_or_never();
+            bytes.ends_with(b"event")
+        };
+        let mut streams = Vec::new();
+        for number in 1..=FEW + 1 {
+            streams.push(open(&mut end).await.unwrap());
+            poll_once(&mut end);
+            streams[number - 1].write_all(b"event").await.unwrap();
+            assert_eq!(arrived(), number <= FEW);
+            poll_once(&mut end);
+            assert_eq!(arrived(), number > FEW);
+        }
+    }
+
+    #[tokio::test]
+    async fn the_owner_is_woken_for_what_a_writer_comes_across() {
+        let (mut near, mut far) = pair();
+        let (mut mine, mut theirs) = (open(&mut near).await.unwrap(), open(&mut far).await.unwrap());
+        let owner = tokio::spawn(async move { opened(&mut near).await.map(|stream| (stream, near)) });
+        tokio::task::yield_now().await;
+        poll_once(&mut far);
+        theirs.write_all(&[7]).await.unwrap();
+        mine.write_all(&[8]).await.unwrap();
+        let (mut stream, mut near) = owner.await.unwrap().unwrap();
+        let mut first = [0];
+        stream.read_exact(&mut first).await.unwrap();
+        assert_eq!(first, [7]);
+        poll_once(&mut near);
+        drop(far);
+        mine.write_all(&[9]).await.unwrap();
+        drive(near).await;
+    }
+
+    #[tokio::test]
+    async fn a_task_moves_the_connection_until_it_is_dropped() {
+        let (near, far) = pair();
+        let (mut near, mut far) = (near.with_task(), far.with_task());
+        let mut writer = open(&mut near).await.unwrap();
+        poll_once(&mut near);
+        writer.write_all(&[1]).await.unwrap();
+        let mut reader = opened(&mut far).await.unwrap();
+        poll_once(&mut far);
+        let (sent, mut read) = (vec![1; 4 * WINDOW], vec![0; 4 * WINDOW + 1]);
+        let (written, came) = join(writer.write_all(&sent), reader.read_exact(&mut read)).await;
+        written.and(came).unwrap();
+        assert!(read.iter().all(|byte| *byte == 1));
+        drop(near);
+        drive(far).await;
+        tokio::task::yield_now().await;
+        assert_eq!(tokio::runtime::Handle::current().metrics().num_alive_tasks(), 0);
     }
 
     #[tokio::test]

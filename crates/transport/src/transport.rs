@@ -45,7 +45,7 @@ fn to_addresses(
         .upgrade(Version::V1Lazy)
         .authenticate(Security::new(keypair)?)
         .multiplex(Multiplexer::new())
-        .map(|(peer, streams), _| (peer, StreamMuxerBox::new(streams)));
+        .map(|(peer, streams), _| (peer, StreamMuxerBox::new(streams.with_task())));
     #[cfg(feature = "quic")]
     let tcp = tcp.or_transport(quic(keypair)).map(|either, _| either.into_inner());
     Ok(tcp)
