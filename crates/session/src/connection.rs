@@ -16,6 +16,7 @@ use enroute_wire::{
     promises, traces,
 };
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadHalf, WriteHalf};
@@ -28,6 +29,9 @@ const CLOSE_WAIT: Duration = Duration::from_secs(12);
 /// Bytes read at a time, of hellos and of what follows: the more, the more comes. Thousands of sessions may wait for little.
 const HELLO: usize = 4 << 10;
 const CHUNK: usize = 64 << 10;
+/// While reads have so many bytes, up to so many deliveries are handed on together.
+const LONG: usize = CHUNK / 8;
+const GATHERED: usize = 1_024;
 /// A write that has so many bytes is not added to: with one frame more it mostly is still encrypted at once.
 const WRITE: usize = 60 << 10;
 
@@ -40,7 +44,7 @@ pub(crate) struct Connection<S> {
     mortal: bool,
 }
 
-impl<S: AsyncRead + AsyncWrite + Send + Unpin> Connection<S> {
+impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Connection<S> {
     /// Exchanges the hellos.
     pub(crate) async fn open(
         mut stream: S,
@@ -71,7 +75,7 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin> Connection<S> {
     pub(crate) async fn run(
         self,
         ends: &Ends,
-        pending: &Pending,
+        pending: &Arc<Pending>,
         mut on_reply: impl FnMut(Waiter, ServerFrame),
     ) -> Result<(), ClientError> {
         let (requests, inbox) = (&*ends.requests, &*ends.inbox);
@@ -87,10 +91,12 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin> Connection<S> {
         let incoming =
             Incoming { broker, frames: self.frames, names: Names::default(), limits: &limits, ends, pending };
         let mut reading = std::pin::pin!(incoming.read(reader, silence, inbox, &mut on_reply));
-        tokio::select! {
-            result = output.run(requests, pending, inbox) => result?,
+        let shared = (Arc::clone(&ends.requests), Arc::clone(pending), Arc::clone(&ends.inbox));
+        let writing = async move { output.run(&shared.0, &shared.1, &shared.2).await.map(|()| output) };
+        let mut output = tokio::select! {
+            output = requests.writing.run(writing) => output?,
             error = &mut reading => return Err(error),
-        }
+        };
         // Nothing more is asked. What has been is answered still, and the broker takes in the goodbye, or it does not.
         let settled = async {
             tokio::select! {
@@ -193,9 +199,12 @@ impl Incoming<'_> {
         on_reply: &mut impl FnMut(Waiter, ServerFrame),
     ) -> ClientError {
         let (mut arrived, reads, mut chunk) = (Arrived::default(), AtomicU64::new(0), HELLO);
+        let mut came = Ok(0);
         loop {
-            let taken = self.take_in_all(&mut arrived, on_reply);
-            if !inbox.push(&mut arrived.deliveries) {
+            let taken = came.and_then(|count| self.take_in_all(&mut arrived, on_reply).map(|()| count));
+            // Behind a long read there may be more at hand. The application's thread is woken once for all of it.
+            let gathers = matches!(taken, Ok(LONG..)) && (1..GATHERED).contains(&arrived.deliveries.len());
+            if !gathers && !inbox.push(&mut arrived.deliveries) {
                 return ClientError::protocol("a delivery beyond the credit");
             }
             if let Err(error) = taken {
@@ -203,23 +212,23 @@ impl Incoming<'_> {
             }
             let room = self.frames.room(chunk);
             let most = room.len();
-            let read = tokio::select! {
+            came = tokio::select! {
                 biased;
-                read = reader.read(room) => read,
+                read = reader.read(room) => match read {
+                    Ok(0) => Err(ClientError::disconnected("the broker has closed the stream")),
+                    read => read.map_err(lost),
+                },
+                () = std::future::ready(()), if gathers => Ok(0),
                 () = silence.is_too_long(&reads) => {
-                    return ClientError::disconnected("nothing has been heard from the broker for too long");
+                    Err(ClientError::disconnected("nothing has been heard from the broker for too long"))
                 }
             };
-            match read {
-                Ok(0) => return ClientError::disconnected("the broker has closed the stream"),
-                Ok(count) => {
-                    if count == most {
-                        chunk = (2 * chunk).min(CHUNK);
-                    }
-                    self.frames.filled(count);
-                    reads.fetch_add(1, Ordering::Relaxed);
+            if let Ok(count @ 1..) = came {
+                if count == most {
+                    chunk = (2 * chunk).min(CHUNK);
                 }
-                Err(error) => return lost(error),
+                self.frames.filled(count);
+                reads.fetch_add(1, Ordering::Relaxed);
             }
         }
     }

@@ -351,7 +351,7 @@ where
 
     /// Runs a connection to its end. The error says why, if another one is to follow.
     async fn use_up(&mut self, connection: Connection<S>, first: VecDeque<Request>) -> Result<(), ClientError> {
-        let pending = Pending::new(connection.max_requests(), first);
+        let pending = Arc::new(Pending::new(connection.max_requests(), first));
         let ends = &self.ends;
         let result = connection.run(ends, &pending, |waiter, frame| on_reply(waiter, frame, ends)).await;
         let error = result.as_ref().err().cloned();

@@ -40,6 +40,7 @@ mod signs;
 mod standing;
 mod status;
 mod subscription;
+mod writing;
 
 pub use advertising::Advertising;
 pub use answers::{Answers, RequestError};

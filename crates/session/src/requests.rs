@@ -6,11 +6,13 @@ use crate::keeper::{Outgoing, Request};
 use crate::receipts::{Receipts, Ticket};
 use crate::run::Run;
 use crate::standing::Standing;
+use crate::writing::Writing;
 use enroute_filter::Event;
 use enroute_protocol::{Purpose, Receipt};
 use std::collections::VecDeque;
+use std::future::poll_fn;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, Waker};
 use tokio::sync::Notify;
 
 /// Requests that may wait to be sent; the broker has a bound of its own on those that are sent.
@@ -27,8 +29,8 @@ pub(crate) struct Requests {
     state: Mutex<State>,
     /// What the requests taken so far have asked to stand.
     pub(crate) standing: Standing,
-    /// Something to take, or nobody who could bring anything.
-    filled: Notify,
+    /// What takes them while there is a connection.
+    pub(crate) writing: Writing,
     /// Room for more, or the end.
     emptied: Notify,
     /// No publication is without an answer.
@@ -64,7 +66,11 @@ struct State {
     weight: usize,
     /// How many wait for room. Those who have given up count too.
     crowd: usize,
+    /// Who waits for something to take.
+    taker: Option<Waker>,
     receipts: Receipts,
+    /// Whether all publications had their answers when the last one came.
+    was_alone: bool,
     /// The last handle is gone.
     abandoned: bool,
     /// The session's task is gone, and why.
@@ -74,6 +80,18 @@ struct State {
 impl State {
     fn has_room(&self) -> bool {
         self.weight < REQUESTS * SHORT_IN_ONE
+    }
+
+    /// Gives whoever is to be woken.
+    #[must_use]
+    #[inline(always)]
+    fn push(&mut self, request: Request) -> Option<Waker> {
+        self.weight += match &request {
+            Request::Publish(Outgoing { event, .. }) if event.as_bytes().len() <= SHORT_BYTES => 1,
+            _ => SHORT_IN_ONE,
+        };
+        self.waiting.push_back(request);
+        self.taker.take()
     }
 
     /// Whether the last requests are a run, or enough to begin one.
@@ -134,7 +152,13 @@ impl Requests {
 
     #[inline(always)]
     fn enter_publication(&self, mut state: MutexGuard<'_, State>, purpose: Purpose, event: Event) -> Ticket {
+        let is_alone = state.receipts.unanswered() == 0;
         let ticket = state.receipts.open();
+        // The first of a burst is alone too, but the last of the burst before was not.
+        if std::mem::replace(&mut state.was_alone, is_alone) && is_alone {
+            self.write_at_once(state, Outgoing { purpose, event, ticket });
+            return ticket;
+        }
         let bytes = event.as_bytes();
         if is_plain_and_short(purpose, &event) && state.ends_in_a_row() {
             state.run_for(bytes).push(ticket, bytes);
@@ -144,6 +168,13 @@ impl Requests {
         }
         self.enter(state, Request::Publish(Outgoing { purpose, event, ticket }));
         ticket
+    }
+
+    #[inline(never)]
+    fn write_at_once(&self, mut state: MutexGuard<'_, State>, outgoing: Outgoing) {
+        let taker = state.push(Request::Publish(outgoing));
+        drop(state);
+        taker.filter(|_| !self.writing.go_on()).into_iter().for_each(Waker::wake);
     }
 
     async fn room(&self) -> Result<MutexGuard<'_, State>, ClientError> {
@@ -166,48 +197,42 @@ impl Requests {
 
     #[inline(always)]
     fn enter(&self, mut state: MutexGuard<'_, State>, request: Request) {
-        let first = state.waiting.is_empty();
-        state.weight += match &request {
-            Request::Publish(Outgoing { event, .. }) if event.as_bytes().len() <= SHORT_BYTES => 1,
-            _ => SHORT_IN_ONE,
-        };
-        state.waiting.push_back(request);
+        let taker = state.push(request);
         drop(state);
-        if first {
-            self.filled.notify_one();
-        }
+        taker.into_iter().for_each(Waker::wake);
     }
 
     /// Waits for requests and takes all there are, into what must be empty; false if none will come any more. Cancelling the
     /// wait loses nothing.
     pub(crate) async fn take(&self, taken: &mut VecDeque<Request>) -> bool {
-        loop {
-            {
-                let mut state = self.lock();
-                if !state.waiting.is_empty() {
-                    std::mem::swap(&mut state.waiting, taken);
-                    state.weight = 0;
-                    state.crowd = state.crowd.saturating_sub(REQUESTS);
-                    let is_crowded = state.crowd > 0;
-                    drop(state);
-                    for request in taken.iter() {
-                        if let Request::Command { command, .. } = request {
-                            self.standing.ask(command);
-                        }
-                    }
-                    match is_crowded {
-                        // If all were woken each time, a crowd would take quadratic time.
-                        true => (0..REQUESTS).for_each(|_| self.emptied.notify_one()),
-                        false => self.emptied.notify_waiters(),
-                    }
-                    return true;
-                }
-                if state.abandoned {
-                    return false;
-                }
+        poll_fn(|context| self.poll_take(taken, context)).await
+    }
+
+    fn poll_take(&self, taken: &mut VecDeque<Request>, context: &Context<'_>) -> Poll<bool> {
+        let mut state = self.lock();
+        if state.waiting.is_empty() {
+            if state.abandoned {
+                return Poll::Ready(false);
             }
-            self.filled.notified().await;
+            state.taker = Some(context.waker().clone());
+            return Poll::Pending;
         }
+        std::mem::swap(&mut state.waiting, taken);
+        state.weight = 0;
+        state.crowd = state.crowd.saturating_sub(REQUESTS);
+        let is_crowded = state.crowd > 0;
+        drop(state);
+        for request in taken.iter() {
+            if let Request::Command { command, .. } = request {
+                self.standing.ask(command);
+            }
+        }
+        match is_crowded {
+            // If all were woken each time, a crowd would take quadratic time.
+            true => (0..REQUESTS).for_each(|_| self.emptied.notify_one()),
+            false => self.emptied.notify_waiters(),
+        }
+        Poll::Ready(true)
     }
 
     /// Answers publications.
@@ -249,8 +274,11 @@ impl Requests {
 
     /// No handle will bring anything any more.
     pub(crate) fn abandon(&self) {
-        self.lock().abandoned = true;
-        self.filled.notify_one();
+        let mut state = self.lock();
+        state.abandoned = true;
+        let taker = state.taker.take();
+        drop(state);
+        taker.into_iter().for_each(Waker::wake);
     }
 
     /// Nobody takes anything any more: whoever still waits is told.

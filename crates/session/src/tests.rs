@@ -6,6 +6,7 @@ use bytes::BytesMut;
 use enroute_filter::{Event, Filter, Limits};
 use enroute_protocol::{BrokerId, Command, EventId, Receipt, Refusal, Reply, RequestId};
 use enroute_wire::{CLIENT_VERSIONS, ClientFrame, FrameReader, Goodbye, ServerFrame, ServerHello, ShortText, Traffic};
+use futures::FutureExt;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 use tokio::sync::mpsc;
@@ -121,6 +122,62 @@ async fn publish(client: &Client, count: usize) -> Vec<Publication> {
         publications.push(client.publish_nowait(event()).await.unwrap());
     }
     publications
+}
+
+/// Nothing here gives way between a publication and the look at the broker's end, so the session's task has no turn.
+#[tokio::test]
+async fn events_that_come_one_at_a_time_leave_without_the_task() {
+    let (client, mut broker, _streams) = start(Options::default(), 8).await;
+    let mut left_at_once = Vec::new();
+    for (round, count) in (0..).zip([1, 1, 1, 3, 3, 1, 1]) {
+        let publications = publish(&client, count).await;
+        let first = broker.next_publication().now_or_never();
+        left_at_once.push(first.is_some());
+        let mut requests = Vec::from_iter(first);
+        while requests.len() < count {
+            requests.push(broker.next_publication().await);
+        }
+        broker.answer(requests[0], count as u32, 10 * round).await;
+        for (sequence, publication) in (10 * round..).zip(publications) {
+            assert_eq!(publication.await, Ok(receipt(sequence)));
+        }
+    }
+    assert_eq!(left_at_once, [false, true, true, true, false, false, true]);
+}
+
+#[tokio::test]
+async fn the_task_goes_on_with_a_long_event_and_ends_with_a_write_that_fails() {
+    let (client, mut broker, _streams) = start(Options::default(), 8).await;
+    for sequence in 1..=3 {
+        let publication = client.publish_nowait(Event::builder().payload(vec![7; 300_000]).build().unwrap()).await;
+        let request = broker.next_publication().await;
+        broker.answer(request, 1, sequence).await;
+        assert_eq!(publication.unwrap().await, Ok(receipt(sequence)));
+    }
+    drop(broker);
+    assert!(matches!(client.publish(event()).await, Err(ClientError::Disconnected { .. })));
+}
+
+#[tokio::test]
+async fn a_long_read_is_handed_on_though_nothing_follows_or_the_stream_ends() {
+    let (client, mut broker, _streams) = start(Options::default(), 8).await;
+    assert!(matches!(broker.next().await, ClientFrame::Credit { .. }));
+    let mut bytes = BytesMut::new();
+    for sequence in 0..60 {
+        let event = Event::builder().payload(vec![0; 900]).build().unwrap().as_bytes().clone();
+        let delivery = enroute_protocol::Delivery { id: receipt(sequence).id, subscriptions: [].into(), event };
+        ServerFrame::Delivery(delivery).encode(&mut bytes).unwrap();
+    }
+    for is_last in [false, false, true] {
+        broker.stream.write_all(&bytes).await.unwrap();
+        if is_last {
+            broker.stream.shutdown().await.unwrap();
+        }
+        for sequence in 0..60 {
+            assert_eq!(client.next().await.unwrap().id.sequence, sequence);
+        }
+    }
+    assert!(client.next().await.is_none());
 }
 
 #[tokio::test]
