@@ -1,7 +1,7 @@
 //! A client's connection: the hello, its requests one way, answers and deliveries the other.
 
 use crate::access::{Door, Whose};
-use crate::batches::{BATCH_BYTES, BATCHES, BatchLength, batch_for};
+use crate::batches::{BATCHES, BatchLength, batch_for};
 use crate::clock::unix_milliseconds;
 use crate::context::Shared;
 use crate::event_loop::{ClientRequest, ControlInput, Traffic};
@@ -284,7 +284,8 @@ async fn read<R: AsyncRead + Unpin>(
             Ok(None) => return End::Gone("it has closed its stream".into()),
             Err(error) => return failed(error),
         };
-        let most = door.pace.batch(entry.batch_length.get());
+        let (most, most_bytes) = entry.batch_length.get(&context.config);
+        let most = door.pace.batch(most);
         let (mut batch, mut bytes, mut end) = (batch_for(frames.at_hand(), most), 0, None);
         while let Some(frame) = next.take() {
             if door.is_judging()
@@ -309,7 +310,7 @@ async fn read<R: AsyncRead + Unpin>(
                 Err(reason) => end = Some(reason),
             }
             // A full window opens only when what is in the batch is answered.
-            let has_room = batch.len() < most && bytes < BATCH_BYTES;
+            let has_room = batch.len() < most && bytes < most_bytes;
             if end.is_none() && has_room && window.is_open() {
                 match frames.next_ready() {
                     Ok(frame) => next = frame,

@@ -81,6 +81,8 @@ pub(crate) struct EventLoop {
     held: VecDeque<(Instant, Party)>,
     /// Whose writers are to be woken when the batch is through.
     to_wake: Vec<Party>,
+    /// Whose writers wait with the receipt of a single event until that has left.
+    with_receipts: Vec<ClientId>,
     last_event: Option<Instant>,
     /// In turn. There is at most one for each client and link.
     unfinished: VecDeque<Unfinished>,
@@ -124,6 +126,7 @@ impl EventLoop {
             pushing_back: None,
             held: VecDeque::new(),
             to_wake: Vec::new(),
+            with_receipts: Vec::new(),
             last_event: None,
             unfinished: VecDeque::new(),
         };
@@ -154,8 +157,10 @@ impl EventLoop {
             }
             self.go_on();
             self.release_held();
+            let is_idle = control.is_empty() && traffic.is_empty() && self.unfinished.is_empty();
+            self.wake_for_receipts(is_idle).await;
             // The writers that were woken may wait for this thread, and so may the look at sockets.
-            if control.is_empty() && traffic.is_empty() && self.unfinished.is_empty() {
+            if is_idle {
                 gave_way = Instant::now();
             } else if gave_way.elapsed() >= BATCH_TIME {
                 give_way(self.do_events_flow()).await;
@@ -354,6 +359,15 @@ impl EventLoop {
         self.wake_writers();
         self.tell_watched();
         self.tell_joined();
+    }
+
+    /// Events go first if there is nothing else to do. For two tasks at a time tokio wakes another thread, which takes as long as a write.
+    async fn wake_for_receipts(&mut self, is_idle: bool) {
+        if is_idle && !self.with_receipts.is_empty() {
+            tokio::task::yield_now().await;
+        }
+        let clients = self.with_receipts.drain(..).filter_map(|client| self.clients.get(&client));
+        clients.for_each(|entry| entry.outbox.wake());
     }
 
     fn wake_writers(&mut self) {

@@ -2,7 +2,7 @@
 
 use crate::access::Gate;
 use crate::backlog::Queued;
-use crate::batches::{BATCH_BYTES, BATCHES, BatchLength, batch_for};
+use crate::batches::{BATCHES, BatchLength, batch_for};
 use crate::context::{Shared, called};
 use crate::control_queue::ControlQueue;
 use crate::event_loop::{ControlInput, Traffic};
@@ -424,7 +424,7 @@ async fn read_events<R: AsyncRead + Unpin>(context: Shared, link: Arc<Link>, mut
             Ok(None) => return End::EventsEnded,
             Err(error) => return failed(error),
         };
-        let most = link.batch_length.get();
+        let (most, most_bytes) = link.batch_length.get(&context.config);
         let mut batch = batch_for(frames.at_hand(), most);
         let (mut bytes, mut end) = (0, None);
         while let Some(frame) = next.take() {
@@ -440,7 +440,7 @@ async fn read_events<R: AsyncRead + Unpin>(context: Shared, link: Arc<Link>, mut
                 batch.extend(std::iter::from_fn(|| frames.next_event()).take(room));
                 bytes += (before - frames.pending()) as u64;
             }
-            if batch.len() < most && bytes < BATCH_BYTES as u64 && end.is_none() {
+            if batch.len() < most && bytes < most_bytes as u64 && end.is_none() {
                 match frames.next_ready() {
                     Ok(frame) => next = frame,
                     Err(error) => end = Some(failed(error)),

@@ -59,7 +59,10 @@ impl EventLoop {
         if let Some((client, receipts)) = held
             && self.clients.get(&client).is_some_and(|entry| entry.outbox.give_receipts(receipts))
         {
-            self.to_wake.push(Party::Client(client));
+            match receipts.count == 1 && !self.to_wake.is_empty() {
+                true => self.with_receipts.push(client),
+                false => self.to_wake.push(Party::Client(client)),
+            }
         }
     }
 
