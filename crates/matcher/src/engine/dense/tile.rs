@@ -17,11 +17,11 @@ pub(super) struct Tile {
     count: usize,
     /// Those behind the last entry are of removed entries: the bitmaps still say that.
     records: Pages<Record>,
-    /// By view, as far as the tile has entries that say something about it: a bitmap for each bucket.
+    /// Two for each view, as far as the tile has entries that say something about it: see [`part_of`].
     failing: Vec<Bitmaps>,
 }
 
-/// The bitmaps of a view in a tile, one for each bucket, one behind the other.
+/// The bitmaps of half the buckets of a view, one behind the other. Those of all would take a millisecond to widen.
 #[derive(Clone, Debug)]
 struct Bitmaps {
     bits: Box<[u64]>,
@@ -44,18 +44,26 @@ impl Room {
     }
 }
 
+const HALF: usize = BUCKETS / 2;
+
+/// Which [`Bitmaps`] of a tile have a bucket of a view.
+#[inline]
+fn part_of(view: usize, bucket: usize) -> usize {
+    2 * view + bucket / HALF
+}
+
 impl Bitmaps {
     fn new(words: usize) -> Bitmaps {
-        Bitmaps { bits: vec![0; BUCKETS * words].into(), words }
+        Bitmaps { bits: vec![0; HALF * words].into(), words }
     }
 
     #[inline]
     fn of_bucket(&self, bucket: usize) -> &[u64] {
-        &self.bits[bucket * self.words..][..self.words]
+        &self.bits[bucket % HALF * self.words..][..self.words]
     }
 
     fn flip(&mut self, bucket: usize, place: usize) {
-        self.bits[bucket * self.words + place / 64] ^= 1 << (place % 64);
+        self.bits[bucket % HALF * self.words + place / 64] ^= 1 << (place % 64);
     }
 
     fn widen(&mut self, words: usize) {
@@ -68,7 +76,7 @@ impl Bitmaps {
 }
 
 impl Tile {
-    /// The words that bitmaps have when there are so many entries: room for a third more, so that those of one view can be widened at a
+    /// The words that bitmaps have when there are so many entries: room for a third more, so that they can be widened one part at a
     /// time.
     fn words(entries: usize) -> usize {
         (entries / 48).next_power_of_two().clamp(LEAST_WORDS, TILE / 64)
@@ -93,7 +101,7 @@ impl Tile {
         let place = self.len();
         self.count += 1;
         let words = Tile::words(place);
-        // One insertion may move several entries. Long bitmaps are widened seldom, so that it meets one view at most.
+        // One insertion may move several entries. Long bitmaps are widened seldom, so that it meets one part at most.
         if place.is_multiple_of(words / STRIP)
             && let Some(narrow) = self.failing.iter_mut().find(|bitmaps| bitmaps.words < words)
         {
@@ -110,11 +118,11 @@ impl Tile {
         let (old, new) = (std::mem::replace(&mut self.records[place as u32], record).cells(), record.cells());
         for view in 0..views {
             let differing = old.failing(view) ^ new.failing(view);
-            if differing != 0 && self.failing.len() <= view {
+            if differing != 0 && self.failing.len() <= 2 * view {
                 let words = Tile::words(self.len());
-                self.failing.resize_with(view + 1, || Bitmaps::new(words));
+                self.failing.resize_with(2 * (view + 1), || Bitmaps::new(words));
             }
-            ones(differing).for_each(|bucket| self.failing[view].flip(bucket, place));
+            ones(differing).for_each(|bucket| self.failing[part_of(view, bucket)].flip(bucket, place));
         }
     }
 
@@ -150,7 +158,8 @@ impl Tile {
     ) {
         let words = self.len().div_ceil(64);
         let mut bitmaps: [&[u64]; MOST_VIEWS] = [&[]; MOST_VIEWS];
-        let own = chosen.iter().filter_map(|&(view, bucket)| Some(self.failing.get(view)?.of_bucket(bucket)));
+        let own = |&(view, bucket): &_| Some(self.failing.get(part_of(view, bucket))?.of_bucket(bucket));
+        let own = chosen.iter().filter_map(own);
         let count = bitmaps.iter_mut().zip(own).map(|(bitmap, own)| *bitmap = own).count();
         unite(&mut failing[..words.next_multiple_of(STRIP)], &bitmaps[..count]);
         failing[words - 1] |= !(u64::MAX >> (words * 64 - self.len()));
