@@ -170,6 +170,9 @@ impl Drop for Data {
     }
 }
 
+/// A broker takes huge pages when it has so many filters.
+const HUGE_PAGES_FROM: usize = 20_000;
+
 /// The programs that play the roles.
 #[derive(Clone, Debug)]
 pub struct Programs {
@@ -182,13 +185,18 @@ pub struct Programs {
 }
 
 impl Programs {
-    fn start(&self, name: &str, system: System, role: &Role) -> Result<Process, String> {
-        let mut arguments = vec!["forward-role"];
-        arguments.extend(self.workload.iter().flat_map(|workload| ["--workload", workload.name()]));
-        match system.is_own() {
-            true => Process::start(name, &self.own, &arguments, role),
-            false => Process::start(name, &self.peers, &[], role),
+    fn start(&self, name: &str, system: System, case: &Case, role: &Role) -> Result<Process, String> {
+        if !system.is_own() {
+            return Process::start(name, &mut std::process::Command::new(&self.peers), role);
         }
+        let mut command = std::process::Command::new(&self.own);
+        command.arg("forward-role").args(self.workload.iter().flat_map(|workload| ["--workload", workload.name()]));
+        // As `enroute run` has it: see docs/decisions/0012-mimalloc.md.
+        command.env("MIMALLOC_PURGE_DELAY", "60000");
+        if case.foreign < HUGE_PAGES_FROM {
+            command.env("MIMALLOC_ALLOW_THP", "0");
+        }
+        Process::start(name, &mut command, role)
     }
 }
 
@@ -212,21 +220,21 @@ impl Network {
                 Some(_) => chain.start(&name, system, port, &data.directory(number)?)?,
                 None => {
                     let role = Role::Broker { system: system.name().into(), port, upstream, data_dir };
-                    programs.start(&name, system, &role)?
+                    programs.start(&name, system, case, &role)?
                 }
             });
         }
         let (first, last) = (brokers[0].address.clone(), brokers[case.brokers - 1].address.clone());
         let foreign = (case.foreign > 0).then(|| {
             let role = Role::Foreign { address: last.clone(), subscriptions: case.foreign };
-            programs.start("foreign", system, &role)
+            programs.start("foreign", system, case, &role)
         });
         let foreign = foreign.transpose()?;
         let name = system.name().to_owned();
         let role = Role::Subscriber { system: name.clone(), address: last, connections: case.subscribers };
-        let subscriber = programs.start("subscriber", system, &role)?;
+        let subscriber = programs.start("subscriber", system, case, &role)?;
         let role = Role::Publisher { system: name, address: first, body: case.body };
-        let publisher = programs.start("publisher", system, &role)?;
+        let publisher = programs.start("publisher", system, case, &role)?;
         let subscribers = case.subscribers as u64;
         let mut network = Network { brokers, foreign, subscriber, publisher, subscribers, _data: data };
         for _ in 0..100 {

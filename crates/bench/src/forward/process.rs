@@ -5,7 +5,6 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
-use std::path::Path;
 use std::process::{Child, ChildStdin, Command, Stdio};
 use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
@@ -33,11 +32,10 @@ impl Process {
     ///
     /// # Errors
     /// If it cannot be started, or is not ready in time.
-    pub fn start(name: &str, program: &Path, arguments: &[&str], role: &Role) -> Result<Process, String> {
+    pub fn start(name: &str, command: &mut Command, role: &Role) -> Result<Process, String> {
         let role = serde_json::to_string(role).expect("numbers and strings");
-        let mut command = Command::new(program);
-        command.args(arguments).arg(role).stdin(Stdio::piped()).stdout(Stdio::piped());
-        let mut child = command.spawn().map_err(|error| format!("cannot start {}: {error}", program.display()))?;
+        let child = command.arg(role).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
+        let mut child = child.map_err(|error| format!("cannot start {}: {error}", command.get_program().display()))?;
         let input = child.stdin.take();
         let output = child.stdout.take().ok_or("no output")?;
         let mut process = Process { name: name.into(), address: String::new(), child, input, lines: lines_of(output) };
