@@ -2,6 +2,8 @@
 //!
 //! An insertion has no output. Whoever needs the matcher first takes it back, and makes the insertions that nobody has made. So the outputs
 //! are the same whether, when and where the driver [makes](Insertions::make) them.
+//!
+//! A small node puts nothing off. It says so in each function, so that the compiler leaves the code out.
 
 use crate::broker::Broker;
 use enroute_filter::Filter;
@@ -107,7 +109,7 @@ impl Matcher {
 
 impl Broker {
     /// Puts off a third of what placing subscriptions takes, until [`Broker::take_insertions`]. The outputs are the same without. They come
-    /// sooner where hundreds of subscriptions come together, and a processor has nothing else to do.
+    /// sooner where dozens of subscriptions come together, and a processor has nothing else to do.
     pub fn put_off_insertions(&mut self) {
         if !cfg!(enroute_small) {
             self.clients.subscribers.matcher.put_off.get_or_insert_default();

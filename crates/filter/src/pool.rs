@@ -69,7 +69,7 @@ impl Shared {
             // Two last users that go at the same time both leave it here.
             part.retain(|known| !known.is_unique());
         }
-        // Only here is a name counted once more. That takes it from the caches of all threads that read it.
+        // Only a new one clones the name: a change of its count takes it from the caches of other threads.
         let said = triomphe::Arc::new(Said { hash, is_pooled: true, attribute: names::shared(attribute), test });
         part.insert_unique(place_of(hash), said.clone(), |known| place_of(known.hash));
         Shared(said)

@@ -33,7 +33,7 @@ impl BatchLength {
     pub(crate) fn get(&self, config: &NodeConfig) -> (usize, usize) {
         let events = config.client_queue_events.min(config.link_queue_events) / BATCHES;
         let bytes = config.client_queue_bytes.min(config.link_queue_bytes) / (2 * BATCHES);
-        (self.0.load(Ordering::Relaxed).min(events).clamp(LEAST, MOST), bytes.min(BYTES))
+        (self.0.load(Ordering::Relaxed).clamp(LEAST, MOST).min(events.max(1)), bytes.min(BYTES))
     }
 
     /// The core has handled a batch. A short one says little.

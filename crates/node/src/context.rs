@@ -15,6 +15,7 @@ use enroute_broker::{BrokerId, ClientId, LinkId, Role, Trace, WatchId};
 use enroute_filter::Event;
 use enroute_session::{NodeStatus, RefusedStatus};
 use enroute_wire::{BROKER_VERSIONS, Hello, HelloRefused, RefusalCode, ShortText};
+use futures::future::BoxFuture;
 use libp2p::identity::Keypair;
 use libp2p::multiaddr::Protocol;
 use libp2p::{Multiaddr, PeerId};
@@ -225,6 +226,11 @@ impl Context {
 
     /// Spawns a task that is waited for when the node stops, and cut short if that takes too long.
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        self.spawn_boxed(Box::pin(task));
+    }
+
+    /// tokio makes kilobytes of code for each type of task.
+    fn spawn_boxed(&self, task: BoxFuture<'static, ()>) {
         let halt = self.halt.clone();
         self.tasks.spawn(
             async move {

@@ -1,4 +1,4 @@
-//! The core's task: inputs in, outputs out, and never a wait for anybody.
+//! The core's task: inputs in, outputs out, and never a wait for a client, a link or the disk.
 
 mod inputs;
 mod inserter;
@@ -361,7 +361,7 @@ impl EventLoop {
         self.tell_joined();
     }
 
-    /// Events go first if there is nothing else to do. For two tasks at a time tokio wakes another thread, which takes as long as a write.
+    /// The event's writer goes first if there is nothing else to do. If both writers were woken together, tokio would wake another thread.
     async fn wake_for_receipts(&mut self, is_idle: bool) {
         if is_idle && !self.with_receipts.is_empty() {
             tokio::task::yield_now().await;

@@ -203,7 +203,10 @@ impl Incoming<'_> {
         loop {
             let taken = came.and_then(|count| self.take_in_all(&mut arrived, on_reply).map(|()| count));
             // Behind a long read there may be more at hand. The application's thread is woken once for all of it.
-            let gathers = matches!(taken, Ok(LONG..)) && (1..GATHERED).contains(&arrived.deliveries.len());
+            // Without budget this would stop at the `select!`, and might be dropped with them.
+            let gathers = matches!(taken, Ok(LONG..))
+                && (1..GATHERED).contains(&arrived.deliveries.len())
+                && tokio::task::coop::has_budget_remaining();
             if !gathers && !inbox.push(&mut arrived.deliveries) {
                 return ClientError::protocol("a delivery beyond the credit");
             }

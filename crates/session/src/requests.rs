@@ -33,6 +33,8 @@ pub(crate) struct Requests {
     pub(crate) writing: Writing,
     /// Room for more, or the end.
     emptied: Notify,
+    /// Each who waits for that holds a clone.
+    crowd: Arc<()>,
     /// No publication is without an answer.
     settled: Notify,
 }
@@ -64,8 +66,9 @@ struct State {
     waiting: VecDeque<Request>,
     /// The room that they take, in short events.
     weight: usize,
-    /// How many wait for room. Those who have given up count too.
-    crowd: usize,
+    /// Room for so many more requests: those who waited when requests were last taken. All are woken then, and if most found no room
+    /// again, a crowd would take quadratic time.
+    more_room: usize,
     /// Who waits for something to take.
     taker: Option<Waker>,
     receipts: Receipts,
@@ -79,7 +82,7 @@ struct State {
 
 impl State {
     fn has_room(&self) -> bool {
-        self.weight < REQUESTS * SHORT_IN_ONE
+        self.weight < (REQUESTS + self.more_room) * SHORT_IN_ONE
     }
 
     /// Gives whoever is to be woken.
@@ -174,7 +177,11 @@ impl Requests {
     fn write_at_once(&self, mut state: MutexGuard<'_, State>, outgoing: Outgoing) {
         let taker = state.push(Request::Publish(outgoing));
         drop(state);
-        taker.filter(|_| !self.writing.go_on()).into_iter().for_each(Waker::wake);
+        if let Some(taker) = taker
+            && !self.writing.go_on()
+        {
+            taker.wake();
+        }
     }
 
     async fn room(&self) -> Result<MutexGuard<'_, State>, ClientError> {
@@ -182,15 +189,15 @@ impl Requests {
             // Begins to listen before it looks.
             let emptied = self.emptied.notified();
             {
-                let mut state = self.lock();
+                let state = self.lock();
                 if let Some(reason) = &state.ended {
                     return Err(reason.clone());
                 }
                 if state.has_room() {
                     return Ok(state);
                 }
-                state.crowd += 1;
             }
+            let _waiting = Arc::clone(&self.crowd);
             emptied.await;
         }
     }
@@ -219,19 +226,14 @@ impl Requests {
         }
         std::mem::swap(&mut state.waiting, taken);
         state.weight = 0;
-        state.crowd = state.crowd.saturating_sub(REQUESTS);
-        let is_crowded = state.crowd > 0;
+        state.more_room = Arc::strong_count(&self.crowd) - 1;
         drop(state);
         for request in taken.iter() {
             if let Request::Command { command, .. } = request {
                 self.standing.ask(command);
             }
         }
-        match is_crowded {
-            // If all were woken each time, a crowd would take quadratic time.
-            true => (0..REQUESTS).for_each(|_| self.emptied.notify_one()),
-            false => self.emptied.notify_waiters(),
-        }
+        self.emptied.notify_waiters();
         Poll::Ready(true)
     }
 
@@ -373,6 +375,20 @@ mod tests {
         };
         assert!(all.iter().enumerate().all(is_at));
         assert_eq!(polls.get(), 2 * CROWD - REQUESTS);
+    }
+
+    #[test]
+    fn who_waits_behind_a_crowd_that_nobody_polls_gets_room() {
+        let requests = Requests::default();
+        let publish = || requests.publish(Purpose::default(), event());
+        let mut crowd: Vec<_> = (0..20 * REQUESTS).map(|_| Box::pin(publish())).collect();
+        crowd.retain_mut(|publish| publish.now_or_never().is_none());
+        let mut last = std::pin::pin!(publish());
+        assert!(last.as_mut().now_or_never().is_none());
+        crowd.truncate(2 * REQUESTS);
+        assert_eq!(requests.take(&mut VecDeque::new()).now_or_never(), Some(true));
+        assert!(last.now_or_never().is_some());
+        assert_eq!(requests.lock().more_room, 2 * REQUESTS + 1, "those who have given up do not count");
     }
 
     #[test]

@@ -57,5 +57,9 @@ impl Writing {
 }
 
 fn poll(work: &mut Option<Work>) {
-    work.take_if(|Work { future, waker }| future.as_mut().poll(&mut Context::from_waker(waker)).is_ready());
+    if let Some(Work { future, waker }) = work
+        && future.as_mut().poll(&mut Context::from_waker(waker)).is_ready()
+    {
+        *work = None;
+    }
 }

@@ -346,7 +346,8 @@ mod tests {
 
     #[tokio::test]
     async fn the_owner_is_woken_for_what_a_writer_comes_across() {
-        let (mut near, mut far) = pair();
+        let (near, mut far) = pair();
+        let mut near = near.with_task();
         let (mut mine, mut theirs) = (open(&mut near).await.unwrap(), open(&mut far).await.unwrap());
         let owner = tokio::spawn(async move { opened(&mut near).await.map(|stream| (stream, near)) });
         tokio::task::yield_now().await;

@@ -1,4 +1,4 @@
-//! A thread that makes the matcher's insertions beside the core. It begins when hundreds of subscriptions first come together.
+//! A thread that makes the matcher's insertions beside the core. It begins when dozens of subscriptions first come together.
 //!
 //! It is always the same thread: the allocator keeps memory for each one that has asked for some.
 
@@ -7,7 +7,7 @@ use std::sync::mpsc::{Sender, channel};
 
 /// The thread ends when this is dropped.
 #[derive(Default)]
-pub(super) struct Inserter(Option<Sender<Insertions>>);
+pub(super) struct Inserter(pub(super) Option<Sender<Insertions>>);
 
 impl Inserter {
     /// Where the system has no more threads, the core makes the insertions.

@@ -177,6 +177,43 @@ fn a_client_that_its_own_events_cut_off_gets_the_receipts_of_those_that_were_que
     assert_eq!(batch.answered, 1 + 5, "its subscription, and five events");
 }
 
+#[tokio::test]
+async fn a_single_event_is_written_before_its_receipt() {
+    let (mut event_loop, subscriber) = event_loop(1_000);
+    let outbox = Outbox::new(1, SlowSubscriber::Disconnect, 1, usize::MAX);
+    let publisher = Arc::new(ClientEntry::new(PUBLISHER, outbox, String::new(), String::new()));
+    event_loop.on_control(ControlInput::ClientConnected(publisher.clone()));
+    subscriber.outbox.take().await.unwrap();
+    let woken = [(); 2].map(|()| Arc::new(Woken::default()));
+    let mut writers = [&subscriber, &publisher].map(|entry| Box::pin(entry.outbox.take()));
+    for (writer, woken) in writers.iter_mut().zip(&woken) {
+        assert!(writer.poll_unpin(&mut std::task::Context::from_waker(&woken.clone().into())).is_pending());
+    }
+    let are_woken = || woken.each_ref().map(|woken| woken.0.load(Ordering::Relaxed));
+    event_loop.handle(publication(PUBLISHER, 1));
+    let mut waking = pin!(event_loop.wake_for_receipts(true));
+    assert!(waking.as_mut().now_or_never().is_none());
+    assert_eq!(are_woken(), [true, false]);
+    waking.await;
+    assert_eq!(are_woken(), [true, true]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn insertions_go_to_another_thread_unless_events_flow() {
+    for do_events_flow in [false, true] {
+        let (mut event_loop, _subscriber) = event_loop(1_000);
+        event_loop.last_event = do_events_flow.then(Instant::now);
+        let subscribe = |number: usize| ClientRequest::Command {
+            request: RequestId(1),
+            command: Command::Subscribe { name: number.to_string().into(), filter: Filter::always() },
+        };
+        let permit = Arc::new(tokio::sync::Semaphore::new(1)).try_acquire_owned().unwrap();
+        let requests = (0..Broker::EXPECTED).map(subscribe).collect();
+        event_loop.on_traffic(Traffic::Requests { client: SUBSCRIBER, requests, permit });
+        assert_eq!(event_loop.inserter.0.is_some(), !do_events_flow);
+    }
+}
+
 #[test]
 fn events_that_are_expected_all_arrive_or_are_left_to_their_source() {
     let (mut event_loop, subscriber) = event_loop(1_000);

@@ -1,8 +1,8 @@
 //! Moves a connection: reads and writes its socket. libp2p's task for the connection can do that, and two others do it sooner.
 //!
 //! - A task that does nothing else. libp2p's asks all protocols first whenever it is woken.
-//! - Whoever writes to one of few streams. In a broker, the connection's task would be the fourth in a row for one event, and tokio wakes
-//!   another thread for that.
+//! - Whoever writes to one of few streams. In a broker an event passes three tasks: its reader, the core and its writer. For a fourth one in
+//!   a row tokio would wake another thread.
 
 use futures::io::{AsyncRead, AsyncWrite};
 use futures::task::AtomicWaker;
