@@ -43,6 +43,8 @@ pub(crate) enum Put {
     Done,
     /// Whoever brought it should be held back. It waits, unless far too much does.
     PushBack,
+    /// As `PushBack`, and far too much is about to wait: the rest of its batch should be held back too.
+    Brim,
     /// Too much was waiting for a receiver, which is to be cut off.
     CutOff,
 }
@@ -76,7 +78,7 @@ impl Backlog {
     pub(crate) fn put(&mut self, size: usize, encode: impl FnOnce(&mut BytesMut) -> Result<(), WireError>) -> Queued {
         let put = match self.policy {
             _ if self.finished => return self.drop_new(),
-            _ if !self.exceeds(size, 1) => Put::Done,
+            _ if !self.exceeds(size, 2) => Put::Done,
             SlowSubscriber::DropOldest => {
                 self.make_room(size);
                 Put::Done
@@ -88,9 +90,10 @@ impl Backlog {
                 return Queued { put: Put::CutOff, wakes: Wakes::WithBatch };
             }
             // What was under way when its sources were held back is still taken, as much again as may wait.
-            SlowSubscriber::PushBack if self.exceeds(size, 2) => {
+            SlowSubscriber::PushBack if self.exceeds(size, 4) => {
                 return Queued { put: Put::PushBack, ..self.drop_new() };
             }
+            SlowSubscriber::PushBack if self.exceeds(size, 3) => Put::Brim,
             SlowSubscriber::PushBack => Put::PushBack,
         };
         let (first, half_empty) = (self.events.frames() == 0, self.is_half_empty());
@@ -114,7 +117,7 @@ impl Backlog {
 
     /// Drops the oldest events until there is room for one of `size` bytes; nobody need be held back for it.
     pub(crate) fn make_room(&mut self, size: usize) {
-        while self.exceeds(size, 1) && self.events.drop_oldest() {
+        while self.exceeds(size, 2) && self.events.drop_oldest() {
             self.dropped += 1;
         }
         self.permits.clear();
@@ -122,15 +125,15 @@ impl Backlog {
 
     /// Whether an event of `size` bytes would hold back whoever brings it.
     pub(crate) fn pushes_back(&self, size: usize) -> bool {
-        self.policy == SlowSubscriber::PushBack && self.exceeds(size, 1)
+        self.policy == SlowSubscriber::PushBack && self.exceeds(size, 2)
     }
 
-    /// Whether one more of `size` bytes is more than `times` the bounds. A single one always passes.
-    fn exceeds(&self, size: usize, times: usize) -> bool {
+    /// Whether one more of `size` bytes is more than so many halves of the bounds. A single one always passes.
+    fn exceeds(&self, size: usize, halves: usize) -> bool {
         let (events, bytes) = (self.events.frames(), self.events.bytes());
         events > 0
-            && (events >= self.bound_events.saturating_mul(times)
-                || bytes.saturating_add(size) > self.bound_bytes.saturating_mul(times))
+            && (2 * events >= self.bound_events.saturating_mul(halves)
+                || bytes.saturating_add(size) > self.bound_bytes.saturating_mul(halves) / 2)
     }
 
     /// Whether at most half waits of what may.
@@ -206,7 +209,7 @@ mod tests {
     fn who_pushes_back_takes_what_was_under_way_and_lets_go_when_less_waits() {
         let mut backlog = Backlog::new(SlowSubscriber::PushBack, 2, usize::MAX);
         let puts = [1, 2, 3, 4, 5].map(|_| put(&mut backlog, 100).put);
-        assert_eq!(puts, [Put::Done, Put::Done, Put::PushBack, Put::PushBack, Put::PushBack]);
+        assert_eq!(puts, [Put::Done, Put::Done, Put::PushBack, Put::Brim, Put::PushBack]);
         assert_eq!((backlog.events.frames(), backlog.dropped), (4, 1));
         let sources = Arc::new(Semaphore::new(1));
         let (now, later) = (Instant::now(), Instant::now() + Duration::from_secs(1));

@@ -26,6 +26,7 @@ use enroute_session::NodeStatus;
 use enroute_wire::{Goodbye, ShortText};
 use inserter::Inserter;
 use std::collections::{BTreeMap, VecDeque};
+use std::future::poll_fn;
 use std::num::NonZero;
 use std::ops::Bound;
 use std::sync::Arc;
@@ -35,7 +36,7 @@ use tokio::runtime::Handle;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
 use tokio::time::Instant;
-use traffic::Unfinished;
+use traffic::{Unfinished, poll_turn};
 
 /// Control inputs that may wait; as many are handled between two batches of traffic.
 pub(crate) const CONTROL: usize = 256;
@@ -77,6 +78,8 @@ pub(crate) struct EventLoop {
     overflowed: Vec<LinkId>,
     /// Who asks for those who publish to be held up.
     pushing_back: Option<Party>,
+    /// Whose queue is about to lose events in this turn.
+    brimming: Option<Party>,
     /// Until when, at most, somebody is held up for whom.
     held: VecDeque<(Instant, Party)>,
     /// Whose writers are to be woken when the batch is through.
@@ -124,6 +127,7 @@ impl EventLoop {
             inserter: Inserter::default(),
             overflowed: Vec::new(),
             pushing_back: None,
+            brimming: None,
             held: VecDeque::new(),
             to_wake: Vec::new(),
             with_receipts: Vec::new(),
@@ -153,7 +157,7 @@ impl EventLoop {
                 () = tokio::time::sleep_until(wake.unwrap_or_else(Instant::now)), if wake.is_some() => {
                     self.handle(Input::Timer);
                 }
-                () = std::future::ready(()), if !self.unfinished.is_empty() => {}
+                _ = poll_fn(|context| poll_turn(&mut self.unfinished, context)) => {}
             }
             self.go_on();
             self.release_held();
@@ -170,9 +174,7 @@ impl EventLoop {
         while let Ok(item) = traffic.try_recv() {
             self.on_traffic_after_control(item, &mut control);
         }
-        while !self.unfinished.is_empty() {
-            self.go_on();
-        }
+        self.finish_all();
         self.say_goodbye();
         while !(self.links.is_empty() && self.closing.is_empty() && self.clients.is_empty()) {
             tokio::select! {
@@ -307,7 +309,12 @@ impl EventLoop {
 
     /// Lets a source go on, at once or when whoever pushes back has taken what waits.
     fn give_back(&mut self, permit: OwnedSemaphorePermit) {
-        let Some(slow) = self.pushing_back.take() else { return };
+        if let Some(slow) = self.pushing_back.take() {
+            self.hold(slow, permit);
+        }
+    }
+
+    fn hold(&mut self, slow: Party, permit: OwnedSemaphorePermit) {
         let until = Instant::now() + PUSH_BACK;
         match slow {
             Party::Client(client) => match self.clients.get(&client) {

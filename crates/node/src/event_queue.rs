@@ -165,12 +165,13 @@ mod tests {
 
     #[test]
     fn a_full_link_drops_the_newest_or_pushes_back() {
-        for (policy, put, kept) in
-            [(FullLink::Drop, Put::Done, vec![1, 2]), (FullLink::PushBack, Put::PushBack, vec![1, 2, 3, 4])]
-        {
+        for (policy, put, fourth, kept) in [
+            (FullLink::Drop, Put::Done, Put::Done, vec![1, 2]),
+            (FullLink::PushBack, Put::PushBack, Put::Brim, vec![1, 2, 3, 4]),
+        ] {
             let queue = EventQueue::new(1, policy, 2, usize::MAX);
             let puts = [1, 2, 3, 4, 5].map(|sequence| queue.push(&frame(sequence, 1)).put);
-            assert_eq!(puts, [Put::Done, Put::Done, put, put, put]);
+            assert_eq!(puts, [Put::Done, Put::Done, put, fourth, put]);
             assert_eq!((queue.dropped(), sequences(&queue.take_unsent())), (5 - kept.len() as u64, kept));
         }
     }

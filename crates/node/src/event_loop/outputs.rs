@@ -131,8 +131,10 @@ impl EventLoop {
 
     fn note_queued(&mut self, queued: Queued, party: Party) {
         let Queued { put, wakes } = queued;
-        if put == Put::PushBack {
-            self.pushing_back = Some(party);
+        match put {
+            Put::Brim => (self.pushing_back, self.brimming) = (Some(party), Some(party)),
+            Put::PushBack => self.pushing_back = Some(party),
+            Put::Done | Put::CutOff => {}
         }
         match wakes {
             Wakes::Nobody => {}

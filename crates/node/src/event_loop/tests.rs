@@ -164,6 +164,54 @@ fn a_publisher_is_held_up_for_what_an_earlier_turn_of_its_batch_has_filled() {
     assert_eq!(permits.available_permits(), 0);
 }
 
+#[test]
+fn batches_pause_before_a_queue_that_pushes_back_loses_their_events() {
+    let (mut event_loop, subscriber) = event_loop_with(100, SlowSubscriber::PushBack, "TRUE");
+    let permits = Arc::new(tokio::sync::Semaphore::new(4));
+    let event = Event::builder().build().unwrap();
+    let publish =
+        |_| ClientRequest::Publish { request: RequestId(1), purpose: Default::default(), event: event.clone() };
+    for client in (2..6).map(ClientId) {
+        let permit = permits.clone().try_acquire_owned().unwrap();
+        event_loop.on_traffic(Traffic::Requests { client, requests: (0..200).map(publish).collect(), permit });
+    }
+    let woken = Arc::new(Woken::default());
+    let waker = Waker::from(woken.clone());
+    let mut pauses = 0;
+    while !event_loop.unfinished.is_empty() {
+        event_loop.go_on();
+        if poll_turn(&mut event_loop.unfinished, &mut std::task::Context::from_waker(&waker)).is_pending() {
+            subscriber.outbox.take().now_or_never().unwrap().unwrap();
+            pauses += usize::from(woken.0.swap(false, Ordering::Relaxed));
+        }
+    }
+    let counts = subscriber.outbox.counts();
+    assert_eq!((counts.delivered, counts.dropped, permits.available_permits()), (800, 0, 4));
+    assert_eq!(pauses, 4);
+}
+
+#[test]
+fn a_batch_does_not_pause_before_the_end_of_its_source_or_of_the_node() {
+    for is_source_ending in [true, false] {
+        let (mut event_loop, _subscriber) = event_loop_with(100, SlowSubscriber::PushBack, "TRUE");
+        let event = Event::builder().build().unwrap();
+        let publish =
+            |_| ClientRequest::Publish { request: RequestId(1), purpose: Default::default(), event: event.clone() };
+        let permit = Arc::new(tokio::sync::Semaphore::new(1)).try_acquire_owned().unwrap();
+        let requests = (0..300).map(publish).collect();
+        event_loop.on_traffic(Traffic::Requests { client: PUBLISHER, requests, permit });
+        (0..300).for_each(|_| event_loop.go_on());
+        assert_eq!(event_loop.broker.status().counters.published, 152);
+        if is_source_ending {
+            event_loop.on_traffic(Traffic::ClientEnded(PUBLISHER));
+            (0..300).for_each(|_| event_loop.go_on());
+        } else {
+            event_loop.finish_all();
+        }
+        assert_eq!(event_loop.broker.status().counters.published, 300);
+    }
+}
+
 fn publication(client: ClientId, number: u32) -> Input {
     let event = Event::builder().attribute("n", i64::from(number)).build().unwrap();
     Input::Publish { client, request: RequestId(number.into()), event }

@@ -1,10 +1,17 @@
 //! What clients and links bring, batch by batch. A batch that takes too long is interrupted, and goes on when others have had their turn.
+//!
+//! So is a batch that fills a queue nearly to the point where that drops events. It pauses until the queue has room: many sources together
+//! have more under way than any queue takes.
 
 use super::{BATCH_TIME, ClientRequest, EventLoop, Party, Traffic, has_threads};
 use enroute_broker::{Broker, ClientId, Command, Input};
+use futures::future::BoxFuture;
 use std::collections::VecDeque;
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 use std::vec::IntoIter;
+use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 /// How long a batch may take at a time: twice what its [length](crate::batches) aims at. Nothing in tests, where only the count of inputs
@@ -13,13 +20,32 @@ const TURN: Duration = if cfg!(test) { Duration::ZERO } else { Duration::from_mi
 /// The time is looked at behind so many events: to look is cheap, and handling an event is not much more.
 pub(super) const CLOCKED: u32 = 8;
 
-/// A source whose batch took too long.
+/// A source whose batch was interrupted.
 pub(super) struct Unfinished {
     source: Party,
     /// What is left of that batch, and all that the source has sent since.
     waiting: VecDeque<Traffic>,
     /// Who has asked meanwhile for the source to be held up.
     pushing_back: Option<Party>,
+    /// It has no turn until this is over.
+    pause: Option<BoxFuture<'static, ()>>,
+}
+
+impl Unfinished {
+    /// Others must hear of an end soon, so what stands before it does not pause.
+    fn is_ending(&self) -> bool {
+        matches!(self.waiting.back(), Some(Traffic::LinkEnded(_) | Traffic::ClientEnded(_)))
+    }
+}
+
+/// The place of the first source that does not pause.
+pub(super) fn poll_turn(unfinished: &mut VecDeque<Unfinished>, context: &mut Context<'_>) -> Poll<usize> {
+    let goes_on = |it: &mut Unfinished| {
+        let is_ending = it.is_ending();
+        it.pause.take_if(|pause| is_ending || pause.as_mut().poll(context).is_ready());
+        it.pause.is_none()
+    };
+    unfinished.iter_mut().position(goes_on).map_or(Poll::Pending, Poll::Ready)
 }
 
 impl Traffic {
@@ -38,30 +64,51 @@ impl EventLoop {
             return unfinished.waiting.push_back(item);
         }
         if let Some(rest) = self.take_turn(item) {
-            self.unfinished.push_back(Unfinished {
-                source,
-                waiting: [rest].into(),
-                pushing_back: self.pushing_back.take(),
-            });
+            let mut unfinished = Unfinished { source, waiting: [rest].into(), pushing_back: None, pause: None };
+            self.interrupt(&mut unfinished);
+            self.unfinished.push_back(unfinished);
         }
     }
 
     /// Gives the next source with an unfinished batch its turn, if there is one.
     pub(super) fn go_on(&mut self) {
-        let Some(mut next) = self.unfinished.pop_front() else { return };
+        let Poll::Ready(place) = poll_turn(&mut self.unfinished, &mut Context::from_waker(Waker::noop())) else {
+            return;
+        };
+        let Some(mut next) = self.unfinished.remove(place) else { return };
         self.pushing_back = next.pushing_back.take().or(self.pushing_back);
         if let Some(rest) = next.waiting.pop_front().and_then(|item| self.take_turn(item)) {
             next.waiting.push_front(rest);
-            next.pushing_back = self.pushing_back.take();
+            self.interrupt(&mut next);
         }
         if !next.waiting.is_empty() {
             self.unfinished.push_back(next);
         }
     }
 
+    /// Handles all that is left, without a pause.
+    pub(super) fn finish_all(&mut self) {
+        while let Some(next) = self.unfinished.front_mut() {
+            next.pause = None;
+            self.go_on();
+        }
+    }
+
+    /// Notes what the turn of a source has come to. A link does not pause for a link: in a ring they could all wait for each other.
+    fn interrupt(&mut self, unfinished: &mut Unfinished) {
+        unfinished.pushing_back = self.pushing_back.take();
+        let may_pause = |slow: &Party| !matches!((unfinished.source, slow), (Party::Link(_), Party::Link(_)));
+        if let Some(slow) = self.brimming.filter(may_pause).filter(|_| !unfinished.is_ending()) {
+            let gate = Arc::new(Semaphore::new(1));
+            self.hold(slow, Arc::clone(&gate).try_acquire_owned().expect("it is new"));
+            unfinished.pause = Some(Box::pin(async move { drop(gate.acquire().await) }));
+        }
+    }
+
     /// Handles as much as there is time for, and gives what is left.
     fn take_turn(&mut self, item: Traffic) -> Option<Traffic> {
         let begun = Instant::now();
+        self.brimming = None;
         match item {
             Traffic::Events { link, frames, permit } => {
                 let (length, mut frames) = (frames.len(), frames.into_iter());
@@ -178,10 +225,10 @@ impl EventLoop {
         true
     }
 
-    /// Looks at the time, and wakes the writers if it has been long since they were `woken`. No if the time is over.
+    /// Looks at the time, and wakes the writers if it has been long since they were `woken`. No if the time is over, or a queue brims.
     fn has_time(&mut self, end: Option<Instant>, woken: &mut Instant) -> bool {
         let time = Instant::now();
-        if end.is_some_and(|end| time >= end) {
+        if end.is_some_and(|end| time >= end || self.brimming.is_some()) {
             return false;
         }
         if time - *woken >= BATCH_TIME {

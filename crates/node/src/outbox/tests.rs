@@ -75,7 +75,7 @@ fn policies_differ_in_what_is_lost() {
     let (outbox, puts) = filled(SlowSubscriber::PushBack);
     outbox.add_credit(9);
     assert_eq!((sequences(&sent(&outbox)), outbox.counts().dropped), (vec![1, 2, 3, 4], 1));
-    assert_eq!(puts, [Put::Done, Put::Done, Put::PushBack, Put::PushBack, Put::PushBack]);
+    assert_eq!(puts, [Put::Done, Put::Done, Put::PushBack, Put::Brim, Put::PushBack]);
 }
 
 #[test]
