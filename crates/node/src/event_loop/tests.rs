@@ -150,7 +150,7 @@ fn others_have_their_turn_within_a_long_batch_and_its_source_keeps_its_order() {
 
 #[test]
 fn a_publisher_is_held_up_for_what_an_earlier_turn_of_its_batch_has_filled() {
-    let (mut event_loop, _subscriber) = event_loop_with(2, SlowSubscriber::PushBack, "n < 4");
+    let (mut event_loop, _subscriber) = event_loop_with(2, SlowSubscriber::PushBack, "n < 3");
     let permits = Arc::new(tokio::sync::Semaphore::new(1));
     let publish = |number: u32| {
         let event = Event::builder().attribute("n", i64::from(number)).build().unwrap();
