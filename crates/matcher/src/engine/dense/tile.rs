@@ -62,8 +62,9 @@ impl Bitmaps {
         &self.bits[bucket % HALF * self.words..][..self.words]
     }
 
+    /// The bucket is counted within its half.
     fn flip(&mut self, bucket: usize, place: usize) {
-        self.bits[bucket % HALF * self.words + place / 64] ^= 1 << (place % 64);
+        self.bits[bucket * self.words + place / 64] ^= 1 << (place % 64);
     }
 
     fn widen(&mut self, words: usize) {
@@ -122,7 +123,10 @@ impl Tile {
                 let words = Tile::words(self.len());
                 self.failing.resize_with(2 * (view + 1), || Bitmaps::new(words));
             }
-            ones(differing).for_each(|bucket| self.failing[part_of(view, bucket)].flip(bucket, place));
+            let halves = [differing as u32, (differing >> HALF) as u32];
+            for (bitmaps, differing) in self.failing.iter_mut().skip(part_of(view, 0)).zip(halves) {
+                ones(differing).for_each(|bucket| bitmaps.flip(bucket, place));
+            }
         }
     }
 
