@@ -10,12 +10,11 @@ fn unread(more: &[&str]) -> Broker {
     Broker::of(running)
 }
 
-/// Lets clients come, publish and go, and a subscriber hear it all.
-fn serve(broker: &Broker, clients: u64, events: usize) {
-    let count = (clients * events as u64).to_string();
-    let subscriber = broker.subscriber(&["n = 1", "--count", &count]);
+/// Lets clients come, publish an event and go, and a subscriber hear it all.
+fn serve(broker: &Broker, clients: u64) {
+    let subscriber = broker.subscriber(&["n = 1", "--count", &clients.to_string()]);
     for _ in 0..clients {
-        let published = run(&["pub", "--broker", &broker.address], "{\"n\":1}\n".repeat(events));
+        let published = run(&["pub", "--broker", &broker.address], "{\"n\":1}\n");
         assert_eq!(published.code, Some(0), "{}", published.stderr);
     }
     let ended = subscriber.end();
@@ -26,17 +25,17 @@ fn serve(broker: &Broker, clients: u64, events: usize) {
 fn a_broker_whose_log_cannot_be_written_goes_on() {
     let mut broker = unread(&[]);
     broker.running.close_messages();
-    serve(&broker, 5, 1);
+    serve(&broker, 5);
 }
 
 #[test]
 fn a_broker_whose_log_nobody_reads_goes_on_and_says_what_was_lost() {
     let mut broker = unread(&["-vvv"]);
-    // Far more than a pipe and the program's own queue hold.
-    serve(&broker, 10, 1000);
+    // Each client makes some 90 kB of log, however its event is timed. A pipe and the program's own queue hold a quarter of that of all.
+    serve(&broker, 50);
     broker.running.read_messages();
     broker.running.told("could not be written");
-    serve(&broker, 1, 1);
+    serve(&broker, 1);
 }
 
 #[test]
