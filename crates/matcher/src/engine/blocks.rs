@@ -1,8 +1,6 @@
 //! Blocks: up to [`BLOCK`] entries of a group, column by column.
 
-use super::lists::SURE;
-use super::reading::Reading;
-use super::simd::{LANES, Probe, Test, Verdict, ones};
+use super::simd::{Entries, LANES};
 use super::whose::Whose;
 use enroute_tables::{prefetch, prefetch_all};
 use std::mem::size_of;
@@ -13,7 +11,7 @@ pub(super) const BLOCK: usize = 1024;
 /// Some entries of a group.
 #[derive(Clone, Debug)]
 pub(super) struct Block {
-    /// Two parts in one piece of memory: [whose](Block::all_whose) entries are, and their rows.
+    /// Two parts in one piece of memory: [`Whose`] entries are, and their rows.
     numbers: Box<[u32]>,
     /// Column by column.
     pub(super) words: Box<[u16]>,
@@ -56,12 +54,6 @@ impl Block {
     /// The place of an entry's row in `numbers`.
     fn row_at(&self, lane: usize) -> usize {
         self.capacity() + lane
-    }
-
-    /// [`Whose`] each entry is.
-    #[inline(always)]
-    pub(super) fn all_whose(&self) -> &[u32] {
-        &self.numbers[..self.capacity()]
     }
 
     pub(super) fn is_full(&self) -> bool {
@@ -132,24 +124,12 @@ impl Block {
         self.words.chunks(self.capacity()).take(4).for_each(|column| prefetch_all(&column[..self.len()]));
     }
 
-    /// Asks the processor for what judging by some probes will need.
+    /// Its entries, with [`Whose`] they are or else with their rows.
     #[inline(always)]
-    pub(super) fn prefetch(&self, probes: &[Probe]) {
-        for &Probe { column, test } in probes {
-            let more = if let Test::Range(_) = test { self.capacity() } else { 0 };
-            prefetch_all(&self.words[usize::from(column) * self.capacity()..][..more + self.len()]);
-        }
-    }
-
-    /// Makes candidates of the entries that may match. `is_sure` says whether the verdicts say all.
-    #[inline(always)]
-    pub(super) fn note_rows(&self, verdicts: &[Verdict], is_sure: bool, reading: &mut Reading) {
-        for (number, verdict) in verdicts.iter().enumerate() {
-            for lane in ones(verdict.maybe) {
-                let sure = if is_sure && verdict.surely >> lane & 1 == 1 { SURE } else { 0 };
-                reading.candidates.push(self.row(number * LANES + lane) | sure);
-            }
-        }
+    pub(super) fn entries(&self, with_whose: bool) -> Entries<'_> {
+        let (stride, parts) = (self.capacity() / LANES, self.len().div_ceil(LANES));
+        let numbers = &self.numbers.as_chunks().0[if with_whose { 0 } else { stride }..][..parts];
+        Entries { count: self.len(), words: self.words.as_chunks().0, stride, numbers }
     }
 
     pub(super) fn memory_usage(&self) -> usize {

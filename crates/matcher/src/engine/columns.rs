@@ -5,12 +5,15 @@
 //!
 //! A group's blocks divide its entries by the order of one predicate's positions, as the leaves of a B-tree would. So most
 //! blocks are passed over as a whole, or need no look at this predicate.
+//!
+//! A visit to a group costs as much as to compare some hundred entries. So the first entries on the same slots share one group, whichever
+//! ends their ranges have: see [`Form`].
 
 use super::blocks::{BLOCK, Block};
 use super::codes::code_of;
 use super::reading::Reading;
-use super::shapes::{About, MOST_COLUMNS, Shape};
-use super::simd::{Probe, Test};
+use super::shapes::{About, Form, MOST_COLUMNS, Shape};
+use super::simd::Probe;
 use super::visits::Visits;
 use super::whose::Whose;
 use enroute_tables::{Order, prefetch_all};
@@ -19,6 +22,8 @@ use std::mem::size_of;
 
 /// The most blocks of a group.
 const MOST_BLOCKS: usize = 1024;
+/// A group in the loose form takes entries until it has so many words. Few in unit tests.
+const MOST_LOOSE: usize = if cfg!(test) { 128 } else { 3_072 };
 
 /// Entries of one shape.
 #[derive(Clone, Debug)]
@@ -36,25 +41,25 @@ fn place_and_reach(about: About, words: &[u16]) -> (u16, u16) {
     match about {
         About::AtLeast | About::AtMost => (words[0], words[0]),
         About::Range => (words[0], words[0] + words[1]),
-        About::Outside | About::Absence | About::Codes(_) => (0, 0),
+        About::Cyclic | About::Absence | About::Codes(_) => (0, 0),
     }
 }
 
 impl Group {
-    pub(super) fn new(shape: &Shape) -> Group {
+    pub(super) fn new(shape: &Shape, form: Form) -> Group {
         let mut predicates: SmallVec<[_; MOST_COLUMNS]> =
-            shape.cellular.iter().map(|cellular| (cellular.view, cellular.about)).collect();
+            shape.cellular.iter().map(|cellular| (cellular.view, cellular.about.in_form(form))).collect();
         if let Some(ordered) = predicates.iter().position(|(_, about)| about.has_order()) {
             predicates[..=ordered].rotate_right(1);
         }
         Group { predicates, is_complete: shape.is_complete, blocks: Vec::new(), count: 0 }
     }
 
-    /// Whether entries of this shape belong here.
-    pub(super) fn is_of(&self, shape: &Shape) -> bool {
+    /// Whether entries of this shape stand here in this form.
+    pub(super) fn is_of(&self, shape: &Shape, form: Form) -> bool {
         self.is_complete == shape.is_complete
             && self.predicates.len() == shape.cellular.len()
-            && shape.cellular.iter().all(|cellular| self.predicates.contains(&(cellular.view, cellular.about)))
+            && shape.cellular.iter().all(|it| self.predicates.contains(&(it.view, it.about.in_form(form))))
     }
 
     pub(super) fn len(&self) -> usize {
@@ -66,6 +71,11 @@ impl Group {
         self.blocks.len() < MOST_BLOCKS
     }
 
+    /// Whether it is so large that further entries are better off in the tight form.
+    pub(super) fn is_large(&self) -> bool {
+        self.count * self.columns() >= MOST_LOOSE
+    }
+
     fn columns(&self) -> usize {
         self.predicates.iter().map(|(_, about)| about.columns()).sum()
     }
@@ -74,11 +84,10 @@ impl Group {
     pub(super) fn push(&mut self, row: u32, whose: Whose, shape: &Shape, mut moved: impl FnMut(u32, usize)) {
         let mut words = [0; 8 * MOST_COLUMNS];
         let mut columns = 0;
-        for predicate in &self.predicates {
-            let cellular = shape.cellular.iter().find(|cellular| (cellular.view, cellular.about) == *predicate);
-            let cellular = cellular.expect("the entry is of the shape");
-            let count = predicate.1.columns();
-            words[columns..][..count].copy_from_slice(&cellular.words[..count]);
+        for &(view, about) in &self.predicates {
+            let cellular = shape.cellular.iter().find(|cellular| cellular.view == view);
+            let count = about.columns();
+            words[columns..][..count].copy_from_slice(cellular.expect("the entry is of the shape").words(about));
             columns += count;
         }
         let block = self.block_for(place_and_reach(self.predicates[0].1, &words).0, &mut moved);
@@ -199,23 +208,19 @@ impl Group {
             if (position == 0) != (about == About::Absence) {
                 return None;
             }
-            let test = match about {
+            probes[count] = match about {
                 About::Absence => continue,
-                About::AtLeast => Test::AtLeast(position),
-                About::AtMost => Test::AtMost(position),
-                About::Range | About::Outside => Test::Range(position),
+                About::AtLeast => Probe::at_least(column, position),
+                About::AtMost => Probe::at_most(column, position),
+                About::Range | About::Cyclic => Probe::range(column, position),
                 About::Codes(words) => {
                     let place = code_of(reading.keys[view as usize / 2]).wrapping_sub(1);
                     if place >= 16 * u32::from(words) {
                         return None;
                     }
-                    probes[count] = Probe { column: column + place as u16 / 16, test: Test::Mask(1 << (place % 16)) };
-                    column += u16::from(words);
-                    count += 1;
-                    continue;
+                    Probe::mask(column + place as u16 / 16, 1 << (place % 16))
                 }
             };
-            probes[count] = Probe { column, test };
             column += about.columns() as u16;
             count += 1;
         }
@@ -228,19 +233,19 @@ impl Group {
         if !self.may_match(reading) {
             return;
         }
-        let mut probes = [Probe { column: 0, test: Test::Mask(0) }; MOST_COLUMNS];
+        let mut probes = [Probe::default(); MOST_COLUMNS];
         let Some(count) = self.probes(reading, &mut probes) else { return };
         let is_sure = self.is_complete && is_key_sure && !reading.has_inexact;
+        let (view, about) = self.predicates[0];
+        let position = reading.positions[view as usize];
         for block in self.blocks.iter().filter(|block| block.len() > 0) {
             let [least, greatest] = block.places;
             // Whether none of the block can match for this predicate, and whether all of it surely do.
-            let (is_none, is_all) = match probes[..count].first().map(|probe| probe.test) {
-                Some(Test::AtLeast(position)) => (position < least, position > greatest),
-                Some(Test::AtMost(position)) => (position > greatest, position < least),
-                Some(Test::Range(position)) if self.predicates[0].1 == About::Range => {
-                    (position < least || position > block.reach, false)
-                }
-                Some(Test::Range(_) | Test::Mask(_)) | None => (false, false),
+            let (is_none, is_all) = match about {
+                About::AtLeast => (position < least, position > greatest),
+                About::AtMost => (position > greatest, position < least),
+                About::Range => (position < least || position > block.reach, false),
+                About::Cyclic | About::Absence | About::Codes(_) => (false, false),
             };
             if !is_none {
                 visits.add(block, (probes, is_all.into()..count as u8), is_sure, reading);

@@ -2,8 +2,9 @@
 //!
 //! The paper's key attribute, sharpened: not an attribute that each match contains, but a predicate on it. An entry whose
 //! predicate allows a single code is posted under this code. One that allows a range is posted under the smallest *key cell* that
-//! holds the range: a run of 2^s cells of the slot's lens, on one of two grids, the second of which is shifted by half a run. So a
-//! range has a key cell of at most about four times its own probability, and a value lies in 17 key cells at most.
+//! holds the range: a run of 4^s cells of the slot's lens, on one of two grids, the second of which is shifted by half a run. So a
+//! range has a key cell of at most about eight times its own probability, and a value lies in nine key cells at most. Runs of 2^s cells
+//! would fit better, but twice as many lists cost an event more than longer ones.
 
 use super::rows::{Kind, Predicate};
 use super::simd::ones;
@@ -11,7 +12,7 @@ use super::slots::Aspect;
 use super::statistics::{Lens, is_sharp};
 
 /// The largest s.
-const WHOLE: u32 = 8;
+const WHOLE: u32 = 4;
 
 /// The key of entries without any other.
 pub(super) const UNKEYED: u64 = 2 << 32;
@@ -43,13 +44,13 @@ pub(super) fn view(slot: u32, parity: u32) -> u32 {
     slot << 1 | parity
 }
 
-/// Kinds of key cells: 2 s, plus 1 on the second grid, of which there is none with s = 0.
+/// Kinds of key cells: 2 s, less 1 on the second grid, of which there is none with s = 0.
 const KINDS: u32 = 2 * WHOLE + 1;
 
 /// The key cell of one kind that a cell lies in.
 #[inline]
 fn index(kind: u32, cell: u8) -> u32 {
-    let size = kind.div_ceil(2);
+    let size = 2 * kind.div_ceil(2);
     let shift = if kind & 1 == 1 { (1_u32 << size) >> 1 } else { 0 };
     (u32::from(cell) + shift) >> size
 }
@@ -65,7 +66,7 @@ impl KeyCell {
     /// The smallest that holds a range of cells. Kind 0 is single cells; then per size the shifted grid and the plain one.
     pub(super) fn around(first: u8, last: u8) -> KeyCell {
         // Smaller ones are too small for the width.
-        let least = (u8::BITS - (last - first).leading_zeros()) * 2;
+        let least = (u8::BITS - (last - first).leading_zeros()).div_ceil(2) * 2;
         let kinds = least.saturating_sub(1).min(KINDS - 1)..KINDS;
         let kind = kinds.into_iter().find(|&kind| index(kind, first) == index(kind, last)).unwrap_or(KINDS - 1);
         KeyCell { kind, index: index(kind, first) }
@@ -73,7 +74,7 @@ impl KeyCell {
 
     /// Its first and last cell.
     pub(super) fn cells(self) -> (u8, u8) {
-        let size = self.kind.div_ceil(2);
+        let size = 2 * self.kind.div_ceil(2);
         let shift = if self.kind & 1 == 1 { (1_u32 << size) >> 1 } else { 0 };
         let first = (self.index << size).saturating_sub(shift).max(1);
         let last = ((self.index + 1) << size) - shift - 1;
@@ -310,7 +311,7 @@ mod tests {
                 let (start, end) = key_cell.cells();
                 assert!(start <= first && last <= end, "{first} {last} {key_cell:?}");
                 let width = u32::from(last - first) + 1;
-                assert!(u32::from(end - start) < 4 * width, "{first} {last} {key_cell:?}");
+                assert!(u32::from(end - start) < 8 * width, "{first} {last} {key_cell:?}");
                 let mut lens = Lens::default();
                 key_cell.post(&mut lens);
                 for cell in [first, last] {

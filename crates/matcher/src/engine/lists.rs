@@ -8,7 +8,7 @@ use super::gates;
 use super::keys::{ALWAYS, passes};
 use super::reading::Reading;
 use super::rows::{self, HEADER, LISTED, Rows};
-use super::shapes::Shape;
+use super::shapes::{Form, Shape};
 use super::singles::{Single, Singles, UNKNOWN_SHAPE};
 use super::visits::Visits;
 use super::whose::Whose;
@@ -74,21 +74,32 @@ impl List {
         gates::around((0..self.singles.len()).rev().map(|place| self.singles.words(place)))
     }
 
-    /// The group of a shape, if there is one.
-    fn group_of(&self, shape: &Shape) -> Option<usize> {
-        self.groups.iter().position(|group| group.is_of(shape) && group.has_room())
+    /// The group for an entry, if it gets one; and the rows of singles for which that group is new, at `least` so many.
+    fn group_for(&mut self, shape: &Shape, hash: u32, least: usize) -> (Option<usize>, Vec<u32>) {
+        let group_of = |form| self.groups.iter().position(|group| group.is_of(shape, form) && group.has_room());
+        if let Some(tight) = group_of(Form::Tight) {
+            return (Some(tight), Vec::new());
+        }
+        match group_of(Form::Loose) {
+            Some(loose) if self.groups[loose].is_large() => (self.add(Group::new(shape, Form::Tight)), Vec::new()),
+            Some(loose) => (Some(loose), Vec::new()),
+            None => match self.singles.frequent(hash, least) {
+                Some(rows) => (self.add(Group::new(shape, Form::Loose)), rows),
+                None => (None, Vec::new()),
+            },
+        }
     }
 
-    /// A new group for a shape, if there may be one more.
-    fn new_group(&mut self, shape: &Shape) -> Option<usize> {
+    /// Adds a group, if there may be one more. Says its place.
+    fn add(&mut self, group: Group) -> Option<usize> {
         if let Some(empty) = self.groups.iter().position(|group| group.len() == 0) {
-            self.groups[empty] = Group::new(shape);
+            self.groups[empty] = group;
             return Some(empty);
         }
         if self.groups.len() >= 1 << GROUP_BITS {
             return None;
         }
-        self.groups.push(Group::new(shape));
+        self.groups.push(group);
         Some(self.groups.len() - 1)
     }
 }
@@ -115,10 +126,10 @@ impl Lists {
 
     /// Posts an entry under the key that stands in its row, and writes its place there. Says the rows that are to be posted once more,
     /// as there is a group for them now, or as more is to be known of them.
-    pub(super) fn insert(&mut self, key: u64, row: u32, shape: &Shape, rows: &mut Rows) -> Vec<u32> {
+    pub(super) fn insert(&mut self, key: u64, row: u32, shape: &Shape, rows: &mut Rows, row_count: usize) -> Vec<u32> {
         let (hash, secret) = (self.hash(key), self.secret);
         let whose = Whose::of(row, rows.header_mut(row));
-        let single = Single { row, words: shape.words(), whose, shape: shape.hash() };
+        let single = Single { row, words: shape.words(), positions: shape.positions(), whose, shape: shape.hash() };
         let Some(posting) = self.postings.find_mut(hash, |posting| posting.key == key) else {
             rows.header_mut(row)[4] = 0;
             let posting = Posting { key, list: row | INLINE, word: single.words[0] };
@@ -129,23 +140,17 @@ impl Lists {
             // The rest of its words stays unknown until there are enough entries to choose a gate for.
             let words = std::array::from_fn(|place| if place == 0 { posting.word } else { ALWAYS });
             let row = posting.list & !INLINE;
-            let first = Single { row, words, whose: Whose(row | SURE), shape: UNKNOWN_SHAPE };
+            let first = Single { row, words, positions: None, whose: Whose(row | SURE), shape: UNKNOWN_SHAPE };
             posting.list = self.lists.insert(List { key, ..List::default() });
             self.lists[posting.list].singles.push(&first);
             set_list(rows.header_mut(first.row), posting.list);
         }
         set_list(rows.header_mut(row), posting.list);
         let list = &mut self.lists[posting.list];
-        let (mut group, mut others) = (None, Vec::new());
-        if list.len() >= LEAST_LIST && !shape.is_empty() {
-            group = list.group_of(shape);
-            if group.is_none()
-                && let Some(frequent) = list.singles.frequent(single.shape)
-            {
-                (group, others) = (list.new_group(shape), frequent);
-                self.has_groups = true;
-            }
-        }
+        let may_group = list.len() >= LEAST_LIST && !shape.is_empty();
+        let (group, others) =
+            if may_group { list.group_for(shape, single.shape, least_group(row_count)) } else { Default::default() };
+        self.has_groups |= group.is_some();
         let Some(group) = group else {
             rows.header_mut(row)[4] = list.singles.len() as u32;
             list.singles.push(&single);
@@ -264,7 +269,9 @@ impl Lists {
         for &(number, is_key_sure) in &reading.lists {
             let (list, before) = (&self.lists[number], places.len());
             list.groups.iter().filter(|group| group.may_match(reading)).for_each(Group::prefetch);
-            list.singles.sift_first(&reading.cells, &mut places);
+            if list.singles.len() > 0 {
+                list.singles.sift_first(&reading.cells, &mut places);
+            }
             if places.len() > before {
                 singles.push((number, is_key_sure && !reading.has_inexact, before..places.len()));
             }
@@ -280,9 +287,10 @@ impl Lists {
     }
 
     /// Notes the entries that the event may match in the groups of the lists that were [scanned](Lists::scan).
+    /// Groups `are_far` if the processor's cache has no room for them all.
     #[inline(always)]
-    pub(super) fn visit_groups(&self, reading: &mut Reading) {
-        let mut visits = Visits::new();
+    pub(super) fn visit_groups(&self, are_far: bool, reading: &mut Reading) {
+        let mut visits = Visits::new(are_far);
         for which in 0..reading.lists.len() {
             let (number, is_key_sure) = reading.lists[which];
             for group in &self.lists[number].groups {
@@ -348,6 +356,11 @@ fn fetch_groups<'a>(lists: &[&'a List]) -> impl Iterator<Item = &'a Group> {
     groups().for_each(|groups| prefetch_all(groups));
     groups().flatten().for_each(Group::prefetch);
     groups().flatten()
+}
+
+/// So many entries of a shape make a group. In a large engine a visit waits for memory several times, which pays only for more of them.
+fn least_group(row_count: usize) -> usize {
+    (row_count / 1_024).clamp(12, 32)
 }
 
 /// Notes the list of a row in its header.

@@ -92,6 +92,9 @@ type Each<T> = smallvec::SmallVec<[T; 10]>;
 /// So few rows are all tested sooner than the right ones are looked up. Fewer in unit tests, which are about looking up.
 const FEW_ROWS: usize = if cfg!(test) { 1 } else { 16 };
 
+/// The groups of so many rows are mostly not in the processor's cache. Few in unit tests.
+const FAR_ROWS: usize = if cfg!(test) { 1_024 } else { 262_144 };
+
 /// How many rows ahead the processor is told what will be needed.
 const AHEAD: usize = 12;
 
@@ -344,7 +347,10 @@ impl Enindex {
         marks.begin(self.subscribers.bound());
         reading.wants_ids = true;
         self.gather(event, reading, counts);
-        reading.groups.iter().take(GROUPS_AHEAD).for_each(|&group| self.subscribers.prefetch_group(group));
+        if !reading.whose.is_empty() {
+            reading.sort_out(out);
+            reading.whose.iter().take(GROUPS_AHEAD).for_each(|&group| self.subscribers.prefetch_group(group));
+        }
         let has_variants = self.sets.formulas.variants.bound() > 0;
         let first = &reading.candidates[..reading.candidates.len().min(AHEAD)];
         first.iter().for_each(|candidate| self.rows.prefetch(candidate & !SURE));
@@ -366,12 +372,12 @@ impl Enindex {
                 let variants = &self.sets.formulas.variants[row[0] & !SHARED];
                 variants.matches(&self.sets.formulas, &reading.numbers, room, marks, out);
             } else if row[0] & SHARED != 0 {
-                reading.groups.push(row[0] & !SHARED);
+                reading.whose.push(row[0] & !SHARED);
             } else if row[5] & ALONE != 0 || marks.report(row[0]) {
                 out.push(rows::id(row));
             }
         }
-        if reading.groups.len() + reading.ids.len() > 0 {
+        if !reading.whose.is_empty() {
             simd::vectorised(
                 #[inline(always)]
                 || self.subscribers.report(reading, marks, out),
@@ -457,8 +463,7 @@ impl Enindex {
             None if self.find_by_guards(reading) => {}
             None => self.look_up(reading),
         }
-        reading.sort_out();
-        counts.add_event(reading.candidates.len(), reading.ids.len() + reading.groups.len());
+        counts.add_event(reading.candidates.len(), reading.whose.len());
         if Observations::wants(counts.events) {
             self.observe(reading);
         }
@@ -482,11 +487,11 @@ impl Enindex {
         }
         // Words, and what is listed under them, come from memory while other slots are seen to.
         let words = reading.present.len();
-        let wants_positions = self.lists.has_groups;
-        reading.view(0..words, &self.slots, self.generations, wants_positions);
+        reading.has_positions = self.lists.has_groups;
+        reading.view(0..words, &self.slots, self.generations);
         reading.read_words(&self.slots);
         let all = reading.present.len();
-        reading.view(words..all, &self.slots, self.generations, wants_positions);
+        reading.view(words..all, &self.slots, self.generations);
         for place in (words..all).chain(0..words) {
             self.ask(place, reading);
         }
@@ -497,7 +502,7 @@ impl Enindex {
         if self.lists.has_groups {
             // Rows come from memory while groups are visited.
             reading.candidates.iter().take(AHEAD).for_each(|candidate| self.rows.prefetch(candidate & !SURE));
-            self.lists.visit_groups(reading);
+            self.lists.visit_groups(self.row_count >= FAR_ROWS, reading);
         }
     }
 

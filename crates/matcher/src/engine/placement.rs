@@ -33,7 +33,7 @@ const DENSE_FROM: f32 = 0.1;
 /// Bitmaps rule out too few of the entries that have fewer predicates. Unit tests of bitmaps have short filters.
 const DENSE_PREDICATES: usize = if cfg!(test) { 1 } else { 3 };
 /// A key cell is chosen before an equality only if events have it so many times less often. An event has one list for a value, and up
-/// to 17 short ones for its cells.
+/// to nine short ones for its cells.
 const SCATTERED: f32 = 8.0;
 /// Among fewer entries there are no bitmaps.
 const FEWEST_DENSE: usize = 4096;
@@ -176,7 +176,7 @@ impl Enindex {
             }
             Choice::Dense(_) => return self.dense[parity as usize].insert(row, weighed, &mut self.rows),
         }
-        for row in self.lists.insert(key, row, &shape, &mut self.rows) {
+        for row in self.lists.insert(key, row, &shape, &mut self.rows, self.row_count) {
             self.displace(row);
             self.post_anew(row);
         }

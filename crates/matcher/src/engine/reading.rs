@@ -8,11 +8,15 @@ use super::names::Names;
 use super::rows::{HEADER, Kind, SHARED};
 use super::sets::Sets;
 use super::sieve::Sifted;
-use super::simd::ones;
+use super::simd::{ones, take_ids};
 use super::slots::{Aspect, NO_SLOT, Slots};
 use super::whose::Whose;
+use crate::SubscriptionId;
 use enroute_filter::{Event, Number, RawText, RawValue, Value, ValueRef};
-use enroute_tables::prefetch;
+use enroute_tables::{prefetch, prefetch_all};
+
+/// The processor is asked for so much of an event at once. Most have all their attributes there.
+const FIRST_BYTES: usize = 1024;
 
 /// An event as slots see it. All that the event says nothing about is zero, but what slot 0 has.
 #[derive(Clone, Debug, Default)]
@@ -23,6 +27,8 @@ pub(crate) struct Reading {
     pub(super) cells: Vec<u8>,
     /// By view: the position of the value, 0 for none.
     pub(super) positions: Vec<u16>,
+    /// Whether the `positions` are filled in.
+    pub(super) has_positions: bool,
     /// The slots that have a value.
     pub(super) present: Vec<u32>,
     /// Whether some value shares its key with others.
@@ -35,10 +41,11 @@ pub(crate) struct Reading {
     pub(super) lists: Vec<(u32, bool)>,
     /// Whether ids of subscriptions are wanted, rather than owners.
     pub(super) wants_ids: bool,
-    /// Subscriptions that the event matches for sure, found without looking at their rows.
-    pub(super) ids: Vec<u32>,
-    /// The numbers of groups of subscriptions, found likewise. Until [`Reading::sort_out`], all [`Whose`] that are no ids.
-    pub(super) groups: Vec<u32>,
+    /// [`Whose`] the entries are that the event matches for sure, found without looking at their rows. After [`Reading::sort_out`], only
+    /// groups of subscriptions are left.
+    pub(super) whose: Vec<u32>,
+    /// What the briefs of these groups say.
+    pub(super) briefly: Vec<u32>,
     /// Places in the lists that are being scanned.
     pub(super) places: Vec<u32>,
     /// Lists with singles that may match: number, whether the key leaves no doubt, and which of the `places` are theirs.
@@ -81,6 +88,7 @@ impl Reading {
     /// looked up when what that needs has come from memory. With `in_any_order` it starts where the last event had its first known attribute.
     #[inline(always)]
     pub(super) fn read(&mut self, event: &Event, slots: &Slots, sets: &Sets, in_any_order: bool) {
+        prefetch_all(&event.as_bytes()[..event.as_bytes().len().min(FIRST_BYTES)]);
         self.clear();
         let bound = slots.bound().max(1);
         if self.keys.len() < bound {
@@ -217,13 +225,7 @@ impl Reading {
 
     /// Fills in the cells of slots that have a value, from one of them on.
     #[inline(always)]
-    pub(super) fn view(
-        &mut self,
-        places: std::ops::Range<usize>,
-        slots: &Slots,
-        generations: Generations,
-        wants_positions: bool,
-    ) {
+    pub(super) fn view(&mut self, places: std::ops::Range<usize>, slots: &Slots, generations: Generations) {
         // All that lies far away is asked for before any of it is needed.
         for &number in &self.present[places.clone()] {
             prefetch(&slots[number].lenses[generations.parity() as usize]);
@@ -240,7 +242,7 @@ impl Reading {
                 if lens.generation == 0 {
                     continue;
                 }
-                if wants_positions {
+                if self.has_positions {
                     let position = lens.position(slot.aspect.full_key(key));
                     self.positions[view] = position;
                     self.cells[view] = (position >> 8) as u8;
@@ -299,16 +301,17 @@ impl Reading {
         if !self.wants_ids {
             return self.candidates.push(row | SURE);
         }
-        if whose.0 < Whose::GROUP { &mut self.ids } else { &mut self.groups }.push(whose.0);
+        self.whose.push(whose.0);
     }
 
-    /// Moves the rows among the `groups` to the candidates, and leaves the numbers of groups.
+    /// Moves the ids among `whose` to `out`, and the rows to the candidates. It leaves the numbers of groups.
     #[inline(always)]
-    pub(super) fn sort_out(&mut self) {
-        if self.groups.iter().fold(0, |all, whose| all | whose) & SURE != 0 {
-            self.candidates.extend(self.groups.extract_if(.., |whose| *whose & SURE != 0));
+    pub(super) fn sort_out(&mut self, out: &mut Vec<SubscriptionId>) {
+        take_ids(&mut self.whose, Whose::GROUP, out);
+        if self.whose.iter().fold(0, |all, whose| all | whose) & SURE != 0 {
+            self.candidates.extend(self.whose.extract_if(.., |whose| *whose & SURE != 0));
         }
-        self.groups.iter_mut().for_each(|whose| *whose &= !Whose::GROUP);
+        self.whose.iter_mut().for_each(|whose| *whose &= !Whose::GROUP);
     }
 
     /// Makes all zero again.
@@ -323,8 +326,7 @@ impl Reading {
         self.present.clear();
         self.words.clear();
         self.candidates.clear();
-        self.ids.clear();
-        self.groups.clear();
+        self.whose.clear();
         self.asked.clear();
         self.lists.clear();
         self.singles.clear();

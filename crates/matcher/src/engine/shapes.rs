@@ -18,8 +18,8 @@ pub(super) enum About {
     AtMost,
     /// Positions from one to another, as the first one and how many follow.
     Range,
-    /// Positions from one through the greatest and least to another, likewise.
-    Outside,
+    /// Likewise, but they may go on through the greatest and the least. Any range can be said so.
+    Cyclic,
     /// That there is no value.
     Absence,
     /// A value's code, up to 16 times so many.
@@ -31,7 +31,7 @@ impl About {
         match self {
             About::Absence => 0,
             About::AtLeast | About::AtMost => 1,
-            About::Range | About::Outside => 2,
+            About::Range | About::Cyclic => 2,
             About::Codes(words) => usize::from(words),
         }
     }
@@ -40,20 +40,32 @@ impl About {
     pub(super) fn has_order(self) -> bool {
         match self {
             About::AtLeast | About::AtMost | About::Range => true,
-            About::Outside | About::Absence | About::Codes(_) => false,
+            About::Cyclic | About::Absence | About::Codes(_) => false,
         }
     }
 
+    /// The same in a form.
+    pub(super) fn in_form(self, form: Form) -> About {
+        if form == Form::Loose && self.has_order() { About::Cyclic } else { self }
+    }
+
+    /// The same for all ranges.
     fn number(self) -> u64 {
         match self {
             About::Codes(words) => words.into(),
-            About::AtLeast => 9,
-            About::AtMost => 10,
-            About::Range => 11,
-            About::Outside => 12,
-            About::Absence => 13,
+            About::AtLeast | About::AtMost | About::Range | About::Cyclic => 9,
+            About::Absence => 10,
         }
     }
+}
+
+/// How ranges stand in the columns of a group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Form {
+    /// Each in as few columns as its ends need, and in order. That is fastest for many entries.
+    Tight,
+    /// All as [`About::Cyclic`]. So one group takes what would be many small ones.
+    Loose,
 }
 
 /// One predicate of an entry as columns take it.
@@ -61,8 +73,10 @@ impl About {
 pub(super) struct Cellular {
     pub(super) view: u32,
     pub(super) about: About,
-    /// As many as it takes columns.
-    pub(super) words: [u16; 8],
+    /// As many as it takes columns in the tight form.
+    words: [u16; 8],
+    /// Its first position and the span.
+    positions: [u16; 2],
     /// What it says about cells, and whether it surely is true of those strictly inside.
     word: u32,
     is_range: bool,
@@ -84,7 +98,7 @@ impl Cellular {
                 })
             }
             Kind::Absent => About::Absence,
-            Kind::Outside | Kind::NotCodes => About::Outside,
+            Kind::Outside | Kind::NotCodes => About::Cyclic,
             Kind::Codes
             | Kind::Keys
             | Kind::KeysWithLows
@@ -103,7 +117,12 @@ impl Cellular {
             }
         };
         let (word, is_range) = (weighed.word(), weighed.is_range());
-        Cellular { view: weighed.view, about, words, word, is_range, probability }
+        Cellular { view: weighed.view, about, words, positions: weighed.positions, word, is_range, probability }
+    }
+
+    /// What it says in columns that are about this.
+    pub(super) fn words(&self, about: About) -> &[u16] {
+        if about == About::Cyclic { &self.positions } else { &self.words[..about.columns()] }
     }
 }
 
@@ -148,7 +167,19 @@ impl Shape {
         words
     }
 
-    /// A hash of what the columns are about, in whatever order; never [`UNKNOWN_SHAPE`].
+    /// The positions of the first two [words](Shape::words), each as the first one above the span, if they say all that is to be tested.
+    pub(super) fn positions(&self) -> Option<[u32; 2]> {
+        // A word that is surely true is about a view whose position is zero, which lies strictly inside of this.
+        let mut all = [u32::from(u16::MAX) << 16 | 2; 2];
+        for (positions, Cellular { positions: [first, span], .. }) in all.iter_mut().zip(&self.cellular) {
+            *positions = u32::from(*first) << 16 | u32::from(*span);
+        }
+        // A cyclic range may take in the position of absence.
+        let is_told = |it: &Cellular| it.word != ALWAYS && !matches!(it.about, About::Codes(_) | About::Cyclic);
+        (self.is_complete && self.cellular.len() <= 2 && self.cellular.iter().all(is_told)).then_some(all)
+    }
+
+    /// A hash of what the columns are about in the loose form, in whatever order; never [`UNKNOWN_SHAPE`].
     pub(super) fn hash(&self) -> u32 {
         let hash = |cellular: &Cellular| hash_number(u64::from(cellular.view) << 4 | cellular.about.number(), 1);
         let sum = self.cellular.iter().map(hash).fold(u64::from(self.is_complete), u64::wrapping_add);

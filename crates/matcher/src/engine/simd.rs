@@ -14,6 +14,23 @@ macro_rules! has {
     };
 }
 
+/// Calls a function with some probes as an array. So it is compiled for each number of them, and keeps them in registers.
+#[cfg(target_arch = "x86_64")]
+macro_rules! with_array {
+    ($function:path, $probes:expr, $($more:expr),+) => {
+        match *$probes {
+            [] => $function([], $($more),+),
+            [a] => $function([a], $($more),+),
+            [a, b] => $function([a, b], $($more),+),
+            [a, b, c] => $function([a, b, c], $($more),+),
+            [a, b, c, d] => $function([a, b, c, d], $($more),+),
+            [a, b, c, d, e] => $function([a, b, c, d, e], $($more),+),
+            [a, b, c, d, e, f] => $function([a, b, c, d, e, f], $($more),+),
+            _ => unreachable!("no group has more predicates"),
+        }
+    };
+}
+
 #[cfg(target_arch = "x86_64")]
 mod avx2;
 #[cfg(target_arch = "x86_64")]
@@ -22,37 +39,100 @@ mod avx512;
 mod tests;
 
 use super::keys::passes;
+use crate::SubscriptionId;
+use enroute_tables::prefetch;
 
 /// Entries that are compared at once. Columns are padded to a multiple.
 pub(super) const LANES: usize = 32;
 
-/// What an event has for one column or two.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// What an event has for one column or two. All tests have one form, so that no loop asks which it makes: an entry's *distance* must not be
+/// above its *bound*.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Probe {
     /// The (first) column.
-    pub(super) column: u16,
-    pub(super) test: Test,
+    column: u16,
+    /// The distance is this less the entry's word, cyclically, as far as it has the `bits`.
+    base: u16,
+    bits: u16,
+    /// The bound, unless the next column has one for each entry. Then it is zero, and `spans` has all ones.
+    bound: u16,
+    spans: u16,
+    /// Not zero if a distance of zero, or at the bound, leaves no doubt either.
+    exact: u16,
 }
 
-/// How the entries of a column are compared.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Test {
+impl Probe {
     /// This position is at least that in the column.
-    AtLeast(u16),
+    #[inline(always)]
+    pub(super) fn at_least(column: u16, position: u16) -> Probe {
+        Probe { column, base: position, bits: u16::MAX, bound: position, spans: 0, exact: 0 }
+    }
+
     /// This position is at most that in the column.
-    AtMost(u16),
+    #[inline(always)]
+    pub(super) fn at_most(column: u16, position: u16) -> Probe {
+        Probe { column, base: u16::MAX, bits: u16::MAX, bound: !position, spans: 0, exact: 0 }
+    }
+
     /// This position lies in the range of first position and span, which stand in two columns.
-    Range(u16),
-    /// One of these bits is in the mask that stands in one column.
-    Mask(u16),
+    #[inline(always)]
+    pub(super) fn range(column: u16, position: u16) -> Probe {
+        Probe { column, base: position, bits: u16::MAX, bound: 0, spans: u16::MAX, exact: 0 }
+    }
+
+    /// This bit is in the mask that stands in the column.
+    #[inline(always)]
+    pub(super) fn mask(column: u16, bit: u16) -> Probe {
+        Probe { column, base: u16::MAX, bits: bit, bound: 0, spans: 0, exact: 1 }
+    }
+
+    /// Its first and last column.
+    #[inline(always)]
+    fn columns(self) -> [usize; 2] {
+        [self.column, self.column + (self.spans & 1)].map(usize::from)
+    }
 }
 
-/// For each of some entries two bits: whether it may match, and whether its ranges leave no doubt that it does.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Verdict {
-    pub(super) maybe: u32,
-    pub(super) surely: u32,
+/// At most 32 times [`LANES`] entries, column by column.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Entries<'a> {
+    pub(super) count: usize,
+    pub(super) words: &'a [[u16; LANES]],
+    /// How many of the `words` a column takes.
+    pub(super) stride: usize,
+    /// A number for each entry, padded like a column.
+    pub(super) numbers: &'a [[u32; LANES]],
 }
+
+impl<'a> Entries<'a> {
+    /// The first and the last column of a probe, as long as the numbers.
+    #[inline(always)]
+    fn columns(self, probe: Probe) -> [&'a [[u16; LANES]]; 2] {
+        let ([first, last], parts) = (probe.columns(), self.numbers.len());
+        [&self.words[first * self.stride..][..parts], &self.words[last * self.stride..][..parts]]
+    }
+
+    /// Asks the processor for what selecting among them begins with, or for all of it.
+    #[inline(always)]
+    pub(super) fn prefetch(self, probes: &[Probe], wholly: bool) {
+        let parts = if wholly { self.numbers.len() } else { 1 };
+        for probe in probes {
+            for column in self.columns(*probe) {
+                column[..parts].iter().for_each(prefetch);
+            }
+        }
+        self.numbers[..parts].as_flattened().iter().step_by(LINE).for_each(prefetch);
+    }
+
+    /// A bit for each lane of a part that has an entry.
+    #[inline(always)]
+    fn used(self, part: usize) -> u32 {
+        u32::MAX >> ((part + 1) * LANES).saturating_sub(self.count)
+    }
+}
+
+/// A bit for each entry.
+pub(super) type Doubts = [u32; 32];
 
 /// Does some work, compiled for the best instruction set as far as it is inlined.
 #[inline]
@@ -71,68 +151,46 @@ fn with_avx2<T>(work: impl FnOnce() -> T) -> T {
     work()
 }
 
-/// Judges entries, [`LANES`] for each verdict, by columns of `stride` words.
+/// Appends the numbers of the entries that pass all probes without a doubt. Marks those that pass with one, and says whether there are any.
 #[inline]
-pub(super) fn judge(probes: &[Probe], columns: &[u16], stride: usize, verdicts: &mut [Verdict]) {
+pub(super) fn select(probes: &[Probe], entries: Entries<'_>, into: &mut Vec<u32>, doubts: &mut Doubts) -> bool {
     #[cfg(target_arch = "x86_64")]
-    {
-        if has!("avx512bw") {
-            // SAFETY: the processor has the instructions, as was just asked.
-            return unsafe { avx512::judge(probes, columns, stride, verdicts) };
-        }
-        if has!("avx2") {
-            // SAFETY: as above.
-            return unsafe { avx2::judge(probes, columns, stride, verdicts) };
-        }
+    if has!("avx512bw", "popcnt") {
+        // SAFETY: the processor has the instructions, as was just asked.
+        return unsafe { with_array!(avx512::select, probes, entries, into, doubts) };
     }
-    judge_lanes(probes, columns, stride, verdicts);
+    select_without_avx512(probes, entries, into, doubts)
 }
 
-/// The lanes of one column in one block of them.
-#[inline(always)]
-fn lanes(columns: &[u16], column: u16, stride: usize, block: usize) -> &[u16; LANES] {
-    columns[usize::from(column) * stride + block * LANES..].first_chunk().expect("columns are padded")
+#[inline]
+fn select_without_avx512(probes: &[Probe], entries: Entries<'_>, into: &mut Vec<u32>, doubts: &mut Doubts) -> bool {
+    #[cfg(target_arch = "x86_64")]
+    if has!("avx2", "popcnt") {
+        // SAFETY: the processor has the instructions, as was just asked.
+        return unsafe { with_array!(avx2::select, probes, entries, into, doubts) };
+    }
+    select_lanes(probes, entries, into, doubts)
 }
 
-#[inline(always)]
-fn judge_lanes(probes: &[Probe], columns: &[u16], stride: usize, verdicts: &mut [Verdict]) {
-    for (block, verdict) in verdicts.iter_mut().enumerate() {
-        let mut maybe = [u16::MAX; LANES];
-        let mut surely = [u16::MAX; LANES];
-        for probe in probes {
-            let firsts = lanes(columns, probe.column, stride, block);
-            match probe.test {
-                Test::AtLeast(position) => {
-                    for lane in 0..LANES {
-                        maybe[lane] &= if position >= firsts[lane] { u16::MAX } else { 0 };
-                        surely[lane] &= if position > firsts[lane] { u16::MAX } else { 0 };
-                    }
-                }
-                Test::AtMost(position) => {
-                    for lane in 0..LANES {
-                        maybe[lane] &= if position <= firsts[lane] { u16::MAX } else { 0 };
-                        surely[lane] &= if position < firsts[lane] { u16::MAX } else { 0 };
-                    }
-                }
-                Test::Range(position) => {
-                    let spans = lanes(columns, probe.column + 1, stride, block);
-                    for lane in 0..LANES {
-                        let distance = position.wrapping_sub(firsts[lane]);
-                        maybe[lane] &= if distance <= spans[lane] { u16::MAX } else { 0 };
-                        surely[lane] &= if distance < spans[lane] { u16::MAX } else { 0 };
-                        surely[lane] &= if distance > 0 { u16::MAX } else { 0 };
-                    }
-                }
-                Test::Mask(bits) => {
-                    for lane in 0..LANES {
-                        maybe[lane] &= if firsts[lane] & bits != 0 { u16::MAX } else { 0 };
-                    }
-                }
+fn select_lanes(probes: &[Probe], entries: Entries<'_>, into: &mut Vec<u32>, doubts: &mut Doubts) -> bool {
+    for (part, numbers) in entries.numbers.iter().enumerate() {
+        let (mut maybe, mut surely) = ([u16::MAX; LANES], [u16::MAX; LANES]);
+        for &probe in probes {
+            let [words, spans] = entries.columns(probe);
+            let (words, spans) = (&words[part], &spans[part]);
+            for lane in 0..LANES {
+                let distance = probe.base.wrapping_sub(words[lane]) & probe.bits;
+                let bound = spans[lane] & probe.spans | probe.bound;
+                let margin = distance.min(bound.wrapping_sub(distance)) | probe.exact;
+                maybe[lane] &= if distance <= bound { u16::MAX } else { 0 };
+                surely[lane] &= if margin != 0 { u16::MAX } else { 0 };
             }
         }
-        let maybe = bits(&maybe);
-        *verdict = Verdict { maybe, surely: maybe & bits(&surely) };
+        let (maybe, surely) = (bits(&maybe) & entries.used(part), bits(&surely));
+        ones(maybe & surely).for_each(|lane| into.push(numbers[lane]));
+        doubts[part] = maybe & !surely;
     }
+    doubts[..entries.numbers.len()].iter().any(|&doubts| doubts != 0)
 }
 
 /// One bit of each lane, which is all ones or all zeros.
@@ -148,34 +206,30 @@ fn bits(lanes: &[u16; LANES]) -> u32 {
     bits
 }
 
-/// Some numbers, and a bit for each that is chosen.
-pub(super) type Choice<'a> = (&'a [u32; LANES], u32);
-
-/// Appends the chosen numbers below a limit to the first list, and the other chosen ones to the second.
+/// Appends the numbers below a limit to some ids, and keeps the others.
 #[inline]
-pub(super) fn choose(choices: &[Choice<'_>], limit: u32, into: [&mut Vec<u32>; 2]) {
+pub(super) fn take_ids(numbers: &mut Vec<u32>, limit: u32, ids: &mut Vec<SubscriptionId>) {
     #[cfg(target_arch = "x86_64")]
     if has!("avx512f", "popcnt") {
         // SAFETY: the processor has the instructions, as was just asked.
-        return unsafe { avx512::choose(choices, limit, into) };
+        return unsafe { avx512::take_ids(numbers, limit, ids) };
     }
-    choose_without_avx512(choices, limit, into);
+    take_ids_without_avx512(numbers, limit, ids);
 }
 
 #[inline]
-fn choose_without_avx512(choices: &[Choice<'_>], limit: u32, into: [&mut Vec<u32>; 2]) {
+fn take_ids_without_avx512(numbers: &mut Vec<u32>, limit: u32, ids: &mut Vec<SubscriptionId>) {
     #[cfg(target_arch = "x86_64")]
     if has!("avx2", "popcnt") {
         // SAFETY: the processor has the instructions, as was just asked.
-        return unsafe { avx2::choose(choices, limit, into) };
+        return unsafe { avx2::take_ids(numbers, limit, ids) };
     }
-    choose_each(choices, limit, into);
+    take_each_id(numbers, limit, ids);
 }
 
-fn choose_each(choices: &[Choice<'_>], limit: u32, into: [&mut Vec<u32>; 2]) {
-    for (numbers, bits) in choices {
-        ones(*bits).for_each(|lane| into[usize::from(numbers[lane] >= limit)].push(numbers[lane]));
-    }
+fn take_each_id(numbers: &mut Vec<u32>, limit: u32, ids: &mut Vec<SubscriptionId>) {
+    ids.extend(numbers.iter().filter(|&&number| number < limit).map(|&id| SubscriptionId(id.into())));
+    numbers.retain(|&number| number >= limit);
 }
 
 /// Appends the places of those words that are true of an event with these cells: see [`passes`].

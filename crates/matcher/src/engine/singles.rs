@@ -5,8 +5,10 @@
 //! column of second words, and the details: further words, the row, and [`Whose`] it is. An event strictly inside of all ranges
 //! matches for sure, and then the row is not needed; where that cannot be said by words, one of them is [`super::keys::ALWAYS`], which nothing is
 //! strictly inside of.
+//!
+//! An entry with two predicates at most has room for their positions in its details. These leave far fewer doubts than cells.
 
-use super::keys::{is_surely_inside, passes};
+use super::keys::{SURELY, is_surely_inside, passes};
 use super::reading::Reading;
 use super::simd::find_passing;
 use super::whose::Whose;
@@ -21,12 +23,12 @@ const SHAPE: usize = 2;
 const DETAILS: usize = 6;
 /// The number of words about cells.
 pub(super) const WORDS: usize = 6;
+/// Stands for the third word of an entry if two positions follow. No predicate has this word.
+const POSITIONS: u32 = 0;
 /// One in so many new entries looks for others of its shape.
 const EVERY: usize = 2;
 /// It looks among so many of the last entries.
 const WINDOW: usize = 1024;
-/// So many of them make a group.
-const FREQUENT: usize = 12;
 
 /// The shape of an entry of which only the first word is known.
 pub(super) const UNKNOWN_SHAPE: u32 = 0;
@@ -37,6 +39,8 @@ pub(super) struct Single {
     pub(super) row: u32,
     /// What its predicates say about cells, the least likely first.
     pub(super) words: [u32; WORDS],
+    /// See [`Shape::positions`](super::shapes::Shape::positions).
+    pub(super) positions: Option<[u32; 2]>,
     pub(super) whose: Whose,
     /// The hash of its shape.
     pub(super) shape: u32,
@@ -80,7 +84,7 @@ impl Singles {
     pub(super) fn words(&self, place: usize) -> [u32; WORDS] {
         let [first, second] = [FIRST, SECOND].map(|column| self.words[self.at(column, place)]);
         let [_, _, a, b, c, d] = *self.words[self.details(place)].first_chunk().expect("details are so many words");
-        [first, second, a, b, c, d]
+        if a == POSITIONS { [first, second, SURELY, SURELY, SURELY, d] } else { [first, second, a, b, c, d] }
     }
 
     /// The row of the first entry, if only its first word was known when it was posted.
@@ -101,7 +105,7 @@ impl Singles {
         let details = self.details(place);
         let details = &mut self.words[details];
         details[..2].copy_from_slice(&[single.whose.0, single.row]);
-        details[2..].copy_from_slice(more);
+        details[2..].copy_from_slice(&single.positions.map_or(*more, |[a, b]| [POSITIONS, a, b, more[3]]));
     }
 
     fn resize(&mut self, capacity: u32) {
@@ -134,8 +138,8 @@ impl Singles {
         self.words[self.details(place).start] = whose.0;
     }
 
-    /// The rows of late entries of this shape, if there are so many that it is worth while to have a group for them.
-    pub(super) fn frequent(&self, shape: u32) -> Option<Vec<u32>> {
+    /// The rows of late entries of this shape, if there are at least so many.
+    pub(super) fn frequent(&self, shape: u32, least: usize) -> Option<Vec<u32>> {
         let shapes = &self.words[self.at(SHAPE, 0)..][..self.len()];
         if !shapes.len().is_multiple_of(EVERY) {
             return None;
@@ -144,7 +148,7 @@ impl Singles {
         let is_such = |place: &usize| shapes[*place] == shape;
         // Counted in 32 bits, so that the compiler makes vector code of it.
         let count = shapes[from..].iter().map(|&other| u32::from(other == shape)).sum::<u32>() as usize;
-        (count >= FREQUENT).then(|| (from..shapes.len()).filter(is_such).map(|place| self.row(place)).collect())
+        (count >= least).then(|| (from..shapes.len()).filter(is_such).map(|place| self.row(place)).collect())
     }
 
     /// Asks the processor for what a scan begins with.
@@ -199,19 +203,32 @@ impl Singles {
         let details = self.words[self.at(COLUMNS, 0)..].as_chunks::<DETAILS>().0;
         let (firsts, seconds) = (self.column(FIRST), self.column(SECOND));
         for place in places.iter().map(|&place| place as usize) {
-            let cells = &reading.cells[..];
+            let (cells, first, second) = (&reading.cells[..], firsts[place], seconds[place]);
             let [whose, row, ref more @ ..] = details[place];
             let (mut may_match, mut is_sure) = (true, is_key_sure);
-            for &word in more {
-                may_match &= passes(word, cells);
-                is_sure &= is_surely_inside(word, cells);
+            match *more {
+                [POSITIONS, a, b, _] if reading.has_positions => {
+                    for (word, positions) in [(first, a), (second, b)] {
+                        let distance = reading.positions[(word >> 16) as usize].wrapping_sub((positions >> 16) as u16);
+                        may_match &= distance <= positions as u16;
+                        is_sure &= (distance > 0) & (distance < positions as u16);
+                    }
+                }
+                [POSITIONS, _, _, last] => {
+                    is_sure &= is_surely_inside(first, cells) & is_surely_inside(second, cells) & (last == SURELY);
+                }
+                _ => {
+                    for &word in more {
+                        may_match &= passes(word, cells);
+                        is_sure &= is_surely_inside(word, cells);
+                    }
+                    is_sure &= is_surely_inside(first, cells) & is_surely_inside(second, cells);
+                }
             }
-            if !may_match {
-                continue;
-            }
-            match is_sure & is_surely_inside(firsts[place], cells) & is_surely_inside(seconds[place], cells) {
-                true => reading.note_sure(row, Whose(whose)),
-                false => reading.candidates.push(row),
+            match (may_match, is_sure) {
+                (false, _) => {}
+                (true, true) => reading.note_sure(row, Whose(whose)),
+                (true, false) => reading.candidates.push(row),
             }
         }
     }

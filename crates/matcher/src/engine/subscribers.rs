@@ -3,6 +3,7 @@
 use super::places::Places;
 use super::reading::Reading;
 use super::rows::{self, Rows};
+use super::simd::take_ids;
 use super::table::Table;
 use crate::scratch::Marks;
 use crate::{Owner, SubscriptionId};
@@ -14,13 +15,13 @@ use std::mem::size_of;
 const SEVERAL: u32 = 1 << 31;
 /// The rows of FALSE.
 const NO_ROWS: u32 = u32::MAX;
-/// Marks the number of a subscription where others have the number of their only row.
+/// Marks the number of a subscription where others have the number of their only row; and that of a group among ids.
 const NUMBER: u32 = 1 << 31;
 
 /// The most subscriptions of a [`Brief`].
 const BRIEF: usize = 7;
 
-/// How many groups ahead the processor is told what will be needed.
+/// For so many groups at a time the processor is told what will be needed.
 pub(super) const GROUPS_AHEAD: usize = 32;
 
 /// A subscription.
@@ -101,23 +102,21 @@ impl Group {
     }
 }
 
-/// A small group in half a cache line: most groups are small, and an event may match thousands. First stand the ids, last their count.
+/// A group in half a cache line: most groups are small, and an event may match thousands. First stand the ids, last their count.
+/// A group that is large, or has a long id or a subscription with other entries, has its [`NUMBER`] for its only id.
 #[derive(Clone, Copy, Debug, Default)]
 #[repr(align(32))]
 struct Brief([u32; BRIEF + 1]);
 
 impl Brief {
-    fn of(group: &Group) -> Option<Brief> {
-        let mut brief = Brief([group.alone.len() as u32; BRIEF + 1]);
-        for (short, id) in brief.0[..BRIEF].get_mut(..group.alone.len())?.iter_mut().zip(&group.alone) {
-            *short = id.0.try_into().ok()?;
+    fn of(number: u32, group: &Group) -> Brief {
+        let is_short = |id: &SubscriptionId| id.0 < NUMBER.into();
+        if group.alone.len() > BRIEF || !group.others.is_empty() || !group.alone.iter().all(is_short) {
+            return Brief([number | NUMBER, 0, 0, 0, 0, 0, 0, 1]);
         }
-        group.others.is_empty().then_some(brief)
-    }
-
-    /// Zero if the whole group must be read: it is large, or has a long id or a subscription with other entries.
-    fn len(&self) -> usize {
-        self.0[BRIEF] as usize
+        let mut brief = Brief([group.alone.len() as u32; BRIEF + 1]);
+        brief.0.iter_mut().zip(&group.alone).for_each(|(short, id)| *short = id.0 as u32);
+        brief
     }
 }
 
@@ -248,7 +247,7 @@ impl Subscribers {
         while self.briefs.bound() <= number as usize {
             self.briefs.insert(Brief::default());
         }
-        self.briefs[number] = Brief::of(&self.groups[number]).unwrap_or_default();
+        self.briefs[number] = Brief::of(number, &self.groups[number]);
         changed
     }
 
@@ -258,27 +257,30 @@ impl Subscribers {
         prefetch(&self.briefs[group]);
     }
 
-    /// Appends the ids in a reading, and the subscriptions of its groups.
+    /// Appends the subscriptions of the groups in a reading.
     #[inline(always)]
     pub(super) fn report(&self, reading: &mut Reading, marks: &mut Marks, out: &mut Vec<SubscriptionId>) {
-        let Reading { groups, ids, .. } = reading;
-        let mut large = 0;
-        for place in 0..groups.len() {
-            groups.get(place + GROUPS_AHEAD).into_iter().for_each(|&later| self.prefetch_group(later));
-            // Without a branch, as nobody could predict it.
-            let (brief, before) = (&self.briefs[groups[place]], ids.len());
-            ids.extend_from_slice(&brief.0);
-            ids.truncate(before + brief.len());
-            groups[large] = groups[place];
-            large += usize::from(brief.len() == 0);
+        let Reading { whose: groups, briefly: words, .. } = reading;
+        words.clear();
+        words.resize(groups.len() * BRIEF + 1, 0);
+        let mut count = 0;
+        // Without a branch, as nobody could predict it. So the processor also waits for many briefs at a time.
+        for &group in groups.iter() {
+            let brief = &self.briefs[group].0;
+            words[count..][..BRIEF + 1].copy_from_slice(brief);
+            count += brief[BRIEF] as usize;
         }
-        groups[..large.min(GROUPS_AHEAD)].iter().for_each(|&group| prefetch(&self.groups[group].alone));
-        out.extend(ids.iter().map(|&id| SubscriptionId(id.into())));
-        for some in groups[..large].chunks(GROUPS_AHEAD) {
-            let groups = || some.iter().map(|&group| &self.groups[group]);
-            groups().for_each(|group| prefetch(&group.alone));
-            groups().for_each(|group| prefetch_all(&group.alone[..group.alone.len().min(16)]));
-            for group in groups() {
+        words.truncate(count);
+        take_ids(words, NUMBER, out);
+        for some in words.chunks(GROUPS_AHEAD) {
+            let mut groups = [&self.groups[some[0] & !NUMBER]; GROUPS_AHEAD];
+            let groups = &mut groups[..some.len()];
+            for (group, &number) in groups.iter_mut().zip(some) {
+                *group = &self.groups[number & !NUMBER];
+                prefetch(&group.alone);
+            }
+            groups.iter().for_each(|group| prefetch_all(&group.alone[..group.alone.len().min(16)]));
+            for group in groups {
                 out.extend_from_slice(&group.alone);
                 out.extend(group.others.iter().filter(|&&number| marks.report(number)).map(|&number| self.id(number)));
             }

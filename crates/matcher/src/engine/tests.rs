@@ -262,6 +262,46 @@ fn groups_of_many_blocks_find_what_a_scan_finds() {
     compare(&engine, &naive);
 }
 
+/// Rare keys have singles, others a loose group, and the most frequent ones tight groups too. Values lie at the ends of ranges, or are missing.
+#[test]
+fn ranges_with_any_ends_are_found_as_by_a_scan_in_lists_of_any_length() {
+    let draw = |number: u64, what: u64, below: u64| (hash_number(hash_number(number, what), 1) % below) as i64;
+    let bounded = |name: &str, number: u64, what: u64| {
+        let (low, width) = (draw(number, what, 600), draw(number, what + 1, 500));
+        match draw(number, what + 2, 7) {
+            0 => Some(Constraint::compare(name, Comparison::Ge, low)),
+            1 => Some(Constraint::compare(name, Comparison::Lt, low)),
+            2 => Some(Constraint::new(name, Test::between(low, low + width))),
+            3 => Some(Constraint::new(name, Test::not_between(low / 9, low / 9 + width))),
+            4 => Some(Constraint::compare(name, Comparison::Ne, low)),
+            5 => Some(Constraint::new(name, Test::Absent)),
+            _ => None,
+        }
+    };
+    let (mut engine, mut naive, mut scratch) = (Enindex::new(), crate::NaiveScan::new(), Scratch::default());
+    let (mut found, mut expected, mut owners) = (Vec::new(), Vec::new(), [Vec::new(), Vec::new()]);
+    for number in 0..6_000 {
+        let key = equal("key", draw(number, 0, 2 << draw(number, 1, 9)));
+        let filter = filter([Some(key), bounded("a", number, 10), bounded("b", number, 20)].into_iter().flatten());
+        let (id, owner) = (SubscriptionId(number), Owner(number % 1_500));
+        assert!(engine.insert(id, owner, &filter) && naive.insert(id, owner, &filter));
+        if number % 4 == 3 {
+            assert!(engine.remove(SubscriptionId(number / 2)) && naive.remove(SubscriptionId(number / 2)));
+        }
+        let value = |name, what| (draw(number, what, 5) > 0).then(|| (name, draw(number, what + 1, 700)));
+        let key = ("key", draw(number, 2, 2 << draw(number, 3, 9)));
+        let event = event([Some(key), value("a", 30), value("b", 40)].into_iter().flatten());
+        engine.matches(&event, &mut scratch, &mut found);
+        found.sort_unstable();
+        naive.matches(&event, &mut scratch, &mut expected);
+        assert_eq!(found, expected, "{event:?}");
+        engine.interested(&event, &mut scratch, &mut owners[0]);
+        naive.interested(&event, &mut scratch, &mut owners[1]);
+        assert_eq!(owners[0], owners[1], "{event:?}");
+    }
+    assert!(engine.lists.has_groups);
+}
+
 #[test]
 fn a_late_and_rare_attribute_is_divided_into_cells_too() {
     let (mut engine, mut scratch, mut found) = (Enindex::new(), Scratch::default(), Vec::new());

@@ -1,11 +1,10 @@
-//! Visits of an event to blocks, some at a time: memory brings the columns of all of them side by side, and then [`Whose`] the entries are.
+//! Visits of an event to blocks, some at a time: memory brings what all of them need side by side.
 
-use super::blocks::{BLOCK, Block};
+use super::blocks::Block;
+use super::lists::SURE;
 use super::reading::Reading;
 use super::shapes::MOST_COLUMNS;
-use super::simd::{Choice, LANES, Probe, Verdict, choose, judge};
-use super::whose::Whose;
-use enroute_tables::prefetch;
+use super::simd::{Doubts, LANES, Probe, ones, select};
 use smallvec::SmallVec;
 use std::ops::Range;
 
@@ -27,19 +26,37 @@ impl Visit<'_> {
     fn probes(&self) -> &[Probe] {
         &self.probes[self.deciding.start.into()..self.deciding.end.into()]
     }
+
+    /// Notes whose the entries are that match for sure. The entries that need their rows become candidates.
+    #[inline(always)]
+    fn make(&self, doubts: &mut Doubts, reading: &mut Reading) {
+        let (tells_whose, before) = (self.is_sure && reading.wants_ids, reading.candidates.len());
+        let entries = self.block.entries(tells_whose);
+        let into = if tells_whose { &mut reading.whose } else { &mut reading.candidates };
+        let has_doubts = select(self.probes(), entries, into, doubts);
+        if self.is_sure {
+            reading.candidates[before..].iter_mut().for_each(|row| *row |= SURE);
+        }
+        if has_doubts {
+            for (part, &doubts) in doubts[..entries.numbers.len()].iter().enumerate() {
+                ones(doubts).for_each(|lane| reading.candidates.push(self.block.row(part * LANES + lane)));
+            }
+        }
+    }
 }
 
 /// The visits that are still to be made.
 pub(super) struct Visits<'a> {
     waiting: SmallVec<[Visit<'a>; TOGETHER]>,
-    /// Room for the entries that match for sure.
-    hits: [Choice<'a>; TOGETHER * BLOCK / LANES],
+    /// Whether blocks have to come from memory. To ask for all of a block that is in the cache costs more than it saves.
+    are_far: bool,
+    doubts: Doubts,
 }
 
 impl<'a> Visits<'a> {
     #[inline(always)]
-    pub(super) fn new() -> Visits<'a> {
-        Visits { waiting: SmallVec::new(), hits: [(&[0; LANES], 0); _] }
+    pub(super) fn new(are_far: bool) -> Visits<'a> {
+        Visits { waiting: SmallVec::new(), are_far, doubts: [0; _] }
     }
 
     /// One more, which is made by [`Visits::finish`] at the latest. Only some of the probes decide something in this block.
@@ -52,7 +69,7 @@ impl<'a> Visits<'a> {
         reading: &mut Reading,
     ) {
         let visit = Visit { block, probes, deciding, is_sure };
-        block.prefetch(visit.probes());
+        block.entries(is_sure && reading.wants_ids).prefetch(visit.probes(), self.are_far);
         self.waiting.push(visit);
         if self.waiting.len() == TOGETHER {
             self.finish(reading);
@@ -61,41 +78,7 @@ impl<'a> Visits<'a> {
 
     /// Notes what the event may match in the blocks that wait.
     pub(super) fn finish(&mut self, reading: &mut Reading) {
-        let mut count = 0;
-        for visit in &self.waiting {
-            count += make(visit, &mut self.hits[count..], reading);
-        }
+        self.waiting.iter().for_each(|visit| visit.make(&mut self.doubts, reading));
         self.waiting.clear();
-        for (whose, _) in &self.hits[..count] {
-            [0, LANES / 2, LANES - 1].iter().for_each(|&lane| prefetch(&whose[lane]));
-        }
-        choose(&self.hits[..count], Whose::GROUP, [&mut reading.ids, &mut reading.groups]);
     }
-}
-
-/// Judges a block. The entries that need their rows become candidates, the others are hits. Says the count of these.
-#[inline(always)]
-fn make<'a>(visit: &Visit<'a>, hits: &mut [Choice<'a>], reading: &mut Reading) -> usize {
-    let block = visit.block;
-    let mut verdicts = [Verdict::default(); BLOCK / LANES];
-    let verdicts = &mut verdicts[..block.len().div_ceil(LANES)];
-    judge(visit.probes(), &block.words, block.capacity(), verdicts);
-    verdicts.last_mut().expect("no block is empty").maybe &= u32::MAX >> (LANES - 1 - (block.len() - 1) % LANES);
-    if !(visit.is_sure && reading.wants_ids) {
-        block.note_rows(verdicts, visit.is_sure, reading);
-        return 0;
-    }
-    let (mut count, mut doubts) = (0, 0);
-    for (verdict, whose) in verdicts.iter_mut().zip(block.all_whose().as_chunks().0) {
-        // Without a branch, as nobody could predict it.
-        let told = verdict.maybe & verdict.surely;
-        hits[count] = (whose, told);
-        count += usize::from(told != 0);
-        verdict.maybe &= !told;
-        doubts |= verdict.maybe;
-    }
-    if doubts != 0 {
-        block.note_rows(verdicts, true, reading);
-    }
-    count
 }

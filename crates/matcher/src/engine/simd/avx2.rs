@@ -1,6 +1,7 @@
 //! The loops for processors with AVX2.
 
-use super::{Choice, LANES, Probe, Test, Verdict, lanes, passes};
+use super::{Doubts, Entries, LANES, Probe, passes};
+use crate::SubscriptionId;
 use std::arch::x86_64::*;
 
 /// Words of 32 bits in a vector.
@@ -23,75 +24,89 @@ fn places_of_ones(bits: u8) -> __m256i {
     _mm256_cvtepu8_epi32(_mm_cvtsi64_si128(ONES[usize::from(bits)] as i64))
 }
 
-/// As [`super::judge_lanes`]. AVX2 compares no unsigned numbers, so this subtracts them, down to zero at most.
-#[target_feature(enable = "avx2")]
-pub(super) fn judge(probes: &[Probe], columns: &[u16], stride: usize, verdicts: &mut [Verdict]) {
+/// As [`super::select_lanes`]. AVX2 compares no unsigned numbers, so this subtracts them, down to zero at most.
+#[target_feature(enable = "avx2,popcnt")]
+pub(super) fn select<const N: usize>(
+    probes: [Probe; N],
+    entries: Entries<'_>,
+    into: &mut Vec<u32>,
+    doubts: &mut Doubts,
+) -> bool {
     let (zero, all) = (_mm256_setzero_si256(), |word: u16| _mm256_set1_epi16(word as i16));
+    // SAFETY: each half of the lanes is as many bytes as are loaded, wherever it lies.
+    let load =
+        |lanes: &[u16; LANES], half: usize| unsafe { _mm256_loadu_si256(lanes[half * LANES / 2..].as_ptr().cast()) };
     let zeros = |[low, high]: [__m256i; 2]| {
         let bytes = _mm256_packs_epi16(_mm256_cmpeq_epi16(low, zero), _mm256_cmpeq_epi16(high, zero));
         _mm256_movemask_epi8(_mm256_permute4x64_epi64::<0b11_01_10_00>(bytes)) as u32
     };
-    for (block, verdict) in verdicts.iter_mut().enumerate() {
+    let columns = probes.map(|probe| entries.columns(probe));
+    into.reserve(entries.numbers.len() * LANES);
+    let (room, mut count, mut any) = (into.spare_capacity_mut().as_mut_ptr(), 0, 0);
+    for (part, (numbers, doubts)) in entries.numbers.iter().zip(doubts).enumerate() {
         // Not zero where the event is outside of a range; and how far it is inside of all.
         let (mut outside, mut inside) = ([zero; 2], [all(u16::MAX); 2]);
-        let load = |column: u16| {
-            let (low, high) = lanes(columns, column, stride, block).split_at(LANES / 2);
-            // SAFETY: each half of the lanes is as many bytes as are loaded, wherever it lies.
-            unsafe { [_mm256_loadu_si256(low.as_ptr().cast()), _mm256_loadu_si256(high.as_ptr().cast())] }
-        };
-        for probe in probes {
-            let firsts = load(probe.column);
-            let (lesser, greater) = match probe.test {
-                Test::AtLeast(position) => (firsts, [all(position); 2]),
-                Test::AtMost(position) => ([all(position); 2], firsts),
-                Test::Range(position) => {
-                    let mut distances = [all(position); 2];
-                    for half in 0..2 {
-                        distances[half] = _mm256_sub_epi16(distances[half], firsts[half]);
-                        inside[half] = _mm256_min_epu16(inside[half], distances[half]);
-                    }
-                    (distances, load(probe.column + 1))
-                }
-                Test::Mask(bits) => {
-                    for half in 0..2 {
-                        let lacks = _mm256_cmpeq_epi16(_mm256_and_si256(firsts[half], all(bits)), zero);
-                        outside[half] = _mm256_or_si256(outside[half], lacks);
-                    }
-                    continue;
-                }
-            };
+        for (probe, [words, spans]) in probes.iter().zip(&columns) {
             for half in 0..2 {
-                outside[half] = _mm256_or_si256(outside[half], _mm256_subs_epu16(lesser[half], greater[half]));
-                inside[half] = _mm256_min_epu16(inside[half], _mm256_subs_epu16(greater[half], lesser[half]));
+                let distance = _mm256_sub_epi16(all(probe.base), load(&words[part], half));
+                let distance = _mm256_and_si256(distance, all(probe.bits));
+                let bound = _mm256_and_si256(load(&spans[part], half), all(probe.spans));
+                let bound = _mm256_or_si256(bound, all(probe.bound));
+                let margin = _mm256_min_epu16(distance, _mm256_sub_epi16(bound, distance));
+                outside[half] = _mm256_or_si256(outside[half], _mm256_subs_epu16(distance, bound));
+                inside[half] = _mm256_min_epu16(inside[half], _mm256_or_si256(margin, all(probe.exact)));
             }
         }
-        let maybe = zeros(outside);
-        *verdict = Verdict { maybe, surely: maybe & !zeros(inside) };
+        let maybe = zeros(outside) & entries.used(part);
+        *doubts = maybe & zeros(inside);
+        any |= *doubts;
+        let surely = maybe ^ *doubts;
+        if surely == 0 {
+            continue;
+        }
+        for (eight, bits) in numbers.as_chunks::<EIGHT>().0.iter().zip(surely.to_le_bytes()) {
+            // SAFETY: eight numbers are read. Eight are written behind at most as many as stand before these: there is room for all.
+            unsafe {
+                let chosen =
+                    _mm256_permutevar8x32_epi32(_mm256_loadu_si256(eight.as_ptr().cast()), places_of_ones(bits));
+                _mm256_storeu_si256(room.add(count).cast(), chosen);
+            }
+            count += bits.count_ones() as usize;
+        }
     }
+    // SAFETY: so many of the room were written.
+    unsafe { into.set_len(into.len() + count) };
+    any != 0
 }
 
-/// As [`super::choose_each`], eight at a time without a branch.
+/// As [`super::take_each_id`], eight at a time without a branch.
 #[target_feature(enable = "avx2,popcnt")]
-pub(super) fn choose(choices: &[Choice<'_>], limit: u32, mut into: [&mut Vec<u32>; 2]) {
-    into.iter_mut().for_each(|into| into.reserve(choices.len() * LANES));
-    let rooms = into.each_mut().map(|into| into.spare_capacity_mut().as_mut_ptr());
-    let (limit, mut counts) = (_mm256_set1_epi32(limit as i32), [0; 2]);
-    for (numbers, bits) in choices {
-        for (eight, bits) in numbers.as_chunks::<EIGHT>().0.iter().zip(bits.to_le_bytes()) {
-            // SAFETY: eight numbers are read.
-            let numbers = unsafe { _mm256_loadu_si256(eight.as_ptr().cast()) };
-            let others = _mm256_cmpeq_epi32(_mm256_max_epu32(numbers, limit), numbers);
+pub(super) fn take_ids(numbers: &mut Vec<u32>, limit: u32, ids: &mut Vec<SubscriptionId>) {
+    // The padding is kept, as it is not below the limit, and then cut off.
+    let parts = numbers.len().div_ceil(EIGHT);
+    let padding = parts * EIGHT - numbers.len();
+    numbers.extend_from_slice(&[u32::MAX; EIGHT]);
+    ids.reserve(parts * EIGHT);
+    let (start, room, mut taken, mut kept) = (numbers.as_mut_ptr(), ids.spare_capacity_mut().as_mut_ptr(), 0, 0);
+    for part in 0..parts {
+        // SAFETY: the eight numbers of a part are read. Eight ids, which are u64, and eight numbers are written, each behind at most as
+        // many as stand before the part. So there is room for the ids, and later parts stay as they are.
+        unsafe {
+            let eight = _mm256_loadu_si256(start.add(part * EIGHT).cast());
+            let others = _mm256_cmpeq_epi32(_mm256_max_epu32(eight, _mm256_set1_epi32(limit as i32)), eight);
             let others = _mm256_movemask_ps(_mm256_castsi256_ps(others)) as u8;
-            for (list, bits) in [bits & !others, bits & others].into_iter().enumerate() {
-                let chosen = _mm256_permutevar8x32_epi32(numbers, places_of_ones(bits));
-                // SAFETY: eight are written behind at most as many as were read before these: there is room for all.
-                unsafe { _mm256_storeu_si256(rooms[list].add(counts[list]).cast(), chosen) };
-                counts[list] += bits.count_ones() as usize;
-            }
+            let short = _mm256_permutevar8x32_epi32(eight, places_of_ones(!others));
+            let (low, high) = (_mm256_castsi256_si128(short), _mm256_extracti128_si256::<1>(short));
+            _mm256_storeu_si256(room.add(taken).cast(), _mm256_cvtepu32_epi64(low));
+            _mm256_storeu_si256(room.add(taken + EIGHT / 2).cast(), _mm256_cvtepu32_epi64(high));
+            _mm256_storeu_si256(start.add(kept).cast(), _mm256_permutevar8x32_epi32(eight, places_of_ones(others)));
+            taken += others.count_zeros() as usize;
+            kept += others.count_ones() as usize;
         }
     }
-    // SAFETY: so many of each room were written.
-    into.into_iter().zip(counts).for_each(|(into, count)| unsafe { into.set_len(into.len() + count) });
+    numbers.truncate(kept - padding);
+    // SAFETY: so many of the room were written.
+    unsafe { ids.set_len(ids.len() + taken) };
 }
 
 /// As [`super::find_passing_each`], eight at a time without a branch.

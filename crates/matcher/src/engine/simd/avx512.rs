@@ -1,69 +1,91 @@
 //! The loops for processors with AVX-512.
 
-use super::{Choice, LANES, Probe, Test, Verdict};
+use super::{Doubts, Entries, LANES, Probe};
+use crate::SubscriptionId;
 use std::arch::x86_64::*;
 
-/// As [`super::judge_lanes`], with what the compiler does not find by itself: that comparisons give bits.
-#[target_feature(enable = "avx512bw")]
-pub(super) fn judge(probes: &[Probe], columns: &[u16], stride: usize, verdicts: &mut [Verdict]) {
-    verdicts.fill(Verdict { maybe: u32::MAX, surely: u32::MAX });
-    let (count, all) = (verdicts.len(), |word: u16| _mm512_set1_epi16(word as i16));
-    let column = |column: u16| {
-        let parts = columns[usize::from(column) * stride..][..count * LANES].as_chunks::<LANES>().0;
-        // SAFETY: the lanes are as many bytes as are loaded, wherever they lie.
-        parts.iter().map(|lanes| unsafe { _mm512_loadu_si512(lanes.as_ptr().cast()) })
-    };
-    for probe in probes {
-        let parts = verdicts.iter_mut().zip(column(probe.column));
-        match probe.test {
-            Test::AtLeast(position) => parts.for_each(|(verdict, least)| {
-                verdict.maybe &= _mm512_cmpge_epu16_mask(all(position), least);
-                verdict.surely &= _mm512_cmpgt_epu16_mask(all(position), least);
-            }),
-            Test::AtMost(position) => parts.for_each(|(verdict, most)| {
-                verdict.maybe &= _mm512_cmple_epu16_mask(all(position), most);
-                verdict.surely &= _mm512_cmplt_epu16_mask(all(position), most);
-            }),
-            Test::Range(position) => parts.zip(column(probe.column + 1)).for_each(|((verdict, first), span)| {
-                let distance = _mm512_sub_epi16(all(position), first);
-                verdict.maybe &= _mm512_cmple_epu16_mask(distance, span);
-                verdict.surely &= _mm512_cmplt_epu16_mask(distance, span) & _mm512_test_epi16_mask(distance, distance);
-            }),
-            Test::Mask(bits) => parts.for_each(|(verdict, mask)| {
-                let has_one = _mm512_test_epi16_mask(mask, all(bits));
-                *verdict = Verdict { maybe: verdict.maybe & has_one, surely: verdict.surely & has_one };
-            }),
+/// Words of 32 bits in a vector.
+const WORDS: usize = 16;
+
+/// As [`super::select_lanes`], with what the compiler does not find by itself: that comparisons give bits.
+#[target_feature(enable = "avx512bw,popcnt")]
+pub(super) fn select<const N: usize>(
+    probes: [Probe; N],
+    entries: Entries<'_>,
+    into: &mut Vec<u32>,
+    doubts: &mut Doubts,
+) -> bool {
+    let all = |word: u16| _mm512_set1_epi16(word as i16);
+    // SAFETY: the lanes are as many bytes as are loaded, wherever they lie.
+    let load = |lanes: &[u16; LANES]| unsafe { _mm512_loadu_si512(lanes.as_ptr().cast()) };
+    let columns = probes.map(|probe| entries.columns(probe));
+    into.reserve(entries.numbers.len() * LANES);
+    let (room, mut count, mut any) = (into.spare_capacity_mut().as_mut_ptr(), 0, 0);
+    // Not zero in the lanes that have an entry.
+    let mut left = _mm512_subs_epu16(all(entries.count as u16), load(&std::array::from_fn(|lane| lane as u16)));
+    for (part, (numbers, doubts)) in entries.numbers.iter().zip(doubts).enumerate() {
+        // Which entries may match, and how far the event is inside of all their ranges.
+        let (mut maybe, mut inside) = (_mm512_test_epi16_mask(left, left), all(u16::MAX));
+        left = _mm512_subs_epu16(left, all(LANES as u16));
+        for (probe, [words, spans]) in probes.iter().zip(&columns) {
+            let distance = _mm512_and_si512(_mm512_sub_epi16(all(probe.base), load(&words[part])), all(probe.bits));
+            let bound = _mm512_or_si512(_mm512_and_si512(load(&spans[part]), all(probe.spans)), all(probe.bound));
+            let margin = _mm512_min_epu16(distance, _mm512_sub_epi16(bound, distance));
+            inside = _mm512_min_epu16(inside, _mm512_or_si512(margin, all(probe.exact)));
+            maybe = _mm512_mask_cmple_epu16_mask(maybe, distance, bound);
+        }
+        let surely = _mm512_mask_test_epi16_mask(maybe, inside, inside);
+        *doubts = maybe ^ surely;
+        any |= *doubts;
+        if surely == 0 {
+            continue;
+        }
+        for (sixteen, bits) in numbers.as_chunks::<WORDS>().0.iter().zip([surely as u16, (surely >> 16) as u16]) {
+            // SAFETY: sixteen numbers are read. Sixteen are written behind at most as many as stand before these: there is room for all.
+            unsafe {
+                let chosen = _mm512_maskz_compress_epi32(bits, _mm512_loadu_si512(sixteen.as_ptr().cast()));
+                _mm512_storeu_si512(room.add(count).cast(), chosen);
+            }
+            count += bits.count_ones() as usize;
         }
     }
+    // SAFETY: so many of the room were written.
+    unsafe { into.set_len(into.len() + count) };
+    any != 0
 }
 
-/// As [`super::choose_each`], sixteen at a time without a branch.
+/// As [`super::take_each_id`], sixteen at a time without a branch.
 #[target_feature(enable = "avx512f,popcnt")]
-pub(super) fn choose(choices: &[Choice<'_>], limit: u32, mut into: [&mut Vec<u32>; 2]) {
-    into.iter_mut().for_each(|into| into.reserve(choices.len() * LANES));
-    let rooms = into.each_mut().map(|into| into.spare_capacity_mut().as_mut_ptr());
-    let (limit, mut counts) = (_mm512_set1_epi32(limit as i32), [0; 2]);
-    for (numbers, bits) in choices {
-        for (sixteen, bits) in numbers.as_chunks::<16>().0.iter().zip([*bits as u16, (bits >> 16) as u16]) {
-            // SAFETY: sixteen numbers are read.
-            let numbers = unsafe { _mm512_loadu_si512(sixteen.as_ptr().cast()) };
-            let below = _mm512_mask_cmplt_epu32_mask(bits, numbers, limit);
-            for (list, bits) in [below, bits ^ below].into_iter().enumerate() {
-                let chosen = _mm512_maskz_compress_epi32(bits, numbers);
-                // SAFETY: sixteen are written behind at most as many as were read before these: there is room for all.
-                unsafe { _mm512_storeu_si512(rooms[list].add(counts[list]).cast(), chosen) };
-                counts[list] += bits.count_ones() as usize;
-            }
+pub(super) fn take_ids(numbers: &mut Vec<u32>, limit: u32, ids: &mut Vec<SubscriptionId>) {
+    // The padding is kept, as it is not below the limit, and then cut off.
+    let parts = numbers.len().div_ceil(WORDS);
+    let padding = parts * WORDS - numbers.len();
+    numbers.extend_from_slice(&[u32::MAX; WORDS]);
+    ids.reserve(parts * WORDS);
+    let (start, room, mut taken, mut kept) = (numbers.as_mut_ptr(), ids.spare_capacity_mut().as_mut_ptr(), 0, 0);
+    for part in 0..parts {
+        // SAFETY: the sixteen numbers of a part are read. Sixteen ids, which are u64, and sixteen numbers are written, each behind at
+        // most as many as stand before the part. So there is room for the ids, and later parts stay as they are.
+        unsafe {
+            let sixteen = _mm512_loadu_si512(start.add(part * WORDS).cast());
+            let below = _mm512_cmplt_epu32_mask(sixteen, _mm512_set1_epi32(limit as i32));
+            let short = _mm512_maskz_compress_epi32(below, sixteen);
+            let (low, high) = (_mm512_castsi512_si256(short), _mm512_extracti64x4_epi64::<1>(short));
+            _mm512_storeu_si512(room.add(taken).cast(), _mm512_cvtepu32_epi64(low));
+            _mm512_storeu_si512(room.add(taken + WORDS / 2).cast(), _mm512_cvtepu32_epi64(high));
+            _mm512_storeu_si512(start.add(kept).cast(), _mm512_maskz_compress_epi32(!below, sixteen));
+            taken += below.count_ones() as usize;
+            kept += below.count_zeros() as usize;
         }
     }
-    // SAFETY: so many of each room were written.
-    into.into_iter().zip(counts).for_each(|(into, count)| unsafe { into.set_len(into.len() + count) });
+    numbers.truncate(kept - padding);
+    // SAFETY: so many of the room were written.
+    unsafe { ids.set_len(ids.len() + taken) };
 }
 
 /// As [`super::find_passing_each`], sixteen at a time without a branch.
 #[target_feature(enable = "avx512f,popcnt")]
 pub(super) fn find_passing(words: &[u32], cells: &[u8], into: &mut Vec<u32>) {
-    const WORDS: usize = 16;
     // What is gathered are four bytes from a cell on, of which the first is meant.
     let bound = cells.len().saturating_sub(3);
     into.reserve(words.len() + WORDS);

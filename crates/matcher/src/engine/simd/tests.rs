@@ -1,95 +1,65 @@
 use super::*;
 
-/// As the definition has it, one entry after the other.
-fn plainly(probes: &[Probe], columns: &[u16], stride: usize, verdicts: &mut [Verdict]) {
-    verdicts.fill(Verdict::default());
-    for entry in 0..verdicts.len() * LANES {
-        let at = |column: u16| columns[usize::from(column) * stride + entry];
-        let (mut maybe, mut surely) = (true, true);
-        for probe in probes {
-            match probe.test {
-                Test::AtLeast(position) => {
-                    maybe &= position >= at(probe.column);
-                    surely &= position > at(probe.column);
-                }
-                Test::AtMost(position) => {
-                    maybe &= position <= at(probe.column);
-                    surely &= position < at(probe.column);
-                }
-                Test::Range(position) => {
-                    let (first, span) = (at(probe.column), at(probe.column + 1));
-                    maybe &= position.wrapping_sub(first) <= span;
-                    surely &= (1..span).contains(&position.wrapping_sub(first));
-                }
-                Test::Mask(bits) => maybe &= at(probe.column) & bits != 0,
-            }
-        }
-        verdicts[entry / LANES].maybe |= u32::from(maybe) << (entry % LANES);
-        verdicts[entry / LANES].surely |= u32::from(maybe && surely) << (entry % LANES);
-    }
+/// A probe, and its plain meaning: of an entry's two words, whether it may match and whether it surely does.
+fn probe_and_meaning(kind: u16, column: u16, position: u16) -> (Probe, impl Fn([u16; 2]) -> (bool, bool)) {
+    let bit = 1 << (position & 1);
+    let probes = [Probe::at_least, Probe::at_most, Probe::range].map(|probe| probe(column, position));
+    let meaning = move |[word, span]: [u16; 2]| match kind {
+        0 => (word <= position, 0 < word && word < position),
+        1 => (position <= word, position < word && word < u16::MAX),
+        2 => (position.wrapping_sub(word) <= span, (1..span).contains(&position.wrapping_sub(word))),
+        _ => (word & bit != 0, word & bit != 0),
+    };
+    (probes.get(usize::from(kind)).copied().unwrap_or(Probe::mask(column, bit)), meaning)
 }
 
 #[test]
-fn all_variants_of_the_processor_agree() {
+fn all_variants_select_as_the_probes_say() {
     let mut random = 1_u64;
     let mut word = || {
         random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         (random >> 48) as u16
     };
-    let stride = 3 * LANES;
-    for round in 0..2_000 {
-        // Few different positions, so that some stand at the ends of ranges.
-        let mut position = || word() & 0x8003;
-        let columns: Vec<u16> = (0..8 * stride).map(|_| position() | position()).collect();
-        let probes: Vec<Probe> = (0..round % 4)
-            .map(|number| {
-                let position = word() & 0x8003;
-                let test = match word() >> 14 {
-                    0 => Test::AtLeast(position),
-                    1 => Test::AtMost(position),
-                    2 => Test::Range(position),
-                    _ => Test::Mask(1 << (position & 1)),
-                };
-                Probe { column: 2 * number, test }
-            })
-            .collect();
-        let (mut expected, mut verdicts) = ([Verdict::default(); 2], [Verdict::default(); 2]);
-        plainly(&probes, &columns, stride, &mut expected);
-        let mut check = |judge: &dyn Fn(&mut [Verdict])| {
-            judge(&mut verdicts);
-            assert_eq!(verdicts, expected, "{probes:?}");
-        };
-        check(&|verdicts| judge_lanes(&probes, &columns, stride, verdicts));
-        check(&|verdicts| judge(&probes, &columns, stride, verdicts));
-        #[cfg(target_arch = "x86_64")]
-        {
-            if is_x86_feature_detected!("avx2") {
-                // SAFETY: the processor has the instructions, as was just asked.
-                check(&|verdicts| unsafe { avx2::judge(&probes, &columns, stride, verdicts) });
-            }
-            if is_x86_feature_detected!("avx512bw") {
-                // SAFETY: as above.
-                check(&|verdicts| unsafe { avx512::judge(&probes, &columns, stride, verdicts) });
-            }
+    // Few different positions, so that some stand at the ends of ranges.
+    let mut position = || [0, 1, 2, 3, 0x8000, 0x8002, u16::MAX - 1, u16::MAX][usize::from(word() % 8)];
+    let (stride, mut selected) = (4, 0);
+    let numbers: Vec<u32> = (100..).take(stride * LANES).collect();
+    for round in 0..4_000 {
+        let count = round % (3 * LANES + 1) + 1;
+        let words: Vec<u16> = (0..12 * stride * LANES).map(|_| position()).collect();
+        let one = |number: usize| probe_and_meaning(position() % 4, 2 * number as u16, position());
+        let (probes, meanings): (Vec<_>, Vec<_>) = (0..round % 7).map(one).unzip();
+        let mut expected = (vec![7], [0; 32]);
+        for entry in 0..count {
+            let of = |number: usize| [0, 1].map(|column| words[(2 * number + column) * stride * LANES + entry]);
+            let verdicts = || meanings.iter().enumerate().map(|(number, meaning)| meaning(of(number)));
+            let (maybe, surely) = (verdicts().all(|(maybe, _)| maybe), verdicts().all(|(_, surely)| surely));
+            expected.0.extend(surely.then_some(numbers[entry]));
+            expected.1[entry / LANES] |= u32::from(maybe && !surely) << (entry % LANES);
         }
+        let numbers = &numbers.as_chunks().0[..count.div_ceil(LANES)];
+        let entries = Entries { count, words: words.as_chunks().0, stride, numbers };
+        for select in [select, select_without_avx512, select_lanes] {
+            let mut found = (vec![7], [0; 32]);
+            assert_eq!(select(&probes, entries, &mut found.0, &mut found.1), expected.1 != [0; 32]);
+            assert_eq!(found, expected, "{probes:?}");
+        }
+        selected += usize::from(probes.len() > 2 && expected.0.len() > 1);
     }
+    assert!(selected > 100, "{selected}");
 }
 
 #[test]
-fn all_variants_choose_alike() {
-    let numbers: Vec<u32> = (0..4 * LANES as u32).map(|place| place.wrapping_mul(0x9E37_79B9)).collect();
-    for chosen in [[0, 0, 0, 0], [1, 0x8000_0000, 0, u32::MAX], [0xF0F0_1234, 0x00FF_0000, 0x0101_0101, 7]] {
-        let choices: Vec<Choice<'_>> = numbers.as_chunks().0.iter().zip(chosen).collect();
-        for limit in [0, 1 << 30, numbers[100], u32::MAX] {
-            let mut expected = [vec![5], vec![]];
-            for (_, &number) in numbers.iter().enumerate().filter(|(at, _)| chosen[at / LANES] >> (at % LANES) & 1 == 1)
-            {
-                expected[usize::from(number >= limit)].push(number);
-            }
-            for choose in [choose, choose_without_avx512, choose_each] {
-                let mut into = [vec![5], vec![]];
-                choose(&choices, limit, into.each_mut());
-                assert_eq!(into, expected);
+fn all_variants_take_the_same_ids() {
+    for length in 0..70 {
+        let numbers: Vec<u32> = (0..length).map(|place: u32| place.wrapping_mul(0x9E37_79B9)).collect();
+        for limit in [0, 1, 1 << 30, 1 << 31, u32::MAX] {
+            let (short, others): (Vec<u32>, Vec<u32>) = numbers.iter().partition(|&&number| number < limit);
+            let ids: Vec<SubscriptionId> = [5].iter().chain(&short).map(|&id| SubscriptionId(id.into())).collect();
+            for take in [take_ids, take_ids_without_avx512, take_each_id] {
+                let mut found = (numbers.clone(), vec![SubscriptionId(5)]);
+                take(&mut found.0, limit, &mut found.1);
+                assert_eq!((&found.0, &found.1), (&others, &ids));
             }
         }
     }
