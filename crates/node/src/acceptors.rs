@@ -66,7 +66,7 @@ impl Acceptors {
         let shared = context.clone();
         context.spawn(accept(context.clone(), self.clients, move |peer, stream| {
             let whose = Whose::Peer(peer.to_string(), None);
-            shared.spawn(clients::serve(shared.clone(), whose, stream.compat()));
+            shared.spawn(shared.bundled(clients::serve(shared.clone(), whose, stream.compat())));
         }));
     }
 }

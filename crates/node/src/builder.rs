@@ -16,6 +16,7 @@ use crate::transport::{self, Behaviour};
 use crate::{AccessRules, Node, NodeConfig, NodeError, Settings, mesh, peers, revocations, storage};
 use bytes::Bytes;
 use enroute_broker::{Broker, Config, Identity, Time};
+use enroute_transport::Bundle;
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use libp2p::core::transport::ListenerId;
@@ -194,8 +195,8 @@ impl NodeBuilder {
         let keypair = choose_keypair(data_dir.as_ref(), keypair)?;
         let incarnation = data_dir.as_ref().map_or_else(unix_milliseconds, DataDir::begin_incarnation);
         let (admission, invitation) = admission_of(&config, &settings, keypair.public().to_peer_id())?;
-        let room = Room::make();
-        let mut swarm = transport::build::<WHOLE>(&keypair, room)?;
+        let (room, bundle) = (Room::make(), Bundle::new());
+        let mut swarm = transport::build::<WHOLE>(&keypair, room, bundle.clone())?;
         let mut streams = swarm.behaviour().streams.new_control();
         let acceptors = Acceptors::register(&mut streams).map_err(|error| NodeError::Transport(error.to_string()))?;
 
@@ -214,6 +215,7 @@ impl NodeBuilder {
             limits: core.limits.clone(),
             max_clients: core.clients,
             room,
+            bundle,
             control,
             traffic,
             swarm: commands,
@@ -231,7 +233,7 @@ impl NodeBuilder {
             disk = Some(Disk::start(&context, data_dir, stored_incarnation(incarnation)));
         }
         let event_loop = EventLoop::new(context.clone(), broker, started, disk.clone(), log);
-        context.spawn_vital("the core's task", event_loop.run(control_inputs, traffic_items));
+        context.spawn_vital("the core's task", context.bundled(event_loop.run(control_inputs, traffic_items)));
         if WHOLE {
             acceptors.spawn(&context);
         }

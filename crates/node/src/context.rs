@@ -14,6 +14,7 @@ use bytes::Bytes;
 use enroute_broker::{BrokerId, ClientId, LinkId, Role, Trace, WatchId};
 use enroute_filter::Event;
 use enroute_session::{NodeStatus, RefusedStatus};
+use enroute_transport::Bundle;
 use enroute_wire::{BROKER_VERSIONS, Hello, HelloRefused, RefusalCode, ShortText};
 use futures::future::BoxFuture;
 use libp2p::identity::Keypair;
@@ -73,6 +74,7 @@ pub(crate) struct Context {
     /// Clients at a time.
     pub(crate) max_clients: usize,
     pub(crate) room: Room,
+    pub(crate) bundle: Bundle,
     /// Connections from outside at present.
     pub(crate) connections: AtomicU32,
     /// That somebody has found no room.
@@ -159,6 +161,7 @@ pub(crate) struct ContextParts {
     pub(crate) limits: enroute_filter::Limits,
     pub(crate) max_clients: usize,
     pub(crate) room: Room,
+    pub(crate) bundle: Bundle,
     pub(crate) control: mpsc::Sender<ControlInput>,
     pub(crate) traffic: mpsc::Sender<Traffic>,
     pub(crate) swarm: mpsc::Sender<SwarmCommand>,
@@ -178,6 +181,7 @@ impl Context {
             limits,
             max_clients,
             room,
+            bundle,
             control,
             traffic,
             swarm,
@@ -201,6 +205,7 @@ impl Context {
             limits,
             max_clients,
             room,
+            bundle,
             connections: AtomicU32::new(0),
             crowding: Seldom::default(),
             impostor: Seldom::default(),
@@ -222,6 +227,14 @@ impl Context {
             failure: OnceLock::new(),
             config,
         }
+    }
+
+    /// Work that events pass through, for a task to await. It stays on one thread with all such work while one is enough.
+    pub(crate) fn bundled<T: Send + 'static>(
+        &self,
+        work: impl Future<Output = T> + Send + 'static,
+    ) -> BoxFuture<'static, T> {
+        self.bundle.member(Box::pin(work.in_current_span()))
     }
 
     /// Spawns a task that is waited for when the node stops, and cut short if that takes too long.

@@ -23,6 +23,7 @@ use enroute_broker::{
 };
 use enroute_filter::Filter;
 use enroute_session::NodeStatus;
+use enroute_transport::Bundle;
 use enroute_wire::{Goodbye, ShortText};
 use inserter::Inserter;
 use std::collections::{BTreeMap, VecDeque};
@@ -32,7 +33,6 @@ use std::ops::Bound;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use tokio::runtime::Handle;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
 use tokio::time::Instant;
@@ -167,7 +167,7 @@ impl EventLoop {
             if is_idle {
                 gave_way = Instant::now();
             } else if gave_way.elapsed() >= BATCH_TIME {
-                give_way(self.do_events_flow()).await;
+                give_way(&self.context.bundle, self.do_events_flow()).await;
                 gave_way = Instant::now();
             }
         }
@@ -551,17 +551,11 @@ impl EventLoop {
 
 /// Lets other tasks go on. While events flow, they get this thread, and the core goes on after a look at the sockets. Otherwise they get
 /// another thread: subscriptions are read and placed side by side, and the core stays with the processor whose cache has its tables.
-async fn give_way(do_events_flow: bool) {
-    if do_events_flow || !has_threads() {
+async fn give_way(bundle: &Bundle, do_events_flow: bool) {
+    if do_events_flow || !bundle.has_threads() {
         return tokio::task::yield_now().await;
     }
-    // tokio keeps the task that was woken last for this thread. An empty one takes that place.
-    drop(tokio::spawn(async {}));
-}
-
-/// Whether the runtime has more threads than this one.
-fn has_threads() -> bool {
-    !cfg!(enroute_small) && Handle::try_current().is_ok_and(|runtime| runtime.metrics().num_workers() > 1)
+    bundle.spread();
 }
 
 #[cfg(test)]

@@ -128,7 +128,7 @@ impl Node {
         let context = self.context.clone();
         let connect = move || {
             let (near, far) = tokio::io::duplex(PIPE);
-            context.spawn(clients::serve(context.clone(), whose.clone(), far));
+            context.spawn(context.bundled(clients::serve(context.clone(), whose.clone(), far)));
             std::future::ready(Ok(near))
         };
         let client = Client::start(connect, options).await?;

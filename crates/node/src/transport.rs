@@ -2,6 +2,7 @@
 
 use crate::NodeError;
 use crate::files::Room;
+use enroute_transport::Bundle;
 use libp2p::identity::Keypair;
 use libp2p::swarm::{Config, NetworkBehaviour};
 use libp2p::{Swarm, connection_limits, identify, ping};
@@ -29,10 +30,14 @@ pub(crate) struct Behaviour {
 }
 
 /// A swarm that listens nowhere yet, and never will unless it `MAY_LISTEN`.
-pub(crate) fn build<const MAY_LISTEN: bool>(keypair: &Keypair, room: Room) -> Result<Swarm<Behaviour>, NodeError> {
+pub(crate) fn build<const MAY_LISTEN: bool>(
+    keypair: &Keypair,
+    room: Room,
+    bundle: Bundle,
+) -> Result<Swarm<Behaviour>, NodeError> {
     let failed = |e: &dyn std::fmt::Display| NodeError::Transport(e.to_string());
-    let transport = if MAY_LISTEN { enroute_transport::transport } else { enroute_transport::dialling_transport };
-    let transport = transport(keypair, CONNECT).map_err(|e| failed(&e))?;
+    let transport = if MAY_LISTEN { Bundle::transport } else { Bundle::dialling_transport };
+    let transport = transport(bundle, keypair, CONNECT).map_err(|e| failed(&e))?;
     let limits = connection_limits::ConnectionLimits::default()
         .with_max_pending_incoming(Some(room.beginning))
         .with_max_established_incoming(Some(room.standing))

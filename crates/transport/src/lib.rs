@@ -6,9 +6,11 @@
 //! itself. Others understand what travels as before.
 //!
 //! [`Security`] is what nodes and clients use: TLS 1.3 and noise, in the order that suits the processor. [`transport`] puts it all
-//! together, and looks up names. [`parse_address`] reads addresses as people type them.
+//! together, and looks up names. [`parse_address`] reads addresses as people type them. A [`Bundle`] keeps the tasks of connections on one
+//! thread with those that use them.
 
 mod address;
+mod bundle;
 mod clock;
 mod gathering;
 mod multiplexer;
@@ -21,6 +23,7 @@ mod tls;
 mod transport;
 
 pub use address::{AddressError, check_address, parse_address, parse_peer_id};
+pub use bundle::Bundle;
 pub use clock::is_clock_set;
 pub use gathering::Gathering;
 /// Why a connection is not encrypted.

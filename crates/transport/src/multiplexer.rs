@@ -4,6 +4,7 @@
 
 mod mover;
 
+use crate::Bundle;
 use futures::io::{AsyncRead, AsyncWrite};
 use futures::ready;
 use futures::task::AtomicWaker;
@@ -162,16 +163,16 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Streams<S> {
     }
 
     /// Has the connection moved by a task of its own.
-    pub(crate) fn with_task(mut self) -> Streams<S>
+    pub(crate) fn with_task(mut self, bundle: &Bundle) -> Streams<S>
     where
         S: Send + 'static,
     {
         let mover = Arc::downgrade(&self.mover);
-        let task = tokio::spawn(poll_fn(move |context| {
+        let moving = poll_fn(move |context| {
             mover.upgrade().inspect(|mover| mover.move_by_task(context));
             Poll::<()>::Pending
-        }));
-        self.task = Some(task.abort_handle());
+        });
+        self.task = Some(tokio::spawn(bundle.member(Box::pin(moving))).abort_handle());
         self
     }
 
@@ -347,7 +348,7 @@ mod tests {
     #[tokio::test]
     async fn the_owner_is_woken_for_what_a_writer_comes_across() {
         let (near, mut far) = pair();
-        let mut near = near.with_task();
+        let mut near = near.with_task(&Bundle::default());
         let (mut mine, mut theirs) = (open(&mut near).await.unwrap(), open(&mut far).await.unwrap());
         let owner = tokio::spawn(async move { opened(&mut near).await.map(|stream| (stream, near)) });
         tokio::task::yield_now().await;
@@ -367,7 +368,7 @@ mod tests {
     #[tokio::test]
     async fn a_task_moves_the_connection_until_it_is_dropped() {
         let (near, far) = pair();
-        let (mut near, mut far) = (near.with_task(), far.with_task());
+        let (mut near, mut far) = (near.with_task(&Bundle::default()), far.with_task(&Bundle::default()));
         let mut writer = open(&mut near).await.unwrap();
         poll_once(&mut near);
         writer.write_all(&[1]).await.unwrap();

@@ -1,7 +1,7 @@
 //! The way between brokers, and between clients and brokers.
 
 use crate::names::{Connection, Names};
-use crate::{Multiplexer, Security, SecurityError};
+use crate::{Bundle, Multiplexer, Security, SecurityError};
 use libp2p::core::muxing::StreamMuxerBox;
 use libp2p::core::transport::timeout::TransportTimeout;
 use libp2p::core::transport::{Boxed, DialOpts, ListenerId, MemoryTransport, TransportError, TransportEvent};
@@ -19,7 +19,7 @@ use std::time::Duration;
 /// # Errors
 /// If the key cannot sign.
 pub fn transport(keypair: &Keypair, limit: Duration) -> Result<Boxed<Connection>, SecurityError> {
-    Ok(with_names(to_addresses(keypair)?.boxed(), keypair, limit))
+    Bundle::default().transport(keypair, limit)
 }
 
 /// As [`transport`], for those who never listen. A program that uses no other lacks the code that watches network interfaces.
@@ -27,7 +27,25 @@ pub fn transport(keypair: &Keypair, limit: Duration) -> Result<Boxed<Connection>
 /// # Errors
 /// If the key cannot sign.
 pub fn dialling_transport(keypair: &Keypair, limit: Duration) -> Result<Boxed<Connection>, SecurityError> {
-    Ok(with_names(Dialling(to_addresses(keypair)?).boxed(), keypair, limit))
+    Bundle::default().dialling_transport(keypair, limit)
+}
+
+impl Bundle {
+    /// A [`transport`] whose connections are read and written by members of this bundle.
+    ///
+    /// # Errors
+    /// If the key cannot sign.
+    pub fn transport(self, keypair: &Keypair, limit: Duration) -> Result<Boxed<Connection>, SecurityError> {
+        Ok(with_names(to_addresses(keypair, self)?.boxed(), keypair, limit))
+    }
+
+    /// A [`dialling_transport`], likewise.
+    ///
+    /// # Errors
+    /// If the key cannot sign.
+    pub fn dialling_transport(self, keypair: &Keypair, limit: Duration) -> Result<Boxed<Connection>, SecurityError> {
+        Ok(with_names(Dialling(to_addresses(keypair, self)?).boxed(), keypair, limit))
+    }
 }
 
 fn with_names(below: Boxed<Connection>, keypair: &Keypair, limit: Duration) -> Boxed<Connection> {
@@ -36,6 +54,7 @@ fn with_names(below: Boxed<Connection>, keypair: &Keypair, limit: Duration) -> B
 
 fn to_addresses(
     keypair: &Keypair,
+    bundle: Bundle,
 ) -> Result<
     impl Transport<Output = Connection, Error: Send + Sync, Dial: Send, ListenerUpgrade: Send> + use<>,
     SecurityError,
@@ -45,7 +64,7 @@ fn to_addresses(
         .upgrade(Version::V1Lazy)
         .authenticate(Security::new(keypair)?)
         .multiplex(Multiplexer::new())
-        .map(|(peer, streams), _| (peer, StreamMuxerBox::new(streams.with_task())));
+        .map(move |(peer, streams), _| (peer, StreamMuxerBox::new(streams.with_task(&bundle))));
     #[cfg(feature = "quic")]
     let tcp = tcp.or_transport(quic(keypair)).map(|either, _| either.into_inner());
     Ok(tcp)

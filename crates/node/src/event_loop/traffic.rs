@@ -3,7 +3,7 @@
 //! So is a batch that fills a queue nearly to the point where that drops events. It pauses until the queue has room: many sources together
 //! have more under way than any queue takes.
 
-use super::{BATCH_TIME, ClientRequest, EventLoop, Party, Traffic, has_threads};
+use super::{BATCH_TIME, ClientRequest, EventLoop, Party, Traffic};
 use enroute_broker::{Broker, ClientId, Command, Input};
 use futures::future::BoxFuture;
 use std::collections::VecDeque;
@@ -162,7 +162,7 @@ impl EventLoop {
             return self.handle_events(requests.map(|request| request.into_input(client)), begun);
         }
         // Events need the matcher at once, and the other processors.
-        if requests.len() >= Broker::EXPECTED && !self.do_events_flow() && has_threads() {
+        if requests.len() >= Broker::EXPECTED && !self.do_events_flow() && self.context.bundle.has_threads() {
             self.broker.put_off_insertions();
         }
         while requests.len() > 0 {
