@@ -74,19 +74,15 @@ impl List {
         gates::around((0..self.singles.len()).rev().map(|place| self.singles.words(place)))
     }
 
-    /// The group for an entry, if it gets one; and the rows of singles for which that group is new, at `least` so many.
-    fn group_for(&mut self, shape: &Shape, hash: u32, least: usize) -> (Option<usize>, Vec<u32>) {
+    /// The group for an entry; or else the form of the group that it waits for, among the singles. The first entries on the same slots
+    /// share a loose group.
+    fn group_for(&self, shape: &Shape) -> Result<usize, Form> {
         let group_of = |form| self.groups.iter().position(|group| group.is_of(shape, form) && group.has_room());
-        if let Some(tight) = group_of(Form::Tight) {
-            return (Some(tight), Vec::new());
-        }
-        match group_of(Form::Loose) {
-            Some(loose) if self.groups[loose].is_large() => (self.add(Group::new(shape, Form::Tight)), Vec::new()),
-            Some(loose) => (Some(loose), Vec::new()),
-            None => match self.singles.frequent(hash, least) {
-                Some(rows) => (self.add(Group::new(shape, Form::Loose)), rows),
-                None => (None, Vec::new()),
-            },
+        match group_of(Form::Tight).ok_or_else(|| group_of(Form::Loose)) {
+            Ok(tight) => Ok(tight),
+            Err(Some(loose)) if !self.groups[loose].is_large() => Ok(loose),
+            Err(Some(_)) => Err(Form::Tight),
+            Err(None) => Err(Form::Loose),
         }
     }
 
@@ -129,7 +125,8 @@ impl Lists {
     pub(super) fn insert(&mut self, key: u64, row: u32, shape: &Shape, rows: &mut Rows, row_count: usize) -> Vec<u32> {
         let (hash, secret) = (self.hash(key), self.secret);
         let whose = Whose::of(row, rows.header_mut(row));
-        let single = Single { row, words: shape.words(), positions: shape.positions(), whose, shape: shape.hash() };
+        let mut single =
+            Single { row, words: shape.words(), positions: shape.positions(), whose, shape: shape.hash(Form::Loose) };
         let Some(posting) = self.postings.find_mut(hash, |posting| posting.key == key) else {
             rows.header_mut(row)[4] = 0;
             let posting = Posting { key, list: row | INLINE, word: single.words[0] };
@@ -147,10 +144,16 @@ impl Lists {
         }
         set_list(rows.header_mut(row), posting.list);
         let list = &mut self.lists[posting.list];
-        let may_group = list.len() >= LEAST_LIST && !shape.is_empty();
-        let (group, others) =
-            if may_group { list.group_for(shape, single.shape, least_group(row_count)) } else { Default::default() };
-        self.has_groups |= group.is_some();
+        let (mut group, mut others) = (None, Vec::new());
+        if list.len() >= LEAST_LIST && !shape.is_empty() {
+            group = list.group_for(shape).map(Some).unwrap_or_else(|form| {
+                single.shape = shape.hash(form);
+                let frequent = list.singles.frequent(single.shape, least_group(row_count))?;
+                let group = list.add(Group::new(shape, form))?;
+                (others, self.has_groups) = (frequent, true);
+                Some(group)
+            });
+        }
         let Some(group) = group else {
             rows.header_mut(row)[4] = list.singles.len() as u32;
             list.singles.push(&single);
@@ -338,6 +341,11 @@ impl Lists {
         if header[5] & LISTED != 0 && header[4] & GROUPED == 0 {
             self.lists[header[2]].singles.prefetch_place(header[4] as usize);
         }
+    }
+
+    #[cfg(test)]
+    pub(super) fn group_count(&self) -> usize {
+        self.lists.iter().map(|list| list.groups.len()).sum()
     }
 
     pub(super) fn memory_usage(&self) -> usize {

@@ -8,7 +8,7 @@
 use super::keys::{Choice, DENSE, UNKEYED, Weighed, equality_slot, view};
 use super::reading::Reading;
 use super::rows::{HEADER, Kind, PARITY, Predicate, VARIANTS, constant_words, predicates, set_key};
-use super::shapes::Shape;
+use super::shapes::{Form, Shape};
 use super::statistics::{ENOUGH, Lens};
 use super::{Each, Enindex, codes};
 use enroute_tables::hash_number;
@@ -162,7 +162,7 @@ impl Enindex {
         if self.rows.row(row)[5] & VARIANTS != 0 {
             shape.is_incomplete();
         }
-        let share = self.popularity.share(hash_number(choice.key(), shape.hash().into()) as u32);
+        let share = self.popularity.share(hash_number(choice.key(), shape.hash(Form::Tight).into()) as u32);
         let choice = if self.is_dense(weighed, least_probability, share) { Choice::Dense(parity) } else { choice };
         let key = choice.key();
         let header = self.rows.header_mut(row);

@@ -25,7 +25,7 @@ pub(crate) struct Reading {
     pub(super) keys: Vec<u64>,
     /// By view: the cell of the value, 0 for none. Three more.
     pub(super) cells: Vec<u8>,
-    /// By view: the position of the value, 0 for none.
+    /// By view: the position of the value, 0 for none and for slot 0.
     pub(super) positions: Vec<u16>,
     /// Whether the `positions` are filled in.
     pub(super) has_positions: bool,
@@ -44,8 +44,8 @@ pub(crate) struct Reading {
     /// [`Whose`] the entries are that the event matches for sure, found without looking at their rows. After [`Reading::sort_out`], only
     /// groups of subscriptions are left.
     pub(super) whose: Vec<u32>,
-    /// What the briefs of these groups say.
-    pub(super) briefly: Vec<u32>,
+    /// The ids in the briefs of these groups.
+    pub(super) brief_ids: Vec<u32>,
     /// Places in the lists that are being scanned.
     pub(super) places: Vec<u32>,
     /// Lists with singles that may match: number, whether the key leaves no doubt, and which of the `places` are theirs.

@@ -9,6 +9,9 @@ use enroute_tables::hash_number;
 /// The most predicates that stand in columns; those beyond are tested in the row.
 pub(super) const MOST_COLUMNS: usize = 6;
 
+/// The positions of the word [`SURELY`]. It is about slot 0, whose position is always zero.
+const AROUND_ZERO: u32 = (u16::MAX as u32) << 16 | 2;
+
 /// What a predicate in columns is about, and so how many columns it takes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum About {
@@ -44,17 +47,19 @@ impl About {
         }
     }
 
-    /// The same in a form.
+    /// What its columns are about in a group of this form.
     pub(super) fn in_form(self, form: Form) -> About {
         if form == Form::Loose && self.has_order() { About::Cyclic } else { self }
     }
 
-    /// The same for all ranges.
     fn number(self) -> u64 {
         match self {
             About::Codes(words) => words.into(),
-            About::AtLeast | About::AtMost | About::Range | About::Cyclic => 9,
-            About::Absence => 10,
+            About::AtLeast => 9,
+            About::AtMost => 10,
+            About::Range => 11,
+            About::Cyclic => 12,
+            About::Absence => 13,
         }
     }
 }
@@ -140,6 +145,11 @@ impl Shape {
         let mut shape = Shape { cellular: Each::new(), is_complete: true };
         for (weighed, probability) in weighed {
             shape.is_complete &= !matches!(weighed.predicate.kind, Kind::Test | Kind::Formula | Kind::Outline);
+            // Formulas share the slot of their first attribute. Groups tell predicates apart by their views.
+            if shape.cellular.iter().any(|other| other.view == weighed.view) {
+                shape.is_complete = false;
+                continue;
+            }
             let place = shape.cellular.partition_point(|other| other.probability <= probability);
             shape.cellular.insert(place, Cellular::new(&weighed, probability));
             shape.is_complete &= shape.cellular.len() <= MOST_COLUMNS;
@@ -169,8 +179,7 @@ impl Shape {
 
     /// The positions of the first two [words](Shape::words), each as the first one above the span, if they say all that is to be tested.
     pub(super) fn positions(&self) -> Option<[u32; 2]> {
-        // A word that is surely true is about a view whose position is zero, which lies strictly inside of this.
-        let mut all = [u32::from(u16::MAX) << 16 | 2; 2];
+        let mut all = [AROUND_ZERO; 2];
         for (positions, Cellular { positions: [first, span], .. }) in all.iter_mut().zip(&self.cellular) {
             *positions = u32::from(*first) << 16 | u32::from(*span);
         }
@@ -179,9 +188,9 @@ impl Shape {
         (self.is_complete && self.cellular.len() <= 2 && self.cellular.iter().all(is_told)).then_some(all)
     }
 
-    /// A hash of what the columns are about in the loose form, in whatever order; never [`UNKNOWN_SHAPE`].
-    pub(super) fn hash(&self) -> u32 {
-        let hash = |cellular: &Cellular| hash_number(u64::from(cellular.view) << 4 | cellular.about.number(), 1);
+    /// A hash of what the columns are about in a form, in whatever order; never [`UNKNOWN_SHAPE`].
+    pub(super) fn hash(&self, form: Form) -> u32 {
+        let hash = |it: &Cellular| hash_number(u64::from(it.view) << 4 | it.about.in_form(form).number(), 1);
         let sum = self.cellular.iter().map(hash).fold(u64::from(self.is_complete), u64::wrapping_add);
         ((sum >> 32) as u32 ^ sum as u32).max(UNKNOWN_SHAPE + 1)
     }

@@ -15,9 +15,11 @@ use std::mem::size_of;
 const SEVERAL: u32 = 1 << 31;
 /// The rows of FALSE.
 const NO_ROWS: u32 = u32::MAX;
-/// Marks the number of a subscription where others have the number of their only row; and that of a group among ids.
+/// Marks the number of a subscription where others have the number of their only row.
 const NUMBER: u32 = 1 << 31;
 
+/// Marks the number of a group among the ids of a [`Brief`].
+const WHOLE: u32 = 1 << 31;
 /// The most subscriptions of a [`Brief`].
 const BRIEF: usize = 7;
 
@@ -103,16 +105,16 @@ impl Group {
 }
 
 /// A group in half a cache line: most groups are small, and an event may match thousands. First stand the ids, last their count.
-/// A group that is large, or has a long id or a subscription with other entries, has its [`NUMBER`] for its only id.
+/// A group that is large, or has a long id or a subscription with other entries, has its number with [`WHOLE`] for its only id.
 #[derive(Clone, Copy, Debug, Default)]
 #[repr(align(32))]
 struct Brief([u32; BRIEF + 1]);
 
 impl Brief {
     fn of(number: u32, group: &Group) -> Brief {
-        let is_short = |id: &SubscriptionId| id.0 < NUMBER.into();
+        let is_short = |id: &SubscriptionId| id.0 < WHOLE.into();
         if group.alone.len() > BRIEF || !group.others.is_empty() || !group.alone.iter().all(is_short) {
-            return Brief([number | NUMBER, 0, 0, 0, 0, 0, 0, 1]);
+            return Brief([number | WHOLE, 0, 0, 0, 0, 0, 0, 1]);
         }
         let mut brief = Brief([group.alone.len() as u32; BRIEF + 1]);
         brief.0.iter_mut().zip(&group.alone).for_each(|(short, id)| *short = id.0 as u32);
@@ -260,7 +262,7 @@ impl Subscribers {
     /// Appends the subscriptions of the groups in a reading.
     #[inline(always)]
     pub(super) fn report(&self, reading: &mut Reading, marks: &mut Marks, out: &mut Vec<SubscriptionId>) {
-        let Reading { whose: groups, briefly: words, .. } = reading;
+        let Reading { whose: groups, brief_ids: words, .. } = reading;
         words.clear();
         words.resize(groups.len() * BRIEF + 1, 0);
         let mut count = 0;
@@ -271,12 +273,12 @@ impl Subscribers {
             count += brief[BRIEF] as usize;
         }
         words.truncate(count);
-        take_ids(words, NUMBER, out);
+        take_ids(words, WHOLE, out);
         for some in words.chunks(GROUPS_AHEAD) {
-            let mut groups = [&self.groups[some[0] & !NUMBER]; GROUPS_AHEAD];
+            let mut groups = [&self.groups[some[0] & !WHOLE]; GROUPS_AHEAD];
             let groups = &mut groups[..some.len()];
             for (group, &number) in groups.iter_mut().zip(some) {
-                *group = &self.groups[number & !NUMBER];
+                *group = &self.groups[number & !WHOLE];
                 prefetch(&group.alone);
             }
             groups.iter().for_each(|group| prefetch_all(&group.alone[..group.alone.len().min(16)]));

@@ -302,6 +302,58 @@ fn ranges_with_any_ends_are_found_as_by_a_scan_in_lists_of_any_length() {
     assert!(engine.lists.has_groups);
 }
 
+/// An engine in which an equality of `key` is the best key, and all filters have that.
+fn with_one_list(conditions: impl Iterator<Item = String>) -> (Enindex, crate::NaiveScan) {
+    let (mut engine, mut naive) = (Enindex::new(), crate::NaiveScan::new());
+    let others = (0..600).map(|number| format!("key = {}", 100 + number));
+    for (text, number) in others.chain(conditions.map(|text| format!("key = 7 AND {text}"))).zip(0..) {
+        let (id, filter) = (SubscriptionId(number), text.parse().unwrap());
+        assert!(engine.insert(id, Owner(0), &filter) && naive.insert(id, Owner(0), &filter));
+    }
+    (engine, naive)
+}
+
+#[test]
+fn two_formulas_on_one_attribute_are_not_taken_for_a_range_and_a_formula() {
+    let first = (0..24).map(|number| format!("x BETWEEN {number} AND 100 AND a = b"));
+    let (engine, naive) = with_one_list(first.chain(["a = b AND a = c".into()]));
+    assert!(engine.lists.has_groups);
+    let (mut scratch, mut found, mut expected) = (Scratch::default(), Vec::new(), Vec::new());
+    let event = event([("key", 7), ("x", 5), ("a", 1), ("b", 1), ("c", 1)]);
+    engine.matches(&event, &mut scratch, &mut found);
+    naive.matches(&event, &mut scratch, &mut expected);
+    found.sort_unstable();
+    assert_eq!((found.len(), found), (7, expected));
+}
+
+#[test]
+fn rare_ends_of_ranges_get_no_groups_of_their_own() {
+    let range = |number: u64, place: u64| {
+        let bound = hash_number(hash_number(number, place), 1) % 3_000;
+        format!("x{place} {} {}", [">=", "<=", "BETWEEN 1 AND"][bound as usize % 3], 5 + bound)
+    };
+    let six = |number| (0..6).map(|place| range(number, place)).collect::<Vec<_>>().join(" AND ");
+    let (engine, _) = with_one_list((0..1_000).map(six));
+    assert!((1..20).contains(&engine.lists.group_count()), "{}", engine.lists.group_count());
+}
+
+#[test]
+fn a_list_with_all_the_groups_it_can_have_takes_further_shapes() {
+    let (mut lists, mut rows) = (Lists::new(1), Rows::default());
+    let lens = statistics::Lens::new(1, 1.0, vec![1, 2, 3]);
+    let predicate = Predicate { slot: 1, kind: rows::Kind::Codes, words: [1, 2, 0, 0] };
+    for number in 0..2_100 * 14 {
+        let weighed = keys::Weighed::new(predicate, slots::Aspect::Order, 2 + number / 14, &lens, 1.0);
+        let shape = shapes::Shape::new([(weighed, 0.5)].into_iter());
+        let row = rows.insert(&mut [0; rows::HEADER]);
+        for row in lists.insert(7, row, &shape, &mut rows, 0) {
+            lists.remove(row, &mut rows);
+            assert!(lists.insert(7, row, &shape, &mut rows, 0).is_empty(), "an entry is posted anew only once");
+        }
+    }
+    assert_eq!(lists.group_count(), 2_048);
+}
+
 #[test]
 fn a_late_and_rare_attribute_is_divided_into_cells_too() {
     let (mut engine, mut scratch, mut found) = (Enindex::new(), Scratch::default(), Vec::new());
