@@ -549,8 +549,8 @@ impl EventLoop {
     }
 }
 
-/// Lets other tasks go on. While events flow, they get this thread, and the core goes on after a look at the sockets. Otherwise they get
-/// another thread: subscriptions are read and placed side by side, and the core stays with the processor whose cache has its tables.
+/// Lets other tasks go on. While events flow, they get this thread, and the core goes on after a look at the sockets. Otherwise the bundle
+/// spreads: subscriptions are read and placed side by side, and the core stays with the processor whose cache has its tables.
 async fn give_way(bundle: &Bundle, do_events_flow: bool) {
     if do_events_flow || !bundle.has_threads() {
         return tokio::task::yield_now().await;

@@ -17,7 +17,7 @@ use tokio::task::coop::has_budget_remaining;
 
 /// A bundle spreads when more members than this wait for the runner, as when an event goes to many.
 const MOST_READY: usize = 16;
-/// It also spreads when the runner has been busy for so long. A pause makes up for [`REST`] times its length.
+/// It also spreads when the runner has been busy for so long. Each idle millisecond takes [`REST`] off that count.
 const MOST_BUSY: Duration = Duration::from_millis(2);
 const REST: u32 = 3;
 /// How long it stays spread. Under a load that lasts, one thread is tried for a small part of the time.

@@ -31,7 +31,7 @@ fn a_broker_whose_log_cannot_be_written_goes_on() {
 #[test]
 fn a_broker_whose_log_nobody_reads_goes_on_and_says_what_was_lost() {
     let mut broker = unread(&["-vvv"]);
-    // Each client makes some 90 kB of log, however its event is timed. A pipe and the program's own queue hold a quarter of that of all.
+    // Each handshake makes some 90 kB of log. Fifty make four times as much as a pipe and the program's own queue hold.
     serve(&broker, 50);
     broker.running.read_messages();
     broker.running.told("could not be written");

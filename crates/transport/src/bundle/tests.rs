@@ -55,10 +55,30 @@ async fn one_task_polls_all_members_until_it_has_too_much_to_do() {
         let own = tokio::task::id();
         assert_eq!(on_the_runner().await, runner);
         while tokio::task::id() != own {
+            let begun = Instant::now();
+            while begun.elapsed() <= MOST_BUSY {}
             yield_now().await;
         }
     });
     in_time(busy).await.unwrap();
+}
+
+/// Without a runner, so that nothing else spreads it.
+#[test]
+fn a_bundle_spreads_when_many_members_are_ready() {
+    let shared = Arc::new(Shared::default());
+    let bundle = Bundle(Some(Arc::clone(&shared)));
+    let mut members = Vec::new();
+    for _ in 0..=MOST_READY {
+        assert!(!shared.is_spread.load(Ordering::Relaxed));
+        let (wake, woken) = oneshot::channel();
+        let mut member = bundle.member(woken.boxed());
+        assert_eq!(member.as_mut().now_or_never(), None);
+        wake.send(()).unwrap();
+        members.push(member);
+    }
+    assert!(shared.is_spread.load(Ordering::Relaxed) && shared.next().is_none());
+    assert!(members.into_iter().all(|member| member.now_or_never() == Some(Ok(()))));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -2,7 +2,7 @@
 //!
 //! - A task that does nothing else. libp2p's asks all protocols first whenever it is woken.
 //! - Whoever writes to one of few streams. In a broker an event passes three tasks: its reader, the core and its writer. For a fourth one in
-//!   a row tokio would wake another thread.
+//!   a row tokio would wake another thread, unless they are in a [bundle](crate::Bundle).
 
 use futures::io::{AsyncRead, AsyncWrite};
 use futures::task::AtomicWaker;
