@@ -259,7 +259,9 @@ impl Lists {
         for &(number, _) in &reading.lists {
             let list = &self.lists[number];
             list.singles.prefetch();
-            prefetch_all(&list.groups);
+            if reading.are_groups_far {
+                prefetch_all(&list.groups);
+            }
         }
         self.scan_singles(reading);
     }
@@ -271,7 +273,9 @@ impl Lists {
         places.clear();
         for &(number, is_key_sure) in &reading.lists {
             let (list, before) = (&self.lists[number], places.len());
-            list.groups.iter().filter(|group| group.may_match(reading)).for_each(Group::prefetch);
+            if reading.are_groups_far {
+                list.groups.iter().filter(|group| group.may_match(reading)).for_each(Group::prefetch);
+            }
             if list.singles.len() > 0 {
                 list.singles.sift_first(&reading.cells, &mut places);
             }
@@ -290,10 +294,9 @@ impl Lists {
     }
 
     /// Notes the entries that the event may match in the groups of the lists that were [scanned](Lists::scan).
-    /// Groups `are_far` if the processor's cache has no room for them all.
     #[inline(always)]
-    pub(super) fn visit_groups(&self, are_far: bool, reading: &mut Reading) {
-        let mut visits = Visits::new(are_far);
+    pub(super) fn visit_groups(&self, reading: &mut Reading) {
+        let mut visits = Visits::new();
         for which in 0..reading.lists.len() {
             let (number, is_key_sure) = reading.lists[which];
             for group in &self.lists[number].groups {

@@ -488,6 +488,7 @@ impl Enindex {
         // Words, and what is listed under them, come from memory while other slots are seen to.
         let words = reading.present.len();
         reading.has_positions = self.lists.has_groups;
+        reading.are_groups_far = self.row_count >= FAR_ROWS;
         reading.view(0..words, &self.slots, self.generations);
         reading.read_words(&self.slots);
         let all = reading.present.len();
@@ -502,7 +503,7 @@ impl Enindex {
         if self.lists.has_groups {
             // Rows come from memory while groups are visited.
             reading.candidates.iter().take(AHEAD).for_each(|candidate| self.rows.prefetch(candidate & !SURE));
-            self.lists.visit_groups(self.row_count >= FAR_ROWS, reading);
+            self.lists.visit_groups(reading);
         }
     }
 

@@ -39,6 +39,8 @@ pub(crate) struct Reading {
     pub(super) asked: Vec<(u64, u64, bool)>,
     /// Lists to be scanned, and whether their keys leave no doubt.
     pub(super) lists: Vec<(u32, bool)>,
+    /// Whether groups have to come from memory. To ask for those that are in the processor's cache costs more than it saves.
+    pub(super) are_groups_far: bool,
     /// Whether ids of subscriptions are wanted, rather than owners.
     pub(super) wants_ids: bool,
     /// [`Whose`] the entries are that the event matches for sure, found without looking at their rows. After [`Reading::sort_out`], only

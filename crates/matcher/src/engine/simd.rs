@@ -112,16 +112,14 @@ impl<'a> Entries<'a> {
         [&self.words[first * self.stride..][..parts], &self.words[last * self.stride..][..parts]]
     }
 
-    /// Asks the processor for what selecting among them begins with, or for all of it.
+    /// Asks the processor for what selecting among them will need.
     #[inline(always)]
-    pub(super) fn prefetch(self, probes: &[Probe], wholly: bool) {
-        let parts = if wholly { self.numbers.len() } else { 1 };
+    pub(super) fn prefetch(self, probes: &[Probe]) {
         for probe in probes {
-            for column in self.columns(*probe) {
-                column[..parts].iter().for_each(prefetch);
-            }
+            let [first, last] = probe.columns();
+            self.words[first * self.stride..last * self.stride + self.numbers.len()].iter().for_each(prefetch);
         }
-        self.numbers[..parts].as_flattened().iter().step_by(LINE).for_each(prefetch);
+        self.numbers.as_flattened().iter().step_by(LINE).for_each(prefetch);
     }
 
     /// A bit for each lane of a part that has an entry.

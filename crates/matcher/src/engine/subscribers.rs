@@ -7,7 +7,7 @@ use super::simd::take_ids;
 use super::table::Table;
 use crate::scratch::Marks;
 use crate::{Owner, SubscriptionId};
-use enroute_tables::{Directory, Pages, hash_number, prefetch, prefetch_all};
+use enroute_tables::{Directory, Pages, hash_number, prefetch};
 use std::collections::BTreeMap;
 use std::mem::size_of;
 
@@ -281,7 +281,7 @@ impl Subscribers {
                 *group = &self.groups[number & !WHOLE];
                 prefetch(&group.alone);
             }
-            groups.iter().for_each(|group| prefetch_all(&group.alone[..group.alone.len().min(16)]));
+            groups.iter().filter_map(|group| group.alone.first()).for_each(prefetch);
             for group in groups {
                 out.extend_from_slice(&group.alone);
                 out.extend(group.others.iter().filter(|&&number| marks.report(number)).map(|&number| self.id(number)));

@@ -1,4 +1,4 @@
-//! Visits of an event to blocks, some at a time: memory brings what all of them need side by side.
+//! Visits of an event to blocks. In a large engine they are made some at a time: memory brings what all of them need side by side.
 
 use super::blocks::Block;
 use super::lists::SURE;
@@ -48,15 +48,13 @@ impl Visit<'_> {
 /// The visits that are still to be made.
 pub(super) struct Visits<'a> {
     waiting: SmallVec<[Visit<'a>; TOGETHER]>,
-    /// Whether blocks have to come from memory. To ask for all of a block that is in the cache costs more than it saves.
-    are_far: bool,
     doubts: Doubts,
 }
 
 impl<'a> Visits<'a> {
     #[inline(always)]
-    pub(super) fn new(are_far: bool) -> Visits<'a> {
-        Visits { waiting: SmallVec::new(), are_far, doubts: [0; _] }
+    pub(super) fn new() -> Visits<'a> {
+        Visits { waiting: SmallVec::new(), doubts: [0; _] }
     }
 
     /// One more, which is made by [`Visits::finish`] at the latest. Only some of the probes decide something in this block.
@@ -69,7 +67,10 @@ impl<'a> Visits<'a> {
         reading: &mut Reading,
     ) {
         let visit = Visit { block, probes, deciding, is_sure };
-        block.entries(is_sure && reading.wants_ids).prefetch(visit.probes(), self.are_far);
+        if !reading.are_groups_far {
+            return visit.make(&mut self.doubts, reading);
+        }
+        block.entries(is_sure && reading.wants_ids).prefetch(visit.probes());
         self.waiting.push(visit);
         if self.waiting.len() == TOGETHER {
             self.finish(reading);
