@@ -192,7 +192,10 @@ impl Singles {
         let seconds = self.column(SECOND);
         let count = keep(places, |place| passes(seconds[place], cells));
         for &place in &places[..count] {
-            prefetch(&self.words[self.details(place as usize).end - 1]);
+            // They may lie in two lines.
+            let details = &self.words[self.details(place as usize)];
+            prefetch(&details[0]);
+            prefetch(&details[DETAILS - 1]);
         }
         count
     }
