@@ -12,8 +12,8 @@ use crate::streams::{Streams, is_parcel};
 use crate::timers::{Timer, Timers};
 use crate::uplink::Uplink;
 use crate::{
-    BrokerId, CloseReason, Config, Counters, EventFrame, Identity, Input, LeafMessage, LinkId, LinkState, Message,
-    Neighbour, Output, Purpose, Role, Time,
+    BrokerId, CloseReason, Config, ConfigExt, Counters, CountersExt, EventFrame, Identity, Input, LeafMessage, LinkId,
+    LinkState, Message, Neighbour, Output, OutputExt, Purpose, Role, Time,
 };
 use std::sync::Arc;
 
@@ -21,11 +21,15 @@ use std::sync::Arc;
 pub struct Broker {
     pub(crate) identity: Identity,
     pub(crate) config: Config,
+    pub(crate) config_ext: ConfigExt,
     pub(crate) now: Time,
     pub(crate) timers: Timers,
     pub(crate) counters: Counters,
+    pub(crate) counters_ext: CountersExt,
     /// What is to be done about the present input. Empty between two inputs.
     pub(crate) out: Vec<Output>,
+    /// `None` while the driver has not opted in to extensions.
+    pub(crate) out_ext: Option<Vec<OutputExt>>,
 
     pub(crate) mesh: Mesh,
 
@@ -55,7 +59,10 @@ impl Broker {
             now,
             timers: Timers::default(),
             counters: Counters::default(),
+            counters_ext: CountersExt::default(),
+            config_ext: ConfigExt::default(),
             out: Vec::new(),
+            out_ext: None,
             mesh: Mesh::new(identity.id, config.brokers),
             clients: Clients::default(),
             interests: Interests::new(config.merging, filters),
@@ -106,6 +113,16 @@ impl Broker {
         self.now = self.now.max(now);
         std::mem::swap(&mut self.out, out);
         self.take_in(input);
+        std::mem::swap(&mut self.out, out);
+    }
+
+    /// As [`Broker::handle`], with a function in place of an input.
+    pub(crate) fn handle_with(&mut self, now: Time, out: &mut Vec<Output>, handle: impl FnOnce(&mut Broker)) {
+        self.now = self.now.max(now);
+        std::mem::swap(&mut self.out, out);
+        self.on_timers();
+        handle(self);
+        self.settle_all();
         std::mem::swap(&mut self.out, out);
     }
 

@@ -262,7 +262,7 @@ impl Broker {
     }
 
     /// A client is known from its first command at the latest.
-    fn admit_client(&mut self, client: ClientId) -> Result<(), Refusal> {
+    pub(crate) fn admit_client(&mut self, client: ClientId) -> Result<(), Refusal> {
         let limit = self.config.clients;
         if !self.clients.clients.contains_key(&client) && self.clients.count() >= limit {
             return Err(Refusal::Limit { what: "clients of this broker".into(), limit: limit as u64 });

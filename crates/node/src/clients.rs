@@ -12,12 +12,12 @@ use crate::outbox::{Batch, Outbox};
 use crate::questions;
 use bytes::Bytes;
 use bytes::BytesMut;
-use enroute_broker::{ClientId, Purpose, RequestId};
+use enroute_broker::{ClientId, Purpose, RejectionKind, RequestId};
 use enroute_filter::Event;
 use enroute_session::{ClientStatus, SignsOfLife, Silence, SlowSubscriber};
 use enroute_wire::{
-    CLIENT_VERSIONS, ClientFrame, ClientHello, Frame, FrameReader, Goodbye, HelloRefused, Kind, RefusalCode,
-    ServerFrame, ServerHello, ShortText, keeps_alive,
+    CLIENT_VERSIONS, ClientFrame, ClientFrameExt, ClientHello, Frame, FrameReader, Goodbye, HelloRefused, Kind,
+    RefusalCode, ServerFrame, ServerHello, ShortText, keeps_alive, supports_extensions,
 };
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -301,7 +301,18 @@ async fn read<R: AsyncRead + Unpin>(
                 context.long_filters.turn(frame.size()).await;
             }
             bytes += frame.size() * if frame.kind == Kind::Request { COMMAND_WEIGHT } else { 1 };
-            let taken = take_in(context, entry, &mut door, frame, &mut window).await.and_then(|request| {
+            let taken = match ClientFrameExt::decode(&frame) {
+                Ok(Some(frame)) if supports_extensions(door.version) => {
+                    // Earlier requests go first.
+                    if let Some(end) = hand_over(context, entry, permits, std::mem::take(&mut batch)).await {
+                        return end;
+                    }
+                    take_in_extension(context, entry, &mut door, frame, &mut window, permits).await.map(|()| None)
+                }
+                Ok(_) => take_in(context, entry, &mut door, frame, &mut window).await,
+                Err(error) => Err(End::Unreadable(error.to_string())),
+            };
+            let taken = taken.and_then(|request| {
                 batch.extend(request);
                 take_in_flood(context, &mut door, frames.at_hand(), &mut window, &mut batch, most)
             });
@@ -439,6 +450,31 @@ async fn take_in(
         ClientFrame::Goodbye(goodbye) => Err(End::Gone(format!("it says: {goodbye}"))),
         ClientFrame::Hello(_) => Err(End::Unreadable("a second hello".into())),
     }
+}
+
+/// Passes an extension command to the event loop, or refuses it.
+async fn take_in_extension(
+    context: &Shared,
+    entry: &ClientEntry,
+    door: &mut Door,
+    frame: ClientFrameExt,
+    window: &mut Window<'_>,
+    permits: &Arc<Semaphore>,
+) -> Result<(), End> {
+    window.take().await?;
+    let request = match frame {
+        ClientFrameExt::Command { request, command } => door.command_ext(request, command),
+        ClientFrameExt::Unsupported { request, reason } => {
+            let message = format!("this broker does not support the request, and may need an upgrade: {reason}");
+            door.refuse(request, RejectionKind::Unsupported.refusal(message));
+            None
+        }
+        _ => return Err(End::Unreadable("an unknown extension frame".into())),
+    };
+    let Some(request) = request.map(Box::new) else { return Ok(()) };
+    let stopped = || End::Gone("the broker has stopped".into());
+    let permit = Arc::clone(permits).acquire_owned().await.map_err(|_| stopped())?;
+    context.traffic.send(Traffic::Extension { client: entry.id, request, permit }).await.map_err(|_| stopped())
 }
 
 /// Says how the broker is; or where an event would go, if there is one.

@@ -7,11 +7,12 @@ use crate::event_loop::{ControlInput, Traffic};
 use crate::files::Room;
 use crate::long_filters::LongFilters;
 use crate::mesh::Bounds;
+use crate::problems::Problems;
 use crate::signatures::Vouched;
 use crate::swarm::{DialStatus, SwarmCommand};
 use crate::{NodeConfig, Settings};
 use bytes::Bytes;
-use enroute_broker::{BrokerId, ClientId, LinkId, Role, Trace, WatchId};
+use enroute_broker::{BrokerId, ClientId, LinkId, Role, StatusExt, Trace, WatchId};
 use enroute_filter::Event;
 use enroute_session::{NodeStatus, RefusedStatus};
 use enroute_transport::Bundle;
@@ -58,6 +59,7 @@ pub(crate) struct Context {
     pub(crate) incarnation: AtomicU64,
     /// Whether durable events wait for room on the disk.
     pub(crate) is_disk_full: AtomicBool,
+    pub(crate) problems: Problems,
     /// Who may be a member of the network.
     pub(crate) admission: Admission,
     /// What this broker shows others to be let in.
@@ -196,6 +198,7 @@ impl Context {
             start_nonce,
             incarnation: AtomicU64::new(incarnation),
             is_disk_full: AtomicBool::new(false),
+            problems: Problems::default(),
             admission,
             invitation,
             letter_secret: rand::random(),
@@ -401,6 +404,15 @@ impl Context {
         let (sender, answer) = oneshot::channel();
         self.control.send(ControlInput::Trace { event, answer: sender }).await.ok()?;
         answer.await.ok()
+    }
+
+    /// The extension of the status; `None` once the node has stopped.
+    pub(crate) async fn status_ext(&self) -> Option<StatusExt> {
+        let (sender, answer) = oneshot::channel();
+        self.control.send(ControlInput::StatusExt(sender)).await.ok()?;
+        let mut status = answer.await.ok()?;
+        status.problems.extend(self.problems.all());
+        Some(status)
     }
 
     /// The whole status; `None` once the node has stopped.

@@ -5,7 +5,7 @@ mod inserter;
 mod outputs;
 mod traffic;
 
-pub(crate) use inputs::{ClientRequest, ControlInput, Traffic};
+pub(crate) use inputs::{ClientRequest, ControlInput, ExtensionRequest, Traffic};
 
 use crate::clients::ClientEntry;
 use crate::clock::latest_incarnation;
@@ -18,8 +18,8 @@ use crate::mesh::Known;
 use crate::signatures::Signer;
 use crate::storage::Work;
 use enroute_broker::{
-    Broker, BrokerId, ClientId, CloseReason, Input, Interested, LeafMessage, LinkId, LinkState, Message, Output,
-    Recovered, Time, WatchId,
+    Broker, BrokerId, ClientId, CloseReason, ConfigExt, Input, InputExt, Interested, LeafMessage, LinkId, LinkState,
+    Message, Output, Recovered, Time, WatchId,
 };
 use enroute_filter::Filter;
 use enroute_session::NodeStatus;
@@ -102,12 +102,15 @@ impl EventLoop {
     /// With what the log has kept, if there is one.
     pub(crate) fn new(
         context: Shared,
-        broker: Broker,
+        mut broker: Broker,
         started: Instant,
         disk: Option<Disk>,
         log: Option<(UnboundedSender<Work>, Recovered)>,
     ) -> EventLoop {
         let (log, recovered) = log.unzip();
+        let mut config = ConfigExt::default();
+        config.retention = context.settings.retention_policy;
+        broker.configure(config);
         let mut event_loop = EventLoop {
             signer: Signer::new(context.clone()),
             codes: Codes::new(context.clone()),
@@ -208,7 +211,7 @@ impl EventLoop {
     fn knows_source(&self, item: &Traffic) -> bool {
         match item {
             Traffic::Events { link, .. } => self.links.contains_key(link),
-            Traffic::Requests { client, .. } => self.clients.contains_key(client),
+            Traffic::Requests { client, .. } | Traffic::Extension { client, .. } => self.clients.contains_key(client),
             Traffic::LinkEnded(_) | Traffic::ClientEnded(_) => false,
         }
     }
@@ -249,6 +252,7 @@ impl EventLoop {
             ControlInput::PeersTried => self.handle(Input::PeersTried),
             // Whoever has stopped waiting does not mind.
             ControlInput::Status(answer) => drop(answer.send(self.status())),
+            ControlInput::StatusExt(answer) => drop(answer.send(self.broker.status_ext())),
             ControlInput::FilterCount(answer) => _ = answer.send(self.broker.filter_count()),
             ControlInput::Clients { behind, most, answer } => {
                 let next = self.clients.range((Bound::Excluded(behind), Bound::Unbounded)).take(most);
@@ -265,6 +269,7 @@ impl EventLoop {
             }
             ControlInput::Watch { filter, interest } => self.watch(filter, interest),
             ControlInput::Storage(input) => self.handle(input),
+            ControlInput::StorageExt(input) => self.handle_ext(input),
             ControlInput::Joined { others, joined } => {
                 self.joining.push((others, joined));
                 self.tell_joined();
@@ -357,6 +362,13 @@ impl EventLoop {
     fn handle(&mut self, input: Input) {
         let now = self.now();
         self.broker.handle(input, now, &mut self.outputs);
+        self.follow_up(now);
+        self.tell_news();
+    }
+
+    fn handle_ext(&mut self, input: InputExt) {
+        let now = self.now();
+        self.broker.handle_ext(input, now, &mut self.outputs);
         self.follow_up(now);
         self.tell_news();
     }
@@ -536,6 +548,8 @@ impl EventLoop {
             | ControlInput::Interested { .. }
             | ControlInput::Watch { .. }
             | ControlInput::Storage(_)
+            | ControlInput::StorageExt(_)
+            | ControlInput::StatusExt(_)
             | ControlInput::Joined { .. } => {}
         }
     }
@@ -544,7 +558,7 @@ impl EventLoop {
         match item {
             Traffic::LinkEnded(link) => drop(self.closing.remove(&link)),
             Traffic::ClientEnded(client) => drop(self.clients.remove(&client)),
-            Traffic::Events { .. } | Traffic::Requests { .. } => {}
+            Traffic::Events { .. } | Traffic::Requests { .. } | Traffic::Extension { .. } => {}
         }
     }
 }

@@ -70,6 +70,7 @@ mod mesh;
 mod node;
 mod outbox;
 mod peers;
+mod problems;
 mod questions;
 mod revocations;
 mod settings;
@@ -84,7 +85,10 @@ pub use admission::{Invitation, Invited, read_invitation, revoke};
 pub use advertisement::Advertisement;
 pub use builder::NodeBuilder;
 pub use config::{FullLink, NodeConfig};
-pub use enroute_broker::{BrokerId, Denial, EventId, Gap, Interested, Mode, Receipt, Refusal, Right};
+pub use enroute_broker::{
+    BrokerId, Denial, EventId, Gap, Interested, Mode, Problem, Receipt, Refusal, Rejection, RejectionKind,
+    RetentionPolicy, Right, StatusExt,
+};
 pub use enroute_filter::{
     self as filter, ConvertError, Event, EventBuilder, EventError, Filter, FilterBuilder, Limits, ParseError,
     Timestamp, Value, ValueRef,

@@ -5,7 +5,7 @@ use crate::context::Shared;
 use crate::event_loop::ControlInput;
 use crate::swarm::SwarmCommand;
 use crate::{NodeBuilder, NodeError, clients};
-use enroute_broker::BrokerId;
+use enroute_broker::{BrokerId, StatusExt};
 use enroute_session::{Client, ClientError, HandedOver, NodeStatus, Options};
 use enroute_transport::check_address;
 use futures::future::{BoxFuture, join_all};
@@ -67,6 +67,14 @@ impl Node {
     /// [`NodeError::Stopped`].
     pub async fn status(&self) -> Result<NodeStatus, NodeError> {
         self.context.status().await.ok_or(NodeError::Stopped)
+    }
+
+    /// The status that [`NodeStatus`] has no fields for, including the problems that make the node degraded.
+    ///
+    /// # Errors
+    /// [`NodeError::Stopped`].
+    pub async fn status_ext(&self) -> Result<StatusExt, NodeError> {
+        self.context.status_ext().await.ok_or(NodeError::Stopped)
     }
 
     /// How many filters of clients and of other brokers an event is matched against; `None` if the node has stopped. Takes far less

@@ -163,6 +163,11 @@ impl Outbox {
         state.answer(ServerFrame::Answer { to, event }, None)
     }
 
+    /// Counts events that the core has dropped because this client is too slow. The writer reports them when it wakes.
+    pub(crate) fn count_dropped(&self, events: u64) {
+        self.lock().deliveries.dropped += events;
+    }
+
     /// Wakes the client's writer: something has been put in.
     pub(crate) fn wake(&self) {
         self.filled.notify_one();

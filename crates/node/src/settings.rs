@@ -1,7 +1,7 @@
 //! What a node can be told besides its [`NodeConfig`].
 
 use crate::admission::{Invitation, read_invitation};
-use crate::{NodeConfig, NodeError, Signatures};
+use crate::{NodeConfig, NodeError, RetentionPolicy, Signatures};
 use bytes::Bytes;
 use enroute_transport::parse_peer_id;
 use libp2p::PeerId;
@@ -29,6 +29,9 @@ pub struct Settings {
     pub log_bytes: u64,
     /// Days that durable events are kept, if there is room. Only those count on which the broker runs. Default: 7.
     pub log_days: u32,
+    /// The treatment of unacknowledged events at a retention limit: `evict` deletes them and reports a gap, `refuse`
+    /// keeps them and refuses publishers while the log is too large. Default: `evict`.
+    pub retention_policy: RetentionPolicy,
     /// What is asked of what other brokers pass on of each other: `check` refuses what is wrongly signed and believes what is not
     /// signed, as old brokers sign nothing; `require` believes only what is signed. Default: `check`.
     pub signatures: Signatures,
@@ -46,6 +49,7 @@ impl Default for Settings {
             allow_push_back: true,
             log_bytes: 4 << 30,
             log_days: 7,
+            retention_policy: RetentionPolicy::Evict,
             signatures: Signatures::Check,
             network: None,
             invitation: None,
@@ -57,7 +61,8 @@ impl Default for Settings {
 type Membership = (Option<PeerId>, Option<(Invitation, Bytes)>);
 
 /// The names of the fields.
-const NAMES: [&str; 7] = ["name", "allow_push_back", "log_bytes", "log_days", "signatures", "network", "invitation"];
+const NAMES: [&str; 8] =
+    ["name", "allow_push_back", "log_bytes", "log_days", "retention_policy", "signatures", "network", "invitation"];
 
 impl Settings {
     /// Reads a configuration file whole.
@@ -85,6 +90,11 @@ impl Settings {
         config.check()?;
         settings.check()?;
         Ok((config, settings))
+    }
+
+    /// The running time after which retention deletes an event.
+    pub fn max_age(&self) -> std::time::Duration {
+        std::time::Duration::from_secs(u64::from(self.log_days) * 24 * 60 * 60)
     }
 
     fn check(&self) -> Result<(), NodeError> {

@@ -26,6 +26,7 @@ pub(crate) enum Work {
     Append { at: Position, entry: Bytes },
     Checkpoint(Bytes),
     Fetch { read: u64, after: After, bytes: usize },
+    Release { upto: Position },
 }
 
 /// The log's thread.
@@ -98,6 +99,7 @@ impl Writer {
                     Work::Append { at, entry } => self.append(at, entry),
                     Work::Checkpoint(checkpoint) => self.begin_part(&checkpoint),
                     Work::Fetch { read, after, bytes } => reads.push((read, after, bytes)),
+                    Work::Release { .. } => {}
                 }
                 next = work.try_recv().ok();
             }

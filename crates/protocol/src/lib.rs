@@ -4,6 +4,7 @@
 
 mod close_reason;
 mod denial;
+mod extension;
 mod leaf_message;
 mod letters;
 mod message;
@@ -14,6 +15,10 @@ mod types;
 
 pub use close_reason::CloseReason;
 pub use denial::{Denial, Right};
+pub use extension::{
+    Attachment, CommandExt, CountersExt, DurableCommand, DurableInfo, DurableOptions, DurablePage, FilterChange,
+    PeekedEvent, Problem, ProducerInfo, Rejection, RejectionKind, ReplyExt, StartPosition, StatusExt, chain_digest,
+};
 pub use leaf_message::{Attach, Detach, LeafMessage, MAX_PATH};
 pub use letters::{Letters, MAX_LETTERS, MAX_LETTERS_BYTES};
 pub use message::{

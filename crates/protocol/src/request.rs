@@ -185,11 +185,25 @@ pub struct Gap {
     pub until: EventId,
 }
 
+impl Gap {
+    /// A gap without a known end, because the broker that has the events after `after` is unreachable.
+    pub fn unreachable(after: EventId) -> Gap {
+        Gap { after, until: EventId { origin: after.origin, incarnation: u64::MAX, sequence: u64::MAX } }
+    }
+
+    /// Whether the gap has no known end. See [`Gap::unreachable`].
+    pub fn is_unreachable(&self) -> bool {
+        self.until.incarnation == u64::MAX
+    }
+}
+
 impl fmt::Display for Gap {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.after.incarnation {
-            0 => write!(f, "all up to {}", self.until),
-            _ => write!(f, "those after {}, up to {}", self.after, self.until),
+        match (self.after.incarnation, self.is_unreachable()) {
+            (0, true) => write!(f, "all events of broker {}, which is unreachable", self.after.origin),
+            (_, true) => write!(f, "events after {}, whose broker is unreachable", self.after),
+            (0, false) => write!(f, "all events up to {}", self.until),
+            (_, false) => write!(f, "events after {}, up to {}", self.after, self.until),
         }
     }
 }
@@ -252,8 +266,8 @@ pub enum Refusal {
         /// The name.
         name: Arc<str>,
     },
-    /// The broker is at a bound.
-    #[error("{what}: the limit of {limit} is reached")]
+    /// The broker is at a limit. With a limit of 0, this may carry a newer reason: see [`Refusal::rejection`].
+    #[error("{}", crate::extension::describe_limit(.what, *.limit))]
     Limit {
         /// Of what there are too many.
         what: String,

@@ -11,9 +11,11 @@ use crate::queue::Queue;
 use crate::receipts::Ticket;
 use crate::replay::Replay;
 use crate::requests::{HandedOver, Requests, over};
-use crate::{Advertising, ClientError, ConnectionState, ConnectionStatus, NodeStatus, Notice, Options, Subscribe};
+use crate::{
+    Advertising, ClientError, ConnectionState, ConnectionStatus, NodeStatus, Notice, Options, Response, Subscribe,
+};
 use enroute_filter::{Comparison, Conjunction, Constraint, Event, Filter};
-use enroute_protocol::{BrokerId, Command, EventId, Home, Mode, Purpose, Receipt, Reply, Trace};
+use enroute_protocol::{BrokerId, Command, CommandExt, EventId, Home, Mode, Purpose, Receipt, Reply, Trace};
 use std::fmt;
 use std::future::Future;
 use std::pin::Pin;
@@ -532,6 +534,17 @@ impl Client {
     pub(crate) async fn command(&self, command: Command) -> Result<Reply, ClientError> {
         let (sender, answer) = oneshot::channel();
         self.hand_over(Request::Command { command: Box::new(command), answer: sender }).await?;
+        answer.await.map_err(|_| self.shared.requests.reason())?
+    }
+
+    /// Sends an extension command and waits for the response. A refusal is an error. The command is not repeated on a
+    /// new connection.
+    ///
+    /// # Errors
+    /// [`ClientError::Refused`], [`ClientError::Disconnected`]; [`ClientError::Unsendable`] if the broker is too old.
+    pub async fn command_ext(&self, command: CommandExt) -> Result<Response, ClientError> {
+        let (sender, answer) = oneshot::channel();
+        self.hand_over(Request::Extension { command: Box::new(command), answer: sender }).await?;
         answer.await.map_err(|_| self.shared.requests.reason())?
     }
 

@@ -11,9 +11,9 @@ use bytes::{Bytes, BytesMut};
 use enroute_filter::{Event, Limits};
 use enroute_protocol::{BrokerId, EventId, Purpose, Receipt, Refusal, Reply, RequestId};
 use enroute_wire::{
-    CLIENT_VERSIONS, ClientFrame, ClientHello, FEW_ATTRIBUTES, FrameReader, Goodbye, Kind, Names, ServerFrame,
-    ServerHello, ShortText, Traffic, WireError, carries, check_command, encode_publish, encode_publish_as, keeps_alive,
-    promises, traces,
+    CLIENT_VERSIONS, ClientFrame, ClientHello, FEW_ATTRIBUTES, FrameReader, Goodbye, Kind, NOTIFICATION, Names,
+    ServerFrame, ServerHello, ShortText, Traffic, WireError, carries, check_command, encode_command_ext,
+    encode_publish, encode_publish_as, keeps_alive, promises, supports_extensions, traces,
 };
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -251,7 +251,7 @@ impl Incoming<'_> {
             let place = (request.0 - first.0) as u32;
             match waiter {
                 Waiter::Publish { ticket, .. } => tickets.push((ticket, place)),
-                waiter @ (Waiter::Command { .. } | Waiter::Status { .. }) => {
+                waiter @ (Waiter::Command { .. } | Waiter::Extension { .. } | Waiter::Status { .. }) => {
                     on_reply(waiter, ServerFrame::Reply { request, reply: Reply::Published(nth(place)) });
                 }
             }
@@ -277,6 +277,7 @@ impl Incoming<'_> {
                 ServerFrame::Receipts { first, count, receipt } => {
                     self.on_receipts((first, count, receipt), &mut arrived.tickets, on_reply)?;
                 }
+                ServerFrame::Status { request: NOTIFICATION, .. } => {}
                 frame @ (ServerFrame::Reply { request, .. } | ServerFrame::Status { request, .. }) => {
                     let mut answered = None;
                     self.pending.answered(request, 1, |_, waiter| answered = Some(waiter))?;
@@ -413,6 +414,10 @@ impl<S: AsyncWrite> Output<S> {
                     let frame = || ClientFrame::Request { request: number, command: (**command).clone() };
                     check_command(self.version, command).and_then(|()| frame().encode(&mut self.buffer))
                 }
+                Request::Extension { command, .. } if supports_extensions(self.version) => {
+                    encode_command_ext(number, command, &mut self.buffer)
+                }
+                Request::Extension { .. } => Err(WireError::Older { what: "this operation" }),
                 Request::Status { event: None, .. } => {
                     ClientFrame::StatusRequest { request: number }.encode(&mut self.buffer)
                 }

@@ -11,9 +11,9 @@ use crate::receipts::Ticket;
 use crate::requests::Requests;
 use crate::run::Run;
 use crate::standing::{notice_of, reply_without};
-use crate::{ClientError, ConnectionState, ConnectionStatus, Subscribed};
+use crate::{ClientError, ConnectionState, ConnectionStatus, Response, Subscribed};
 use enroute_filter::{Event, Filter};
-use enroute_protocol::{BrokerId, Command, Gap, Purpose, Refusal, Reply};
+use enroute_protocol::{BrokerId, Command, CommandExt, Gap, Purpose, Refusal, Reply};
 use enroute_wire::{RefusalCode, ServerFrame, SlowSubscriber};
 use std::collections::VecDeque;
 use std::future::Future;
@@ -119,6 +119,10 @@ pub(crate) enum Request {
     Again {
         command: Box<Command>,
     },
+    Extension {
+        command: Box<CommandExt>,
+        answer: oneshot::Sender<Result<Response, ClientError>>,
+    },
     Publish(Outgoing),
     Run(Run),
     /// How the broker is; or where an event would go, if there is one.
@@ -153,6 +157,7 @@ impl Request {
                 Some(Waiter::Publish { ticket, again })
             }
             Request::Status { event: _, answer } => Some(Waiter::Status { answer }),
+            Request::Extension { command: _, answer } => Some(Waiter::Extension { answer }),
             Request::Close { done: _ } => None,
             Request::Run(_) => unreachable!("a run is taken apart first"),
         }
@@ -165,6 +170,9 @@ pub(crate) enum Waiter {
     Command {
         command: Box<Command>,
         answer: Option<oneshot::Sender<Result<Reply, ClientError>>>,
+    },
+    Extension {
+        answer: oneshot::Sender<Result<Response, ClientError>>,
     },
     Publish {
         ticket: Ticket,
@@ -187,6 +195,7 @@ impl Waiter {
             Waiter::Status { answer } => {
                 let _ = answer.send(Err(error));
             }
+            Waiter::Extension { answer } => drop(answer.send(Err(error))),
             Waiter::Command { answer: None, .. } => {}
         }
     }
@@ -467,6 +476,7 @@ fn on_reply(waiter: Waiter, frame: ServerFrame, ends: &Ends) {
         (Waiter::Status { answer }, ServerFrame::Reply { reply: Reply::Refused(refusal), .. }) => {
             drop(answer.send(Err(refusal.into())));
         }
+        (Waiter::Extension { answer }, frame) => drop(answer.send(Response::read(frame))),
         (waiter, _) => waiter.fail(requests, ClientError::protocol("an answer of the wrong kind")),
     }
 }

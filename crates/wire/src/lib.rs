@@ -39,6 +39,7 @@ mod codec;
 mod control;
 mod error;
 mod event;
+mod extension;
 mod flood;
 mod frame;
 mod hello;
@@ -58,6 +59,7 @@ pub use error::WireError;
 pub use event::{
     DataFrame, MAX_DESTINATIONS, MAX_EVENT, MAX_EXTENSION, encode_event_frame, encode_event_header, event_frame_size,
 };
+pub use extension::{ClientFrameExt, NOTIFICATION, ServerFrameExt, decode_reply_ext, encode_command_ext};
 pub use frame::{Frame, FrameReader, Kind, Traffic, first_frame_size};
 pub use hello::{DataHello, Hello, HelloAck, HelloRefused, MAX_HELLO, RefusalCode, VersionRange};
 pub use letters::{hash_of_part, is_letter_believed, letter_words};
@@ -66,7 +68,7 @@ pub use signed::{Claim, Doubt, SIGNATURE, check_record, seal_link_state, seal_sc
 pub use text::{MAX_TEXT, ShortText};
 pub use versions::{
     BROKER_VERSIONS, CLIENT_VERSIONS, FEW_ATTRIBUTES, carries, check_command, keeps_alive, promises, refusal_for,
-    signs, tells_judgements, tells_losses, traces,
+    signs, supports_extensions, tells_judgements, tells_losses, traces,
 };
 
 /// The name under which control streams between brokers are opened. The number is that of the framing, not of what is said:

@@ -5,6 +5,7 @@
 //! | --- | --- | --- |
 //! | 1 | all that is not named below | all that is not named below |
 //! | 2 | events of [many attributes](carries); [signed records](signs) | the same; [signs of life](keeps_alive) from both sides; [how much a slow client has lost](tells_losses); [reliable and durable events, requests and their answers](promises); [traces](traces); [groups, durable subscriptions, and filters with formulas](check_command); [access rules](refusal_for) |
+//! | 3 | not used | [extension commands](supports_extensions) |
 //!
 //! Whoever adds a version adds a line here, and a function that says what the other side may be sent from then on.
 
@@ -15,7 +16,7 @@ use enroute_protocol::{Command, Refusal};
 /// The versions of the protocol between brokers that this crate speaks.
 pub const BROKER_VERSIONS: VersionRange = VersionRange { min: 1, max: 2 };
 /// The versions of the client protocol that this crate speaks.
-pub const CLIENT_VERSIONS: VersionRange = VersionRange { min: 1, max: 2 };
+pub const CLIENT_VERSIONS: VersionRange = VersionRange { min: 1, max: 3 };
 
 /// The most attributes that an event may have in version 1 of both protocols.
 pub const FEW_ATTRIBUTES: u16 = 256;
@@ -45,6 +46,11 @@ pub const fn keeps_alive(version: u16) -> bool {
 /// and hears of [gaps](crate::ServerFrame::Gap) in it. It may also publish requests and answer them.
 pub const fn promises(version: u16) -> bool {
     version >= 2
+}
+
+/// Whether this version of the client protocol carries [extension frames](crate::ClientFrameExt).
+pub const fn supports_extensions(version: u16) -> bool {
+    version >= 3
 }
 
 /// Whether a client may ask in this version of the client protocol [where an event would go](crate::ClientFrame::Trace).

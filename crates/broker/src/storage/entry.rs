@@ -3,6 +3,7 @@
 //! An entry is a [`What`] in bincode, and behind it the event if there is one. Variants and fields are only added, at the end.
 
 use super::done::{Done, before};
+use super::history::History;
 use crate::streams::{Origin, Stream};
 use crate::{EventId, Gap, Position, Time};
 use bincode::config::{Configuration, Limit, LittleEndian, Varint};
@@ -52,6 +53,8 @@ pub(crate) enum What {
     /// Of a shared durable subscription all has been dealt with behind the first position and up to the second one; the rest is as when it is
     /// acknowledged.
     Done { name: Arc<str>, piece: (Position, Position), events: u64, next: Option<Time> },
+    /// A range of this log is lost, through damage or a restore.
+    Lost { after: Position, until: Position },
 }
 
 /// An entry that has been read from the log.
@@ -128,17 +131,28 @@ pub(crate) struct Ledger {
     pub(crate) reached: BTreeMap<Origin, Position>,
     /// For how long the broker has been away between its lives, as far as clocks can tell.
     pub(crate) away: Duration,
+    /// Follows the released fields in a checkpoint.
+    #[serde(skip)]
+    pub(crate) history: History,
 }
 
 impl Ledger {
     /// None if it is not one that this version knows. A log that begins has none.
     pub(super) fn from_checkpoint(bytes: &[u8]) -> Option<Ledger> {
-        if bytes.is_empty() { Some(Ledger::default()) } else { decode(bytes) }
+        if bytes.is_empty() {
+            return Some(Ledger::default());
+        }
+        let (mut ledger, used): (Ledger, _) = bincode::serde::decode_from_slice(bytes, CONFIGURATION).ok()?;
+        if used < bytes.len() {
+            ledger.history = decode(&bytes[used..])?;
+        }
+        Some(ledger)
     }
 
     pub(super) fn to_checkpoint(&self) -> Bytes {
         let mut bytes = Vec::new();
         encode(self, &mut bytes);
+        encode(&self.history, &mut bytes);
         bytes.into()
     }
 
@@ -174,7 +188,9 @@ impl Ledger {
             }
             What::Forgotten { name } => drop(self.subscriptions.remove(name)),
             What::Began { away } => self.away = *away,
+            What::Lost { after, until } => self.history.note_gap(*after, *until),
         }
+        self.history.note_entry(at, self.away);
     }
 }
 

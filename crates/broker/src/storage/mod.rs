@@ -7,15 +7,18 @@
 //! Everything stands in one log, in the order in which it happened, so that a crash never leaves two things that do not agree. A
 //! [`Ledger`] sums up what the log says; the core starts again with the last one and the entries behind it.
 
+mod admin;
 mod consumer;
 mod done;
 mod entry;
+mod history;
 mod publishers;
 mod search;
 mod subscriptions;
 mod tries;
 
 pub(crate) use entry::{Entry, What};
+pub(crate) use history::History;
 pub(crate) use search::is_about_search;
 
 use crate::broker::Broker;
@@ -381,6 +384,17 @@ impl Broker {
         }
     }
 
+    /// The incarnations that wrote the log, and its lost ranges.
+    pub(crate) fn log_history(&self) -> &History {
+        &self.storage.ledger.history
+    }
+
+    /// The time since an entry was stored, including the downtime that the wall clock has measured since then.
+    pub(crate) fn age_with_downtime(&self, at: Position, stored: Time) -> Duration {
+        let Ledger { away, history, .. } = &self.storage.ledger;
+        self.running().since(stored) + away.saturating_sub(history.downtime_before(at).unwrap_or(*away))
+    }
+
     /// For how long somebody here has been interested in events, at the longest.
     pub(crate) fn interested_since(&self) -> Duration {
         match self.storage.has_old_subscriptions {
@@ -400,16 +414,18 @@ impl Broker {
 
     /// An event has come; if a durable subscription wants it, it is stored. Says for how many.
     pub(crate) fn keep_for_durable(&mut self, id: EventId, stream: Option<Stream>, event: &Event) -> usize {
-        self.keep_late_for_durable(id, stream, event, Time(u64::MAX))
+        self.keep_late_for_durable(id, stream, event, Time(u64::MAX), Duration::ZERO)
     }
 
     /// As [`Broker::keep_for_durable`], but not for subscriptions that are newer than the event, which was published at `latest`.
+    /// Its time to live counts from `age` ago.
     pub(crate) fn keep_late_for_durable(
         &mut self,
         id: EventId,
         stream: Option<Stream>,
         event: &Event,
         latest: Time,
+        _age: Duration,
     ) -> usize {
         let matching = self.storage.subscriptions.that_want(event);
         let is_newer = |name: &Arc<str>| self.storage.placed.get(name).is_some_and(|placed| *placed > latest);

@@ -188,7 +188,7 @@ impl Broker {
         self.out.extend(clients.map(|client| Output::Gap { client, gap }));
     }
 
-    fn own_id(&self, at: Position) -> EventId {
+    pub(super) fn own_id(&self, at: Position) -> EventId {
         EventId { origin: self.identity.id, incarnation: at.incarnation, sequence: at.number }
     }
 

@@ -61,7 +61,7 @@ impl Broker {
             && let Ok(event) = Event::from_bytes(event, &self.config.limits)
         {
             let latest = self.published_by(age);
-            self.keep_late_for_durable(id, Some(Stream::Durable), &event, latest);
+            self.keep_late_for_durable(id, Some(Stream::Durable), &event, latest, age);
         }
         self.acknowledge_feed(AT_ONCE);
     }

@@ -316,7 +316,7 @@ impl Broker {
             Ok(event) if !self.lets_in(self.speaker_for((id.origin, stream)), &event) => {}
             Ok(event) => {
                 let reached = (!is_old).then(|| self.deliver_late((id, Some(stream)), &event, None, latest));
-                let mut durable = self.keep_late_for_durable(id, Some(stream), &event, latest);
+                let mut durable = self.keep_late_for_durable(id, Some(stream), &event, latest, self.now.since(latest));
                 durable += self.hand_to_replays(id, Some(stream), &event);
                 if let Some(mut reached) = reached {
                     reached.durable = durable;

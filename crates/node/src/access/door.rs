@@ -8,9 +8,9 @@ use super::placed::{Kind, Placed};
 use super::{AccessRules, Permit, Whose};
 use crate::clients::ClientEntry;
 use crate::context::Shared;
-use crate::event_loop::ClientRequest;
+use crate::event_loop::{ClientRequest, ExtensionRequest};
 use crate::outbox::UNANSWERED;
-use enroute_broker::{Command, Denial, Purpose, Refusal, Reply, RequestId, Right};
+use enroute_broker::{Command, CommandExt, Denial, Purpose, Refusal, Reply, RequestId, Right};
 use enroute_filter::{Event, Filter};
 use enroute_session::{NodeStatus, RefusedStatus};
 use enroute_wire::{Goodbye, ServerFrame, ShortText, refusal_for, tells_judgements};
@@ -92,6 +92,16 @@ impl Door {
             Ok(command) => Some(ClientRequest::Command { request, command }),
             Err(refusal) => self.refuse(request, refusal),
         }
+    }
+
+    /// Authorizes an extension command, or refuses it.
+    pub(crate) fn command_ext(&mut self, request: RequestId, command: CommandExt) -> Option<ExtensionRequest> {
+        if let Err(refusal) = self.permitted(self.permit.operate(), None) {
+            self.refuse(request, refusal);
+            return None;
+        }
+        let readable = self.context.access.may_have_rules().then(|| self.permit.may(Right::Subscribe));
+        Some(ExtensionRequest { request, command, readable })
     }
 
     /// Whether the client may see how the broker is; if not, it is told so.
@@ -250,7 +260,7 @@ impl Door {
         }
     }
 
-    fn refuse(&self, request: RequestId, refusal: Refusal) -> Option<ClientRequest> {
+    pub(crate) fn refuse(&self, request: RequestId, refusal: Refusal) -> Option<ClientRequest> {
         self.answer(request, Reply::Refused(refusal))
     }
 

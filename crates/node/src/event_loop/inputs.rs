@@ -5,7 +5,8 @@ use crate::clients::ClientEntry;
 use crate::link::Link;
 use crate::mesh::Known;
 use enroute_broker::{
-    BrokerId, ClientId, Command, EventFrame, Input, Interested, LinkId, Message, Purpose, RequestId, Trace,
+    BrokerId, ClientId, Command, CommandExt, EventFrame, Input, InputExt, Interested, LinkId, Message, Purpose,
+    RequestId, StatusExt, Trace,
 };
 use enroute_filter::{Event, Filter};
 use enroute_session::NodeStatus;
@@ -42,6 +43,7 @@ pub(crate) enum ControlInput {
     PeersTried,
     /// The status but for the clients' part, which takes long where there are many.
     Status(oneshot::Sender<NodeStatus>),
+    StatusExt(oneshot::Sender<StatusExt>),
     /// How many filters an event is matched against.
     FilterCount(oneshot::Sender<u64>),
     /// The next clients, so many at most, behind one.
@@ -65,6 +67,8 @@ pub(crate) enum ControlInput {
     },
     /// The log has an answer.
     Storage(Input),
+    /// The log has an answer that is an extension input.
+    StorageExt(InputExt),
     /// Say when so many other brokers are in reach.
     Joined {
         others: usize,
@@ -76,8 +80,17 @@ pub(crate) enum ControlInput {
 pub(crate) enum Traffic {
     Events { link: LinkId, frames: Vec<EventFrame>, permit: OwnedSemaphorePermit },
     Requests { client: ClientId, requests: Vec<ClientRequest>, permit: OwnedSemaphorePermit },
+    Extension { client: ClientId, request: Box<ExtensionRequest>, permit: OwnedSemaphorePermit },
     LinkEnded(LinkId),
     ClientEnded(ClientId),
+}
+
+/// A client's extension command, authorized.
+pub(crate) struct ExtensionRequest {
+    pub(crate) request: RequestId,
+    pub(crate) command: CommandExt,
+    /// The events that the client may read, or `None` for all.
+    pub(crate) readable: Option<Filter>,
 }
 
 /// A client's request, checked.

@@ -4,8 +4,8 @@ use super::{EventLoop, Party};
 use crate::backlog::{Put, Queued, Wakes};
 use crate::outbox::Receipts;
 use crate::storage::Work;
-use enroute_broker::{ClientId, Delivery, EventFrame, LinkId, Message, Output, Reply, RequestId};
-use enroute_wire::ServerFrame;
+use enroute_broker::{ClientId, Delivery, EventFrame, LinkId, Message, Output, OutputExt, Reply, RequestId};
+use enroute_wire::{ServerFrame, ServerFrameExt};
 
 impl EventLoop {
     pub(super) fn dispatch_all(&mut self) {
@@ -37,6 +37,27 @@ impl EventLoop {
         self.give_receipts(held);
         outputs.clear();
         self.outputs = outputs;
+        for output in self.broker.take_outputs_ext() {
+            self.dispatch_ext(output);
+        }
+    }
+
+    #[cold]
+    fn dispatch_ext(&mut self, output: OutputExt) {
+        match output {
+            OutputExt::Reply { client, request, reply } => {
+                self.answer(client, ServerFrameExt::Reply { request, reply }.into());
+            }
+            OutputExt::Release { upto } => self.work(Work::Release { upto }),
+            OutputExt::Dropped { client, events } => {
+                if let Some(entry) = self.clients.get(&client) {
+                    entry.outbox.count_dropped(events);
+                    self.to_wake.push(Party::Client(client));
+                }
+            }
+            OutputExt::Warning(warning) => tracing::warn!("{warning}"),
+            _ => tracing::error!("the node does not know an output of its core, which is a bug"),
+        }
     }
 
     #[inline(always)]

@@ -3,8 +3,8 @@
 //! So is a batch that fills a queue nearly to the point where that drops events. It pauses until the queue has room: many sources together
 //! have more under way than any queue takes.
 
-use super::{BATCH_TIME, ClientRequest, EventLoop, Party, Traffic};
-use enroute_broker::{Broker, ClientId, Command, Input};
+use super::{BATCH_TIME, ClientRequest, EventLoop, ExtensionRequest, Party, Traffic};
+use enroute_broker::{Broker, ClientId, Command, Input, InputExt};
 use futures::future::BoxFuture;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -52,7 +52,9 @@ impl Traffic {
     fn source(&self) -> Party {
         match *self {
             Traffic::Events { link, .. } | Traffic::LinkEnded(link) => Party::Link(link),
-            Traffic::Requests { client, .. } | Traffic::ClientEnded(client) => Party::Client(client),
+            Traffic::Requests { client, .. } | Traffic::Extension { client, .. } | Traffic::ClientEnded(client) => {
+                Party::Client(client)
+            }
         }
     }
 }
@@ -131,6 +133,11 @@ impl EventLoop {
                 if requests.len() > 0 {
                     return Some(Traffic::Requests { client, requests: requests.collect(), permit });
                 }
+                self.give_back(permit);
+            }
+            Traffic::Extension { client, request, permit } => {
+                let ExtensionRequest { request, command, readable } = *request;
+                self.handle_ext(InputExt::Command { client, request, command, readable });
                 self.give_back(permit);
             }
             Traffic::LinkEnded(link) => self.on_link_ended(link),

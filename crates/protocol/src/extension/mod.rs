@@ -1,0 +1,96 @@
+//! The extensible counterparts of the released protocol types.
+//!
+//! [`Command`](crate::Command), [`Reply`](crate::Reply), [`Refusal`](crate::Refusal), [`Status`](crate::Status) and
+//! [`Counters`](crate::Counters) are exhaustive, so a new variant or field would break programs that match on them.
+//! Each has one `#[non_exhaustive]` counterpart here, and all new features go there.
+//!
+//! | released type | extension |
+//! | --- | --- |
+//! | `Command` | [`CommandExt`] |
+//! | `Reply` | [`ReplyExt`] |
+//! | `Refusal` | [`Rejection`] |
+//! | `Status` | [`StatusExt`] |
+//! | `Counters` | [`CountersExt`] |
+//!
+//! Extensions travel as JSON. A reader ignores fields of a reply or status that it does not know. A broker refuses a
+//! command with an unknown field, so that an option never goes without effect; a new field of a command must therefore
+//! be omitted while it has its default value.
+
+mod durable;
+mod producer;
+mod rejection;
+mod status;
+
+pub use durable::{
+    Attachment, DurableCommand, DurableInfo, DurableOptions, DurablePage, FilterChange, PeekedEvent, StartPosition,
+};
+pub use producer::{ProducerInfo, chain_digest};
+pub(crate) use rejection::describe_limit;
+pub use rejection::{Rejection, RejectionKind};
+pub use status::{CountersExt, Problem, StatusExt};
+
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+
+/// A request that [`Command`](crate::Command) cannot express.
+///
+/// The broker answers with a [`ReplyExt`] if the request returns data, and otherwise with a [`Reply`](crate::Reply).
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case", deny_unknown_fields)]
+#[non_exhaustive]
+pub enum CommandExt {
+    /// Operates on one durable subscription of this broker.
+    Durable {
+        /// The subscription.
+        name: Arc<str>,
+        /// The operation.
+        command: DurableCommand,
+    },
+    /// Lists this broker's durable subscriptions in name order. The reply is [`ReplyExt::DurablePage`].
+    ListDurable {
+        /// The last name of the previous page, or `None` for the first page.
+        after: Option<Arc<str>>,
+    },
+    /// Looks up a producer id without claiming it. The reply is [`ReplyExt::Producer`].
+    DescribeProducer {
+        /// The producer id.
+        name: Arc<str>,
+    },
+    /// Frees a producer id, so that its sequence starts again at 1. The reply is `Stored`.
+    DeleteProducer {
+        /// The producer id.
+        name: Arc<str>,
+    },
+    /// Lets this connection's producer skip sequence numbers. The reply is `Stored`.
+    AllowSequenceGaps,
+}
+
+impl CommandExt {
+    /// The subscription name or producer id in the command, or an empty string.
+    pub fn name(&self) -> &str {
+        match self {
+            CommandExt::Durable { name, .. }
+            | CommandExt::DescribeProducer { name }
+            | CommandExt::DeleteProducer { name } => name,
+            CommandExt::ListDurable { after } => after.as_deref().unwrap_or_default(),
+            CommandExt::AllowSequenceGaps => "",
+        }
+    }
+}
+
+/// An answer that [`Reply`](crate::Reply) cannot express.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum ReplyExt {
+    /// The state of one durable subscription.
+    Durable(Box<DurableInfo>),
+    /// One page of durable subscriptions.
+    DurablePage(DurablePage),
+    /// The oldest unacknowledged events of a durable subscription.
+    Events(Vec<PeekedEvent>),
+    /// The number of events that an operation affected.
+    Count(u64),
+    /// The state of a producer id, or `None` if this broker has never stored an event of it.
+    Producer(Option<ProducerInfo>),
+}

@@ -1,0 +1,58 @@
+//! Status that [`Status`](crate::Status) and [`Counters`](crate::Counters) have no field for.
+
+use super::DurableInfo;
+use serde::{Deserialize, Serialize};
+
+/// The extension of [`Status`](crate::Status).
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct StatusExt {
+    /// Counts since the broker started.
+    pub counters: CountersExt,
+    /// The number of durable subscriptions at this broker.
+    pub durable_subscriptions: u64,
+    /// The sum of their backlogs.
+    pub durable_waiting: u64,
+    /// The durable subscriptions in name order. Of more than 1,000, those with the largest backlogs.
+    pub durable: Vec<DurableInfo>,
+    /// The conditions that make the broker degraded.
+    pub problems: Vec<Problem>,
+}
+
+/// The extension of [`Counters`](crate::Counters).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct CountersExt {
+    /// Unacknowledged events that retention deleted. An event counts once for each durable subscription.
+    pub evicted: u64,
+    /// Events that expired before a durable subscription could deliver them.
+    pub expired: u64,
+    /// Events that an operator discarded by a purge or a forced filter change.
+    pub discarded: u64,
+    /// Ranges of this broker's own log that are lost through damage or a restore.
+    pub log_gaps: u64,
+    /// Durable events that were refused because the log was full of unacknowledged events.
+    pub refused_log_full: u64,
+}
+
+/// A condition that makes a broker degraded.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Problem {
+    /// A stable identifier in snake case, such as `disk_full`. Metrics use it as a label.
+    pub kind: String,
+    /// The condition, as a sentence for an operator.
+    pub cause: String,
+    /// The action that ends it.
+    pub remedy: String,
+}
+
+impl Problem {
+    /// Describes a condition.
+    pub fn new(kind: &str, cause: impl Into<String>, remedy: impl Into<String>) -> Problem {
+        Problem { kind: kind.to_owned(), cause: cause.into(), remedy: remedy.into() }
+    }
+}

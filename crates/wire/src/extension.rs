@@ -1,0 +1,158 @@
+//! The extensible counterparts of [`ClientFrame`](crate::ClientFrame) and [`ServerFrame`], from version 3 of the client
+//! protocol on.
+//!
+//! [`Kind`] is exhaustive, so extensions reuse two released kinds with content that those cannot otherwise have:
+//!
+//! | frame | kind | content |
+//! | --- | --- | --- |
+//! | [`ClientFrameExt::Command`] | request | `0xff`, which starts no bincode integer; the request number, eight bytes; JSON |
+//! | [`ServerFrameExt::Reply`] | status | the request number, eight bytes; JSON |
+//! | a notification | status | request number 0, which no request has; JSON |
+//!
+//! No notification is defined yet. Clients skip those that they do not know, so a later broker may send them.
+
+use crate::control::check_text;
+use crate::frame::put_frame;
+use crate::layout::Reader;
+use crate::{Frame, Kind, ServerFrame, ShortText, WireError};
+use bytes::{BufMut, BytesMut};
+use enroute_protocol::{CommandExt, ReplyExt, RequestId};
+
+const EXTENSION_MARKER: u8 = 0xff;
+
+/// The request number of a frame that the broker sends unasked.
+pub const NOTIFICATION: RequestId = RequestId(0);
+
+/// A client's frame that [`ClientFrame`](crate::ClientFrame) cannot express.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ClientFrameExt {
+    /// A request.
+    Command {
+        /// The request number.
+        request: RequestId,
+        /// The request.
+        command: CommandExt,
+    },
+    /// A request that this release cannot read, probably from a newer client. The broker refuses it and keeps the
+    /// connection.
+    Unsupported {
+        /// The request number.
+        request: RequestId,
+        /// The part that is unknown.
+        reason: ShortText,
+    },
+}
+
+impl ClientFrameExt {
+    /// Reads a frame, or returns `None` if it is for [`ClientFrame::decode`](crate::ClientFrame::decode).
+    ///
+    /// # Errors
+    /// The frame ends within its request number, or a name is too long.
+    pub fn decode(frame: &Frame) -> Result<Option<ClientFrameExt>, WireError> {
+        if frame.kind != Kind::Request || frame.content.first() != Some(&EXTENSION_MARKER) {
+            return Ok(None);
+        }
+        let mut reader = Reader::new(frame.kind, frame.content.slice(1..));
+        let request = RequestId(reader.u64("request number")?);
+        Ok(Some(match serde_json::from_slice::<CommandExt>(reader.peek()) {
+            Ok(command) => {
+                check_text(frame.kind, "name", command.name())?;
+                ClientFrameExt::Command { request, command }
+            }
+            Err(error) => ClientFrameExt::Unsupported { request, reason: ShortText::clip(error.to_string()) },
+        }))
+    }
+}
+
+/// Appends the frame of an extension command.
+///
+/// # Errors
+/// A name or filter exceeds the limits. `out` is unchanged then.
+pub fn encode_command_ext(request: RequestId, command: &CommandExt, out: &mut BytesMut) -> Result<(), WireError> {
+    put_frame(out, Kind::Request, |out| {
+        check_text(Kind::Request, "name", command.name())?;
+        out.put_u8(EXTENSION_MARKER);
+        out.put_u64_le(request.0);
+        out.put_slice(&serde_json::to_vec(command).map_err(|error| malformed(Kind::Request, &error))?);
+        Ok(())
+    })
+}
+
+/// A broker's frame that [`ServerFrame`] has no variant for.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ServerFrameExt {
+    /// The answer to a [`ClientFrameExt::Command`] that returns data.
+    Reply {
+        /// The request number.
+        request: RequestId,
+        /// The answer.
+        reply: ReplyExt,
+    },
+}
+
+impl From<ServerFrameExt> for ServerFrame {
+    fn from(frame: ServerFrameExt) -> ServerFrame {
+        let ServerFrameExt::Reply { request, reply } = frame;
+        ServerFrame::Status { request, json: serde_json::to_string(&reply).expect("a reply has only string keys") }
+    }
+}
+
+/// Reads the text of a [`ServerFrame::Status`] that answers an extension command.
+///
+/// # Errors
+/// The text is not a reply that this release knows.
+pub fn decode_reply_ext(json: &str) -> Result<ReplyExt, WireError> {
+    serde_json::from_str(json).map_err(|error| malformed(Kind::Status, &error))
+}
+
+fn malformed(kind: Kind, error: &serde_json::Error) -> WireError {
+    WireError::Malformed { kind, what: ShortText::clip(error.to_string()).to_string() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{ClientFrame, FrameReader, Traffic};
+    use enroute_protocol::{Command, DurableCommand};
+
+    fn read(bytes: &[u8]) -> Frame {
+        let mut frames = FrameReader::new(Traffic::FromClient);
+        frames.push(bytes);
+        frames.next_frame().unwrap().unwrap()
+    }
+
+    fn with_json(json: &str) -> Frame {
+        Frame { kind: Kind::Request, content: [&[0xff, 7, 0, 0, 0, 0, 0, 0, 0], json.as_bytes()].concat().into() }
+    }
+
+    #[test]
+    fn a_command_has_the_documented_bytes() {
+        let command = CommandExt::Durable { name: "orders".into(), command: DurableCommand::Peek { limit: 3 } };
+        let mut out = BytesMut::new();
+        encode_command_ext(RequestId(7), &command, &mut out).unwrap();
+        assert_eq!(read(&out), with_json(r#"{"durable":{"name":"orders","command":{"peek":{"limit":3}}}}"#));
+        let request = RequestId(7);
+        assert_eq!(ClientFrameExt::decode(&read(&out)), Ok(Some(ClientFrameExt::Command { request, command })));
+    }
+
+    #[test]
+    fn no_released_request_is_taken_for_an_extension() {
+        for number in [0, 250, 251, 255, 0xffff, u64::MAX] {
+            let mut out = BytesMut::new();
+            ClientFrame::Request { request: RequestId(number), command: Command::ReloadAccess }
+                .encode(&mut out)
+                .unwrap();
+            assert_eq!(ClientFrameExt::decode(&read(&out)), Ok(None), "{number}");
+        }
+    }
+
+    #[test]
+    fn an_unknown_command_or_option_is_unsupported() {
+        for json in [r#""compact""#, r#"{"durable":{"name":"a","command":{"attach":{"priority":1}}}}"#, "", "[[[["] {
+            let decoded = ClientFrameExt::decode(&with_json(json));
+            assert!(matches!(decoded, Ok(Some(ClientFrameExt::Unsupported { request: RequestId(7), .. }))), "{json}");
+        }
+    }
+}
