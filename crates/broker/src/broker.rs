@@ -308,6 +308,7 @@ impl Broker {
             Timer::Ask(broker, stream) => self.ask((broker, stream)),
             Timer::Taken(broker, stream) => self.say_taken((broker, stream)),
             Timer::Replay(question) => self.on_replay_due(question),
+            Timer::Feed => self.restart_feed(),
             Timer::Reached => self.on_reached_due(),
             Timer::Search => self.on_search_due(),
             Timer::Tries => self.on_tries_due(),

@@ -55,6 +55,8 @@ pub(crate) enum Timer {
     Taken(BrokerId, Stream),
     /// A question of a subscription that begins in the past has no answer.
     Replay(u64),
+    /// A leaf broker requests the feed for its changed durable subscriptions.
+    Feed,
     /// How far the durable events of others have been read is stored again.
     Reached,
     /// An event that was refused is to be tried again, or somebody takes too long for one.

@@ -1,8 +1,8 @@
 //! The incarnations that wrote this log, and the ranges of it that are lost.
 
-use crate::Position;
+use crate::{EventId, Gap, Position};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 /// The most incarnations, and the most lost ranges, that are remembered.
@@ -14,6 +14,11 @@ pub(crate) struct History {
     pub(crate) incarnations: BTreeMap<u64, Incarnation>,
     /// Lost ranges: from the last position before each to the last one in it.
     pub(crate) gaps: BTreeMap<Position, Position>,
+    /// Whether `incarnations` reaches back to the first entry of the log. It does not in a log that release 0.1.1
+    /// began, or after [`MAX_RECORDS`] restarts.
+    is_complete: bool,
+    /// The start of each gap that was reported because its source was unreachable, oldest first.
+    unreachable: VecDeque<EventId>,
 }
 
 /// One run of the broker that wrote to the log.
@@ -26,11 +31,17 @@ pub(crate) struct Incarnation {
 }
 
 impl History {
+    /// The history of a log that has no entries yet.
+    pub(super) fn of_new_log() -> History {
+        History { is_complete: true, ..History::default() }
+    }
+
     /// Records an entry. `downtime` is the broker's total downtime so far.
     pub(super) fn note_entry(&mut self, at: Position, downtime: Duration) {
         self.incarnations.entry(at.incarnation).or_insert(Incarnation { last: 0, downtime }).last = at.number;
         if self.incarnations.len() > MAX_RECORDS {
             self.incarnations.pop_first();
+            self.is_complete = false;
         }
     }
 
@@ -41,6 +52,34 @@ impl History {
         if self.gaps.len() > MAX_RECORDS {
             self.gaps.pop_first();
         }
+    }
+
+    /// Records a gap that was stored for the durable subscriptions.
+    pub(super) fn note_missing(&mut self, gap: Gap) {
+        if gap.is_unreachable() && !self.was_unreachable(gap.after) {
+            self.unreachable.push_back(gap.after);
+            if self.unreachable.len() > MAX_RECORDS {
+                self.unreachable.pop_front();
+            }
+        }
+    }
+
+    /// Whether the events after this one have already been reported as unreachable.
+    pub(crate) fn was_unreachable(&self, after: EventId) -> bool {
+        self.unreachable.contains(&after)
+    }
+
+    /// Whether a position can belong to this log. A reader with any other position has read another copy of the log.
+    pub(crate) fn may_contain(&self, at: Position) -> bool {
+        let is_recorded = self.is_complete || self.incarnations.range(..=at.incarnation).next().is_some();
+        let is_written = self.incarnations.get(&at.incarnation).is_some_and(|known| at.number <= known.last);
+        // Number 0 is the start of an incarnation, which may have written nothing.
+        at.number == 0 || !is_recorded || is_written || self.gaps.values().any(|until| *until == at)
+    }
+
+    /// The first lost range that ends after a position, as the last position before it and the last one in it.
+    pub(crate) fn next_gap(&self, at: Position) -> Option<(Position, Position)> {
+        self.gaps.iter().map(|(after, until)| (*after, *until)).find(|(_, until)| at < *until)
     }
 
     /// The broker's total downtime before it wrote an entry, or a later value if that is not known.

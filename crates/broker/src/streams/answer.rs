@@ -71,6 +71,7 @@ impl Broker {
         }
         reader.question = question;
         reader.again = AGAIN;
+        reader.take(after);
         reader.leave_behind();
         let answer =
             Answer { to: from, origin, question, filter: None, previous: after, at: after, events: 0, bytes: 0 };

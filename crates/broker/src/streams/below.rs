@@ -65,7 +65,7 @@ impl Broker {
     pub(crate) fn begin_streams_up(&mut self) {
         self.streams.below.are_offered = [false; 2];
         self.send_streams_up();
-        self.ask_for_feed();
+        self.restart_feed();
     }
 
     pub(crate) fn send_streams_up(&mut self) {
@@ -83,6 +83,9 @@ impl Broker {
         }
         let (mut previous, unsent) = source.unsent(self.config.kept_events, self.config.kept_bytes);
         if !std::mem::replace(&mut self.streams.below.are_offered[stream as usize], true) {
+            if source.sent_up < previous {
+                source.note_backlog(source.sent_up, self.now);
+            }
             source.sent_up = previous;
             self.offer_stream(stream, previous);
         }
@@ -123,7 +126,9 @@ impl Broker {
                 self.on_missing((feed, number), Gap { after, until: frame.id });
             }
             Some((stream, _, Parcel::Replay { question, after, since, filter })) => {
-                self.answer_replay((from, self.own(stream)), question, (after, since), filter);
+                let own = self.own(stream);
+                self.streams.sources[own].note_backlog(after, self.now);
+                self.answer_replay((from, own), question, (after, since), filter);
             }
             Some(_) => self.counters.strays += 1,
             None => self.tell_unknown(from),

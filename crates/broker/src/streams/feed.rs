@@ -9,7 +9,8 @@
 use super::parcel::Parcel;
 use super::{Origin, Stream};
 use crate::broker::Broker;
-use crate::{BrokerId, ClientId, EventId, Gap, Position};
+use crate::timers::Timer;
+use crate::{BrokerId, ClientId, EventId, Gap, Position, Time};
 use bytes::Bytes;
 use enroute_filter::{Event, Filter};
 use std::sync::Arc;
@@ -17,6 +18,13 @@ use std::time::Duration;
 
 /// So many events are acknowledged at least, if they are not to be stored.
 const AT_ONCE: u64 = 256;
+
+/// The shortest time between two feed requests for changed subscriptions. Each request joins all their filters.
+const REQUEST_INTERVAL: Duration = Duration::from_millis(250);
+/// The delay before a feed of all events is narrowed. It already covers every new subscription.
+const NARROWING_DELAY: Duration = Duration::from_secs(60);
+/// A larger filter is replaced by one that matches all events, which limits the cost of joining and sending it.
+const MAX_FILTER_BYTES: usize = 32 << 10;
 
 /// How far the present feed of this leaf broker is.
 #[derive(Debug, Default)]
@@ -26,6 +34,10 @@ pub(super) struct Feed {
     /// How much has come of the present one.
     came: u64,
     acknowledged: u64,
+    /// Whether its filter matches all events.
+    is_unfiltered: bool,
+    /// The earliest time of the next request for changed subscriptions.
+    next_request: Time,
 }
 
 /// What a leaf is fed by, among the subscriptions that begin in the past. No client has such a number.
@@ -39,14 +51,37 @@ impl Broker {
         Position { incarnation: self.identity.incarnation, number: self.streams.feed.asked }
     }
 
-    /// Asks for what the durable subscriptions here want: there is a way up, they want something else, or something is missing.
+    /// Adapts the feed to changed durable subscriptions. Changes in quick succession share one request.
     pub(crate) fn ask_for_feed(&mut self) {
-        let filter = self.wanted_durably();
-        let wants = !filter.conjunctions().is_empty();
-        if self.uplink.is_none() || !wants && self.streams.feed.asked == 0 {
+        if self.uplink.is_none() {
             return;
         }
-        self.streams.feed = Feed { asked: self.streams.feed.asked + 1, ..Feed::default() };
+        if self.streams.feed.is_unfiltered && self.has_durable_subscriptions() {
+            self.timers.start(Timer::Feed, self.now + NARROWING_DELAY);
+        } else if self.now < self.streams.feed.next_request {
+            // The current feed must stop now: it would move the positions past events that only the new filter matches.
+            let Feed { asked, next_request, .. } = self.streams.feed;
+            self.streams.feed = Feed { asked: asked + 1, next_request, ..Feed::default() };
+            self.timers.set(Timer::Feed, Some(next_request));
+        } else {
+            self.restart_feed();
+        }
+    }
+
+    /// Requests a new feed, which continues after the positions that this leaf has reached.
+    pub(crate) fn restart_feed(&mut self) {
+        self.timers.set(Timer::Feed, None);
+        if !self.has_durable_subscriptions() && self.streams.feed.asked == 0 {
+            return;
+        }
+        let filter = Some(self.wanted_durably()).filter(|filter| filter.to_bytes().len() <= MAX_FILTER_BYTES);
+        let filter = filter.unwrap_or_else(Filter::always);
+        self.streams.feed = Feed {
+            asked: self.streams.feed.asked + 1,
+            is_unfiltered: filter == Filter::always(),
+            next_request: self.now + REQUEST_INTERVAL,
+            ..Feed::default()
+        };
         let read = self.streams.readings.iter().filter(|((_, stream), _)| *stream == Stream::Durable);
         let after = read.map(|((source, _), reading)| (*source, reading.reached())).collect();
         let parcel = Parcel::Feed { feed: self.feed(), since: self.interested_since(), after, filter };
@@ -72,7 +107,7 @@ impl Broker {
             return false;
         }
         if number != self.streams.feed.came + 1 {
-            self.ask_for_feed();
+            self.restart_feed();
             return false;
         }
         self.streams.feed.came = number;

@@ -20,6 +20,9 @@ const UNTAKEN: usize = 16 << 20;
 /// Bytes of events that are kept of a leaf broker's stream, which has them itself.
 const OF_A_LEAF: usize = 1 << 20;
 
+/// A leaf broker assumes for this long after a request that its backlog is still being read.
+const BACKLOG_TIMEOUT: Duration = Duration::from_secs(30);
+
 /// An event that is kept.
 #[derive(Clone, Debug)]
 pub(super) struct Kept {
@@ -97,7 +100,7 @@ impl Reader {
         self.sent(at, bytes);
     }
 
-    fn take(&mut self, upto: Position) {
+    pub(super) fn take(&mut self, upto: Position) {
         self.taken = self.taken.max(upto.min(self.sent));
         if self.taken >= self.mark {
             self.untaken = [self.untaken[1], 0];
@@ -122,6 +125,8 @@ pub(super) struct Source {
     invited: u64,
     /// If this is a leaf broker, the last event that has gone up.
     pub(super) sent_up: Position,
+    /// At a leaf broker: the lowest position that readers have recently needed, and when that assumption expires.
+    backlog: (Position, Time),
     /// All live readers have been told whether something up to here is for them.
     told: Position,
     /// All readers in reach have taken what is for them up to here, or are not waited for any more.
@@ -170,6 +175,13 @@ impl Source {
         (before, self.events.range(first..).cloned().collect())
     }
 
+    /// Records at a leaf broker that some reader needs the events after a position.
+    pub(super) fn note_backlog(&mut self, after: Position, now: Time) {
+        if after <= self.backlog.0 || self.backlog.1 <= now {
+            self.backlog = (after, now + BACKLOG_TIMEOUT);
+        }
+    }
+
     /// Up to here readers may know it.
     pub(super) fn shown(&self, is_on_leaf: bool) -> Position {
         if is_on_leaf { self.sent_up } else { self.head() }
@@ -188,6 +200,18 @@ impl Broker {
     pub(crate) fn keeps_stream(&self) -> bool {
         let [reliable, durable] = Stream::ALL.map(|stream| &self.streams.sources[self.own(stream)]);
         !reliable.events.is_empty() || durable.gone.is_some()
+    }
+
+    /// Whether a known reader may still need durable events of this broker at or before a position. A reader is known
+    /// until it has been unreachable for [`Config::grace`](crate::Config).
+    pub(crate) fn has_reader_before(&self, upto: Position) -> bool {
+        let source = &self.streams.sources[self.own(Stream::Durable)];
+        let upto = upto.min(source.head());
+        if self.uplink.is_some() {
+            let (needed, expires) = source.backlog;
+            return source.sent_up < upto || (needed < upto && self.now < expires);
+        }
+        source.readers.values().any(|reader| reader.is_due() && reader.taken < upto)
     }
 
     /// Makes room for a reliable event by forgetting what all readers in reach have taken. False if that is not enough.
