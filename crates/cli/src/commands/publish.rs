@@ -5,6 +5,7 @@ mod numbers;
 mod objects;
 mod pace;
 mod patience;
+mod preamble;
 mod records;
 mod rows;
 mod sent;

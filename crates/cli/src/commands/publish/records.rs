@@ -110,6 +110,9 @@ fn begins_like_json(text: &[u8]) -> bool {
 /// What stands between the cells of a table: that by which the first two rows fall into most cells, equally many. A row alone must look like
 /// a header. `None` if it is no table.
 fn delimiter(head: &[u8], known: &[u8]) -> Option<u8> {
+    if let Some(declared) = super::preamble::declared_delimiter(head) {
+        return Some(declared);
+    }
     let cells = |&delimiter: &u8| {
         let text: Reader = Box::new(Cursor::new(head.to_vec()));
         let mut rows = Rows::new(Text::new(text), delimiter);
@@ -142,6 +145,9 @@ fn is_entry(row: &Row) -> bool {
 }
 
 fn unknown(head: &[u8]) -> Failure {
+    if let Some(hint) = super::preamble::title_hint(head) {
+        return Failure::new("the input does not start with JSON or with the header of a table").hint(hint);
+    }
     let line = head.trim_ascii_start().split(|&byte| byte == b'\n').next().unwrap_or_default();
     let line: String = String::from_utf8_lossy(line).chars().take(60).collect();
     Failure::new(format!("the input is neither JSON nor a table with a header; it begins with '{}'", line.trim_end()))

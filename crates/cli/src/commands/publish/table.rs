@@ -2,6 +2,7 @@
 //! its cells: a postal code of 01234 among others makes text of them all.
 
 use super::numbers::{Decimal, Notation};
+use super::preamble::{declared_delimiter, title_hint};
 use super::records::{Record, Warnings};
 use super::rows::Rows;
 use crate::failure::Failure;
@@ -63,50 +64,57 @@ impl Table {
         delimiter: u8,
         decimal: Option<Decimal>,
     ) -> Result<Table, Failure> {
-        let rows = |text: Reader| Rows::new(Text::new(text), delimiter);
+        let has_directive = declared_delimiter(&head).is_some();
+        let rows = |text: Reader| {
+            let mut rows = Rows::new(Text::new(text), delimiter);
+            if has_directive {
+                rows.next(&mut || ()).map_err(failed)?;
+            }
+            Ok::<_, Failure>(rows)
+        };
         // The last row may be cut.
         let length = head.iter().rposition(|&byte| byte == b'\n').map_or(head.len(), |end| end + 1);
-        let head = || -> Reader { Box::new(Cursor::new(head[..length].to_vec())) };
+        let first_rows = || -> Reader { Box::new(Cursor::new(head[..length].to_vec())) };
         let notation = match decimal {
             Some(decimal) => Notation::Given(decimal),
-            None => Notation::Guessed(guess_decimal(rows(head()), delimiter).map_err(failed)?),
+            None => Notation::Guessed(guess_decimal(rows(first_rows())?, delimiter).map_err(failed)?),
         };
-        let (sample, text) = if source.is_file() { (text, None) } else { (head(), Some(text)) };
-        let (columns, warnings) = columns(rows(sample), notation, source.is_file()).map_err(failed)?;
+        let (sample, text) = if source.is_file() { (text, None) } else { (first_rows(), Some(text)) };
+        let (columns, warnings) = columns(rows(sample)?, notation, source.is_file()).map_err(failed)?;
         let text = text.map_or_else(|| source.text(), Ok)?;
-        Table::of(rows(text), columns, notation, warnings)
+        let mut table = Table::of(rows(text)?, columns, notation, warnings)?;
+        table.check_header(&head)?;
+        Ok(table)
     }
 
     /// A table of these columns, whose rows begin with the header.
     fn of(mut rows: Rows, columns: Vec<Column>, notation: Notation, warnings: Warnings) -> Result<Table, Failure> {
         rows.next(&mut || ()).map_err(failed)?;
         rows.check_quotes().map_err(failed)?;
-        let mut table = Table { rows, columns, notation, json: String::new(), warnings };
-        table.check_header()?;
-        Ok(table)
+        Ok(Table { rows, columns, notation, json: String::new(), warnings })
     }
 
     /// Looks whether the first row has names, each one once.
-    fn check_header(&mut self) -> Result<(), Failure> {
+    fn check_header(&mut self, head: &[u8]) -> Result<(), Failure> {
         let mut names = HashSet::new();
         for (number, column) in self.columns.iter().enumerate() {
             let name = column.name.as_str();
             if name.is_empty() && column.kind != Kind::Unknown && number > 0 {
-                return Err(Failure::new(format!("column {} of the table has values and no name", number + 1))
-                    .hint("names must stand in the first line: `tail -n +2 FILE | enroute pub -` leaves out a title"));
+                let hint = title_hint(head).unwrap_or_else(|| "give the column a name in the header row".to_owned());
+                return Err(Failure::new(format!("column {} has values but no name", number + 1)).hint(hint));
             }
             if !name.is_empty() && !names.insert(name) {
-                return Err(Failure::new(format!("two columns are called {name:?}")).hint("rename one of them"));
+                return Err(Failure::new(format!("two columns are named {name:?}")).hint("rename one of them"));
             }
         }
         if self.columns.first().is_some_and(|column| column.name.is_empty() && column.kind != Kind::Unknown) {
-            self.warnings.push((self.rows.row.line, "the first column has no name and is left out".to_owned()));
+            self.warnings.push((self.rows.row.line, "dropped the first column because it has no name".to_owned()));
         }
         let is_number = |column: &Column| self.notation.number(&column.name).is_some();
         if self.columns.iter().all(|column| is_number(column) == (column.kind == Kind::Number))
             && self.columns.iter().any(is_number)
         {
-            let warning = "this is taken for names, though it looks like the rows below";
+            let warning = "this row is used as the header, but it looks like data";
             self.warnings.push((self.rows.row.line, warning.to_owned()));
         }
         Ok(())
@@ -140,7 +148,7 @@ impl Table {
         self.json.clear();
         self.json.push('{');
         if row.cells().len() != columns.len() && !row.original.trim_ascii().is_empty() {
-            return Err(format!("the row has {} instead of {} cells", row.cells().len(), columns.len()));
+            return Err(format!("the row has {} cells, but the header has {}", row.cells().len(), columns.len()));
         }
         for (cell, column) in row.cells().zip(columns) {
             let cell = std::str::from_utf8(cell).map_err(|_| NOT_UTF8)?;
@@ -197,8 +205,12 @@ impl Column {
             Kind::Bool | Kind::Number | Kind::Text => {
                 if kind != self.kind && !std::mem::replace(&mut self.told, true) {
                     let (name, cure) = (&self.name, notation.cure(cell));
-                    warnings
-                        .push((line, format!("{name:?} is {cell:?}, unlike the values above, and stays text{cure}")));
+                    warnings.push((
+                        line,
+                        format!(
+                            "{name:?} is {cell:?}, which does not fit the column's type and is read as a string{cure}"
+                        ),
+                    ));
                 }
                 Some(quoted(cell).into())
             }
@@ -206,7 +218,7 @@ impl Column {
     }
 
     fn why_text(&self, cell: &str, notation: Notation) -> String {
-        format!("{:?} is {cell:?}, which makes text of the whole column{}", self.name, notation.cure(cell))
+        format!("{:?} is {cell:?}, so the whole column is read as strings{}", self.name, notation.cure(cell))
     }
 }
 
@@ -328,10 +340,10 @@ mod tests {
                 r#"2 {"id":1,"zip":"94105","late":true,"note":"NA"}"#,
                 r#"4 {"id":2,"zip":"01234","delay":-1.5e0,"late":false,"note":"a \"b\",\nc"}"#,
                 r#"8 {"id":3,"delay":0.5}"#,
-                "9 the row has 2 instead of 6 cells",
+                "9 the row has 2 cells, but the header has 6",
             ]
         );
-        assert_eq!(warnings, [r#"4 "zip" is "01234", which makes text of the whole column"#]);
+        assert_eq!(warnings, [r#"4 "zip" is "01234", so the whole column is read as strings"#]);
         let (objects, _) = whole("id\tn\n12345678901234567890\t+1\n", b'\t');
         assert_eq!(objects, [r#"2 {"id":"12345678901234567890","n":"+1"}"#]);
     }
@@ -343,7 +355,7 @@ mod tests {
         assert_eq!(
             warnings,
             [
-                r#"3 "a" is "1,400", which makes text of the whole column; --decimal point reads it as 1400; --decimal comma reads it as 1.400"#
+                r#"3 "a" is "1,400", so the whole column is read as strings; --decimal point reads it as 1400; --decimal comma reads it as 1.400"#
             ]
         );
         // Also where no cell is a plain number, and where a pipe shows the first one late.
@@ -358,7 +370,7 @@ mod tests {
     fn odd_numbers_are_not_passed_over_without_a_word() {
         let (objects, warnings) = whole("a,n\nNaN,123456789012345678901234567890\n1.5,5\n", b',');
         assert_eq!(objects, [r#"2 {"a":NaN,"n":"123456789012345678901234567890"}"#, r#"3 {"a":1.5,"n":"5"}"#]);
-        assert_eq!(warnings, [r#"2 "n" is "123456789012345678901234567890", which makes text of the whole column"#]);
+        assert_eq!(warnings, [r#"2 "n" is "123456789012345678901234567890", so the whole column is read as strings"#]);
     }
 
     #[test]
@@ -399,7 +411,13 @@ mod tests {
     }
 
     #[test]
+    fn a_separator_directive_is_not_the_header() {
+        assert_eq!(whole("sep=;\r\nid;amount\r\n1;2,5\r\n", b';').0, [r#"3 {"id":1,"amount":2.5}"#]);
+    }
+
+    #[test]
     fn a_header_without_names_is_noticed() {
+        assert!(read("Weather,,\n,,\na,b,c\n1,2,3\n", b',', 25).unwrap_err().contains("tail -n +3 "));
         assert!(read("Weather,,\na,b,c\n1,2,3\n", b',', 22).unwrap_err().contains("column 2"));
         assert!(read("a,b,a\n1,2,3\n", b',', 12).unwrap_err().contains("two columns"));
         assert!(read("a,\"b\n1,2\n", b',', 9).unwrap_err().contains("the quote that begins in line 1 has no end"));
@@ -407,6 +425,6 @@ mod tests {
         assert_eq!(objects, [r#"2 {"a":5}"#, r#"3 {"a":6}"#]);
         assert!(warnings.len() == 1 && warnings[0].contains("first column"), "{warnings:?}");
         let (_, warnings) = whole("x,12.8\ny,10.6\n", b',');
-        assert!(warnings.len() == 1 && warnings[0].contains("taken for names"), "{warnings:?}");
+        assert!(warnings.len() == 1 && warnings[0].contains("used as the header"), "{warnings:?}");
     }
 }
