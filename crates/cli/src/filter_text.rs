@@ -8,22 +8,23 @@ use enroute_filter::{Comparison, Explanation, Expression, Filter, Limits, Operat
 /// Values for the parameters of filters.
 #[derive(Args)]
 pub(crate) struct Parameters {
-    /// Give the parameter :NAME in filters this text as its value, whatever is in it; NAME:=60 gives it a number; repeatable
+    /// Bind the filter parameter :NAME to a string, or to a literal with NAME:=60; repeatable
     ///
-    /// Behind := stands a literal of the filter language: a number, a string in quotes, TRUE, FALSE or TIMESTAMP '…'.
+    /// NAME=TEXT needs no quoting or escaping. After := comes a number, a quoted string, TRUE, FALSE or TIMESTAMP '…'.
     #[arg(long = "set", value_name = "NAME=TEXT", value_parser = parameter)]
     values: Vec<(String, Value)>,
 }
 
 fn parameter(text: &str) -> Result<(String, Value), String> {
-    let (name, value) = text.split_once('=').ok_or("it looks like owner=ann, or warm:=25.5")?;
+    let (name, value) =
+        text.split_once('=').ok_or("expected NAME=TEXT or NAME:=LITERAL, such as owner=ann or warm:=25.5")?;
     let Some(name) = name.strip_suffix(':') else { return Ok((name.to_owned(), value.into())) };
     // Whatever is more than a literal is not just a comparison.
     match Expression::parse(&format!("{name} = {value}")) {
         Ok(Expression::Constraint { operator: Operator::Compare(Comparison::Eq, value), .. }) => {
             Ok((name.to_owned(), value))
         }
-        Ok(_) | Err(_) => Err(format!("{value} is no number, string in quotes, TRUE, FALSE or TIMESTAMP '…'")),
+        Ok(_) | Err(_) => Err(format!("{value} is not a number, a quoted string, TRUE, FALSE or TIMESTAMP '…'")),
     }
 }
 

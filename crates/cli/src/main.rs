@@ -7,6 +7,7 @@
 mod arguments;
 mod commands;
 mod connection;
+mod event_text;
 mod failure;
 mod filter_text;
 mod input;

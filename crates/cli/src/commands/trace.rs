@@ -1,37 +1,33 @@
-//! `enroute trace`: where an event would go, and what keeps it from everybody else.
+//! `enroute trace`: shows which subscriptions and brokers would receive an event, and why the others would not.
 
 use super::status::Names;
 use crate::connection::{BrokerOption, say_goodbye};
+use crate::event_text::EventOptions;
 use crate::failure::Failure;
 use crate::output::Output;
 use crate::runtime::{Interrupts, this_thread};
 use crate::table::{Table, count, counted};
 use clap::Args;
 use enroute_client::{BrokerTrace, Client, NodeStatus, SubscriptionTrace, Trace, Verdict};
-use enroute_filter::{Event, JsonReader};
+use enroute_filter::Event;
 
 /// The options.
 #[derive(Args)]
 pub(crate) struct Options {
-    /// The event: a JSON object, such as '{"dest":"SFO","dep_delay":75}'
+    /// The event as a JSON object, such as '{"dest":"SFO","dep_delay":75}'
     #[arg(value_name = "EVENT")]
     event: String,
-    /// Read this attribute as a time; repeatable
-    #[arg(long = "time", value_name = "ATTR")]
-    times: Vec<String>,
+    #[command(flatten)]
+    reading: EventOptions,
     #[command(flatten)]
     broker: BrokerOption,
-    /// Print one JSON object with all there is
+    /// Print the full result as one JSON object
     #[arg(long)]
     json: bool,
 }
 
 pub(crate) fn run(options: Options) -> Result<(), Failure> {
-    let reader = JsonReader { times: options.times, strict: true, ..JsonReader::default() };
-    let (event, _) = reader.read(&options.event).map_err(|error| {
-        let example = r#"an event is a JSON object: '{"dest":"SFO","dep_delay":75}'"#;
-        Failure::usage("this is no event").because(&error).hint(example)
-    })?;
+    let event = options.reading.read(&options.event)?;
     this_thread(async {
         let mut interrupts = Interrupts::new()?;
         let client = interrupts.cut_short(options.broker.connect()).await?;
@@ -42,7 +38,7 @@ pub(crate) fn run(options: Options) -> Result<(), Failure> {
 }
 
 async fn print(client: &Client, event: Event, json: bool) -> Result<(), Failure> {
-    let failed = |error| Failure::new("the broker does not say where the event would go").because(&error);
+    let failed = |error| Failure::new("cannot trace the event").because(&error);
     let trace = client.trace(event).await.map_err(failed)?;
     let mut output = Output::new();
     if json {
@@ -65,12 +61,12 @@ fn render(trace: &Trace, status: &NodeStatus) -> String {
     let (wanting, others): (Vec<_>, Vec<_>) = lines.into_iter().partition(|(_, _, verdict)| verdict.wants);
     let mut sections = vec![summary(trace)];
     if !wanting.is_empty() {
-        let mut table = Table::new(&["wanted by", "way", "filter"]);
+        let mut table = Table::new(&["matches", "route", "filter"]);
         wanting.into_iter().for_each(|(who, way, verdict)| table.row([who, way, filter(verdict)]));
         sections.push(table.to_string());
     }
     if !others.is_empty() {
-        let mut table = Table::new(&["not wanted by", "way", "what does not hold", "of the filter"]);
+        let mut table = Table::new(&["does not match", "route", "failed condition", "filter"]);
         others.into_iter().for_each(|(who, way, verdict)| table.row([who, way, fails(verdict), filter(verdict)]));
         sections.push(table.to_string());
     }
@@ -88,29 +84,27 @@ fn summary(trace: &Trace) -> String {
         counted(subscriptions, "subscription", "subscriptions")
     );
     if !unreached.is_empty() {
-        text += &format!(
-            "\n{} and cannot be reached",
-            counted(unreached.len() as u64, "other broker wants it", "other brokers want it")
-        );
+        text +=
+            &format!("\n{} unreachable", counted(unreached.len() as u64, "matching broker is", "matching brokers are"));
     }
     for (what, names) in [("durable subscription", &trace.durable), ("group", &trace.groups)] {
-        text.extend(names.iter().map(|name| format!("\nso would the {what} {name}")));
+        text.extend(names.iter().map(|name| format!("\nthe {what} {name} would also get it")));
     }
     if !trace.complete {
-        text += "\nsome brokers have not said what they want: there may be more";
+        text += "\nthis list may be incomplete: subscriptions from some brokers are not synchronised yet";
     }
     text
 }
 
 fn of_subscription(SubscriptionTrace { client, name, verdict }: &SubscriptionTrace) -> Line<'_> {
-    (format!("client {}, subscription {name}", count(*client)), "here".into(), verdict)
+    (format!("client {}, subscription {name}", count(*client)), "local".into(), verdict)
 }
 
 fn of_broker<'a>(BrokerTrace { id, path, verdict }: &'a BrokerTrace, names: &Names<'_>) -> Line<'a> {
     let way = match &path[..] {
         [] => "none".into(),
         [_] => "direct".into(),
-        [by @ .., _] => format!("over {}", by.iter().map(|id| names.call(id)).collect::<Vec<_>>().join(", ")),
+        [by @ .., _] => format!("via {}", by.iter().map(|id| names.call(id)).collect::<Vec<_>>().join(", ")),
     };
     (names.call(id), way, verdict)
 }
@@ -121,7 +115,7 @@ fn filter(verdict: &Verdict) -> String {
 
 fn fails(verdict: &Verdict) -> String {
     // Other brokers say only what they want of that which is published here.
-    if verdict.fails.is_empty() { "wants no such event".into() } else { verdict.fails.join(", ") }
+    if verdict.fails.is_empty() { "no matching subscription".into() } else { verdict.fails.join(", ") }
 }
 
 #[cfg(test)]
@@ -157,16 +151,16 @@ mod tests {
         };
         let expected = "\
 1 other broker and 1 subscription here would get the event
-1 other broker wants it and cannot be reached
+1 matching broker is unreachable
 
-  wanted by                    way      filter
-  client 7, subscription late  here     n > 1
-  bb                           over aa  n < 9
-  dd                           none     n < 8
+  matches                      route   filter
+  client 7, subscription late  local   n > 1
+  bb                           via aa  n < 9
+  dd                           none    n < 8
 
-  not wanted by  way     what does not hold   of the filter
-  aa             direct  n > 9                n > 9 AND x = 1
-  cc             none    wants no such event  -";
+  does not match  route   failed condition          filter
+  aa              direct  n > 9                     n > 9 AND x = 1
+  cc              none    no matching subscription  -";
         assert_eq!(render(&trace, &NodeStatus::default()), expected);
     }
 }

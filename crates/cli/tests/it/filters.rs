@@ -1,5 +1,6 @@
 //! `enroute filter`.
 
+use crate::network::Broker;
 use crate::program::{Running, run};
 
 const EVAL: &str = include_str!("../../testdata/eval.txt");
@@ -56,6 +57,25 @@ fn eval_answers_before_more_is_read() {
 }
 
 #[test]
+fn eval_and_trace_read_an_event_as_pub_does() {
+    let filter = "at = TIMESTAMP '2020-09-13T12:26:40Z'";
+    let broker = Broker::start(&[]);
+    let _subscriber = broker.subscriber(&[filter]);
+    for (at, expected) in [("1600000000", true), ("1600000000000", true), ("\"1600000000\"", true), ("15", false)] {
+        let event = format!(r#"{{"at":{at},"tags":[1]}}"#);
+        let evaluated = run(&["filter", "eval", "--time", "at"], format!(r#"{{"filter":"{filter}","event":{event}}}"#));
+        assert_eq!(evaluated.stdout.trim(), format!(r#"{{"match":{expected}}}"#), "{event}");
+        let traced = run(&["trace", "--broker", &broker.address, "--json", "--time", "at", &event], "");
+        let trace: serde_json::Value = serde_json::from_str(&traced.stdout).expect(&traced.stderr);
+        assert_eq!(trace["subscriptions"][0]["wants"], expected, "{event}");
+        assert!(evaluated.stderr.contains("\"tags\"") && traced.stderr.contains("\"tags\""), "{traced:?}");
+    }
+    let misspelt = run(&["trace", "--broker", &broker.address, "--time", "ta", r#"{"at":1}"#], "");
+    assert!(misspelt.stderr.contains("\"ta\""), "{misspelt:?}");
+    assert_eq!(run(&["trace", "--broker", &broker.address, "--strict", r#"{"tags":[1]}"#], "").code, Some(2));
+}
+
+#[test]
 fn eval_survives_what_is_no_text() {
     let mut input = b"\xff\xfe\n".to_vec();
     input.extend(vec![b'['; 100_000]);
@@ -86,8 +106,8 @@ fn parameters_are_text_unless_they_are_said_to_be_literals() {
     assert_eq!(ended.stdout.lines().next(), Some(expected), "{}", ended.stderr);
     for (owner, warm, reason) in [
         ("owner=ann", "cold=1", "`:warm`"),
-        ("owner", "warm=1", "it looks like owner=ann"),
-        ("owner=ann", "warm:=1 or x = 1", "no number"),
+        ("owner", "warm=1", "such as owner=ann"),
+        ("owner=ann", "warm:=1 or x = 1", "not a number"),
     ] {
         let ended = explain(owner, warm);
         assert_eq!(ended.code, Some(2));

@@ -2,8 +2,9 @@
 
 use super::EvalOptions;
 use super::answer::{Refusal, each_line};
+use crate::event_text::warn;
 use crate::failure::Failure;
-use enroute_filter::{Filter, JsonReader};
+use enroute_filter::Filter;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use std::borrow::Cow;
@@ -22,8 +23,9 @@ struct Answer {
     r#match: bool,
 }
 
-pub(super) fn run(options: EvalOptions) -> Result<(), Failure> {
-    let reader = JsonReader { times: options.times, strict: options.strict, ..JsonReader::default() };
+pub(super) fn run(options: &EvalOptions) -> Result<(), Failure> {
+    let mut reader = options.reading.reader();
+    let mut has_read_event = false;
     // Questions about one filter often follow one another.
     let mut latest: Option<(String, Filter)> = None;
     each_line(|line| {
@@ -33,8 +35,16 @@ pub(super) fn run(options: EvalOptions) -> Result<(), Failure> {
             _ => Filter::parse(&question.filter).map_err(|error| Refusal::filter(&error, None))?,
         };
         let event = reader.read(question.event.get());
-        let answer = event.map(|(event, _)| Answer { r#match: filter.matches(&event) });
+        has_read_event |= event.is_ok();
+        let answer = event.map(|read| {
+            warn(&read.warnings);
+            Answer { r#match: filter.matches(&read.event) }
+        });
         latest = Some((question.filter.into_owned(), filter));
         answer.map_err(|error| Refusal::new(error.name(), error.to_string()))
-    })
+    })?;
+    if has_read_event {
+        warn(&reader.unread_times());
+    }
+    Ok(())
 }

@@ -40,11 +40,11 @@ pub(super) fn run(options: &ExplainOptions) -> Result<(), Failure> {
     output.line(format_args!("requires:  {}", list(&required)))?;
     output.line(format_args!("mentions:  {}", list(&mentioned)))?;
     if parts.iter().all(|part| part.tested.is_empty()) {
-        output.line(format_args!("indexed:   all of it"))?;
+        output.line(format_args!("indexed:   the whole filter"))?;
     } else {
         for Part { indexed, tested } in parts {
             output.line(format_args!("indexed:   {indexed}"))?;
-            let tested = if tested.is_empty() { "nothing more" } else { &tested };
+            let tested = if tested.is_empty() { "nothing" } else { &tested };
             output.line(format_args!("  tested:  {tested}"))?;
         }
     }
@@ -77,7 +77,7 @@ fn presence(constraint: &Constraint) -> String {
 }
 
 fn list(attributes: &[String]) -> String {
-    if attributes.is_empty() { "no attribute".to_owned() } else { attributes.join(", ") }
+    if attributes.is_empty() { "none".to_owned() } else { attributes.join(", ") }
 }
 
 fn read_all() -> Result<String, Failure> {

@@ -8,6 +8,7 @@ mod covers;
 mod eval;
 mod explain;
 
+use crate::event_text::EventOptions;
 use crate::failure::Failure;
 use crate::filter_text::Parameters;
 use clap::{Args, Subcommand};
@@ -15,17 +16,19 @@ use clap::{Args, Subcommand};
 /// The commands.
 #[derive(Subcommand)]
 pub(crate) enum FilterCommand {
-    /// Show a filter's canonical form, the attributes it requires, and what may not be meant
+    /// Show a filter's canonical form, the attributes it requires, and likely mistakes
     Explain(ExplainOptions),
-    /// Match filters against events: JSON lines {"filter":"…","event":{…}} on standard input
+    /// Match filters against events, read as JSON lines {"filter":"…","event":{…}} from standard input
     ///
-    /// Answers a line for each line: `{"match":true|false}` or `{"error":{"kind":…,"message":…,"span":[from,to]}}`. The span
-    /// counts bytes of the filter; it is null for an error elsewhere. Bad lines change nothing for the others.
+    /// Prints one line per input line: `{"match":true|false}` or `{"error":{"kind":…,"message":…,"span":[from,to]}}`.
+    /// The span is a byte range in the filter, or null if the error is elsewhere. An invalid line does not affect the
+    /// others. Events are read as `pub` reads them.
     Eval(EvalOptions),
-    /// Compare filters: JSON lines {"f":"…","g":"…"} on standard input
+    /// Compare pairs of filters, read as JSON lines {"f":"…","g":"…"} from standard input
     ///
-    /// Answers a line for each line: `{"relation":"equal|covers|covered|overlaps|disjoint","exact":true|false}`, or an error
-    /// as `eval` does, with "in" saying whether f or g is meant. What is not decided is "overlaps", not exact.
+    /// Prints one line per input line: `{"relation":"equal|covers|covered|overlaps|disjoint","exact":true|false}`, or
+    /// an error in the format of `eval`, where "in" names the invalid filter. If the relation cannot be decided, the
+    /// result is "overlaps" with "exact":false.
     Covers,
 }
 
@@ -45,18 +48,14 @@ pub(crate) struct ExplainOptions {
 /// See [`FilterCommand::Eval`].
 #[derive(Args)]
 pub(crate) struct EvalOptions {
-    /// Read strings of this attribute as times (RFC 3339); repeatable
-    #[arg(long = "time", value_name = "ATTR")]
-    times: Vec<String>,
-    /// Refuse events with arrays instead of leaving the arrays out
-    #[arg(long)]
-    strict: bool,
+    #[command(flatten)]
+    reading: EventOptions,
 }
 
 pub(crate) fn run(command: FilterCommand) -> Result<(), Failure> {
     match command {
         FilterCommand::Explain(options) => explain::run(&options),
-        FilterCommand::Eval(options) => eval::run(options),
+        FilterCommand::Eval(options) => eval::run(&options),
         FilterCommand::Covers => covers::run(),
     }
 }

@@ -1,0 +1,43 @@
+//! Reads JSON events the way `pub` does, so that every command sees the same attributes in the same text.
+
+use crate::failure::Failure;
+use crate::output::tell;
+use clap::Args;
+use enroute_filter::{Event, JsonEvents, JsonReader, JsonWarning};
+
+/// The options that control how JSON values become attributes.
+#[derive(Args, Default)]
+pub(crate) struct EventOptions {
+    /// Read this attribute as a timestamp (RFC 3339, or seconds or milliseconds since 1970); repeatable
+    #[arg(long = "time", value_name = "ATTR")]
+    times: Vec<String>,
+    /// Reject an event with a value that `pub` would drop or alter, such as an array, instead of warning
+    #[arg(long)]
+    strict: bool,
+}
+
+impl EventOptions {
+    /// Returns a reader for a sequence of events.
+    pub(crate) fn reader(&self) -> JsonEvents {
+        JsonEvents::new(JsonReader { times: self.times.clone(), strict: self.strict, ..JsonReader::default() })
+    }
+
+    /// Reads one event from a command-line argument, and prints any warnings to standard error.
+    pub(crate) fn read(&self, text: &str) -> Result<Event, Failure> {
+        let mut reader = self.reader();
+        let read = reader.read(text).map_err(|error| {
+            let example = r#"an event is a JSON object, such as '{"dest":"SFO","dep_delay":75}'"#;
+            Failure::usage("invalid event").because(&error).hint(example)
+        })?;
+        warn(&read.warnings);
+        warn(&reader.unread_times());
+        Ok(read.event)
+    }
+}
+
+/// Prints a reader's warnings to standard error.
+pub(crate) fn warn(warnings: &[JsonWarning]) {
+    for warning in warnings {
+        tell(format_args!("warning: {warning}"));
+    }
+}
