@@ -184,14 +184,14 @@ impl Broker {
             self.on_timers();
         }
         // Most events leave nothing to do.
-        if !(self.mesh.is_settled() && self.interests.is_settled() && !self.has_loopback()) {
+        if !(self.mesh.is_settled() && self.interests.is_settled() && !self.has_loopback() && !self.has_backfills()) {
             self.settle_all();
         }
     }
 
     fn settle_all(&mut self) {
         self.settle();
-        while self.take_loopback() {
+        while self.take_loopback() || self.take_backfill_outputs() {
             self.settle();
         }
         self.send_batches();

@@ -103,10 +103,13 @@ impl Broker {
     pub fn handle_ext(&mut self, input: InputExt, now: Time, out: &mut Vec<Output>) {
         self.out_ext.get_or_insert_default();
         self.handle_with(now, out, |broker| match input {
-            InputExt::Command { client, request, command, readable } => match broker.admit_client(client) {
-                Ok(()) => broker.on_command_ext((client, request), command, readable.as_ref()),
-                Err(refusal) => broker.refuse(client, request, refusal),
-            },
+            InputExt::Command { client, request, command, readable } => {
+                let admitted = broker.admit_client(client);
+                let done = admitted.and_then(|()| broker.on_command_ext((client, request), command, readable.as_ref()));
+                if let Err(refusal) = done {
+                    broker.refuse(client, request, refusal);
+                }
+            }
             InputExt::RetentionDue { upto, is_over_size } => broker.on_retention_due(upto, is_over_size),
             InputExt::LogGap { after, until } => broker.on_log_gap(after, until),
         });
@@ -119,6 +122,7 @@ impl Broker {
     }
 
     /// The extension of [`Broker::status`]. It takes time in proportion to the number of durable subscriptions.
+    /// Ages are those at the last input, so pass [`Input::Timer`](crate::Input::Timer) first.
     pub fn status_ext(&self) -> StatusExt {
         let mut status = StatusExt::default();
         status.counters = self.counters_ext;
@@ -128,7 +132,8 @@ impl Broker {
 
     /// Emits an extension output. A driver that has not opted in would never drain it, so it gets none.
     pub(crate) fn emit(&mut self, output: OutputExt) {
-        if let Some(out) = &mut self.out_ext {
+        let is_internal = matches!(output, OutputExt::Dropped { client, .. } if self.is_backfill(client));
+        if let Some(out) = self.out_ext.as_mut().filter(|_| !is_internal) {
             out.push(output);
         }
     }

@@ -49,7 +49,7 @@ const BATCH_TIME: Duration = Duration::from_millis(1);
 const FLOWING: Duration = Duration::from_secs(60);
 /// Why a link that can be spared is dropped, and why somebody is put out.
 const SPARED: &str = "the broker has enough links, and there are other paths";
-const REVOKED: &str = "the network has revoked its invitation";
+const REVOKED: &str = "the invitation is revoked or has expired";
 /// How long a subscriber or a link that pushes back can hold up those who publish.
 const PUSH_BACK: Duration = Duration::from_secs(1);
 
@@ -252,7 +252,10 @@ impl EventLoop {
             ControlInput::PeersTried => self.handle(Input::PeersTried),
             // Whoever has stopped waiting does not mind.
             ControlInput::Status(answer) => drop(answer.send(self.status())),
-            ControlInput::StatusExt(answer) => drop(answer.send(self.broker.status_ext())),
+            ControlInput::StatusExt(answer) => {
+                self.handle(Input::Timer);
+                drop(answer.send(self.broker.status_ext()));
+            }
             ControlInput::FilterCount(answer) => _ = answer.send(self.broker.filter_count()),
             ControlInput::Clients { behind, most, answer } => {
                 let next = self.clients.range((Bound::Excluded(behind), Bound::Unbounded)).take(most);

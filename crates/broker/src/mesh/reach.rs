@@ -53,6 +53,7 @@ impl Broker {
             }
         }
         self.answer_scope(broker);
+        self.announce_homes_to(broker);
     }
 
     /// What a broker says is not let in.

@@ -1,48 +1,54 @@
-//! Who takes what a durable subscription gathers: one client, or several that share it; and what becomes of each event until somebody has
-//! dealt with it.
+//! The consumers of one durable subscription, and the state of each event from being read until it is acknowledged.
+//!
+//! An **open** event is in one of four states: ready for a consumer, in flight at one, waiting for its backoff, or queued
+//! after an earlier event with the same ordering key. Only the first open event of a key is ever ready or in flight, so a
+//! key may move to another consumer at any time without changing its order.
 
 use super::done::before;
+use super::entry::{Entry, Settings};
 use crate::takers::Window;
-use crate::{ClientId, Portion, Position, Time};
-use std::collections::{BTreeMap, BTreeSet};
+use crate::{ClientId, EventId, Portion, Position, Time};
+use enroute_filter::Event;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-/// Events of a durable subscription that clients may have still to acknowledge; then the next ones wait.
-const MOST: usize = 65_536;
+/// The most open events of a subscription. Later ones stay in the log.
+const MAX_OPEN: usize = 65_536;
+/// The most bytes of open events that stay in memory. Others are read again when they are needed.
+const MAX_CACHED_BYTES: usize = 16 << 20;
+const MIN_ACK_WAIT: Duration = Duration::from_millis(100);
+/// A consumer that is full and has finished nothing for this long hands its idle keys to other consumers.
+pub(super) const KEY_HANDOVER_DELAY: Duration = Duration::from_secs(1);
+/// A consumer without an ack timeout counts as stalled when it has finished nothing for this long.
+const STALL_THRESHOLD: Duration = Duration::from_secs(60);
 
-/// So many tries may fail. After that an event is set aside.
-const TRIES: u8 = 16;
-
-/// A refused event waits for so long, and each further time for twice as long, up to [`LAST_PAUSE`].
-const FIRST_PAUSE: Duration = Duration::from_millis(100);
-/// See [`FIRST_PAUSE`].
-const LAST_PAUSE: Duration = Duration::from_secs(60);
-
-/// The shortest time that a client may have for an event.
-const SHORTEST: Duration = Duration::from_millis(100);
-
-const MINUTE: Duration = Duration::from_secs(60);
-
-/// See the module's page.
-#[derive(Debug)]
+/// See the module's documentation.
+#[derive(Debug, Default)]
 pub(super) struct Consumer {
-    /// One at most, unless it is shared.
+    /// At most one, unless the subscription is shared.
     members: Vec<Member>,
     pub(super) is_shared: bool,
-    /// Whether all that was stored has been handed over, and new events are.
+    /// Whether the log has been read to its end, so that new events are opened as they are stored.
     pub(super) is_live: bool,
-    /// What is being read from the log.
+    /// The number of the read that is under way.
     pub(super) reading: Option<u64>,
-    /// Up to here all has been handed over, but for what is done already.
+    /// Every wanted event up to here is open or acknowledged.
     pub(super) reached: Position,
-    /// What has been handed over and is not dealt with.
+    /// The entries after `reached` that have been read already.
+    pub(super) read_ahead: VecDeque<Entry>,
+    /// Whether a timer will look for keys to hand over.
+    pub(super) is_handover_due: bool,
     open: BTreeMap<Position, Open>,
-    /// Of that, what nobody has, and whoever has room may get.
-    again: BTreeSet<Position>,
+    cached_bytes: usize,
+    /// Ready events that any member may get.
+    ready: BTreeSet<Position>,
+    /// The open events of each key, by the key's hash.
+    keys: BTreeMap<u64, VecDeque<Position>>,
     pace: Pace,
-    /// Events that nobody could deal with.
-    given_up: u64,
+    /// Dead letters in this incarnation.
+    pub(super) given_up: u64,
 }
 
 #[derive(Debug)]
@@ -50,29 +56,55 @@ struct Member {
     client: ClientId,
     portion: Portion,
     window: Window,
-    /// When it last acknowledged or refused something, or got something to do.
+    /// Ready events whose keys belong to this member.
+    ready: BTreeSet<Position>,
+    /// Events that timed out here since the member stalled. They still occupy its capacity.
+    overdue: BTreeSet<Position>,
+    /// The time when it last finished an event, or got one while it had none.
     since: Time,
-    /// When to see whether it takes too long.
+    /// The next check of its ack timeout.
     look_at: Time,
-    /// Whether it has taken too long, and gets nothing until it has acknowledged or refused something.
+    /// Whether its ack timeout has passed since it last finished an event.
     is_stalled: bool,
+    /// Whether it has handed its keys to others until it finishes an event.
+    is_slow: bool,
 }
 
-/// An event that has been handed over and is not dealt with.
+/// An event that has been read and is not acknowledged.
 #[derive(Debug)]
-struct Open {
-    stored: Time,
-    /// Who has it. Nobody has what is to be handed over again, or rests before that.
+pub(super) struct Open {
+    pub(super) id: EventId,
+    pub(super) stored: Time,
+    /// Its age when it was stored.
+    pub(super) age: Duration,
+    /// `None` if it is not cached.
+    pub(super) event: Option<Event>,
+    key: Option<u64>,
     holder: Option<ClientId>,
-    /// How often it has been handed over.
-    tries: u8,
-    /// How many of these tries have failed by its own fault, as far as anybody can tell.
-    failures: u8,
-    reason: Arc<str>,
+    /// Deliveries so far.
+    pub(super) tries: u8,
+    /// Deliveries whose failure is attributed to this event.
+    pub(super) failures: u8,
+    pub(super) reason: Option<Arc<str>>,
 }
 
-/// Counts events by the minute.
-#[derive(Debug, Default)]
+impl Open {
+    pub(super) fn new(id: EventId, stored: Time, age: Duration, event: Event) -> Open {
+        Open { id, stored, age, event: Some(event), key: None, holder: None, tries: 0, failures: 0, reason: None }
+    }
+
+    fn fail(&mut self, reason: &str) {
+        self.failures = self.failures.saturating_add(1);
+        self.reason = Some(reason.into());
+    }
+
+    fn cached_bytes(&self) -> usize {
+        self.event.as_ref().map_or(0, |event| event.as_bytes().len())
+    }
+}
+
+/// Counts acknowledgements by the minute.
+#[derive(Clone, Copy, Debug, Default)]
 struct Pace {
     minute: u64,
     in_this: u64,
@@ -80,27 +112,23 @@ struct Pace {
 }
 
 impl Pace {
-    fn turn(&mut self, now: Time) {
-        let minute = now.since(Time(0)).as_secs() / MINUTE.as_secs();
+    fn count(&mut self, events: u64, now: Time) {
+        let minute = now.since(Time(0)).as_secs() / 60;
         if minute > self.minute {
             self.in_last = if minute == self.minute + 1 { self.in_this } else { 0 };
             (self.minute, self.in_this) = (minute, 0);
         }
-    }
-
-    fn count(&mut self, events: u64, now: Time) {
-        self.turn(now);
         self.in_this += events;
     }
 }
 
 impl Member {
     fn has_room(&self) -> bool {
-        !self.is_stalled && self.window.has_room() && self.window.len() < usize::from(self.portion.at_once.max(1))
+        self.window.has_room() && self.window.len() + self.overdue.len() < usize::from(self.portion.at_once.max(1))
     }
 }
 
-/// What the status says of those who take a subscription.
+/// The consumers' part of a subscription's status.
 #[derive(Debug, Default)]
 pub(super) struct Counts {
     pub(super) takers: u64,
@@ -108,263 +136,382 @@ pub(super) struct Counts {
     pub(super) again: u64,
     pub(super) per_minute: u64,
     pub(super) given_up: u64,
+    /// The longest time for which a stalled member has finished nothing.
+    pub(super) stalled: Option<Duration>,
 }
 
 impl Consumer {
-    /// Of a subscription that has been read up to here.
+    /// Starts reading after `reached`.
     pub(super) fn new(is_shared: bool, reached: Position) -> Consumer {
-        Consumer {
-            members: Vec::new(),
-            is_shared,
-            is_live: false,
-            reading: None,
-            reached,
-            open: BTreeMap::new(),
-            again: BTreeSet::new(),
-            pace: Pace::default(),
-            given_up: 0,
-        }
+        Consumer { is_shared, reached, ..Consumer::default() }
     }
 
     pub(super) fn has(&self, client: ClientId) -> bool {
         self.members.iter().any(|member| member.client == client)
     }
 
+    pub(super) fn has_members(&self) -> bool {
+        !self.members.is_empty()
+    }
+
     pub(super) fn clients(&self) -> impl Iterator<Item = ClientId> {
         self.members.iter().map(|member| member.client)
     }
 
+    fn member(&mut self, client: ClientId) -> Option<&mut Member> {
+        self.members.iter_mut().find(|member| member.client == client)
+    }
+
     pub(super) fn add(&mut self, client: ClientId, portion: Portion, now: Time) {
-        let window = Window::default();
-        self.members.push(Member { client, portion, window, since: now, look_at: now, is_stalled: false });
+        self.members.push(Member {
+            client,
+            portion,
+            window: Window::default(),
+            ready: BTreeSet::new(),
+            overdue: BTreeSet::new(),
+            since: now,
+            look_at: now,
+            is_stalled: false,
+            is_slow: false,
+        });
+        self.assign_keys();
     }
 
-    /// A client takes no more. What it has is for others. Without a word from it, the event that it had first in hand may have been its end.
-    pub(super) fn remove(&mut self, client: ClientId, without_a_word: bool) {
+    /// Removes a member, whose events become ready again. If it `crashed`, its oldest event may have been the cause.
+    pub(super) fn remove(&mut self, client: ClientId, crashed: bool) {
         let Some(place) = self.members.iter().position(|member| member.client == client) else { return };
-        self.give_back(place, without_a_word.then_some("its taker was gone"));
-        self.members.remove(place);
+        self.give_back(place, crashed.then_some("its consumer disconnected"));
+        let mut member = self.members.remove(place);
+        self.ready.append(&mut member.ready);
+        self.assign_keys();
         self.is_live &= !self.members.is_empty();
+        if self.members.is_empty() {
+            self.read_ahead = VecDeque::new();
+        }
     }
 
-    /// What a member has is for others. If there is a reason for that, the event that it had first in hand is to blame.
-    fn give_back(&mut self, place: usize, reason: Option<&str>) {
+    /// Makes a member's events ready again. With a reason, the oldest of them counts as failed.
+    fn give_back(&mut self, place: usize, mut reason: Option<&str>) {
         let window = std::mem::take(&mut self.members[place].window);
-        let first = window.positions().next().and_then(|first| self.open.get_mut(&first));
-        if let (Some(open), Some(reason)) = (first, reason) {
-            open.fail(reason);
-        }
         for at in window.positions() {
-            self.open.get_mut(&at).into_iter().for_each(|open| open.holder = None);
-            self.again.insert(at);
+            let Some(open) = self.open.get_mut(&at) else { continue };
+            if let Some(reason) = reason.take() {
+                open.fail(reason);
+            }
+            open.holder = None;
+            self.make_ready(at);
         }
     }
 
-    /// Who gets the next event: among those that have room the one with the least to do.
-    fn next(&mut self) -> Option<&mut Member> {
-        let ready = self.members.iter_mut().filter(|member| member.has_room());
-        ready.min_by_key(|member| member.window.len())
+    /// The members that may get an event. Stalled ones qualify only when all are stalled, so that one event on which
+    /// every consumer hangs does not stop the subscription.
+    fn with_room(&self) -> impl Iterator<Item = &Member> {
+        let are_all_stalled = self.members.iter().all(|member| member.is_stalled);
+        self.members.iter().filter(move |member| member.has_room() && (are_all_stalled || !member.is_stalled))
     }
 
-    /// Whether somebody can have an event: one that was stored at this position.
-    pub(super) fn has_room_for(&mut self, at: Position) -> bool {
-        self.next().is_some() && (self.open.len() < MOST || self.open.contains_key(&at))
+    fn make_ready(&mut self, at: Position) {
+        let key = self.open.get(&at).and_then(|open| open.key);
+        // Rendezvous hashing moves few keys when members change.
+        let rank = |key: u64, member: &Member| {
+            (!member.is_stalled, !member.is_slow, xxh3_64_with_seed(&member.client.0.to_le_bytes(), key))
+        };
+        match key.and_then(|key| self.members.iter_mut().max_by_key(|member| rank(key, member))) {
+            Some(owner) => owner.ready.insert(at),
+            None => self.ready.insert(at),
+        };
     }
 
-    /// Behind which position the log is to be read for somebody who has room.
-    pub(super) fn reads_behind(&mut self) -> Option<Position> {
-        self.next()?;
-        match self.again.first() {
-            Some(first) => Some(before(*first)),
-            None => (!self.is_live && self.open.len() < MOST).then_some(self.reached),
+    /// Distributes the ready events again, after a change of the members.
+    fn assign_keys(&mut self) {
+        if self.keys.is_empty() {
+            return;
+        }
+        let mut ready = std::mem::take(&mut self.ready);
+        for member in &mut self.members {
+            ready.append(&mut member.ready);
+        }
+        for at in ready {
+            self.make_ready(at);
         }
     }
 
-    /// Whether somebody is to have what stands in the log at a position.
-    pub(super) fn is_due(&self, at: Position) -> bool {
-        self.again.contains(&at) || !self.is_live && at > self.reached
+    /// Whether events wait for the full owner of their key while another member has room.
+    pub(super) fn has_blocked_keys(&self) -> bool {
+        let is_blocking = |member: &Member| !member.ready.is_empty() && !member.has_room();
+        self.members.iter().any(is_blocking) && self.with_room().next().is_some()
     }
 
-    /// Whether there is something to be handed over again, which comes before what is new.
-    pub(super) fn owes(&self) -> bool {
-        !self.again.is_empty()
+    /// Takes the keys from members that hold them up.
+    pub(super) fn hand_over_keys(&mut self, now: Time) {
+        self.is_handover_due = false;
+        for member in &mut self.members {
+            member.is_slow = !member.has_room() && member.since + KEY_HANDOVER_DELAY <= now;
+        }
+        self.assign_keys();
     }
 
-    /// Whether an event has been handed over, and is to be so again.
-    pub(super) fn is_again(&self, at: Position) -> bool {
-        self.again.contains(&at)
+    /// The oldest ready event that a member has room for, and the member with the least to do.
+    pub(super) fn next_delivery(&self) -> Option<(Position, ClientId)> {
+        let offer = |member: &Member| {
+            let first = |ready: &BTreeSet<Position>| ready.iter().copied().find(|at| !member.overdue.contains(at));
+            let at = first(&self.ready).into_iter().chain(first(&member.ready)).min()?;
+            Some((at, member.window.len(), member.client))
+        };
+        let (at, _, client) = self.with_room().filter_map(offer).min_by_key(|&(at, load, _)| (at, load))?;
+        Some((at, client))
     }
 
-    /// Events up to here that are to be handed over again.
-    pub(super) fn again_upto(&self, upto: Position) -> Vec<Position> {
-        self.again.range(..=upto).copied().collect()
+    /// Whether to open another event.
+    pub(super) fn wants_more(&self) -> bool {
+        self.open.len() < MAX_OPEN && self.with_room().next().is_some() && self.next_delivery().is_none()
     }
 
-    /// Why nobody can deal with an event, if all its tries have failed.
-    pub(super) fn has_failed(&self, at: Position) -> Option<Arc<str>> {
-        self.open.get(&at).filter(|open| open.failures >= TRIES).map(|open| open.reason.clone())
+    /// Opens the next event. `key` is the hash of its ordering key.
+    pub(super) fn open(&mut self, at: Position, mut open: Open, key: Option<u64>) {
+        self.reached = self.reached.max(at);
+        let is_first = key.is_none_or(|key| {
+            let queue = self.keys.entry(key).or_default();
+            queue.push_back(at);
+            queue.len() == 1
+        });
+        if self.is_shared {
+            // It may stay for long, and must not keep a whole read buffer alive.
+            let is_cached = self.cached_bytes < MAX_CACHED_BYTES || key.is_none();
+            open.event = open.event.filter(|_| is_cached).map(|event| event.unshared());
+        }
+        open.key = key;
+        self.cached_bytes += open.cached_bytes();
+        self.open.insert(at, open);
+        if is_first {
+            self.make_ready(at);
+        }
     }
 
-    pub(super) fn count_given_up(&mut self) {
-        self.given_up += 1;
+    pub(super) fn get(&self, at: Position) -> Option<&Open> {
+        self.open.get(&at)
     }
 
-    /// Gives an event to whoever is next. Says who that is, and how often it was handed over before: at least so often as is known.
-    pub(super) fn give(
-        &mut self,
-        (at, stored): (Position, Time),
-        bytes: usize,
-        before: u8,
-        now: Time,
-    ) -> Option<(ClientId, u8)> {
-        let member = self.next()?;
-        if member.window.is_empty() {
+    /// Caches the event of an entry if it is open, and if it is `needed` or there is room.
+    pub(super) fn cache(&mut self, entry: &Entry, needed: Position) {
+        let has_room = entry.at == needed || self.cached_bytes < MAX_CACHED_BYTES;
+        if let Some(open) = self.open.get_mut(&entry.at).filter(|open| has_room && open.event.is_none()) {
+            open.event = entry.event.as_ref().map(Event::unshared);
+            self.cached_bytes += open.cached_bytes();
+        }
+    }
+
+    /// Puts a ready event in flight at a member.
+    pub(super) fn give(&mut self, at: Position, client: ClientId, now: Time) {
+        self.postpone(at);
+        let Some(open) = self.open.get_mut(&at) else { return };
+        let bytes = open.cached_bytes();
+        (open.holder, open.tries) = (Some(client), open.tries.saturating_add(1));
+        if !self.is_shared || self.cached_bytes > MAX_CACHED_BYTES {
+            open.event = None;
+            self.cached_bytes -= bytes;
+        }
+        let Some(member) = self.member(client) else { return };
+        if member.window.is_empty() && !member.is_stalled {
             member.since = now;
         }
         member.window.push(at, bytes);
-        let client = member.client;
-        let new = || Open { stored, holder: None, tries: before, failures: 0, reason: "".into() };
-        let open = self.open.entry(at).or_insert_with(new);
-        let before = open.tries;
-        (open.holder, open.tries) = (Some(client), before.saturating_add(1));
-        self.again.remove(&at);
-        self.reached = self.reached.max(at);
-        Some((client, before))
     }
 
-    /// The client that takes the subscription alone has dealt with all up to a position. Says how many events that were.
+    /// Closes the events of an exclusive consumer up to a position, and returns their number.
     pub(super) fn acknowledge_upto(&mut self, client: ClientId, upto: Position, now: Time) -> u64 {
-        let Some(member) = self.members.iter_mut().find(|member| member.client == client) else { return 0 };
-        let done = member.window.acknowledge(upto);
-        done.iter().for_each(|at| _ = self.open.remove(at));
-        self.pace.count(done.len() as u64, now);
-        done.len() as u64
+        let Some(member) = self.member(client) else { return 0 };
+        member.since = now;
+        let positions = member.window.acknowledge(upto);
+        let events = positions.iter().filter(|at| self.open.remove(at).is_some()).count() as u64;
+        self.pace.count(events, now);
+        events
     }
 
-    /// A client has dealt with an event; or it has been set aside, by nobody. The first who says so counts, whoever has it. Says whether it was
-    /// open.
+    /// Closes one event, and returns whether it was open. The first acknowledgement counts, whoever holds the event.
     pub(super) fn finish(&mut self, client: Option<ClientId>, at: Position, now: Time) -> bool {
-        self.note_activity(client, now);
+        if let Some(client) = client {
+            self.note_answer(client, now);
+        }
         let Some(open) = self.open.remove(&at) else { return false };
-        self.again.remove(&at);
-        let holder = self.members.iter_mut().find(|member| Some(member.client) == open.holder);
-        holder.into_iter().for_each(|member| _ = member.window.remove(at));
+        self.postpone(at);
+        self.cached_bytes -= open.cached_bytes();
+        if let Some(holder) = open.holder.and_then(|holder| self.member(holder)) {
+            holder.window.remove(at);
+        }
+        if let Some(key) = open.key {
+            self.release_key(key, at);
+        }
         self.pace.count(u64::from(client.is_some()), now);
         true
     }
 
-    /// A client cannot deal with an event. Says for how long it is to rest, if that client had it.
-    pub(super) fn refuse(&mut self, client: ClientId, at: Position, reason: &str, now: Time) -> Option<Duration> {
-        self.note_activity(Some(client), now);
-        let member = self.members.iter_mut().find(|member| member.client == client)?;
-        let open = self.open.get_mut(&at).filter(|open| open.holder == Some(client))?;
-        member.window.remove(at);
-        open.holder = None;
-        open.fail(reason);
-        let doubled = 2_u32.saturating_pow(u32::from(open.failures) - 1);
-        Some(FIRST_PAUSE.saturating_mul(doubled).min(LAST_PAUSE))
-    }
-
-    /// A client shows that it works.
-    fn note_activity(&mut self, client: Option<ClientId>, now: Time) {
-        let member = self.members.iter_mut().find(|member| Some(member.client) == client);
-        member.into_iter().for_each(|member| (member.since, member.is_stalled) = (now, false));
-    }
-
-    /// An event is not handed over again for now.
-    pub(super) fn postpone(&mut self, at: Position) {
-        self.again.remove(&at);
-    }
-
-    /// An event has rested.
-    pub(super) fn try_again(&mut self, at: Position) {
-        if self.open.get(&at).is_some_and(|open| open.holder.is_none()) {
-            self.again.insert(at);
+    fn release_key(&mut self, key: u64, at: Position) {
+        let Some(queue) = self.keys.get_mut(&key) else { return };
+        let Ok(place) = queue.binary_search(&at) else { return };
+        queue.remove(place);
+        match queue.front().copied() {
+            None => drop(self.keys.remove(&key)),
+            Some(next) if place == 0 => self.make_ready(next),
+            Some(_) => {}
         }
     }
 
-    /// If a client has taken too long for the event that it has first in hand, others get all that it has. Says when to look again, if the
-    /// client's time is bounded and it was to be looked at by now.
+    /// Closes all events up to a position, which a purge or retention has removed.
+    pub(super) fn discard_upto(&mut self, upto: Position, now: Time) {
+        for at in self.open_upto(upto) {
+            self.finish(None, at, now);
+        }
+        self.reached = self.reached.max(upto);
+    }
+
+    pub(super) fn open_upto(&self, upto: Position) -> Vec<Position> {
+        self.open.range(..=upto).map(|(at, _)| *at).collect()
+    }
+
+    /// Records a rejection, and returns the backoff if that member held the event.
+    pub(super) fn refuse(
+        &mut self,
+        client: ClientId,
+        at: Position,
+        reason: &str,
+        settings: &Settings,
+        now: Time,
+    ) -> Option<Duration> {
+        self.note_answer(client, now);
+        let open = self.open.get_mut(&at).filter(|open| open.holder == Some(client))?;
+        open.holder = None;
+        open.fail(reason);
+        let failures = open.failures;
+        self.member(client)?.window.remove(at);
+        if failures >= settings.max_attempts {
+            return Some(Duration::ZERO);
+        }
+        let doubled = 2_u32.saturating_pow(u32::from(failures) - 1);
+        Some(settings.backoff.saturating_mul(doubled).min(settings.max_backoff))
+    }
+
+    /// A member has acknowledged or rejected an event, so it works.
+    fn note_answer(&mut self, client: ClientId, now: Time) {
+        let Some(member) = self.member(client) else { return };
+        (member.since, member.is_slow) = (now, false);
+        if std::mem::take(&mut member.is_stalled) {
+            member.overdue.clear();
+            self.assign_keys();
+        }
+    }
+
+    /// Takes an event out of the ready ones.
+    pub(super) fn postpone(&mut self, at: Position) {
+        if !self.ready.remove(&at) {
+            for member in &mut self.members {
+                member.ready.remove(&at);
+            }
+        }
+    }
+
+    /// Ends an event's backoff.
+    pub(super) fn try_again(&mut self, at: Position) {
+        let is_first = |key: u64| self.keys.get(&key).and_then(VecDeque::front) == Some(&at);
+        if self.open.get(&at).is_some_and(|open| open.holder.is_none() && open.key.is_none_or(is_first)) {
+            self.postpone(at);
+            self.make_ready(at);
+        }
+    }
+
+    /// Applies a member's ack timeout: after it, all its events become ready for others. Returns the time of the next
+    /// check, unless the member has no timeout or this check was not due.
     pub(super) fn watch(&mut self, client: ClientId, now: Time) -> Option<Time> {
         let place = self.members.iter().position(|member| member.client == client && member.look_at <= now)?;
         let member = &mut self.members[place];
-        let within = member.portion.within?.max(SHORTEST);
+        let within = member.portion.within?.max(MIN_ACK_WAIT);
         let begun = if member.window.is_empty() { now } else { member.since };
         let is_late = begun + within <= now;
-        member.is_stalled |= is_late;
         member.look_at = if is_late { now } else { begun } + within;
         let look_at = member.look_at;
         if is_late {
-            self.give_back(place, Some("its taker took too long"));
+            member.is_stalled = true;
+            member.overdue.extend(member.window.positions());
+            self.give_back(place, Some("its consumer did not acknowledge it in time"));
+            self.assign_keys();
         }
         Some(look_at)
     }
 
-    /// Around an event that is dealt with: behind which position all is, and up to which one.
+    /// The range without open events around a closed one: the position before it, and the last one in it.
     pub(super) fn done_around(&self, at: Position) -> (Position, Position) {
         let after = self.open.range(..at).next_back().map_or(Position::default(), |(at, _)| *at);
         let next = self.open.range(at..).next().map(|(next, _)| before(*next));
         (after, next.unwrap_or(self.reached))
     }
 
-    /// When the first event was stored that is not dealt with; none if all are that were handed over.
+    /// The time when the oldest open event was stored.
     pub(super) fn oldest(&self) -> Option<Time> {
         self.open.first_key_value().map(|(_, open)| open.stored)
     }
 
     pub(super) fn counts(&self, now: Time) -> Counts {
         let in_hand: usize = self.members.iter().map(|member| member.window.len()).sum();
-        let mut pace = Pace { ..self.pace };
-        pace.turn(now);
+        let mut pace = self.pace;
+        pace.count(0, now);
+        let stalled = |member: &Member| {
+            let silence = now.since(member.since);
+            let is_silent = member.portion.within.is_none() && !member.window.is_empty() && silence >= STALL_THRESHOLD;
+            (member.is_stalled || is_silent).then_some(silence)
+        };
+        let queued: usize = self.keys.values().map(|queue| queue.len() - 1).sum();
         Counts {
             takers: self.members.len() as u64,
             in_hand: in_hand as u64,
-            again: self.open.len().saturating_sub(in_hand) as u64,
+            again: self.open.len().saturating_sub(in_hand + queued) as u64,
             per_minute: pace.in_last,
             given_up: self.given_up,
+            stalled: self.members.iter().filter_map(stalled).max(),
         }
-    }
-}
-
-impl Open {
-    fn fail(&mut self, reason: &str) {
-        self.failures = self.failures.saturating_add(1);
-        self.reason = reason.into();
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::BrokerId;
+
+    const NOW: Time = Time(0);
 
     fn at(number: u64) -> Position {
         Position { incarnation: 1, number }
     }
 
-    #[test]
-    fn so_many_events_are_open_and_no_more() {
-        let (mut consumer, now) = (Consumer::new(true, at(0)), Time(0));
-        (0..20).for_each(|client| consumer.add(ClientId(client), Portion { at_once: u16::MAX, within: None }, now));
-        let mut next = 1;
-        while consumer.has_room_for(at(next)) {
-            consumer.give((at(next), now), 1, 0, now).expect("there is room");
-            next += 1;
-        }
-        assert_eq!(consumer.counts(now).in_hand, MOST as u64);
-        // What is open already has room: it must come again.
-        consumer.remove(ClientId(0), true);
-        assert_eq!(consumer.reads_behind(), Some(at(0)));
-        assert!(consumer.has_room_for(at(1)) && !consumer.has_room_for(at(next)));
-        assert!(consumer.finish(Some(ClientId(1)), at(2), now));
-        assert!(consumer.has_room_for(at(next)));
-        assert_eq!((consumer.done_around(at(2)), consumer.counts(now).again > 0), ((at(1), at(2)), true));
+    fn open(consumer: &mut Consumer, number: u64) {
+        let id = EventId { origin: BrokerId(1), incarnation: 1, sequence: number };
+        consumer.open(at(number), Open::new(id, NOW, Duration::ZERO, Event::builder().build().unwrap()), None);
     }
 
     #[test]
-    fn a_client_is_looked_at_once_at_a_time_however_often_it_begins() {
+    fn the_number_of_open_events_is_limited() {
+        let mut consumer = Consumer::new(true, at(0));
+        for client in 0..20 {
+            consumer.add(ClientId(client), Portion { at_once: u16::MAX, within: None }, NOW);
+        }
+        let mut next = 1;
+        while consumer.wants_more() {
+            open(&mut consumer, next);
+            let (at, client) = consumer.next_delivery().expect("a member has room");
+            consumer.give(at, client, NOW);
+            next += 1;
+        }
+        assert_eq!(consumer.counts(NOW).in_hand, MAX_OPEN as u64);
+        consumer.remove(ClientId(0), true);
+        assert_eq!(consumer.next_delivery().map(|(at, _)| at), Some(at(1)), "open events are redelivered at the limit");
+        assert!(consumer.finish(Some(ClientId(1)), at(2), NOW));
+        assert_eq!((consumer.done_around(at(2)), consumer.counts(NOW).again > 0), ((at(1), at(2)), true));
+    }
+
+    #[test]
+    fn a_member_has_one_timeout_check_however_often_it_attaches() {
         let (mut consumer, client, second) = (Consumer::new(true, at(0)), ClientId(1), Duration::from_secs(1));
-        consumer.add(client, Portion { at_once: 1, within: Some(second) }, Time(0));
-        let next = consumer.watch(client, Time(0));
-        assert_eq!((next, consumer.watch(client, Time(0))), (Some(Time(0) + second), None));
+        consumer.add(client, Portion { at_once: 1, within: Some(second) }, NOW);
+        let next = consumer.watch(client, NOW);
+        assert_eq!((next, consumer.watch(client, NOW)), (Some(NOW + second), None));
     }
 }

@@ -8,12 +8,21 @@
 //! [`Ledger`] sums up what the log says; the core starts again with the last one and the entries behind it.
 
 mod admin;
+mod backfill;
 mod consumer;
+mod counting;
+mod delivery;
 mod done;
 mod entry;
 mod history;
+mod homes;
+mod inspect;
+mod ledger;
 mod publishers;
+mod retention;
+mod scan;
 mod search;
+mod status;
 mod subscriptions;
 mod tries;
 
@@ -27,12 +36,17 @@ use crate::streams::{Answer, Origin, Stream};
 use crate::takers::Wanted;
 use crate::timers::Timer;
 use crate::{
-    After, ClientId, DurableStatus, DurableSubscriptionStatus, EventId, Fetched, Gap, Notice, Output, Position,
-    Recovered, Refusal, Reply, RequestId, Time,
+    After, BrokerId, ClientId, EventId, Fetched, Gap, Notice, Output, Position, Recovered, Refusal, Reply, ReplyExt,
+    RequestId, Time,
 };
+use backfill::Backfills;
 use consumer::Consumer;
+use counting::Counting;
 use enroute_filter::{Event, Filter};
-use entry::Ledger;
+use homes::Homes;
+use ledger::Ledger;
+use retention::Retention;
+use scan::Scan;
 use search::Searches;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -42,8 +56,6 @@ use tries::Due;
 /// How far the streams of others have been read is stored as often, for durable subscriptions that want few of them.
 const REACHED: Duration = Duration::from_secs(60);
 
-/// Durable subscriptions that the status names.
-const LISTED: usize = 1_000;
 /// So much is read of the log at a time.
 const READ_BYTES: usize = 1 << 20;
 
@@ -77,19 +89,33 @@ pub(crate) struct Storage {
     consumers: BTreeMap<Arc<str>, Consumer>,
     /// What is to be done for them, and when.
     due: BTreeSet<(Time, Arc<str>, Due)>,
-    /// Whether events have been set aside in this life.
-    sets_aside: bool,
+    /// Whether this incarnation has published a dead letter.
+    has_dead_letters: bool,
+    /// The events of each origin that were dropped for lack of room, and whose gap is not stored yet.
+    dropped: BTreeMap<BrokerId, Gap>,
     searches: Searches,
+    homes: Homes,
+    counting: Counting,
+    retention: Retention,
+    backfills: Backfills,
     /// Who publishes under a name.
     publishing: BTreeMap<Arc<str>, ClientId>,
     /// The same for each client that takes or publishes.
     users: BTreeMap<ClientId, User>,
 }
 
+impl Storage {
+    /// The position of the last entry, stored or not.
+    fn appended(&self) -> Position {
+        self.unstored.back().map_or(self.stored, |(at, _)| *at)
+    }
+}
+
 /// What a client uses of the log.
 #[derive(Debug, Default)]
 struct User {
     publishes_as: Option<Arc<str>>,
+    allows_sequence_gaps: bool,
     /// Durable subscriptions that it takes, or took until another client did.
     takes: BTreeSet<Arc<str>>,
 }
@@ -99,36 +125,39 @@ struct User {
 enum Then {
     /// An event that was published here goes out, and its receipt.
     Publish(ClientId, RequestId, Event, Vec<Arc<str>>),
-    /// An event goes out that nobody could deal with.
-    SetAside(Event, Vec<Arc<str>>),
+    /// A dead letter goes out.
+    DeadLetter(Event, Vec<Arc<str>>),
     /// It had been published already, and only the receipt goes out.
     Receipt(ClientId, RequestId),
-    /// An event has come for durable subscriptions.
-    HandOver(EventId, Event, Vec<Arc<str>>),
+    /// An event with its id and age goes to the consumers of these subscriptions.
+    HandOver((EventId, Duration), Event, Vec<Arc<str>>),
     /// A durable subscription is there, and is answered when it is in force.
     Force(ClientId, RequestId, Arc<Filter>),
     Reply(ClientId, RequestId, Reply),
+    ReplyExt(ClientId, RequestId, ReplyExt),
     Gap(Gap),
+    Scan(Box<Scan>),
     Nothing,
 }
 
 impl Then {
     fn bytes(&self) -> usize {
         match self {
-            Then::Publish(_, _, event, _) | Then::SetAside(event, _) | Then::HandOver(_, event, _) => {
+            Then::Publish(_, _, event, _) | Then::DeadLetter(event, _) | Then::HandOver(_, event, _) => {
                 event.as_bytes().len()
             }
-            Then::Receipt(..) | Then::Force(..) | Then::Reply(..) | Then::Gap(_) | Then::Nothing => 0,
+            _ => 0,
         }
     }
 }
 
 /// For what something is read from the log.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub(crate) enum Read {
     Answer(Answer),
-    /// A durable subscription, for whoever takes it.
-    Subscription(Arc<str>),
+    /// The next entries of a durable subscription, or its open event at this position.
+    Subscription(Arc<str>, Option<Position>),
+    Scan(Box<Scan>),
 }
 
 /// What has been read.
@@ -171,21 +200,34 @@ impl Broker {
             // Of what others want nothing is known but that it may be in the log.
             self.widen_scope_to_anything();
         }
+        self.recount_all();
+        let backfilling = self.storage.ledger.subscriptions.iter().filter(|(_, it)| it.details.backfill.is_some());
+        for name in backfilling.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
+            self.do_later(self.now + backfill::RESUME_DELAY, &name, Due::Backfill);
+        }
     }
 
     fn recover_entry(&mut self, (at, stored): (Position, Time), what: &What, event: Option<&Event>) {
         match (what, event) {
-            (What::Published { .. }, Some(event)) => drop(self.gather(event, stored)),
-            (What::Received { too_new, .. }, Some(event)) => {
+            (What::Published { .. }, Some(event)) => {
+                let names = self.storage.subscriptions.that_want(event);
+                self.count_waiting(&names, Some(stored));
+            }
+            (What::Backfilled { name, .. } | What::Redelivered { name, .. }, Some(_)) => {
+                self.count_waiting(std::slice::from_ref(name), Some(stored));
+            }
+            (What::Received { too_new, .. } | What::ReceivedLate { too_new, .. }, Some(event)) => {
                 let mut names = self.storage.subscriptions.that_want(event);
                 names.retain(|name| !too_new.contains(name));
-                self.count_waiting(&names, stored);
+                self.count_waiting(&names, Some(stored));
             }
-            (What::Subscribed { name, filter }, _) => self.place_durable(name, &Arc::new(filter.clone())),
+            (What::Subscribed { name, filter } | What::Defined { name, filter, .. }, _) => {
+                self.place_durable(name, &Arc::new(filter.clone()))
+            }
             (What::Forgotten { name }, _) => self.remove_durable(name),
             _ => {}
         }
-        self.storage.ledger.apply(at, what);
+        self.storage.ledger.apply(at, what, event);
     }
 
     fn tell_unreadable(&mut self, at: Position) {
@@ -200,7 +242,7 @@ impl Broker {
             self.append(&What::Began { away: self.storage.ledger.away }, None, Then::Nothing);
         }
         let at = Position::from(self.next_event_id());
-        self.storage.ledger.apply(at, what);
+        self.storage.ledger.apply(at, what, event);
         // What is done to events is known at least while the broker lives.
         if self.storage.failed.is_some() {
             return;
@@ -210,14 +252,20 @@ impl Broker {
         self.out.push(Output::Append { at, entry: entry::to_bytes(what, event) });
     }
 
-    /// Whether the log can be relied on, and takes more.
+    /// Whether there is a log that has not failed.
+    fn check_log(&self) -> Result<(), Refusal> {
+        match &self.storage.failed {
+            Some(reason) => Err(Refusal::StorageFailed { reason: reason.to_string() }),
+            None if self.storage.is_there => Ok(()),
+            None => Err(Refusal::NothingStored),
+        }
+    }
+
+    /// Whether the log works and has room for `more` bytes of events.
     fn check_storage(&self, more: usize) -> Result<(), Refusal> {
+        self.check_log()?;
         let limit = self.config.stream_bytes;
-        if let Some(reason) = &self.storage.failed {
-            Err(Refusal::StorageFailed { reason: reason.to_string() })
-        } else if !self.storage.is_there {
-            Err(Refusal::NothingStored)
-        } else if self.storage.unstored_bytes + more > limit {
+        if self.storage.unstored_bytes + more > limit {
             Err(Refusal::Limit { what: "bytes of events that wait for the disk".into(), limit: limit as u64 })
         } else {
             Ok(())
@@ -226,7 +274,8 @@ impl Broker {
 
     /// Whether what comes for durable subscriptions can be kept; what of it can be asked for again is not taken before.
     pub(crate) fn may_store(&self) -> bool {
-        self.storage.unstored_bytes <= self.config.stream_bytes || self.storage.failed.is_some()
+        self.storage.unstored_bytes <= self.config.stream_bytes && !self.storage.retention.is_full
+            || self.storage.failed.is_some()
     }
 
     /// What all durable subscriptions want together.
@@ -238,13 +287,17 @@ impl Broker {
 
     /// Whether much waits for the disk.
     pub(crate) fn is_storing_much(&self) -> bool {
-        4 * self.storage.unstored_bytes > self.config.stream_bytes
+        4 * self.storage.unstored_bytes > self.config.stream_bytes || self.storage.retention.is_full
     }
 
     /// All up to a position is stored. `is_full` asks for a checkpoint.
     pub(crate) fn on_stored(&mut self, upto: Position, is_full: bool) {
         self.follow_stored(upto);
         self.acknowledge_feed(1);
+        self.acknowledge_backfills();
+        if !self.is_storing_much() {
+            self.report_dropped();
+        }
         if is_full {
             let reached: Vec<_> = self.reached().collect();
             self.storage.ledger.reached.extend(reached);
@@ -254,9 +307,10 @@ impl Broker {
 
     /// Does something when all that has been appended is stored, perhaps at once.
     fn when_stored(&mut self, then: Then) {
-        let at = self.storage.unstored.back().map_or(self.storage.stored, |(at, _)| *at);
-        self.storage.unstored.push_back((at, then));
-        self.follow_stored(self.storage.stored);
+        match self.storage.unstored.back() {
+            Some((at, _)) => self.storage.unstored.push_back((*at, then)),
+            None => self.follow(self.storage.stored, then),
+        }
     }
 
     /// Does what had to wait until all up to a position is stored.
@@ -273,13 +327,15 @@ impl Broker {
             Then::Publish(client, request, event, names) => {
                 self.publish_stored(at, Some((client, request)), &event, &names);
             }
-            Then::SetAside(event, names) => self.publish_stored(at, None, &event, &names),
+            Then::DeadLetter(event, names) => self.publish_stored(at, None, &event, &names),
             Then::Receipt(client, request) => self.acknowledge_known((client, request)),
             Then::HandOver(id, event, names) => self.hand_over(at, id, &event, &names),
             // Nobody waits for the answer of a client that has gone meanwhile.
             Then::Force(client, ..) if !self.storage.users.contains_key(&client) => {}
             Then::Force(client, request, filter) => self.await_force(Asker::Client(client, request), filter),
             Then::Reply(client, request, reply) => self.out.push(Output::Reply { client, request, reply }),
+            Then::ReplyExt(client, request, reply) => self.reply_ext(client, request, reply),
+            Then::Scan(scan) => self.continue_scan(scan),
             Then::Gap(gap) => self.hand_gap_over(at, gap),
             Then::Nothing => {}
         }
@@ -289,26 +345,33 @@ impl Broker {
     pub(crate) fn on_storage_failed(&mut self, reason: String) {
         self.storage.failed = Some(reason.as_str().into());
         self.storage.unstored_bytes = 0;
-        for (_, then) in std::mem::take(&mut self.storage.unstored) {
+        let unstored = std::mem::take(&mut self.storage.unstored).into_iter().map(|(_, then)| then);
+        for then in unstored.chain(self.storage.counting.take_replies()) {
             match then {
                 Then::Force(client, ..) if !self.storage.users.contains_key(&client) => {}
                 Then::Publish(client, request, ..)
                 | Then::Receipt(client, request)
                 | Then::Force(client, request, _)
+                | Then::ReplyExt(client, request, _)
                 | Then::Reply(client, request, _) => {
                     self.refuse(client, request, Refusal::StorageFailed { reason: reason.clone() });
                 }
-                Then::SetAside(..) | Then::HandOver(..) | Then::Gap(_) | Then::Nothing => {}
+                Then::Gap(gap) => self.keep_gap(gap),
+                Then::DeadLetter(..) | Then::HandOver(..) | Then::Scan(_) | Then::Nothing => {}
             }
         }
     }
 
     /// Reads on in the log. Gives the number of the reading.
     pub(crate) fn fetch(&mut self, purpose: Read, after: After) -> u64 {
+        self.fetch_bytes(purpose, after, READ_BYTES)
+    }
+
+    fn fetch_bytes(&mut self, purpose: Read, after: After, bytes: usize) -> u64 {
         self.storage.last_read += 1;
         let read = self.storage.last_read;
         self.storage.reads.insert(read, purpose);
-        self.out.push(Output::Fetch { read, after, bytes: READ_BYTES });
+        self.out.push(Output::Fetch { read, after, bytes });
         read
     }
 
@@ -322,7 +385,15 @@ impl Broker {
                 Some((what, event)) => entries.push(Entry { at: entry.at, stored, what, event }),
                 None => {
                     self.tell_unreadable(entry.at);
-                    entries.push(Entry { at: entry.at, stored, what: What::Reached(Vec::new()), event: None });
+                    entries.push(Entry {
+                        at: entry.at,
+                        stored,
+                        what: What::Missing(Gap {
+                            after: self.own_id(done::before(entry.at)),
+                            until: self.own_id(entry.at),
+                        }),
+                        event: None,
+                    });
                 }
             }
         }
@@ -330,7 +401,8 @@ impl Broker {
         let found = Found { entries, is_end: fetched.end, lost: fetched.lost.map(|lost| (lost, stored)) };
         match purpose {
             Read::Answer(answer) => self.on_found_for_reader(answer, &found),
-            Read::Subscription(name) => self.on_found_for_durable(&name, read, found),
+            Read::Subscription(name, needed) => self.on_found_for_durable(&name, read, needed, found),
+            Read::Scan(scan) => self.on_found_for_scan(scan, found),
         }
     }
 
@@ -356,31 +428,6 @@ impl Broker {
     pub(crate) fn on_reached_due(&mut self) {
         if !self.storage.subscriptions.is_empty() {
             self.store_reached();
-        }
-    }
-
-    pub(crate) fn durable_status(&self) -> DurableStatus {
-        let Storage { failed, ledger, consumers, unstored_bytes, .. } = &self.storage;
-        let subscriptions = ledger.subscriptions.iter().take(LISTED).map(|(name, it)| {
-            let counts = consumers.get(name).map(|consumer| consumer.counts(self.now)).unwrap_or_default();
-            DurableSubscriptionStatus {
-                name: name.to_string(),
-                filter: it.filter.to_string(),
-                waiting: it.waiting,
-                oldest_seconds: it.oldest.map(|oldest| self.running().since(oldest).as_secs()),
-                taken: counts.takers > 0,
-                takers: counts.takers,
-                in_hand: counts.in_hand,
-                again: counts.again,
-                per_minute: counts.per_minute,
-                given_up: counts.given_up,
-            }
-        });
-        DurableStatus {
-            failed: failed.as_ref().map(ToString::to_string),
-            is_disk_full: false,
-            unstored_bytes: *unstored_bytes as u64,
-            subscriptions: subscriptions.collect(),
         }
     }
 
@@ -425,24 +472,50 @@ impl Broker {
         stream: Option<Stream>,
         event: &Event,
         latest: Time,
-        _age: Duration,
+        age: Duration,
     ) -> usize {
         let matching = self.storage.subscriptions.that_want(event);
-        let is_newer = |name: &Arc<str>| self.storage.placed.get(name).is_some_and(|placed| *placed > latest);
-        let (too_new, names): (Vec<_>, Vec<_>) = matching.into_iter().partition(is_newer);
+        let is_excluded = |name: &Arc<str>| {
+            let subscription = self.storage.ledger.subscriptions.get(name);
+            self.storage.placed.get(name).is_some_and(|placed| *placed > latest)
+                || stream == Some(Stream::Durable) && subscription.is_some_and(|it| it.is_backfilled(id))
+        };
+        let (too_new, names): (Vec<_>, Vec<_>) = matching.into_iter().partition(is_excluded);
         if names.is_empty() {
             return 0;
         }
-        // What a source still has is asked for again when the broker starts anew, or is not taken before there is room.
-        let is_lost = self.check_storage(event.as_bytes().len()).is_err() && stream != Some(Stream::Durable);
-        if is_lost || self.storage.failed.is_some() {
-            self.counters.lost_overflow += u64::from(is_lost);
+        // A durable event is fetched from its source again after a restart, and is not accepted before there is room.
+        let has_room = self.check_storage(event.as_bytes().len()).is_ok() && !self.storage.retention.is_full;
+        if !has_room && stream != Some(Stream::Durable) {
+            self.counters.lost_overflow += 1;
+            let after = EventId { sequence: id.sequence.saturating_sub(1), ..id };
+            self.storage.dropped.entry(id.origin).or_insert(Gap { after, until: id }).until = id;
             return 0;
         }
-        self.count_waiting(&names, self.running());
-        let (count, event) = (names.len(), event.unshared());
-        let what = What::Received { id, stream, too_new };
-        self.append(&what, Some(&event.clone()), Then::HandOver(id, event, names));
+        if self.storage.failed.is_some() {
+            return 0;
+        }
+        self.report_dropped();
+        let what = match age {
+            Duration::ZERO => What::Received { id, stream, too_new },
+            _ => What::ReceivedLate { id, stream, too_new, age },
+        };
+        let count = names.len();
+        self.append_for(names, &what, (id, age), event);
         count
+    }
+
+    /// Appends an event to the backlogs of some subscriptions.
+    fn append_for(&mut self, names: Vec<Arc<str>>, what: &What, (id, age): (EventId, Duration), event: &Event) {
+        self.count_waiting(&names, None);
+        self.append(what, Some(event), Then::HandOver((id, age), event.unshared(), names));
+    }
+
+    /// Stores a gap for the events that were dropped while the log had no room.
+    fn report_dropped(&mut self) {
+        while let Some((_, gap)) = self.storage.dropped.pop_first() {
+            self.counters.gaps += 1;
+            self.keep_gap(gap);
+        }
     }
 }

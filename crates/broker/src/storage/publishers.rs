@@ -5,9 +5,12 @@ use super::{Then, What};
 use crate::broker::Broker;
 use crate::streams::{Stream, largest_event};
 use crate::subscribers::ANY_TIME;
-use crate::{ClientId, EventId, Output, Position, Receipt, Refusal, Reply, RequestId};
+use crate::{
+    ClientId, EventId, Output, Position, ProducerInfo, Receipt, Refusal, RejectionKind, Reply, ReplyExt, RequestId,
+};
 use enroute_filter::Event;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// Names of publishers that a broker knows.
 const MOST: usize = 65_536;
@@ -17,7 +20,10 @@ impl Broker {
     pub(crate) fn on_publisher(&mut self, client: ClientId, request: RequestId, name: Arc<str>) {
         let known = self.storage.ledger.publishers.get(&name).copied();
         let is_full = known.is_none() && self.storage.ledger.publishers.len() >= MOST;
-        let limit = Refusal::Limit { what: "names of publishers".into(), limit: MOST as u64 };
+        let limit = Refusal::Limit {
+            what: "producer ids of this broker (`enroute producer delete` frees one)".into(),
+            limit: MOST as u64,
+        };
         let refusal = self.check_storage(0).and(if is_full { Err(limit) } else { Ok(()) });
         if let Err(refusal) = refusal {
             return self.refuse(client, request, refusal);
@@ -26,6 +32,40 @@ impl Broker {
         self.storage.publishing.insert(name, client);
         // The publisher goes on behind the last one: that must be stored.
         self.when_stored(Then::Reply(client, request, Reply::Publisher { last: known.unwrap_or(0) }));
+    }
+
+    pub(super) fn describe_producer(
+        &mut self,
+        client: ClientId,
+        request: RequestId,
+        name: &str,
+    ) -> Result<(), Refusal> {
+        self.check_log()?;
+        let info = self.storage.ledger.publishers.get(name).map(|last| {
+            let mut info = ProducerInfo::default();
+            (info.last, info.digest) = (*last, self.storage.ledger.digests.get(name).copied());
+            info
+        });
+        self.when_stored(Then::ReplyExt(client, request, ReplyExt::Producer(info)));
+        Ok(())
+    }
+
+    /// Frees a producer id. A client that still publishes under it is refused from then on.
+    pub(super) fn delete_producer(
+        &mut self,
+        client: ClientId,
+        request: RequestId,
+        name: Arc<str>,
+    ) -> Result<(), Refusal> {
+        self.check_log()?;
+        if !self.storage.ledger.publishers.contains_key(&name) {
+            return Err(RejectionKind::InvalidArgument.refusal(format_args!("this broker has no producer '{name}'")));
+        }
+        if self.storage.publishing.get(&name) != Some(&client) {
+            self.storage.publishing.remove(&name);
+        }
+        self.append(&What::ProducerDeleted { name }, None, Then::Reply(client, request, Reply::Stored));
+        Ok(())
     }
 
     /// Stores an event; it goes out when that is done. Of a publisher that has a name, one with a number that the broker has
@@ -44,12 +84,22 @@ impl Broker {
             Some(number) => Some((self.name_of_publisher(client)?, number)),
             None => None,
         };
-        let last = publisher.as_ref().and_then(|(name, _)| self.storage.ledger.publishers.get(name));
-        if last.is_some_and(|last| number <= Some(*last)) {
-            self.when_stored(Then::Receipt(client, request));
-            return Ok(());
+        if let Some((name, number)) = &publisher {
+            let last = self.storage.ledger.publishers.get(name).copied();
+            if last.is_some_and(|last| *number <= last) {
+                self.when_stored(Then::Receipt(client, request));
+                return Ok(());
+            }
+            let last = last.unwrap_or(0);
+            if *number != last + 1 && !self.storage.users.get(&client).is_some_and(|user| user.allows_sequence_gaps) {
+                return Err(RejectionKind::OutOfSequence.refusal(format_args!(
+                    "the broker has {last} events of the producer '{name}' and cannot accept number {number}: an earlier \
+                     event was refused, or was stored by another broker or before a restore"
+                )));
+            }
         }
-        let (event, names) = (event.unshared(), self.gather(event, self.running()));
+        self.check_retention()?;
+        let (event, names) = (event.unshared(), self.gather(event));
         let what = What::Published { publisher };
         self.append(&what, Some(&event.clone()), Then::Publish(client, request, event, names));
         Ok(())
@@ -75,7 +125,7 @@ impl Broker {
         let id = EventId { origin: self.identity.id, incarnation: at.incarnation, sequence: at.number };
         let here = self.deliver_late((id, Some(Stream::Durable)), event, None, ANY_TIME);
         let beyond = self.publish_in_stream(Stream::Durable, id, event) + self.share_out(id, event).copies;
-        self.hand_over(at, id, event, names);
+        self.hand_over(at, (id, Duration::ZERO), event, names);
         self.hand_to_replays(id, Some(Stream::Durable), event);
         if let Some(publisher) = publisher {
             self.give_receipt(publisher, id, here.leaves.copies + beyond, true);

@@ -6,10 +6,11 @@
 //! Both words are the bodies of event frames, which brokers on the way do not look into: the byte that all [parcels](crate::is_parcel) begin
 //! with, a byte for the kind, and the number of the question in eight bytes; then the name, or a byte with the answer.
 
+use super::homes::is_announcement;
 use crate::broker::Broker;
 use crate::streams::PARCEL;
 use crate::timers::Timer;
-use crate::{BrokerId, ClientId, EventFrame, Home, Output, Refusal, Reply, RequestId, Time};
+use crate::{BrokerId, ClientId, EventFrame, Home, Output, Refusal, RejectionKind, Reply, RequestId, Time};
 use bytes::Bytes;
 use smallvec::smallvec;
 use std::collections::{BTreeMap, BTreeSet};
@@ -103,14 +104,20 @@ impl Broker {
 
     fn ask_where(&mut self, number: u64, others: BTreeSet<BrokerId>) {
         let Some(search) = self.storage.searches.open.get_mut(&number) else { return };
-        let (destinations, event) = (others.iter().copied().collect(), word(WHERE, number, search.name.as_bytes()));
-        let is_alone = others.is_empty();
-        search.silent = Some(others);
-        if is_alone {
-            return self.end_search(number);
+        let name = search.name.clone();
+        search.silent = Some(others.clone());
+        match others.is_empty() {
+            true => self.end_search(number),
+            false => self.send_search(number, &name, &others),
         }
-        let (id, hop_limit) = (self.frame_id(), self.hop_limit());
-        self.split(EventFrame { hop_limit, destinations, id, event }, None);
+    }
+
+    pub(super) fn send_search(&mut self, number: u64, name: &str, to: &BTreeSet<BrokerId>) {
+        if !to.is_empty() && self.uplink.is_none() {
+            let (destinations, event) = (to.iter().copied().collect(), word(WHERE, number, name.as_bytes()));
+            let (id, hop_limit) = (self.frame_id(), self.hop_limit());
+            self.split(EventFrame { hop_limit, destinations, id, event }, None);
+        }
     }
 
     /// Another broker asks, or has answered.
@@ -118,6 +125,10 @@ impl Broker {
         let from = frame.id.origin;
         let Some((&number, rest)) = frame.event[2..].split_first_chunk() else { return self.counters.strays += 1 };
         let number = u64::from_le_bytes(number);
+        let is_here = rest == [Answer::Here as u8];
+        if is_announcement(number) {
+            self.storage.homes.on_announcement(number, from, (frame.event[1] == ANSWER).then_some(is_here));
+        }
         if frame.event[1] == WHERE {
             let answer = std::str::from_utf8(rest).map_or(Answer::No, |name| self.whether_here(name, from));
             let (id, hop_limit) = (self.frame_id(), self.hop_limit());
@@ -130,6 +141,7 @@ impl Broker {
         if !silent.remove(&from) {
             return;
         }
+        self.storage.homes.learn(&search.name, from, is_here);
         match rest {
             [answer] if *answer == Answer::Here as u8 => search.found[0].push(from),
             [answer] if *answer == Answer::Soon as u8 => search.found[1].push(from),
@@ -184,13 +196,20 @@ impl Broker {
         else {
             return;
         };
+        let is_not_found = here.is_empty();
         let found = if here.is_empty() { soon.into_iter().min().into_iter().collect() } else { here };
         let home = |broker: &BrokerId| {
             let record = self.mesh.topology().link_state(*broker)?;
             Some(Home { peer_id: record.peer_id.clone(), addresses: record.addresses.clone() })
         };
         let mut homes: Vec<Home> = found.iter().filter_map(home).collect();
+        // Each broker that has answered "no" has been removed from the known homes.
+        let is_elsewhere = !self.storage.ledger.subscriptions.contains_key(&name);
+        let absent = self.storage.homes.of(&name).next().filter(|_| is_elsewhere && is_not_found);
         let reply = match homes.len() {
+            _ if let Some(home) = absent => Reply::Refused(RejectionKind::HomeUnreachable.refusal(format_args!(
+                "the durable subscription '{name}' is stored at broker {home}, which is unreachable"
+            ))),
             0 | 1 => Reply::Home(homes.pop()),
             _ => {
                 let brokers = homes.into_iter().map(|home| home.peer_id.to_string()).collect();

@@ -339,18 +339,18 @@ fn a_publisher_goes_on_where_it_was() {
         world.answer(line[0], client, request)
     };
     assert_eq!(publisher(&mut world, 1), Reply::Publisher { last: 0 });
-    for number in 2..=4 {
-        let request = publish_as(&mut world, line[0], Some(number), number as i64);
+    for number in 1..=4 {
+        let request = publish_as(&mut world, line[0], Some(number), number as i64 + 1);
         world.answer(line[0], 1, request);
     }
     restart(&mut world, line[0], line[1]);
     assert_eq!(publisher(&mut world, 1), Reply::Publisher { last: 4 });
     for number in 3..=6 {
-        let request = publish_as(&mut world, line[0], Some(number), number as i64);
+        let request = publish_as(&mut world, line[0], Some(number), number as i64 + 1);
         assert!(matches!(world.answer(line[0], 1, request), Reply::Published(_)));
     }
     world.advance(LATER);
-    assert_eq!(values(&world, line[2], 1), [1, 2, 3, 4, 5, 6]);
+    assert_eq!(values(&world, line[2], 1), [1, 2, 3, 4, 5, 6, 7]);
     assert_eq!(publisher(&mut world, 9), Reply::Publisher { last: 6 });
     let request = publish_as(&mut world, line[0], Some(7), 7);
     assert_eq!(world.answer(line[0], 1, request), Reply::Refused(Refusal::TakenOver { name: "import".into() }));

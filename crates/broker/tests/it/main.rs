@@ -1,5 +1,6 @@
 //! The protocol core as its driver sees it.
 
+mod administration;
 mod bounds;
 mod costs;
 mod durable;

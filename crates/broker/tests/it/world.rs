@@ -36,6 +36,12 @@ pub(crate) struct Disk {
     began: (Time, Duration),
     /// When something was last stored.
     written: Time,
+    /// The position up to which retention has deleted the entries.
+    pub(crate) released: Position,
+    /// The number of entries that reads have returned.
+    pub(crate) entries_read: std::cell::Cell<usize>,
+    /// Whether writes wait for room.
+    pub(crate) is_full: bool,
 }
 
 impl Disk {
@@ -53,20 +59,27 @@ impl Disk {
         }
     }
 
+    /// The position of the last stored entry.
+    pub(crate) fn end(&self) -> Position {
+        self.entries[..self.stored].last().map(|entry| entry.at).unwrap_or_default()
+    }
+
     fn read(&self, after: After, bytes: usize) -> Fetched {
         let behind = |entry: &&LogEntry| match after {
             After::Position(position) => entry.at > position,
             After::Ran(ran) => entry.ran >= ran.since(Time(0)),
         };
         let (mut entries, mut read) = (Vec::new(), 0);
-        for entry in self.entries[..self.stored].iter().filter(behind) {
+        let is_lost = self.entries.iter().any(|entry| entry.at <= self.released && behind(&entry));
+        for entry in self.entries[..self.stored].iter().filter(behind).filter(|entry| entry.at > self.released) {
             if read < bytes {
                 read += entry.bytes.len();
                 entries.push(entry.clone());
             }
         }
-        let last = self.entries[..self.stored].last().map(|entry| entry.at);
-        Fetched { end: entries.is_empty() || entries.last().map(|entry| entry.at) == last, entries, lost: None }
+        self.entries_read.set(self.entries_read.get() + entries.len());
+        let (last, lost) = (self.entries[..self.stored].last().map(|entry| entry.at), is_lost.then_some(self.released));
+        Fetched { end: entries.is_empty() || entries.last().map(|entry| entry.at) == last, entries, lost }
     }
 }
 
@@ -83,6 +96,7 @@ struct Connection {
 pub(crate) struct Inbox {
     pub(crate) deliveries: Vec<(EventId, Event, Vec<Arc<str>>)>,
     pub(crate) replies: BTreeMap<u64, Reply>,
+    pub(crate) replies_ext: BTreeMap<u64, ReplyExt>,
     pub(crate) gaps: Vec<Gap>,
     /// What durable subscriptions brought, with the positions to acknowledge.
     pub(crate) durable: Vec<(Position, Delivery)>,
@@ -118,6 +132,7 @@ pub(crate) struct World {
     /// A line for each output, if a transcript is wanted.
     pub(crate) transcript: Option<Vec<String>>,
     pub(crate) config: Config,
+    pub(crate) config_ext: ConfigExt,
     /// The logs of the brokers that have one; they outlive crashes.
     pub(crate) disks: BTreeMap<BrokerId, Disk>,
 }
@@ -143,6 +158,7 @@ impl World {
             crossings: Vec::new(),
             transcript: None,
             config: Config::default(),
+            config_ext: ConfigExt::default(),
             disks: BTreeMap::new(),
         }
     }
@@ -193,7 +209,9 @@ impl World {
     /// Starts a broker under any identity.
     pub(crate) fn start_as(&mut self, identity: Identity, config: Config) {
         self.names.insert(identity.id, identity.peer_id.to_string());
-        self.brokers.insert(identity.id, Broker::new(identity, config, self.now));
+        let mut broker = Broker::new(identity, config, self.now);
+        broker.configure(self.config_ext.clone());
+        self.brokers.insert(broker.id(), broker);
     }
 
     /// A broker dies without a word; its neighbours find the links dead at once.
@@ -345,8 +363,44 @@ impl World {
         let Some(broker) = self.brokers.get_mut(&id) else { return };
         let mut out = Vec::new();
         broker.handle(input, self.now, &mut out);
+        self.dispatch(id, out);
+    }
+
+    pub(crate) fn input_ext(&mut self, id: BrokerId, input: InputExt) {
+        let mut out = Vec::new();
+        self.brokers.get_mut(&id).expect("it runs").handle_ext(input, self.now, &mut out);
+        self.dispatch(id, out);
+    }
+
+    fn dispatch(&mut self, id: BrokerId, out: Vec<Output>) {
+        let out_ext = self.brokers.get_mut(&id).map(Broker::take_outputs_ext).unwrap_or_default();
         for output in out {
             self.output(id, output);
+        }
+        for output in out_ext {
+            match output {
+                OutputExt::Reply { client, request, reply } => {
+                    self.inboxes.entry((id, client)).or_default().replies_ext.insert(request.0, reply);
+                }
+                OutputExt::Release { upto } => self.disks.get_mut(&id).expect("it has a log").released = upto,
+                _ => {}
+            }
+        }
+    }
+
+    /// Sends an extension command, and lets time pass until it is answered with data or with a plain reply.
+    pub(crate) fn call(&mut self, broker: BrokerId, client: u64, command: CommandExt) -> Result<ReplyExt, Reply> {
+        self.last_request += 1;
+        let (client, request, give_up) = (ClientId(client), self.last_request, self.now + Duration::from_secs(60));
+        self.input_ext(broker, InputExt::Command { client, request: RequestId(request), command, readable: None });
+        loop {
+            let inbox = self.inboxes.entry((broker, client)).or_default();
+            if let Some(answer) = inbox.replies_ext.remove(&request).map(Ok).or(inbox.replies.remove(&request).map(Err))
+            {
+                return answer;
+            }
+            assert!(self.now < give_up, "request {request} is not answered");
+            self.advance(Duration::from_millis(1));
         }
     }
 
@@ -387,8 +441,10 @@ impl World {
                 let disk = self.disks.get_mut(&id).expect("it has a log");
                 let ran = disk.began.1 + self.now.since(disk.began.0);
                 disk.entries.push(LogEntry { at, ran, bytes: entry });
-                self.sent += 1;
-                self.travelling.insert((self.now + SYNC, self.sent), (id, LinkId(0), Travelling::Stored(at)));
+                if !disk.is_full {
+                    self.sent += 1;
+                    self.travelling.insert((self.now + SYNC, self.sent), (id, LinkId(0), Travelling::Stored(at)));
+                }
             }
             Output::Checkpoint(checkpoint) => {
                 let disk = self.disks.get_mut(&id).expect("it has a log");

@@ -58,6 +58,8 @@ pub enum DurableCommand {
     /// Appends the subscription's dead letters to its backlog, each once, and returns their number as
     /// [`ReplyExt::Count`](crate::ReplyExt::Count).
     RedeliverDeadLetters,
+    /// Deletes the subscription and its backlog, and ends its consumers. The reply is `Stored`.
+    Delete,
 }
 
 /// The place where a durable subscription starts or resumes.

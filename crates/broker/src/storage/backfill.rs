@@ -1,0 +1,141 @@
+//! Backfills: fetching the older durable events of other brokers for a subscription that starts in the past.
+//!
+//! A backfill is a replay whose client is the storage itself. Its outputs never reach the driver: each event is appended
+//! to the log for that one subscription. While it runs, the subscription takes other brokers' durable events only from the
+//! replay, which keeps each source in order. The ledger has the last event of each source, so a restart resumes there.
+
+use super::{Then, What};
+use crate::broker::Broker;
+use crate::{ClientId, EventId, Output, Position, RequestId, Time};
+use enroute_filter::{Event, Filter};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Reaches back beyond any log.
+const FOREVER: Duration = Duration::from_secs(100 * 365 * 86_400);
+/// After a restart, a backfill waits this long, so that brokers which are about to be linked do not count as unreachable.
+pub(super) const RESUME_DELAY: Duration = Duration::from_secs(5);
+
+/// The backfills that run.
+#[derive(Debug, Default)]
+pub(super) struct Backfills {
+    running: BTreeMap<ClientId, Backfill>,
+    /// Counts them. Their client ids go down from the highest, which no driver reaches.
+    started: u64,
+}
+
+#[derive(Debug)]
+struct Backfill {
+    name: Arc<str>,
+    /// The last position of the replay, if it has not been acknowledged because the disk is busy.
+    unacknowledged: Option<Position>,
+}
+
+fn client_of(output: &Output) -> Option<ClientId> {
+    match output {
+        Output::DeliverDurably { client, .. }
+        | Output::Gap { client, .. }
+        | Output::CaughtUp { client, .. }
+        | Output::Reply { client, .. } => Some(*client),
+        _ => None,
+    }
+}
+
+impl Broker {
+    #[inline]
+    pub(crate) fn has_backfills(&self) -> bool {
+        !self.storage.backfills.running.is_empty()
+    }
+
+    pub(crate) fn is_backfill(&self, client: ClientId) -> bool {
+        u64::MAX - client.0 < self.storage.backfills.started
+    }
+
+    /// Starts the replay that a subscription's ledger asks for, if it asks for one and none runs.
+    pub(super) fn resume_backfill(&mut self, name: &Arc<str>) {
+        let Some(subscription) = self.storage.ledger.subscriptions.get(name) else { return };
+        let Some(reach) = &subscription.details.backfill else { return };
+        if self.storage.backfills.running.values().any(|backfill| backfill.name == *name) {
+            return;
+        }
+        let passed = (self.running().since(Time(0)) + self.storage.ledger.away).saturating_sub(reach.measured_at);
+        let since = reach.since.map_or(FOREVER, |since| since.min(FOREVER) + passed);
+        let id = |(&origin, at): (_, &Position)| EventId { origin, incarnation: at.incarnation, sequence: at.number };
+        let mut after: Vec<EventId> = subscription.details.backfilled.iter().map(id).collect();
+        // The subscription reads this broker's own events straight from the log.
+        after.extend(self.storage.ledger.publishes.then(|| self.own_id(self.storage.stored)));
+        let filter = Filter::clone(&subscription.filter);
+        let client = ClientId(u64::MAX - self.storage.backfills.started);
+        self.storage.backfills.started += 1;
+        self.storage.backfills.running.insert(client, Backfill { name: name.clone(), unacknowledged: None });
+        self.on_replay((client, name.clone()), RequestId(0), filter, (since, after));
+    }
+
+    pub(super) fn stop_backfill(&mut self, name: &Arc<str>) {
+        let stopped = self.storage.backfills.running.extract_if(.., |_, backfill| backfill.name == *name).next();
+        if let Some((client, _)) = stopped {
+            self.drop_waits_of_client(client);
+            self.end_replay(&(client, name.clone()));
+            self.out.retain(|output| client_of(output) != Some(client));
+        }
+    }
+
+    /// Takes the outputs of the backfills' replays. Returns whether there were any.
+    pub(crate) fn take_backfill_outputs(&mut self) -> bool {
+        let running = &self.storage.backfills.running;
+        if running.is_empty() {
+            return false;
+        }
+        let is_ours = |output: &mut Output| client_of(output).is_some_and(|client| running.contains_key(&client));
+        let outputs: Vec<Output> = self.out.extract_if(.., is_ours).collect();
+        let (has_outputs, mut ended) = (!outputs.is_empty(), Vec::new());
+        for output in outputs {
+            let backfill = client_of(&output).and_then(|client| self.storage.backfills.running.get_mut(&client));
+            let Some(backfill) = backfill else { continue };
+            let name = backfill.name.clone();
+            match output {
+                Output::DeliverDurably { at, delivery, durable, age, .. } => {
+                    backfill.unacknowledged = Some(at);
+                    let is_remote = durable && delivery.id.origin != self.identity.id;
+                    if is_remote && let Ok(event) = Event::from_bytes(delivery.event, &self.config.limits) {
+                        let what = What::Backfilled { name: name.clone(), id: delivery.id, age };
+                        self.append_for(vec![name], &what, (delivery.id, age), &event);
+                    }
+                }
+                Output::Gap { gap, .. } => {
+                    let details = self.storage.ledger.subscriptions.get(&name).map(|it| &it.details);
+                    let is_from_start =
+                        details.and_then(|it| it.backfill.as_ref()).is_some_and(|it| it.since.is_none());
+                    // "The start" is the oldest event that is retained, so nothing before that is missing.
+                    let is_before_start = is_from_start && gap.after.incarnation == 0 && !gap.is_unreachable();
+                    if gap.until.origin != self.identity.id && !is_before_start {
+                        self.record_gap(&name, gap);
+                    }
+                }
+                Output::CaughtUp { .. } => ended.push(name),
+                _ => {}
+            }
+        }
+        for name in ended {
+            self.stop_backfill(&name);
+            self.append(&What::BackfillEnded { name }, None, Then::Nothing);
+        }
+        if has_outputs {
+            self.acknowledge_backfills();
+        }
+        has_outputs
+    }
+
+    /// Lets the replays continue, if the disk keeps up.
+    pub(super) fn acknowledge_backfills(&mut self) {
+        if !self.has_backfills() || self.is_storing_much() {
+            return;
+        }
+        let due =
+            |(client, it): (&ClientId, &mut Backfill)| Some(((*client, it.name.clone()), it.unacknowledged.take()?));
+        for (key, upto) in self.storage.backfills.running.iter_mut().filter_map(due).collect::<Vec<_>>() {
+            self.acknowledge_replay(&key, upto);
+        }
+    }
+}

@@ -1,0 +1,109 @@
+//! Scans: reads of a range of the log, piece by piece, for tasks other than delivery.
+
+use super::counting::Count;
+use super::inspect::{Locate, Peek, Redeliver};
+use super::retention::Sweep;
+use super::{Entry, Found, READ_BYTES, Read};
+use crate::broker::Broker;
+use crate::{After, Position};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The size of a read for retention, which has to keep up with the publishers.
+const SWEEP_READ_BYTES: usize = 8 * READ_BYTES;
+
+/// A scan that is under way.
+#[derive(Debug)]
+pub(crate) struct Scan {
+    pub(super) after: After,
+    /// The last position to visit.
+    pub(super) end: Position,
+    pub(super) task: Task,
+}
+
+#[derive(Debug)]
+pub(super) enum Task {
+    Count(Count),
+    Sweep(Sweep),
+    Peek(Peek),
+    Locate(Locate),
+    Redeliver(Redeliver),
+}
+
+/// The way a scan ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Outcome {
+    Complete,
+    /// The disk does not return the entries at the moment.
+    Unreadable,
+}
+
+impl Broker {
+    /// Reads the next piece, or finishes the task.
+    pub(super) fn continue_scan(&mut self, scan: Box<Scan>) {
+        if matches!(scan.after, After::Position(after) if after >= scan.end) {
+            return self.finish_scan(scan.task, Outcome::Complete);
+        }
+        let (after, bytes) =
+            (scan.after, if matches!(scan.task, Task::Sweep(_)) { SWEEP_READ_BYTES } else { READ_BYTES });
+        self.fetch_bytes(Read::Scan(scan), after, bytes);
+    }
+
+    pub(super) fn on_found_for_scan(&mut self, mut scan: Box<Scan>, found: Found) {
+        let lost = found.lost.map(|(lost, _)| lost);
+        let Some(last) = found.entries.last().map(|entry| entry.at).or(lost) else {
+            // A read by time finds nothing if all entries are older.
+            let is_complete = matches!(scan.after, After::Ran(_));
+            return self.finish_scan(scan.task, if is_complete { Outcome::Complete } else { Outcome::Unreadable });
+        };
+        if let Some(lost) = lost {
+            match &mut scan.task {
+                Task::Count(count) => count.lost = Some(lost),
+                Task::Sweep(sweep) => sweep.has_unreadable = true,
+                Task::Locate(locate) => locate.lost = Some(lost),
+                Task::Peek(_) | Task::Redeliver(_) => {}
+            }
+        }
+        scan.after = After::Position(last);
+        for entry in found.entries.iter().take_while(|entry| entry.at <= scan.end) {
+            if !self.visit(&mut scan.task, entry) {
+                return self.finish_scan(scan.task, Outcome::Complete);
+            }
+        }
+        self.continue_scan(scan);
+    }
+
+    /// Returns false if the task needs no more entries.
+    fn visit(&mut self, task: &mut Task, entry: &Entry) -> bool {
+        match task {
+            Task::Count(count) => self.visit_for_count(count, entry),
+            Task::Sweep(sweep) => self.visit_for_sweep(sweep, entry),
+            Task::Peek(peek) => return self.visit_for_peek(peek, entry),
+            Task::Locate(locate) => return self.visit_for_locate(locate, entry),
+            Task::Redeliver(redeliver) => return self.visit_for_redelivery(redeliver, entry),
+        }
+        true
+    }
+
+    fn finish_scan(&mut self, task: Task, outcome: Outcome) {
+        match task {
+            Task::Count(count) => self.finish_count(count, outcome),
+            Task::Sweep(sweep) => self.finish_sweep(sweep, outcome),
+            Task::Peek(peek) => self.finish_peek(peek, outcome),
+            Task::Locate(locate) => self.finish_locate(locate, outcome),
+            Task::Redeliver(redeliver) => self.finish_redelivery(redeliver, outcome),
+        }
+    }
+
+    /// The subscriptions that have an entry's event in their backlog, expired or not.
+    pub(super) fn backlogs_with(&mut self, entry: &Entry) -> Vec<(Arc<str>, Duration)> {
+        let Some(event) = &entry.event else { return Vec::new() };
+        let names = self.storage.subscriptions.that_want(event);
+        let with_age = |name: Arc<str>| {
+            let subscription = self.storage.ledger.subscriptions.get(&name).filter(|it| !it.done.has(entry.at))?;
+            let (_, age) = subscription.offer(&name, self.identity.id, entry)?;
+            Some((name, age + self.age_with_downtime(entry.at, entry.stored)))
+        };
+        names.into_iter().filter_map(with_age).collect()
+    }
+}

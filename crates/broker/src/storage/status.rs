@@ -1,0 +1,169 @@
+//! The status of durable subscriptions, and the problems of the storage.
+
+use super::ledger::Subscription;
+use super::subscriptions::check_readable;
+use crate::broker::Broker;
+use crate::{DurableInfo, DurablePage, DurableStatus, DurableSubscriptionStatus, Problem, StatusExt};
+use enroute_filter::Filter;
+use std::cmp::Reverse;
+use std::ops::Bound;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The most subscriptions in a status or a page.
+const MAX_LISTED: usize = 1_000;
+/// A page ends when its filters have this many bytes.
+const MAX_PAGE_BYTES: usize = 1 << 20;
+/// The most characters of a filter in the extension of the status.
+const MAX_STATUS_FILTER: usize = 500;
+/// An eviction makes the broker degraded for this long.
+const EVICTION_ALERT_TIME: Duration = Duration::from_secs(3_600);
+
+/// " and 3 more", or nothing.
+fn and_more(count: usize) -> String {
+    if count > 1 { format!(" (and {} more)", count - 1) } else { String::new() }
+}
+
+impl Broker {
+    pub(crate) fn durable_status(&self) -> DurableStatus {
+        let storage = &self.storage;
+        let subscriptions = storage.ledger.subscriptions.iter().take(MAX_LISTED).map(|(name, it)| {
+            let counts = storage.consumers.get(name).map(|consumer| consumer.counts(self.now)).unwrap_or_default();
+            DurableSubscriptionStatus {
+                name: name.to_string(),
+                filter: it.filter.to_string(),
+                waiting: it.waiting,
+                oldest_seconds: self.oldest_seconds(name, it),
+                taken: counts.takers > 0,
+                takers: counts.takers,
+                in_hand: counts.in_hand,
+                again: counts.again,
+                per_minute: counts.per_minute,
+                given_up: counts.given_up,
+            }
+        });
+        DurableStatus {
+            failed: storage.failed.as_ref().map(ToString::to_string),
+            is_disk_full: false,
+            unstored_bytes: storage.unstored_bytes as u64,
+            subscriptions: subscriptions.collect(),
+        }
+    }
+
+    fn oldest_seconds(&self, name: &str, subscription: &Subscription) -> Option<u64> {
+        let open = self.storage.consumers.get(name).and_then(|consumer| consumer.oldest());
+        open.or(subscription.oldest).map(|oldest| self.running().since(oldest).as_secs())
+    }
+
+    pub(super) fn durable_info(&self, name: &str, subscription: &Subscription) -> DurableInfo {
+        let counts = self.storage.consumers.get(name).map(|consumer| consumer.counts(self.now)).unwrap_or_default();
+        let (details, settings) = (&subscription.details, &subscription.details.settings);
+        let mut info = DurableInfo::default();
+        info.name = name.to_owned();
+        info.broker = self.identity.id.to_string();
+        info.filter = subscription.filter.to_string();
+        info.key = settings.key.as_deref().map(str::to_owned);
+        info.max_attempts = settings.max_attempts;
+        info.backoff_ms = settings.backoff.as_millis() as u64;
+        info.max_backoff_ms = settings.max_backoff.as_millis() as u64;
+        info.waiting = subscription.waiting;
+        info.oldest_seconds = self.oldest_seconds(name, subscription);
+        info.consumers = counts.takers;
+        info.in_flight = counts.in_hand;
+        info.retrying = counts.again;
+        info.acked_per_minute = counts.per_minute;
+        info.dead_letters = details.dead_letters;
+        info.evicted = details.evicted;
+        info.gaps = details.gaps;
+        info.stalled_seconds = counts.stalled.map(|stalled| stalled.as_secs());
+        info.is_backfilling = details.backfill.is_some();
+        info
+    }
+
+    /// The subscriptions after a name that a client may read.
+    pub(super) fn durable_page(&self, after: Option<&str>, readable: Option<&Filter>) -> DurablePage {
+        let start = after.map_or(Bound::Unbounded, Bound::Excluded);
+        let mut rest = self.storage.ledger.subscriptions.range::<str, _>((start, Bound::Unbounded)).peekable();
+        let (mut page, mut bytes, mut visited) = (DurablePage::default(), 0, 0);
+        while let Some((name, subscription)) = rest.next() {
+            if check_readable(name, &subscription.filter, readable).is_ok() {
+                let info = self.durable_info(name, subscription);
+                bytes += info.filter.len();
+                page.subscriptions.push(info);
+                visited += 1;
+            }
+            if (visited == MAX_LISTED || bytes >= MAX_PAGE_BYTES) && rest.peek().is_some() {
+                page.next = Some(name.clone());
+                break;
+            }
+        }
+        page
+    }
+
+    pub(crate) fn add_storage_status(&self, status: &mut StatusExt) {
+        let subscriptions = &self.storage.ledger.subscriptions;
+        status.durable_subscriptions = subscriptions.len() as u64;
+        status.durable_waiting = subscriptions.values().map(|it| it.waiting).sum();
+        let mut listed: Vec<(&Arc<str>, &Subscription)> = subscriptions.iter().collect();
+        if listed.len() > MAX_LISTED {
+            listed.select_nth_unstable_by_key(MAX_LISTED, |(name, it)| (Reverse(it.waiting), *name));
+            listed.truncate(MAX_LISTED);
+            listed.sort_unstable_by_key(|(name, _)| *name);
+        }
+        for (name, subscription) in listed {
+            let mut info = self.durable_info(name, subscription);
+            info.filter.truncate(info.filter.floor_char_boundary(MAX_STATUS_FILTER));
+            status.durable.push(info);
+        }
+        status.problems.extend(self.retention_problems());
+        status.problems.extend(self.stall_problem());
+        status.problems.extend(self.home_problem());
+    }
+
+    fn retention_problems(&self) -> impl Iterator<Item = Problem> {
+        let retention = &self.storage.retention;
+        let recent = retention.last_eviction.as_ref().filter(|(at, _)| self.now < *at + EVICTION_ALERT_TIME);
+        let evicted = recent.map(|(_, name)| {
+            Problem::new(
+                "events_evicted",
+                format!("retention deleted unacknowledged events or dead letters, most recently of the durable subscription '{name}'"),
+                "run or add consumers, raise retention_size or retention_age, or set retention_policy = \"refuse\"",
+            )
+        });
+        let full = retention.is_full.then(|| {
+            Problem::new(
+                "log_full",
+                format!("the log is full and refuses durable events: {}", retention.describe_keeper()),
+                "run the consumers, purge or delete an abandoned subscription, or raise retention_size",
+            )
+        });
+        evicted.into_iter().chain(full)
+    }
+
+    fn stall_problem(&self) -> Option<Problem> {
+        let consumers = self.storage.consumers.iter();
+        let stalled: Vec<_> = consumers.filter_map(|(name, it)| Some((it.counts(self.now).stalled?, name))).collect();
+        let (time, name) = stalled.iter().max()?;
+        let (seconds, more) = (time.as_secs(), and_more(stalled.len()));
+        Some(Problem::new(
+            "consumer_stalled",
+            format!(
+                "a consumer of the durable subscription '{name}'{more} holds events and has acknowledged none for {seconds} s"
+            ),
+            "restart the consumer, or give it a longer --ack-wait if its work takes that long",
+        ))
+    }
+
+    fn home_problem(&self) -> Option<Problem> {
+        let rivals = self.second_homes();
+        let (name, other) = rivals.first()?;
+        Some(Problem::new(
+            "two_homes",
+            format!(
+                "the durable subscription '{name}'{} also exists at broker {other}, so its events are processed twice",
+                and_more(rivals.len())
+            ),
+            "drain one of the two, then delete it at its broker with `enroute durable delete NAME --here`",
+        ))
+    }
+}
