@@ -32,7 +32,7 @@ pub fn parse_address(text: &str) -> Result<Multiaddr, AddressError> {
     let address = if place.starts_with('/') {
         place.parse::<Multiaddr>().or_else(|error| {
             refuse(format!(
-                "'{text}' is no address: {error}; one looks like /ip4/127.0.0.1/tcp/{PORT} or 127.0.0.1:{PORT}"
+                "'{text}' is not a valid address ({error}); use the form /ip4/127.0.0.1/tcp/{PORT} or 127.0.0.1:{PORT}"
             ))
         })?
     } else {
@@ -57,11 +57,9 @@ pub fn parse_peer_id(text: &str) -> Result<PeerId, AddressError> {
     match parsed {
         Some(parsed) => Ok(parsed),
         None if is_short => {
-            refuse(format!("'{id}' is a broker's short id: its peer id is wanted, as `enroute key` shows it"))
+            refuse(format!("'{id}' is a broker's short id; use its peer id, which `enroute key` prints"))
         }
-        None => {
-            refuse(format!("'{id}' is no peer id: one looks like 12D3KooW… (52 characters), as `enroute key` shows it"))
-        }
+        None => refuse(format!("'{id}' is not a valid peer id; `enroute key` prints one (12D3KooW…, 52 characters)")),
     }
 }
 
@@ -90,32 +88,32 @@ pub fn check_address(address: &Multiaddr) -> Result<(), AddressError> {
 /// Whether it is an address that people may type: nobody else is in their process.
 fn check_network_address(address: &Multiaddr) -> Result<(), AddressError> {
     let mut parts = address.iter();
-    let Some(host) = parts.next() else { return refuse(format!("an empty address: 127.0.0.1:{PORT} would be one")) };
+    let Some(host) = parts.next() else { return refuse(format!("the address is empty; try 127.0.0.1:{PORT}")) };
     match host {
         Protocol::Ip4(_) | Protocol::Ip6(_) | Protocol::Dns(_) | Protocol::Dns4(_) | Protocol::Dns6(_) => {}
         Protocol::Dnsaddr(name) => {
-            return refuse(format!("'{address}': /dnsaddr is not supported: /dns/{name}/tcp/{PORT} would do"));
+            return refuse(format!("'{address}': /dnsaddr is not supported; try /dns/{name}/tcp/{PORT}"));
         }
-        _ => return refuse(format!("'{address}' does not begin with a host: /ip4/…, /ip6/… or /dns/…")),
+        _ => return refuse(format!("'{address}' does not begin with a host; use /ip4/…, /ip6/… or /dns/…")),
     }
     let transport = parts.next();
     let (mut next, port) = (parts.next(), if let Some(Protocol::Udp(port)) = transport { port } else { PORT });
-    let would_do = format!("{host}/tcp/{port} would do");
+    let hint = format!("try {host}/tcp/{port}");
     match transport {
         Some(Protocol::Tcp(_)) => {}
         Some(Protocol::Udp(_)) if next == Some(Protocol::QuicV1) && cfg!(feature = "quic") => next = parts.next(),
         Some(Protocol::Udp(_)) if next == Some(Protocol::QuicV1) => {
-            return refuse(format!("'{address}': this program is built without QUIC: {would_do}"));
+            return refuse(format!("'{address}': this program was built without QUIC; {hint}"));
         }
         Some(Protocol::Udp(_)) => {
-            return refuse(format!("'{address}': brokers do not speak over bare UDP: {would_do}"));
+            return refuse(format!("'{address}': plain UDP is not supported; {hint}"));
         }
-        Some(_) | None => return refuse(format!("'{address}' has no port: {would_do}")),
+        Some(_) | None => return refuse(format!("'{address}' has no port; {hint}")),
     }
     match next {
         None => Ok(()),
         Some(Protocol::P2p(_)) if parts.next().is_none() => Ok(()),
-        Some(more) => refuse(format!("'{address}': {more} is not supported: leave it out")),
+        Some(more) => refuse(format!("'{address}': {more} is not supported; remove it")),
     }
 }
 
@@ -123,39 +121,43 @@ fn host_and_port(text: &str) -> Result<Multiaddr, AddressError> {
     if let Some((_, rest)) = text.split_once("://") {
         let rest = rest.split('/').next().unwrap_or_default();
         let rest = if host_and_port(rest).is_ok() { rest.to_owned() } else { format!("127.0.0.1:{PORT}") };
-        return refuse(format!("'{text}' is a URL: {rest} would do"));
+        return refuse(format!("'{text}' is a URL, not a broker address; try {rest}"));
     }
     if let Ok(ip) = text.parse::<IpAddr>() {
-        let would_do = std::net::SocketAddr::new(ip, PORT);
-        return refuse(format!("'{text}' has no port: {would_do} would do"));
+        let with_port = std::net::SocketAddr::new(ip, PORT);
+        return refuse(format!("'{text}' has no port; try {with_port}"));
     }
     let Some((host, port)) = text.rsplit_once(':') else {
         return refuse(match text.parse::<u16>() {
-            Ok(port) => format!("'{text}' is a port without a host: 127.0.0.1:{port} would do"),
-            Err(_) if is_name(text) => format!("'{text}' has no port: {text}:{PORT} would do"),
-            Err(_) => format!("'{text}' is no address: one looks like 127.0.0.1:{PORT} or /ip4/127.0.0.1/tcp/{PORT}"),
+            Ok(port) => format!("'{text}' is a port without a host; try 127.0.0.1:{port}"),
+            Err(_) if is_name(text) => format!("'{text}' has no port; try {text}:{PORT}"),
+            Err(_) => {
+                format!("'{text}' is not a valid address; use the form 127.0.0.1:{PORT} or /ip4/127.0.0.1/tcp/{PORT}")
+            }
         });
     };
     let Ok(port) = port.parse::<u16>() else {
-        return refuse(format!("'{text}': '{port}' is no port, which is a number up to 65535"));
+        return refuse(format!("'{text}': '{port}' is not a valid port; use a number up to 65535"));
     };
     let host = match host.strip_prefix('[').and_then(|host| host.strip_suffix(']')) {
         Some(host) => match host.parse::<Ipv6Addr>() {
             Ok(ip) => Protocol::Ip6(ip),
-            Err(_) => return refuse(format!("'{text}': '{host}' is no IPv6 address; one looks like [::1]:{port}")),
+            Err(_) => {
+                return refuse(format!("'{text}': '{host}' is not a valid IPv6 address; use the form [::1]:{port}"));
+            }
         },
         None => match host.parse::<IpAddr>() {
             Ok(IpAddr::V4(ip)) => Protocol::Ip4(ip),
             Ok(IpAddr::V6(ip)) => {
-                return refuse(format!("'{text}': an IPv6 address stands in brackets: [{ip}]:{port}"));
+                return refuse(format!("'{text}': an IPv6 address needs brackets; try [{ip}]:{port}"));
             }
             Err(_) if host.is_empty() || host == "*" => {
                 return refuse(format!(
-                    "'{text}' has no host: 0.0.0.0:{port} to listen everywhere, 127.0.0.1:{port} for this machine"
+                    "'{text}' has no host; use 0.0.0.0:{port} for all interfaces, or 127.0.0.1:{port} for loopback"
                 ));
             }
             Err(_) if is_name(host) => Protocol::Dns(host.into()),
-            Err(_) => return refuse(format!("'{text}': '{host}' is neither a name nor an IP address")),
+            Err(_) => return refuse(format!("'{text}': '{host}' is not a valid host name or IP address")),
         },
     };
     Ok(Multiaddr::empty().with(host).with(Protocol::Tcp(port)))
@@ -213,9 +215,9 @@ mod tests {
             ("http://broker", "127.0.0.1:7440"),
             ("broker:70000", "65535"),
             ("broker:http", "a number"),
-            ("256.0.0.1:7440", "neither a name nor an IP address"),
-            ("my broker:7440", "neither a name nor an IP address"),
-            ("[fe80::1%eth0]:7440", "no IPv6 address"),
+            ("256.0.0.1:7440", "not a valid host name or IP address"),
+            ("my broker:7440", "not a valid host name or IP address"),
+            ("[fe80::1%eth0]:7440", "not a valid IPv6 address"),
             ("/ip4/127.0.0.1", "/ip4/127.0.0.1/tcp/7440"),
             ("/ip4/127.0.0.1/7440", "/ip4/127.0.0.1/tcp/7440"),
             ("/ip4/127.0.0.1/udp/7441", "/ip4/127.0.0.1/tcp/7441"),

@@ -58,7 +58,7 @@ impl Transport for Names {
         let names = Names { below: Arc::clone(&self.below), own: self.own };
         let dial = async move {
             let found = look_up(&address).await?;
-            tracing::debug!(%address, ?found, "a name has been looked up");
+            tracing::debug!(%address, ?found, "resolved a host name");
             names.dial_any(found, options).await
         };
         Ok(dial.boxed())
@@ -87,7 +87,7 @@ impl Names {
             match next {
                 Ok(Some((address, Ok(connection)))) => match address.iter().last() {
                     Some(Protocol::P2p(wanted)) if wanted != connection.0 => {
-                        errors.push(format!("at {address} is {} instead", connection.0));
+                        errors.push(format!("{address} belongs to a different peer, {}", connection.0));
                     }
                     _ if connection.0 == self.own => oneself = Some(connection),
                     _ => return Ok(connection),
@@ -111,8 +111,7 @@ async fn look_up(address: &Multiaddr) -> io::Result<Vec<Multiaddr>> {
         _ => return Ok(vec![address.clone()]),
     };
     let found = tokio::net::lookup_host((&**name, 0)).await;
-    let found =
-        found.map_err(|error| io::Error::new(error.kind(), format!("the name '{name}' is not found: {error}")))?;
+    let found = found.map_err(|error| io::Error::new(error.kind(), format!("cannot resolve '{name}': {error}")))?;
     let mut addresses = Vec::new();
     for ip in found.map(|found| found.ip()).filter(is_wanted) {
         let address: Multiaddr = std::iter::once(Protocol::from(ip)).chain(address.iter().skip(1)).collect();
@@ -121,7 +120,7 @@ async fn look_up(address: &Multiaddr) -> io::Result<Vec<Multiaddr>> {
         }
     }
     if addresses.is_empty() {
-        return Err(io::Error::new(io::ErrorKind::NotFound, format!("the name '{name}' has no address for {host}")));
+        return Err(io::Error::new(io::ErrorKind::NotFound, format!("'{name}' has no address of the type {host}")));
     }
     Ok(addresses)
 }

@@ -47,16 +47,16 @@ const APPLICATION: &[u8] = b"libp2p";
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
     /// There is no certificate for the own key.
-    #[error("cannot make a certificate: {0}")]
+    #[error("cannot generate a certificate: {0}")]
     Certificate(#[from] NoCertificate),
     /// rustls does not take what it is given.
     #[error("cannot set up TLS: {0}")]
     Setup(#[from] rustls::Error),
     /// The handshake has failed.
-    #[error("no TLS: {0}")]
+    #[error("TLS handshake failed: {0}")]
     Handshake(#[from] io::Error),
     /// The peer has not said who it is.
-    #[error("the peer's certificate: {0}")]
+    #[error("invalid peer certificate: {0}")]
     Peer(#[from] BadCertificate),
 }
 
@@ -179,7 +179,7 @@ macro_rules! verify_signatures {
             _: &CertificateDer<'_>,
             _: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, rustls::Error> {
-            Err(rustls::Error::General("only TLS 1.3 is spoken".into()))
+            Err(rustls::Error::General("only TLS 1.3 is supported".into()))
         }
 
         fn verify_tls13_signature(

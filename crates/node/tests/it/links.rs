@@ -129,7 +129,7 @@ async fn brokers_are_found_by_name() {
     // Names under .invalid stand for nothing.
     let nobody = by_name(Protocol::Dns("broker.invalid".into()));
     let error = within("connect", enroute_client::connect(nobody)).await.expect_err("nobody is there").to_string();
-    assert!(error.contains("'broker.invalid' is not found"), "{error}");
+    assert!(error.contains("cannot resolve 'broker.invalid'"), "{error}");
 }
 
 #[tokio::test]
