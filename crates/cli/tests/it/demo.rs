@@ -17,6 +17,8 @@ fn every_subscriber_gets_exactly_what_it_asked_for() {
         let row = ended.stdout.lines().find(|line| line.contains(filter)).expect(filter);
         let cells: Vec<_> = row.split(filter).nth(1).unwrap().split_whitespace().collect();
         assert_eq!(cells, [count, count, "0", "ok"], "{row}");
+        let heading = ended.stdout.lines().find(|line| line.ends_with("duplicates")).unwrap();
+        assert_eq!(row.len(), heading.len() + "  ok".len(), "the columns are aligned:\n{}", ended.stdout);
     }
     let links = ended.stdout.lines().filter(|line| line.contains(" - ")).count();
     assert_eq!(links, 10, "{}", ended.stdout);

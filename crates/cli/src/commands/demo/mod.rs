@@ -20,7 +20,7 @@ use network::Network;
 /// The options.
 #[derive(Args)]
 pub(crate) struct Options {
-    /// Replay at this many times real time, by the hours of the events, instead of as fast as it goes
+    /// Replay at this multiple of real time, using the timestamps of the events [default: as fast as possible]
     #[arg(long, value_name = "TIMES", value_parser = arguments::positive)]
     speed: Option<f64>,
 }
@@ -35,12 +35,12 @@ async fn demonstrate(options: &Options) -> Result<(), Failure> {
     let network = Network::start().await?;
     let (core, leaves) = (scenario::CORE, scenario::BROKERS.len() - scenario::CORE);
     let links = scenario::LINKS.len();
-    tell(format_args!("{core} core brokers and {leaves} leaves over loopback TCP, {links} links"));
+    tell(format_args!("started {core} core brokers and {leaves} leaves, with {links} links over loopback TCP"));
 
     let replayed = replay::replay(&network, &entries, &filters, options.speed).await?;
 
     let Some(routes) = network.routes().await? else {
-        return Err(Failure::new("a link between the brokers has gone down during the demo"));
+        return Err(Failure::new("a link between the brokers went down during the demo"));
     };
     let crossings = network.crossings().await?;
     network.shut_down().await;

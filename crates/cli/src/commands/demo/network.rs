@@ -22,7 +22,7 @@ impl Network {
     /// Starts the brokers one after the other; each dials those of its neighbours that run already.
     pub(super) async fn start() -> Result<Network, Failure> {
         let anywhere: Multiaddr =
-            "/ip4/127.0.0.1/tcp/0".parse().map_err(|error| Failure::new("loopback").because(&error))?;
+            "/ip4/127.0.0.1/tcp/0".parse().map_err(|error| Failure::new("invalid loopback address").because(&error))?;
         let mut nodes: Vec<Node> = Vec::new();
         for (broker, name) in BROKERS.into_iter().enumerate() {
             let neighbours = LINKS.into_iter().filter(|&(a, b)| a.max(b) == broker).map(|(a, b)| a.min(b));
@@ -33,7 +33,7 @@ impl Network {
             // Within one machine the way takes as long as the processor is busy: the fewest links make the shortest path.
             let core = Config { measured: false, ..Config::default() };
             let node = Node::builder().config(config).core(core).start().await;
-            nodes.push(node.map_err(|error| Failure::new(format!("{name} does not start")).because(&error))?);
+            nodes.push(node.map_err(|error| Failure::new(format!("cannot start broker {name}")).because(&error))?);
         }
         let network = Network { nodes };
         network.come_together().await?;
@@ -43,7 +43,7 @@ impl Network {
     /// A client of a broker, within the process.
     pub(super) async fn client(&self, broker: usize) -> Result<Client, Failure> {
         let client = self.nodes[broker].client().await;
-        client.map_err(|error| Failure::new(format!("{} takes no client", BROKERS[broker])).because(&error))
+        client.map_err(|error| Failure::new(format!("cannot connect to broker {}", BROKERS[broker])).because(&error))
     }
 
     /// Waits until every broker has a link to each of its neighbours, and a path to all.
@@ -51,7 +51,7 @@ impl Network {
         let deadline = Instant::now() + SETTLE;
         while self.routes().await?.is_none() {
             if Instant::now() > deadline {
-                return Err(Failure::new(format!("the brokers have not come together in {} s", SETTLE.as_secs())));
+                return Err(Failure::new(format!("the network did not converge within {} s", SETTLE.as_secs())));
             }
             sleep(LOOK).await;
         }
@@ -120,7 +120,9 @@ impl Network {
 
     async fn status(&self, broker: usize) -> Result<NodeStatus, Failure> {
         let status = self.nodes[broker].status().await;
-        status.map_err(|error| Failure::new(format!("{} says nothing of its state", BROKERS[broker])).because(&error))
+        status.map_err(|error| {
+            Failure::new(format!("cannot get the status of broker {}", BROKERS[broker])).because(&error)
+        })
     }
 
     /// The broker of an id in hexadecimal.

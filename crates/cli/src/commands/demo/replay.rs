@@ -69,7 +69,7 @@ pub(super) async fn replay(
     }
     let mut replayed = Replayed { published: 0, incomplete: 0, received: Default::default(), took: Duration::ZERO };
     while let Some(done) = publishing.join_next().await {
-        let (published, incomplete) = done.map_err(|error| Failure::new("a publisher").because(&error))??;
+        let (published, incomplete) = done.map_err(|error| Failure::new("a publisher failed").because(&error))??;
         replayed.published += published;
         replayed.incomplete += incomplete;
     }
@@ -77,7 +77,7 @@ pub(super) async fn replay(
     all_published.send_replace(true);
     let mut done = Vec::new();
     while let Some(subscriber) = subscribers.join_next().await {
-        done.push(subscriber.map_err(|error| Failure::new("a subscriber").because(&error))?);
+        done.push(subscriber.map_err(|error| Failure::new("a subscriber failed").because(&error))?);
     }
     replayed.took = start.elapsed();
     for mut subscriber in done {
@@ -171,9 +171,9 @@ struct Subscriber {
 
 async fn subscriber(network: &Network, index: usize, filter: Filter) -> Result<Subscriber, Failure> {
     let client = network.client(SUBSCRIPTIONS[index].0).await?;
-    in_force(client.subscribe("what it is for", filter.clone()).await)?;
+    in_force(client.subscribe("demo", filter.clone()).await)?;
     let closing = crate::filter_text::parse(&format!("kind = '{END_KIND}'"))?;
-    in_force(client.subscribe("the end", closing).await)?;
+    in_force(client.subscribe("end-marker", closing).await)?;
     let received = Received::default();
     Ok(Subscriber { index, client, filter, seen: BTreeSet::new(), received, closings: 0 })
 }
@@ -219,12 +219,12 @@ fn in_force(answer: Result<Subscribed, ClientError>) -> Result<(), Failure> {
     match answer {
         Ok(Subscribed::InForce { .. }) => Ok(()),
         Ok(Subscribed::Partial { missing }) => {
-            Err(Failure::new(format!("{} brokers have not acknowledged a subscription in time", missing.len())))
+            Err(Failure::new(format!("{} brokers did not acknowledge a subscription in time", missing.len())))
         }
-        Err(error) => Err(Failure::new("a subscription or advertisement was not placed").because(&error)),
+        Err(error) => Err(Failure::new("cannot subscribe or advertise").because(&error)),
     }
 }
 
 fn not_published(error: ClientError) -> Failure {
-    Failure::new("an event was not published").because(&error)
+    Failure::new("cannot publish an event").because(&error)
 }

@@ -22,7 +22,7 @@ pub(super) fn print(outcome: &Outcome, expected: &Expected) -> Result<(), Failur
     let mut output = Output::new();
     let seconds = outcome.replayed.took.as_secs_f64();
     output.line(format_args!(
-        "{} events published at {} airports in {seconds:.2} s ({} a second)\n",
+        "{} events published at {} airports in {seconds:.2} s ({} events/s)\n",
         count(outcome.replayed.published),
         AIRPORTS.len(),
         count((outcome.replayed.published as f64 / seconds) as u64)
@@ -32,25 +32,27 @@ pub(super) fn print(outcome: &Outcome, expected: &Expected) -> Result<(), Failur
     if outcome.replayed.incomplete > 0 {
         wrong += 1;
         output.line(format_args!(
-            "{} events went out before the network was ready",
+            "{} events were published before subscriptions were synchronized",
             count(outcome.replayed.incomplete)
         ))?;
     }
     if wrong == 0 {
-        output.line("Every subscriber got exactly what it asked for, once; no link carried an event for nobody.")?;
+        output.line(
+            "Every subscriber received each matching event exactly once, and no link carried an unneeded event.",
+        )?;
     }
     output.flush()?;
     match wrong {
         0 => Ok(()),
-        1 => Err(Failure::new("one thing above is not as it should be")),
-        _ => Err(Failure::new(format!("{wrong} things above are not as they should be"))),
+        1 => Err(Failure::new("1 check failed")),
+        _ => Err(Failure::new(format!("{wrong} checks failed"))),
     }
 }
 
 /// The table of the subscriptions; how many rows are not as they should be.
 fn subscriptions(outcome: &Outcome, expected: &Expected, output: &mut Output) -> Result<u32, Failure> {
     let mut wrong = 0;
-    let mut table = Table::new(&["at", "subscription", "expected", "received", "duplicates", ""]);
+    let mut table = Table::new(&["broker", "filter", "expected", "received", "duplicates", ""]);
     for (index, (broker, filter)) in SUBSCRIPTIONS.into_iter().enumerate() {
         let received = outcome.replayed.received[index];
         let expected = expected.received[index];
@@ -75,7 +77,7 @@ fn links(outcome: &Outcome, expected: &Expected, output: &mut Output) -> Result<
     let mut total = (0, 0);
     // Every broker hands on what is new to it: each link carries each event once, or twice if both ends have it by then.
     let flooded = outcome.replayed.published + AIRPORTS.len() as u64;
-    let mut table = Table::new(&["link", "events", "useless", "flooding", ""]);
+    let mut table = Table::new(&["link", "events", "unneeded", "with flooding", ""]);
     for (a, b) in LINKS {
         let (mut events, mut useless, mut fine) = (0, 0, true);
         for direction in [(a, b), (b, a)] {
@@ -92,12 +94,12 @@ fn links(outcome: &Outcome, expected: &Expected, output: &mut Output) -> Result<
         table.row([name, count(events), count(useless), count(flooded), verdict.to_owned()]);
     }
     let flooding = flooded * LINKS.len() as u64;
-    table.row(["all".to_owned(), count(total.0), count(total.1), count(flooding), String::new()]);
+    table.row(["total".to_owned(), count(total.0), count(total.1), count(flooding), String::new()]);
     let share = 100.0 * total.0 as f64 / flooding as f64;
     output.line(format_args!("{table}\n"))?;
     output.line(format_args!(
-        "Each airport's closing event is counted in. Flooding sends every event over every link at least once;\n\
-         here the links carried {share:.1} % of that.\n"
+        "The links carried {share:.1} % of the traffic of flooding, which sends every event over every link.\n\
+         The link counts include one end marker from each airport.\n"
     ))?;
     Ok(wrong)
 }

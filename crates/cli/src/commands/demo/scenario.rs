@@ -61,9 +61,9 @@ pub(super) fn stream() -> Result<Vec<Entry>, Failure> {
             Some(ValueRef::String(origin)) => AIRPORTS.into_iter().find(|&broker| BROKERS[broker] == origin),
             _ => None,
         };
-        let airport = airport.ok_or_else(|| unreadable(line.number, &"no airport"))?;
+        let airport = airport.ok_or_else(|| unreadable(line.number, &"missing or unknown origin"))?;
         let Some(ValueRef::Time(hour)) = event.get("time_hour") else {
-            return Err(unreadable(line.number, &"no time"));
+            return Err(unreadable(line.number, &"missing time_hour"));
         };
         entries.push(Entry { airport, hour, event });
     }
@@ -82,7 +82,7 @@ pub(super) fn filters() -> Result<[Filter; SUBSCRIPTIONS.len()], Failure> {
 /// The last event of an airport.
 pub(super) fn end_of(airport: usize) -> Result<Event, Failure> {
     let builder = Event::builder().attribute("kind", END_KIND).attribute("origin", BROKERS[airport]);
-    builder.build().map_err(|error| Failure::new("cannot make an event").because(&error))
+    builder.build().map_err(|error| Failure::new("cannot build an event").because(&error))
 }
 
 #[cfg(test)]
