@@ -3,7 +3,7 @@
 use std::fmt;
 
 /// A cell longer than this, such as a very long filter, widens its own row alone.
-const WIDEST: usize = 60;
+const WIDEST: usize = 120;
 
 /// Rows of cells under a heading. Columns of numbers stand to the right.
 pub(crate) struct Table {
@@ -18,9 +18,18 @@ impl Table {
 
     /// Adds a row; it must have as many cells as the heading.
     pub(crate) fn row(&mut self, cells: impl IntoIterator<Item = String>) {
-        let row: Vec<_> = cells.into_iter().collect();
+        let row: Vec<_> = cells.into_iter().map(|cell| printable(&cell)).collect();
         debug_assert_eq!(row.len(), self.heading.len());
         self.rows.push(row);
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.rows.is_empty()
+    }
+
+    /// Keeps the first rows, and returns the number of rows removed.
+    pub(crate) fn truncate(&mut self, rows: usize) -> usize {
+        self.rows.drain(rows.min(self.rows.len())..).len()
     }
 }
 
@@ -33,7 +42,10 @@ impl fmt::Display for Table {
             cells.map(|cell| cell.chars().count()).filter(|&width| width <= WIDEST).max().unwrap_or(0)
         };
         let widths: Vec<_> = (0..columns).map(width).collect();
-        let numeric = |column: usize| !self.rows.is_empty() && self.rows.iter().all(|row| is_number(&row[column]));
+        let numeric = |column: usize| {
+            let mut values = self.rows.iter().map(|row| &row[column]).filter(|cell| *cell != "-").peekable();
+            values.peek().is_some() && values.all(|cell| is_number(cell))
+        };
         let right: Vec<_> = (0..columns).map(numeric).collect();
 
         for (line, row) in [&self.heading].into_iter().chain(&self.rows).enumerate() {
@@ -48,6 +60,15 @@ impl fmt::Display for Table {
         }
         Ok(())
     }
+}
+
+/// Escapes control characters, so that a name chosen by a user cannot break a line or control the terminal.
+pub(crate) fn printable(text: &str) -> String {
+    let mut escaped = String::with_capacity(text.len());
+    for character in text.chars() {
+        if character.is_control() { escaped.extend(character.escape_debug()) } else { escaped.push(character) }
+    }
+    escaped
 }
 
 /// A count, perhaps with a fraction and a unit.
@@ -100,9 +121,17 @@ mod tests {
     #[test]
     fn a_very_long_cell_widens_its_own_row_alone() {
         let mut table = Table::new(&["a", "b"]);
-        table.row(["x".repeat(61), "y".into()]);
+        table.row(["x".repeat(WIDEST + 1), "y".into()]);
         table.row(["xy".into(), "z".into()]);
-        assert_eq!(table.to_string(), format!("  a   b\n  {}  y\n  xy  z", "x".repeat(61)));
+        assert_eq!(table.to_string(), format!("  a   b\n  {}  y\n  xy  z", "x".repeat(WIDEST + 1)));
+    }
+
+    #[test]
+    fn missing_numbers_and_control_characters_keep_the_columns_aligned() {
+        let mut table = Table::new(&["name", "count"]);
+        table.row(["a\nb".into(), "-".into()]);
+        table.row(["c".into(), count(7)]);
+        assert_eq!(table.to_string(), "  name  count\n  a\\nb      -\n  c         7");
     }
 
     #[test]

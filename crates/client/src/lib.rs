@@ -50,6 +50,7 @@ pub use enroute_session::{
     PeerStatus, Portion, Publication, Publisher, RefusedStatus, Replay, RequestError, SharedSubscription, Sharing,
     SlowSubscriber, Subscribe, Subscribed, Subscription, SubscriptionTrace, Task, Trace, Verdict, WhenFull,
 };
+pub use enroute_session::{DroppedEvents, Health, HealthState, StatusReport};
 pub use enroute_transport::{AddressError, parse_address, parse_peer_id};
 pub use libp2p::identity::Keypair;
 pub use libp2p::{Multiaddr, PeerId};

@@ -4,10 +4,10 @@
 let chosen = null;
 
 const REASONS = {
-  accepted: "the other end asked for it",
-  configured: "it is configured",
-  chosen: "chosen, as it is near",
-  chosen_far: "chosen by chance, to keep ways short",
+  accepted: "inbound",
+  configured: "configured",
+  chosen: "chosen (near)",
+  chosen_far: "chosen (random)",
 };
 
 /** Chooses a broker; a client is shown in its table. */
@@ -24,7 +24,7 @@ function showChosen() {
   const broker = network.brokers.get(chosen);
   if (!leaf && !broker) return choose(network.id);
   const link = leaf ?? network.links.find((link) => link.id === chosen);
-  const kind = chosen === network.id ? "This broker" : leaf ? "Leaf broker below this one" : "Broker";
+  const kind = chosen === network.id ? "This broker" : leaf ? "Leaf of this broker" : "Broker";
   const facts = chosen === network.id ? factsOfSelf() : leaf ? factsOfLeaf(leaf) : factsOfBroker(broker);
   setText(byId("chosen-kind"), kind);
   setText(byId("chosen-name"), nameOf(chosen));
@@ -40,9 +40,9 @@ function factsOfSelf() {
     ["Subscriptions", number(broker.subscriptions)],
     ["Links", number(network.links.length)],
     ["Leaf brokers", number(network.leaves.size)],
-    ["Publishes", broker.scope],
-    ["Runs for", duration(Math.max(0, Math.round((network.now - broker.incarnation) / 1000)))],
-    ["Listens at", addressOf(status)?.text],
+    ["Publishes", scopeText(broker.scope)],
+    ["Uptime", duration(Math.max(0, Math.round((network.now - broker.incarnation) / 1000)))],
+    ["Address", addressOf(status)?.text],
     ["Software", status.software.split(" on ")[0]],
     ["Id", broker.id],
   ];
@@ -50,37 +50,38 @@ function factsOfSelf() {
 
 function factsOfBroker(broker) {
   const path = pathTo(broker.id);
-  const way = path.length < 3 ? "direct" : `${counted(path.length - 1, "link")}, by way of ${nameOf(path[1])}`;
-  const state = broker.reachable ? ["Way", way] : ["State", "cannot be reached", true];
+  const way = path.length < 3 ? "direct" : `${counted(path.length - 1, "hop")}, via ${nameOf(path[1])}`;
+  const state = broker.reachable ? ["Route", way] : ["State", "unreachable", true];
   const isAsked = network.broker.scope !== "nobody";
-  const wants = ["Wants from here", isAsked ? filters(broker.interest) : "not asked, as nobody publishes here"];
+  const wants = ["Subscribes to", isAsked ? filters(broker.interest) : "unknown until a client publishes here"];
   if (broker.isAbove) return [state, wants, ["Id", broker.id]];
   return [
     state,
     wants,
-    ["Was told", filters(broker.announced)],
-    ["Publishes", broker.scope],
-    ["Listens at", addressOf(broker)?.text],
+    ["Announced to it", filters(broker.announced)],
+    ["Publishes", scopeText(broker.scope)],
+    ["Address", addressOf(broker)?.text],
     ["Id", broker.id],
   ];
 }
 
 const factsOfLeaf = (leaf) => [
-  ["Wants", filters(leaf.interest)],
-  ["Was told", filters(leaf.told)],
-  ["Publishes", leaf.scope],
+  ["Subscribes to", filters(leaf.interest)],
+  ["Announced to it", filters(leaf.told)],
+  ["Publishes", scopeText(leaf.scope)],
   ["Id", leaf.id],
 ];
+const scopeText = (scope) => (scope === "nobody" ? "no publishers" : scope);
 const filters = (count) => (count ? counted(count, "filter") : "nothing");
 
 function factsOfLink(link) {
   return [
-    ["Sent to it", rate(link.sent) + "/s"],
-    ["Received from it", rate(link.received) + "/s"],
-    ["Waiting to be sent", number(link.events_waiting)],
-    ["Dropped so far", number(link.events_dropped), link.dropping],
+    ["Sent", rate(link.sent) + "/s"],
+    ["Received", rate(link.received) + "/s"],
+    ["Queued", number(link.events_waiting)],
+    ["Dropped", number(link.events_dropped), link.dropping],
     ["Round trip", milliseconds(link.round_trip_us)],
-    ["Why there is a link", REASONS[link.reason]],
+    ["Link origin", REASONS[link.reason]],
   ];
 }
 
@@ -102,9 +103,9 @@ function showTraffic(link) {
   box.hidden = !link;
   if (!link) return;
   if (!box.firstChild)
-    box.append(newCurve(), html("p", { class: "ends" }, html("span", {}, "events over the link, 2 min"), html("span")));
+    box.append(newCurve(), html("p", { class: "ends" }, html("span", {}, "link traffic, last 2 min"), html("span")));
   const most = drawCurve(box.firstChild, link.history);
-  setText(box.lastChild.lastChild, `most ${rate(most)}/s`);
+  setText(box.lastChild.lastChild, `peak ${rate(most)}/s`);
 }
 
 function showNeighbours(ids) {
@@ -117,5 +118,5 @@ function showNeighbours(ids) {
     {},
     ids.map((id) => html("li", {}, linkTo(id))),
   );
-  box.replaceChildren(...(ids.length ? [html("p", { class: "soft small" }, "Has links to"), list] : []));
+  box.replaceChildren(...(ids.length ? [html("p", { class: "soft small" }, "Linked to"), list] : []));
 }

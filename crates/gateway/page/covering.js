@@ -4,26 +4,28 @@ const ROW = 50;
 
 function showCovering() {
   const { subscriptions, forest_roots, announced, merging, leaves, roots = [] } = network.broker;
-  showCounts([
+  const plural = (count, noun) => noun + (count === 1 ? "" : "s");
+  showCounts(
     [
-      subscriptions,
-      (subscriptions === 1 ? "subscription" : "subscriptions") + (leaves.length ? ", and those of leaf brokers" : ""),
-    ],
-    [forest_roots, "not covered by a wider one"],
-    [announced, "told to other brokers" + (merging ? ", after merging" : "")],
-  ]);
+      [subscriptions, plural(subscriptions, "subscription") + (leaves.length ? ", plus those of leaves" : "")],
+      merging && [forest_roots, plural(forest_roots, "filter") + " before merging"],
+      [announced, plural(announced, "filter") + " announced to other brokers"],
+    ].filter(Boolean),
+  );
+  // The rows are filters, not subscriptions: a subscription with OR has clauses under several of them.
+  const rest = (merging ? forest_roots : announced) - roots.length;
   const box = byId("covering");
-  const shown = JSON.stringify([roots, subscriptions]);
+  const shown = JSON.stringify([roots, rest]);
   box.hidden = !roots.length;
   if (!roots.length || box.dataset.shown === shown) return;
   box.dataset.shown = shown;
-  const rest = subscriptions - roots.reduce((sum, root) => sum + root.subscriptions, 0);
-  const rows = roots.map(({ filter, subscriptions, example }) => [
-    subscriptions,
+  const rows = roots.map(({ filter, subscriptions: clauses, example }) => [
+    clauses,
     html("code", { title: filter }, filter),
-    standsFor(subscriptions, example),
+    standsFor(clauses, example),
   ]);
-  if (rest > 0) rows.push([rest, html("span", {}, "Others"), `for ${counted(rest, "subscription")}`]);
+  if (rest > 0)
+    rows.push([rest, html("span", {}, counted(rest, "more filter")), "of other subscriptions, queue groups or leaves"]);
   drawStreams(
     box.firstElementChild,
     rows.map(([count]) => count),
@@ -37,8 +39,8 @@ function showCovering() {
 
 function showCounts(counts) {
   const box = byId("covering-counts");
-  if (!box.firstChild)
-    box.append(
+  if (box.children.length !== counts.length)
+    box.replaceChildren(
       ...counts.flatMap((_, index) => [index ? "→" : null, html("span", {}, html("b"), html("span"))]).filter(Boolean),
     );
   counts.forEach(([count, words], index) => {
@@ -47,9 +49,9 @@ function showCounts(counts) {
   });
 }
 
-function standsFor(subscriptions, example) {
-  if (subscriptions === 1) return "one subscription";
-  return `stands for ${counted(subscriptions, "subscription")}` + (example ? `, such as ${example}` : "");
+function standsFor(clauses, example) {
+  if (clauses === 1) return "covers no other clause";
+  return `covers ${counted(clauses - 1, "other clause")}` + (example ? `, such as ${example}` : "");
 }
 
 /** From the left edge, shared by the counts, a stream to each row. */

@@ -74,11 +74,11 @@ async function tryFilter() {
       showComb(events);
     });
   } catch (problem) {
-    if (!turn.signal.aborted) return say(problem.detail ?? "The broker does not answer.");
+    if (!turn.signal.aborted) return say(problem.detail ?? "The broker does not respond.");
   } finally {
     clearTimeout(timer);
   }
-  say(events.length ? `Tried on ${counted(events.length, "event")}` : "No event came within ten seconds.");
+  say(events.length ? `Tested on ${counted(events.length, "event")}` : "No event arrived within ten seconds.");
 }
 
 function showComb(events) {
@@ -111,14 +111,14 @@ function exampleOf(events) {
   const best = events.reduce((best, event) => (score(event) >= score(best) ? event : best));
   const failing = explained.parts.filter((_, index) => !best.matching.has(index + 3));
   const words = best.matching.has(2)
-    ? "The latest that matches"
-    : "None matches. The closest fails at: " + failing.join(", ");
+    ? "Latest matching event"
+    : "No event matches. The closest one fails: " + failing.join(", ");
   const mentioned = (name) => explained.mentioned.includes(name);
   const attributes = Object.entries(best.attributes).sort(([a], [b]) => mentioned(b) - mentioned(a));
   const list = attributes.map(([name, value], index) => [
     index ? ", " : "",
     html(mentioned(name) ? "b" : "span", {}, `${name} ${value}`),
   ]);
-  const button = html("button", { click: () => showEvent(best.attributes) }, "Where would this one go?");
+  const button = html("button", { click: () => showEvent(best.attributes) }, "Trace this event");
   return [html("p", { class: "soft small" }, words), html("p", { class: "event" }, list), button];
 }

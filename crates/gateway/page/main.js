@@ -29,7 +29,8 @@ function show(status, now) {
   byId("problem").hidden = true;
   byId("main").hidden = false;
   setText(byId("fresh"), "Live");
-  showHeader(showTroubles(now));
+  showTroubles(now);
+  showHeader();
   showRates();
   showMap();
   showChosen();
@@ -38,21 +39,21 @@ function show(status, now) {
   forgetOld(now);
 }
 
-function showHeader(troubles) {
+function showHeader() {
   const { broker, brokers, leaves, status } = network;
   const gone = [...brokers.values()].filter((one) => !one.reachable).length;
   const kind = broker.uplink
     ? "Leaf broker"
     : brokers.size === 1
-      ? "Broker without others"
+      ? "Standalone broker"
       : `Broker in a network of ${status.left_out ? "more than " : ""}${number(brokers.size)}`;
   const words = [
     kind,
-    gone && `${number(gone)} out of reach`,
-    leaves.size && counted(leaves.size, "leaf broker") + " below it",
+    gone && `${number(gone)} unreachable`,
+    leaves.size && counted(leaves.size, "leaf", "leaves"),
   ];
   setText(byId("name"), nameOf(network.id));
-  setText(byId("about"), words.filter(Boolean).join(", ") + (troubles ? "." : ". Nothing is wrong."));
+  setText(byId("about"), `${words.filter(Boolean).join(", ")}. Health: ${status.health?.state ?? "not reported"}.`);
 }
 
 /** The map is drawn anew only when it changes. */
@@ -88,13 +89,13 @@ function explainSilence(problem) {
     byId("main").hidden = true;
     byId("token").focus();
   }
-  setText(byId("fresh"), shownAt ? `No answer since ${clock(shownAt)}. All below is from then.` : "No answer");
+  setText(byId("fresh"), shownAt ? `No response since ${clock(shownAt)}. The data below is stale.` : "No response");
   const isNew = !shownAt && problem.status !== 401;
   byId("problem").hidden = !isNew;
   if (isNew)
     setText(
       byId("problem"),
-      [problem.detail ?? "The broker does not answer.", problem.cure].filter(Boolean).join(". "),
+      [problem.detail ?? "The broker does not respond.", problem.cure].filter(Boolean).join(". "),
     );
 }
 
@@ -117,7 +118,7 @@ function listen() {
   on("pause", "click", () => {
     isPaused = !isPaused;
     setAttribute(byId("pause"), "aria-pressed", isPaused);
-    setText(byId("fresh"), isPaused ? `Stopped at ${clock(shownAt)}` : "Live");
+    setText(byId("fresh"), isPaused ? `Paused at ${clock(shownAt)}` : "Live");
   });
   on("login", "submit", (event) => {
     event.preventDefault();
@@ -150,7 +151,7 @@ function listen() {
 showKey();
 listen();
 byId("filter-examples").append(
-  "Or: ",
+  "Examples: ",
   ...EXAMPLES.map(([title, text]) => html("button", { class: "link", click: () => showFilter(text) }, title)),
 );
 byId("event").value = '{"kind":"flight","carrier":"UA","dest":"SFO","dep_delay":75}';

@@ -4,6 +4,8 @@
 const OTHER_NAMES = 24;
 /** Above so many leaf brokers there is no room for their names and traffic. */
 const MANY_LEAVES = 12;
+/** On a map with more brokers, a curve would only cross other ones. */
+const MOST_WITH_CURVES = 30;
 
 class NetworkMap {
   /** With `routes`, lists of ids, it shows the ways of an event; else what is going on. */
@@ -53,7 +55,27 @@ class NetworkMap {
 
   line(from, to) {
     const [a, b] = [this.points.get(from), this.points.get(to)];
-    return a && b ? `M${a.x.toFixed(1)} ${a.y.toFixed(1)}L${b.x.toFixed(1)} ${b.y.toFixed(1)}` : "";
+    if (!a || !b) return "";
+    const bend = this.bendOf(a, b);
+    const place = ({ x, y }) => `${x.toFixed(1)} ${y.toFixed(1)}`;
+    return `M${place(a)}${bend ? `Q${place(bend)} ` : "L"}${place(b)}`;
+  }
+
+  /** The control point of a curve around a third broker: a straight link through it would look like two links. */
+  bendOf(first, second) {
+    // Own links stay straight, because their traffic moves along a straight lane.
+    if (first.isSelf || second.isSelf || this.points.size > MOST_WITH_CURVES) return null;
+    const [a, b] = first.id < second.id ? [first, second] : [second, first];
+    const length = Math.hypot(b.x - a.x, b.y - a.y);
+    const [dx, dy] = [(b.x - a.x) / length, (b.y - a.y) / length];
+    for (const point of this.points.values()) {
+      const along = (point.x - a.x) * dx + (point.y - a.y) * dy;
+      const aside = (point.y - a.y) * dx - (point.x - a.x) * dy;
+      if (point === a || point === b || !(along > 0 && along < length && Math.abs(aside) < 18)) continue;
+      const shift = aside > 0 ? -90 : 90;
+      return { x: (a.x + b.x) / 2 - dy * shift, y: (a.y + b.y) / 2 + dx * shift };
+    }
+    return null;
   }
 
   /** The links between others: pale, and those darker that events from here take. */
@@ -214,10 +236,10 @@ function showKey() {
   const dot = (kind) => svg("circle", { class: kind, cx: 8, cy: 7, r: 5 });
   byId("key").append(
     sign("this broker", dot("broker self")),
-    sign("wants events from here", dot("broker wants")),
-    sign("wants none", dot("broker")),
+    sign("has subscribers", dot("broker wants")),
+    sign("no subscribers", dot("broker")),
     sign("leaf broker", svg("rect", { class: "broker", x: 3, y: 2, width: 10, height: 10 })),
-    sign("cannot be reached", svg("path", { class: "broker gone", d: circle(8, 7, 5) + "M6 5l4 4m0 -4l-4 4" })),
-    sign("traffic: the wider, the more", svg("path", { class: "own", d: "M2 7h12" })),
+    sign("unreachable", svg("path", { class: "broker gone", d: circle(8, 7, 5) + "M6 5l4 4m0 -4l-4 4" })),
+    sign("link (width shows traffic)", svg("path", { class: "own", d: "M2 7h12" })),
   );
 }

@@ -16,14 +16,15 @@ function readStatus(status, now) {
     readLink({ ...queues.get(link.link), ...link, id: link.neighbour }, now),
   );
   const leaves = new Map(broker.leaves.map((leaf) => [leaf.id, readLink({ ...queues.get(leaf.link), ...leaf }, now)]));
-  const clients = status.clients.map((client) => readClient(client, now));
-  const rates = readRates(broker.counters, [...links, ...leaves.values(), ...clients], now);
+  const clients = status.clients.map((client) => readClient(client, status, now));
+  const rates = readRates(status, now);
   const hosts = countHosts(brokers.values());
   return { id: broker.id, now, status, broker, brokers, hosts, links, leaves, clients, rates };
 }
 
-function readNames({ software, broker, link_queues }) {
-  for (const one of [...link_queues, { neighbour: broker.id, software }]) {
+function readNames({ software, broker, link_queues, past_neighbours = {} }) {
+  const past = Object.entries(past_neighbours).map(([neighbour, software]) => ({ neighbour, software }));
+  for (const one of [...past, ...link_queues, { neighbour: broker.id, software }]) {
     const name = one.software.split(" on ").slice(1).join(" on ");
     if (name) names.set(one.neighbour, name);
   }
@@ -84,18 +85,21 @@ function readLink(link, now) {
   return { events_waiting: 0, events_dropped: 0, ...link, sent, received, dropping, history: history(key + " sent") };
 }
 
-function readClient(client, now) {
+function readClient(client, status, now) {
   const key = "client " + client.client;
   const delivering = perSecond(key, client.delivered, now);
-  return { ...client, delivering, dropping: perSecond(key + " dropped", client.dropped, now) };
+  const name = status.client_names?.[client.client] ?? client.software;
+  const address = status.client_addresses?.[client.client] ?? (client.peer_id ? "–" : "in-process");
+  return { ...client, name, address, delivering, dropping: perSecond(key + " dropped", client.dropped, now) };
 }
 
-function readRates(counters, receivers, now) {
+function readRates({ broker: { counters }, dropped, extension }, now) {
+  const lost = lostEvents(counters) + (dropped ? dropped.clients + dropped.links : 0) + (extension?.counters.evicted ?? 0);
   const rates = {
     published: perSecond("published", counters.published, now),
     delivered: perSecond("delivered", counters.delivered, now),
     forwarded: perSecond("forwarded", counters.forwarded, now),
-    lost: perSecond("lost", lostEvents(counters), now) + receivers.reduce((sum, one) => sum + one.dropping, 0),
+    lost: perSecond("lost", lost, now),
   };
   for (const [name, value] of Object.entries(rates)) remember(name, value);
   return rates;

@@ -95,6 +95,10 @@ function sortByNeighbours(siblings) {
 
 /** The part of the circle that leaf brokers have, in radians. */
 function belowWidth() {
+  // Two neighbours that shared the whole circle would be opposite each other, and a triangle would look like a line.
+  const isFew = network.brokers.size <= FEW;
+  const near = isFew ? [...network.brokers.keys()].filter((id) => id !== network.id && standsBehind(id) === network.id) : [];
+  if (near.length === 2) return (2 * Math.PI) / 3;
   return network.leaves.size ? clamp(0.5 + network.leaves.size * 0.12, 0.6, 1.5) : 0;
 }
 

@@ -1,10 +1,10 @@
 // Events a second, with two minutes of each as a curve and as a table.
 
 const RATES = {
-  published: ["Published", "by clients here"],
-  delivered: ["Delivered", "to clients here"],
-  forwarded: ["Sent on", "to other brokers"],
-  lost: ["Lost", "by this broker"],
+  published: ["Published", "by local clients"],
+  delivered: ["Delivered", "to local clients"],
+  forwarded: ["Forwarded", "to other brokers"],
+  lost: ["Dropped", "by this broker"],
 };
 const cards = new Map();
 
@@ -15,8 +15,8 @@ function showRates() {
     setText(figure, rate(network.rates[name]));
     const highest = drawCurve(curve, history(name));
     const seconds = history(name).length;
-    setText(since, seconds < SPAN ? `watched for ${seconds} s` : "2 min ago");
-    setText(most, highest ? `most ${rate(highest)}` : "none");
+    setText(since, seconds < SPAN ? `${seconds} s ago` : "2 min ago");
+    setText(most, highest ? `peak ${rate(highest)}` : "none");
     card.className = name === "lost" && highest ? "losing" : "";
   }
   if (byId("rates-table").open) showRatesTable();

@@ -118,7 +118,7 @@ const brokerColumn = (title) => ({ title, value: (row) => nameOf(row.id), go: (r
 const traffic = [
   pace("Sent/s", (link) => link.sent),
   pace("Received/s", (link) => link.received),
-  count("Waiting", (link) => link.events_waiting),
+  count("Queued", (link) => link.events_waiting),
   count(
     "Dropped",
     (link) => link.events_dropped,
@@ -132,34 +132,35 @@ const tables = {
     "Clients",
     [
       { title: "Client", value: (client) => client.client },
-      { title: "Software", value: (client) => client.software },
+      { title: "Name", value: (client) => client.name },
+      { title: "Address", value: (client) => client.address },
       pace("Delivered/s", (client) => client.delivering),
-      count("Waiting", (client) => client.waiting),
+      count("Queued", (client) => client.waiting),
       count(
         "Dropped",
         (client) => client.dropped,
         undefined,
         (client) => client.dropping,
       ),
-      { title: "When slow", value: (client) => client.slow_subscriber.replaceAll("_", " ") },
+      { title: "When slow", value: (client) => client.slow_subscriber.replace("push_back", "block").replaceAll("_", " ") },
     ],
-    { key: (client) => client.client, none: "There are none.", sort: 2 },
+    { key: (client) => client.client, none: "No client is connected.", sort: 3 },
   ),
   links: new Table(
     "Links",
     [
-      brokerColumn("To"),
+      brokerColumn("Neighbour"),
       ...traffic,
       count(
         "Round trip",
         (link) => link.round_trip_us ?? 0,
         (link) => milliseconds(link.round_trip_us),
       ),
-      { title: "Why there is a link", value: (link) => REASONS[link.reason] ?? "–" },
+      { title: "Origin", value: (link) => REASONS[link.reason] ?? "–" },
     ],
     {
       key: (link) => link.link,
-      none: "This broker has no links. Start it with --peer and the address of any other broker.",
+      none: "This broker has no links. To join a network, start it with --peer and the address of another broker.",
       sort: 1,
     },
   ),
@@ -169,7 +170,7 @@ const tables = {
       brokerColumn("Leaf broker"),
       ...traffic,
       count(
-        "Wants",
+        "Subscribes to",
         (leaf) => leaf.interest,
         (leaf) => filters(leaf.interest),
       ),
@@ -182,20 +183,20 @@ const tables = {
       brokerColumn("Broker"),
       {
         title: "State",
-        value: (broker) => (broker.reachable ? "can be reached" : "cannot be reached"),
+        value: (broker) => (broker.reachable ? "reachable" : "unreachable"),
         bad: (broker) => !broker.reachable,
       },
       count(
-        "Links away",
+        "Hops",
         (broker) => pathTo(broker.id).length - 1,
         (broker) => (broker.reachable ? pathTo(broker.id).length - 1 : "–"),
       ),
       count(
-        "Wants from here",
+        "Subscribes to",
         (broker) => broker.interest ?? 0,
         (broker) => filters(broker.interest),
       ),
-      count("Its links", (broker) => broker.neighbours.length),
+      count("Links", (broker) => broker.neighbours.length),
     ],
     { key: (broker) => broker.id, sort: 2, isDown: false },
   ),
@@ -204,31 +205,34 @@ const tables = {
     [
       { title: "Name", value: (one) => one.name },
       { title: "Filter", value: (one) => one.filter },
-      count("Waiting", (one) => one.waiting),
+      count("Backlog", (one) => one.waiting),
       count(
         "Oldest",
         (one) => one.oldest_seconds ?? 0,
         (one) => (one.oldest_seconds == null ? "–" : duration(one.oldest_seconds)),
       ),
-      { title: "Read by", value: (one) => (one.taken ? "a client" : "nobody") },
+      count("Consumers", (one) => one.consumers ?? one.takers),
+      count("In flight", (one) => one.in_flight ?? one.in_hand),
+      count("Dead letters", (one) => one.dead_letters ?? one.given_up),
+      count("Evicted", (one) => one.evicted ?? 0),
     ],
     { key: (one) => one.name, sort: 2 },
   ),
   groups: new Table(
-    "Groups",
+    "Queue groups",
     [
       { title: "Name", value: (group) => group.name },
       count("Members here", (group) => group.members),
-      count("In hand", (group) => group.in_hand),
-      count("Waiting", (group) => group.waiting),
+      count("In flight", (group) => group.in_hand),
+      count("Queued", (group) => group.waiting),
     ],
     { key: (group) => group.name, sort: 3 },
   ),
   refused: new Table(
-    "Refused",
+    "Refused connections",
     [
       { title: "Peer id", value: (one) => one.peer_id },
-      { title: "Why", value: (one) => one.reason },
+      { title: "Reason", value: (one) => one.reason },
     ],
     { key: (one) => one.peer_id + one.reason, isDown: false },
   ),
@@ -239,7 +243,7 @@ function showTables() {
   tables.links.show(network.links);
   tables.leaves.show([...network.leaves.values()]);
   tables.brokers.show([...network.brokers.values()]);
-  tables.durable.show(network.broker.durable.subscriptions);
+  tables.durable.show(network.status.extension?.durable ?? network.broker.durable.subscriptions);
   tables.groups.show(network.broker.groups);
   tables.refused.show(network.status.refused);
 }

@@ -18,7 +18,7 @@ async function traceEvent() {
     (problem) => problem,
   );
   if (!answer.brokers) {
-    setText(byId("goes"), answer.detail ?? "The broker does not answer.");
+    setText(byId("goes"), answer.detail ?? "The broker does not respond.");
     byId("wanting").replaceChildren();
     byId("others").replaceChildren();
     byId("others").parentElement.hidden = true;
@@ -47,12 +47,12 @@ function sumUp({ subscriptions, durable, groups, complete }, brokers) {
   const here = subscriptions.filter((one) => one.wants).length;
   const words = [
     brokers.length
-      ? `${counted(brokers.length, "other broker")} would get it, over ${counted(links.size, "link")}.`
-      : "No other broker would get it.",
-    here ? `${counted(here, "subscription")} here would match.` : "No subscription here would match.",
-    durable.length && `It would be kept for ${durable.join(", ")}.`,
-    groups.length && `One member each of ${groups.join(", ")} would get it.`,
-    !complete && "Some brokers have not said what they want: there may be more.",
+      ? `${counted(brokers.length, "other broker")} would receive it, over ${counted(links.size, "link")}.`
+      : "No other broker would receive it.",
+    here ? `${counted(here, "local subscription")} would match.` : "No local subscription would match.",
+    durable.length && `It would be stored for ${durable.join(", ")}.`,
+    groups.length && `One member of each of ${groups.join(", ")} would receive it.`,
+    !complete && "Subscriptions are still synchronizing, so the result may be incomplete.",
   ];
   return words.filter(Boolean).join(" ");
 }
@@ -63,22 +63,22 @@ function whoIs({ client, name, id, path }) {
       "p",
       {},
       html("button", { class: "link", click: () => choose({ client }) }, `Client ${client}`),
-      ` here, subscription ${name}`,
+      `, subscription ${name}`,
     );
   const by =
-    path.length > 1 ? " by way of " + path.slice(0, -1).map(nameOf).join(", ") : path.length ? " directly" : "";
+    path.length > 1 ? " via " + path.slice(0, -1).map(nameOf).join(", ") : path.length ? " directly" : "";
   return html("p", {}, linkTo(id), html("span", { class: "soft small" }, by));
 }
 
 function whyNot({ filter, fails, path }) {
-  if (path && !path.length) return html("span", { class: "small bad" }, "cannot be reached");
-  if (!filter) return html("span", { class: "small soft" }, "wants no such event");
+  if (path && !path.length) return html("span", { class: "small bad" }, "unreachable");
+  if (!filter) return html("span", { class: "small soft" }, "has no matching subscription");
   return html(
     "span",
     { class: "small soft" },
-    "wants ",
+    "subscribes to ",
     html("code", {}, filter),
-    ", and this does not hold: ",
+    ", but the event fails ",
     html("code", {}, fails.join(", ")),
   );
 }

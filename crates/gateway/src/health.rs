@@ -19,12 +19,12 @@ pub(crate) async fn is_alive(State(app): State<App>) -> Result<&'static str, Pro
 
 /// `GET /readyz`: whether all brokers that can be reached have said what they want.
 pub(crate) async fn is_ready(State(app): State<App>) -> Result<&'static str, Problem> {
-    let broker = app.observer().status().await?.broker;
+    let broker = app.observer().report().await?.status.broker;
     if broker.starting {
-        return Err(not_ready("starting", "the broker is starting, and looks for the network"));
+        return Err(not_ready("starting", "the broker is starting and has not joined its network yet"));
     }
     if !broker.complete {
-        return Err(not_ready("incomplete", "some brokers have not said what they want of what is published here"));
+        return Err(not_ready("incomplete", "subscriptions are not yet synchronized with every reachable broker"));
     }
     Ok("ok\n")
 }

@@ -9,51 +9,63 @@ use axum::extract::State;
 use axum::http::HeaderMap;
 use axum::http::header::{ACCEPT, CONTENT_TYPE};
 use axum::response::IntoResponse;
-use enroute_protocol::GroupStatus;
-use enroute_session::NodeStatus;
-use serde_json::Value;
+use enroute_protocol::{DurableInfo, GroupStatus};
+use enroute_session::{Health, NodeStatus, StatusReport};
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
-/// What it means, for each of [`NodeStatus::metrics`].
+/// The most groups that have labelled series. The broker applies the same limit to durable subscriptions.
+const MAX_LABELLED: usize = 1_000;
+
+/// The help text of each of [`StatusReport::metrics`].
 const HELP: &[(&str, &str)] = &[
-    ("arrived", "Events from other brokers for this one."),
-    ("brokers", "Brokers within reach, this one included."),
-    ("clients", "Clients connected."),
-    ("delivered", "Events for clients of this broker, each client counted."),
-    ("dropped", "Events that the present clients and links were too slow for."),
-    ("durable_failed", "Whether the disk has failed, so that nothing is stored."),
-    ("durable_unstored_bytes", "Bytes of durable events that wait for the disk."),
-    ("durable_waiting", "Events that wait for durable subscriptions, each subscription counted."),
-    ("forwarded", "Events sent to neighbours."),
-    ("gaps", "Times that reliable events of another broker could not be had any more."),
-    ("given_up", "Events of shared durable subscriptions that were set aside, as nobody could handle them."),
-    ("links", "Links to other brokers."),
-    ("lost_hop_limit", "Copies of events dropped after too many links."),
-    ("lost_kept", "Events dropped as too many waited for an uplink."),
-    ("lost_no_path", "Copies of events dropped as there was no path."),
-    ("lost_overflow", "Copies of events dropped as too many waited."),
-    ("lost_shares", "Events that no member of a group took, though some wanted them."),
-    ("lost_with_leaf", "Events that waited for a leaf broker when its link broke."),
-    ("lost_with_member", "Events that members of groups had in hand when their connections were lost."),
-    ("not_permitted", "Events refused as the invitation of their broker does not let it publish them."),
-    ("parked_events", "Events that wait for a path."),
-    ("published", "Events published by clients of this broker."),
-    ("published_incomplete", "Of these, those that went out before every broker had said what it wants."),
-    ("quenched", "Events that a leaf broker kept back, as nobody else wants them."),
-    ("refused_others", "Questions about the broker, and orders to it, that its access rules refused."),
-    ("refused_publications", "Events that the access rules refused."),
-    ("refused_records", "Times that something that a broker is said to have told of itself was refused."),
-    ("refused_subscriptions", "Subscriptions that the access rules refused or ended."),
-    ("resent", "Control messages sent again."),
-    ("resyncs", "Times that another broker asked for all filters anew."),
-    ("seen_again", "Events dropped as they had come already."),
-    ("strays", "Events dropped as they came from a leaf broker that has moved."),
-    ("subscriptions", "Subscriptions of all clients."),
-    ("unsigned_brokers", "Brokers that do not sign what they say of themselves."),
-    ("unwanted", "Events that came from other brokers and that nobody wanted."),
-    ("waiting_events", "Events that wait for clients and links."),
-    ("waiting_publications", "Events that wait until others have said what they want."),
+    ("arrived", "Events received from other brokers for this broker's subscribers."),
+    ("brokers", "Reachable brokers, including this one."),
+    ("clients", "Connected clients."),
+    ("delivered", "Events queued for this broker's clients, counted once per client."),
+    ("discarded", "Events that an operator discarded by a purge or a forced filter change."),
+    ("dropped", "Events dropped for slow clients and links that are still connected."),
+    ("dropped_for_clients", "Events dropped for slow clients, including clients that have disconnected."),
+    ("dropped_for_links", "Events dropped for slow links, including links that have closed."),
+    ("durable_failed", "1 if the log has failed and the broker refuses durable events."),
+    ("durable_subscriptions", "Durable subscriptions stored at this broker."),
+    ("durable_unstored_bytes", "Bytes of durable events waiting to be written to disk."),
+    ("durable_waiting", "Total backlog of all durable subscriptions."),
+    ("evicted", "Unacknowledged events deleted by retention, counted once per durable subscription."),
+    ("expired", "Events whose TTL ended before a durable subscription delivered them."),
+    ("forwarded", "Events forwarded to neighbouring brokers."),
+    ("gaps", "Ranges of reliable or durable events that their source could no longer supply."),
+    ("given_up", "Events that became dead letters."),
+    ("healthy", "1 if the broker is healthy, 0 if it is degraded."),
+    ("links", "Links to other core brokers."),
+    ("log_gaps", "Ranges of this broker's log lost through damage or a restore."),
+    ("lost_hop_limit", "Events lost at the hop limit, counted once per destination."),
+    ("lost_kept", "Events lost because the offline buffer of this leaf was full."),
+    ("lost_no_path", "Events lost because there was no route, counted once per destination."),
+    ("lost_overflow", "Events lost because an internal buffer was full, counted once per destination."),
+    ("lost_shares", "Events lost because no member of a queue group had capacity."),
+    ("lost_with_leaf", "Events that were queued for a leaf when its link failed."),
+    ("lost_with_member", "Events that were in flight when a member of a queue group disconnected."),
+    ("not_permitted", "Events rejected because their broker's invitation does not allow them."),
+    ("parked_events", "Events waiting for a route."),
+    ("published", "Events published by this broker's clients."),
+    ("published_incomplete", "Events published before subscriptions were synchronized."),
+    ("quenched", "Events that this leaf did not send upstream because no subscription matched."),
+    ("refused_log_full", "Durable events refused because the log was full of unacknowledged events."),
+    ("refused_others", "Status and admin requests denied by access rules."),
+    ("refused_publications", "Events denied by access rules."),
+    ("refused_records", "Routing records and control messages rejected as unsigned, forged or unauthorized."),
+    ("refused_subscriptions", "Subscriptions denied or ended by access rules."),
+    ("resent", "Control messages retransmitted."),
+    ("resyncs", "Full resynchronizations of this broker's filters."),
+    ("seen_again", "Duplicate events discarded."),
+    ("strays", "Stale events discarded because their leaf had moved to another parent."),
+    ("subscriptions", "Subscriptions of connected clients."),
+    ("unsigned_brokers", "Reachable brokers that do not sign their routing records."),
+    ("unwanted", "Events received from other brokers that matched no subscription."),
+    ("waiting_events", "Events queued for clients and links."),
+    ("waiting_publications", "Events held until subscriptions are synchronized."),
 ];
 
 /// Something that is measured, in one or more places.
@@ -73,7 +85,7 @@ pub(crate) async fn metrics(
     headers: HeaderMap,
 ) -> Result<impl IntoResponse, Problem> {
     let seat = app.seat(&caller).await.map_err(|error| Problem::from(&error))?;
-    let mut families = families(&seat.observer.status().await?);
+    let mut families = families(&seat.observer.report().await?);
     families.extend(mqtt.map(|mqtt| refused_messages(&mqtt)));
     let accepted = headers.get(ACCEPT).and_then(|accept| accept.to_str().ok()).unwrap_or_default();
     let is_open = accepted.contains("application/openmetrics-text");
@@ -84,22 +96,29 @@ pub(crate) async fn metrics(
     Ok(([(CONTENT_TYPE, content_type)], write(&families, is_open)))
 }
 
-fn families(status: &NodeStatus) -> Vec<Family> {
+fn families(report: &StatusReport) -> Vec<Family> {
+    let status = &report.status;
     // These only grow.
-    let counters = serde_json::to_value(status.broker.counters).unwrap_or_default();
-    let plain = status.metrics().into_iter().map(|(name, value)| Family {
+    let counters = [
+        serde_json::to_value(status.broker.counters),
+        serde_json::to_value(report.extension.as_ref().map(|extension| extension.counters)),
+    ]
+    .map(Result::unwrap_or_default);
+    let plain = report.metrics().into_iter().map(|(name, value)| Family {
         help: HELP.iter().find(|(known, _)| *known == name).map_or("", |(_, help)| help),
-        is_counter: counters.get(&name).is_some_and(Value::is_number),
+        is_counter: name.starts_with("dropped_for_") || counters.iter().any(|counters| counters[&name].is_number()),
         samples: BTreeMap::from([(String::new(), value as f64)]),
         name,
     });
     let mut families: Vec<Family> = plain.collect();
+    families.push(of_problems(&report.health));
+    families.extend(report.extension.iter().flat_map(|extension| of_durable(&extension.durable)));
     families.extend(of_links(status));
     families.extend(of_groups(status));
     let software = BTreeMap::from([(label("software", &status.software), 1.0)]);
     families.push(Family {
         name: "build_info".into(),
-        help: "The broker's software.",
+        help: "The broker's software version and name.",
         is_counter: false,
         samples: software,
     });
@@ -110,9 +129,9 @@ fn families(status: &NodeStatus) -> Vec<Family> {
 fn of_links(status: &NodeStatus) -> [Family; 4] {
     let family =
         |name: &str, help, is_counter| Family { name: name.into(), help, is_counter, samples: BTreeMap::new() };
-    let mut events = family("link_events", "Events over links to other brokers.", true);
-    let mut bytes = family("link_event_bytes", "Bytes of these events.", true);
-    let mut waiting = family("link_events_waiting", "Events that wait for a link.", false);
+    let mut events = family("link_events", "Events sent and received over a link.", true);
+    let mut bytes = family("link_event_bytes", "Bytes of events sent and received over a link.", true);
+    let mut waiting = family("link_events_waiting", "Events queued for a link.", false);
     let mut round_trip = family("link_round_trip_seconds", "The shortest round trip of the last minute.", false);
     for link in &status.link_queues {
         let neighbour = label("neighbour", &link.neighbour);
@@ -133,27 +152,54 @@ fn of_links(status: &NodeStatus) -> [Family; 4] {
     [events, bytes, waiting, round_trip]
 }
 
-/// What is measured of each group that has members here.
+/// One series for each kind of problem. Kinds without a problem are 0, so that an alert can resolve.
+fn of_problems(health: &Health) -> Family {
+    let mut samples: BTreeMap<String, f64> = Health::KINDS.iter().map(|kind| (label("kind", kind), 0.0)).collect();
+    samples.extend(health.problems.iter().map(|problem| (label("kind", &problem.kind), 1.0)));
+    Family { name: "problem".into(), help: "1 if the broker has a problem of this kind.", is_counter: false, samples }
+}
+
+/// The series of each durable subscription.
+fn of_durable(subscriptions: &[DurableInfo]) -> [Family; 8] {
+    let family = |name: &str, help, is_counter, value: fn(&DurableInfo) -> u64| {
+        let samples = subscriptions.iter().map(|it| (label("subscription", &it.name), value(it) as f64)).collect();
+        Family { name: format!("durable_{name}"), help, is_counter, samples }
+    };
+    [
+        family("backlog", "Consumer lag: events that no consumer has acknowledged.", false, |it| it.waiting),
+        family("oldest_age_seconds", "Age of the oldest unacknowledged event, or 0.", false, |it| {
+            it.oldest_seconds.unwrap_or(0)
+        }),
+        family("in_flight", "Events delivered and not yet acknowledged.", false, |it| it.in_flight),
+        family("retrying", "Events waiting for redelivery.", false, |it| it.retrying),
+        family("consumers", "Attached consumers.", false, |it| it.consumers),
+        family("dead_letters", "Dead letters that have not been redelivered.", false, |it| it.dead_letters),
+        family("evicted", "Unacknowledged events deleted by retention.", true, |it| it.evicted),
+        family("gaps", "Ranges of lost events that may have matched.", true, |it| it.gaps),
+    ]
+}
+
+/// The series of each group that has members here. Of too many, those with the longest queues.
 fn of_groups(status: &NodeStatus) -> [Family; 4] {
+    let mut groups: Vec<&GroupStatus> = status.broker.groups.iter().collect();
+    groups.sort_by_key(|group| Reverse(group.waiting));
+    groups.truncate(MAX_LABELLED);
     let family = |name: &str, help, is_counter, value: fn(&GroupStatus) -> u64| {
-        let groups = status.broker.groups.iter();
-        let samples = groups.map(|group| (label("group", &group.name), value(group) as f64)).collect();
+        let samples = groups.iter().map(|group| (label("group", &group.name), value(group) as f64)).collect();
         Family { name: name.into(), help, is_counter, samples }
     };
     [
-        family("group_members", "Members of a group at this broker and below.", false, |group| group.members),
-        family("group_in_hand", "Events that members here have and have not acknowledged.", false, |group| {
-            group.in_hand
-        }),
-        family("group_waiting", "Events that wait for a member here to have room.", false, |group| group.waiting),
-        family("group_done", "Events that members here have acknowledged.", true, |group| group.done),
+        family("group_members", "Members of a queue group at this broker and its leaves.", false, |it| it.members),
+        family("group_in_hand", "Events in flight: delivered to members and not acknowledged.", false, |it| it.in_hand),
+        family("group_waiting", "Events waiting for a member with capacity.", false, |it| it.waiting),
+        family("group_done", "Events acknowledged by members at this broker.", true, |it| it.done),
     ]
 }
 
 fn refused_messages(mqtt: &Mqtt) -> Family {
     Family {
         name: "refused_messages".into(),
-        help: "Messages of MQTT that were not published: their clients may not, or they make no sense.",
+        help: "MQTT messages not published because they were denied or invalid.",
         is_counter: true,
         samples: BTreeMap::from([(String::new(), mqtt.refused_messages() as f64)]),
     }
@@ -186,10 +232,49 @@ fn write(families: &[Family], is_open: bool) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use enroute_protocol::StatusExt;
+
+    fn report(extension: StatusExt) -> StatusReport {
+        let mut report = StatusReport::default();
+        report.health = Health::new(extension.problems.clone());
+        report.extension = Some(extension);
+        report
+    }
+
+    #[test]
+    fn problems_and_subscriptions_have_labelled_series() {
+        let (mut extension, mut subscription) = (StatusExt::default(), DurableInfo::default());
+        (subscription.name, subscription.waiting, subscription.evicted) = ("bill\"ing\n".into(), 17, 2);
+        (extension.durable, extension.durable_waiting, extension.counters.evicted) = (vec![subscription], 5_000, 2);
+        extension.problems = ["events_evicted", "new"].map(|kind| enroute_protocol::Problem::new(kind, "", "")).into();
+        let text = write(&families(&report(extension)), false);
+        for line in [
+            "enroute_healthy 0",
+            r#"enroute_problem{kind="events_evicted"} 1"#,
+            r#"enroute_problem{kind="new"} 1"#,
+            r#"enroute_problem{kind="disk_full"} 0"#,
+            r#"enroute_durable_backlog{subscription="bill\"ing\n"} 17"#,
+            r#"enroute_durable_evicted_total{subscription="bill\"ing\n"} 2"#,
+            "enroute_durable_waiting 5000",
+            "enroute_evicted_total 2",
+            "enroute_dropped_for_clients_total 0",
+        ] {
+            assert!(text.lines().any(|other| other == line), "{line} is not in {text}");
+        }
+    }
+
+    #[test]
+    fn of_too_many_groups_those_with_the_longest_queues_have_series() {
+        let mut status = NodeStatus::default();
+        let group = |waiting: u64| GroupStatus { name: waiting.to_string(), waiting, ..GroupStatus::default() };
+        status.broker.groups = (0..=MAX_LABELLED as u64).map(group).collect();
+        let [members, ..] = of_groups(&status);
+        assert!(members.samples.len() == MAX_LABELLED && !members.samples.contains_key(&label("group", "0")));
+    }
 
     #[test]
     fn everything_that_is_measured_is_explained() {
-        let metrics = NodeStatus::default().metrics();
+        let metrics = report(StatusExt::default()).metrics();
         assert_eq!(HELP.iter().map(|(name, _)| *name).collect::<Vec<_>>(), metrics.keys().collect::<Vec<_>>());
     }
 
@@ -200,7 +285,7 @@ mod tests {
         for link in &mut status.link_queues {
             (link.neighbour, link.events_sent) = ("ab".into(), 2);
         }
-        let text = write(&families(&status), true);
+        let text = write(&families(&status.into()), true);
         assert!(text.contains("\nenroute_link_events_total{direction=\"out\",neighbour=\"ab\"} 4\n"), "{text}");
         assert!(text.contains(r#"{software="a\"b\\\n"} 1"#) && text.ends_with("\n# EOF\n"), "{text}");
     }

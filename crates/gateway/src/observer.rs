@@ -2,7 +2,7 @@
 
 use crate::problem::Problem;
 use axum::http::StatusCode;
-use enroute_session::{Client, NodeStatus};
+use enroute_session::{Client, StatusReport};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Mutex;
@@ -49,15 +49,14 @@ impl Observer {
         Ok(json)
     }
 
-    pub(crate) async fn status(&self) -> Result<NodeStatus, Problem> {
+    pub(crate) async fn report(&self) -> Result<StatusReport, Problem> {
         let json = self.status_json().await?;
-        let unreadable =
-            |error: serde_json::Error| Problem::new(StatusCode::BAD_GATEWAY, "broker_unreadable", error.to_string());
-        serde_json::from_str(&json).map_err(unreadable)
+        StatusReport::from_json(&json)
+            .map_err(|error| Problem::new(StatusCode::BAD_GATEWAY, "broker_unreadable", error.to_string()))
     }
 }
 
 fn busy() -> Problem {
-    let detail = format!("the broker has not said how it is within {} s", PATIENCE.as_secs());
+    let detail = format!("the broker did not report its status within {} s", PATIENCE.as_secs());
     Problem::new(StatusCode::SERVICE_UNAVAILABLE, "broker_busy", detail)
 }

@@ -147,6 +147,7 @@ pub(crate) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(context: Shared, mu
     let outbox = Outbox::new(version, policy, config.client_queue_events, bytes);
     let outbox = outbox.among(&context.waiting);
     let entry = Arc::new(ClientEntry::new(context.next_client(), outbox, peer_id, hello.software.to_string()));
+    let _tracked = context.health.track_client(&entry);
     let span = tracing::info_span!("client", id = entry.id.0);
     let door = Door::new(&context, &entry, version, whose, rules);
     // In a box, as these futures stand in the task several times otherwise, and there may be ten thousand.

@@ -5,16 +5,18 @@ use crate::admission::Admission;
 use crate::clock::unix_milliseconds;
 use crate::event_loop::{ControlInput, Traffic};
 use crate::files::Room;
+use crate::health::HealthTracker;
 use crate::long_filters::LongFilters;
 use crate::mesh::Bounds;
 use crate::problems::Problems;
+use crate::remote_addresses::RemoteAddresses;
 use crate::signatures::Vouched;
 use crate::swarm::{DialStatus, SwarmCommand};
 use crate::{NodeConfig, Settings};
 use bytes::Bytes;
 use enroute_broker::{BrokerId, ClientId, LinkId, Role, StatusExt, Trace, WatchId};
 use enroute_filter::Event;
-use enroute_session::{NodeStatus, RefusedStatus};
+use enroute_session::{NodeStatus, RefusedStatus, StatusReport};
 use enroute_transport::Bundle;
 use enroute_wire::{BROKER_VERSIONS, Hello, HelloRefused, RefusalCode, ShortText};
 use futures::future::BoxFuture;
@@ -60,6 +62,8 @@ pub(crate) struct Context {
     /// Whether durable events wait for room on the disk.
     pub(crate) is_disk_full: AtomicBool,
     pub(crate) problems: Problems,
+    pub(crate) health: HealthTracker,
+    pub(crate) remote_addresses: RemoteAddresses,
     /// Who may be a member of the network.
     pub(crate) admission: Admission,
     /// What this broker shows others to be let in.
@@ -199,6 +203,8 @@ impl Context {
             incarnation: AtomicU64::new(incarnation),
             is_disk_full: AtomicBool::new(false),
             problems: Problems::default(),
+            health: HealthTracker::new(),
+            remote_addresses: RemoteAddresses::default(),
             admission,
             invitation,
             letter_secret: rand::random(),
@@ -279,7 +285,7 @@ impl Context {
             Ok(()) if self.stopping.is_cancelled() => return,
             // The program ends, and the runtime with it.
             Err(error) if error.is_cancelled() => return,
-            Ok(()) => format!("{name} has ended by itself, which is a bug"),
+            Ok(()) => format!("{name} ended unexpectedly, which is a bug"),
             Err(error) => format!("{name} has failed, which is a bug: {error}"),
         };
         tracing::error!("{reason}");
@@ -293,10 +299,11 @@ impl Context {
     /// Others know a later life of this broker, or hear somebody else speak under its name. It may be a second one with the same key, or a
     /// liar, and nobody's word ends a broker.
     pub(crate) fn on_identity_in_use(&self) {
+        self.health.record_identity_conflict();
         if self.impostor.is_due() {
             tracing::error!(
-                "this broker's identity is in use elsewhere too: somebody keeps speaking under its name, and others may shut this one \
-                 out. If its data directory has been copied, start one of the two brokers with an empty one"
+                "this broker's identity is in use elsewhere, so other brokers may reject this one. If its data \
+                 directory was copied, restart one of the two brokers with an empty one"
             );
         }
     }
@@ -415,11 +422,32 @@ impl Context {
         Some(status)
     }
 
-    /// The whole status; `None` once the node has stopped.
-    pub(crate) async fn status(&self) -> Option<NodeStatus> {
+    /// The status of the core and the links; `None` once the node has stopped.
+    pub(crate) async fn core_status(&self) -> Option<NodeStatus> {
         let (sender, answer) = oneshot::channel();
         self.control.send(ControlInput::Status(sender)).await.ok()?;
-        let mut status = answer.await.ok()?;
+        answer.await.ok()
+    }
+
+    /// The status with its extension and the health; `None` once the node has stopped.
+    pub(crate) async fn status_report(&self) -> Option<StatusReport> {
+        let (status, full_peers) = self.status_and_full_peers().await?;
+        let mut report = self.health.report(status, self.status_ext().await?, &full_peers);
+        for client in &report.status.clients {
+            if let Some(address) = self.remote_addresses.describe(&client.peer_id) {
+                report.client_addresses.insert(client.client, address);
+            }
+        }
+        Some(report)
+    }
+
+    /// The whole status; `None` once the node has stopped.
+    pub(crate) async fn status(&self) -> Option<NodeStatus> {
+        Some(self.status_and_full_peers().await?.0)
+    }
+
+    async fn status_and_full_peers(&self) -> Option<(NodeStatus, Vec<String>)> {
+        let mut status = self.core_status().await?;
         // Whoever comes later is left out, so that this ends.
         let (mut behind, newest) = (ClientId(0), ClientId(self.numbers.load(Ordering::Relaxed)));
         while behind < newest {
@@ -436,7 +464,7 @@ impl Context {
         }
         let (sender, answer) = oneshot::channel();
         self.swarm.send(SwarmCommand::Status(sender)).await.ok()?;
-        let DialStatus { peers, members, reasons } = answer.await.ok()?;
+        let DialStatus { peers, full_peers, members, reasons } = answer.await.ok()?;
         (status.peers, status.members) = (peers, members);
         for queue in &mut status.link_queues {
             queue.reason = reasons.get(&queue.peer_id).copied().unwrap_or_default();
@@ -446,7 +474,7 @@ impl Context {
         status.refused = self.refused.all();
         status.refused_records = self.refused_records.load(Ordering::Relaxed);
         status.access = self.access.status();
-        Some(status)
+        Some((status, full_peers))
     }
 }
 

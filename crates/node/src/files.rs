@@ -23,7 +23,7 @@ impl Room {
     pub(crate) fn make() -> Room {
         let files = raise_limit();
         let room = Room::of(files);
-        tracing::info!(files, clients = room.with_clients, "room for connections, by the limit of open files");
+        tracing::info!(files, clients = room.with_clients, "client limit derived from the open-file limit");
         room
     }
 

@@ -62,6 +62,7 @@ mod event_queue;
 mod files;
 mod frames;
 mod handshake;
+mod health;
 mod identity;
 mod letters;
 mod link;
@@ -72,6 +73,7 @@ mod outbox;
 mod peers;
 mod problems;
 mod questions;
+mod remote_addresses;
 mod revocations;
 mod settings;
 mod signatures;
@@ -100,6 +102,7 @@ pub use enroute_session::{
     SharedSubscription, Sharing, SlowSubscriber, Subscribe, Subscribed, Subscription, SubscriptionTrace, Task, Trace,
     Verdict, WhenFull,
 };
+pub use enroute_session::{DroppedEvents, Health, HealthState, StatusReport};
 pub use enroute_transport::{AddressError, parse_address, parse_peer_id};
 pub use error::NodeError;
 pub use identity::{DataDir, read_keypair};

@@ -17,8 +17,8 @@ use enroute_broker::{BrokerId, CloseReason, EventFrame, Letters, LinkId, Message
 use enroute_session::{LinkQueueStatus, LinkReason};
 use enroute_wire::{ControlFrame, DataFrame, Goodbye, ShortText, WireError};
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::sync::Semaphore;
@@ -51,6 +51,8 @@ pub(crate) struct Link {
     counts: Counts,
     /// Grow with every read on either stream.
     heard: [Arc<AtomicU64>; 2],
+    /// The first goodbye of either side.
+    goodbye: OnceLock<Goodbye>,
 }
 
 /// What the software of neighbours is called, also of those that have gone.
@@ -132,9 +134,14 @@ impl Link {
 
     /// Closes the link when what is queued has gone out.
     pub(crate) fn close(&self, goodbye: Goodbye) {
+        self.goodbye.get_or_init(|| goodbye.clone());
+        self.send_goodbye(goodbye);
+    }
+
+    fn send_goodbye(&self, goodbye: Goodbye) {
         let mut last_words = BytesMut::new();
         if let Err(error) = ControlFrame::Goodbye(goodbye).encode(&mut last_words) {
-            tracing::warn!(%error, "a goodbye that cannot be encoded");
+            tracing::warn!(%error, "cannot encode the goodbye frame");
         }
         self.control.finish(&last_words);
         self.events.finish();
@@ -200,7 +207,9 @@ pub(crate) async fn run(context: Shared, established: Established, target: Optio
         counts: Counts::default(),
         batch_length: BatchLength::default(),
         heard: [control.reads(), data.reads()],
+        goodbye: OnceLock::new(),
     });
+    let _tracked = context.health.track_link(&link);
     let span = tracing::info_span!("link", id = link.id.0, neighbour = link.neighbour_name());
     async {
         if let Some(bound) = bound {
@@ -228,6 +237,9 @@ pub(crate) async fn run(context: Shared, established: Established, target: Optio
         if loss == Loss::ShutOut {
             context.on_identity_in_use();
         }
+        if is_failure(link.goodbye.get(), role) {
+            context.health.record_link_failure(&link, &reason);
+        }
         context.core_links.fetch_sub(core_links, Ordering::Relaxed);
         tracing::info!(%peer, reason, "{} down", name_of(role));
         let _ = context.traffic.send(Traffic::LinkEnded(link.id)).await;
@@ -240,11 +252,22 @@ pub(crate) async fn run(context: Shared, established: Established, target: Optio
     .await;
 }
 
+/// Whether the end of a link counts towards flapping. Links that the brokers give up while they arrange the mesh do not.
+fn is_failure(goodbye: Option<&Goodbye>, neighbour: Role) -> bool {
+    match goodbye {
+        None | Some(Goodbye::Silent | Goodbye::TooSlow | Goodbye::Unreadable(_)) => true,
+        // A leaf may be embedded in a program that runs briefly and often.
+        Some(Goodbye::ShuttingDown) => neighbour != Role::Leaf,
+        Some(Goodbye::Closed(reason)) => matches!(reason, CloseReason::Violation(_) | CloseReason::OldIncarnation),
+        Some(Goodbye::Other(_)) => false,
+    }
+}
+
 /// What a link is called, by what the neighbour is on it.
 fn name_of(neighbour: Role) -> &'static str {
     match neighbour {
         Role::Core => "link",
-        Role::Leaf => "link to a leaf",
+        Role::Leaf => "leaf link",
         Role::Parent => "uplink",
     }
 }
@@ -269,11 +292,11 @@ async fn serve(context: &Shared, link: &Arc<Link>, control: StreamFrames, data: 
         End::Drained => {
             // The other task still drains, and what the neighbour has sent is still taken in.
             drain(&mut writers, &mut readers, link).await;
-            (Loss::Served, "closed by this side".into())
+            (Loss::Served, "closed by this broker".into())
         }
         End::EventsEnded => {
             let goodbye = drain(&mut readers, &mut writers, link).await;
-            goodbye.as_ref().map_or((Loss::Served, "the neighbour has closed the data stream".into()), by_neighbour)
+            goodbye.as_ref().map_or((Loss::Served, "the neighbour closed the data stream".into()), by_neighbour)
         }
         End::Goodbye(goodbye) => {
             drain(&mut readers, &mut writers, link).await;
@@ -292,7 +315,7 @@ async fn serve(context: &Shared, link: &Arc<Link>, control: StreamFrames, data: 
         }
         End::Silent => {
             link.close(Goodbye::Silent);
-            (Loss::Silent, "nothing was heard for three times keep_alive_ms".into())
+            (Loss::Silent, "heartbeat timeout: no data for three times keep_alive_ms".into())
         }
     };
     readers.shutdown().await;
@@ -303,7 +326,7 @@ async fn serve(context: &Shared, link: &Arc<Link>, control: StreamFrames, data: 
 /// Closes a link over which nothing more is taken in.
 fn cut_off(context: &Shared, link: &Link, goodbye: Goodbye, reason: String) {
     let peer_id = link.neighbour.peer_id.to_string();
-    tracing::warn!(%peer_id, reason, "the neighbour sent what cannot be taken in");
+    tracing::warn!(%peer_id, reason, "closing the link: the neighbour sent an invalid message");
     context.note_refusal(peer_id, reason);
     link.close(goodbye);
 }
@@ -311,7 +334,7 @@ fn cut_off(context: &Shared, link: &Link, goodbye: Goodbye, reason: String) {
 /// Lets both directions come to their ends, within bounds: what this side has queued still goes out, and what the other
 /// side has sent is still taken in. Gives the other side's last words.
 async fn drain(first: &mut JoinSet<End>, second: &mut JoinSet<End>, link: &Link) -> Option<Goodbye> {
-    link.close(Goodbye::Other(ShortText::clip("closed by the other side")));
+    link.send_goodbye(Goodbye::Other(ShortText::clip("closed by the other side")));
     let mut goodbye = None;
     let both = async {
         for tasks in [first, second] {
@@ -323,7 +346,7 @@ async fn drain(first: &mut JoinSet<End>, second: &mut JoinSet<End>, link: &Link)
         }
     };
     if tokio::time::timeout(DRAIN, both).await.is_err() {
-        tracing::debug!("the neighbour does not let the link drain");
+        tracing::debug!("timed out draining the link");
     }
     goodbye
 }
@@ -365,7 +388,7 @@ async fn read_control<R: AsyncRead + Unpin>(context: Shared, link: Arc<Link>, mu
     loop {
         let frame = match frames.next().await {
             Ok(Some(frame)) => frame,
-            Ok(None) => return End::Broken("the neighbour has closed the stream without a goodbye".into()),
+            Ok(None) => return End::Broken("the neighbour closed the stream unexpectedly".into()),
             Err(error) => return failed(error),
         };
         add(&link.counts.control_bytes_received, frame.size() as u64);
@@ -392,9 +415,12 @@ async fn read_control<R: AsyncRead + Unpin>(context: Shared, link: Arc<Link>, mu
                 }
             }
             Ok(ControlFrame::KeepAlive) => {}
-            Ok(ControlFrame::Goodbye(goodbye)) => return End::Goodbye(goodbye),
+            Ok(ControlFrame::Goodbye(goodbye)) => {
+                link.goodbye.get_or_init(|| goodbye.clone());
+                return End::Goodbye(goodbye);
+            }
             Ok(ControlFrame::Hello(_) | ControlFrame::HelloAck(_) | ControlFrame::HelloRefused(_)) => {
-                return End::Broken("a second hello".into());
+                return End::Broken("the neighbour repeated its handshake".into());
             }
             Err(error) => return End::Unreadable(error),
         }
@@ -431,7 +457,7 @@ async fn read_events<R: AsyncRead + Unpin>(context: Shared, link: Arc<Link>, mut
             bytes += frame.size() as u64;
             match DataFrame::decode(frame) {
                 Ok(DataFrame::Event(event)) => batch.push(event),
-                Ok(DataFrame::Hello(_)) => end = Some(End::Broken("a second data hello".into())),
+                Ok(DataFrame::Hello(_)) => end = Some(End::Broken("the neighbour repeated its data handshake".into())),
                 Err(error) => end = Some(End::Unreadable(error)),
             }
             if end.is_none() {
@@ -487,7 +513,7 @@ async fn write_events<W: AsyncWrite + Unpin>(link: Arc<Link>, mut writer: W) -> 
         let mut written = 0;
         while written < bytes.len() {
             match writer.write(&bytes[written..]).await {
-                Ok(0) => return End::Broken("the stream takes nothing more".into()),
+                Ok(0) => return End::Broken("the stream no longer accepts data".into()),
                 Ok(count) => {
                     written += count;
                     add(&link.counts.events_sent, link.events.written(written));

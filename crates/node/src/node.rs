@@ -90,7 +90,7 @@ impl Node {
     /// # Errors
     /// [`NodeError::Stopped`].
     pub async fn metrics(&self) -> Result<BTreeMap<String, u64>, NodeError> {
-        Ok(self.status().await?.metrics())
+        Ok(self.status_report().await?.metrics())
     }
 
     /// A client of this broker, in the same process.

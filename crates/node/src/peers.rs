@@ -50,6 +50,8 @@ struct Entry {
     /// Whether a dial has become a link.
     reached: bool,
     failures: u32,
+    /// Whether the last attempt was declined because the peer has enough links and is reachable by another path.
+    is_full: bool,
     last_error: Option<String>,
 }
 
@@ -88,7 +90,16 @@ impl Peers {
         }
         let peer = peer_of(&address);
         let state = State::Waiting(now);
-        self.entries.push(Entry { address, peer, state, tried: false, reached: false, failures: 0, last_error: None });
+        self.entries.push(Entry {
+            address,
+            peer,
+            state,
+            tried: false,
+            reached: false,
+            failures: 0,
+            is_full: false,
+            last_error: None,
+        });
     }
 
     /// The entries to dial now, marked as busy; each dial is to be reported with [`Peers::dialling`] or [`Peers::failed`].
@@ -141,6 +152,7 @@ impl Peers {
             tracing::warn!(address = %entry.address, error, "cannot reach a peer; the broker keeps trying");
         }
         entry.tried = true;
+        entry.is_full = false;
         entry.last_error = Some(error);
         entry.state = State::Waiting(now + retry_after(FIRST_RETRY, LAST_RETRY, entry.failures, jitter));
         entry.failures = entry.failures.saturating_add(1);
@@ -149,8 +161,9 @@ impl Peers {
     /// The broker there has enough links and is within reach over others: there is no hurry.
     pub(crate) fn full(&mut self, entry: usize, error: String, now: Instant, jitter: f64) {
         let Some(entry) = self.entries.get_mut(entry) else { return };
-        tracing::info!(address = %entry.address, error, "a peer has no room for a link; there are other paths to it");
+        tracing::info!(address = %entry.address, error, "peer is at its link limit and is reachable through other brokers");
         entry.tried = true;
+        entry.is_full = true;
         entry.last_error = Some(error);
         entry.state = State::Waiting(now + retry_after(FULL, FULL, 0, jitter));
     }
@@ -199,6 +212,7 @@ impl Peers {
         }
         self.links.remove(&peer);
         for entry in self.entries.iter_mut().filter(|entry| entry.peer == Some(peer)) {
+            entry.is_full = false;
             entry.last_error = Some(reason.to_owned());
             let (failures, wait) = match loss {
                 Loss::Served | Loss::Silent => (0, retry_after(FIRST_RETRY, LAST_RETRY, 0, jitter)),
@@ -224,6 +238,11 @@ impl Peers {
     pub(crate) fn all_tried(&self) -> bool {
         let enough = self.one_is_enough && self.entries.iter().any(|entry| entry.reached);
         enough || self.entries.iter().all(|entry| entry.tried)
+    }
+
+    /// The addresses of the peers that have declined a link because they have enough.
+    pub(crate) fn full_addresses(&self) -> Vec<String> {
+        self.entries.iter().filter(|entry| entry.is_full).map(|entry| entry.address.to_string()).collect()
     }
 
     /// All entries, in the order they were added.
@@ -294,6 +313,9 @@ mod tests {
         peers.full(0, "it has its 8 links".into(), now, 1.0);
         assert!(peers.all_tried());
         assert_eq!(peers.next_due(), Some(now + FULL));
+        assert_eq!(peers.full_addresses(), [address(1).to_string()]);
+        peers.failed(0, "refused".into(), now, 1.0);
+        assert!(peers.full_addresses().is_empty());
     }
 
     #[test]

@@ -4,7 +4,7 @@ use crate::clients::ClientEntry;
 use crate::context::Shared;
 use enroute_broker::RequestId;
 use enroute_filter::Event;
-use enroute_session::NodeStatus;
+use enroute_session::StatusReport;
 use enroute_wire::{MAX_STATUS, ServerFrame};
 use std::io;
 use std::sync::Arc;
@@ -34,7 +34,7 @@ pub(crate) async fn answer(
     let json = match event {
         Some(event) => serde_json::to_string(&context.trace(event).await.unwrap_or_default()).unwrap_or_default(),
         None => {
-            let status = context.status().await.unwrap_or_default();
+            let status = context.status_report().await.unwrap_or_default();
             // With thousands of clients this takes some 10 ms, for which nobody else should have to wait.
             let writing = tokio::task::spawn_blocking(move || status_json(status, STATUS_BYTES));
             writing.await.unwrap_or_default()
@@ -46,25 +46,38 @@ pub(crate) async fn answer(
 
 /// The status in at most so many bytes: of what a large network or a crowd of clients makes too long, the latter halves are
 /// left out until it fits, and `left_out` says how many entries that were.
-fn status_json(mut status: NodeStatus, most: usize) -> String {
+fn status_json(mut report: StatusReport, most: usize) -> String {
     loop {
-        let json = write_gently(&status).unwrap_or_else(|error| format!("{{\"error\":\"{error}\"}}"));
-        let (brokers, clients) = (status.broker.brokers.len(), status.clients.len());
-        if json.len() <= most || brokers + clients == 0 {
+        let json = write_gently(&report).unwrap_or_else(|error| format!("{{\"error\":\"{error}\"}}"));
+        if json.len() <= most {
             return json;
         }
+        let status = &mut report.status;
         // The reachable come first: what is known of the others matters least.
         status.broker.brokers.sort_by_key(|broker| !broker.reachable);
-        status.broker.brokers.truncate(brokers / 2);
-        status.clients.truncate(clients / 2);
-        status.left_out += (brokers - brokers / 2 + clients - clients / 2) as u64;
+        let removed = halve(&mut status.broker.brokers)
+            + halve(&mut status.clients)
+            + halve(&mut status.broker.durable.subscriptions)
+            + report.extension.as_mut().map_or(0, |extension| halve(&mut extension.durable));
+        if removed == 0 {
+            return json;
+        }
+        status.left_out += removed;
+        let last = status.clients.last().map_or(0, |client| client.client);
+        report.client_names.retain(|client, _| *client <= last);
+        report.client_addresses.retain(|client, _| *client <= last);
     }
 }
 
+/// Removes the second half of a list, and returns the number of entries removed.
+fn halve<T>(list: &mut Vec<T>) -> u64 {
+    list.drain(list.len() / 2..).len() as u64
+}
+
 /// In pieces: a thread that computes for 10 ms keeps a processor from those that forward events.
-fn write_gently(status: &NodeStatus) -> io::Result<String> {
-    let mut text = Gentle(Vec::with_capacity(PIECE + OF_CLIENT * status.clients.len()));
-    serde_json::to_writer(&mut text, status)?;
+fn write_gently(report: &StatusReport) -> io::Result<String> {
+    let mut text = Gentle(Vec::with_capacity(PIECE + OF_CLIENT * report.status.clients.len()));
+    serde_json::to_writer(&mut text, report)?;
     String::from_utf8(text.0).map_err(io::Error::other)
 }
 
@@ -86,7 +99,7 @@ impl io::Write for Gentle {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use enroute_session::ClientStatus;
+    use enroute_session::{ClientStatus, NodeStatus};
 
     #[test]
     fn a_status_that_is_too_long_says_what_is_left_out() {
@@ -94,13 +107,13 @@ mod tests {
         status.broker.brokers.resize_with(1_000, Default::default);
         status.broker.brokers[999].reachable = true;
         status.clients.resize_with(3, ClientStatus::default);
-        let whole = status_json(status.clone(), usize::MAX);
+        let whole = status_json(status.clone().into(), usize::MAX);
         assert_eq!(serde_json::from_str::<NodeStatus>(&whole).unwrap(), status);
-        let part = status_json(status.clone(), whole.len() / 3);
+        let part = status_json(status.clone().into(), whole.len() / 3);
         assert!(part.len() <= whole.len() / 3, "{} of {}", part.len(), whole.len());
         let part: NodeStatus = serde_json::from_str(&part).unwrap();
         assert_eq!((part.broker.brokers.len(), part.clients.len(), part.left_out), (250, 0, 753));
         assert!(part.broker.brokers[0].reachable, "the reachable are kept");
-        assert!(status_json(status, 1).len() < 2_000, "what is not a list stays");
+        assert!(status_json(status.into(), 1).len() < 2_000, "what is not a list stays");
     }
 }

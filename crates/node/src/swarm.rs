@@ -3,10 +3,10 @@
 use crate::context::Shared;
 use crate::event_loop::ControlInput;
 use crate::handshake::{self, HandshakeError};
-use crate::link;
 use crate::mesh::{Action, Known, Mesh, Purpose};
 use crate::peers::{Loss, Peers, peer_of};
 use crate::transport::{Behaviour, BehaviourEvent};
+use crate::{health, link};
 use enroute_broker::BrokerId;
 use enroute_session::{LinkReason, MemberStatus, PeerStatus};
 use futures::StreamExt;
@@ -52,6 +52,8 @@ pub(crate) enum Target {
 /// The status, as far as this task knows it.
 pub(crate) struct DialStatus {
     pub(crate) peers: Vec<PeerStatus>,
+    /// The addresses of the peers that have declined a link because they have enough.
+    pub(crate) full_peers: Vec<String>,
     pub(crate) members: Vec<MemberStatus>,
     /// Why there are links, by peer id.
     pub(crate) reasons: BTreeMap<String, LinkReason>,
@@ -73,7 +75,7 @@ pub(crate) fn report(context: &Shared, peer: PeerId, error: &HandshakeError) {
         }
         HandshakeError::Frames(crate::frames::FramesError::Wire(_)) => {
             if context.note_refusal(peer.to_string(), error.to_string()) {
-                tracing::warn!(%peer, %error, "the peer sent what cannot be read");
+                tracing::warn!(%peer, %error, "peer sent a malformed frame");
             }
         }
         HandshakeError::Open(_) | HandshakeError::Frames(_) | HandshakeError::Ended | HandshakeError::Timeout => {
@@ -108,6 +110,7 @@ impl<const WHOLE: bool> SwarmTask<WHOLE> {
 
     /// Runs until `over`: longer than all others, whose streams live by this.
     pub(crate) async fn run(mut self, mut commands: mpsc::Receiver<SwarmCommand>, over: CancellationToken) {
+        self.context.spawn(health::sample_periodically(self.context.clone()));
         loop {
             if !self.context.stopping.is_cancelled() {
                 self.dial_due();
@@ -166,11 +169,15 @@ impl<const WHOLE: bool> SwarmTask<WHOLE> {
             SwarmEvent::ConnectionEstablished { peer_id, connection_id, endpoint, .. } => {
                 self.count_connections();
                 tracing::debug!(peer = %peer_id, %connection_id, address = %endpoint.get_remote_address(), "connection");
-                if let ConnectedPoint::Dialer { .. } = endpoint {
-                    self.on_dialled(connection_id, peer_id);
+                match endpoint {
+                    ConnectedPoint::Dialer { .. } => self.on_dialled(connection_id, peer_id),
+                    ConnectedPoint::Listener { send_back_addr, .. } => {
+                        self.context.remote_addresses.insert(peer_id, connection_id, &send_back_addr);
+                    }
                 }
             }
-            SwarmEvent::ConnectionClosed { peer_id, num_established, .. } => {
+            SwarmEvent::ConnectionClosed { peer_id, connection_id, num_established, .. } => {
+                self.context.remote_addresses.remove(peer_id, connection_id);
                 self.count_connections();
                 if num_established == 0 {
                     self.round_trips.remove(&peer_id);
@@ -205,7 +212,7 @@ impl<const WHOLE: bool> SwarmTask<WHOLE> {
             SwarmEvent::Behaviour(BehaviourEvent::Ping(ping::Event { connection, result: Err(error), peer }))
                 if !matches!(error, ping::Failure::Unsupported) =>
             {
-                tracing::info!(%peer, %connection, %error, "a connection has died");
+                tracing::info!(%peer, %connection, %error, "connection has died: no response to pings");
                 self.swarm.close_connection(connection);
             }
             #[cfg(feature = "mdns")]
@@ -232,7 +239,7 @@ impl<const WHOLE: bool> SwarmTask<WHOLE> {
     fn on_no_connection(&self, reason: &str) {
         if self.context.crowding.is_due() {
             let standing = self.context.connections.load(Ordering::Relaxed);
-            tracing::warn!(reason, standing, "a connection cannot be accepted");
+            tracing::warn!(reason, connections = standing, "cannot accept a connection");
         }
     }
 
@@ -257,7 +264,7 @@ impl<const WHOLE: bool> SwarmTask<WHOLE> {
         let Some(mesh) = &mut self.mesh else { return };
         if let Some((member, true)) = mesh.dialled(connection) {
             let wanted = mesh.measured(member, took, &linked, Instant::now());
-            tracing::debug!(%peer, ?took, wanted, "the way to a member has been measured");
+            tracing::debug!(%peer, ?took, wanted, "measured the round trip to a broker");
             if wanted {
                 self.say_hello(Target::Member(member), peer);
             } else {
@@ -329,7 +336,7 @@ impl<const WHOLE: bool> SwarmTask<WHOLE> {
             match action {
                 Action::Drop(neighbour) => self.tell(ControlInput::Drop(neighbour)),
                 Action::Dial(to, purpose) => {
-                    tracing::debug!(%to, ?purpose, "dialling a member");
+                    tracing::debug!(%to, ?purpose, "dialling a broker");
                     self.dial_member(to, purpose);
                 }
             }
@@ -370,7 +377,7 @@ impl<const WHOLE: bool> SwarmTask<WHOLE> {
     }
 
     fn on_oneself(&mut self, entry: usize, address: &Multiaddr) {
-        tracing::info!(%address, "a peer is this node itself: not dialled again");
+        tracing::info!(%address, "peer address leads to this broker itself and will not be dialled again");
         self.peers.is_oneself(entry);
     }
 
@@ -426,6 +433,7 @@ impl<const WHOLE: bool> SwarmTask<WHOLE> {
         };
         DialStatus {
             peers: peers.collect(),
+            full_peers: self.peers.full_addresses(),
             members: self.mesh.as_ref().map(Mesh::status).unwrap_or_default(),
             reasons: self.peers.linked().into_iter().map(reason).collect(),
         }

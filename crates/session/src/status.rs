@@ -1,47 +1,52 @@
-//! A node's status, as `status()` gives it and as JSON on the wire.
+//! The status of a broker, as `Client::status` returns it and as JSON on the wire.
 
-use enroute_filter::Event;
+use crate::report::counters_by_name;
 use enroute_protocol::Status;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// A picture of a node: the core's state, and what its driver counts.
+/// A snapshot of a broker's topology, clients, queues and counters.
+///
+/// [`StatusReport`](crate::StatusReport) adds the broker's health.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct NodeStatus {
-    /// Name and version of the software.
+    /// The software's name and version, followed by " on " and the broker's name.
     pub software: String,
-    /// Addresses at which it listens, with its peer id.
+    /// The listen addresses, each ending in the peer id.
     pub addresses: Vec<String>,
-    /// Topology, interest and counters of the core.
+    /// The topology, subscriptions and counters.
     pub broker: Status,
-    /// What waits and what has gone over each link, sorted by number.
+    /// The queue and traffic of each link, sorted by link number.
     pub link_queues: Vec<LinkQueueStatus>,
-    /// Name and version of the software of brokers that have been neighbours, by their ids.
+    /// The software and name of current and former neighbours, by broker id.
     #[serde(default)]
     pub past_neighbours: BTreeMap<String, String>,
-    /// One entry for each client, sorted by number.
+    /// The connected clients, sorted by client number.
     pub clients: Vec<ClientStatus>,
-    /// The brokers to keep links to, in the order they were named.
+    /// The configured peers or uplinks, in configuration order.
     pub peers: Vec<PeerStatus>,
-    /// The members of the network that are remembered across restarts.
+    /// The brokers that this one dials to rejoin the network after a restart.
     #[serde(default)]
     pub members: Vec<MemberStatus>,
-    /// The brokers and clients refused last, oldest first.
+    /// The most recently refused brokers and clients, oldest first.
     pub refused: Vec<RefusedStatus>,
-    /// What brokers are said to have told and was refused: nobody has signed it, or somebody else, or they are no members.
+    /// Routing records and control messages that were rejected as unsigned, forged or from outside the network.
     #[serde(default)]
     pub refused_records: u64,
-    /// The access rules, and what they have refused.
+    /// The number of access rules, and the requests that they have denied.
     #[serde(default)]
     pub access: AccessStatus,
-    /// Brokers and clients left out of the lists because a frame has no room for them; the counts include them.
+    /// List entries that were omitted to keep the status within its size limit. The counts still include them.
     #[serde(default)]
     pub left_out: u64,
 }
 
 impl NodeStatus {
-    /// What is counted, as plain numbers by name, for the program's own monitoring. Those of [`Counters`](enroute_protocol::Counters) only
-    /// grow. `dropped` are the events that the present clients and links were too slow for; all others say how it is now.
+    /// Returns the broker-wide metrics by name, for export to a monitoring system.
+    ///
+    /// The fields of [`Counters`](enroute_protocol::Counters) and the `refused_*` values only grow. `dropped` counts the
+    /// events dropped for clients and links that are still connected. The other values describe the current state.
+    /// [`StatusReport::metrics`](crate::StatusReport::metrics) adds the health and further counters.
     ///
     /// ```no_run
     /// # async fn example(client: enroute_session::Client) -> Result<(), Box<dyn std::error::Error>> {
@@ -64,11 +69,7 @@ impl NodeStatus {
             unsigned,
             ..
         } = &self.broker;
-        // Each counter is a field with a number.
-        let counters = Event::from_serialize(counters).ok();
-        let counters = counters.iter().flat_map(Event::attributes);
-        let mut metrics: BTreeMap<String, u64> =
-            counters.filter_map(|(name, value)| Some((name.to_owned(), value.as_i64()?.try_into().ok()?))).collect();
+        let mut metrics = counters_by_name(counters);
         let waiting = self
             .clients
             .iter()
@@ -102,44 +103,44 @@ impl NodeStatus {
     }
 }
 
-/// What clients may do, and what they were refused since the start.
+/// The number of access rules, and the requests that they have denied since the broker started.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AccessStatus {
-    /// The access rules there are; without any, everybody may do everything.
+    /// The number of access rules. With none, every client has every right.
     pub rules: u64,
-    /// Events that were not published.
+    /// Events that were denied.
     pub refused_publications: u64,
-    /// Subscriptions that were not placed, or have ended.
+    /// Subscriptions that were denied, or ended by a change of the rules.
     pub refused_subscriptions: u64,
-    /// Questions about the broker, and orders to it.
+    /// Status and admin requests that were denied.
     pub refused_others: u64,
 }
 
-/// The driver's side of a link.
+/// The queue and traffic of a link to another broker.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LinkQueueStatus {
-    /// The number of the link, as in the core's status.
+    /// The link number, as in [`LinkStatus::link`](enroute_protocol::LinkStatus::link).
     pub link: u64,
-    /// The broker at the other end, in hexadecimal.
+    /// The neighbour's broker id, in hexadecimal.
     pub neighbour: String,
     /// Its peer id.
     pub peer_id: String,
     /// Name and version of its software.
     pub software: String,
-    /// Whether this side dialled.
+    /// Whether this broker opened the connection.
     pub dialled: bool,
-    /// Why there is this link; those of leaf brokers and to them are `configured` at the leaf's end and `accepted` at the other.
+    /// The link's origin. An uplink is `configured` at the leaf and `accepted` at the parent.
     #[serde(default)]
     pub reason: LinkReason,
     /// Control messages sent.
     pub control_sent: u64,
-    /// Bytes of control sent, signs of life included.
+    /// Bytes of control messages sent, including heartbeats.
     pub control_bytes_sent: u64,
     /// Control messages received.
     pub control_received: u64,
-    /// Bytes of control received, signs of life included.
+    /// Bytes of control messages received, including heartbeats.
     pub control_bytes_received: u64,
-    /// Bytes of control waiting to be sent.
+    /// Bytes of control messages waiting to be sent.
     pub control_bytes_waiting: u64,
     /// Events sent.
     pub events_sent: u64,
@@ -151,79 +152,79 @@ pub struct LinkQueueStatus {
     pub event_bytes_received: u64,
     /// Events waiting to be sent.
     pub events_waiting: u64,
-    /// Events dropped because too many were waiting, or because the neighbour's version does not take their many attributes.
+    /// Events dropped because the queue was full, or because they have more attributes than an old neighbour accepts.
     pub events_dropped: u64,
 }
 
-/// Why a broker has a link.
+/// The origin of a link.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum LinkReason {
-    /// The other end has dialled.
+    /// The neighbour opened the link.
     #[default]
     Accepted,
-    /// It leads to a configured peer.
+    /// The link leads to a configured peer.
     Configured,
-    /// This broker has chosen it, as one of the nearest that it has tried.
+    /// This broker chose the neighbour for its short round trip.
     Chosen,
-    /// This broker has chosen it by chance, and keeps it for that: not all links should be short.
+    /// This broker chose the neighbour at random, because some long links keep routes across the network short.
     ChosenFar,
 }
 
-/// A member of the network that a broker remembers, also across restarts.
+/// A broker that this one remembers across restarts.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberStatus {
     /// Its peer id.
     pub peer_id: String,
-    /// Its addresses, as it told them.
+    /// The addresses that it announced.
     pub addresses: Vec<String>,
-    /// Whether there is a path to it.
+    /// Whether there is a route to it.
     pub reachable: bool,
-    /// Why the last dial came to nothing, if it did a short while ago.
+    /// The error of the last connection attempt, if one failed recently.
     pub last_error: Option<String>,
 }
 
-/// The driver's side of a client.
+/// The queue and traffic of a connected client.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClientStatus {
-    /// The number of the client.
+    /// The client number, which is unique until the broker restarts.
     pub client: u64,
-    /// Its peer id; nothing for a client within the node's own process.
+    /// Its peer id. Empty for a client in the broker's process, such as a gateway client.
     pub peer_id: String,
     /// Name and version of its software.
     pub software: String,
-    /// What happens when too much waits for it.
+    /// The policy for a full queue: `drop_oldest`, `drop_newest`, `disconnect` or `push_back` (backpressure).
     pub slow_subscriber: String,
-    /// Events handed to its connection.
+    /// Events written to its connection.
     pub delivered: u64,
-    /// Events dropped because too many were waiting, or because the client's version does not take their many attributes.
+    /// Events dropped because the queue was full, or because they have more attributes than an old client accepts.
     pub dropped: u64,
-    /// Events waiting for it.
+    /// Events in its queue.
     pub waiting: u64,
-    /// Bytes of events waiting for it.
+    /// Bytes of events in its queue.
     pub waiting_bytes: u64,
 }
 
-/// A broker to keep a link to.
+/// A configured peer or uplink.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeerStatus {
-    /// The address as it was given.
+    /// The configured address.
     pub address: String,
-    /// The peer id there, if known.
+    /// The peer id at that address, if known.
     pub peer_id: Option<String>,
-    /// Whether there is a link to it, whoever dialled.
+    /// Whether there is a link to it, opened by either side.
     pub linked: bool,
-    /// Whether it is this node itself, which is not dialled again.
+    /// Whether the address leads to this broker itself. Such an address is not dialled again.
     pub oneself: bool,
-    /// Why the last try failed or the last link ended.
+    /// The reason why the last attempt failed or the last link ended.
     pub last_error: Option<String>,
 }
 
-/// Somebody who was not let in, or was cut off for what it sent.
+/// A broker or client that was refused, or disconnected for sending invalid data.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RefusedStatus {
     /// Its peer id.
     pub peer_id: String,
-    /// Why.
+    /// The reason.
     pub reason: String,
 }

@@ -1,6 +1,6 @@
 //! `enroute top`: what is wrong, who is slow and who is busy, again and again.
 
-use super::status::{Names, health};
+use super::status::{Names, client_address, durable_table, health, no_status};
 use crate::connection::BrokerOption;
 use crate::failure::Failure;
 use crate::output::{Output, reader_gone};
@@ -8,7 +8,7 @@ use crate::runtime::{Interrupts, this_thread};
 use crate::table::{Table, count};
 use clap::Args;
 use enroute_broker::GroupStatus;
-use enroute_client::{Client, ClientStatus, LinkQueueStatus, NodeStatus};
+use enroute_client::{Client, ClientStatus, LinkQueueStatus, NodeStatus, StatusReport};
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -24,7 +24,7 @@ const ROWS: usize = 7;
 pub(crate) struct Options {
     #[command(flatten)]
     broker: BrokerOption,
-    /// Print the figures of one second, of all clients and links, and end; without a terminal that is all there is
+    /// Measure for one second, print every row and exit. This is the default if the output is not a terminal
     #[arg(long)]
     once: bool,
 }
@@ -42,22 +42,21 @@ pub(crate) fn run(options: &Options) -> Result<(), Failure> {
 }
 
 async fn watch(client: &Client, once: bool) -> Result<(), Failure> {
-    let failed = |error| Failure::new("the broker says nothing of its state").because(&error);
     let mut output = Output::new();
     let once = once || !output.is_terminal();
     let mut pause = interval(PAUSE);
     pause.tick().await;
-    let (mut before, mut then) = (client.status().await.map_err(failed)?, Instant::now());
+    let (mut before, mut then) = (client.status().await.map_err(no_status)?, Instant::now());
     loop {
         pause.tick().await;
-        let (status, now) = (client.status().await.map_err(failed)?, Instant::now());
+        let (report, now) = (client.status_report().await.map_err(no_status)?, Instant::now());
         let rates = Rates { before: &before, seconds: now.duration_since(then).as_secs_f64() };
         if once {
-            output.line(rates.render(&status, usize::MAX))?;
+            output.line(rates.render(&report, usize::MAX))?;
             return output.flush();
         }
-        output.picture(&rates.render(&status, ROWS))?;
-        (before, then) = (status, now);
+        output.picture(&rates.render(&report, ROWS))?;
+        (before, then) = (report.status, now);
     }
 }
 
@@ -76,46 +75,53 @@ impl Rates<'_> {
         now.saturating_sub(before) as f64 / self.seconds
     }
 
-    fn render(&self, status: &NodeStatus, rows: usize) -> String {
+    fn render(&self, report: &StatusReport, rows: usize) -> String {
+        let status = &report.status;
         let names = Names::of(status);
         let (now, before) = (&status.broker.counters, &self.before.broker.counters);
         let [published, delivered, forwarded] =
             [(now.published, before.published), (now.delivered, before.delivered), (now.forwarded, before.forwarded)]
                 .map(|(now, before)| figure(self.of(now, before)));
-        let heading = ["client", "delivered/s", "dropped/s", "waiting", "software"];
-        let clients = section("clients", &heading, self.clients(&status.clients), rows);
-        let heading = ["link to", "out/s", "in/s", "dropped/s", "waiting"];
-        let links = section("links", &heading, self.links(&status.link_queues, &names), rows);
-        let health: Vec<String> =
-            health(status, &names).lines().take(rows.saturating_add(1)).map(str::to_owned).collect();
+        let heading = ["client", "delivered/s", "dropped/s", "queued", "name", "address"];
+        let clients = ranked_section("clients", &heading, self.clients(report), rows);
+        let heading = ["neighbour", "out/s", "in/s", "dropped/s", "queued"];
+        let links = ranked_section("links", &heading, self.links(&status.link_queues, &names), rows);
+        let mut shown = report.health.clone();
+        let more = shown.problems.drain((rows / 2).min(shown.problems.len())..).len();
+        let mut health = health(&shown, &names);
+        if more > 0 {
+            health += &format!("\n  and {more} more (`enroute status` shows all)");
+        }
         let mut text = format!(
-            "{}\n{published} events/s published, {delivered} delivered, {forwarded} sent on\n\n{clients}\n\n{links}",
-            health.join("\n")
+            "{health}\nevents/s: {published} published, {delivered} delivered, {forwarded} forwarded\n\n\
+             {clients}\n\n{links}"
         );
         let groups = self.groups(&status.broker.groups);
         if !groups.is_empty() {
-            let heading = ["group", "done/s", "members", "in hand", "waiting"];
-            text += &format!("\n\n{}", section("groups", &heading, groups, rows));
+            let heading = ["group", "acked/s", "members", "in flight", "queued"];
+            text += &format!("\n\n{}", ranked_section("groups", &heading, groups, rows));
         }
-        let waiting = waiting(status);
-        if !waiting.is_empty() {
-            let heading = ["subscription", "waiting"];
-            text += &format!("\n\n{}", section("durable subscriptions", &heading, waiting, rows));
+        let durable = durable_table(report);
+        if !durable.is_empty() {
+            text += &format!("\n\n{}", section("durable subscriptions", durable, rows));
         }
         text
     }
 
-    fn clients(&self, clients: &[ClientStatus]) -> Vec<Ranked> {
+    fn clients(&self, report: &StatusReport) -> Vec<Ranked> {
         let before: BTreeMap<u64, &ClientStatus> = self.before.clients.iter().map(|it| (it.client, it)).collect();
         let row = |client: &ClientStatus| {
             let (delivered, dropped) =
                 before.get(&client.client).map_or((client.delivered, client.dropped), |it| (it.delivered, it.dropped));
             let (busy, slow) = (self.of(client.delivered, delivered), self.of(client.dropped, dropped));
-            let number = count(client.client);
+            let (number, name) = (client.client.to_string(), client.name().to_owned());
             let rank = [slow, client.waiting as f64, busy];
-            (rank, vec![number, figure(busy), figure(slow), count(client.waiting), client.software.clone()])
+            (
+                rank,
+                vec![number, figure(busy), figure(slow), count(client.waiting), name, client_address(report, client)],
+            )
         };
-        clients.iter().map(row).collect()
+        report.status.clients.iter().map(row).collect()
     }
 
     /// Those with members at this broker.
@@ -147,20 +153,22 @@ impl Rates<'_> {
     }
 }
 
-/// Durable subscriptions for which events wait.
-fn waiting(status: &NodeStatus) -> Vec<Ranked> {
-    let waiting = status.broker.durable.subscriptions.iter().filter(|it| it.waiting > 0);
-    waiting.map(|it| ([0.0, it.waiting as f64, 0.0], vec![it.name.clone(), count(it.waiting)])).collect()
+/// The first rows of a table, in order of rank.
+fn ranked_section(name: &str, heading: &[&str], mut ranked: Vec<Ranked>, rows: usize) -> String {
+    ranked.sort_by(|(rank, _), (other, _)| other.partial_cmp(rank).unwrap_or(Ordering::Equal));
+    let mut table = Table::new(heading);
+    for (_, row) in ranked {
+        table.row(row);
+    }
+    section(name, table, rows)
 }
 
 /// The first rows of a table.
-fn section(name: &str, heading: &[&str], mut ranked: Vec<Ranked>, rows: usize) -> String {
-    ranked.sort_by(|(rank, _), (other, _)| other.partial_cmp(rank).unwrap_or(Ordering::Equal));
-    let more = ranked.len().saturating_sub(rows) as u64;
-    let more = if more > 0 { format!(", {} more", count(more)) } else { String::new() };
-    let mut table = Table::new(heading);
-    ranked.into_iter().take(rows).for_each(|(_, row)| table.row(row));
-    format!("{name}{more}\n{table}")
+fn section(name: &str, mut table: Table, rows: usize) -> String {
+    match table.truncate(rows) {
+        0 => format!("{name}\n{table}"),
+        more => format!("{name}, {} more\n{table}", count(more as u64)),
+    }
 }
 
 /// A rate: small ones have a fraction.
@@ -185,13 +193,13 @@ mod tests {
         let status = |clients| NodeStatus { clients, ..NodeStatus::default() };
         let before = status(vec![client(1, 10, 5, 0), client(2, 10, 0, 0), client(3, 0, 0, 0), client(4, 0, 0, 0)]);
         let now = status(vec![client(1, 10, 5, 0), client(2, 2_010, 0, 0), client(3, 5, 50, 0), client(4, 0, 0, 64)]);
-        let text = Rates { before: &before, seconds: 2.0 }.render(&now, 3);
+        let text = Rates { before: &before, seconds: 2.0 }.render(&now.into(), 3);
         let expected = "
 clients, 1 more
-  client  delivered/s  dropped/s  waiting  software
-       3          2.5         25        0  it
-       4            0          0       64  it
-       2        1,000          0        0  it
+  client  delivered/s  dropped/s  queued  name  address
+       3          2.5         25       0  it    in-process
+       4            0          0      64  it    in-process
+       2        1,000          0       0  it    in-process
 ";
         assert!(text.contains(expected), "{text}");
     }

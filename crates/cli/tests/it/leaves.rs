@@ -68,12 +68,12 @@ fn a_leaf_publishes_and_subscribes_through_its_uplink() {
     assert_eq!(ups.map(|_| number(&mut above)), ups);
     assert_eq!(downs.map(|_| number(&mut below)), downs);
 
-    let text = run(&["status", "--broker", &leaf.address], "");
-    for part in ["role          leaf", "uplinks", &format!("path          {}", core.id), "kept for it   0 events"] {
+    let text = run(&["status", "--details", "--broker", &leaf.address], "");
+    for part in ["role           leaf", "uplinks", "path to core", &core.id] {
         assert!(text.stdout.contains(part), "{part}: {}", text.stdout);
     }
     let text = run(&["status", "--broker", &core.address], "");
-    for part in ["role          core", "leaves\n", &leaf.id] {
+    for part in ["role           core", "leaves\n", &leaf.id] {
         assert!(text.stdout.contains(part), "{part}: {}", text.stdout);
     }
 }

@@ -73,8 +73,9 @@ fn ten_brokers_that_know_one_address_make_a_mesh_and_outlive_the_one() {
     let others: Vec<Broker> = (0..9).map(|_| Broker::start(&["--peer", first.plain_address()])).collect();
     let others: Vec<&Broker> = others.iter().collect();
     meshed("ten brokers", &[&[&first], &others[..]].concat());
-    let text: String = others.iter().map(|it| run(&["status", "--broker", &it.address], "").stdout).collect();
-    for part in ["configured", "chosen", "they dialled", "round trip", "members remembered"] {
+    let text: String =
+        others.iter().map(|it| run(&["status", "--details", "--broker", &it.address], "").stdout).collect();
+    for part in ["configured", "chosen", "inbound", "round trip", "known brokers"] {
         assert!(text.contains(part), "{part}: {text}");
     }
 
@@ -110,7 +111,7 @@ fn who_is_not_allowed_learns_so_and_the_others_see_who_it_was() {
     let mut stranger = Broker::start(&["--peer", &closed.address, "--data-dir", &stranger_data]);
     stranger.running.told("not on the allow-list");
     let theirs = run(&["status", "--broker", &stranger.address], "").stdout;
-    assert!(theirs.contains("not linked") && theirs.contains("not on the allow-list"), "{theirs}");
+    assert!(theirs.contains("peer_unreachable") && theirs.contains("not on the allow-list"), "{theirs}");
     let ours = run(&["status", "--broker", &closed.address], "").stdout;
     assert!(ours.contains("refused") && ours.contains(&stranger_peer) && ours.contains("allow-list"), "{ours}");
     let linked = |broker: &Broker| status(broker)["broker"]["links"].as_array().map(Vec::len);

@@ -67,8 +67,8 @@ fn status_shows_what_merging_makes_of_the_roots_and_what_these_say() {
     let scratch = Scratch::new("merging");
     let file = scratch.write("merging.toml", "merge = true\nmerge_filters = 50\nmerge_false_interest = 0.02\n");
     let broker = Broker::start(&["--config", &file]);
-    let text = run(&["status", "--broker", &broker.address], "").stdout;
-    let merging = "merging       at most 50 filters to announce within 2.0 % of false interest: no events yet; 0 of 0 events came for nobody";
+    let text = run(&["status", "--details", "--broker", &broker.address], "").stdout;
+    let merging = "at most 50 filters and 2.0 % false positives; no estimate yet; 0 of 0 events unmatched";
     assert!(text.contains(merging), "{text}");
     let mut subscribers: Vec<Running> =
         (1..4).map(|n| broker.subscriber(&[&format!("dest = '{n}' and delay >= {}", 10 * (n % 2))])).collect();
@@ -76,12 +76,12 @@ fn status_shows_what_merging_makes_of_the_roots_and_what_these_say() {
     assert_eq!(published.code, Some(0), "{}", published.stderr);
     assert_eq!(subscribers[1].line(), r#"{"delay":7,"dest":"2"}"#);
 
-    let text = run(&["status", "--broker", &broker.address], "").stdout;
+    let text = run(&["status", "--details", "--broker", &broker.address], "").stdout;
     let words: Vec<Vec<&str>> = text.lines().map(|line| line.split_whitespace().collect()).collect();
-    for line in ["attribute roots predicates deep", "delay 3 2 2", "dest 3 3 1"] {
+    for line in ["attribute filters predicates depth", "delay 3 2 2", "dest 3 3 1"] {
         assert!(words.contains(&line.split(' ').collect()), "{line}: {text}");
     }
-    assert!(text.contains("3 filters in the forest, 3 roots, merged into 2, which others are told"), "{text}");
+    assert!(text.contains("3 distinct clauses, 3 top-level, merged into 2"), "{text}");
 }
 
 #[test]
@@ -188,13 +188,25 @@ fn status_shows_neighbours_and_interest() {
     assert_eq!(run(&["pub", "--broker", &here.address], "{\"a\":2}").code, Some(0));
     let status = run(&["status", "--broker", &here.address], "");
     assert_eq!(status.code, Some(0), "{}", status.stderr);
-    for part in [&*format!("broker {}", here.id), &there.id, " is well\n", "peers", "links", "events published 1,"] {
+    for part in [&*format!("({}) is healthy\n", here.id), &there.id, "\nlinks\n", "published      1\n", " 127.0.0.1:"] {
         assert!(status.stdout.contains(part), "{part}: {}", status.stdout);
     }
     let json = run(&["status", "--json", "--broker", &here.address], "");
     let json: serde_json::Value = serde_json::from_str(&json.stdout).unwrap();
     assert_eq!(json["broker"]["links"][0]["neighbour"], there.id);
     assert_eq!(json["broker"]["links"][0]["events_sent"], 1);
+    assert_eq!(json["health"], serde_json::json!({ "state": "healthy", "problems": [] }));
+    assert_eq!(run(&["status", "--check", "--broker", &here.address], "").code, Some(0));
+}
+
+#[test]
+fn a_degraded_broker_fails_only_the_check() {
+    let broker = Broker::start(&["--peer", "127.0.0.1:1"]);
+    for (options, code) in [(&[][..], 0), (&["--json"], 0), (&["--check"], 1), (&["--check", "--json"], 1)] {
+        let status = run(&[&["status", "--broker", &broker.address], options].concat(), "");
+        assert_eq!(status.code, Some(code), "{options:?}: {}", status.stderr);
+        assert!(status.stdout.contains("degraded") && status.stdout.contains("peer_unreachable"), "{}", status.stdout);
+    }
 }
 
 #[test]

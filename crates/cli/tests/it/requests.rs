@@ -50,7 +50,7 @@ fn it_is_said_where_an_event_would_go() {
 
 #[test]
 fn who_is_busy_is_shown_once_where_there_is_no_terminal() {
-    let (there, busy) = (Broker::start(&[]), "0  enroute ");
+    let (there, busy) = (Broker::start(&[]), "  127.0.0.1:");
     let _subscriber = there.subscriber(&["TRUE"]);
     let top = run(&["top", "--broker", &there.address], "");
     assert!(top.code == Some(0) && top.stdout.contains("\nclients\n") && top.stdout.contains(busy), "{top:?}");

@@ -145,7 +145,7 @@ async fn people_see_the_network_and_try_a_filter() {
     let Some(mut browser) = Browser::open(&site, "network").await else { return };
 
     browser.shows("#name", "desk").await;
-    browser.shows("#about", "Broker in a network of 2. Nothing is wrong.").await;
+    browser.shows("#about", "Broker in a network of 2. Health: healthy.").await;
     // What others are called is text.
     browser.shows("#map", "<b>hall</b>").await;
     browser.click("#chosen-links button").await;
@@ -167,7 +167,38 @@ async fn people_see_the_network_and_try_a_filter() {
     browser.shows("#example", "dep_delay 75").await;
 
     browser.click("#example button").await;
-    browser.shows("#goes", "1 other broker would get it, over 1 link.").await;
+    browser.shows("#goes", "1 other broker would receive it, over 1 link.").await;
+    browser.close().await;
+}
+
+#[tokio::test]
+async fn a_triangle_is_drawn_as_one_and_the_filters_add_up() {
+    let node = || Node::builder().mesh(false).listen("/memory/0".parse().unwrap());
+    let first = node().start().await.unwrap();
+    let second = node().peer(first.addresses()[0].clone()).start().await.unwrap();
+    let site = Site::of(node().peer(first.addresses()[0].clone()).peer(second.addresses()[0].clone()), "").await;
+    soon(site.node.joined(2)).await.unwrap();
+    let client = site.node.client().await.unwrap();
+    client.subscribe("either", "a = 1 OR b = 2".parse().unwrap()).await.unwrap();
+    let Some(mut browser) = Browser::open(&site, "triangle").await else { return };
+
+    browser.shows("#covering-counts", "1subscription→2filters announced").await;
+    assert_eq!(browser.get("document.querySelectorAll('#covering li').length").await, 2);
+    browser.shows("#tables", "in-process").await;
+    let area = "(([a, b, c]) => Math.abs((b.x - a.x) * (c.y - a.y) - (c.x - a.x) * (b.y - a.y)) / 2)(
+        [...document.querySelectorAll('#map circle.broker')].map((dot) => ({ x: dot.cx.baseVal.value, y: dot.cy.baseVal.value })))";
+    assert!(browser.get(area).await.as_f64().unwrap() > 2_000.0);
+    browser.close().await;
+}
+
+#[tokio::test]
+async fn the_dashboard_shows_the_health_that_the_broker_reports() {
+    let site = Site::of(Node::builder().peer("/memory/1".parse().unwrap()), "").await;
+    let Some(mut browser) = Browser::open(&site, "health").await else { return };
+    browser.shows("#about", "Health: degraded.").await;
+    for part in ["There is no link to /memory/1", "peer_unreachable", "Remedy: check that the peer is running"] {
+        browser.shows("#troubles", part).await;
+    }
     browser.close().await;
 }
 
@@ -175,12 +206,12 @@ async fn people_see_the_network_and_try_a_filter() {
 async fn users_show_their_token() {
     let site = Site::with(&format!("[[users]]\nname = 'ann'\ntoken = '{}'", TokenHash::of("ann's"))).await;
     let Some(mut browser) = Browser::open(&site, "token").await else { return };
-    browser.shows("#login", "serves its users only").await;
+    browser.shows("#login", "requires a token").await;
     browser.write("#token", "bob's").await;
     browser.click("#login button").await;
     browser.shows("#login-problem", "the token is that of no user").await;
     browser.write("#token", "ann's").await;
     browser.click("#login button").await;
-    browser.shows("#about", "Broker without others").await;
+    browser.shows("#about", "Standalone broker").await;
     browser.close().await;
 }

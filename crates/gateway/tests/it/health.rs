@@ -31,6 +31,7 @@ async fn status_and_metrics_count_what_has_come() {
     let status: NodeStatus = serde_json::from_value(site.call("GET /status", "", "").await.json()).unwrap();
     assert_eq!((status.broker.counters.published, status.broker.links.len()), (2, 1));
     let text = site.call("GET /metrics", "", "").await;
+    assert!(text.body.contains("\nenroute_healthy 1\n"), "{}", text.body);
     assert_eq!(text.headers["content-type"], "text/plain; version=0.0.4; charset=utf-8");
     let open =
         site.call("GET /metrics", "accept: application/openmetrics-text;version=1.0.0,text/plain;q=0.1", "").await;

@@ -64,11 +64,11 @@ impl Members {
         match File::open(&path).and_then(|file| file.take(MAX_FILE).read_to_end(&mut text)) {
             Ok(_) => {}
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            Err(error) => tracing::warn!(path = %path.display(), %error, "the remembered members cannot be read"),
+            Err(error) => tracing::warn!(path = %path.display(), %error, "cannot read the file of known brokers"),
         }
         let (members, bad) = Members::parse(&String::from_utf8_lossy(&text));
         if bad > 0 {
-            tracing::warn!(path = %path.display(), lines = bad, "lines that are no address of a broker are left out");
+            tracing::warn!(path = %path.display(), lines = bad, "ignoring lines that are not valid broker addresses");
         }
         members
     }

@@ -239,7 +239,7 @@ impl Mesh {
         };
         let (peer, addresses) = (other.peer, other.addresses.iter().filter(is_worth_it).cloned().collect::<Vec<_>>());
         if addresses.is_empty() {
-            self.failed(to, "it tells no address that is worth a try from here".into(), true, now);
+            self.failed(to, "the broker announces no address that is reachable from here".into(), true, now);
             return None;
         }
         let measuring = purpose == Purpose::Measure;

@@ -3,6 +3,7 @@
 mod acceptance;
 mod access;
 mod clients;
+mod health;
 mod hostile;
 mod identity;
 mod interest;

@@ -1,0 +1,188 @@
+//! The labelled lines below the health.
+
+use super::names::Names;
+use crate::table::{count, counted, printable};
+use enroute_broker::{Counters, ImperfectStatus, ReliableStatus, Status, UplinkStatus};
+use enroute_client::{NodeStatus, StatusReport};
+
+/// Lines with a label and a value.
+#[derive(Default)]
+struct Lines(Vec<String>);
+
+impl Lines {
+    fn add(&mut self, label: &str, value: impl AsRef<str>) {
+        self.0.push(format!("  {label:<14} {}", printable(value.as_ref())));
+    }
+
+    /// Adds a counter unless it is zero.
+    fn counter(&mut self, label: &str, value: u64, note: &str) {
+        if value > 0 {
+            self.add(label, format!("{} {note}", count(value)).trim_end());
+        }
+    }
+
+    /// Adds an indented line for each part that is not zero.
+    fn parts(&mut self, parts: &[(&str, u64)]) {
+        let parts = parts.iter().filter(|(_, value)| *value > 0);
+        let width = parts.clone().map(|(label, _)| label.len()).max().unwrap_or(0);
+        self.0.extend(parts.map(|(label, value)| format!("    {label:<width$}  {}", count(*value))));
+    }
+}
+
+pub(super) fn summary(report: &StatusReport, names: &Names<'_>, details: bool) -> String {
+    let (status, broker) = (&report.status, &report.status.broker);
+    let mut lines = Lines::default();
+    lines.add("role", if broker.uplink.is_some() { "leaf" } else { "core" });
+    lines.add("software", status.software.split(" on ").next().unwrap_or_default());
+    for address in &status.addresses {
+        lines.add("listening", address);
+    }
+    match &broker.uplink {
+        Some(uplink) => add_uplink(&mut lines, broker, uplink, names, details),
+        None => {
+            let reachable = broker.brokers.iter().filter(|other| other.reachable).count() as u64;
+            let links = counted(broker.links.len() as u64, "link", "links");
+            lines.add("network", format!("{}, {links}", counted(reachable, "core broker", "core brokers")));
+        }
+    }
+    lines.add("clients", count(broker.clients));
+    let announced = counted(broker.announced, "filter", "filters");
+    lines.add("subscriptions", format!("{} ({announced} announced to other brokers)", count(broker.subscriptions)));
+    let (subscriptions, backlog) = match &report.extension {
+        Some(extension) => (extension.durable_subscriptions, extension.durable_waiting),
+        None => {
+            let all = &broker.durable.subscriptions;
+            (all.len() as u64, all.iter().map(|subscription| subscription.waiting).sum())
+        }
+    };
+    if subscriptions > 0 {
+        let subscriptions = counted(subscriptions, "subscription", "subscriptions");
+        lines.add("durable", format!("{subscriptions}, backlog {}", count(backlog)));
+    }
+    add_counters(&mut lines, report);
+    if details {
+        add_details(&mut lines, status);
+        add_diagnostic_counters(&mut lines, report);
+    }
+    lines.counter("left out", status.left_out, "(table rows that exceed the size limit of a status)");
+    lines.0.join("\n")
+}
+
+fn add_uplink(lines: &mut Lines, broker: &Status, uplink: &UplinkStatus, names: &Names<'_>, details: bool) {
+    let path: Vec<String> = uplink.path.iter().map(|id| names.call(id)).collect();
+    lines.add("path to core", if path.is_empty() { "none".to_owned() } else { path.join(", ") });
+    lines.counter("offline buffer", uplink.kept_events, "");
+    if details {
+        lines.add("parent", uplink.peer_id.as_deref().unwrap_or("none"));
+        let lease = match (&*broker.scope, broker.complete) {
+            ("nobody", _) => "not needed (no publishers)",
+            (_, true) => "held (only matching events are sent upstream)",
+            (_, false) => "none (all events are sent upstream)",
+        };
+        lines.add("lease", lease);
+        let sent_and_received = |sent, received| format!("{} sent, {} received", count(sent), count(received));
+        lines.add("uplink filters", sent_and_received(uplink.announced, uplink.interest));
+        lines.add("uplink events", sent_and_received(uplink.events_sent, uplink.events_received));
+    }
+}
+
+/// Adds the counts of events since the broker started.
+fn add_counters(lines: &mut Lines, report: &StatusReport) {
+    let (counters, access) = (&report.status.broker.counters, &report.status.access);
+    let extension = report.extension.as_ref().map(|extension| extension.counters).unwrap_or_default();
+    lines.counter("published", counters.published, "");
+    lines.counter("received", counters.arrived, "");
+    lines.counter("delivered", counters.delivered, "");
+    lines.counter("forwarded", counters.forwarded, "");
+    lines.counter("dead letters", counters.given_up, "");
+    lines.counter("expired", extension.expired, "");
+    lines.counter("discarded", extension.discarded, "(by a purge or a forced filter change)");
+    let refused = [
+        ("log full", extension.refused_log_full),
+        ("refused by invitation", counters.not_permitted),
+        ("events denied by access rules", access.refused_publications),
+        ("subscriptions denied by access rules", access.refused_subscriptions),
+        ("requests denied by access rules", access.refused_others),
+    ];
+    lines.counter("refused", refused.iter().map(|(_, value)| value).sum(), "");
+    lines.parts(&refused);
+    lines.counter("gaps", counters.gaps, "");
+    lines.counter("log gaps", extension.log_gaps, "");
+    let dropped = [
+        ("evicted by retention", extension.evicted),
+        ("slow clients", report.dropped.clients),
+        ("slow links", report.dropped.links),
+        ("no route", counters.lost_no_path),
+        ("hop limit", counters.lost_hop_limit),
+        ("internal buffer full", counters.lost_overflow),
+        ("offline buffer full", counters.lost_kept),
+        ("leaf link failed", counters.lost_with_leaf),
+        ("group had no capacity", counters.lost_shares),
+        ("group member disconnected", counters.lost_with_member),
+    ];
+    lines.add("dropped", count(dropped.iter().map(|(_, value)| value).sum()));
+    lines.parts(&dropped);
+}
+
+fn add_details(lines: &mut Lines, status: &NodeStatus) {
+    let broker = &status.broker;
+    lines.add("peer id", &broker.peer_id);
+    lines.add("incarnation", broker.incarnation.to_string());
+    let state = match (broker.starting, broker.complete) {
+        (true, _) => "starting",
+        (false, true) => "subscriptions are synchronized",
+        (false, false) if broker.scope == "nobody" => "idle (no publishers)",
+        (false, false) => "synchronizing subscriptions",
+    };
+    lines.add("state", state);
+    lines.add("publishes", scope(&broker.scope));
+    lines.counter("advertisements", broker.advertisements, "");
+    let clauses = counted(broker.forest_nodes, "distinct clause", "distinct clauses");
+    let merged = broker.merging.as_ref().map(|_| format!(", merged into {}", count(broker.announced)));
+    let top_level = count(broker.forest_roots);
+    lines.add("filter index", format!("{clauses}, {top_level} top-level{}", merged.unwrap_or_default()));
+    if let Some(imperfect) = broker.merging.as_ref().and_then(|merging| merging.imperfect.as_ref()) {
+        lines.add("merging", merging(imperfect, &broker.counters));
+    }
+    let ReliableStatus { kept, behind, asking, .. } = broker.reliable;
+    if kept + behind + asking > 0 {
+        let (kept, behind) = (counted(kept, "event", "events"), counted(behind, "broker", "brokers"));
+        lines.add("reliable", format!("{kept} retained, {behind} lagging, fetching from {asking}"));
+    }
+    if broker.unsigned + status.refused_records > 0 {
+        let unsigned = counted(broker.unsigned, "unsigned broker", "unsigned brokers");
+        let refused = counted(status.refused_records, "record", "records");
+        lines.add("signatures", format!("{unsigned}, {refused} rejected"));
+    }
+}
+
+fn add_diagnostic_counters(lines: &mut Lines, report: &StatusReport) {
+    let (broker, counters) = (&report.status.broker, &report.status.broker.counters);
+    lines.counter("held", broker.waiting_publications, "(events waiting for subscriptions to synchronize)");
+    lines.counter("parked", broker.parked_events, "(events waiting for a route)");
+    lines.counter("early", counters.published_incomplete, "(published before subscriptions were synchronized)");
+    lines.counter("unmatched", counters.unwanted, "(received from other brokers, but matched no subscription)");
+    lines.counter("suppressed", counters.quenched, "(not sent upstream because no subscription matched)");
+    lines.counter("duplicates", counters.seen_again, "(discarded)");
+    lines.counter("stale", counters.strays, "(discarded because their leaf had moved)");
+    lines.counter("retransmitted", counters.resent, "(control messages)");
+    lines.counter("resyncs", counters.resyncs, "(full resynchronizations of filters)");
+}
+
+/// Describes the limits of imperfect merging, and its effect so far.
+fn merging(imperfect: &ImperfectStatus, counters: &Counters) -> String {
+    let percent = |share: f64| format!("{:.1} %", 100.0 * share);
+    let estimate = imperfect.estimate.map_or("no estimate yet".to_owned(), |share| percent(share) + " estimated");
+    format!(
+        "at most {} and {} false positives; {estimate}; {} of {} unmatched",
+        counted(imperfect.filters, "filter", "filters"),
+        percent(imperfect.false_interest),
+        count(counters.unwanted),
+        counted(counters.arrived, "event", "events")
+    )
+}
+
+/// Describes the events that may be published at a broker.
+pub(super) fn scope(scope: &str) -> &str {
+    if scope == "nobody" { "no publishers" } else { scope }
+}

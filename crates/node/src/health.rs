@@ -1,0 +1,138 @@
+//! Feeds the node's losses and link failures to the [`HealthMonitor`].
+
+use crate::clients::ClientEntry;
+use crate::context::Shared;
+use crate::link::Link;
+use crate::{Node, NodeError};
+use enroute_broker::StatusExt;
+use enroute_session::{HealthMonitor, NodeStatus, QueueKind, StatusReport};
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// The interval between samples of the counters. Without samples, an old loss would look new to the first caller.
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(60);
+
+/// The node's health monitor, and the queues whose drops it counts.
+pub(crate) struct HealthTracker {
+    started: Instant,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    monitor: HealthMonitor,
+    /// The open queues by client or link number, each with the drops that the monitor already has.
+    queues: BTreeMap<u64, (Queue, u64)>,
+}
+
+enum Queue {
+    Client(Arc<ClientEntry>),
+    Link(Arc<Link>),
+}
+
+/// Keeps a queue registered. Dropping it records the queue's last drops, so that they outlive the connection.
+pub(crate) struct TrackedQueue<'a> {
+    tracker: &'a HealthTracker,
+    number: u64,
+}
+
+impl Queue {
+    fn record_new_drops(&self, recorded: &mut u64, monitor: &mut HealthMonitor, now: Duration) {
+        let dropped = match self {
+            Queue::Client(entry) => entry.outbox.counts().dropped,
+            Queue::Link(link) => link.events.dropped(),
+        };
+        if dropped > *recorded {
+            let (kind, receiver) = match self {
+                Queue::Client(entry) => (QueueKind::Client, HealthMonitor::client_label(&entry.status())),
+                Queue::Link(link) => (QueueKind::Link, link.neighbour_name()),
+            };
+            monitor.record_drops(kind, &receiver, dropped - *recorded, now);
+            *recorded = dropped;
+        }
+    }
+}
+
+impl HealthTracker {
+    pub(crate) fn new() -> HealthTracker {
+        HealthTracker { started: Instant::now(), state: Mutex::default() }
+    }
+
+    pub(crate) fn track_client(&self, entry: &Arc<ClientEntry>) -> TrackedQueue<'_> {
+        self.track(entry.id.0, Queue::Client(Arc::clone(entry)))
+    }
+
+    pub(crate) fn track_link(&self, link: &Arc<Link>) -> TrackedQueue<'_> {
+        self.track(link.id.0, Queue::Link(Arc::clone(link)))
+    }
+
+    fn track(&self, number: u64, queue: Queue) -> TrackedQueue<'_> {
+        self.lock().queues.insert(number, (queue, 0));
+        TrackedQueue { tracker: self, number }
+    }
+
+    pub(crate) fn record_link_failure(&self, link: &Link, reason: &str) {
+        self.lock().monitor.record_link_failure(&link.neighbour_name(), reason, self.started.elapsed());
+    }
+
+    pub(crate) fn record_identity_conflict(&self) {
+        self.lock().monitor.record_identity_conflict(self.started.elapsed());
+    }
+
+    /// Combines the parts of the status, and adds the health.
+    pub(crate) fn report(&self, status: NodeStatus, extension: StatusExt, full_peers: &[String]) -> StatusReport {
+        let mut report = StatusReport::from(status);
+        let mut state = self.sample_queues();
+        report.health = state.monitor.assess(&report.status, &extension, full_peers, self.started.elapsed());
+        report.dropped = state.monitor.dropped();
+        report.extension = Some(extension);
+        report
+    }
+
+    fn sample_queues(&self) -> MutexGuard<'_, State> {
+        let mut state = self.lock();
+        let (State { monitor, queues }, now) = (&mut *state, self.started.elapsed());
+        for (queue, recorded) in queues.values_mut() {
+            queue.record_new_drops(recorded, monitor, now);
+        }
+        state
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Drop for TrackedQueue<'_> {
+    fn drop(&mut self) {
+        let mut state = self.tracker.lock();
+        if let Some((queue, mut recorded)) = state.queues.remove(&self.number) {
+            queue.record_new_drops(&mut recorded, &mut state.monitor, self.tracker.started.elapsed());
+        }
+    }
+}
+
+/// Samples the loss counters until the node stops.
+pub(crate) async fn sample_periodically(context: Shared) {
+    let sample = async {
+        while let (Some(status), Some(extension)) = (context.core_status().await, context.status_ext().await) {
+            let now = context.health.started.elapsed();
+            context.health.sample_queues().monitor.observe(&status.broker.counters, &extension.counters, now);
+            drop((status, extension));
+            tokio::time::sleep(SAMPLE_INTERVAL).await; // sleep: the sampling interval
+        }
+    };
+    context.stopping.run_until_cancelled(sample).await;
+}
+
+impl Node {
+    /// Returns the node's status and health, as `enroute status --json` prints them.
+    ///
+    /// # Errors
+    /// [`NodeError::Stopped`].
+    pub async fn status_report(&self) -> Result<StatusReport, NodeError> {
+        self.context.status_report().await.ok_or(NodeError::Stopped)
+    }
+}

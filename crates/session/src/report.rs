@@ -1,0 +1,178 @@
+//! The complete status of a broker: the released [`NodeStatus`] and the members that were added beside it.
+
+use crate::health::{Health, HealthMonitor};
+use crate::{Client, ClientError, ClientStatus, NodeStatus};
+use enroute_filter::Event;
+use enroute_protocol::StatusExt;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// Everything that a broker reports about itself, including its health.
+///
+/// It serializes to the object that `enroute status --json` prints. That object has the fields of [`NodeStatus`] at its
+/// top level.
+#[derive(Clone, Debug, Default, PartialEq, Serialize)]
+#[non_exhaustive]
+pub struct StatusReport {
+    /// The topology, clients, queues and counters.
+    #[serde(flatten)]
+    pub status: NodeStatus,
+    /// Whether the broker is healthy, and its problems if it is not.
+    pub health: Health,
+    /// Further counters and the state of the durable subscriptions, or `None` if the broker is older than 0.1.2.
+    pub extension: Option<StatusExt>,
+    /// The events dropped from full queues.
+    pub dropped: DroppedEvents,
+    /// The network addresses of remote clients, by [`ClientStatus::client`].
+    pub client_addresses: BTreeMap<u64, String>,
+    /// The display names of the clients, by [`ClientStatus::client`].
+    pub client_names: BTreeMap<u64, String>,
+}
+
+/// Events dropped from full queues since the broker started, including those of connections that have closed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct DroppedEvents {
+    /// Events dropped for slow clients.
+    pub clients: u64,
+    /// Events dropped for slow links.
+    pub links: u64,
+}
+
+/// The members of the status JSON that [`NodeStatus`] does not have.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Additions {
+    health: Option<Health>,
+    extension: Option<StatusExt>,
+    dropped: DroppedEvents,
+    client_addresses: BTreeMap<u64, String>,
+}
+
+impl StatusReport {
+    /// Parses the result of [`Client::status_json`].
+    ///
+    /// Brokers older than 0.1.2 do not report their health, so it is derived from their status. They do not say when a
+    /// loss happened either, so every loss since their start counts.
+    ///
+    /// # Errors
+    /// [`ClientError::Protocol`] if the text is not a broker's status.
+    pub fn from_json(json: &str) -> Result<StatusReport, ClientError> {
+        let status: NodeStatus = serde_json::from_str(json).map_err(ClientError::protocol)?;
+        let Additions { health, extension, dropped, client_addresses } =
+            serde_json::from_str(json).map_err(ClientError::protocol)?;
+        let (health, dropped) = match health {
+            Some(health) => (health, dropped),
+            None => HealthMonitor::assess_snapshot(&status),
+        };
+        Ok(StatusReport { health, extension, dropped, client_addresses, ..StatusReport::from(status) })
+    }
+
+    /// Returns the broker-wide metrics by name: those of [`NodeStatus::metrics`], the extension's counters,
+    /// `dropped_for_clients`, `dropped_for_links`, `durable_subscriptions`, and `healthy`, which is 1 or 0.
+    pub fn metrics(&self) -> BTreeMap<String, u64> {
+        let mut metrics = self.status.metrics();
+        metrics.insert("healthy".into(), self.health.is_healthy().into());
+        metrics.insert("dropped_for_clients".into(), self.dropped.clients);
+        metrics.insert("dropped_for_links".into(), self.dropped.links);
+        if let Some(extension) = &self.extension {
+            metrics.extend(counters_by_name(&extension.counters));
+            metrics.insert("durable_subscriptions".into(), extension.durable_subscriptions);
+            // `NodeStatus` lists at most 1,000 subscriptions, so its sum can be too small.
+            metrics.insert("durable_waiting".into(), extension.durable_waiting);
+        }
+        metrics
+    }
+}
+
+impl From<NodeStatus> for StatusReport {
+    /// Wraps a status and names its clients. The other fields have their defaults.
+    fn from(status: NodeStatus) -> StatusReport {
+        let mut client_names = BTreeMap::new();
+        for client in &status.clients {
+            client_names.insert(client.client, client.name().to_owned());
+        }
+        StatusReport { status, client_names, ..StatusReport::default() }
+    }
+}
+
+impl ClientStatus {
+    /// Returns the client's display name.
+    ///
+    /// A client whose software is `enroute 0.1.2 as billing` is named `billing`. Any other client is named by its
+    /// software, which for gateway clients includes the user and the MQTT client id.
+    pub fn name(&self) -> &str {
+        match self.software.split_once(" as ") {
+            Some((software, name)) if software.starts_with("enroute") && !name.is_empty() => name,
+            _ => &self.software,
+        }
+    }
+}
+
+impl Client {
+    /// Returns the broker's status and health. It works with brokers of every release.
+    ///
+    /// ```no_run
+    /// # async fn example(client: enroute_session::Client) -> Result<(), Box<dyn std::error::Error>> {
+    /// for problem in client.status_report().await?.health.problems {
+    ///     eprintln!("{}: {} ({})", problem.kind, problem.cause, problem.remedy);
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// As [`Client::status`].
+    pub async fn status_report(&self) -> Result<StatusReport, ClientError> {
+        StatusReport::from_json(&self.status_json().await?)
+    }
+}
+
+/// Returns the fields of a struct of counters.
+pub(crate) fn counters_by_name(counters: &impl Serialize) -> BTreeMap<String, u64> {
+    let event = Event::from_serialize(counters).ok();
+    let fields = event.iter().flat_map(Event::attributes);
+    fields.filter_map(|(name, value)| Some((name.to_owned(), value.as_i64()?.try_into().ok()?))).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use enroute_protocol::Problem;
+
+    fn client(client: u64, software: &str, dropped: u64) -> ClientStatus {
+        ClientStatus { client, software: software.into(), dropped, ..ClientStatus::default() }
+    }
+
+    #[test]
+    fn old_and_new_readers_parse_a_report() {
+        let clients = vec![client(7, "enroute 0.1.2 as billing", 0), client(8, "mqtt5 this as that", 0)];
+        let mut report = StatusReport::from(NodeStatus { clients, ..NodeStatus::default() });
+        report.health = Health::new(vec![Problem::new("from_a_later_release", "a cause", "a remedy")]);
+        report.extension = Some(StatusExt::default());
+        report.dropped.links = 3;
+        report.client_addresses.insert(7, "192.0.2.1:4000".into());
+        assert_eq!(report.client_names.values().collect::<Vec<_>>(), ["billing", "mqtt5 this as that"]);
+
+        let json = serde_json::to_string(&report).unwrap();
+        assert!(json.contains(r#""health":{"state":"degraded","problems":[{"kind":"#), "{json}");
+        assert_eq!(StatusReport::from_json(&json).unwrap(), report);
+        assert_eq!(serde_json::from_str::<NodeStatus>(&json).unwrap(), report.status);
+    }
+
+    #[test]
+    fn the_health_of_an_old_broker_is_derived_from_its_status() {
+        let read = |status: &NodeStatus| StatusReport::from_json(&serde_json::to_string(status).unwrap()).unwrap();
+        let mut status = NodeStatus::default();
+        assert!(read(&status).health.is_healthy());
+
+        status.broker.counters.gaps = 1;
+        status.clients = vec![client(7, "reader", 5)];
+        let report = read(&status);
+        let kinds: Vec<&str> = report.health.problems.iter().map(|problem| &*problem.kind).collect();
+        assert_eq!(kinds, ["gap", "slow_client"]);
+        assert!(report.health.problems.iter().all(|problem| !problem.cause.contains("ago")), "the time is unknown");
+        assert_eq!((report.metrics()["healthy"], report.dropped.clients, report.extension), (0, 5, None));
+    }
+}
