@@ -3,7 +3,9 @@
 const ROW = 50;
 
 function showCovering() {
-  const { subscriptions, forest_roots, announced, merging, leaves, roots = [] } = network.broker;
+  const { forest_roots, announced, merging, leaves, roots = [] } = network.broker;
+  const durable = network.status.extension?.durable_subscriptions ?? network.broker.durable.subscriptions.length;
+  const subscriptions = network.broker.subscriptions + durable;
   const plural = (count, noun) => noun + (count === 1 ? "" : "s");
   showCounts(
     [

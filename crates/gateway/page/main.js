@@ -50,7 +50,7 @@ function showHeader() {
   const words = [
     kind,
     gone && `${number(gone)} unreachable`,
-    leaves.size && counted(leaves.size, "leaf", "leaves"),
+    leaves.size && "with " + counted(leaves.size, "leaf", "leaves"),
   ];
   setText(byId("name"), nameOf(network.id));
   setText(byId("about"), `${words.filter(Boolean).join(", ")}. Health: ${status.health?.state ?? "not reported"}.`);

@@ -5,13 +5,17 @@
 const places = new Map();
 /** Fewer brokers have room for names and wide rings. */
 const FEW = 12;
+/** The neighbours when all places were last chosen. They are on the first ring. */
+let placedNeighbours = new Set();
 
 function findPlaces() {
   const others = [...network.brokers.keys()].filter((id) => id !== network.id);
   const leaves = [...network.leaves.keys()];
   const fresh = () => [...others, ...leaves].filter((id) => !places.has(id));
   const count = fresh().length;
-  if (count && (places.size <= FEW || count >= places.size / 5)) {
+  const hasNewNeighbour = network.links.some((link) => !placedNeighbours.has(link.id));
+  if (places.size <= FEW ? count || hasNewNeighbour : count >= places.size / 5) {
+    placedNeighbours = new Set(network.links.map((link) => link.id));
     places.clear();
     placeBrokers(others);
     placeLeaves(leaves);
@@ -27,6 +31,8 @@ function placeBesideParent(id, index) {
 
 /** The broker before another one on the path to it; of one that cannot be reached, a neighbour that can. */
 function standsBehind(id) {
+  // The route to a neighbour can lead through another broker, which would then hide the direct link.
+  if (network.links.some((link) => link.id === id)) return network.id;
   const near = network.brokers.get(id)?.neighbours.find((neighbour) => parentOf(neighbour) || neighbour === network.id);
   return parentOf(id) ?? near ?? network.id;
 }

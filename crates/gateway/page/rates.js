@@ -15,7 +15,7 @@ function showRates() {
     setText(figure, rate(network.rates[name]));
     const highest = drawCurve(curve, history(name));
     const seconds = history(name).length;
-    setText(since, seconds < SPAN ? `${seconds} s ago` : "2 min ago");
+    setText(since, seconds < SPAN ? `last ${seconds} s` : "last 2 min");
     setText(most, highest ? `peak ${rate(highest)}` : "none");
     card.className = name === "lost" && highest ? "losing" : "";
   }
