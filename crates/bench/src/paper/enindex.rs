@@ -22,10 +22,11 @@ const VALUES: usize = 10;
 
 const MEMORY: Figure = Figure {
     title: "Enindex: memory",
-    text: "100 attributes drawn by Zipf's law, ten values each; subscriptions of 3 to 7 predicates `=`, `<=` or `>=`, events\n\
-           of 10 to 30 attributes. The paper's own parameters are not known to us. Bytes in use as the allocator counts them.\n\
-           `enindex-letter` is the paper's algorithm to the letter, `enindex` finds each predicate's truth once;\n\
-           `enroute` is the production engine.",
+    text: "The workload has 100 Zipf-distributed attributes with ten values each. Subscriptions have 3 to 7 predicates\n\
+           (`=`, `<=` or `>=`), and events have 10 to 30 attributes. These parameters are ours, because we do not know\n\
+           the paper's. Memory is counted by the allocator.\n\
+           `enindex-letter` is the algorithm exactly as published, `enindex` evaluates each distinct predicate once per\n\
+           event, and `enroute` is the engine that brokers use.",
     ordinate: "mebibytes",
     file: "enindex-memory.svg",
     is_of_events: false,
@@ -37,7 +38,7 @@ const MEMORY: Figure = Figure {
 
 const CONSTRUCTION: Figure = Figure {
     title: "Enindex: construction",
-    text: "The same input, inserted one subscription after the other. Thread time.",
+    text: "This is the CPU time to insert all subscriptions of the same workload, one at a time.",
     ordinate: "milliseconds",
     file: "enindex-construction.svg",
     is_of_events: false,
@@ -49,9 +50,8 @@ const CONSTRUCTION: Figure = Figure {
 
 const UPDATE: Figure = Figure {
     title: "Enindex: update",
-    text: "The same input; an update is a removal from the full index, and an insertion as the mean of the construction.\n\
-           Thread time.",
-    ordinate: "microseconds for both",
+    text: "This is the CPU time of one removal from the full index plus the mean insertion during construction.",
+    ordinate: "microseconds per update",
     file: "enindex-update.svg",
     is_of_events: false,
     of: |engine| {
@@ -62,8 +62,8 @@ const UPDATE: Figure = Figure {
 
 const MATCHING: Figure = Figure {
     title: "Enindex: matching",
-    text: "The same input.",
-    ordinate: "microseconds an event",
+    text: "This is the time to match one event of the same workload.",
+    ordinate: "microseconds per event",
     file: "enindex-matching.svg",
     is_of_events: true,
     of: EngineReport::microseconds,

@@ -46,7 +46,7 @@ impl Part {
         match self {
             Part::Ppsmtboad1 => "PPSMTBOAD, experiment 1",
             Part::Ppsmtboad2 => "PPSMTBOAD, experiment 2",
-            Part::Enindex => "The Enindex's four questions",
+            Part::Enindex => "Enindex: memory, construction, update and matching",
         }
     }
 
@@ -185,16 +185,19 @@ impl Experiment {
         text += &format!("| {}: {} | {} |\n", self.abscissa, figure.ordinate, self.engine_names().join(" | "));
         text += &format!("| ---: |{}\n", " ---: |".repeat(self.engines.len()));
         for (abscissa, cells) in &table.rows {
-            let cells: Vec<String> = cells.iter().map(|cell| cell.map_or("given up".to_owned(), Cell::text)).collect();
+            let cells: Vec<String> = cells.iter().map(|cell| cell.map_or("timed out".to_owned(), Cell::text)).collect();
             writeln!(text, "| {abscissa} | {} |", cells.join(" | ")).expect("strings take all");
         }
         let has = |test: fn(&Option<Cell>) -> bool| table.rows.iter().flat_map(|(_, cells)| cells).any(test);
         if has(|cell| cell.is_some_and(|cell| cell.has_fewer_events)) {
-            text += &format!("\n\\*: not all {EVENTS} events, as those took more than {} s.\n", TIME.as_secs_f64());
+            text += &format!(
+                "\n\\*: stopped at the time limit of {} s, before all {EVENTS} events were matched.\n",
+                TIME.as_secs_f64()
+            );
         }
         if has(Option::is_none) {
             let most = BUILD_TIME.as_secs();
-            text += &format!("\ngiven up: a build took more than {most} s, here or with fewer subscriptions.\n");
+            text += &format!("\ntimed out: building this index or a smaller one took more than {most} s.\n");
         }
         text
     }
@@ -238,8 +241,11 @@ impl Cell {
 
 fn heading(title: &str, circumstances: &Circumstances, quick: bool) -> String {
     let Circumstances { processor, threads, system, command, date } = circumstances;
-    let warning = if quick { "\n**A quick look: inputs are smaller than the texts say.**\n" } else { "" };
-    format!("# {title}\n\nMeasured on {processor}, {threads} threads, {system}, by `{command}`, {date}.\n{warning}")
+    let warning = if quick { "\n**Quick run: the inputs are smaller than described.**\n" } else { "" };
+    format!(
+        "# {title}\n\nThis page repeats an experiment from a paper, to compare matching algorithms with Enroute's engine.\n\n\
+         - Machine: {processor}, {system}, threads: {threads}\n- Command: `{command}`\n- Date: {date}\n{warning}"
+    )
 }
 
 #[cfg(test)]

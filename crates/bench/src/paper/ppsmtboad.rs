@@ -25,10 +25,10 @@ const RUNS: u64 = 15;
 
 const BY_ATTRIBUTES: Figure = Figure {
     title: "PPSMTBOAD, experiment 1: matching time by the number of attributes",
-    text: "5,000 subscriptions of 5 to 15 predicates; the paper does not say how many attributes an event has: 25.\n\
-           `counting` is what the paper calls naive; `enindex-letter` is the Enindex paper's algorithm to the letter,\n\
-           `enindex` finds each predicate's truth once; `enroute` is the production engine.",
-    ordinate: "microseconds an event",
+    text: "The workload has 5,000 subscriptions with 5 to 15 predicates. The paper gives no event size, so we use 25\n\
+           attributes. `counting` is the paper's naive algorithm. `enindex-letter` is Enindex exactly as published,\n\
+           `enindex` evaluates each distinct predicate once per event, and `enroute` is the engine that brokers use.",
+    ordinate: "microseconds per event",
     file: "ppsmtboad-1.svg",
     is_of_events: true,
     of: EngineReport::microseconds,
@@ -36,8 +36,9 @@ const BY_ATTRIBUTES: Figure = Figure {
 
 const BY_SUBSCRIPTIONS: Figure = Figure {
     title: "PPSMTBOAD, experiment 2: matching time by the number of subscriptions",
-    text: "600 attributes, events of 25, subscriptions of 5 to 20 predicates; engines as in experiment 1.",
-    ordinate: "microseconds an event",
+    text: "The workload has 600 attributes, of which each event has 25. Subscriptions have 5 to 20 predicates.\n\
+           [Experiment 1](ppsmtboad-1.md) describes the engines.",
+    ordinate: "microseconds per event",
     file: "ppsmtboad-2.svg",
     is_of_events: true,
     of: EngineReport::microseconds,

@@ -43,7 +43,7 @@ fn a_table_says_where_there_was_no_time() {
                 vec![report("quick", 3.0, EVENTS), report("slow", 7.0, EVENTS - 1), report("heavy", 0.0, 0)],
             ],
         },
-        // An engine that was given up is not in the later runs.
+        // An engine that timed out is not in the later runs.
         Point { abscissa: 2, runs: vec![vec![report("quick", 4.0, EVENTS), report("slow", 8.0, 1)]; 2] },
     ];
     let experiment = Experiment {
@@ -57,11 +57,14 @@ fn a_table_says_where_there_was_no_time() {
     };
     let table = Table::new(&FIGURE, ENGINES, &points);
     let section = experiment.section(&FIGURE, &table);
-    assert!(section.contains("| 1 | 2.00 | 6.00 \\* | given up |\n| 2 | 4.00 | 8.00 \\* | given up |\n"), "{section}");
-    assert!(section.contains("mean of 2 runs") && section.contains("not all 200 events"), "{section}");
+    assert!(
+        section.contains("| 1 | 2.00 | 6.00 \\* | timed out |\n| 2 | 4.00 | 8.00 \\* | timed out |\n"),
+        "{section}"
+    );
+    assert!(section.contains("mean of 2 runs") && section.contains("before all 200 events"), "{section}");
     let table = Table::new(&Figure { is_of_events: false, ..FIGURE }, &ENGINES[..2], &points);
     let section = experiment.section(&FIGURE, &table);
-    assert!(section.contains("| 1 | 2.00 | 6.00 |\n") && !section.contains("given up"), "{section}");
+    assert!(section.contains("| 1 | 2.00 | 6.00 |\n") && !section.contains("timed out"), "{section}");
 }
 
 #[test]

@@ -97,7 +97,7 @@ fn the_papers_experiments_give_pages_whose_plots_exist() {
         let differences = paper::run(part, &output, true).expect("the directory can be written");
         assert_eq!(differences, Vec::<String>::new());
         let text = std::fs::read_to_string(output.join(page)).expect("the page was written");
-        assert!(text.contains("Measured on"), "{text}");
+        assert!(text.contains("- Machine: "), "{text}");
         let named: Vec<&str> = text.split("](").skip(1).filter_map(|rest| rest.split(')').next()).collect();
         assert_eq!(named.len(), plots, "{text}");
         for plot in named {
