@@ -37,7 +37,7 @@ const BY_ATTRIBUTES: Figure = Figure {
 const BY_SUBSCRIPTIONS: Figure = Figure {
     title: "PPSMTBOAD, experiment 2: matching time by the number of subscriptions",
     text: "The workload has 600 attributes, of which each event has 25. Subscriptions have 5 to 20 predicates.\n\
-           [Experiment 1](ppsmtboad-1.md) describes the engines.",
+           The engines are those of experiment 1.",
     ordinate: "microseconds per event",
     file: "ppsmtboad-2.svg",
     is_of_events: true,
