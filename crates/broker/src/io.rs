@@ -334,19 +334,19 @@ pub enum Interested {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Notice {
     /// Somebody else speaks under this broker's name; it has jumped above it.
-    #[error("somebody else speaks as this broker; going on with incarnation {incarnation}")]
+    #[error("another broker has used this broker's identity; continuing with incarnation {incarnation}")]
     Impersonated {
         /// The incarnation taken.
         incarnation: u64,
     },
     /// Two whole syncs of an interest did not come out right.
-    #[error("the interest of broker {broker} does not come out right after two full syncs; waiting before the next")]
+    #[error("the subscriptions of broker {broker} do not match their digest after two full syncs; retrying later")]
     DigestMismatch {
         /// Whose interest.
         broker: BrokerId,
     },
     /// A filter or event that cannot be read, from far away.
-    #[error("broker {broker} sent something that cannot be read: {what}")]
+    #[error("cannot decode data from broker {broker}: {what}")]
     Unreadable {
         /// Who sent it.
         broker: BrokerId,
@@ -354,7 +354,7 @@ pub enum Notice {
         what: String,
     },
     /// A record clashes with another broker of the same id.
-    #[error("broker id {id} belongs to peer {held_by}; what peer {refused} says under it is refused")]
+    #[error("broker id {id} belongs to peer {held_by}, so the records of peer {refused} with that id are refused")]
     IdClash {
         /// The id both have.
         id: BrokerId,

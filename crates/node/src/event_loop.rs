@@ -295,10 +295,10 @@ impl EventLoop {
             if path.is_empty() {
                 tracing::warn!(
                     link = link.0,
-                    "the uplink has lost its path to the core; waiting a little for another one"
+                    "the uplink has lost its path to a core broker; waiting briefly for a new one"
                 );
             } else {
-                tracing::info!(link = link.0, path, "attached: this is the way to the core");
+                tracing::info!(link = link.0, path, "attached to the uplink");
             }
         }
     }

@@ -54,17 +54,17 @@ impl fmt::Display for Denial {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Some(rule) = &self.rule else {
             // Users of the gateway have other names.
-            let cure = match self.client.contains([':', ' ']) {
-                true => "whoever runs the broker can add one",
-                false => "whoever runs the broker can add it to one, if this client has a key that it keeps",
+            let hint = match self.client.contains([':', ' ']) {
+                true => "ask the broker's operator to add one",
+                false => "ask the broker's operator to add this peer id to one (the client needs a persistent key)",
             };
-            return write!(f, "no access rule of this broker names {}: {cure}", self.client);
+            return write!(f, "no access rule of this broker names {}: {hint}", self.client);
         };
         write!(f, "the access rule '{rule}' ")?;
         let nothing = self.may == Filter::never();
         match self.right {
             Right::Operate => {
-                return f.write_str("does not let this client operate the broker: that takes operate = true");
+                return f.write_str("does not let this client administer the broker, which needs admin = true");
             }
             Right::Publish if nothing => return f.write_str("lets this client publish nothing"),
             Right::Subscribe if nothing => return f.write_str("lets this client subscribe to nothing"),

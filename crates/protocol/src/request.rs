@@ -278,39 +278,39 @@ pub enum Refusal {
     #[error("the broker is shutting down")]
     ShuttingDown,
     /// A leaf broker cannot promise what was asked for.
-    #[error("this is a leaf broker, which publishes nothing reliably: publish at the broker above it")]
+    #[error("this leaf broker cannot publish reliable events: publish at its parent")]
     Leaf,
     /// Durable things need a data directory.
-    #[error("this broker stores nothing: start it with --data-dir")]
+    #[error("this broker has no storage: start it with --data-dir")]
     NothingStored,
     /// The disk has failed.
-    #[error("this broker cannot store anything until it starts again: {reason}")]
+    #[error("this broker's storage has failed, and it needs a restart: {reason}")]
     StorageFailed {
         /// What the system said.
         reason: String,
     },
     /// A later client has the name of a publisher, or takes a durable subscription, or has ended it.
-    #[error("another client has taken over '{name}', or has ended it")]
+    #[error("another client has taken over '{name}', or an operator has moved or deleted it")]
     TakenOver {
         /// The publisher's name.
         name: Arc<str>,
     },
     /// Control characters begin what only brokers say to each other.
-    #[error("control characters have no place in the name of a group, nor at the beginning of an attribute's")]
+    #[error("a group name must not contain control characters, and an attribute name must not start with one")]
     Reserved,
     /// The broker's access rules do not permit it.
     #[error("{0}")]
     NotPermitted(Box<Denial>),
     /// The access rules that were to be read again are wrong, and the broker keeps those that it has.
-    #[error("the broker keeps its access rules, as the new ones are wrong: {reason}")]
+    #[error("the new access rules are invalid, so the broker keeps the current ones: {reason}")]
     WrongRules {
         /// What is wrong.
         reason: String,
     },
     /// A durable subscription is looked for, and several brokers have one of that name.
     #[error(
-        "several brokers have a durable subscription '{name}': {}. Connect to one of them, and end the other ones with \
-         `enroute durable forget`",
+        "several brokers have a durable subscription '{name}': {}. Connect to the one to keep, and delete the others at their \
+         brokers with `enroute durable delete NAME --here`",
         .brokers.join(", ")
     )]
     SeveralHomes {

@@ -88,7 +88,7 @@ impl std::str::FromStr for EventId {
             (Some(origin), Some(incarnation), Some(sequence), None) => {
                 Ok(EventId { origin: BrokerId(origin), incarnation, sequence })
             }
-            _ => Err(format!("'{text}' is no id of an event, such as eb24c97cd14991e5-1797912809028-1")),
+            _ => Err(format!("'{text}' is not an event id, such as eb24c97cd14991e5-1797912809028-1")),
         }
     }
 }

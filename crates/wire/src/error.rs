@@ -10,7 +10,7 @@ pub enum WireError {
     #[error("an empty frame")]
     EmptyFrame,
     /// Something that cannot be asked of a broker of an older version.
-    #[error("the broker is of an older version, which does not know {what}")]
+    #[error("the broker runs an older release, which does not support {what}")]
     Older {
         /// What was asked for.
         what: &'static str,

@@ -70,12 +70,12 @@ pub fn check_command(version: u16, command: &Command) -> Result<(), WireError> {
         Command::Subscribe { filter, .. } | Command::Advertise { filter, .. } => {
             let has_formulas = |conjunction: &Conjunction| !conjunction.formulas().is_empty();
             match filter.conjunctions().iter().any(has_formulas) {
-                true => "filters that reckon or compare attributes",
+                true => "filters with expressions",
                 false => return Ok(()),
             }
         }
         Command::Join { .. } => "groups",
-        Command::Replay { .. } => "events of the past",
+        Command::Replay { .. } => "replay",
         Command::ReloadAccess => "access rules",
         Command::SubscribeDurably { .. }
         | Command::Acknowledge { .. }

@@ -4,7 +4,7 @@
 //! are added at the end.
 
 use crate::streams::{Origin, Stream};
-use crate::{EventId, Gap, Position, Time};
+use crate::{BrokerId, EventId, Gap, Position, Time};
 use bincode::config::{Configuration, Limit, LittleEndian, Varint};
 use bytes::Bytes;
 use enroute_filter::{Event, Filter, Limits};
@@ -72,6 +72,8 @@ pub(crate) enum What {
     Redelivered { name: Arc<str>, id: EventId, age: Duration, from: Position },
     /// A producer id was freed.
     ProducerDeleted { name: Arc<str> },
+    /// Another broker has durable subscriptions, so the retention policy `refuse` keeps later events for it.
+    RemoteHome(BrokerId),
 }
 
 /// The delivery options of a subscription. See [`DurableOptions`](crate::DurableOptions).

@@ -45,11 +45,20 @@ pub(super) fn is_announcement(number: u64) -> bool {
     number > HASH_BITS
 }
 
+/// Whether an announcement says that its sender has the subscription.
+pub(super) fn is_claim(number: u64) -> bool {
+    number & IS_HOME != 0
+}
+
 impl Homes {
     /// The other brokers that are known to have a subscription.
     pub(super) fn of(&self, name: &str) -> impl Iterator<Item = BrokerId> {
         let hash = hash_of(name);
         self.known.range((hash, BrokerId(0))..=(hash, BrokerId(u64::MAX))).map(|(_, broker)| *broker)
+    }
+
+    pub(super) fn has_any(&self, broker: BrokerId) -> bool {
+        self.known.iter().any(|(_, home)| *home == broker)
     }
 
     /// Records whether a broker has a subscription.
@@ -59,7 +68,7 @@ impl Homes {
 
     /// Takes in an announcement, or the answer to one if `answer` is set.
     pub(super) fn on_announcement(&mut self, number: u64, broker: BrokerId, answer: Option<bool>) {
-        self.set(number & HASH_BITS, broker, answer.unwrap_or(number & IS_HOME != 0));
+        self.set(number & HASH_BITS, broker, answer.unwrap_or(is_claim(number)));
     }
 
     fn set(&mut self, hash: u64, broker: BrokerId, is_home: bool) {

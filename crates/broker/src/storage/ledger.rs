@@ -195,6 +195,9 @@ pub(crate) struct Ledger {
     /// The position up to which retention is known to have deleted the log.
     #[serde(skip)]
     pub(super) evicted_upto: Position,
+    /// The other brokers that have durable subscriptions, each with the position up to which it needs nothing.
+    #[serde(skip)]
+    pub(super) remote_homes: BTreeMap<BrokerId, Position>,
 }
 
 impl Ledger {
@@ -205,10 +208,9 @@ impl Ledger {
         }
         let (mut ledger, rest) = decode::<Ledger>(bytes)?;
         let Some((&EXTENSION_FORMAT, rest)) = rest.split_first() else { return rest.is_empty().then_some(ledger) };
-        let ((history, digests, last_missing, evicted_upto, details), rest) =
-            decode::<(_, _, _, _, Vec<Details>)>(rest)?;
-        (ledger.history, ledger.digests) = (history, digests);
-        (ledger.last_missing, ledger.evicted_upto) = (last_missing, evicted_upto);
+        let (fields, rest) = decode(rest)?;
+        (ledger.history, ledger.digests, ledger.last_missing, ledger.evicted_upto, ledger.remote_homes) = fields;
+        let (details, rest) = decode::<Vec<Details>>(rest)?;
         for (subscription, details) in ledger.subscriptions.values_mut().zip(details) {
             subscription.details = details;
         }
@@ -220,7 +222,8 @@ impl Ledger {
         encode(self, &mut bytes);
         bytes.push(EXTENSION_FORMAT);
         let details: Vec<&Details> = self.subscriptions.values().map(|it| &it.details).collect();
-        encode(&(&self.history, &self.digests, self.last_missing, self.evicted_upto, details), &mut bytes);
+        encode(&(&self.history, &self.digests, self.last_missing, self.evicted_upto, &self.remote_homes), &mut bytes);
+        encode(&details, &mut bytes);
         bytes.into()
     }
 
@@ -288,6 +291,7 @@ impl Ledger {
                 self.publishers.remove(name);
                 self.digests.remove(name);
             }
+            What::RemoteHome(broker) => _ = self.remote_homes.insert(*broker, at),
             What::Began { away } => self.away = *away,
             What::Lost { after, until } => {
                 self.history.note_gap(*after, *until);

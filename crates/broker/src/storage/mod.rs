@@ -231,7 +231,7 @@ impl Broker {
     }
 
     fn tell_unreadable(&mut self, at: Position) {
-        let what = format!("entry {}.{} of the own log", at.incarnation, at.number);
+        let what = format!("entry {}.{} of its log", at.incarnation, at.number);
         self.out.push(Output::Notice(Notice::Unreadable { broker: self.identity.id, what }));
     }
 
@@ -301,6 +301,7 @@ impl Broker {
         if is_full {
             let reached: Vec<_> = self.reached().collect();
             self.storage.ledger.reached.extend(reached);
+            self.update_remote_homes();
             self.out.push(Output::Checkpoint(self.storage.ledger.to_checkpoint()));
         }
     }

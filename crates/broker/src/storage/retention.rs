@@ -11,7 +11,7 @@ use super::scan::{Outcome, Scan, Task};
 use super::{Entry, Then, What};
 use crate::broker::Broker;
 use crate::takers::is_over;
-use crate::{After, Gap, OutputExt, Position, Refusal, RejectionKind, RetentionPolicy, Time};
+use crate::{After, BrokerId, Gap, OutputExt, Position, Refusal, RejectionKind, RetentionPolicy, Time};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -44,7 +44,7 @@ impl Retention {
     pub(super) fn describe_keeper(&self) -> String {
         match self.keepers.as_ref().and_then(|(keepers, _)| keepers.first()) {
             Some((name, _)) => format!("the durable subscription '{name}' has not acknowledged its oldest events"),
-            None => "another broker has not received its oldest events".to_owned(),
+            None => "another broker, which may be down, has not received its oldest events".to_owned(),
         }
     }
 }
@@ -84,6 +84,28 @@ impl Broker {
         )))
     }
 
+    /// Starts to keep events for a broker that has announced a durable subscription, also while it is unreachable.
+    pub(super) fn note_remote_home(&mut self, broker: BrokerId) {
+        let is_new = !self.storage.ledger.remote_homes.contains_key(&broker);
+        if is_new && self.config_ext.retention == RetentionPolicy::Refuse && self.check_log().is_ok() {
+            self.append(&What::RemoteHome(broker), None, Then::Nothing);
+        }
+    }
+
+    /// Records how far the reachable ones of those brokers have read. The next checkpoint stores it.
+    pub(super) fn update_remote_homes(&mut self) {
+        let mut homes = std::mem::take(&mut self.storage.ledger.remote_homes);
+        homes.retain(|broker, needs_after| {
+            let progress = self.progress_of(*broker);
+            if let Some(progress) = progress {
+                *needs_after = progress.min(self.storage.stored).max(*needs_after);
+            }
+            self.config_ext.retention == RetentionPolicy::Refuse
+                && (progress.is_none() || self.storage.homes.has_any(*broker))
+        });
+        self.storage.ledger.remote_homes = homes;
+    }
+
     pub(crate) fn on_retention_due(&mut self, upto: Position, is_over_size: bool) {
         let retention = &mut self.storage.retention;
         retention.is_over_size = is_over_size;
@@ -101,7 +123,9 @@ impl Broker {
         }
         retention.keepers = None;
         let is_evicting = self.config_ext.retention == RetentionPolicy::Evict;
-        if !is_evicting && self.has_reader_before(upto) {
+        self.update_remote_homes();
+        let is_needed_elsewhere = self.storage.ledger.remote_homes.values().any(|needs_after| *needs_after < upto);
+        if !is_evicting && self.storage.ledger.publishes && (is_needed_elsewhere || self.has_reader_before(upto)) {
             return self.set_log_full(is_over_size);
         }
         let last_missing = self.storage.ledger.last_missing;

@@ -6,7 +6,7 @@
 //! Both words are the bodies of event frames, which brokers on the way do not look into: the byte that all [parcels](crate::is_parcel) begin
 //! with, a byte for the kind, and the number of the question in eight bytes; then the name, or a byte with the answer.
 
-use super::homes::is_announcement;
+use super::homes::{is_announcement, is_claim};
 use crate::broker::Broker;
 use crate::streams::PARCEL;
 use crate::timers::Timer;
@@ -128,6 +128,9 @@ impl Broker {
         let is_here = rest == [Answer::Here as u8];
         if is_announcement(number) {
             self.storage.homes.on_announcement(number, from, (frame.event[1] == ANSWER).then_some(is_here));
+            if frame.event[1] == WHERE && is_claim(number) {
+                self.note_remote_home(from);
+            }
         }
         if frame.event[1] == WHERE {
             let answer = std::str::from_utf8(rest).map_or(Answer::No, |name| self.whether_here(name, from));

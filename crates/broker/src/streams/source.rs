@@ -202,6 +202,15 @@ impl Broker {
         !reliable.events.is_empty() || durable.gone.is_some()
     }
 
+    /// The position up to which a broker has all durable events of this one that it wants, if it reads them live.
+    /// That is the highest possible position if it lacks nothing.
+    pub(crate) fn progress_of(&self, broker: BrokerId) -> Option<Position> {
+        let source = &self.streams.sources[self.own(Stream::Durable)];
+        let reader = source.readers.get(&broker).filter(|reader| reader.standing == Standing::Live)?;
+        self.mesh.topology().route(broker)?;
+        Some(if reader.is_due() { reader.taken } else { Position { incarnation: u64::MAX, number: u64::MAX } })
+    }
+
     /// Whether a known reader may still need durable events of this broker at or before a position. A reader is known
     /// until it has been unreachable for [`Config::grace`](crate::Config).
     pub(crate) fn has_reader_before(&self, upto: Position) -> bool {

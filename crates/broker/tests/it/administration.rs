@@ -364,6 +364,25 @@ fn the_refuse_policy_stops_publishers_until_the_oldest_events_are_acknowledged()
 }
 
 #[test]
+fn the_refuse_policy_keeps_events_for_a_subscription_whose_broker_is_down() {
+    let mut home = Home::with_policy(RetentionPolicy::Refuse);
+    let other = home.neighbour();
+    let subscribe = Command::SubscribeDurably { name: "remote".into(), filter: filter("n > 0"), shared: None };
+    home.world.command(other, 1, subscribe.clone());
+    home.world.advance(SECOND);
+    home.world.kill(other);
+    home.world.advance(600 * SECOND);
+    home.publish([1, 2]);
+    let upto = home.end();
+    home.restart();
+    assert!(!home.retain(upto));
+    home.neighbour();
+    home.world.command(other, 1, subscribe);
+    home.world.advance(10 * SECOND);
+    assert_eq!((home.world.inboxes[&(other, ClientId(1))].durable.len(), home.retain(upto)), (2, true));
+}
+
+#[test]
 fn a_lost_range_of_the_log_is_reported_once() {
     let mut home = Home::new();
     home.create("n > 0");

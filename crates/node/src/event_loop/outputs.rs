@@ -70,7 +70,7 @@ impl EventLoop {
     fn deliver(&mut self, client: ClientId, delivery: &Delivery) {
         let Some(queued) = self.clients.get(&client).map(|entry| entry.outbox.deliver(delivery)) else { return };
         if queued.put == Put::CutOff {
-            tracing::warn!(client = client.0, "too much waits for this client: cut off");
+            tracing::warn!(client = client.0, "disconnected a slow client whose queue is full");
         }
         self.note_queued(queued, Party::Client(client));
     }
