@@ -308,6 +308,8 @@ impl Broker {
             Timer::Ask(broker, stream) => self.ask((broker, stream)),
             Timer::Taken(broker, stream) => self.say_taken((broker, stream)),
             Timer::Replay(question) => self.on_replay_due(question),
+            Timer::Replays => self.on_replays_due(),
+            Timer::GiveUp(origin) => self.on_give_up_due(origin),
             Timer::Feed => self.restart_feed(),
             Timer::Reached => self.on_reached_due(),
             Timer::Search => self.on_search_due(),

@@ -55,6 +55,10 @@ pub(crate) enum Timer {
     Taken(BrokerId, Stream),
     /// A question of a subscription that begins in the past has no answer.
     Replay(u64),
+    /// Replays that wait for something, or have dropped events, are checked.
+    Replays,
+    /// A source may have been unreachable for long enough to report a gap.
+    GiveUp(Origin),
     /// A leaf broker requests the feed for its changed durable subscriptions.
     Feed,
     /// How far the durable events of others have been read is stored again.

@@ -157,7 +157,7 @@ impl Broker {
         if !self.events.duplicates.is_new(id, self.now, self.config.seen) {
         } else if stream == Stream::Durable {
             self.deliver_late((id, Some(stream)), event, Some(link), ANY_TIME);
-            self.hand_to_replays(id, None, event);
+            self.offer_to_relays(id, event);
         } else {
             self.deliver(id, event, Some(link));
         }
@@ -168,7 +168,7 @@ impl Broker {
         let event = Event::from_bytes(event, &self.config.limits).ok();
         if let Some(event) = event.filter(|_| self.events.duplicates.is_new(id, self.now, self.config.seen)) {
             let mut reached = self.deliver_late((id, Some(stream)), &event, None, ANY_TIME);
-            reached.durable = self.hand_to_replays(id, None, &event);
+            reached.durable = self.offer_to_relays(id, &event);
             self.count_arrival(reached);
         } else {
             self.counters.seen_again += 1;

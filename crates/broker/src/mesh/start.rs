@@ -39,6 +39,7 @@ impl Broker {
             self.links_changed();
             self.view_changed();
             self.begin_searches();
+            self.watch_stored_sources();
         }
     }
 }

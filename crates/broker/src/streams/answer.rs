@@ -1,15 +1,16 @@
 //! A source's answers to the questions of its readers: from memory, or from the log when memory does not reach back so far. The log of a
 //! leaf broker's stream is there.
 
-use super::parcel::{Parcel, Step, Then};
+use super::parcel::{Age, Parcel, Step, Then};
+use super::positions::Probe;
 use super::source::{Kept, Standing};
-use super::{AGAIN, Origin, Stream};
+use super::{AGAIN, FOREVER, Origin, Stream};
 use crate::broker::Broker;
 use crate::storage::{Entry, Found, Read, What};
 use crate::takers::is_over;
 use crate::{After, BrokerId, Position, Time};
 use bytes::Bytes;
-use enroute_filter::Filter;
+use enroute_filter::{Event, Filter};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -35,9 +36,28 @@ pub(crate) struct Answer {
     /// Events that it has sent, and their bytes.
     events: usize,
     bytes: usize,
+    /// The downtime that was last announced to the reader.
+    downtime: Duration,
+    pub(super) probe: Option<Probe>,
+}
+
+/// A part of a stream that was read from the log, or received from the leaf broker that has it.
+#[derive(Debug, Default)]
+pub(super) struct Page {
+    /// The end of a lost range before the items, and the least age of its events.
+    pub(super) lost: Option<(Position, Age)>,
+    /// Positions, each with its event if it has one.
+    pub(super) items: Vec<(Position, Option<(Event, Age)>)>,
+    /// Whether the stream ends with these items.
+    pub(super) is_end: bool,
 }
 
 impl Answer {
+    fn new((to, origin): (BrokerId, Origin), question: Position, filter: Option<Arc<Filter>>, at: Position) -> Answer {
+        let (events, bytes, downtime) = (0, 0, Duration::ZERO);
+        Answer { to, origin, question, filter, previous: at, at, events, bytes, downtime, probe: None }
+    }
+
     fn is_long(&self) -> bool {
         self.events >= ANSWER_EVENTS || self.bytes >= ANSWER_BYTES
     }
@@ -45,8 +65,7 @@ impl Answer {
     /// One to a reader's question of that number, about all after a position.
     #[cfg(test)]
     pub(super) fn to_question(to: BrokerId, origin: Origin, number: u64, at: Position) -> Answer {
-        let question = Position { incarnation: 1, number };
-        Answer { to, origin, question, filter: None, previous: at, at, events: 0, bytes: 0 }
+        Answer::new((to, origin), Position { incarnation: 1, number }, None, at)
     }
 
     /// Whether what is found for the other one is right for this one, too.
@@ -73,8 +92,7 @@ impl Broker {
         reader.again = AGAIN;
         reader.take(after);
         reader.leave_behind();
-        let answer =
-            Answer { to: from, origin, question, filter: None, previous: after, at: after, events: 0, bytes: 0 };
+        let answer = Answer::new((from, origin), question, None, after);
         self.begin_answer(answer, (after == Position::default()).then_some(since + ON_ITS_WAY));
     }
 
@@ -86,8 +104,7 @@ impl Broker {
         (after, since): (Position, Duration),
         filter: Arc<Filter>,
     ) {
-        let answer =
-            Answer { to, origin, question, filter: Some(filter), previous: after, at: after, events: 0, bytes: 0 };
+        let answer = Answer::new((to, origin), question, Some(filter), after);
         self.begin_answer(answer, (after == Position::default()).then_some(since));
     }
 
@@ -103,7 +120,14 @@ impl Broker {
     /// Finds where the answer begins: at first contact so long ago, else behind a position. What memory has forgotten is
     /// in the log; of a stream that has none, it is lost, which is told.
     fn begin_answer(&mut self, mut answer: Answer, since: Option<Duration>) {
-        let begin = since.map(|since| Time(self.running().0.saturating_sub(since.as_micros() as u64)));
+        let (origin, is_own) = (answer.origin, answer.origin.0 == self.identity.id);
+        self.move_past_log_gaps();
+        if since.is_none() && is_own {
+            self.skip_lost_positions(&mut answer);
+        } else if since.is_none() && !self.streams.sources[origin].knows_position(answer.at, origin.1) {
+            return self.ask_leaf(answer, Duration::ZERO);
+        }
+        let begin = since.map(|since| Time(self.running().0.saturating_sub(since.min(FOREVER).as_micros() as u64)));
         let source = &self.streams.sources[answer.origin];
         let (gone, gone_at) = source.gone.unwrap_or_default();
         let is_gone = match begin {
@@ -123,47 +147,61 @@ impl Broker {
             return;
         }
         if is_gone {
-            self.answer_lost(&mut answer, gone, gone_at);
+            self.answer_lost(&mut answer, gone, Age::running(self.running().since(gone_at)));
         }
         self.answer_from_memory(answer, start);
     }
 
     /// What was before a position is lost.
-    fn answer_lost(&mut self, answer: &mut Answer, at: Position, published: Time) {
-        let (question, previous, age) = (answer.question, answer.previous, self.running().since(published));
+    pub(super) fn answer_lost(&mut self, answer: &mut Answer, at: Position, age: Age) {
+        self.announce_downtime(answer, age.downtime);
+        let (question, previous, age) = (answer.question, answer.previous, age.running);
         self.send_step(answer, Step { question, previous, at, age, then: Then::Lost, event: Bytes::new() });
         (answer.previous, answer.at) = (at, at);
     }
 
+    /// Announces the downtime separately from the age of a step. Readers use that age to skip subscriptions that are
+    /// newer than an event, so a wrong clock must not add to it.
+    fn announce_downtime(&mut self, answer: &mut Answer, downtime: Duration) {
+        if std::mem::replace(&mut answer.downtime, downtime) != downtime {
+            self.send_step(answer, Step::of_downtime(answer.question, downtime));
+        }
+    }
+
     /// Sends the reader an event if it is for it.
-    fn answer_with(&mut self, answer: &mut Answer, kept: &Kept) {
+    fn answer_with(&mut self, answer: &mut Answer, at: Position, event: &Event, age: Age) {
         let (question, previous) = (answer.question, answer.previous);
-        answer.at = kept.at;
+        answer.at = at;
         let is_wanted = match &answer.filter {
-            Some(filter) => filter.matches(&kept.event) && self.interests.bounds().may_get(answer.to, &kept.event),
+            Some(filter) => filter.matches(event) && self.interests.bounds().may_get(answer.to, event),
             None if answer.to == self.identity.id => true,
-            None => self.interests.interested(&kept.event).iter().any(|owner| owner.0 == answer.to.0),
+            None => self.interests.interested(event).iter().any(|owner| owner.0 == answer.to.0),
         };
-        let age = self.running().since(kept.published);
-        if is_wanted && !is_over(&kept.event, age) {
-            let event = kept.event.as_bytes().clone();
+        if is_wanted && !is_over(event, age.total()) {
+            self.announce_downtime(answer, age.downtime);
+            let event = event.as_bytes().clone();
             answer.events += 1;
             answer.bytes += event.len();
-            answer.previous = kept.at;
-            self.send_step(answer, Step { question, previous, at: kept.at, age, then: Then::On, event });
+            answer.previous = at;
+            self.send_step(answer, Step { question, previous, at, age: age.running, then: Then::On, event });
         }
+    }
+
+    /// Whether a leaf broker answers the broker that speaks for it, and not a replay of its own.
+    fn answers_upwards(&self, answer: &Answer) -> bool {
+        self.uplink.is_some() && answer.to != self.identity.id
     }
 
     /// Sends a reader what is for it from an event in memory on, as far as one answer goes.
     fn answer_from_memory(&mut self, mut answer: Answer, start: usize) {
         let source = &self.streams.sources[answer.origin];
-        let shown = source.shown(self.uplink.is_some());
+        let shown = source.shown(self.answers_upwards(&answer));
         let last = source.events.partition_point(|kept| kept.at <= shown);
         let end = last.min(start + ANSWER_EVENTS);
         let mut next = start;
         while next < end && !answer.is_long() {
-            let kept = self.streams.sources[answer.origin].events[next].clone();
-            self.answer_with(&mut answer, &kept);
+            let Kept { at, published, event } = self.streams.sources[answer.origin].events[next].clone();
+            self.answer_with(&mut answer, at, &event, Age::running(self.running().since(published)));
             next += 1;
         }
         let is_all = next >= last;
@@ -173,7 +211,7 @@ impl Broker {
         self.end_answer(&answer, if is_all { Then::Live } else { Then::More });
     }
 
-    fn end_answer(&mut self, answer: &Answer, then: Then) {
+    pub(super) fn end_answer(&mut self, answer: &Answer, then: Then) {
         let Answer { to, origin, question, previous, at, bytes, .. } = *answer;
         self.send_step(answer, Step { question, previous, at, age: Duration::ZERO, then, event: Bytes::new() });
         if answer.filter.is_some() {
@@ -186,28 +224,57 @@ impl Broker {
         self.streams.reminders.set((to, origin), Some(self.now + AGAIN));
     }
 
-    /// A piece of the log has been read for an answer, which goes on in memory if that reaches back so far.
-    pub(crate) fn on_found_for_reader(&mut self, mut answer: Answer, found: &Found) {
+    fn is_superseded(&self, answer: &Answer) -> bool {
         let reader = self.streams.sources[answer.origin].readers.get(&answer.to);
-        if answer.filter.is_none() && reader.is_none_or(|reader| reader.question != answer.question) {
+        answer.filter.is_none() && reader.is_none_or(|reader| reader.question != answer.question)
+    }
+
+    /// Continues an answer with entries that were read from the log.
+    pub(crate) fn on_found_for_reader(&mut self, answer: Answer, found: &Found) {
+        if self.is_superseded(&answer) {
             return;
         }
-        if let Some((lost, published)) = found.lost {
-            self.answer_lost(&mut answer, lost, published);
+        let Some(answer) = self.check_window_start(answer, found) else { return };
+        let age_of = |at: Position, stored: Time| {
+            let running = self.running().since(stored);
+            Age { running, downtime: self.age_with_downtime(at, stored).saturating_sub(running) }
+        };
+        let item = |Entry { at, stored, what, event }: &Entry| {
+            let event = event.as_ref().filter(|_| matches!(what, What::Published { .. }));
+            (*at, event.map(|event| (event.clone(), age_of(*at, *stored))))
+        };
+        // Lost events are at least as old as the first entry after them.
+        let least_age = found.entries.first().map_or(Age::default(), |entry| age_of(entry.at, entry.stored));
+        let lost = found.lost.map(|(until, _)| (until, least_age));
+        let page = Page { lost, items: found.entries.iter().map(item).collect(), is_end: found.is_end };
+        self.continue_answer(answer, &page);
+    }
+
+    /// Continues an answer with a page, and then from memory if that reaches back far enough.
+    pub(super) fn continue_answer(&mut self, mut answer: Answer, page: &Page) {
+        if self.is_superseded(&answer) {
+            return;
+        }
+        if let Some((until, age)) = page.lost {
+            self.answer_lost(&mut answer, until, age);
         }
         // What else stands in the log is behind no event. Events of a leaf broker that have not gone up are not shown.
-        let (source, is_on_leaf) = (&self.streams.sources[answer.origin], self.uplink.is_some());
-        let (head, shown) = (source.head(), source.shown(is_on_leaf));
-        for Entry { at, stored, what, event } in found.entries.iter().filter(|it| !is_on_leaf || it.at <= shown) {
-            match (what, event) {
-                (What::Published { .. }, Some(event)) => {
-                    self.answer_with(&mut answer, &Kept { at: *at, published: *stored, event: event.clone() });
-                }
-                _ => answer.at = answer.at.max((*at).min(head)),
+        let (source, is_upwards) = (&self.streams.sources[answer.origin], self.answers_upwards(&answer));
+        let (head, shown) = (source.head(), source.shown(is_upwards));
+        for (at, event) in page.items.iter().filter(|(at, _)| !is_upwards || *at <= shown) {
+            if self.stops_at_log_gap(&mut answer, *at) {
+                return;
+            }
+            match event {
+                Some((event, age)) => self.answer_with(&mut answer, *at, event, *age),
+                None => answer.at = answer.at.max((*at).min(head)),
             }
         }
+        let is_all = page.is_end && page.items.is_empty();
+        if is_all && self.stops_at_log_gap(&mut answer, head) {
+            return;
+        }
         let source = &self.streams.sources[answer.origin];
-        let is_all = found.is_end && found.entries.is_empty();
         if is_all || source.gone.is_none_or(|(gone, _)| answer.at >= gone) {
             let start = source.events.partition_point(|kept| kept.at <= answer.at);
             self.answer_from_memory(answer, start);

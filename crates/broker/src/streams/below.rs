@@ -10,15 +10,15 @@
 //! 3. Who speaks for a leaf reads its streams like anybody else, and invites itself.
 //! 4. On the way up a live event is handed to those who want it there, as any event is. All else passes unread.
 
-use super::feed::feed_of;
-use super::parcel::{Parcel, Step, Then};
+use super::answer::Page;
+use super::parcel::{Age, Parcel, Step, Then};
+use super::relay::{Relayed, is_relay};
 use super::source::{Kept, Source};
 use super::{AGAIN, Answer, Origin, Stream};
 use crate::broker::Broker;
 use crate::events::MAX_UP;
-use crate::storage::{Entry, Found, What};
 use crate::timers::Timer;
-use crate::{BrokerId, EventFrame, EventId, Gap, LinkId, Output, Position, Time};
+use crate::{BrokerId, ClientId, EventFrame, EventId, LinkId, Output, Position, Time};
 use bytes::Bytes;
 use enroute_filter::{Event, Filter};
 use smallvec::smallvec;
@@ -56,7 +56,9 @@ struct Question {
     /// The answer to the reader that it is for.
     answer: Answer,
     /// What has come of it.
-    found: Found,
+    page: Page,
+    /// The downtime that the leaf has last announced in it.
+    downtime: Duration,
 }
 
 /// The part of the leaf broker.
@@ -66,6 +68,7 @@ impl Broker {
         self.streams.below.are_offered = [false; 2];
         self.send_streams_up();
         self.restart_feed();
+        self.request_relays();
     }
 
     pub(crate) fn send_streams_up(&mut self) {
@@ -75,6 +78,7 @@ impl Broker {
     /// Offers a stream if there is a new way up, and sends what has been published since the last one, as far as it is in memory. Waits until
     /// the parent has answered the present scope: else whoever speaks for this leaf would not know who wants it. Says to how many it went.
     pub(super) fn send_stream_up(&mut self, stream: Stream) -> usize {
+        self.move_past_log_gaps();
         let (own, is_old) = (self.own(stream), self.has_old_parent());
         let is_known = is_old || self.has_way_up() && self.is_leased() && !self.interests.scope().is_pending();
         let source = &mut self.streams.sources[own];
@@ -118,13 +122,19 @@ impl Broker {
         match Parcel::read(&frame.event) {
             Some((_, Some(leaf), _)) if leaf != self.identity.id => self.send_down(leaf, frame.id, frame.event),
             Some((stream, None, Parcel::Live { event, .. })) => self.on_durable_from_parent(stream, frame.id, event),
+            Some((_, _, Parcel::Fed { feed, number, age, event })) if is_relay(feed) => {
+                self.on_relayed(feed, number, Relayed::Fed { id: frame.id, age, event });
+            }
+            Some((_, _, Parcel::Missing { feed, number, after })) if is_relay(feed) => {
+                self.on_relayed(feed, number, Relayed::Missing { after, until: frame.id });
+            }
+            Some((_, _, Parcel::RelayStatus { feed, number, is_caught_up })) => {
+                self.on_relayed(feed, number, Relayed::Status { is_caught_up });
+            }
             Some((_, _, Parcel::Fed { feed, number, age, event })) => {
                 self.on_fed(frame.id, (feed, number), age, event);
             }
-            Some((_, _, Parcel::Missing { feed, number, after })) => {
-                let after = EventId { origin: from, incarnation: after.incarnation, sequence: after.number };
-                self.on_missing((feed, number), Gap { after, until: frame.id });
-            }
+            Some((_, _, Parcel::Missing { feed, number, after })) => self.on_missing((feed, number), after, frame.id),
             Some((stream, _, Parcel::Replay { question, after, since, filter })) => {
                 let own = self.own(stream);
                 self.streams.sources[own].note_backlog(after, self.now);
@@ -168,7 +178,9 @@ impl Broker {
             Parcel::Offer { invitation, head } => self.begin_speaking(origin, invitation, head),
             Parcel::Live { previous, event } => self.speak(origin, frame.id, previous, event),
             Parcel::Replayed(step) if named == Some(self.identity.id) => self.on_answer_of_leaf(leaf, step),
-            Parcel::Feed { feed, since, after, filter } => self.feed_leaf((leaf, feed), filter, (since, after)),
+            Parcel::Feed(request) => self.feed_leaf(leaf, request),
+            Parcel::Relay(request) => self.relay_to_leaf(leaf, request),
+            Parcel::RelayTaken { feed, number } => self.on_relay_taken(leaf, feed, number),
             Parcel::Taken { upto } => self.on_feed_taken(leaf, upto),
             _ => {}
         }
@@ -223,7 +235,9 @@ impl Broker {
         }
         below.asked += 1;
         let question = Position { incarnation: self.identity.incarnation, number: below.asked };
-        below.questions.insert(below.asked, Question { heard: now, answer, found: Found::default() });
+        below
+            .questions
+            .insert(below.asked, Question { heard: now, answer, page: Page::default(), downtime: Duration::ZERO });
         if below.questions.len() > QUESTIONS {
             below.questions.pop_first();
         }
@@ -234,25 +248,29 @@ impl Broker {
 
     /// A part of a leaf broker's answer has come. When it is whole, the reader gets what is for it.
     fn on_answer_of_leaf(&mut self, leaf: BrokerId, step: Step) {
-        let stored = Time(self.running().0.saturating_sub(step.age.as_micros() as u64));
         let Position { incarnation, number } = step.question;
         let questions = &mut self.streams.below.questions;
         let asked = questions.get_mut(&number).filter(|question| question.answer.origin.0 == leaf);
-        let Some(Question { heard, found, .. }) = asked.filter(|_| incarnation == self.identity.incarnation) else {
+        let Some(Question { heard, page, downtime, .. }) = asked.filter(|_| incarnation == self.identity.incarnation)
+        else {
             return;
         };
         *heard = self.now;
+        if let Some(announced) = step.downtime() {
+            *downtime = announced;
+            return;
+        }
+        let age = Age { running: step.age, downtime: *downtime };
         if step.then == Then::Lost {
-            found.lost = Some((step.at, stored));
+            page.lost = Some((step.at, age));
         }
         let event = Event::from_bytes(step.event, &self.config.limits).ok();
-        let what = if event.is_some() { What::Published { publisher: None } } else { What::Reached(Vec::new()) };
-        found.entries.push(Entry { at: step.at, stored, what, event });
-        found.is_end = step.then == Then::Live;
+        page.items.push((step.at, event.map(|event| (event, age))));
+        page.is_end = step.then == Then::Live;
         if matches!(step.then, Then::More | Then::Live)
-            && let Some(Question { answer, found, .. }) = questions.remove(&number)
+            && let Some(Question { answer, page, .. }) = questions.remove(&number)
         {
-            self.on_found_for_reader(answer, &found);
+            self.continue_answer(answer, &page);
         }
     }
 
@@ -277,9 +295,15 @@ impl Broker {
 
     fn stop_speaking(&mut self, leaf: BrokerId) {
         self.streams.below.links.remove(&leaf);
-        self.end_replay(&feed_of(leaf));
+        self.end_replays(ClientId(leaf.0));
         self.streams.below.questions.retain(|_, question| question.answer.origin.0 != leaf);
         for origin in Stream::ALL.map(|stream| (leaf, stream)) {
+            // Readers must learn that the leaf is gone, so that they can report it if it never returns.
+            let readers = self.streams.sources[origin].readers.iter();
+            let readers: Vec<_> = readers.map(|(broker, reader)| (*broker, reader.invitation)).collect();
+            for (broker, invitation) in readers {
+                self.send_parcel(broker, origin, &Parcel::Away { invitation });
+            }
             self.forget_readers_of(origin);
             self.timers.set(Timer::Keep(origin), None);
             self.streams.sources.forget(origin);

@@ -6,8 +6,9 @@
 //!
 //! Durable events that the leaf's other subscriptions want come down besides, and count only for these.
 
-use super::parcel::Parcel;
-use super::{Origin, Stream};
+use super::parcel::{FeedRequest, Parcel};
+use super::replay::Target;
+use super::{FOREVER, Origin, Stream, event_id, gap_between};
 use crate::broker::Broker;
 use crate::timers::Timer;
 use crate::{BrokerId, ClientId, EventId, Gap, Position, Time};
@@ -34,6 +35,8 @@ pub(super) struct Feed {
     /// How much has come of the present one.
     came: u64,
     acknowledged: u64,
+    /// The source's downtime for the following events.
+    downtime: Duration,
     /// Whether its filter matches all events.
     is_unfiltered: bool,
     /// The earliest time of the next request for changed subscriptions.
@@ -41,7 +44,7 @@ pub(super) struct Feed {
 }
 
 /// What a leaf is fed by, among the subscriptions that begin in the past. No client has such a number.
-pub(super) fn feed_of(leaf: BrokerId) -> (ClientId, Arc<str>) {
+fn feed_of(leaf: BrokerId) -> (ClientId, Arc<str>) {
     (ClientId(leaf.0), "".into())
 }
 
@@ -84,19 +87,33 @@ impl Broker {
         };
         let read = self.streams.readings.iter().filter(|((_, stream), _)| *stream == Stream::Durable);
         let after = read.map(|((source, _), reading)| (*source, reading.reached())).collect();
-        let parcel = Parcel::Feed { feed: self.feed(), since: self.interested_since(), after, filter };
+        // Once this leaf has had a position for every source, all events of any other source are new to it. Until then
+        // only the clock keeps out events that are older than the subscriptions.
+        let has_positions = self.streams.readings.contains_key(&self.own(Stream::Durable));
+        let since = if has_positions { self.first_contact_span() } else { self.interested_since().min(FOREVER) };
+        let parcel = Parcel::Feed(FeedRequest { feed: self.feed(), since, after, filter });
         let id = self.frame_id();
         self.send_parcel_up(id, parcel.to_bytes(Stream::Durable, None));
     }
 
     /// An event has come for the durable subscriptions here.
     pub(super) fn on_fed(&mut self, id: EventId, (feed, number): (Position, u64), age: Duration, event: Bytes) {
-        if self.is_next((feed, number))
-            && self.advance((id.origin, Stream::Durable), id.into())
-            && let Ok(event) = Event::from_bytes(event, &self.config.limits)
-        {
-            let latest = self.published_by(age);
-            self.keep_late_for_durable(id, Some(Stream::Durable), &event, latest, age);
+        if !self.is_next((feed, number)) {
+            return;
+        }
+        let (origin, at) = ((id.origin, Stream::Durable), Position::from(id));
+        if id.origin == self.identity.id {
+            self.advance(origin, at);
+            self.store_reached();
+        } else if at == Position::default() {
+            self.streams.feed.downtime = age;
+        } else if self.advance(origin, at) {
+            // A message without an event carries only a position.
+            if let Ok(event) = Event::from_bytes(event, &self.config.limits) {
+                let (latest, age) = (self.published_by(age), age.saturating_add(self.streams.feed.downtime));
+                self.keep_late_for_durable(id, Some(Stream::Durable), &event, latest, age);
+            }
+            self.store_new_stream(origin, at);
         }
         self.acknowledge_feed(AT_ONCE);
     }
@@ -115,11 +132,27 @@ impl Broker {
     }
 
     /// Events for the durable subscriptions here cannot be had any more.
-    pub(super) fn on_missing(&mut self, place: (Position, u64), gap: Gap) {
-        if self.is_next(place) && self.advance((gap.until.origin, Stream::Durable), gap.until.into()) {
-            self.counters.gaps += 1;
-            self.keep_gap(gap);
+    pub(super) fn on_missing(&mut self, place: (Position, u64), after: Position, until: EventId) {
+        if !self.is_next(place) {
+            return;
         }
+        let (origin, resume) = ((until.origin, Stream::Durable), Position::from(until));
+        let gap = if resume == Position::default() {
+            let reached = self.streams.readings.get(&origin).map(|reading| reading.reached());
+            let gap = Gap::unreachable(event_id(origin.0, reached.unwrap_or_default()));
+            // Every new feed repeats the report.
+            Some(gap).filter(|gap| !self.log_history().was_unreachable(gap.after))
+        } else if resume < after {
+            self.streams.read_after(origin, resume);
+            Some(gap_between(origin.0, after, resume))
+        } else {
+            self.advance(origin, resume).then(|| gap_between(origin.0, after, resume))
+        };
+        if let Some(gap) = gap {
+            self.counters.gaps += 1;
+            self.keep_gap_and_positions(gap);
+        }
+        self.acknowledge_feed(AT_ONCE);
     }
 
     /// Asks for more when the disk has kept up, and so many events at least have come.
@@ -146,16 +179,12 @@ impl Broker {
 /// The part of the core broker that speaks for it.
 impl Broker {
     /// A leaf broker asks to be fed, in place of what it has asked for before.
-    pub(super) fn feed_leaf(
-        &mut self,
-        (leaf, feed): (BrokerId, Position),
-        filter: Filter,
-        (since, after): (Duration, Vec<(BrokerId, Position)>),
-    ) {
+    pub(super) fn feed_leaf(&mut self, leaf: BrokerId, request: FeedRequest) {
+        let FeedRequest { feed, since, after, filter } = request;
         let key = feed_of(leaf);
         self.end_replay(&key);
         if !filter.conjunctions().is_empty() {
-            self.begin_replay(&key, Some((leaf, feed)), filter, (since, after));
+            self.begin_replay(&key, Target::Feed(leaf, feed), filter, (since, after));
             self.read_back(&key);
         }
     }

@@ -19,14 +19,22 @@
 //! 5. To a reader that has not answered the present scope the source sends nothing live. That reader asks again when it
 //!    has.
 //! 6. Before events are forgotten, readers for whom none of them was are told so. Who lacks some is told of a gap.
+//! 7. The source [validates](positions) each reader's position, and reports a gap for one that its log never had or has
+//!    lost. The reader continues where the source says, even at a lower position.
+//! 8. A source that stays [unreachable] is reported as a gap without an end. The reader keeps its position.
+//! 9. No wall clock decides what a durable subscription gets. After a restart, a reader asks a source that it has never
+//!    read for everything, and a source's downtime counts only towards an event's age.
 
 mod answer;
 mod below;
 mod feed;
 mod parcel;
+mod positions;
 mod reader;
+mod relay;
 mod replay;
 mod source;
+mod unreachable;
 
 pub(crate) use answer::Answer;
 pub(crate) use parcel::{PARCEL, as_durable, largest_event, take_event};
@@ -35,12 +43,13 @@ pub use parcel::{invites_to, is_parcel};
 use crate::broker::Broker;
 use crate::mesh::ScopeView;
 use crate::timers::Timers;
-use crate::{BrokerId, EventFrame, EventId, Notice, Output, Position, ReliableStatus, Time};
+use crate::{BrokerId, EventFrame, EventId, Gap, Notice, Output, Position, ReliableStatus, Time};
 use below::Below;
 use feed::Feed;
 use parcel::Parcel;
 pub(crate) use reader::Origin;
 use reader::Reading;
+use relay::Relays;
 use replay::Replays;
 use serde::{Deserialize, Serialize};
 use smallvec::smallvec;
@@ -53,6 +62,23 @@ use std::time::Duration;
 const AGAIN: Duration = Duration::from_millis(500);
 /// See [`AGAIN`].
 const AGAIN_MAX: Duration = Duration::from_secs(5);
+
+/// A time span that reaches back before every event. Brokers of all releases can add to it without overflow.
+const FOREVER: Duration = Duration::from_secs(1 << 32);
+
+fn event_id(origin: BrokerId, at: Position) -> EventId {
+    EventId { origin, incarnation: at.incarnation, sequence: at.number }
+}
+
+/// The gap when a reader's position moves from `before` to `resume` without the events in between.
+fn gap_between(source: BrokerId, before: Position, resume: Position) -> Gap {
+    if before <= resume {
+        return Gap { after: event_id(source, before), until: event_id(source, resume) };
+    }
+    // The source has gone back, and it is not known where the two histories part.
+    let until = Position { incarnation: before.incarnation.saturating_add(1).min(u64::MAX - 1), number: 0 };
+    Gap { after: event_id(source, Position::default()), until: event_id(source, until) }
+}
 
 /// What a broker publishes with the same promise.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -112,6 +138,7 @@ pub(crate) struct Streams {
     /// The streams of leaf brokers by who speaks for them.
     spoken_for: BTreeSet<(BrokerId, Origin)>,
     replays: Replays,
+    relays: Relays,
     /// When readers are reminded of what they have not taken.
     reminders: Timers<(BrokerId, Origin)>,
     /// Counts the frames that carry no new event.
@@ -130,6 +157,7 @@ impl Streams {
             readings: BTreeMap::new(),
             spoken_for: BTreeSet::new(),
             replays: Replays::default(),
+            relays: Relays::default(),
             reminders: Timers::default(),
             frames: 0,
         }
@@ -159,6 +187,11 @@ impl Broker {
     /// For how long this broker has run, in all its lives that the log knows of.
     pub(crate) fn running(&self) -> Time {
         Time(0) + self.streams.ran + self.now.since(self.streams.began)
+    }
+
+    /// Whether some durable subscriptions are older than this run of the broker.
+    fn has_subscriptions_from_earlier_runs(&self) -> bool {
+        self.interested_since() > self.now.since(self.streams.began)
     }
 
     fn own(&self, stream: Stream) -> Origin {
@@ -198,9 +231,13 @@ impl Broker {
             Parcel::Replayed(step) => self.on_replayed(step),
             Parcel::Away { invitation } => self.on_away(theirs, invitation),
             // Only leaf brokers and their parents say so.
-            Parcel::Offer { .. } | Parcel::Feed { .. } | Parcel::Fed { .. } | Parcel::Missing { .. } => {
-                self.counters.strays += 1;
-            }
+            Parcel::Offer { .. }
+            | Parcel::Feed(_)
+            | Parcel::Fed { .. }
+            | Parcel::Missing { .. }
+            | Parcel::Relay(_)
+            | Parcel::RelayTaken { .. }
+            | Parcel::RelayStatus { .. } => self.counters.strays += 1,
         }
     }
 

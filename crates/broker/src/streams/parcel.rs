@@ -19,9 +19,21 @@
 //! | 72 feed | feed, microseconds, how many sources; of each its id and a position; then the filter |
 //! | 73 fed | feed, number, microseconds |
 //! | 74 missing | feed, after, number |
+//! | 75 relay | as feed |
+//! | 76 relay taken | feed, number |
+//! | 77 relay status | feed, number, 1 if it has caught up |
 //!
 //! These are about the stream of reliable events; 16 is added to the kind for that of durable ones. If 32 is added, a broker's id follows in
 //! eight bytes: that of the leaf broker whose stream this is about, or of whom a leaf broker speaks to.
+//!
+//! Position 0.0 names no event. Messages at that position carry information that release 0.1.1 ignores:
+//!
+//! | message at 0.0 | meaning |
+//! | --- | --- |
+//! | step "on" | The microseconds are the source's downtime since the following events of the answer. |
+//! | fed, from another broker | The same, for the following events of the feed. |
+//! | fed, from the leaf itself | The leaf has been sent a position for every reachable source. |
+//! | missing | The source is unreachable. |
 
 use super::Stream;
 use crate::{BrokerId, EventFrame, Position};
@@ -78,6 +90,36 @@ pub(crate) fn take_event(body: &Bytes) -> Option<(Bytes, Bytes)> {
     Some((event, parcel.to_bytes(stream, named)))
 }
 
+/// The time since an event was published.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Age {
+    /// The part during which its source was running. A monotonic clock measures it, so it is never too long.
+    pub(super) running: Duration,
+    /// The part during which its source was down. The wall clock measures it, so it can be wrong either way.
+    pub(super) downtime: Duration,
+}
+
+impl Age {
+    pub(super) fn running(running: Duration) -> Age {
+        Age { running, downtime: Duration::ZERO }
+    }
+
+    pub(super) fn total(self) -> Duration {
+        self.running.saturating_add(self.downtime)
+    }
+}
+
+/// A leaf broker's request for the durable events that match a filter.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct FeedRequest {
+    /// Identifies the request.
+    pub(super) feed: Position,
+    /// How far to reach back for the sources that `after` does not name.
+    pub(super) since: Duration,
+    pub(super) after: Vec<(BrokerId, Position)>,
+    pub(super) filter: Filter,
+}
+
 /// What follows a step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Then {
@@ -109,6 +151,25 @@ pub(super) struct Step {
     pub(super) event: Bytes,
 }
 
+impl Step {
+    /// A step that leads nowhere, and announces the source's downtime since the following events.
+    pub(super) fn of_downtime(question: Position, downtime: Duration) -> Step {
+        let nowhere = Position::default();
+        Step { question, previous: nowhere, at: nowhere, age: downtime, then: Then::On, event: Bytes::new() }
+    }
+
+    /// The inverse of [`Step::of_downtime`].
+    pub(super) fn downtime(&self) -> Option<Duration> {
+        (self.at == Position::default() && self.then == Then::On).then_some(self.age)
+    }
+
+    /// Whether a reader at this position takes the step. A gap can lead back to a lower position.
+    pub(super) fn follows(&self, reached: Position) -> bool {
+        let leads_back = self.then == Then::Lost && self.previous == reached && self.at < reached;
+        leads_back || (self.previous <= reached && reached < self.at)
+    }
+}
+
 /// See the module's page.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Parcel {
@@ -132,11 +193,17 @@ pub(super) enum Parcel {
     Away { invitation: Position },
     /// A leaf broker asks for what its durable subscriptions want, behind what it has; of other sources for what was published since that
     /// long.
-    Feed { feed: Position, since: Duration, after: Vec<(BrokerId, Position)>, filter: Filter },
+    Feed(FeedRequest),
     /// Some of that, which is counted. The frame has its id.
     Fed { feed: Position, number: u64, age: Duration, event: Bytes },
     /// Some of that cannot be had any more, which is counted likewise. The frame has the id of the last.
     Missing { feed: Position, number: u64, after: Position },
+    /// A leaf broker requests a [relay](super::relay), which is answered like a feed. A filter that matches nothing ends it.
+    Relay(FeedRequest),
+    /// The leaf has room for more than the messages of a relay up to this number.
+    RelayTaken { feed: Position, number: u64 },
+    /// A relay has started, or has caught up.
+    RelayStatus { feed: Position, number: u64, is_caught_up: bool },
 }
 
 impl Parcel {
@@ -157,11 +224,11 @@ impl Parcel {
             Parcel::Replayed(step) => head.write_step(9, step),
             Parcel::Offer { invitation, head: upto } => head.write(13, &[*invitation, *upto], [], &[]),
             Parcel::Away { invitation } => head.write(14, &[*invitation], [], &[]),
-            Parcel::Feed { feed, since, after, filter } => {
-                let count = after.len() as u64;
-                let after = after.iter().flat_map(|(source, at)| [source.0, at.incarnation, at.number]);
-                let numbers = [micros(*since), count].into_iter().chain(after);
-                head.write(72, &[*feed], numbers, &filter.to_bytes())
+            Parcel::Feed(request) => head.write_request(72, request),
+            Parcel::Relay(request) => head.write_request(75, request),
+            Parcel::RelayTaken { feed, number } => head.write(76, &[*feed], [*number], &[]),
+            Parcel::RelayStatus { feed, number, is_caught_up } => {
+                head.write(77, &[*feed], [*number, u64::from(*is_caught_up)], &[])
             }
             Parcel::Fed { feed, number, age, event } => head.write(73, &[*feed], [*number, micros(*age)], event),
             Parcel::Missing { feed, number, after } => head.write(74, &[*feed, *after], [*number], &[]),
@@ -209,7 +276,7 @@ impl Parcel {
             },
             13 => Parcel::Offer { invitation: position()?, head: position()? },
             14 => Parcel::Away { invitation: position()? },
-            72 => {
+            kind @ (72 | 75) => {
                 let (feed, since) = (position()?, Duration::from_micros(number()?));
                 let count = number()?;
                 // Each takes 24 bytes, so that the body bounds them.
@@ -218,7 +285,8 @@ impl Parcel {
                     let (source, incarnation) = (BrokerId(number()?), number()?);
                     after.push((source, Position { incarnation, number: number()? }));
                 }
-                Parcel::Feed { feed, since, after, filter: Filter::from_bytes(&rest).ok()? }
+                let request = FeedRequest { feed, since, after, filter: Filter::from_bytes(&rest).ok()? };
+                if kind == 72 { Parcel::Feed(request) } else { Parcel::Relay(request) }
             }
             73 => {
                 Parcel::Fed { feed: position()?, number: number()?, age: Duration::from_micros(number()?), event: rest }
@@ -227,6 +295,8 @@ impl Parcel {
                 let (feed, after) = (position()?, position()?);
                 Parcel::Missing { feed, number: number()?, after }
             }
+            76 => Parcel::RelayTaken { feed: position()?, number: number()? },
+            77 => Parcel::RelayStatus { feed: position()?, number: number()?, is_caught_up: number()? != 0 },
             _ => return None,
         };
         Some((stream, named, parcel))
@@ -249,6 +319,13 @@ impl Head {
         named.chain(numbers).chain(more).for_each(|number| bytes.extend(number.to_le_bytes()));
         bytes.extend(rest);
         bytes.into()
+    }
+
+    fn write_request(&self, kind: u8, request: &FeedRequest) -> Bytes {
+        let FeedRequest { feed, since, after, filter } = request;
+        let count = after.len() as u64;
+        let after = after.iter().flat_map(|(source, at)| [source.0, at.incarnation, at.number]);
+        self.write(kind, &[*feed], [micros(*since), count].into_iter().chain(after), &filter.to_bytes())
     }
 
     fn write_step(&self, kind: u8, step: &Step) -> Bytes {
@@ -285,7 +362,10 @@ mod tests {
         parcels.push(Parcel::Fed { feed: a, number: 5, age: span, event: Bytes::from_static(b"event") });
         parcels.push(Parcel::Missing { feed: a, number: 5, after: b });
         let after = vec![(BrokerId(1), a), (BrokerId(2), b)];
-        parcels.push(Parcel::Feed { feed: a, since: span, after, filter: Filter::always() });
+        let request = FeedRequest { feed: a, since: span, after, filter: Filter::always() };
+        parcels.extend([Parcel::Feed(request.clone()), Parcel::Relay(request)]);
+        parcels.push(Parcel::RelayTaken { feed: a, number: 5 });
+        parcels.push(Parcel::RelayStatus { feed: a, number: 5, is_caught_up: true });
         for (stream, parcel) in Stream::ALL.into_iter().flat_map(|stream| parcels.iter().map(move |it| (stream, it))) {
             for named in [None, Some(BrokerId(7))] {
                 let bytes = parcel.to_bytes(stream, named);

@@ -1,10 +1,10 @@
 //! A reader: how far the streams of others have been read, and the questions that follow from doubt.
 
 use super::parcel::{Parcel, Step, Then};
-use super::{AGAIN, AGAIN_MAX, Stream};
+use super::{AGAIN, AGAIN_MAX, FOREVER, Stream, gap_between};
 use crate::broker::Broker;
 use crate::timers::Timer;
-use crate::{BrokerId, EventId, Gap, Notice, Output, Position, Time};
+use crate::{BrokerId, EventId, Notice, Output, Position, Time};
 use bytes::Bytes;
 use enroute_filter::Event;
 use std::time::Duration;
@@ -38,6 +38,14 @@ pub(super) struct Reading {
     again: Duration,
     /// Bytes since it was last said what has been taken.
     bytes: usize,
+    /// The source's downtime for the following events, and the question whose answer announced it.
+    downtime: (Position, Duration),
+    /// An invitation from a lower incarnation than the known one, and when it first arrived.
+    lower_invitation: Option<(Position, Time)>,
+    /// Whether the stream has been read to its end at least once, in this run or an earlier one.
+    has_been_live: bool,
+    /// Whether the source has been reported as unreachable since it was last read to its end.
+    pub(super) is_given_up: bool,
 }
 
 impl Reading {
@@ -53,6 +61,24 @@ impl Reading {
             valid: 1,
             again: AGAIN,
             bytes: 0,
+            downtime: Default::default(),
+            lower_invitation: None,
+            has_been_live: reached != Position::default(),
+            is_given_up: false,
+        }
+    }
+
+    pub(super) fn invitation(&self) -> Position {
+        self.invitation
+    }
+
+    /// Forgets the known invitation if a lower incarnation has kept inviting for `timeout`. Such an invitation is not a
+    /// delayed message: the source has lost its data directory's state and started with an earlier clock.
+    fn note_lower_invitation(&mut self, invitation: Position, now: Time, timeout: Duration) {
+        match self.lower_invitation.filter(|(known, _)| *known == invitation) {
+            Some((_, first)) if now.since(first) >= timeout => self.invitation = Position::default(),
+            Some(_) => {}
+            None => self.lower_invitation = Some((invitation, now)),
         }
     }
 
@@ -93,6 +119,13 @@ impl Broker {
         let reading = self.streams.readings.entry(origin).or_insert_with(|| Reading::after(Position::default()));
         let before = reading.invited_in;
         reading.invited_in = before.max(invitation.incarnation);
+        if invitation.incarnation < reading.invitation.incarnation
+            && present.is_none_or(|it| it == invitation.incarnation)
+        {
+            // No link state confirms the incarnation of a leaf broker.
+            let timeout = if present.is_some() { self.config.unreachable } else { self.config.grace };
+            reading.note_lower_invitation(invitation, self.now, timeout);
+        }
         if invitation <= reading.invitation {
             let ended = Position { incarnation: reading.invitation.incarnation, number: 0 };
             if invitation == reading.invitation {
@@ -100,7 +133,7 @@ impl Broker {
                 self.ask(origin);
             } else if origin.1 == Stream::Reliable && before < invitation.incarnation && invitation < ended {
                 // The first word of that life comes when the next one is known already.
-                self.tell_gap(origin.0, [Position { number: 0, ..invitation }, ended], self.now);
+                self.tell_gap(origin, [Position { number: 0, ..invitation }, ended], self.now);
             }
             return;
         }
@@ -129,10 +162,10 @@ impl Broker {
             reading.in_doubt = true;
             reading.reached = after.max(until);
             if had_stream {
-                self.tell_gap(source, [after, until], self.now);
+                self.tell_gap((source, Stream::Reliable), [after, until], self.now);
             } else if after.number > 0 && after < until {
                 // It was read in an earlier life: only durable subscriptions are as old as that.
-                self.tell_gap(source, [after, until], Time(0));
+                self.tell_gap((source, Stream::Reliable), [after, until], Time(0));
             }
         }
     }
@@ -144,6 +177,8 @@ impl Broker {
             reading.doubt();
             self.streams.spoken_for.remove(&(speaker, origin));
             self.timers.set(Timer::Ask(origin.0, origin.1), None);
+            self.watch_source(origin);
+            self.check_replays_soon();
         }
     }
 
@@ -161,7 +196,33 @@ impl Broker {
 
     /// Something of a broker's streams may have passed by: a subscription was answered without it, or the path broke.
     pub(crate) fn doubt_streams(&mut self, speaker: BrokerId) {
-        self.spoken_for_by(speaker).into_iter().for_each(|origin| self.doubt(origin));
+        for origin in self.spoken_for_by(speaker) {
+            self.doubt(origin);
+            self.watch_source(origin);
+        }
+        self.check_replays_soon();
+    }
+
+    /// Watches the sources that the log knows from earlier runs, which may never be heard from again.
+    pub(crate) fn watch_stored_sources(&mut self) {
+        let stored = self.streams.readings.iter().filter(|(_, reading)| reading.speaker.is_none());
+        let origins: Vec<Origin> = stored.map(|(origin, _)| *origin).collect();
+        for origin in origins {
+            self.watch_source(origin);
+        }
+    }
+
+    /// How far to reach back in a source that has never been read. The wall clock cannot be trusted to have measured
+    /// this broker's downtime, so durable subscriptions from earlier runs ask for everything.
+    pub(super) fn first_contact_span(&self) -> Duration {
+        if self.has_subscriptions_from_earlier_runs() { FOREVER } else { self.interested_since() }
+    }
+
+    /// Asks the broker that speaks for a leaf whether it still does, unless a question is open anyway.
+    pub(super) fn confirm_speaker(&mut self, origin: Origin) {
+        if self.streams.readings.get(&origin).is_some_and(|reading| !reading.in_doubt) {
+            self.doubt(origin);
+        }
     }
 
     fn doubt(&mut self, origin: Origin) {
@@ -179,6 +240,7 @@ impl Broker {
                 self.replay_source(origin.0);
             }
         }
+        self.check_waiting_replays();
     }
 
     /// Whether a broker can be asked for what comes next: it knows all that is wanted here. One that speaks for a leaf broker may be this
@@ -193,7 +255,7 @@ impl Broker {
         let (source, stream) = origin;
         let speaker = self.streams.readings.get(&origin).filter(|it| it.asks()).and_then(Reading::speaker);
         let speaker = speaker.filter(|speaker| self.may_ask(*speaker));
-        let since = self.interested_since();
+        let since = self.first_contact_span();
         let (Some(speaker), Some(reading)) = (speaker, self.streams.readings.get_mut(&origin)) else {
             return self.timers.set(Timer::Ask(source, stream), None);
         };
@@ -220,7 +282,7 @@ impl Broker {
             reading.reached = at;
             reading.bytes += event.len();
             let much = reading.bytes >= TAKEN_BYTES;
-            self.take_event(id, stream, event, Time(u64::MAX));
+            self.take_event(id, stream, event, Time(u64::MAX), Duration::ZERO);
             if much {
                 self.say_taken(origin);
             } else {
@@ -238,21 +300,25 @@ impl Broker {
         if step.question < (Position { incarnation, number: reading.valid }) || !may_store {
             return;
         }
+        if let Some(downtime) = step.downtime() {
+            reading.downtime = (step.question, downtime);
+        }
         let before = reading.reached;
-        let is_next = step.previous <= before && before < step.at;
+        let is_next = step.follows(before);
         if is_next {
             reading.reached = step.at;
             reading.again = AGAIN;
-            let latest = self.published_by(step.age);
+            let downtime = if reading.downtime.0 == step.question { reading.downtime.1 } else { Duration::ZERO };
+            let (latest, age) = (self.published_by(step.age), step.age.saturating_add(downtime));
             if step.then == Then::Lost {
-                self.tell_gap(source, [before, step.at], latest);
+                self.tell_gap(origin, [before, step.at], latest);
                 if stream == Stream::Durable {
-                    self.tell_live_replays_of_gap(source, step.at);
+                    self.resume_live_replays(source, before);
                 }
             }
             if !step.event.is_empty() {
                 let Position { incarnation, number: sequence } = step.at;
-                self.take_event(EventId { origin: source, incarnation, sequence }, stream, step.event, latest);
+                self.take_event(EventId { origin: source, incarnation, sequence }, stream, step.event, latest, age);
             }
         }
         let is_here = is_next || step.at <= before;
@@ -269,9 +335,13 @@ impl Broker {
     /// Nothing is in doubt any more.
     fn on_live(&mut self, origin: Origin) {
         if let Some(reading) = self.streams.readings.get_mut(&origin) {
-            reading.in_doubt = false;
-            let reached = reading.reached;
-            self.store_new_stream(origin, reached);
+            (reading.in_doubt, reading.is_given_up) = (false, false);
+            let is_first = !std::mem::replace(&mut reading.has_been_live, true);
+            if is_first && self.has_durable_subscriptions() {
+                // Without a stored position, a crash would make this broker fetch all events of the source.
+                self.store_reached();
+            }
+            self.timers.set(Timer::GiveUp(origin), None);
             self.timers.set(Timer::Ask(origin.0, origin.1), None);
             self.say_taken(origin);
         }
@@ -309,14 +379,14 @@ impl Broker {
 
     /// Delivers an event to the subscriptions here that are as old as it is. What is older than this life of the broker is for
     /// durable ones only, but for what has just been missed: leaf brokers may have had it before, and do not remember for long.
-    fn take_event(&mut self, id: EventId, stream: Stream, event: Bytes, latest: Time) {
+    fn take_event(&mut self, id: EventId, stream: Stream, event: Bytes, latest: Time, age: Duration) {
         let is_old = latest < self.streams.began() && self.now.since(latest) >= self.config.seen;
         match Event::from_bytes(event, &self.config.limits) {
             // It counts as read, so that it is not asked for again.
             Ok(event) if !self.lets_in(self.speaker_for((id.origin, stream)), &event) => {}
             Ok(event) => {
                 let reached = (!is_old).then(|| self.deliver_late((id, Some(stream)), &event, None, latest));
-                let mut durable = self.keep_late_for_durable(id, Some(stream), &event, latest, self.now.since(latest));
+                let mut durable = self.keep_late_for_durable(id, Some(stream), &event, latest, age);
                 durable += self.hand_to_replays(id, Some(stream), &event);
                 if let Some(mut reached) = reached {
                     reached.durable = durable;
@@ -332,13 +402,14 @@ impl Broker {
 
     /// The source does not have any more what came after a position, of which the last was published at `latest`. Who may
     /// have wanted some of it is told.
-    fn tell_gap(&mut self, origin: BrokerId, between: [Position; 2], latest: Time) {
-        let [after, until] =
-            between.map(|Position { incarnation, number: sequence }| EventId { origin, incarnation, sequence });
-        let gap = Gap { after, until };
+    fn tell_gap(&mut self, (origin, stream): Origin, between: [Position; 2], latest: Time) {
+        let gap = gap_between(origin, between[0], between[1]);
         self.counters.gaps += 1;
         let concerned = self.clients.subscribed_by(latest);
         self.out.extend(concerned.into_iter().map(|client| Output::Gap { client, gap }));
-        self.keep_gap(gap);
+        if stream == Stream::Reliable {
+            self.tell_replays_of_reliable_gap(gap, latest);
+        }
+        self.keep_gap_and_positions(gap);
     }
 }

@@ -3,51 +3,95 @@
 //!
 //! A source is **live** for such a subscription when its answers have caught up with what this broker has read of its stream. Until
 //! then the subscription gets none of its new events, since the answers will bring them.
+//!
+//! A replay is complete or says what it lacks. It has caught up when every reachable source is live, and each known
+//! source that is unreachable at that moment is first reported as a gap. At a leaf broker, a [relay](super::relay)
+//! brings the events of other sources.
 
-use super::parcel::{Parcel, Step, Then};
+use super::parcel::{Age, Parcel, Step, Then};
 use super::reader::Reading;
-use super::{AGAIN, AGAIN_MAX, Stream};
+use super::relay::Relay;
+use super::{AGAIN, AGAIN_MAX, FOREVER, Stream, event_id, gap_between};
 use crate::broker::Broker;
 use crate::interest::Asker;
 use crate::takers::{Wanted, Window};
 use crate::timers::Timer;
-use crate::{BrokerId, ClientId, Delivery, EventId, Gap, Output, Position, RequestId, Time};
+use crate::{BrokerId, ClientId, Delivery, EventId, Gap, Output, OutputExt, Position, RequestId, Time};
+use bytes::Bytes;
 use enroute_filter::{Event, Filter};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+/// The interval at which waiting replays are checked and dropped events are reported.
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+
 /// A client, and its name for the subscription.
-type Key = (ClientId, Arc<str>);
+pub(super) type Key = (ClientId, Arc<str>);
 
 /// All of them.
 #[derive(Debug, Default)]
 pub(crate) struct Replays {
-    wanted: Wanted<Key>,
-    replays: BTreeMap<Key, Replay>,
+    pub(super) wanted: Wanted<Key>,
+    pub(super) replays: BTreeMap<Key, Replay>,
+    /// The replays to check when [`Timer::Replays`] fires.
+    waiting: BTreeSet<Key>,
     /// Questions without an answer, by their numbers.
     questions: BTreeMap<u64, (Key, BrokerId)>,
     asked: u64,
 }
 
+/// The receiver of a replay.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Target {
+    Client,
+    /// The durable subscriptions of a leaf broker, through this [feed](super::feed).
+    Feed(BrokerId, Position),
+    /// A client of a leaf broker, through this [relay](super::relay).
+    Relay(BrokerId, Position),
+}
+
+impl Target {
+    fn leaf(self) -> Option<(BrokerId, Position)> {
+        match self {
+            Target::Client => None,
+            Target::Feed(leaf, feed) | Target::Relay(leaf, feed) => Some((leaf, feed)),
+        }
+    }
+
+    fn is_feed(self) -> bool {
+        matches!(self, Target::Feed(..))
+    }
+}
+
 /// One of them.
 #[derive(Debug)]
-struct Replay {
-    /// Set if it [feeds](super::feed) a leaf broker.
-    feed: Option<(BrokerId, Position)>,
-    filter: Arc<Filter>,
+pub(super) struct Replay {
+    target: Target,
+    /// Set at a leaf broker.
+    pub(super) relay: Option<Relay>,
+    pub(super) filter: Arc<Filter>,
     /// How far it reaches back from when it was placed.
     since: Duration,
     placed: Time,
     /// For each source how far its events have been handed over.
     sources: BTreeMap<BrokerId, Progress>,
-    window: Window,
+    pub(super) window: Window,
     /// Counts what the client has got.
     handed: u64,
     is_caught_up: bool,
+    /// The downtime that was last announced to the leaf.
+    downtime: Duration,
+    /// Events that were dropped because the window was full, and have not been reported yet.
+    dropped: u64,
 }
 
 impl Replay {
+    /// The time from the start of the replay's window until now.
+    pub(super) fn reaches_back(&self, now: Time) -> Duration {
+        self.since + now.since(self.placed)
+    }
+
     /// Counts what is handed over, until it is acknowledged.
     fn hand(&mut self, key: &Key, bytes: usize) -> Position {
         self.handed += 1;
@@ -66,11 +110,26 @@ struct Progress {
     is_live: bool,
     /// How far this broker had read the source at the last answer.
     passed: Position,
+    /// The source's downtime for the following events of the open question.
+    downtime: Duration,
+    /// Whether the answers may still be before the window. The source finds its start by running time alone.
+    is_before_window: bool,
+    /// Whether the source has been reported as unreachable since it was last live.
+    is_reported: bool,
 }
 
 impl Progress {
     fn after(reached: Position) -> Progress {
-        Progress { reached, question: None, again: AGAIN, is_live: false, passed: Position::default() }
+        Progress {
+            reached,
+            question: None,
+            again: AGAIN,
+            is_live: false,
+            passed: Position::default(),
+            downtime: Duration::ZERO,
+            is_before_window: reached == Position::default(),
+            is_reported: false,
+        }
     }
 }
 
@@ -83,9 +142,14 @@ impl Broker {
         filter: Filter,
         (since, after): (Duration, Vec<EventId>),
     ) {
-        let filter =
-            self.begin_replay(&key, None, filter, (since, after.into_iter().map(source_and_position).collect()));
+        let filter = self.begin_replay(
+            &key,
+            Target::Client,
+            filter,
+            (since, after.into_iter().map(source_and_position).collect()),
+        );
         self.await_force(Asker::Client(key.0, request), filter);
+        self.request_relay(&key);
         self.read_back(&key);
     }
 
@@ -93,46 +157,58 @@ impl Broker {
     pub(super) fn begin_replay(
         &mut self,
         key: &Key,
-        feed: Option<(BrokerId, Position)>,
+        target: Target,
         filter: Filter,
         (since, after): (Duration, Vec<(BrokerId, Position)>),
     ) -> Arc<Filter> {
         let filter = Arc::new(filter);
         let id = self.new_subscription_id();
         let replaced = self.streams.replays.wanted.insert(id, key.clone(), &filter);
-        if feed.is_none() {
-            // What a leaf broker wants is known.
+        // A leaf's own interest covers its feed. A relay must not go live before the sources know its filter.
+        if !target.is_feed() {
             self.interest_replaced(&[(id, filter.clone())], replaced.as_slice());
         }
         let mut sources: BTreeMap<BrokerId, Progress> =
             self.durable_sources().map(|source| (source, Progress::after(Position::default()))).collect();
         sources.extend(after.into_iter().map(|(source, at)| (source, Progress::after(at))));
         // What a leaf broker has published it has.
-        feed.iter().for_each(|(leaf, _)| _ = sources.remove(leaf));
+        if let Some((leaf, _)) = target.leaf() {
+            sources.remove(&leaf);
+        }
+        let relay = self.uplink.is_some().then(|| {
+            let others = sources.extract_if(.., |source, _| *source != self.identity.id);
+            let positions = others.map(|(source, progress)| (source, progress.reached));
+            Relay::after(positions.filter(|(_, at)| *at != Position::default()).collect())
+        });
         let replay = Replay {
-            feed,
+            target,
+            relay,
             filter: filter.clone(),
-            since,
+            since: since.min(FOREVER),
             placed: self.now,
             sources,
             window: Window::default(),
             handed: 0,
             is_caught_up: false,
+            downtime: Duration::ZERO,
+            dropped: 0,
         };
-        self.streams.replays.replays.insert(key.clone(), replay);
+        if let Some(replaced) = self.streams.replays.replays.insert(key.clone(), replay) {
+            self.discard_replay(key, replaced);
+        }
         filter
     }
 
     /// The brokers that have published durable events, as far as is known here.
-    fn durable_sources(&self) -> impl Iterator<Item = BrokerId> {
+    pub(super) fn durable_sources(&self) -> impl Iterator<Item = BrokerId> {
         let own = self.streams.sources[self.own(Stream::Durable)].gone.map(|_| self.identity.id);
         let others = self.streams.readings.keys().filter(|(_, stream)| *stream == Stream::Durable);
-        own.into_iter().chain(others.map(|(source, _)| *source))
+        own.into_iter().chain(others.map(|(source, _)| *source).filter(|source| *source != self.identity.id))
     }
 
     /// A source that was not known has durable events.
     pub(super) fn replay_new_source(&mut self, source: BrokerId) {
-        let others = |it: &&mut Replay| it.feed.is_none_or(|(leaf, _)| leaf != source);
+        let others = |it: &&mut Replay| it.target.leaf().is_none_or(|(leaf, _)| leaf != source);
         for replay in self.streams.replays.replays.values_mut().filter(others) {
             replay.sources.entry(source).or_insert(Progress::after(Position::default()));
         }
@@ -170,12 +246,12 @@ impl Broker {
         let Some(replay) = replays.replays.get_mut(key).filter(|replay| may_ask && replay.window.has_room()) else {
             return;
         };
-        let since = replay.since + self.now.since(replay.placed);
+        let since = replay.reaches_back(self.now);
         let filter = replay.filter.clone();
         let idle = |it: &&mut Progress| !it.is_live && it.question.is_none();
         let Some(progress) = replay.sources.get_mut(&source).filter(idle) else { return };
         replays.asked += 1;
-        progress.question = Some(replays.asked);
+        (progress.question, progress.downtime) = (Some(replays.asked), Duration::ZERO);
         replays.questions.insert(replays.asked, (key.clone(), source));
         let (number, after, again) = (replays.asked, progress.reached, progress.again);
         progress.again = (again * 2).min(AGAIN_MAX);
@@ -190,6 +266,11 @@ impl Broker {
     /// A question has got no answer.
     pub(crate) fn on_replay_due(&mut self, question: u64) {
         if let Some((key, source)) = self.close_question(question) {
+            let origin = (source, Stream::Durable);
+            if self.speaker_for(origin) != source {
+                // A broker that no longer speaks for a leaf says so only to a reader of the stream.
+                self.confirm_speaker(origin);
+            }
             self.ask_back(&key, source);
             self.check_caught_up(&key);
         }
@@ -212,23 +293,33 @@ impl Broker {
             return;
         };
         let (key, source) = (key.clone(), *source);
-        let progress = replays.replays.get_mut(&key).and_then(|replay| replay.sources.get_mut(&source));
-        let Some(progress) = progress else { return };
+        let Some(replay) = replays.replays.get_mut(&key) else { return };
+        // No wall clock decides what durable subscriptions get.
+        let window = if replay.target.is_feed() { Duration::MAX } else { replay.reaches_back(self.now) };
+        let Some(progress) = replay.sources.get_mut(&source) else { return };
+        if let Some(downtime) = step.downtime() {
+            progress.downtime = downtime;
+            return;
+        }
         let before = progress.reached;
         if step.previous > before {
             return self.on_replay_due(number);
         }
-        if before < step.at {
-            progress.reached = step.at;
-            progress.again = AGAIN;
-            let Position { incarnation, number: sequence } = step.at;
-            let id = EventId { origin: source, incarnation, sequence };
-            if step.then == Then::Lost {
+        if step.follows(before) {
+            (progress.reached, progress.again) = (step.at, AGAIN);
+            let (id, age) = (event_id(source, step.at), Age { running: step.age, downtime: progress.downtime });
+            let is_too_old = progress.is_before_window && !age.downtime.is_zero() && age.total() > window;
+            progress.is_before_window &= is_too_old || step.event.is_empty();
+            if is_too_old {
+                // The event or the loss precedes the window, which the source's downtime has hidden.
+            } else if step.then == Then::Lost {
                 self.tell_gap_back(&key, before, id);
+            } else if step.event.is_empty() {
+                self.send_mark(&key, id, Duration::ZERO);
             } else if let Ok(event) = Event::from_bytes(step.event, &self.config.limits)
                 && self.lets_in(self.speaker_for((source, Stream::Durable)), &event)
             {
-                self.hand_back(&key, id, &event, (true, step.age));
+                self.hand_back(&key, id, &event, (true, age));
             }
         }
         if matches!(step.then, Then::More | Then::Live) {
@@ -246,6 +337,9 @@ impl Broker {
             // If nothing has passed since the last such answer, what was read beyond it is no event.
             let had_passed = std::mem::replace(&mut progress.passed, read);
             progress.is_live = is_all && (read <= progress.reached || read == had_passed);
+            if is_all {
+                (progress.is_before_window, progress.is_reported) = (false, false);
+            }
             if is_all && !progress.is_live {
                 return self.timers.set(Timer::Replay(question), Some(self.now + progress.again));
             }
@@ -255,15 +349,89 @@ impl Broker {
         }
     }
 
-    /// Tells the client when it has got all that was published before.
-    fn check_caught_up(&mut self, key: &Key) {
+    /// Tells the client when it has got all that was published before, and first which sources are unreachable.
+    pub(super) fn check_caught_up(&mut self, key: &Key) {
         let Some(replay) = self.streams.replays.replays.get(key).filter(|replay| !replay.is_caught_up) else { return };
         let lags = |(source, progress): (&BrokerId, &Progress)| !progress.is_live && self.is_in_reach(*source);
-        if !replay.sources.iter().any(lags) {
-            if replay.feed.is_none() {
-                self.out.push(Output::CaughtUp { client: key.0, name: key.1.clone() });
-            }
-            self.streams.replays.replays.get_mut(key).into_iter().for_each(|replay| replay.is_caught_up = true);
+        if replay.sources.iter().any(lags) || replay.relay.as_ref().is_some_and(|relay| !relay.is_done) {
+            return;
+        }
+        if self.now < replay.placed + self.config.subscribe_wait && self.may_discover_sources() {
+            return self.check_replay_soon(key);
+        }
+        // Durable subscriptions wait for a source until it is given up.
+        let target = replay.target;
+        let is_given_up =
+            |source| self.streams.readings.get(&(source, Stream::Durable)).is_some_and(|it| it.is_given_up);
+        let missing = replay.sources.iter().filter(|(_, progress)| !progress.is_live).map(|(source, _)| *source);
+        let missing: Vec<BrokerId> = missing.filter(|source| !target.is_feed() || is_given_up(*source)).collect();
+        for source in missing {
+            self.tell_unreachable(key, source);
+        }
+        if let Some(replay) = self.streams.replays.replays.get_mut(key) {
+            replay.is_caught_up = true;
+        }
+        match target {
+            Target::Client => self.out.push(Output::CaughtUp { client: key.0, name: key.1.clone() }),
+            Target::Feed(leaf, _) => self.send_mark(key, event_id(leaf, Position::default()), Duration::ZERO),
+            Target::Relay(..) => self.send_relay_status(key, true),
+        }
+    }
+
+    /// Whether a reachable broker may have durable events that this core broker has not heard of. A source invites a
+    /// reader as soon as it has that reader's subscriptions.
+    fn may_discover_sources(&self) -> bool {
+        let topology = self.mesh.topology();
+        let is_pending =
+            |broker| broker != self.identity.id && topology.route(broker).is_some() && !self.holds_all(broker);
+        self.uplink.is_none()
+            && (self.mesh.is_starting() || topology.publishers().any(|(broker, _)| is_pending(broker)))
+    }
+
+    pub(super) fn check_replay_soon(&mut self, key: &Key) {
+        self.streams.replays.waiting.insert(key.clone());
+        self.timers.start(Timer::Replays, self.now + CHECK_INTERVAL);
+    }
+
+    /// Checks the replays that have not caught up, because a source may have become unreachable.
+    pub(super) fn check_replays_soon(&mut self) {
+        let behind = self.streams.replays.replays.iter().filter(|(_, replay)| !replay.is_caught_up);
+        let keys: Vec<Key> = behind.map(|(key, _)| key.clone()).collect();
+        for key in keys {
+            self.check_replay_soon(&key);
+        }
+    }
+
+    /// Checks the waiting replays of clients without delay, because a publisher has acknowledged their filters.
+    pub(super) fn check_waiting_replays(&mut self) {
+        let Replays { replays, waiting, .. } = &self.streams.replays;
+        let has_client = |key: &&Key| replays.get(*key).is_some_and(|replay| !replay.target.is_feed());
+        let keys: Vec<Key> = waiting.iter().filter(has_client).cloned().collect();
+        for key in keys {
+            self.check_caught_up(&key);
+        }
+    }
+
+    pub(crate) fn on_replays_due(&mut self) {
+        for key in std::mem::take(&mut self.streams.replays.waiting) {
+            self.check_relay(&key);
+            self.check_caught_up(&key);
+            let dropped = self.streams.replays.replays.get_mut(&key).map(|replay| std::mem::take(&mut replay.dropped));
+            self.report_replay_drops(key.0, dropped.unwrap_or(0));
+        }
+    }
+
+    /// Counts events that a replay has no room for and cannot fetch later. They are reported together.
+    pub(super) fn count_dropped(&mut self, key: &Key, events: u64) {
+        let Some(replay) = self.streams.replays.replays.get_mut(key) else { return };
+        replay.dropped += events;
+        self.counters.lost_overflow += events;
+        self.check_replay_soon(key);
+    }
+
+    fn report_replay_drops(&mut self, client: ClientId, events: u64) {
+        if events > 0 {
+            self.emit(OutputExt::Dropped { client, events });
         }
     }
 
@@ -276,7 +444,7 @@ impl Broker {
         let mut keys = self.streams.replays.wanted.that_want(event);
         let replays = &self.streams.replays.replays;
         let feeds_other = |(leaf, _)| stream == Some(Stream::Durable) && leaf != id.origin;
-        keys.retain(|key| replays.get(key).is_some_and(|replay| replay.feed.is_none_or(feeds_other)));
+        keys.retain(|key| replays.get(key).is_some_and(|replay| replay.target.leaf().is_none_or(feeds_other)));
         let mut late = Vec::new();
         for key in &keys {
             let Some(replay) = self.streams.replays.replays.get_mut(key) else { continue };
@@ -295,10 +463,10 @@ impl Broker {
                     progress.reached = id.into();
                 }
             } else if !has_room {
-                self.counters.lost_overflow += 1;
+                self.count_dropped(key, 1);
             }
             if has_room {
-                self.hand_back(key, id, event, (stream == Some(Stream::Durable), Duration::ZERO));
+                self.hand_back(key, id, event, (stream == Some(Stream::Durable), Age::default()));
             }
         }
         late.into_iter().for_each(|key| self.ask_back(key, id.origin));
@@ -306,44 +474,115 @@ impl Broker {
     }
 
     /// Hands over an event: whether it is durable, and how old.
-    fn hand_back(&mut self, key: &Key, id: EventId, event: &Event, age: (bool, Duration)) {
+    pub(super) fn hand_back(&mut self, key: &Key, id: EventId, event: &Event, (durable, age): (bool, Age)) {
         let Some(replay) = self.streams.replays.replays.get_mut(key) else { return };
-        let at = replay.hand(key, event.as_bytes().len());
-        if let Some((leaf, feed)) = replay.feed {
-            let parcel = Parcel::Fed { feed, number: at.number, age: age.1, event: event.as_bytes().clone() };
-            return self.send_down(leaf, id, parcel.to_bytes(Stream::Durable, Some(leaf)));
+        let event = event.as_bytes().clone();
+        if replay.target != Target::Client {
+            if std::mem::replace(&mut replay.downtime, age.downtime) != age.downtime {
+                self.send_mark(key, event_id(id.origin, Position::default()), age.downtime);
+            }
+            let bytes = event.len();
+            return self.send_to_feed(key, id, bytes, |feed, number| Parcel::Fed {
+                feed,
+                number,
+                age: age.running,
+                event,
+            });
         }
+        let at = replay.hand(key, event.len());
         self.counters.delivered += 1;
-        let delivery = Delivery { id, event: event.as_bytes().clone(), subscriptions: [key.1.clone()].into() };
-        self.out.push(Output::DeliverDurably { client: key.0, at, delivery, durable: age.0, age: age.1, tries: 0 });
+        let delivery = Delivery { id, event, subscriptions: [key.1.clone()].into() };
+        self.out.push(Output::DeliverDurably { client: key.0, at, delivery, durable, age: age.total(), tries: 0 });
     }
 
-    /// What a source has published up to a position cannot be had any more. Who takes its new events would not hear of that.
-    pub(super) fn tell_live_replays_of_gap(&mut self, source: BrokerId, until: Position) {
-        let live = |(key, replay): (&Key, &mut Replay)| {
-            let progress = replay.sources.get_mut(&source).filter(|it| it.is_live && it.reached < until)?;
-            Some((key.clone(), std::mem::replace(&mut progress.reached, until)))
-        };
-        let live: Vec<(Key, Position)> = self.streams.replays.replays.iter_mut().filter_map(live).collect();
-        let until = EventId { origin: source, incarnation: until.incarnation, sequence: until.number };
-        live.into_iter().for_each(|(key, after)| self.tell_gap_back(&key, after, until));
+    /// Sends the next numbered message of a feed or relay. Does nothing for the replay of a client.
+    pub(super) fn send_to_feed(
+        &mut self,
+        key: &Key,
+        id: EventId,
+        bytes: usize,
+        parcel: impl FnOnce(Position, u64) -> Parcel,
+    ) {
+        let Some(replay) = self.streams.replays.replays.get_mut(key) else { return };
+        let Some((leaf, feed)) = replay.target.leaf() else { return };
+        let parcel = parcel(feed, replay.hand(key, bytes).number);
+        self.send_down(leaf, id, parcel.to_bytes(Stream::Durable, Some(leaf)));
+    }
+
+    /// Sends a leaf a message without an event: a position to continue after, or one of the [marks](super::parcel) at 0.0.
+    fn send_mark(&mut self, key: &Key, id: EventId, age: Duration) {
+        self.send_to_feed(key, id, 0, |feed, number| Parcel::Fed { feed, number, age, event: Bytes::new() });
+    }
+
+    /// Makes the live replays of a source ask it again, because this broker's reading of it has a gap. The source then
+    /// tells each replay what it lacks.
+    pub(super) fn resume_live_replays(&mut self, source: BrokerId, read: Position) {
+        self.suspend_live_replays(source, read);
+        self.replay_source(source);
+    }
+
+    /// Ends the live phase of a source in all replays. Each has been offered the events that this broker has `read`.
+    fn suspend_live_replays(&mut self, source: BrokerId, read: Position) {
+        for replay in self.streams.replays.replays.values_mut() {
+            if let Some(progress) = replay.sources.get_mut(&source).filter(|progress| progress.is_live) {
+                (progress.is_live, progress.reached) = (false, progress.reached.max(read));
+            }
+        }
+    }
+
+    /// Reports a gap in reliable events to the clients whose replays began by `latest`. Returns whether there are any.
+    pub(super) fn tell_replays_of_reliable_gap(&mut self, gap: Gap, latest: Time) -> bool {
+        let replays = self.streams.replays.replays.iter();
+        let concerned = replays.filter(|(_, replay)| replay.target == Target::Client && replay.placed <= latest);
+        let clients: BTreeSet<ClientId> = concerned.map(|((client, _), _)| *client).collect();
+        self.out.extend(clients.iter().map(|&client| Output::Gap { client, gap }));
+        !clients.is_empty()
+    }
+
+    /// Reports a source that is given up to all replays that do not know yet. Returns whether there are any.
+    pub(super) fn tell_replays_of_unreachable(&mut self, source: BrokerId, read: Position) -> bool {
+        // The source's next answer ends the outage.
+        self.suspend_live_replays(source, read);
+        let keys: Vec<Key> = self.streams.replays.replays.keys().cloned().collect();
+        keys.iter().filter(|key| self.tell_unreachable(key, source)).count() > 0
+    }
+
+    /// Reports an unreachable source to a replay, once per outage. Returns whether it did.
+    fn tell_unreachable(&mut self, key: &Key, source: BrokerId) -> bool {
+        let Some(replay) = self.streams.replays.replays.get_mut(key) else { return false };
+        let Some(progress) = replay.sources.get_mut(&source).filter(|it| !it.is_reported) else { return false };
+        progress.is_reported = true;
+        let (reached, nowhere) = (progress.reached, Position::default());
+        match replay.target {
+            Target::Client => {
+                self.out.push(Output::Gap { client: key.0, gap: Gap::unreachable(event_id(source, reached)) });
+            }
+            // A leaf of release 0.1.1 would misread the mark for a source of which it has no position.
+            Target::Feed(..) if reached == nowhere => return false,
+            Target::Feed(..) | Target::Relay(..) => {
+                let id = event_id(source, nowhere);
+                self.send_to_feed(key, id, 0, |feed, number| Parcel::Missing { feed, number, after: nowhere });
+            }
+        }
+        true
     }
 
     /// What was published between two events cannot be had any more.
     fn tell_gap_back(&mut self, key: &Key, after: Position, until: EventId) {
-        let Some(replay) = self.streams.replays.replays.get_mut(key) else { return };
-        if let Some((leaf, feed)) = replay.feed {
-            let parcel = Parcel::Missing { feed, number: replay.hand(key, 0).number, after };
-            return self.send_down(leaf, until, parcel.to_bytes(Stream::Durable, Some(leaf)));
+        let Some(replay) = self.streams.replays.replays.get(key) else { return };
+        if replay.target != Target::Client {
+            return self.send_to_feed(key, until, 0, |feed, number| Parcel::Missing { feed, number, after });
         }
-        let after = EventId { origin: until.origin, incarnation: after.incarnation, sequence: after.number };
-        self.out.push(Output::Gap { client: key.0, gap: Gap { after, until } });
+        // A time window that merely starts before retention is not a loss for the operator.
+        self.counters.gaps += u64::from(after != Position::default());
+        self.out.push(Output::Gap { client: key.0, gap: gap_between(until.origin, after, until.into()) });
     }
 
     /// The client has dealt with what it got up to a position, and has room for more. False if there is no such subscription.
     pub(crate) fn acknowledge_replay(&mut self, key: &Key, upto: Position) -> bool {
         let Some(replay) = self.streams.replays.replays.get_mut(key) else { return false };
         replay.window.acknowledge(upto);
+        self.acknowledge_relay(key, 1);
         self.read_back(key);
         true
     }
@@ -351,22 +590,33 @@ impl Broker {
     /// Ends one. False if there is none.
     pub(crate) fn end_replay(&mut self, key: &Key) -> bool {
         let removed = self.streams.replays.wanted.remove(key);
-        let is_there = removed.is_some();
-        let replay = self.streams.replays.replays.remove(key);
-        if replay.as_ref().is_some_and(|replay| replay.feed.is_none()) {
+        let Some(replay) = self.streams.replays.replays.remove(key) else { return false };
+        if !replay.target.is_feed() {
             self.interest_replaced(&[], removed.as_slice());
         }
-        let questions = replay.into_iter().flat_map(|replay| replay.sources.into_values().filter_map(|it| it.question));
-        for question in questions {
+        self.discard_replay(key, replay);
+        true
+    }
+
+    /// Cancels the requests of a replay that has ended or has been replaced.
+    fn discard_replay(&mut self, key: &Key, replay: Replay) {
+        self.report_replay_drops(key.0, replay.dropped);
+        if let Some(relay) = &replay.relay {
+            self.end_relay(relay);
+        }
+        for question in replay.sources.into_values().filter_map(|progress| progress.question) {
             self.streams.replays.questions.remove(&question);
             self.timers.set(Timer::Replay(question), None);
         }
-        is_there
+    }
+
+    pub(super) fn replays_of(&self, client: ClientId) -> impl Iterator<Item = &Key> {
+        let from_first = self.streams.replays.replays.range((client, "".into())..);
+        from_first.map(|(key, _)| key).take_while(move |key| key.0 == client)
     }
 
     pub(crate) fn end_replays(&mut self, client: ClientId) {
-        let all = self.streams.replays.replays.range((client, "".into())..).take_while(|((it, _), _)| *it == client);
-        let keys: Vec<Key> = all.map(|(key, _)| key.clone()).collect();
+        let keys: Vec<Key> = self.replays_of(client).cloned().collect();
         keys.iter().for_each(|key| _ = self.end_replay(key));
     }
 }

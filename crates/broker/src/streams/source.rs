@@ -187,6 +187,25 @@ impl Source {
         if is_on_leaf { self.sent_up } else { self.head() }
     }
 
+    /// Removes the events up to a position from memory, so that readers before it are answered from the log.
+    pub(super) fn evict_up_to(&mut self, end: Position) {
+        while self.events.front().is_some_and(|kept| kept.at <= end) {
+            self.forget_oldest();
+        }
+        if let Some((gone, _)) = &mut self.gone {
+            *gone = end.max(*gone);
+        }
+    }
+
+    /// Whether a reader's position in a leaf's stream is known to be valid. Otherwise only the leaf can tell.
+    pub(super) fn knows_position(&self, at: Position, stream: Stream) -> bool {
+        let is_known = || {
+            self.gone.is_some_and(|(gone, _)| gone == at)
+                || self.events.binary_search_by_key(&at, |kept| kept.at).is_ok()
+        };
+        Some(at.incarnation) <= self.life && (stream == Stream::Reliable || is_known())
+    }
+
     fn forget_oldest(&mut self) {
         if let Some(kept) = self.events.pop_front() {
             self.bytes -= kept.event.as_bytes().len();

@@ -81,6 +81,11 @@ impl Uplink {
         self.attached().map_or(&[], |parent| &parent.path)
     }
 
+    /// The most recent path to the core, even if it is lost; empty if there has never been one.
+    pub(crate) fn last_path(&self) -> &[BrokerId] {
+        &self.previous
+    }
+
     /// The parent, if it has taken this leaf in.
     pub(crate) fn parent(&self) -> Option<BrokerId> {
         self.attached().map(|parent| parent.id)

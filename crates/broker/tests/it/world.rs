@@ -24,7 +24,7 @@ enum Travelling {
 const SYNC: Duration = Duration::from_millis(2);
 
 /// A broker's log.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Disk {
     checkpoint: Bytes,
     /// Where the entries begin that the checkpoint does not count.
@@ -42,6 +42,8 @@ pub(crate) struct Disk {
     pub(crate) entries_read: std::cell::Cell<usize>,
     /// Whether writes wait for room.
     pub(crate) is_full: bool,
+    /// The downtime that a wrong clock measures at the next start.
+    pub(crate) measured_downtime: Option<Duration>,
 }
 
 impl Disk {
@@ -55,7 +57,7 @@ impl Disk {
             entries: self.entries[self.counted..].to_vec(),
             stored: last.map_or(Position::default(), |entry| entry.at),
             ran: last.map_or(Duration::ZERO, |entry| entry.ran),
-            away: now.since(self.written),
+            away: self.measured_downtime.take().unwrap_or(now.since(self.written)),
         }
     }
 
@@ -102,6 +104,12 @@ pub(crate) struct Inbox {
     pub(crate) durable: Vec<(Position, Delivery)>,
     /// How often each of them had been handed over before.
     pub(crate) tries: Vec<u8>,
+    /// The age of each of them.
+    pub(crate) ages: Vec<Duration>,
+    /// The sizes of the reports of dropped events.
+    pub(crate) dropped: Vec<u64>,
+    /// The number of gaps that had been reported at each `CaughtUp`.
+    pub(crate) gaps_when_caught_up: Vec<usize>,
     pub(crate) taken_over: Vec<Arc<str>>,
     pub(crate) caught_up: Vec<Arc<str>>,
     /// Answers to its requests, by their tokens; none when there will be no more.
@@ -112,7 +120,7 @@ pub(crate) struct World {
     pub(crate) now: Time,
     pub(crate) brokers: BTreeMap<BrokerId, Broker>,
     pub(crate) names: BTreeMap<BrokerId, String>,
-    incarnations: BTreeMap<BrokerId, u64>,
+    pub(crate) incarnations: BTreeMap<BrokerId, u64>,
     /// Brokers whose logs cannot be read, and how often that was tried.
     pub(crate) unreadable: BTreeMap<BrokerId, u64>,
     /// Brokers that say that they are of the first version.
@@ -382,6 +390,9 @@ impl World {
                 OutputExt::Reply { client, request, reply } => {
                     self.inboxes.entry((id, client)).or_default().replies_ext.insert(request.0, reply);
                 }
+                OutputExt::Dropped { client, events } => {
+                    self.inboxes.entry((id, client)).or_default().dropped.push(events)
+                }
                 OutputExt::Release { upto } => self.disks.get_mut(&id).expect("it has a log").released = upto,
                 _ => {}
             }
@@ -421,10 +432,11 @@ impl World {
             Output::Reply { client, request, reply } => {
                 self.inboxes.entry((id, client)).or_default().replies.insert(request.0, reply);
             }
-            Output::DeliverDurably { client, at, delivery, tries, .. } => {
+            Output::DeliverDurably { client, at, delivery, tries, age, .. } => {
                 let inbox = self.inboxes.entry((id, client)).or_default();
                 inbox.durable.push((at, delivery));
                 inbox.tries.push(tries);
+                inbox.ages.push(age);
             }
             Output::Answer { client, to, event } => {
                 let event = (!event.is_empty()).then(|| Event::from_bytes(event, &self.config.limits));
@@ -435,7 +447,9 @@ impl World {
                 self.inboxes.entry((id, client)).or_default().taken_over.push(name);
             }
             Output::CaughtUp { client, name } => {
-                self.inboxes.entry((id, client)).or_default().caught_up.push(name);
+                let inbox = self.inboxes.entry((id, client)).or_default();
+                inbox.caught_up.push(name);
+                inbox.gaps_when_caught_up.push(inbox.gaps.len());
             }
             Output::Append { at, entry } => {
                 let disk = self.disks.get_mut(&id).expect("it has a log");

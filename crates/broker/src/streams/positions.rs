@@ -1,0 +1,105 @@
+//! Validates the positions of readers against the source's log.
+//!
+//! A position names an incarnation and a number in it. After a restore from an older copy, with an emptied data
+//! directory, or beside a clone, a reader can hold a position that this log never had. A repaired log also has ranges
+//! that are known to be lost. Both get a [`Then::Lost`](super::parcel::Then::Lost) step, which leads to the position
+//! where the log continues. That position is lower than the reader's if the source's clock has gone back as well.
+
+use super::parcel::{Age, Then};
+use super::{Answer, Stream};
+use crate::broker::Broker;
+use crate::storage::{Found, Read};
+use crate::{After, Position};
+use std::ops::Bound::{Excluded, Unbounded};
+
+/// A check of whether a lost range directly precedes the first entry of a time window, and so may reach into it.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Probe {
+    /// The end of the lost range.
+    until: Position,
+    /// The first entry of the window.
+    first: Position,
+}
+
+impl Broker {
+    /// Moves the start of the durable events in memory past all lost ranges. Every reader that crosses one is then
+    /// answered from the log, where it is told. A broker that speaks for this leaf passes such readers on.
+    pub(super) fn move_past_log_gaps(&mut self) {
+        let Some(&until) = self.log_history().gaps.values().max() else { return };
+        // Number 0 would mean that the stream has no past. Entry 1 of an incarnation is never an event.
+        let end = Position { number: until.number.max(1), ..until };
+        let own = self.own(Stream::Durable);
+        self.streams.sources[own].evict_up_to(end);
+    }
+
+    /// Reports a gap if an answer about an own stream starts at an unknown position or in a lost range, and moves the
+    /// answer past it.
+    pub(super) fn skip_lost_positions(&mut self, answer: &mut Answer) {
+        let (at, current) = (answer.at, self.identity.incarnation);
+        let is_durable = answer.origin.1 == Stream::Durable;
+        if at.incarnation > current || (is_durable && self.is_unknown_position(at)) {
+            let later = self.log_history().incarnations.range((Excluded(at.incarnation), Unbounded)).next();
+            let incarnation = later.map_or(current, |(incarnation, _)| *incarnation);
+            self.answer_lost(answer, Position { incarnation, number: 0 }, Age::default());
+        }
+        while is_durable && let Some(until) = self.end_of_log_gap_at(answer.at) {
+            self.answer_lost(answer, until, self.age_of_log_gaps());
+        }
+    }
+
+    fn is_unknown_position(&self, at: Position) -> bool {
+        let history = self.log_history();
+        let has_stream = self.streams.sources[self.own(Stream::Durable)].gone.is_some();
+        let has_log = has_stream || !history.incarnations.is_empty();
+        at.number > 0 && self.end_of_log_gap_at(at).is_none() && !(has_log && history.may_contain(at))
+    }
+
+    /// The end of the lost range that a reader at this position would enter next without another entry in between.
+    fn end_of_log_gap_at(&self, at: Position) -> Option<Position> {
+        self.log_history().next_gap(at).filter(|(after, _)| *after <= at).map(|(_, until)| until)
+    }
+
+    /// Losses are found at startup, so the lost events are at least as old as this run.
+    fn age_of_log_gaps(&self) -> Age {
+        Age::running(self.now.since(self.streams.began()))
+    }
+
+    /// Ends an answer if a lost range lies before `next`, and returns whether it did. The reader's next request starts
+    /// at the range. Brokers that speak for a leaf handle a loss correctly only at the start of an answer.
+    pub(super) fn stops_at_log_gap(&mut self, answer: &mut Answer, next: Position) -> bool {
+        if answer.origin != self.own(Stream::Durable) || answer.at == Position::default() {
+            return false;
+        }
+        let Some((after, _)) = self.log_history().next_gap(answer.at).filter(|(after, _)| *after < next) else {
+            return false;
+        };
+        answer.at = answer.at.max(after);
+        self.end_answer(answer, Then::More);
+        true
+    }
+
+    /// Reports a lost range at the start of an answer that begins at a time. Returns `None` if the answer needs another
+    /// read first, and otherwise the answer, which continues with `found`.
+    pub(super) fn check_window_start(&mut self, mut answer: Answer, found: &Found) -> Option<Answer> {
+        let first = found.entries.first().map(|entry| entry.at).filter(|_| found.lost.is_none());
+        let read_after = match answer.probe.take() {
+            Some(probe) if first == Some(probe.first) => {
+                self.answer_lost(&mut answer, probe.until, self.age_of_log_gaps());
+                return Some(answer);
+            }
+            Some(probe) => {
+                answer.at = Position { number: probe.first.number.saturating_sub(1), ..probe.first };
+                answer.at
+            }
+            None => {
+                let Some(first) = first.filter(|_| answer.at == Position::default()) else { return Some(answer) };
+                let ends = self.log_history().gaps.values().copied();
+                let Some(until) = ends.filter(|until| *until < first).max() else { return Some(answer) };
+                answer.probe = Some(Probe { until, first });
+                until
+            }
+        };
+        self.fetch(Read::Answer(answer), After::Position(read_after));
+        None
+    }
+}

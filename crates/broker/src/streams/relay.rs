@@ -1,0 +1,322 @@
+//! Replays at leaf brokers.
+//!
+//! A leaf replays its own log itself. For all other sources it asks the core broker at the end of its path to run the
+//! replay and **relay** the result, in numbered messages as for a [feed](super::feed). After a change of path or a
+//! missing message, the leaf requests a new relay that continues after the positions it has reached.
+//!
+//! If there is no path, or the core broker is too old to answer, the client is told that the sources are unreachable.
+//! It then gets new durable events as they pass, and a later relay skips those.
+
+use super::parcel::{Age, FeedRequest, Parcel};
+use super::replay::{Key, Target};
+use super::{Stream, event_id, gap_between};
+use crate::broker::Broker;
+use crate::groups::is_marked;
+use crate::{BrokerId, ClientId, EventId, Gap, Output, Position, Time};
+use bytes::Bytes;
+use enroute_filter::{Event, Filter};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// Relays are numbered from here, and feeds from 1.
+const FIRST_NUMBER: u64 = 1 << 63;
+/// The most relays that a core broker runs for one leaf.
+const MAX_RELAYS: usize = 1_024;
+/// A relay that has not caught up is requested again after this long without a message.
+const STALL_TIMEOUT: Duration = Duration::from_secs(30);
+/// Messages are acknowledged in batches of this size, and whenever the client acknowledges.
+const ACK_BATCH: u64 = 256;
+/// The most bytes of new events that are buffered while a request has no answer.
+const MAX_HELD_BYTES: usize = 16 << 20;
+/// The most ids of events that are remembered because a later relay must skip them.
+const MAX_DELIVERED_EARLY: usize = 65_536;
+
+/// The replays of a leaf broker, by the numbers of their current relays.
+#[derive(Debug, Default)]
+pub(super) struct Relays {
+    keys: BTreeMap<u64, Key>,
+    requests: u64,
+}
+
+/// A leaf broker's state for the relay of one replay.
+#[derive(Debug, Default)]
+pub(super) struct Relay {
+    state: State,
+    /// The number of the current request, or 0 before the first.
+    number: u64,
+    received: u64,
+    acknowledged: u64,
+    /// The time of the last request, message or acknowledgement.
+    active_at: Time,
+    /// The source's downtime for the following events.
+    downtime: Duration,
+    /// Whether the relay has caught up, or the client has been told that it cannot.
+    pub(super) is_done: bool,
+    reached: BTreeMap<BrokerId, Position>,
+    /// New events that are delivered if the request gets no answer.
+    held: Held,
+    delivered_early: BTreeSet<EventId>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum State {
+    /// The leaf waits for a path, or for the first message.
+    #[default]
+    Requested,
+    Running,
+    Unavailable,
+}
+
+#[derive(Debug, Default)]
+struct Held {
+    events: Vec<(EventId, Event)>,
+    bytes: usize,
+    dropped: u64,
+}
+
+/// A message of a relay.
+pub(super) enum Relayed {
+    /// See [`Parcel::Fed`].
+    Fed { id: EventId, age: Duration, event: Bytes },
+    /// See [`Parcel::Missing`].
+    Missing { after: Position, until: EventId },
+    /// See [`Parcel::RelayStatus`].
+    Status { is_caught_up: bool },
+}
+
+impl Relay {
+    /// A relay that continues after these positions.
+    pub(super) fn after(reached: BTreeMap<BrokerId, Position>) -> Relay {
+        Relay { reached, ..Relay::default() }
+    }
+
+    fn unreachable(&self, source: BrokerId) -> Gap {
+        Gap::unreachable(event_id(source, self.reached.get(&source).copied().unwrap_or_default()))
+    }
+}
+
+/// Whether a message belongs to a relay, and not to the feed.
+pub(super) fn is_relay(feed: Position) -> bool {
+    feed.number >= FIRST_NUMBER
+}
+
+/// The key of a relay among the core broker's replays.
+fn key_of(leaf: BrokerId, feed: Position) -> Key {
+    (ClientId(leaf.0), format!("{}.{}", feed.incarnation, feed.number).into())
+}
+
+/// The part of the leaf broker.
+impl Broker {
+    fn relay(&mut self, key: &Key) -> Option<&mut Relay> {
+        self.streams.replays.replays.get_mut(key)?.relay.as_mut()
+    }
+
+    fn send_relay_parcel(&mut self, parcel: &Parcel) {
+        let id = self.frame_id();
+        self.send_parcel_up(id, parcel.to_bytes(Stream::Durable, None));
+    }
+
+    fn relay_id(&self, number: u64) -> Position {
+        Position { incarnation: self.identity.incarnation, number }
+    }
+
+    /// Requests all relays again, because the path has changed.
+    pub(super) fn request_relays(&mut self) {
+        let keys: Vec<Key> = self.streams.relays.keys.values().cloned().collect();
+        for key in keys {
+            self.request_relay(&key);
+        }
+    }
+
+    /// Requests the relay for a replay, in place of the previous one.
+    pub(super) fn request_relay(&mut self, key: &Key) {
+        let Some(replay) = self.streams.replays.replays.get_mut(key) else { return };
+        let (since, filter) = (replay.reaches_back(self.now), Filter::clone(&replay.filter));
+        let Some(relay) = &mut replay.relay else { return };
+        let number = FIRST_NUMBER + self.streams.relays.requests;
+        self.streams.relays.requests += 1;
+        self.streams.relays.keys.insert(number, key.clone());
+        let previous = std::mem::replace(&mut relay.number, number);
+        (relay.state, relay.active_at) = (State::Requested, self.now);
+        (relay.received, relay.acknowledged, relay.downtime) = (0, 0, Duration::ZERO);
+        let after = relay.reached.iter().map(|(source, at)| (*source, *at)).collect();
+        self.cancel_relay(previous);
+        self.send_relay_parcel(&Parcel::Relay(FeedRequest { feed: self.relay_id(number), since, after, filter }));
+        self.check_replay_soon(key);
+    }
+
+    /// Ends the relay of a replay that has ended.
+    pub(super) fn end_relay(&mut self, relay: &Relay) {
+        self.cancel_relay(relay.number);
+    }
+
+    fn cancel_relay(&mut self, number: u64) {
+        if self.streams.relays.keys.remove(&number).is_some() {
+            let (feed, filter) = (self.relay_id(number), Filter::never());
+            self.send_relay_parcel(&Parcel::Relay(FeedRequest {
+                feed,
+                since: Duration::ZERO,
+                after: Vec::new(),
+                filter,
+            }));
+        }
+    }
+
+    /// Handles a message of a relay.
+    pub(super) fn on_relayed(&mut self, feed: Position, number: u64, message: Relayed) {
+        let Some(key) = self.streams.relays.keys.get(&feed.number).cloned() else { return };
+        let (now, is_own) = (self.now, feed.incarnation == self.identity.incarnation);
+        let Some(relay) = self.relay(&key).filter(|_| is_own) else { return };
+        if number != relay.received + 1 {
+            return self.request_relay(&key);
+        }
+        (relay.state, relay.received, relay.active_at) = (State::Running, number, now);
+        relay.held = Held::default();
+        match message {
+            Relayed::Fed { id, age, .. } if Position::from(id) == Position::default() => relay.downtime = age,
+            Relayed::Fed { id, age, event } => {
+                relay.reached.insert(id.origin, id.into());
+                let age = Age { running: age, downtime: relay.downtime };
+                if !relay.delivered_early.remove(&id)
+                    && let Ok(event) = Event::from_bytes(event, &self.config.limits)
+                {
+                    self.hand_back(&key, id, &event, (true, age));
+                }
+            }
+            Relayed::Missing { until, .. } if Position::from(until) == Position::default() => {
+                let gap = relay.unreachable(until.origin);
+                self.out.push(Output::Gap { client: key.0, gap });
+            }
+            Relayed::Missing { after, until } => {
+                relay.reached.insert(until.origin, until.into());
+                self.counters.gaps += u64::from(after != Position::default());
+                self.out.push(Output::Gap { client: key.0, gap: gap_between(until.origin, after, until.into()) });
+            }
+            Relayed::Status { is_caught_up } => {
+                relay.is_done |= is_caught_up;
+                self.check_caught_up(&key);
+            }
+        }
+        self.acknowledge_relay(&key, ACK_BATCH);
+    }
+
+    /// Lets the core broker send more, if the client has room and at least this many messages are unacknowledged.
+    pub(super) fn acknowledge_relay(&mut self, key: &Key, at_least: u64) {
+        let replay = self.streams.replays.replays.get_mut(key).filter(|replay| replay.window.has_room());
+        let Some(relay) = replay.and_then(|replay| replay.relay.as_mut()) else { return };
+        if relay.received >= relay.acknowledged + at_least {
+            (relay.acknowledged, relay.active_at) = (relay.received, self.now);
+            let (feed, number) = (relay.number, relay.received);
+            self.send_relay_parcel(&Parcel::RelayTaken { feed: self.relay_id(feed), number });
+            self.check_replay_soon(key);
+        }
+    }
+
+    /// Applies the timeouts of a relay.
+    pub(super) fn check_relay(&mut self, key: &Key) {
+        let has_path = self.has_way_up();
+        let expects_path = self.uplink.as_ref().is_some_and(|uplink| uplink.waits_for_path());
+        let Some(replay) = self.streams.replays.replays.get(key) else { return };
+        let Some(relay) = &replay.relay else { return };
+        let silence = self.now.since(relay.active_at);
+        match relay.state {
+            State::Unavailable => {}
+            // A full window holds the relay up. The client's next acknowledgement resumes the checks.
+            State::Running if relay.is_done || !replay.window.has_room() => {}
+            _ if !has_path && !expects_path => self.on_relay_unavailable(key),
+            State::Requested if has_path && silence >= self.config.publish_wait => self.on_relay_unavailable(key),
+            State::Running if has_path && silence >= STALL_TIMEOUT => self.request_relay(key),
+            State::Requested | State::Running => self.check_replay_soon(key),
+        }
+    }
+
+    /// Tells the client which sources it lacks, and delivers the new events that were held back.
+    fn on_relay_unavailable(&mut self, key: &Key) {
+        let own = self.identity.id;
+        let path = self.uplink.as_ref().map_or(&[][..], |uplink| uplink.last_path());
+        // The core broker stands for the sources that are not known here.
+        let core = path.last().copied();
+        let mut sources: BTreeSet<BrokerId> = self.durable_sources().chain(core).filter(|it| *it != own).collect();
+        let has_parent = self.has_way_up() || self.has_old_parent();
+        let Some(relay) = self.relay(key) else { return };
+        relay.state = State::Unavailable;
+        let held = std::mem::take(&mut relay.held);
+        // An outage after the replay has caught up loses nothing, unless the next parent cannot relay.
+        if !std::mem::replace(&mut relay.is_done, true) || has_parent {
+            sources.extend(relay.reached.keys());
+            if sources.is_empty() {
+                sources.insert(own);
+            }
+            let gaps: Vec<Gap> = sources.into_iter().map(|source| relay.unreachable(source)).collect();
+            self.out.extend(gaps.into_iter().map(|gap| Output::Gap { client: key.0, gap }));
+        }
+        self.count_dropped(key, held.dropped);
+        for (id, event) in &held.events {
+            self.deliver_early(key, *id, event);
+        }
+    }
+
+    /// Offers the replays at a leaf broker a durable event that passes outside of their relays. Returns the number of
+    /// replays that match it.
+    pub(crate) fn offer_to_relays(&mut self, id: EventId, event: &Event) -> usize {
+        let (keys, has_path) = (self.streams.replays.wanted.that_want(event), self.has_way_up());
+        for key in &keys {
+            let Some(relay) = self.relay(key) else { continue };
+            match relay.state {
+                State::Running if has_path => {}
+                State::Requested if relay.held.bytes >= MAX_HELD_BYTES => relay.held.dropped += 1,
+                State::Requested => {
+                    relay.held.bytes += event.as_bytes().len() + size_of::<(EventId, Event)>();
+                    relay.held.events.push((id, event.unshared()));
+                }
+                State::Running | State::Unavailable => self.deliver_early(key, id, event),
+            }
+        }
+        keys.len()
+    }
+
+    /// Delivers an event ahead of its source's order. It is not marked as durable, because a client that resumed after
+    /// it would miss older events.
+    fn deliver_early(&mut self, key: &Key, id: EventId, event: &Event) {
+        let Some(replay) = self.streams.replays.replays.get_mut(key) else { return };
+        let Some(relay) = &mut replay.relay else { return };
+        if relay.reached.get(&id.origin).is_some_and(|reached| Position::from(id) <= *reached) {
+            return;
+        }
+        if !replay.window.has_room() {
+            return self.count_dropped(key, 1);
+        }
+        if relay.delivered_early.len() >= MAX_DELIVERED_EARLY {
+            relay.delivered_early.pop_first();
+        }
+        relay.delivered_early.insert(id);
+        self.hand_back(key, id, event, (false, Age::default()));
+    }
+}
+
+/// The part of the core broker.
+impl Broker {
+    /// Starts a relay for a leaf, or ends it if the filter matches nothing.
+    pub(super) fn relay_to_leaf(&mut self, leaf: BrokerId, request: FeedRequest) {
+        let FeedRequest { feed, since, after, filter } = request;
+        let key = key_of(leaf, feed);
+        self.end_replay(&key);
+        // The leaf reports a request without an answer to its client.
+        if filter.conjunctions().is_empty() || is_marked(&filter) || self.replays_of(key.0).count() > MAX_RELAYS {
+            return;
+        }
+        self.begin_replay(&key, Target::Relay(leaf, feed), filter, (since, after));
+        self.send_relay_status(&key, false);
+        self.read_back(&key);
+    }
+
+    pub(super) fn send_relay_status(&mut self, key: &Key, is_caught_up: bool) {
+        let id = self.frame_id();
+        self.send_to_feed(key, id, 0, |feed, number| Parcel::RelayStatus { feed, number, is_caught_up });
+    }
+
+    pub(super) fn on_relay_taken(&mut self, leaf: BrokerId, feed: Position, number: u64) {
+        let key = key_of(leaf, feed);
+        self.acknowledge_replay(&key, Position { incarnation: key.0.0, number });
+    }
+}

@@ -1,0 +1,75 @@
+//! Reports sources that stay unreachable.
+//!
+//! A reader cannot know whether a source published anything after their last contact, so it reports a gap without an
+//! end. It keeps its position: if the source returns, the events still arrive, once and in order.
+
+use super::{Origin, Stream, event_id};
+use crate::broker::Broker;
+use crate::timers::Timer;
+use crate::{Gap, Output, Position};
+
+impl Broker {
+    /// Starts the timeout after which a stream's source counts as given up, unless it is reachable by then.
+    pub(super) fn watch_source(&mut self, origin: Origin) {
+        let is_watched = self.uplink.is_none() && origin.0 != self.identity.id;
+        let Some(reading) = self.streams.readings.get(&origin).filter(|_| is_watched) else { return };
+        // Durable events survive maintenance, and leaf brokers are expected to be offline at times.
+        let is_volatile = origin.1 == Stream::Reliable && reading.speaker() == Some(origin.0);
+        let timeout = if is_volatile { self.config.grace } else { self.config.stream_age };
+        self.timers.set(Timer::GiveUp(origin), Some(self.now + timeout));
+    }
+
+    /// Whether some broker can answer for a stream.
+    fn is_source_reachable(&self, origin: Origin) -> bool {
+        let Some(reading) = self.streams.readings.get(&origin) else { return false };
+        let topology = self.mesh.topology();
+        match reading.speaker() {
+            None => false,
+            Some(speaker) if speaker == self.identity.id => self.streams.sources[origin].gone.is_some(),
+            Some(speaker) if speaker != origin.0 => topology.route(speaker).is_some(),
+            // A source that has restarted without its log sends no new invitation.
+            Some(source) => {
+                topology.route(source).is_some()
+                    && topology.incarnation(source) <= Some(reading.invitation().incarnation)
+            }
+        }
+    }
+
+    pub(crate) fn on_give_up_due(&mut self, origin: Origin) {
+        if self.is_source_reachable(origin) {
+            return;
+        }
+        let Some(reading) = self.streams.readings.get_mut(&origin) else { return };
+        let (invitation, reached) = (reading.invitation(), reading.reached());
+        // Without an invitation, only the log knows the source: from before this broker's restart.
+        let is_from_log = invitation == Position::default();
+        // The end of a reliable stream has been reported already.
+        let has_ended = origin.1 == Stream::Reliable && invitation.number == 0 && (!is_from_log || reached.number == 0);
+        if has_ended || std::mem::replace(&mut reading.is_given_up, true) {
+            return;
+        }
+        let gap = Gap::unreachable(event_id(origin.0, reached));
+        let clients = if is_from_log { Vec::new() } else { self.clients.subscribed_by(self.now) };
+        let mut is_reported = !clients.is_empty();
+        self.out.extend(clients.into_iter().map(|client| Output::Gap { client, gap }));
+        is_reported |= match origin.1 {
+            Stream::Durable => self.tell_replays_of_unreachable(origin.0, reached),
+            Stream::Reliable => !is_from_log && self.tell_replays_of_reliable_gap(gap, self.now),
+        };
+        if !(is_from_log && self.log_history().was_unreachable(gap.after)) {
+            is_reported |= self.keep_gap_and_positions(gap);
+        }
+        self.counters.gaps += u64::from(is_reported);
+    }
+
+    /// Stores a gap for the durable subscriptions, and the current positions so that a restart does not repeat it.
+    /// Returns whether there are any such subscriptions.
+    pub(super) fn keep_gap_and_positions(&mut self, gap: Gap) -> bool {
+        let is_wanted = self.has_durable_subscriptions();
+        if is_wanted {
+            self.keep_gap(gap);
+            self.store_reached();
+        }
+        is_wanted
+    }
+}

@@ -1,0 +1,223 @@
+//! A replay is complete or says what it lacks, at core brokers and at leaves.
+
+use crate::durable::{acknowledge_all, gathered, publish};
+use crate::gaps::{HOUR, LATER, LAYOUTS, Site};
+use crate::world::{Inbox, event};
+use enroute_broker::{ClientId, Command, EventId};
+use enroute_filter::Filter;
+use std::time::Duration;
+
+const CLIENT: u64 = 7;
+
+fn replay(site: &mut Site, since: Duration, after: Vec<EventId>) {
+    site.world.inboxes.remove(&(site.reader, ClientId(CLIENT)));
+    let filter = Filter::parse("x > 0").expect("a filter");
+    site.world.command(site.reader, CLIENT, Command::Replay { name: "past".into(), filter, since, after });
+    site.world.advance(LATER);
+}
+
+fn inbox(site: &Site) -> &Inbox {
+    &site.world.inboxes[&(site.reader, ClientId(CLIENT))]
+}
+
+/// The replayed events, and the number of gaps that were reported before each `CaughtUp`.
+fn replayed(site: &Site) -> (Vec<i64>, Vec<usize>) {
+    (gathered(&site.world, site.reader, CLIENT), inbox(site).gaps_when_caught_up.clone())
+}
+
+#[test]
+fn a_replay_has_the_events_of_all_sources_and_continues_across_an_outage() {
+    for layout in LAYOUTS {
+        let mut site = Site::new(layout);
+        publish(&mut site.world, site.reader, 1);
+        site.publish([2, 0, 3]);
+        replay(&mut site, HOUR, vec![]);
+        assert_eq!(replayed(&site), (vec![1, 2, 3], vec![0]), "{layout:?}");
+        site.publish([4]);
+        site.world.cut(site.reader, site.hub);
+        site.publish([5]);
+        site.connect(site.reader);
+        site.publish([6]);
+        assert_eq!(replayed(&site), (vec![1, 2, 3, 4, 5, 6], vec![0]), "{layout:?}");
+        assert_eq!(inbox(&site).gaps, [], "{layout:?}");
+    }
+}
+
+#[test]
+fn a_replay_that_starts_with_its_broker_waits_for_the_sources() {
+    let mut site = Site::new(LAYOUTS[0]);
+    site.world.kill(site.reader);
+    site.publish([1]);
+    site.world.start("reader");
+    site.world.link(site.reader, site.hub);
+    while site.world.brokers[&site.reader].members().filter(|(_, is_reachable)| *is_reachable).count() < 3 {
+        site.world.advance(Duration::from_millis(1));
+    }
+    let filter = Filter::parse("x > 0").expect("a filter");
+    site.world.command(
+        site.reader,
+        CLIENT,
+        Command::Replay { name: "past".into(), filter, since: HOUR, after: vec![] },
+    );
+    let is_caught_up = |site: &Site| site.world.inboxes.values().any(|inbox| !inbox.caught_up.is_empty());
+    for _ in 0..10_000 {
+        if !is_caught_up(&site) {
+            site.world.advance(Duration::from_millis(1));
+        }
+    }
+    assert_eq!(replayed(&site), (vec![1], vec![0]));
+}
+
+#[test]
+fn an_unreachable_source_is_reported_before_the_replay_catches_up() {
+    for layout in LAYOUTS {
+        let mut site = Site::new(layout);
+        site.publish([1]);
+        site.world.cut(site.source, site.hub);
+        replay(&mut site, HOUR, vec![]);
+        assert_eq!(replayed(&site), (vec![], vec![1]), "{layout:?}");
+        let gap = inbox(&site).gaps[0];
+        assert!(gap.is_unreachable() && gap.after.origin == site.source, "{layout:?}");
+        site.connect(site.source);
+        assert_eq!(replayed(&site), (vec![1], vec![1]), "{layout:?}");
+    }
+}
+
+#[test]
+fn an_offline_leaf_replays_its_own_past_and_later_the_rest() {
+    let mut site = Site::new(LAYOUTS[2]);
+    site.publish([4]);
+    publish(&mut site.world, site.reader, 1);
+    site.world.cut(site.reader, site.hub);
+    publish(&mut site.world, site.reader, 2);
+    replay(&mut site, HOUR, vec![]);
+    publish(&mut site.world, site.reader, 3);
+    assert_eq!(replayed(&site), (vec![1, 2, 3], vec![1]));
+    site.connect(site.reader);
+    assert_eq!(replayed(&site), (vec![1, 2, 3, 4], vec![1]));
+}
+
+#[test]
+fn a_replay_at_a_leaf_has_each_event_from_below_once() {
+    let mut site = Site::new(LAYOUTS[2]);
+    let device = site.world.start_leaf_with_log("device");
+    site.world.attach(device, site.reader);
+    site.world.advance(LATER);
+    publish(&mut site.world, device, 1);
+    replay(&mut site, HOUR, vec![]);
+    publish(&mut site.world, device, 2);
+    site.world.cut(site.reader, site.hub);
+    site.world.advance(Duration::from_secs(1));
+    assert_eq!(replayed(&site), (vec![1, 2], vec![0]));
+    site.connect(site.reader);
+    publish(&mut site.world, device, 3);
+    site.world.advance(LATER);
+    assert_eq!(replayed(&site), (vec![1, 2, 3], vec![0]));
+}
+
+#[test]
+fn a_leaf_whose_parent_cannot_relay_says_so_and_delivers_new_events() {
+    let mut site = Site::new(LAYOUTS[2]);
+    site.publish([1]);
+    let filter = Filter::parse("x > 0").expect("a filter");
+    site.world.subscribe(site.reader, 1, "s", "x > 0");
+    site.world.advance(LATER);
+    site.world.command(
+        site.reader,
+        CLIENT,
+        Command::Replay { name: "past".into(), filter, since: HOUR, after: vec![] },
+    );
+    // A parent of release 0.1.1 discards the request.
+    site.world.lose_travelling();
+    site.publish([2]);
+    site.publish([3]);
+    assert_eq!(replayed(&site), (vec![2, 3], vec![1]));
+    site.world.cut(site.reader, site.hub);
+    site.connect(site.reader);
+    assert_eq!(replayed(&site), (vec![2, 3, 1], vec![1]));
+}
+
+#[test]
+fn a_slow_client_of_a_leaf_gets_a_long_replay_at_its_own_pace() {
+    let mut site = Site::new(LAYOUTS[2]);
+    site.publish(1..=14_000);
+    replay(&mut site, HOUR, vec![]);
+    site.world.advance(10 * LATER);
+    assert!(replayed(&site).0.len() < 14_000);
+    for _ in 0..4 {
+        acknowledge_all(&mut site.world, site.reader, CLIENT);
+        site.world.advance(LATER);
+    }
+    assert_eq!(replayed(&site), ((1..=14_000).collect(), vec![0]));
+}
+
+#[test]
+fn best_effort_events_that_do_not_fit_the_window_are_reported_together() {
+    let mut site = Site::new(LAYOUTS[0]);
+    replay(&mut site, HOUR, vec![]);
+    for value in 1..=5_000 {
+        site.world.publish(site.reader, 1, event("x", value));
+    }
+    site.world.advance(LATER);
+    assert_eq!(inbox(&site).dropped, [5_000 - inbox(&site).durable.len() as u64]);
+}
+
+#[test]
+fn a_time_window_counts_the_downtime_of_the_source() {
+    for layout in LAYOUTS {
+        let mut site = Site::new(layout);
+        site.publish([1]);
+        site.world.kill(site.source);
+        site.world.advance(5 * HOUR);
+        site.start(site.source);
+        site.publish([2]);
+        site.restart(site.source);
+        for (since, expected) in [(HOUR, vec![2]), (6 * HOUR, vec![1, 2]), (Duration::MAX, vec![1, 2])] {
+            replay(&mut site, since, vec![]);
+            assert_eq!(replayed(&site), (expected, vec![0]), "{layout:?}");
+        }
+    }
+}
+
+#[test]
+fn a_replay_after_an_id_that_is_unknown_or_deleted_reports_a_gap() {
+    for layout in LAYOUTS {
+        let mut site = Site::new(layout);
+        site.publish([1]);
+        let backup = site.backup();
+        site.publish([2]);
+        replay(&mut site, HOUR, vec![]);
+        let [first, second] = [0, 1].map(|index| inbox(&site).durable[index].1.id);
+        site.restore(backup);
+        site.publish([3]);
+        for (after, expected) in [(first, 0), (second, 1)] {
+            replay(&mut site, Duration::ZERO, vec![after]);
+            assert_eq!(replayed(&site), (vec![3], vec![expected]), "{layout:?}");
+        }
+        let disk = site.world.disks.get_mut(&site.source).expect("a log");
+        disk.released = disk.end();
+        site.restart(site.source);
+        site.publish([4]);
+        replay(&mut site, Duration::ZERO, vec![first]);
+        assert_eq!(replayed(&site), (vec![4], vec![1]), "{layout:?}");
+    }
+}
+
+#[test]
+fn a_recorded_loss_is_reported_only_to_the_windows_that_reach_it() {
+    for layout in LAYOUTS {
+        let mut site = Site::new(layout);
+        site.publish([1]);
+        site.world.advance(HOUR);
+        site.publish([0]);
+        site.world.advance(HOUR);
+        site.restore_with_record(site.backup());
+        site.world.advance(HOUR);
+        site.publish([2]);
+        site.restart(site.source);
+        for (since, events, gaps) in [(5 * HOUR, vec![1, 2], 1), (3 * HOUR / 2, vec![2], 1), (HOUR / 2, vec![2], 0)] {
+            replay(&mut site, since, vec![]);
+            assert_eq!(replayed(&site), (events, vec![gaps]), "{since:?} {layout:?}");
+        }
+    }
+}
