@@ -5,7 +5,7 @@
 //! [`Broker::take_outputs_ext`] after it has dispatched the ordinary outputs of any input.
 
 use crate::broker::Broker;
-use crate::{ClientId, CommandExt, Output, Position, ReplyExt, RequestId, StatusExt, Time};
+use crate::{ClientId, CommandExt, LinkId, Output, Position, ReplyExt, RequestId, StatusExt, Time};
 use enroute_filter::Filter;
 use serde::{Deserialize, Serialize};
 
@@ -44,6 +44,14 @@ pub enum InputExt {
         /// The events that the client may read, or `None` for all. The broker refuses to attach it to a durable
         /// subscription, or to show it one, whose filter this does not cover.
         readable: Option<Filter>,
+    },
+    /// The read rights of a leaf broker. Groups choose its members only for events that it may read. The driver sends
+    /// this after [`Input::LinkUp`](crate::Input::LinkUp), and again whenever the rights change.
+    LeafRights {
+        /// The link to the leaf broker.
+        link: LinkId,
+        /// The filters that an event must all match. An empty list lifts the restriction.
+        readable: Vec<Filter>,
     },
     /// The oldest part of the log exceeds a retention limit. The driver deletes it when [`OutputExt::Release`] allows
     /// that, and repeats this input about once a second until then.
@@ -110,6 +118,7 @@ impl Broker {
                     broker.refuse(client, request, refusal);
                 }
             }
+            InputExt::LeafRights { link, readable } => broker.on_leaf_rights(link, readable),
             InputExt::RetentionDue { upto, is_over_size } => broker.on_retention_due(upto, is_over_size),
             InputExt::LogGap { after, until } => broker.on_log_gap(after, until),
         });

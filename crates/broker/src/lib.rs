@@ -120,6 +120,7 @@ pub use enroute_protocol::*;
 pub use events::{event_of, without_event};
 pub use extension::{ConfigExt, InputExt, OutputExt, RetentionPolicy};
 pub use gone::Room;
+pub use groups::group_event_of;
 pub use insertions::Insertions;
 pub use interest::{Bound, RemoteFilters, WatchId, is_revocation};
 pub use io::{After, Fetched, Input, Interested, LogEntry, Neighbour, Notice, Output, Recovered};

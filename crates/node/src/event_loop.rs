@@ -144,6 +144,7 @@ impl EventLoop {
     /// Runs until the node is stopped and all links and clients have ended.
     pub(crate) async fn run(mut self, mut control: mpsc::Receiver<ControlInput>, mut traffic: mpsc::Receiver<Traffic>) {
         let stopping = self.context.stopping.clone();
+        crate::access::Gate::follow_rules(&self.context);
         let mut gave_way = Instant::now();
         loop {
             let wake = self.wake_at();
@@ -225,8 +226,14 @@ impl EventLoop {
             ControlInput::LinkUp(link) => {
                 let input = Input::LinkUp { link: link.id, neighbour: link.neighbour.clone() };
                 self.past_neighbours.note(&link);
+                let rights = link.leaf_rights();
                 self.links.insert(link.id, link);
                 self.handle(input);
+                rights.into_iter().for_each(|rights| self.handle_ext(rights));
+            }
+            ControlInput::RulesChanged => {
+                let rights: Vec<_> = self.links.values().filter_map(|link| link.leaf_rights()).collect();
+                rights.into_iter().for_each(|rights| self.handle_ext(rights));
             }
             ControlInput::RoundTrip { neighbour, took } => {
                 let to_it = |link: &&Arc<Link>| link.neighbour.broker == neighbour;
@@ -538,6 +545,7 @@ impl EventLoop {
             ControlInput::Message { .. }
             | ControlInput::Outsider(_)
             | ControlInput::Bound(_)
+            | ControlInput::RulesChanged
             | ControlInput::RoundTrip { .. }
             | ControlInput::Addresses(_)
             | ControlInput::Known(_)

@@ -132,6 +132,11 @@ impl Link {
         gate.let_in(frame).map_or(Queued::NOTHING, |frame| self.events.push(&frame))
     }
 
+    /// The read rights of the neighbour for the core, if it is a leaf broker.
+    pub(crate) fn leaf_rights(&self) -> Option<enroute_broker::InputExt> {
+        self.gate.as_ref().map(|gate| enroute_broker::InputExt::LeafRights { link: self.id, readable: gate.readable() })
+    }
+
     /// Closes the link when what is queued has gone out.
     pub(crate) fn close(&self, goodbye: Goodbye) {
         self.goodbye.get_or_init(|| goodbye.clone());

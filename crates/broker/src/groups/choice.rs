@@ -10,10 +10,11 @@ use crate::events::Sent;
 use crate::mesh::{LONG_WAY, Route};
 use crate::takers::Wanted;
 use crate::{AnnouncedFilter, BrokerId, EventFrame, EventId, Time};
+use bytes::Bytes;
 use enroute_filter::{Event, Filter};
 use enroute_matcher::SubscriptionId;
 use smallvec::smallvec;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,7 +22,7 @@ use std::time::Duration;
 const NEAR: u64 = 8;
 
 /// How often the place of a share is chosen. With the waits at each place that takes up to a minute.
-const TURNS: u8 = 17;
+pub(super) const TURNS: u8 = 17;
 
 /// For how long a broker is passed over whose members had no room, for each turn that the share has had.
 const FULL: Duration = Duration::from_millis(250);
@@ -41,14 +42,24 @@ pub(super) struct RemoteMembers {
 
 /// Where members are who want an event.
 #[derive(Debug, Default)]
-struct Places {
+pub(super) struct Places {
     /// How many they are at each broker.
     members: BTreeMap<BrokerId, u32>,
     /// The attribute whose values each go to one member.
     by: Option<Arc<str>>,
+    /// The other brokers that confirm keyed shares.
+    confirming: BTreeSet<BrokerId>,
 }
 
 impl Places {
+    pub(super) fn is_empty(&self) -> bool {
+        self.members.is_empty()
+    }
+
+    pub(super) fn confirms(&self, broker: BrokerId) -> bool {
+        self.confirming.contains(&broker)
+    }
+
     fn add(&mut self, broker: BrokerId, members: u32, by: Option<Arc<str>>) {
         *self.members.entry(broker).or_default() += members;
         // Members should name the same; if they do not, all must still go by one.
@@ -122,6 +133,8 @@ impl Broker {
                 turns: 0,
                 unwanted_at: Vec::new(),
                 event: event.unshared(),
+                key: None,
+                run: None,
             };
             match event.as_bytes().len() <= largest_event() {
                 true => self.place(share, &places),
@@ -139,24 +152,40 @@ impl Broker {
     /// For each group the brokers in reach that have members who want an event.
     fn places(&mut self, event: &Event) -> BTreeMap<Arc<str>, Places> {
         let mut places: BTreeMap<Arc<str>, Places> = BTreeMap::new();
-        for (group, taker, _) in self.groups.wanted.that_want(event) {
+        for (group, taker) in self.groups.readers_that_want(event) {
             let (members, by) = self.groups.here.get(&group).map_or((0, None), |it| it.members_of(taker));
             places.entry(group).or_default().add(self.identity.id, members, by);
         }
-        for (Mark { group, broker, members, by }, _) in self.groups.remote_members.wanted.that_want(event) {
+        for (Mark { group, broker, members, by, confirms }, _) in self.groups.remote_members.wanted.that_want(event) {
             let may_get = self.interests.bounds().may_get(broker, event);
             if may_get && self.mesh.topology().route(broker).is_some() {
-                places.entry(group).or_default().add(broker, members, by);
+                let places = places.entry(group).or_default();
+                places.add(broker, members, by);
+                places.confirming.extend(confirms.then_some(broker));
             }
         }
         places
     }
 
+    /// The brokers whose members may still want a share.
+    pub(super) fn places_for(&mut self, share: &Share) -> Places {
+        let mut places = self.places(&share.event).remove(&share.group).unwrap_or_default();
+        places.members.retain(|broker, _| !share.unwanted_at.contains(broker));
+        places
+    }
+
     /// Sends a share to one of these places.
-    fn place(&mut self, mut share: Share, places: &Places) {
+    fn place(&mut self, share: Share, places: &Places) {
+        if let Some(by) = places.by.as_ref().filter(|_| share.turns < TURNS) {
+            return self.enqueue_keyed(key_of(&share.event, by), share);
+        }
         let Some(broker) = self.choose(&share, places).filter(|_| share.turns < TURNS) else {
             return self.lose(&share);
         };
+        self.send_to_chosen(broker, share);
+    }
+
+    pub(super) fn send_to_chosen(&mut self, broker: BrokerId, mut share: Share) {
         (share.turns, share.chosen) = (share.turns + 1, broker);
         if broker == self.identity.id {
             return self.offer_share(share);
@@ -164,7 +193,11 @@ impl Broker {
         self.send_share(broker, &share, Word::Give);
     }
 
-    fn choose(&mut self, Share { group, event, .. }: &Share, Places { members, by }: &Places) -> Option<BrokerId> {
+    pub(super) fn choose(
+        &mut self,
+        Share { group, event, .. }: &Share,
+        Places { members, by, .. }: &Places,
+    ) -> Option<BrokerId> {
         let now = self.now;
         self.groups.remote_members.full.retain(|_, until| *until > now);
         let full = |broker: &BrokerId| self.groups.remote_members.full.get(&(group.clone(), *broker)).copied();
@@ -187,8 +220,8 @@ impl Broker {
     }
 
     /// A share comes back from the broker that was chosen. Another one is; without any it waits here for a new member.
-    pub(super) fn choose_again(&mut self, word: Word, mut share: Share) {
-        let mut places = self.places(&share.event).remove(&share.group).unwrap_or_default();
+    pub(super) fn choose_again(&mut self, word: Word, share: Share) {
+        let mut share = Share { key: None, run: None, ..share };
         match word {
             Word::Unwanted => share.unwanted_at.push(share.chosen),
             Word::Give | Word::Full | Word::Gone => {
@@ -196,8 +229,11 @@ impl Broker {
                 self.groups.remote_members.full.insert((share.group.clone(), share.chosen), until);
             }
         }
-        places.members.retain(|broker, _| !share.unwanted_at.contains(broker));
-        if !places.members.is_empty() {
+        if let Some(in_flight) = self.groups.keyed.outbound.settle(share.id, &share.group, share.chosen, self.now) {
+            return self.requeue_outbound(in_flight, word, share);
+        }
+        let places = self.places_for(&share);
+        if !places.is_empty() {
             self.place(share, &places);
         } else if word == Word::Unwanted {
             self.end_share(&share);
@@ -211,7 +247,11 @@ impl Broker {
 
     /// Sends a share to another core broker.
     pub(super) fn send_share(&mut self, to: BrokerId, share: &Share, word: Word) {
-        let (hop_limit, id, event) = (self.hop_limit(), self.frame_id(), share.to_bytes(word));
+        self.send_to_broker(to, share.to_bytes(word));
+    }
+
+    pub(super) fn send_to_broker(&mut self, to: BrokerId, event: Bytes) {
+        let (hop_limit, id) = (self.hop_limit(), self.frame_id());
         self.split(EventFrame { hop_limit, destinations: smallvec![to], id, event }, None);
     }
 }

@@ -22,13 +22,17 @@ pub(crate) struct Mark {
     pub(crate) members: u32,
     /// The attribute whose values each go to one member.
     pub(crate) by: Option<Arc<str>>,
+    /// Whether the broker confirms [keyed](super::keyed) shares. It is written as a leading zero of `members`, which
+    /// brokers of release 0.1.1 read as the same number.
+    pub(crate) confirms: bool,
 }
 
 impl Mark {
     /// A filter of the group, as it is announced.
     pub(super) fn put_on(&self, conjunction: &Conjunction) -> Option<Conjunction> {
-        let Mark { group, broker, members, by } = self;
-        let name = format!("{BEGIN}{broker}\u{1}{members}\u{1}{}\u{1}{group}", by.as_deref().unwrap_or_default());
+        let Mark { group, broker, members, by, confirms } = self;
+        let (flag, by) = (if *confirms { "0" } else { "" }, by.as_deref().unwrap_or_default());
+        let name = format!("{BEGIN}{broker}\u{1}{flag}{members}\u{1}{by}\u{1}{group}");
         let mark = Constraint::new(name, Test::Present);
         Conjunction::new(conjunction.constraints().iter().cloned().chain([mark]))
     }
@@ -42,9 +46,10 @@ impl Mark {
         let (first, rest) = conjunction.constraints().split_first()?;
         let mut parts = first.attribute().strip_prefix(BEGIN)?.splitn(4, '\u{1}');
         let broker = BrokerId(u64::from_str_radix(parts.next()?, 16).ok()?);
-        let members = parts.next()?.parse().ok()?;
+        let count = parts.next()?;
+        let (members, confirms) = (count.parse().ok()?, count.starts_with('0'));
         let by = parts.next().filter(|by| !by.is_empty()).map(Into::into);
-        let mark = Mark { group: parts.next()?.into(), broker, members, by };
+        let mark = Mark { group: parts.next()?.into(), broker, members, by, confirms };
         Some((mark, Conjunction::new(rest.iter().cloned())?))
     }
 }
@@ -81,7 +86,8 @@ mod tests {
     fn a_mark_comes_off_as_it_was_put_on() {
         let filter = Filter::parse("kind = 'image' and size > 5").unwrap();
         for by in [None, Some("customer".into())] {
-            let mark = Mark { group: "resize / small".into(), broker: BrokerId(0xe5), members: 12, by };
+            let confirms = by.is_some();
+            let mark = Mark { group: "resize / small".into(), broker: BrokerId(0xe5), members: 12, by, confirms };
             let marked = mark.put_on(&filter.conjunctions()[0]).unwrap();
             assert!(is_marked(&marked.clone().into()) && !is_marked(&filter));
             let announced = AnnouncedFilter::of(&marked);

@@ -2,7 +2,7 @@
 
 use super::mark::{MAX_NAMES, Mark, is_marked};
 use super::order::{highest, key_of, number_of};
-use super::share::{Share, Word};
+use super::share::{MAX_UNWANTED, Share, Ticket, Word};
 use super::{Key, Taker};
 use crate::broker::Broker;
 use crate::interest::Asker;
@@ -11,11 +11,12 @@ use crate::{
     AnnouncedFilter, ClientId, Delivery, EventFrame, GroupStatus, LinkId, Output, Position, Refusal, RequestId,
     Sharing, Time,
 };
+use bytes::Bytes;
 use enroute_filter::{Event, Filter};
 use enroute_matcher::SubscriptionId;
 use enroute_tables::Order;
 use smallvec::smallvec;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,7 +26,7 @@ const MOST: usize = 65_536;
 /// How long a share waits here for the first time; then four times as long each time, up to [`LAST_WAIT`].
 const FIRST_WAIT: Duration = Duration::from_millis(100);
 /// See [`FIRST_WAIT`].
-const LAST_WAIT: Duration = Duration::from_secs(4);
+pub(super) const LAST_WAIT: Duration = Duration::from_secs(4);
 
 /// After so many turns it is that long.
 const TURNS: u32 = 5;
@@ -34,7 +35,7 @@ const TURNS: u32 = 5;
 const LOOKED_AT: usize = 1_024;
 
 /// How often is looked for shares that have waited for long enough.
-const TICK: Duration = Duration::from_millis(100);
+pub(super) const TICK: Duration = Duration::from_millis(100);
 
 /// For how long a leaf broker gets no more when it has sent something back.
 const LEAF_FULL: Duration = Duration::from_millis(250);
@@ -53,7 +54,11 @@ pub(super) struct Group {
 /// What some members want.
 #[derive(Clone, Debug)]
 pub(super) struct Wish {
+    /// The part of `requested` that they may read.
     pub(super) filter: Filter,
+    pub(super) requested: Filter,
+    /// Whether they confirm keyed shares.
+    confirms: bool,
     /// How many they are.
     pub(super) members: usize,
     /// The attribute that orders their events.
@@ -73,6 +78,8 @@ struct Member {
     served: u64,
     /// Until when it has no room, if it is a leaf broker.
     full_until: Time,
+    /// The keys that wait only for room at this member, each behind the sequence number of its oldest share.
+    blocked: BTreeSet<(u64, u64)>,
 }
 
 impl Member {
@@ -111,10 +118,15 @@ impl Group {
         (members.unwrap_or(0), member.by.clone())
     }
 
-    /// Of those who want an event: all, or the one who gets all with its value of an attribute.
-    fn entitled(&self, event: &Event, mut takers: Vec<Taker>) -> Vec<Taker> {
+    /// The hash of an event's ordering key, if one of these members names a key.
+    fn key_for(&self, event: &Event, takers: &[Taker]) -> Option<u64> {
         let by = takers.iter().filter_map(|taker| self.members.get(taker)?.by.as_ref()).min();
-        if let Some(key) = by.map(|by| key_of(event, by)) {
+        by.map(|by| key_of(event, by))
+    }
+
+    /// Of those who want an event: all, or the one who gets all with its value of an attribute.
+    fn entitled(&self, share: &Share, mut takers: Vec<Taker>) -> Vec<Taker> {
+        if let Some(key) = share.key.or_else(|| self.key_for(&share.event, &takers)) {
             let number = |taker: &Taker| match taker {
                 Taker::Client(client) => highest(key, client.0, 1),
                 Taker::Leaf(link) => highest(key, !link.0, self.members_of(*taker).0),
@@ -124,8 +136,40 @@ impl Group {
         takers
     }
 
-    fn is_ordered(&self) -> bool {
-        self.members.values().any(|member| member.by.is_some())
+    /// Whether a member has room for a keyed share. If not, the key is served when the member next acknowledges.
+    pub(super) fn reserve(&mut self, taker: Taker, sequence: u64, key: u64) -> bool {
+        let Some(member) = self.members.get_mut(&taker) else { return false };
+        let has_room = member.in_hand.len() < member.at_once;
+        if !has_room {
+            member.blocked.insert((sequence, key));
+        }
+        has_room
+    }
+
+    /// The key that has waited longest for a member, if that member has room.
+    fn next_blocked(&mut self, taker: Taker) -> Option<u64> {
+        let member = self.members.get_mut(&taker).filter(|member| member.in_hand.len() < member.at_once)?;
+        member.blocked.pop_first().map(|(_, key)| key)
+    }
+
+    pub(super) fn retain_blocked(&mut self, still_waits: impl Fn(u64, u64) -> bool) {
+        for member in self.members.values_mut() {
+            member.blocked.retain(|(sequence, key)| still_waits(*sequence, *key));
+        }
+    }
+
+    pub(super) fn confirms(&self, taker: Taker) -> bool {
+        self.members.get(&taker).is_some_and(|member| member.wishes.values().any(|wish| wish.confirms))
+    }
+
+    pub(super) fn wishes_of(&self, taker: Taker) -> BTreeMap<u64, Wish> {
+        self.members.get(&taker).map(|member| member.wishes.clone()).unwrap_or_default()
+    }
+
+    pub(super) fn replace_wish(&mut self, taker: Taker, number: u64, wish: Wish) {
+        if let Some(member) = self.members.get_mut(&taker) {
+            member.wishes.insert(number, wish);
+        }
     }
 
     pub(super) fn status(&self, name: &Arc<str>) -> GroupStatus {
@@ -167,11 +211,12 @@ impl Broker {
         // Who joins again still has what it has in hand.
         let before = self.numbers_of(name, taker);
         let number = self.new_subscription_id().0;
-        let wish = Wish { filter: filter.clone(), members: 1, by };
+        let wish = Wish { filter: filter.clone(), requested: filter.clone(), confirms: true, members: 1, by };
         self.add_wish(name, taker, (number, wish), at_once);
         before.into_iter().for_each(|number| self.remove_wish(name, taker, number));
         self.await_force(Asker::Client(client, request), Arc::new(filter));
         self.serve(name);
+        self.rebalance(name);
     }
 
     /// The numbers under which a member's filters are known.
@@ -217,8 +262,12 @@ impl Broker {
         let is_member = self.groups.here.get(name).is_some_and(|group| group.members.contains_key(&taker));
         if is_member {
             let in_hand = self.end_member(name, taker);
-            in_hand.into_iter().for_each(|(_, share)| self.offer_share(share));
+            // Keyed shares all return to their queues before any of them is given out again.
+            let requeue = |(_, share)| self.requeue_inbound(taker, Word::Gone, share);
+            let unkeyed: Vec<Share> = in_hand.into_iter().filter_map(requeue).collect();
+            unkeyed.into_iter().for_each(|share| self.offer_share(share));
             self.empty_group(name);
+            self.rebalance(name);
         }
         is_member
     }
@@ -231,7 +280,11 @@ impl Broker {
         for name in names {
             let lost = self.end_member(&name, taker);
             self.counters.lost_with_member += lost.len() as u64;
+            for (_, share) in lost {
+                self.settle_inbound(taker, &share.ticket());
+            }
             self.empty_group(&name);
+            self.rebalance(&name);
         }
     }
 
@@ -246,36 +299,36 @@ impl Broker {
 
     /// A share is for somebody here: it is given to whoever wants it and has room, or waits.
     pub(super) fn offer_share(&mut self, share: Share) {
-        let takers = self.takers(&share);
-        let Some(group) = self.groups.here.get_mut(&share.group).filter(|group| !group.members.is_empty()) else {
-            return self.return_share(share, Word::Gone);
-        };
-        if takers.is_empty() {
-            // Of those who want it, only leaf brokers that are gone may be left.
-            let is_wanted = self.groups.wanted.that_want(&share.event).iter().any(|(name, ..)| *name == share.group);
-            return self.return_share(share, if is_wanted { Word::Gone } else { Word::Unwanted });
+        if let Some(key) = share.key {
+            return self.offer_keyed(key, share);
         }
-        let is_ordered = group.is_ordered();
-        let overtakes = is_ordered && !group.waiting.is_empty();
-        if let Some(taker) = group.ready(&takers, self.now).filter(|_| !overtakes) {
+        let takers = self.candidates(&share);
+        let Some(group) = self.groups.here.get_mut(&share.group).filter(|_| !takers.is_empty()) else {
+            let word = self.reason_to_return(&share);
+            return self.return_share(share, word);
+        };
+        if let Some(key) = group.key_for(&share.event, &takers) {
+            self.offer_keyed(key, Share { key: Some(key), ..share });
+        } else if let Some(taker) = group.ready(&takers, self.now) {
             self.give(taker, share);
         } else if group.waiting_bytes + share.event.as_bytes().len() > self.config.waiting_bytes / 4 {
             self.return_share(share, Word::Full);
         } else {
-            let name = share.group.clone();
             self.hold_share(share);
-            if overtakes {
-                // It comes behind those that wait for the same member, not behind all.
-                self.serve(&name);
-            }
         }
+    }
+
+    /// The reason why no member here takes a share.
+    pub(super) fn reason_to_return(&mut self, share: &Share) -> Word {
+        let has_members = self.groups.here.get(&share.group).is_some_and(|group| !group.members.is_empty());
+        // Of those who want it, only leaf brokers that are gone may be left.
+        if has_members && self.interested_members(share).is_empty() { Word::Unwanted } else { Word::Gone }
     }
 
     /// A share waits here for a while.
     pub(super) fn hold_share(&mut self, share: Share) {
         let group = self.groups.here.entry(share.group.clone()).or_default();
-        // Who has to keep an order cannot send something elsewhere at once.
-        let turns = if group.is_ordered() { TURNS } else { u32::from(share.turns.max(1)) };
+        let turns = u32::from(share.turns.max(1));
         let wait = FIRST_WAIT * 4_u32.pow(turns.min(TURNS) - 1);
         group.put(self.now + wait.min(LAST_WAIT), share);
         self.timers.start(Timer::Shares, self.now + TICK);
@@ -293,23 +346,36 @@ impl Broker {
         self.groups.here.retain(|_, group| !group.members.is_empty() || !group.waiting.is_empty());
     }
 
-    /// The members here that may get an event, each once.
-    fn takers(&mut self, share: &Share) -> Vec<Taker> {
-        let Some(group) = self.groups.here.get(&share.group) else { return Vec::new() };
-        let wanting = self.groups.wanted.that_want(&share.event).into_iter();
-        let takers = wanting.filter(|(name, ..)| *name == share.group).map(|(_, taker, _)| taker);
-        // What a leaf broker wanted that is gone may still be there.
-        let is_there = |taker: &Taker| match taker {
-            Taker::Client(_) => true,
-            Taker::Leaf(link) => self.leaves.that_asks(*link).is_some(),
+    /// The members that want a share and may read it, except for leaf brokers that have returned it as unwanted.
+    fn interested_members(&mut self, share: &Share) -> Vec<Taker> {
+        let has_declined = |taker: &Taker| match taker {
+            Taker::Client(_) => false,
+            Taker::Leaf(link) => self.leaves.that_asks(*link).is_some_and(|leaf| share.unwanted_at.contains(&leaf)),
         };
-        let mut takers: Vec<Taker> = takers.filter(is_there).collect();
-        takers.order();
-        takers.dedup();
-        group.entitled(&share.event, takers)
+        let wanting = self.groups.readers_that_want(&share.event).into_iter().filter(|(name, _)| *name == share.group);
+        wanting.map(|(_, taker)| taker).filter(|taker| !has_declined(taker)).collect()
     }
 
-    fn give(&mut self, taker: Taker, share: Share) {
+    /// The members here that could take a share, each once.
+    fn candidates(&mut self, share: &Share) -> Vec<Taker> {
+        let mut takers = self.interested_members(share);
+        // What a leaf broker wanted that is gone may still be there.
+        takers.retain(|taker| match taker {
+            Taker::Client(_) => true,
+            Taker::Leaf(link) => self.leaves.that_asks(*link).is_some(),
+        });
+        takers.order();
+        takers.dedup();
+        takers
+    }
+
+    /// The members here that may get an event, each once.
+    pub(super) fn takers(&mut self, share: &Share) -> Vec<Taker> {
+        let takers = self.candidates(share);
+        self.groups.here.get(&share.group).map_or_else(Vec::new, |group| group.entitled(share, takers))
+    }
+
+    pub(super) fn give(&mut self, taker: Taker, share: Share) {
         let Some(group) = self.groups.here.get_mut(&share.group) else { return };
         let members = group.members_of(taker).0.max(1);
         let Some(member) = group.members.get_mut(&taker) else { return };
@@ -344,9 +410,18 @@ impl Broker {
         let group = self.groups.here.get_mut(name);
         let Some(Group { members, done: count, .. }) = group else { return false };
         let Some(member) = members.get_mut(&Taker::Client(client)) else { return false };
-        let before = member.in_hand.len();
-        member.in_hand.retain(|(at, _)| *at != done);
-        *count += (before - member.in_hand.len()) as u64;
+        let index = member.in_hand.iter().position(|(at, _)| *at == done);
+        let share = index.and_then(|index| member.in_hand.remove(index)).map(|(_, share)| share);
+        *count += u64::from(share.is_some());
+        let taker = Taker::Client(client);
+        // The keys that have waited longest come first, so that a busy key cannot starve them.
+        while let Some(key) = self.groups.here.get_mut(name).and_then(|group| group.next_blocked(taker)) {
+            self.serve_key(&(name.clone(), key));
+        }
+        let keyed = share.filter(|share| share.key.is_some());
+        if let Some(key) = keyed.and_then(|share| self.settle_inbound(taker, &share.ticket())) {
+            self.serve_key(&key);
+        }
         self.serve(name);
         true
     }
@@ -385,13 +460,13 @@ impl Broker {
         }
         due.into_iter().for_each(|share| self.return_share(share, Word::Full));
         self.forget_empty_groups();
-        if self.groups.here.values().any(|group| !group.waiting.is_empty()) {
+        if self.tick_keyed() || self.groups.here.values().any(|group| !group.waiting.is_empty()) {
             self.timers.start(Timer::Shares, now + TICK);
         }
     }
 
     /// A share goes back to where it came from: to the parent, or to the broker that has chosen this one.
-    fn return_share(&mut self, share: Share, word: Word) {
+    pub(super) fn return_share(&mut self, share: Share, word: Word) {
         if self.uplink.is_some() {
             self.send_share_up(&share, word);
         } else if share.chooser == self.identity.id {
@@ -417,21 +492,45 @@ impl Broker {
     /// A share has come over a link between core brokers, or from the parent.
     pub(crate) fn on_share(&mut self, frame: &EventFrame) {
         match Share::read(&frame.event, &self.config.limits) {
-            Some((Word::Give, share)) if !self.lets_in(share.chooser, &share.event) => self.end_share(&share),
+            Some((Word::Give, share)) if !self.lets_in(share.chooser, &share.event) => {
+                if share.run.is_some() {
+                    self.confirm(&share.ticket());
+                }
+                self.end_share(&share);
+            }
             Some((Word::Give, share)) => self.offer_share(share),
             Some((word, share)) => self.choose_again(word, share),
-            None => self.counters.strays += 1,
+            None => match Ticket::read(&frame.event) {
+                Some(ticket) => self.on_confirmation(frame.id.origin, &ticket),
+                None => self.counters.strays += 1,
+            },
         }
     }
 
     /// A share comes back from a leaf broker.
     pub(crate) fn on_share_from_leaf(&mut self, link: LinkId, frame: &EventFrame) {
-        let Some((_, share)) = Share::read(&frame.event, &self.config.limits) else { return };
-        let until = self.now + LEAF_FULL;
-        let group = self.groups.here.get_mut(&share.group);
-        let member = group.and_then(|group| group.members.get_mut(&Taker::Leaf(link)));
-        member.into_iter().for_each(|member| member.full_until = until);
-        self.offer_share(share);
+        let taker = Taker::Leaf(link);
+        let Some((mut word, share)) = Share::read(&frame.event, &self.config.limits) else {
+            if let Some(key) = Ticket::read(&frame.event).and_then(|ticket| self.settle_inbound(taker, &ticket)) {
+                self.serve_key(&key);
+            }
+            return;
+        };
+        let mut share = Share { key: None, run: None, ..share };
+        match self.leaves.that_asks(link) {
+            Some(leaf) if word == Word::Unwanted && share.unwanted_at.len() < MAX_UNWANTED => {
+                share.unwanted_at.push(leaf);
+            }
+            _ => {
+                word = Word::Full;
+                let until = self.now + LEAF_FULL;
+                let member = self.groups.here.get_mut(&share.group).and_then(|group| group.members.get_mut(&taker));
+                member.into_iter().for_each(|member| member.full_until = until);
+            }
+        }
+        if let Some(share) = self.requeue_inbound(taker, word, share) {
+            self.offer_share(share);
+        }
     }
 
     fn send_share_down(&mut self, link: LinkId, share: &Share) {
@@ -443,15 +542,17 @@ impl Broker {
     }
 
     fn send_share_up(&mut self, share: &Share, word: Word) {
-        let parent = self.uplink.as_ref().and_then(|uplink| uplink.parent_that_asks());
-        match parent {
-            Some((link, parent)) => {
-                let (id, event) = (self.frame_id(), share.to_bytes(word));
-                let frame = EventFrame { hop_limit: 0, destinations: smallvec![parent], id, event };
-                self.out.push(Output::Forward { link, frame });
-            }
-            None => self.counters.lost_shares += 1,
-        }
+        self.counters.lost_shares += u64::from(!self.send_to_parent(share.to_bytes(word)));
+    }
+
+    /// Returns false if there is no parent.
+    pub(super) fn send_to_parent(&mut self, event: Bytes) -> bool {
+        let Some((link, parent)) = self.uplink.as_ref().and_then(|uplink| uplink.parent_that_asks()) else {
+            return false;
+        };
+        let frame = EventFrame { hop_limit: 0, destinations: smallvec![parent], id: self.frame_id(), event };
+        self.out.push(Output::Forward { link, frame });
+        true
     }
 
     /// A leaf wants some of this for members of groups there or below, or does not want it any more.
@@ -461,12 +562,16 @@ impl Broker {
         filters: &[(AnnouncedFilter, SubscriptionId)],
         is_more: bool,
     ) {
+        let mut changed = BTreeSet::new();
         for (filter, id) in filters {
             let taker = Taker::Leaf(link);
             match Mark::take_off(filter) {
-                Some((Mark { group, members, by, .. }, conjunction)) if is_more => {
-                    let wish = Wish { filter: Filter::from(conjunction), members: members as usize, by };
+                Some((Mark { group, members, by, confirms, .. }, conjunction)) if is_more => {
+                    let requested = Filter::from(conjunction);
+                    let filter = self.groups.readable_part(link, &requested);
+                    let wish = Wish { filter, requested, confirms, members: members as usize, by };
                     self.add_wish(&group, taker, (id.0, wish), usize::MAX);
+                    changed.insert(group);
                 }
                 Some((Mark { group, .. }, _)) => {
                     self.remove_wish(&group, taker, id.0);
@@ -474,9 +579,13 @@ impl Broker {
                         self.end_member(&group, taker);
                         self.empty_group(&group);
                     }
+                    changed.insert(group);
                 }
                 None => {}
             }
+        }
+        for group in changed {
+            self.rebalance(&group);
         }
     }
 }

@@ -5,17 +5,21 @@
 //! chooses again. A share is in one place at a time and is never copied, so that no failure makes two of it.
 //!
 //! - [`mark`] says how brokers know of each other's members, [`share`] how shares travel.
-//! - [`order`] is for groups in which all events of one customer, say, go to one member.
+//! - [`order`] assigns the values of an ordering key to members, and [`keyed`] keeps their order when members change.
 //! - `choice.rs` is the chooser's part, `members.rs` the members' broker's.
 //! - A leaf broker is to its parent so many members. What is published at or below one goes up, and is shared out by the core.
 
 mod choice;
+mod keyed;
 mod mark;
 mod members;
 mod order;
+mod queues;
+mod rights;
 mod share;
 
 pub(crate) use mark::{is_marked, is_of_group, without_mark};
+pub use share::group_event_of;
 pub(crate) use share::{is_share, shared_event};
 
 use crate::broker::Broker;
@@ -23,10 +27,11 @@ use crate::takers::Wanted;
 use crate::{Changes, ClientId, GroupStatus, LinkId};
 use choice::RemoteMembers;
 use enroute_covering::RootChange;
-use enroute_filter::{Conjunction, Event};
+use enroute_filter::{Conjunction, Event, Filter};
+use keyed::Keyed;
 use mark::Mark;
 use members::{Group, Wish};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// Who takes shares of a group.
@@ -54,6 +59,9 @@ pub(crate) struct Groups {
     remote_members: RemoteMembers,
     /// Counts what members here have been given.
     given: u64,
+    keyed: Keyed,
+    /// For each restricted leaf broker, the filters that an event must all match for the leaf to read it.
+    readable: BTreeMap<LinkId, Vec<Filter>>,
 }
 
 impl Groups {
@@ -74,15 +82,23 @@ impl Groups {
 
     /// How each group that has members here stands.
     pub(crate) fn status(&self) -> Vec<GroupStatus> {
-        self.here.iter().map(|(name, group)| group.status(name)).collect()
+        let Keyed { outbound, inbound, .. } = &self.keyed;
+        let names: BTreeSet<_> = self.here.keys().chain(outbound.groups()).collect();
+        let status = |name: &Arc<str>| {
+            let mut status = self.here.get(name).unwrap_or(&Group::default()).status(name);
+            status.waiting += (outbound.backlog(name).shares + inbound.backlog(name).shares) as u64;
+            status
+        };
+        names.into_iter().map(status).collect()
     }
 }
 
 impl Broker {
     /// A member has a filter more or less, which so many others have too.
-    fn wish(&mut self, group: &Arc<str>, Wish { filter, members, by }: &Wish, is_more: bool) {
+    fn wish(&mut self, group: &Arc<str>, Wish { filter, members, by, .. }: &Wish, is_more: bool) {
         let (mut marked, mut plain) = (RootChange::default(), RootChange::default());
-        let mark = |members| Mark { group: group.clone(), broker: self.identity.id, members, by: by.clone() };
+        let (broker, confirms) = (self.identity.id, by.is_some());
+        let mark = |members| Mark { group: group.clone(), broker, members, by: by.clone(), confirms };
         for conjunction in filter.conjunctions().iter().map(Conjunction::without_formulas) {
             let wish = self.groups.wishes.entry((group.clone(), by.clone(), conjunction.clone())).or_default();
             let before = std::mem::replace(wish, if is_more { *wish + members } else { wish.saturating_sub(*members) });

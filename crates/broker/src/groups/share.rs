@@ -6,6 +6,9 @@
 //! The byte that all [parcels](crate::is_parcel) begin with, and a byte for the kind; the id of the event, three numbers; the broker
 //! that chooses, and the one that it has chosen; all these of eight bytes; how often it has, one byte; the length of the group's name,
 //! one byte, and the name; how many brokers have said that nobody there wants it, one byte, and these, eight bytes each; then the event.
+//!
+//! A [keyed](super::keyed) share that is to be confirmed has its own two kinds, and eight bytes of the key's hash before
+//! the event. A confirmation has the id of the event, the chooser, and then the group's name.
 
 use crate::streams::PARCEL;
 use crate::{BrokerId, EventId, streams};
@@ -17,6 +20,11 @@ const GIVE: u8 = 64;
 const FULL: u8 = 65;
 const GONE: u8 = 66;
 const UNWANTED: u8 = 67;
+const START_RUN: u8 = 68;
+const CONTINUE_RUN: u8 = 69;
+const CONFIRMATION: u8 = 70;
+/// The most brokers that [`Share::unwanted_at`] has room for in a frame.
+pub(super) const MAX_UNWANTED: usize = 64;
 /// Bytes before the name.
 const HEAD: usize = 2 + 5 * 8 + 2;
 
@@ -38,6 +46,39 @@ pub(super) enum Word {
     Unwanted,
 }
 
+/// A run is a sequence of shares of one key that a sender gives to one holder without interruption.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Run {
+    /// No earlier share of the key is in flight.
+    Start,
+    /// Earlier shares of the key are in flight to the same holder.
+    Continue,
+}
+
+/// Identifies a share without its event. On the wire it is the confirmation of that share.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Ticket {
+    pub(super) id: EventId,
+    pub(super) group: Arc<str>,
+    pub(super) chooser: BrokerId,
+}
+
+impl Ticket {
+    pub(super) fn to_bytes(&self) -> Bytes {
+        let EventId { origin, incarnation, sequence } = self.id;
+        let numbers = [origin.0, incarnation, sequence, self.chooser.0].into_iter().flat_map(u64::to_le_bytes);
+        [PARCEL, CONFIRMATION].into_iter().chain(numbers).chain(self.group.bytes()).collect()
+    }
+
+    pub(super) fn read(body: &[u8]) -> Option<Ticket> {
+        let (numbers, name) = body.strip_prefix(&[PARCEL, CONFIRMATION])?.split_at_checked(4 * 8)?;
+        let numbers: [[u8; 8]; 4] = numbers.as_chunks().0.try_into().ok()?;
+        let [origin, incarnation, sequence, chooser] = numbers.map(u64::from_le_bytes);
+        let id = EventId { origin: BrokerId(origin), incarnation, sequence };
+        Some(Ticket { id, group: std::str::from_utf8(name).ok()?.into(), chooser: BrokerId(chooser) })
+    }
+}
+
 /// An event for one member of a group. There is one of it in the whole network: it moves, and is never copied.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Share {
@@ -52,12 +93,25 @@ pub(crate) struct Share {
     /// Brokers whose members want less than others could be told: not this event.
     pub(super) unwanted_at: Vec<BrokerId>,
     pub(super) event: Event,
+    /// The hash of the event's value of the ordering key, if the group has one.
+    pub(super) key: Option<u64>,
+    /// Set if the sender waits for a confirmation.
+    pub(super) run: Option<Run>,
 }
 
 impl Share {
+    pub(super) fn ticket(&self) -> Ticket {
+        Ticket { id: self.id, group: self.group.clone(), chooser: self.chooser }
+    }
+
     pub(super) fn to_bytes(&self, word: Word) -> Bytes {
+        let keyed = self.run.zip(self.key).filter(|_| word == Word::Give);
         let kind = match word {
-            Word::Give => GIVE,
+            Word::Give => match keyed {
+                Some((Run::Start, _)) => START_RUN,
+                Some((Run::Continue, _)) => CONTINUE_RUN,
+                None => GIVE,
+            },
             Word::Full => FULL,
             Word::Gone => GONE,
             Word::Unwanted => UNWANTED,
@@ -73,17 +127,20 @@ impl Share {
         bytes.extend(name);
         bytes.push(self.unwanted_at.len() as u8);
         self.unwanted_at.iter().for_each(|broker| bytes.extend(broker.0.to_le_bytes()));
+        bytes.extend(keyed.into_iter().flat_map(|(_, key)| key.to_le_bytes()));
         bytes.extend(event);
         bytes.into()
     }
 
     /// None if it is something else, or no event.
     pub(super) fn read(body: &Bytes, limits: &Limits) -> Option<(Word, Share)> {
-        let word = match body.first_chunk()? {
-            [PARCEL, GIVE] => Word::Give,
-            [PARCEL, FULL] => Word::Full,
-            [PARCEL, GONE] => Word::Gone,
-            [PARCEL, UNWANTED] => Word::Unwanted,
+        let (word, run) = match body.first_chunk()? {
+            [PARCEL, GIVE] => (Word::Give, None),
+            [PARCEL, START_RUN] => (Word::Give, Some(Run::Start)),
+            [PARCEL, CONTINUE_RUN] => (Word::Give, Some(Run::Continue)),
+            [PARCEL, FULL] => (Word::Full, None),
+            [PARCEL, GONE] => (Word::Gone, None),
+            [PARCEL, UNWANTED] => (Word::Unwanted, None),
             _ => return None,
         };
         let number = |place: usize| Some(u64::from_le_bytes(*body.get(2 + 8 * place..)?.first_chunk()?));
@@ -94,8 +151,13 @@ impl Share {
         let (count, rest) = body.get(HEAD + length..)?.split_first()?;
         let (brokers, _) = rest.split_at_checked(8 * usize::from(*count))?.0.as_chunks::<8>();
         let unwanted_at = brokers.iter().map(|id| BrokerId(u64::from_le_bytes(*id))).collect();
-        let event = Event::from_bytes(body.slice(HEAD + length + 1 + 8 * usize::from(*count)..), limits).ok()?;
-        Some((word, Share { id, group, chooser, chosen, turns, unwanted_at, event }))
+        let rest = body.slice(HEAD + length + 1 + 8 * usize::from(*count)..);
+        let (key, event) = match run {
+            Some(_) => (Some(u64::from_le_bytes(*rest.first_chunk()?)), rest.slice(8..)),
+            None => (None, rest),
+        };
+        let event = Event::from_bytes(event, limits).ok()?;
+        Some((word, Share { id, group, chooser, chosen, turns, unwanted_at, event, key, run }))
     }
 }
 
@@ -104,9 +166,14 @@ pub(crate) fn shared_event(body: &Bytes, limits: &Limits) -> Option<Event> {
     Share::read(body, limits).map(|(_, share)| share.event)
 }
 
-/// Whether a frame bears a share.
+/// The id, the group and the event in the body of a frame that carries an event to a group member, or returns it.
+pub fn group_event_of(body: &Bytes, limits: &Limits) -> Option<(EventId, Arc<str>, Event)> {
+    Share::read(body, limits).map(|(_, share)| (share.id, share.group, share.event))
+}
+
+/// Whether a frame bears a share, or the confirmation of one.
 pub(crate) fn is_share(body: &[u8]) -> bool {
-    matches!(body, [PARCEL, GIVE | FULL | GONE | UNWANTED, ..])
+    matches!(body, [PARCEL, GIVE..=CONFIRMATION, ..])
 }
 
 #[cfg(test)]
@@ -118,9 +185,22 @@ mod tests {
         let id = EventId { origin: BrokerId(1), incarnation: 2, sequence: 3 };
         let (event, limits) = (Event::builder().attribute("x", 1).build().unwrap(), Limits::default());
         let (chooser, chosen) = (BrokerId(7 << 60), BrokerId(9));
-        let share =
-            Share { id, group: "jobs".into(), chooser, chosen, turns: 3, unwanted_at: vec![chosen, chooser], event };
-        for word in [Word::Give, Word::Full, Word::Gone, Word::Unwanted] {
+        let share = Share {
+            id,
+            group: "jobs".into(),
+            chooser,
+            chosen,
+            turns: 3,
+            unwanted_at: vec![chosen, chooser],
+            event,
+            key: None,
+            run: None,
+        };
+        assert_eq!(Ticket::read(&share.ticket().to_bytes()), Some(share.ticket()));
+        let plain = [Word::Give, Word::Full, Word::Gone, Word::Unwanted].map(|word| (word, share.clone()));
+        let keyed = [Run::Start, Run::Continue]
+            .map(|run| (Word::Give, Share { key: Some(5), run: Some(run), ..share.clone() }));
+        for (word, share) in plain.into_iter().chain(keyed) {
             let bytes = share.to_bytes(word);
             assert!(is_share(&bytes) && crate::is_parcel(&bytes));
             assert_eq!(Share::read(&bytes, &limits), Some((word, share.clone())));

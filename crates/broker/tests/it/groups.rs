@@ -255,3 +255,109 @@ fn nobody_pretends_to_be_a_broker() {
     let request = world.command(broker, 1, Command::Join { name: "a\u{1}b".into(), filter, sharing });
     assert_eq!(world.answer(broker, 1, request), Reply::Refused(Refusal::Reserved));
 }
+
+fn keyed_event(number: i64) -> Event {
+    Event::builder().attribute("x", number).attribute("key", number % 20).build().unwrap()
+}
+
+/// Acknowledges every delivery of these members, a few times over, so that they work off what waits.
+fn drain(world: &mut World, members: &[(BrokerId, u64)], acknowledged: &mut BTreeMap<u64, usize>) {
+    for _ in 0..30 {
+        for &(broker, client) in members {
+            let done = acknowledged.entry(client).or_default();
+            let Some(inbox) = world.inboxes.get(&(broker, ClientId(client))) else { continue };
+            let positions: Vec<_> = inbox.durable[*done..].iter().map(|(at, _)| *at).collect();
+            *done += positions.len();
+            for upto in positions {
+                world.command(broker, client, Command::Acknowledge { name: "jobs".into(), upto });
+            }
+        }
+        world.advance(Duration::from_millis(50));
+    }
+}
+
+/// Two core brokers, a leaf below each, and a leaf below the second leaf.
+fn tree() -> (World, Vec<BrokerId>) {
+    let mut world = World::new();
+    let mut brokers = world.line(2);
+    for (name, parent) in [("left", 0), ("right", 1), ("below", 3)] {
+        let leaf = world.start_leaf(name);
+        world.attach(leaf, brokers[parent]);
+        world.advance(SECOND);
+        brokers.push(leaf);
+    }
+    (world, brokers)
+}
+
+fn assert_in_key_order(numbers: &[i64], case: &str) {
+    for key in 0..20 {
+        let of_key: Vec<i64> = numbers.iter().copied().filter(|number| number % 20 == key).collect();
+        assert!(of_key.is_sorted(), "{case}: {of_key:?}");
+    }
+}
+
+#[test]
+fn a_replacement_gets_each_key_in_order_wherever_the_two_members_are() {
+    let placements = (0..5).flat_map(|old| (0..5).map(move |new| (old, new)));
+    // The longer stall exceeds the time for which a broker keeps waiting shares.
+    for ((old, new), stall) in placements.flat_map(|placement| [(placement, 0), (placement, 6)]) {
+        let case = format!("from broker {old} to broker {new} after {stall} s");
+        let (mut world, brokers) = tree();
+        let (publisher, old, new) = (brokers[0], brokers[old], brokers[new]);
+        let mut acknowledged = BTreeMap::new();
+        join(&mut world, old, 1, 16, Some("key"));
+        (1..=60).for_each(|number| _ = world.publish(publisher, 100, keyed_event(number)));
+        world.advance(Duration::from_millis(50));
+        join(&mut world, new, 2, 16, Some("key"));
+        (61..=120).for_each(|number| _ = world.publish(publisher, 100, keyed_event(number)));
+        drain(&mut world, &[(new, 2)], &mut acknowledged);
+        world.advance(SECOND * stall);
+        world.command(old, 1, Command::Unsubscribe { name: "jobs".into() });
+        // These are on their way while the earlier ones come back.
+        (121..=160).for_each(|number| _ = world.publish(publisher, 100, keyed_event(number)));
+        drain(&mut world, &[(new, 2)], &mut acknowledged);
+        let mut numbers = taken(&world).remove(&2).unwrap_or_default();
+        assert_in_key_order(&numbers, &case);
+        numbers.sort_unstable();
+        assert_eq!(numbers, (1..=160).collect::<Vec<_>>(), "{case}");
+    }
+}
+
+#[test]
+fn a_key_moves_when_its_member_has_drained_it_or_has_stalled_for_too_long() {
+    for (new, is_stalled) in [(0, false), (1, false), (2, false), (0, true), (1, true)] {
+        let (mut world, brokers) = tree();
+        let (publisher, old, new) = (brokers[0], brokers[1], brokers[new]);
+        let mut acknowledged = BTreeMap::new();
+        join(&mut world, old, 1, 64, Some("key"));
+        // The first member holds the keys 0 to 9.
+        (20..30).for_each(|number| _ = world.publish(publisher, 100, keyed_event(number)));
+        world.advance(Duration::from_millis(50));
+        join(&mut world, new, 2, 64, Some("key"));
+        (40..60).for_each(|number| _ = world.publish(publisher, 100, keyed_event(number)));
+        world.advance(SECOND);
+        let early = taken(&world).remove(&2).unwrap_or_default();
+        assert!(!early.is_empty() && early.iter().all(|number| number % 20 >= 10), "{early:?}");
+        match is_stalled {
+            true => world.advance(SECOND * 31),
+            false => drain(&mut world, &[(old, 1)], &mut acknowledged),
+        }
+        assert!(taken(&world)[&2].iter().any(|number| number % 20 < 10), "no key has moved");
+        assert_eq!(taken(&world).values().map(Vec::len).sum::<usize>(), 30);
+    }
+}
+
+#[test]
+fn keyed_events_that_no_member_takes_are_counted_as_lost() {
+    let mut world = World::new();
+    let line = world.line(2);
+    join(&mut world, line[1], 1, 1, Some("key"));
+    (1..=5).for_each(|number| _ = world.publish(line[0], 100, keyed_event(number * 20)));
+    world.advance(SECOND * 10);
+    let waiting = |world: &mut World| -> u64 {
+        line.iter().flat_map(|broker| world.status(*broker).groups).map(|group| group.waiting).sum()
+    };
+    assert_eq!(waiting(&mut world), 4);
+    world.advance(SECOND * 60);
+    assert_eq!((waiting(&mut world), world.status(line[0]).counters.lost_shares), (0, 4));
+}

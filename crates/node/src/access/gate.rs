@@ -2,11 +2,19 @@
 
 use super::{AccessRules, INVITATION, Permit, Whose};
 use crate::context::Shared;
-use enroute_broker::{Bound, Denial, EventFrame, Right, event_of, is_about_request, is_revocation, without_event};
-use enroute_filter::Event;
+use crate::event_loop::ControlInput;
+use enroute_broker::{
+    Bound, Denial, EventFrame, Right, event_of, group_event_of, is_about_request, is_revocation, without_event,
+};
+use enroute_filter::{Event, Filter};
 use std::borrow::Cow;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::collections::HashSet;
+use std::hash::{BuildHasher, RandomState};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::watch;
+
+/// The number of most recent group events that a leaf can always return.
+const RETURNABLE: usize = 16_384;
 
 /// On a link to a leaf broker.
 pub(crate) struct Gate {
@@ -22,6 +30,28 @@ struct Held {
     permit: Permit,
     /// Whether it is known that the leaf wants more than it gets.
     is_told: bool,
+    returnable: Returnable,
+}
+
+/// Fingerprints of the group events sent to the leaf. Returning one of them is not publishing, so it needs no right.
+#[derive(Default)]
+struct Returnable {
+    hasher: RandomState,
+    recent: HashSet<u64>,
+    older: HashSet<u64>,
+}
+
+impl Returnable {
+    fn insert(&mut self, fingerprint: u64) {
+        if self.recent.len() >= RETURNABLE {
+            self.older = std::mem::take(&mut self.recent);
+        }
+        self.recent.insert(fingerprint);
+    }
+
+    fn remove(&mut self, fingerprint: u64) -> bool {
+        self.recent.remove(&fingerprint) || self.older.remove(&fingerprint)
+    }
 }
 
 impl Gate {
@@ -29,12 +59,35 @@ impl Gate {
         let leaf = Whose::Peer(peer_id.to_owned(), None);
         let mut rules = context.access.follow();
         let permit = rules.borrow_and_update().permit_of(&leaf);
-        Gate { context: context.clone(), leaf, bound, held: Mutex::new(Held { rules, permit, is_told: false }) }
+        let held = Held { rules, permit, is_told: false, returnable: Returnable::default() };
+        Gate { context: context.clone(), leaf, bound, held: Mutex::new(held) }
+    }
+
+    /// Tells the event loop about each reload of the rules, until the node stops.
+    pub(crate) fn follow_rules(context: &Shared) {
+        let (mut rules, control, stopping) =
+            (context.access.follow(), context.control.clone(), context.stopping.clone());
+        context.spawn(async move {
+            let follow = async {
+                while rules.changed().await.is_ok() && control.send(ControlInput::RulesChanged).await.is_ok() {}
+            };
+            stopping.run_until_cancelled(follow).await;
+        });
+    }
+
+    /// The filters that an event must all match for the leaf to read it.
+    pub(crate) fn readable(&self) -> Vec<Filter> {
+        let by_rule = self.current().permit.may(Right::Subscribe);
+        let by_invitation = self.bound.iter().map(|bound| bound.subscribe.clone());
+        by_invitation.chain([by_rule]).filter(|filter| *filter != Filter::always()).collect()
     }
 
     /// Whether an event that comes from the leaf may go on. `link` is for the log.
     pub(crate) fn lets_out(&self, frame: &EventFrame, link: u64) -> bool {
         let Some((denial, event)) = self.judge(frame, Right::Publish) else { return true };
+        if self.fingerprint(frame).is_some_and(|fingerprint| self.current().returnable.remove(fingerprint)) {
+            return true;
+        }
         self.context.access.audit.denied(&denial, link, Some(&event), None);
         false
     }
@@ -44,15 +97,32 @@ impl Gate {
         if is_about_request(frame.id) {
             return Some(Cow::Borrowed(frame));
         }
+        // The core has checked group events against `readable`. Dropping one here would take it from all members.
+        if let Some(fingerprint) = self.fingerprint(frame) {
+            self.current().returnable.insert(fingerprint);
+            return Some(Cow::Borrowed(frame));
+        }
         let Some((denial, _)) = self.judge(frame, Right::Subscribe) else {
             return Some(Cow::Borrowed(frame));
         };
         let mut held = self.held.lock().unwrap_or_else(PoisonError::into_inner);
         if !std::mem::replace(&mut held.is_told, true) {
-            tracing::warn!(leaf = self.leaf.peer_id(), "a leaf broker wants events that it does not get: {denial}");
+            tracing::warn!(
+                leaf = self.leaf.peer_id(),
+                "withholding events that a leaf broker has subscribed to: {denial}"
+            );
         }
         let event = without_event(&frame.event)?;
         Some(Cow::Owned(EventFrame { event, ..frame.clone() }))
+    }
+
+    /// Identifies the group event in a frame, if there is one and the leaf may be restricted.
+    fn fingerprint(&self, frame: &EventFrame) -> Option<u64> {
+        if self.context.access.is_open() && self.bound.is_none() {
+            return None;
+        }
+        let (id, group, event) = group_event_of(&frame.event, &self.context.limits)?;
+        Some(self.current().returnable.hasher.hash_one((id, group, event.as_bytes())))
     }
 
     /// An event that the rule or the invitation does not permit, and why not.
@@ -76,12 +146,18 @@ impl Gate {
     }
 
     fn judge_by_rule(&self, event: &Event, right: Right) -> Result<(), Denial> {
-        let mut held = self.held.lock().unwrap_or_else(PoisonError::into_inner);
-        let held = &mut *held;
+        let held = self.current();
+        if right == Right::Publish { held.permit.publish(event) } else { held.permit.get(event) }
+    }
+
+    /// The leaf's state under the current rules.
+    fn current(&self) -> MutexGuard<'_, Held> {
+        let mut guard = self.held.lock().unwrap_or_else(PoisonError::into_inner);
+        let held = &mut *guard;
         if held.rules.has_changed().unwrap_or(false) {
             held.permit = held.rules.borrow_and_update().permit_of(&self.leaf);
             held.is_told = false;
         }
-        if right == Right::Publish { held.permit.publish(event) } else { held.permit.get(event) }
+        guard
     }
 }

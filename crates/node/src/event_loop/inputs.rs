@@ -26,6 +26,8 @@ pub(crate) enum ControlInput {
     Outsider(BrokerId),
     /// What a broker may publish and get. Comes before what that says.
     Bound(NewBound),
+    /// The access rules have been reloaded.
+    RulesChanged,
     /// Something has gone to a neighbour and come back.
     RoundTrip {
         neighbour: BrokerId,

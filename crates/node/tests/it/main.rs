@@ -14,6 +14,7 @@ mod mesh;
 mod overload;
 mod raw;
 mod recorded;
+mod restricted_groups;
 mod sessions;
 mod slow;
 mod support;

@@ -1,0 +1,229 @@
+//! One queue for each value of a group's ordering key. See [`super::keyed`] for the rules that use them.
+
+use super::share::{Run, Share, Ticket};
+use crate::{EventId, Time};
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How long a holder that confirms nothing keeps a key. It is longer than it takes to detect a dead client.
+pub(super) const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// A group, and the hash of one value of its ordering key.
+pub(super) type KeyId = (Arc<str>, u64);
+
+/// The queues of all keys that have shares waiting or in flight. `T` is the kind of recipient.
+#[derive(Debug)]
+pub(super) struct KeyQueues<T> {
+    queues: BTreeMap<KeyId, Queue<T>>,
+    /// The key of each share in flight. Returned shares and confirmations do not carry it.
+    keys: BTreeMap<(EventId, Arc<str>), u64>,
+    backlogs: BTreeMap<Arc<str>, Backlog>,
+    last_sequence: u64,
+}
+
+/// The waiting shares of one group.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Backlog {
+    pub(super) shares: usize,
+    pub(super) bytes: usize,
+}
+
+#[derive(Debug)]
+struct Queue<T> {
+    waiting: VecDeque<(Place, Share)>,
+    /// The recipient of everything in flight.
+    holder: Option<T>,
+    in_flight: VecDeque<InFlight>,
+    drain_deadline: Time,
+    /// The holder has returned a share, so it will also return the later ones.
+    is_recalled: bool,
+    /// Nothing is sent before the next tick, so that a share cannot bounce in a tight loop.
+    is_paused: bool,
+}
+
+/// The position of a share in its queue, and the end of its wait.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Place {
+    pub(super) sequence: u64,
+    pub(super) expires: Time,
+}
+
+/// A share that its holder has neither confirmed nor returned.
+#[derive(Debug)]
+pub(super) struct InFlight {
+    pub(super) key: KeyId,
+    pub(super) place: Place,
+    pub(super) ticket: Ticket,
+    /// Set if the broker that sent the share here waits for a confirmation too.
+    pub(super) run: Option<Run>,
+    sent: Time,
+}
+
+impl<T> Default for KeyQueues<T> {
+    fn default() -> Self {
+        KeyQueues { queues: BTreeMap::new(), keys: BTreeMap::new(), backlogs: BTreeMap::new(), last_sequence: 0 }
+    }
+}
+
+impl<T: Copy + Eq> KeyQueues<T> {
+    pub(super) fn is_empty(&self) -> bool {
+        self.queues.is_empty()
+    }
+
+    pub(super) fn backlog(&self, group: &str) -> Backlog {
+        self.backlogs.get(group).copied().unwrap_or_default()
+    }
+
+    /// The groups that have waiting shares.
+    pub(super) fn groups(&self) -> impl Iterator<Item = &Arc<str>> {
+        self.backlogs.keys()
+    }
+
+    /// The keys of a group that have waiting shares, the longest wait first.
+    pub(super) fn waiting_keys(&self, group: &Arc<str>) -> Vec<KeyId> {
+        let queues = self.queues.range((group.clone(), 0)..=(group.clone(), u64::MAX));
+        let heads = queues.filter_map(|(key, queue)| Some(((queue.waiting.front()?.0.sequence, key.1), key.clone())));
+        heads.collect::<BTreeMap<_, _>>().into_values().collect()
+    }
+
+    /// The keys that have waiting shares and no holder.
+    pub(super) fn idle_keys(&self) -> Vec<KeyId> {
+        self.queues.iter().filter(|(_, queue)| queue.in_flight.is_empty()).map(|(key, _)| key.clone()).collect()
+    }
+
+    /// The keys whose oldest share has waited too long.
+    pub(super) fn expired_keys(&self, now: Time) -> Vec<KeyId> {
+        let has_expired = |queue: &Queue<T>| queue.waiting.front().is_some_and(|(place, _)| place.expires <= now);
+        self.queues.iter().filter(|(_, queue)| has_expired(queue)).map(|(key, _)| key.clone()).collect()
+    }
+
+    /// Appends a new share.
+    pub(super) fn push(&mut self, key: &KeyId, share: Share, expires: Time) {
+        self.last_sequence += 1;
+        self.insert(key, Place { sequence: self.last_sequence, expires }, share);
+    }
+
+    /// Puts a share at its place, which for a returned share is ahead of the later ones.
+    pub(super) fn insert(&mut self, key: &KeyId, place: Place, share: Share) {
+        let backlog = self.backlogs.entry(key.0.clone()).or_default();
+        backlog.shares += 1;
+        backlog.bytes += share.event.as_bytes().len();
+        let queue = self.queues.entry(key.clone()).or_insert_with(|| Queue {
+            waiting: VecDeque::new(),
+            holder: None,
+            in_flight: VecDeque::new(),
+            drain_deadline: Time::default(),
+            is_recalled: false,
+            is_paused: false,
+        });
+        let index = queue.waiting.partition_point(|(other, _)| other.sequence <= place.sequence);
+        queue.waiting.insert(index, (place, share));
+    }
+
+    /// Stops sending until everything in flight is settled and the next tick has come.
+    pub(super) fn recall(&mut self, key: &KeyId) {
+        if let Some(queue) = self.queues.get_mut(key) {
+            queue.is_recalled = true;
+            queue.is_paused = true;
+        }
+    }
+
+    /// The next share to send, unless the queue is paused.
+    pub(super) fn head(&self, key: &KeyId) -> Option<&(Place, Share)> {
+        self.queues.get(key).filter(|queue| !queue.is_paused)?.waiting.front()
+    }
+
+    pub(super) fn newest(&self, key: &KeyId) -> Option<&Share> {
+        self.queues.get(key)?.waiting.back().map(|(_, share)| share)
+    }
+
+    /// Whether a share that is sent to this recipient now cannot overtake an earlier one.
+    pub(super) fn may_send(&self, key: &KeyId, recipient: T) -> bool {
+        let is_free =
+            |queue: &Queue<T>| queue.in_flight.is_empty() || queue.holder == Some(recipient) && !queue.is_recalled;
+        self.queues.get(key).is_none_or(is_free)
+    }
+
+    /// Removes the oldest waiting share without tracking it.
+    pub(super) fn pop(&mut self, key: &KeyId) -> Option<Share> {
+        let (_, share) = self.take_head(key)?;
+        self.remove_if_empty(key);
+        Some(share)
+    }
+
+    pub(super) fn pop_expired(&mut self, key: &KeyId, now: Time) -> Option<Share> {
+        let (place, _) = self.queues.get(key)?.waiting.front()?;
+        if place.expires <= now { self.pop(key) } else { None }
+    }
+
+    /// Removes the oldest waiting share and records that it is in flight.
+    pub(super) fn send(&mut self, key: &KeyId, recipient: T, now: Time) -> Option<(Share, Run)> {
+        let (place, share) = self.take_head(key)?;
+        let queue = self.queues.get_mut(key)?;
+        let run = if queue.in_flight.is_empty() { Run::Start } else { Run::Continue };
+        if run == Run::Start {
+            queue.holder = Some(recipient);
+            queue.is_recalled = false;
+            queue.drain_deadline = now + DRAIN_TIMEOUT;
+        }
+        let (ticket, upstream) = (share.ticket(), share.run);
+        queue.in_flight.push_back(InFlight { key: key.clone(), place, ticket, run: upstream, sent: now });
+        self.keys.insert((share.id, key.0.clone()), key.1);
+        Some((share, run))
+    }
+
+    /// Ends the flight of a share that its holder has confirmed or returned.
+    pub(super) fn settle(&mut self, id: EventId, group: &Arc<str>, holder: T, now: Time) -> Option<InFlight> {
+        let key = (group.clone(), *self.keys.get(&(id, group.clone()))?);
+        let queue = self.queues.get_mut(&key).filter(|queue| queue.holder == Some(holder))?;
+        let index = queue.in_flight.iter().position(|in_flight| in_flight.ticket.id == id)?;
+        // Only the oldest share counts as progress. Otherwise a share that was lost on the way would never time out.
+        if index == 0 {
+            queue.drain_deadline = now + DRAIN_TIMEOUT;
+        }
+        let settled = queue.in_flight.remove(index);
+        self.keys.remove(&(id, group.clone()));
+        self.remove_if_empty(&key);
+        settled
+    }
+
+    /// Ends all pauses, and stops waiting for holders that are gone or stalled. Returns the shares that are no longer
+    /// awaited, and the keys that may now be able to send.
+    pub(super) fn tick(&mut self, now: Time, is_reachable: impl Fn(T) -> bool) -> (Vec<InFlight>, Vec<KeyId>) {
+        let (mut abandoned, mut resumed) = (Vec::new(), Vec::new());
+        for (key, queue) in &mut self.queues {
+            let before = abandoned.len();
+            let is_gone = !queue.holder.is_some_and(&is_reachable);
+            if is_gone || queue.drain_deadline <= now {
+                let is_overdue = |in_flight: &mut InFlight| is_gone || in_flight.sent + DRAIN_TIMEOUT <= now;
+                abandoned.extend(std::iter::from_fn(|| queue.in_flight.pop_front_if(is_overdue)));
+            }
+            if std::mem::take(&mut queue.is_paused) || abandoned.len() > before {
+                resumed.push(key.clone());
+            }
+        }
+        for InFlight { key, ticket, .. } in &abandoned {
+            self.keys.remove(&(ticket.id, key.0.clone()));
+            self.remove_if_empty(key);
+        }
+        (abandoned, resumed)
+    }
+
+    fn take_head(&mut self, key: &KeyId) -> Option<(Place, Share)> {
+        let (place, share) = self.queues.get_mut(key)?.waiting.pop_front()?;
+        let backlog = self.backlogs.get_mut(&key.0)?;
+        backlog.shares -= 1;
+        backlog.bytes -= share.event.as_bytes().len();
+        if backlog.shares == 0 {
+            self.backlogs.remove(&key.0);
+        }
+        Some((place, share))
+    }
+
+    fn remove_if_empty(&mut self, key: &KeyId) {
+        if self.queues.get(key).is_some_and(|queue| queue.waiting.is_empty() && queue.in_flight.is_empty()) {
+            self.queues.remove(key);
+        }
+    }
+}

@@ -1,0 +1,61 @@
+//! Members at restricted leaf brokers. Such a member is chosen only for events that its leaf may read, so that it
+//! takes nothing away from the other members.
+
+use super::{Groups, Taker};
+use crate::LinkId;
+use crate::broker::Broker;
+use enroute_filter::{Event, Filter, Limits};
+use std::sync::Arc;
+
+impl Groups {
+    /// The members here that want an event and may read it, with their groups.
+    pub(super) fn readers_that_want(&mut self, event: &Event) -> Vec<(Arc<str>, Taker)> {
+        let wanting = self.wanted.that_want(event).into_iter().map(|(group, taker, _)| (group, taker));
+        let readers = wanting.filter(|(_, taker)| match taker {
+            Taker::Client(_) => true,
+            Taker::Leaf(link) => self.readable.get(link).into_iter().flatten().all(|filter| filter.matches(event)),
+        });
+        readers.collect()
+    }
+
+    /// Narrows a member's filter to the rights of its leaf, so that other brokers do not send the rest here. If the
+    /// result would be too large, the filter stays wider and [`Groups::readers_that_want`] checks each event.
+    pub(super) fn readable_part(&self, link: LinkId, requested: &Filter) -> Filter {
+        let rights = self.readable.get(&link).into_iter().flatten();
+        rights.fold(requested.clone(), |filter, right| filter.and(right, &Limits::default()).unwrap_or(filter))
+    }
+}
+
+impl Broker {
+    /// From now on, the leaf broker on a link may read only the events that match all of these filters.
+    pub(crate) fn on_leaf_rights(&mut self, link: LinkId, readable: Vec<Filter>) {
+        if self.groups.readable.get(&link).map_or(&[][..], Vec::as_slice) == readable {
+            return;
+        }
+        self.groups.readable.retain(|link, _| self.leaves.has_link(*link));
+        self.groups.readable.insert(link, readable);
+        let names: Vec<Arc<str>> = self.groups.here.keys().cloned().collect();
+        for name in names {
+            self.narrow_members(&name, link);
+            self.rebalance(&name);
+        }
+    }
+
+    fn narrow_members(&mut self, name: &Arc<str>, link: LinkId) {
+        let taker = Taker::Leaf(link);
+        let wishes = self.groups.here.get(name).map(|group| group.wishes_of(taker)).unwrap_or_default();
+        for (number, old) in wishes {
+            let mut new = old.clone();
+            new.filter = self.groups.readable_part(link, &old.requested);
+            // The new filter is announced first, so that the part that both have is never withdrawn.
+            self.wish(name, &new, true);
+            self.wish(name, &old, false);
+            let (id, key) = (self.new_subscription_id(), (name.clone(), taker, number));
+            self.groups.wanted.remove(&key);
+            self.groups.wanted.insert(id, key, &Arc::new(new.filter.clone()));
+            if let Some(group) = self.groups.here.get_mut(name) {
+                group.replace_wish(taker, number, new);
+            }
+        }
+    }
+}

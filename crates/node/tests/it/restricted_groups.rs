@@ -1,0 +1,44 @@
+//! Group members at a leaf broker that an access rule restricts.
+
+use crate::support::{address, client, event, filter, loopback, within};
+use enroute_node::{AccessRules, Node, Sharing};
+use std::sync::{Arc, Mutex};
+
+#[tokio::test]
+async fn a_restricted_leaf_takes_no_events_from_other_members() {
+    let readable = Arc::new(Mutex::new("n < 100"));
+    let current = Arc::clone(&readable);
+    let rules = move || {
+        let rule = format!("[[access.rule]]\nname = 'leaves'\nwho = ['*']\nsubscribe = '{}'", current.lock().unwrap());
+        AccessRules::from_toml(&rule).map_err(|error| error.to_string())
+    };
+    let hub = within("hub", Node::builder().listen(loopback()).access(rules).start()).await.unwrap();
+    let leaf = within("leaf", Node::builder().leaf([address(&hub)]).start()).await.unwrap();
+    within("attach", leaf.joined(1)).await.unwrap();
+    let (at_hub, at_leaf) = (within("client", hub.client()).await.unwrap(), client(&leaf).await);
+    let join = async |client: &enroute_node::Client| {
+        within("join", client.group("work", filter("n >= 0"), Sharing::default())).await.unwrap()
+    };
+
+    // The leaf may publish nothing, and still returns what its member leaves behind.
+    let mut restricted = join(&at_leaf).await;
+    for n in 0..2 {
+        within("publish", at_hub.publish(event(n))).await.unwrap();
+    }
+    drop(within("the first event", restricted.next()).await);
+    let mut free = join(&at_hub).await;
+    drop(restricted);
+    assert_eq!(within("the returned event", free.next()).await.unwrap().event, event(1));
+
+    let _restricted = join(&at_leaf).await;
+    for (rule, unreadable) in [("n < 100", 100..110), ("n >= 100", 10..20)] {
+        *readable.lock().unwrap() = rule;
+        hub.reload_access().unwrap();
+        // The event loop hears of the reload before it answers this.
+        within("status", at_hub.status()).await.unwrap();
+        for n in unreadable {
+            within("publish", at_hub.publish(event(n))).await.unwrap();
+            assert_eq!(within("an event", free.next()).await.unwrap().event, event(n));
+        }
+    }
+}
