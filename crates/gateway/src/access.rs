@@ -5,8 +5,8 @@ use crate::parameters::Parameters;
 use crate::problem::Problem;
 use crate::token::{self, TokenHash};
 use axum::extract::{FromRequestParts, Request};
+use axum::http::StatusCode;
 use axum::http::request::Parts;
-use axum::http::{HeaderMap, StatusCode, Uri};
 use enroute_filter::{Event, Filter, Limits};
 use enroute_session::{Client, ClientError, Notice};
 use std::collections::HashMap;
@@ -14,6 +14,7 @@ use std::convert::Infallible;
 use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
+use tokio_util::sync::CancellationToken;
 
 /// For whom a gateway wants a client of the broker, whose access rules may tell them apart.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,8 +41,9 @@ pub(crate) async fn ended_by_rules(client: Option<Client>) -> ClientError {
 /// The users, by their tokens.
 #[derive(Debug)]
 pub(crate) struct Access {
-    users: HashMap<TokenHash, Arc<User>>,
-    anonymous: bool,
+    users: HashMap<TokenHash, Caller>,
+    /// Set if requests without a token are served.
+    anonymous: Option<Caller>,
 }
 
 /// Who has sent a request, and what that one may do.
@@ -49,6 +51,8 @@ pub(crate) struct Access {
 pub(crate) struct Caller {
     user: Option<Arc<User>>,
     address: Option<IpAddr>,
+    /// Cancelled when a reload changes or removes the entry that admitted this caller.
+    revoked: CancellationToken,
 }
 
 /// From where a request comes; beside each.
@@ -57,44 +61,50 @@ pub(crate) struct Peer(pub(crate) IpAddr);
 
 impl Access {
     pub(crate) fn of(config: &GatewayConfig) -> Access {
-        let users = config.users.iter().map(|user| (user.token, Arc::new(user.clone()))).collect();
-        Access { users, anonymous: config.anonymous || config.users.is_empty() }
+        let caller = |user: &User| Caller { user: Some(Arc::new(user.clone())), ..Caller::default() };
+        let users = config.users.iter().map(|user| (user.token, caller(user))).collect();
+        Access { users, anonymous: (config.anonymous || config.users.is_empty()).then(Caller::default) }
+    }
+
+    /// The access after a reload. Callers whose entries are unchanged stay connected, and all others are revoked.
+    pub(crate) fn succeed(&self, config: &GatewayConfig) -> Access {
+        let mut next = Access::of(config);
+        // Removing the last user must lock that user out, and not let everybody in.
+        if !config.anonymous && (self.anonymous.is_none() || !self.users.is_empty()) {
+            next.anonymous = None;
+        }
+        for (token, old) in &self.users {
+            old.carry_over(next.users.get_mut(token));
+        }
+        if let Some(old) = &self.anonymous {
+            old.carry_over(next.anonymous.as_mut());
+        }
+        next
     }
 
     /// Whether somebody without a token is served.
     pub(crate) fn is_open(&self) -> bool {
-        self.anonymous
+        self.anonymous.is_some()
     }
 
     /// The user whose token is in a request; nobody in particular if none need be.
     pub(crate) fn caller(&self, request: &Request) -> Result<Caller, Problem> {
-        Ok(Caller { user: self.user(request.uri(), request.headers())?, ..Caller::from(request) })
-    }
-
-    fn user(&self, uri: &Uri, headers: &HeaderMap) -> Result<Option<Arc<User>>, Problem> {
-        if self.users.is_empty() {
-            return Ok(None);
-        }
         // A browser's EventSource sends no headers of its own.
-        let token =
-            token::in_headers(headers).or_else(|| Parameters::of(uri).ok()?.all("token").last().map(str::to_owned));
-        self.of_token(token.as_deref())
+        let in_query = || Parameters::of(request.uri()).ok()?.all("token").last().map(str::to_owned);
+        let token = token::in_headers(request.headers()).or_else(in_query);
+        Ok(Caller { address: Caller::from(request).address, ..self.of_token(token.as_deref())? })
     }
 
     /// Whoever has this token, from this address.
     pub(crate) fn bearer(&self, token: Option<&str>, address: IpAddr) -> Result<Caller, Problem> {
-        Ok(Caller { user: self.of_token(token)?, address: Some(address) })
+        Ok(Caller { address: Some(address), ..self.of_token(token)? })
     }
 
-    fn of_token(&self, token: Option<&str>) -> Result<Option<Arc<User>>, Problem> {
-        if self.users.is_empty() {
-            return Ok(None);
-        }
-        match token.map(|token| self.users.get(&TokenHash::of(token))) {
-            Some(Some(user)) => Ok(Some(Arc::clone(user))),
-            Some(None) => Err(unauthorised("the token is that of no user")),
-            None if self.anonymous => Ok(None),
-            None => Err(unauthorised("this gateway serves its users only, and the request has no token")),
+    fn of_token(&self, token: Option<&str>) -> Result<Caller, Problem> {
+        let ignores_tokens = self.users.is_empty() && self.is_open();
+        match token.filter(|_| !ignores_tokens) {
+            Some(token) => self.users.get(&TokenHash::of(token)).cloned().ok_or_else(|| unauthorised("invalid token")),
+            None => self.anonymous.clone().ok_or_else(|| unauthorised("this gateway requires a token")),
         }
     }
 }
@@ -103,10 +113,25 @@ fn unauthorised(detail: &str) -> Problem {
     Problem::new(StatusCode::UNAUTHORIZED, "token", detail).cure("send the header Authorization: Bearer TOKEN")
 }
 
+/// The reason that a revoked caller is given.
+pub(crate) const REVOKED: &str = "the gateway's configuration was reloaded, and this user was changed or removed";
+
 impl Caller {
     /// Somebody of whom nothing is known but the address.
     pub(crate) fn from(request: &Request) -> Caller {
-        Caller { user: None, address: request.extensions().get().map(|Peer(address)| *address) }
+        Caller { address: request.extensions().get().map(|Peer(address)| *address), ..Caller::default() }
+    }
+
+    fn carry_over(&self, next: Option<&mut Caller>) {
+        match next {
+            Some(next) if next.user == self.user => *next = self.clone(),
+            _ => self.revoked.cancel(),
+        }
+    }
+
+    /// Cancelled when this caller's connections must end.
+    pub(crate) fn revoked(&self) -> &CancellationToken {
+        &self.revoked
     }
 
     pub(crate) fn is_known(&self) -> bool {
@@ -128,13 +153,21 @@ impl Caller {
 
     /// Whether this event may be published.
     pub(crate) fn publishes(&self, event: &Event) -> Result<(), Problem> {
+        if self.revoked.is_cancelled() {
+            return Err(unauthorised(REVOKED));
+        }
         match self.user.as_ref().and_then(|user| user.publish.as_ref()) {
             Some(right) if !right.matches(event) => {
-                let detail = format!("this user may publish only what matches: {right}");
+                let detail = format!("this user may publish only events that match: {right}");
                 Err(Problem::new(StatusCode::FORBIDDEN, "not_allowed", detail))
             }
             Some(_) | None => Ok(()),
         }
+    }
+
+    /// Whether this event may be read. Stored events were selected by the rights of an earlier connection.
+    pub(crate) fn may_read(&self, event: &Event) -> bool {
+        self.user.as_ref().and_then(|user| user.subscribe.as_ref()).is_none_or(|right| right.matches(event))
     }
 
     /// What of a filter may be subscribed to.
@@ -149,7 +182,7 @@ impl Caller {
 /// For the broker's status: the name, and the address.
 impl fmt::Display for Caller {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Caller { user, address } = self;
+        let Caller { user, address, .. } = self;
         let space = if user.is_some() && address.is_some() { " " } else { "" };
         let (name, address) = (user.as_ref().map_or("", |user| &user.name), address.map(|address| address.to_string()));
         write!(f, "{name}{space}{}", address.unwrap_or_default())

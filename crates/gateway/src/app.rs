@@ -31,7 +31,7 @@ struct Parts {
     own: Client,
     observer: Observer,
     /// For callers, by the names of users; those without a token share one.
-    seats: tokio::sync::Mutex<HashMap<String, Arc<Seat>>>,
+    seats: tokio::sync::Mutex<HashMap<Option<String>, Arc<Seat>>>,
     /// Places for streams.
     streams: Arc<Semaphore>,
     stopping: CancellationToken,
@@ -71,15 +71,15 @@ impl App {
 
     /// What a caller publishes and asks by. Begun with the user's first request.
     pub(crate) async fn seat(&self, caller: &Caller) -> Result<Arc<Seat>, ClientError> {
-        let name = caller.name().unwrap_or_default();
+        let (key, name) = (caller.name().map(str::to_owned), caller.name().unwrap_or_default());
         let mut seats = self.0.seats.lock().await;
-        if let Some(seat) = seats.get(name) {
+        if let Some(seat) = seats.get(&key) {
             return Ok(Arc::clone(seat));
         }
         let connect = |who: &str| (self.0.connect)(caller.behalf(), lasting(&format!("{who} {name}")));
         let (publisher, observer) = (connect("publisher").await?, Observer::new(connect("observer").await?));
         let seat = Arc::new(Seat { publisher, observer });
-        seats.insert(name.to_owned(), Arc::clone(&seat));
+        seats.insert(key, Arc::clone(&seat));
         Ok(seat)
     }
 

@@ -1,8 +1,8 @@
 //! Events of one request on their way, and what has become of them.
 
 use crate::access::Caller;
-use crate::json;
 use crate::problem::Problem;
+use crate::{json, topics};
 use axum::response::Response;
 use enroute_filter::Event;
 use enroute_protocol::Receipt;
@@ -56,6 +56,11 @@ impl Batch<'_> {
     /// Publishes one more event, if its publisher may. Waits while too many have no receipt.
     pub(crate) async fn add(&mut self, line: u64, event: Event) -> Result<(), Problem> {
         self.caller.publishes(&event).map_err(|problem| problem.with("line", line))?;
+        if topics::is_contradictory(&event) {
+            let problem =
+                Problem::bad("topic", "the attribute `topic` disagrees with its levels `topic.l1`, `topic.l2`, …");
+            return Err(problem.cure("use POST /v1/topics/TOPIC, which sets both").with("line", line));
+        }
         let publication = self.client.publish_as_nowait(self.mode, event).await;
         let publication = publication.map_err(|error| Problem::from(&error).with("line", line))?;
         self.open.push_back((line, publication));

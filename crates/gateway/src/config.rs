@@ -3,6 +3,7 @@
 use crate::token::TokenHash;
 use enroute_filter::Filter;
 use serde::{Deserialize, Deserializer};
+use std::collections::HashMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
@@ -36,6 +37,7 @@ pub struct GatewayConfig {
     /// Whether requests without a token are served although there are users, or other machines can send some. Default: no.
     pub anonymous: bool,
     /// Who may use it. Default: none listed, which is everybody on this machine.
+    #[serde(deserialize_with = "users")]
     pub users: Vec<User>,
     /// Topics under which clients of MQTT get what matches a filter. Default: none.
     pub views: Vec<View>,
@@ -82,6 +84,26 @@ fn address<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<SocketAd
 
 fn mqtt_address<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<SocketAddr>, D::Error> {
     parse_mqtt_address(&String::deserialize(deserializer)?).map(Some).map_err(serde::de::Error::custom)
+}
+
+fn users<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<User>, D::Error> {
+    let users = Vec::deserialize(deserializer)?;
+    check_users(&users).map_err(serde::de::Error::custom)?;
+    Ok(users)
+}
+
+/// The token alone identifies a caller, so two different entries cannot share one.
+pub(crate) fn check_users(users: &[User]) -> Result<(), String> {
+    let mut by_token = HashMap::new();
+    for user in users {
+        if let Some(other) = by_token.insert(user.token, user).filter(|other| *other != user) {
+            let (first, second) = (&other.name, &user.name);
+            return Err(format!(
+                "the users {first:?} and {second:?} have the same token; create one for each with `enroute token NAME`"
+            ));
+        }
+    }
+    Ok(())
 }
 
 /// Browsers name a site with its scheme.
@@ -154,6 +176,16 @@ mod tests {
     fn a_token_that_is_no_hash_is_not_repeated() {
         let error = toml::from_str::<GatewayConfig>("[[users]]\nname = 'ann'\ntoken = 'secret'").unwrap_err();
         assert!(error.message().contains("sha256:") && !error.message().contains("secret"), "{error}");
+    }
+
+    #[test]
+    fn a_token_names_one_user_and_a_user_may_have_several() {
+        let user = |name, token| format!("[[users]]\nname = '{name}'\ntoken = '{}'\n", TokenHash::of(token));
+        let read = |text: String| toml::from_str::<GatewayConfig>(&text);
+        assert!(read(user("ann", "old") + &user("ann", "new")).is_ok());
+        for second in [user("bob", "same"), user("ann", "same") + "publish = 'n = 1'"] {
+            assert!(read(user("ann", "same") + &second).unwrap_err().message().contains("the same token"));
+        }
     }
 
     #[test]

@@ -1,7 +1,8 @@
 //! Events on their way to a reader, with what there is to know of those that do not come.
 
-use crate::access::ended_by_rules;
+use crate::access::{Caller, REVOKED, ended_by_rules};
 use crate::source::{Past, Source};
+use crate::topics;
 use data_encoding::BASE64;
 use enroute_filter::Event;
 use enroute_session::{ConnectionStatus, Delivery};
@@ -37,9 +38,13 @@ pub(crate) struct Deliveries {
     /// Written, and not handed over yet.
     written: Vec<u8>,
     losses: watch::Receiver<u64>,
+    lost: u64,
     connection: watch::Receiver<ConnectionStatus>,
     gaps: u64,
     stopping: CancellationToken,
+    revoked: CancellationToken,
+    /// Whether the reader selects by topic, and so relies on the `topic` attribute.
+    pub(crate) checks_topics: bool,
     is_over: bool,
     _place: OwnedSemaphorePermit,
 }
@@ -99,6 +104,7 @@ impl Deliveries {
         form: Form,
         remaining: Option<u64>,
         missing: Vec<String>,
+        caller: &Caller,
         stopping: CancellationToken,
         place: OwnedSemaphorePermit,
     ) -> Deliveries {
@@ -106,8 +112,21 @@ impl Deliveries {
         if !missing.is_empty() {
             form.write(Some("missing"), &json!({ "missing": missing }), &mut written);
         }
-        let _place = place;
-        Deliveries { source, form, remaining, written, losses, connection, gaps: 0, stopping, is_over: false, _place }
+        Deliveries {
+            source,
+            form,
+            remaining,
+            written,
+            losses,
+            lost: 0,
+            connection,
+            gaps: 0,
+            stopping,
+            revoked: caller.revoked().clone(),
+            checks_topics: false,
+            is_over: false,
+            _place: place,
+        }
     }
 
     /// Tells the reader, ahead of all events, that something may not be as it was meant.
@@ -126,6 +145,11 @@ impl Deliveries {
     /// Waits until there is something to hand over; none at the end.
     async fn next(&mut self) -> Option<Vec<u8>> {
         let client = self.source.client().clone();
+        // This also covers what was reported while the subscriptions were placed, or after the last event.
+        if !self.is_over {
+            self.tell_losses();
+            self.tell_gap();
+        }
         while self.written.is_empty() {
             if self.is_over || self.remaining == Some(0) {
                 return None;
@@ -133,6 +157,7 @@ impl Deliveries {
             tokio::select! {
                 biased;
                 () = self.stopping.cancelled() => self.end("the gateway stops"),
+                () = self.revoked.cancelled() => self.end(REVOKED),
                 error = ended_by_rules(Some(client.clone())) => self.end(&error.to_string()),
                 Ok(()) = self.losses.changed() => self.tell_losses(),
                 Ok(()) = self.connection.changed() => self.tell_gap(),
@@ -153,8 +178,10 @@ impl Deliveries {
     fn write_all(&mut self, first: Delivery) {
         let mut next = Some(first);
         while let Some(delivery) = next {
-            self.write(&delivery);
-            self.remaining = self.remaining.map(|remaining| remaining - 1);
+            if !(self.checks_topics && topics::is_contradictory(&delivery.event)) {
+                self.write(&delivery);
+                self.remaining = self.remaining.map(|remaining| remaining - 1);
+            }
             let is_enough = self.written.len() >= TOGETHER || self.remaining == Some(0);
             next = if is_enough { None } else { self.source.try_next() };
         }
@@ -179,7 +206,9 @@ impl Deliveries {
 
     fn tell_losses(&mut self) {
         let lost = *self.losses.borrow_and_update();
-        self.form.write(Some("lost"), &json!({ "lost": lost }), &mut self.written);
+        if std::mem::replace(&mut self.lost, lost) < lost {
+            self.form.write(Some("lost"), &json!({ "lost": lost }), &mut self.written);
+        }
     }
 
     fn tell_gap(&mut self) {
@@ -187,13 +216,20 @@ impl Deliveries {
         if status.gaps() > self.gaps
             && let Some(gap) = status.last_gap()
         {
-            let gap = json!({ "gap": { "after": gap.after.to_string(), "until": gap.until.to_string() } });
+            let gap = json!({ "gap": {
+                "after": gap.after.to_string(),
+                "until": gap.until.to_string(),
+                "unreachable": gap.is_unreachable(),
+                "total": status.gaps(),
+            } });
             self.form.write(Some("gap"), &gap, &mut self.written);
         }
         self.gaps = status.gaps();
     }
 
     fn end(&mut self, reason: &str) {
+        self.tell_losses();
+        self.tell_gap();
         self.is_over = true;
         self.form.write(Some("ended"), &json!({ "ended": reason }), &mut self.written);
     }

@@ -4,8 +4,9 @@ use crate::filters::{Values, wrong};
 use crate::json;
 use crate::parameters::Parameters;
 use crate::problem::Problem;
+use crate::publish::read_event;
 use axum::response::Response;
-use enroute_filter::{Explanation, Filter, JsonReader, Limits};
+use enroute_filter::{Explanation, Filter, Limits};
 use serde::Serialize;
 
 #[derive(Serialize)]
@@ -47,10 +48,8 @@ pub(crate) async fn explain(parameters: Parameters) -> Result<Response, Problem>
     };
     let explanation = Explanation::of_bound(text, values.iter(), &Limits::default());
     let explanation = explanation.map_err(|error| wrong(&error, text))?;
-    let reader = JsonReader { times: parameters.all("time").map(str::to_owned).collect(), ..JsonReader::default() };
-    let event = parameters.all("event").last().map(|event| reader.read(event)).transpose();
-    let event = event.map_err(|error| Problem::from(&error))?;
+    let event = parameters.all("event").last().map(|event| read_event(&parameters, event)).transpose()?;
     let filter = values.parse(text)?;
-    let is_match = event.map(|(event, _)| filter.matches(&event));
+    let is_match = event.map(|event| filter.matches(&event));
     Ok(json(&Explained { explanation, parts: Parts::of(&filter), is_match }))
 }

@@ -5,8 +5,8 @@
 //! machine, after its page has come (DNS rebinding): to the browser that is one site then. So who shows no token has to call this
 //! gateway by a name that it knows.
 
-use crate::access::{Access, Caller};
-use crate::config::GatewayConfig;
+use crate::access::Caller;
+use crate::policy::{Policy, SharedPolicy};
 use crate::problem::Problem;
 use crate::records::discard;
 use axum::extract::{Request, State};
@@ -15,21 +15,8 @@ use axum::http::{HeaderMap, HeaderValue, Method, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use std::net::IpAddr;
-use std::sync::Arc;
 
-/// What the guard goes by.
-#[derive(Debug)]
-pub(crate) struct Guard {
-    access: Access,
-    hosts: Vec<String>,
-    origins: Vec<String>,
-}
-
-impl Guard {
-    pub(crate) fn of(config: &GatewayConfig) -> Guard {
-        Guard { access: Access::of(config), hosts: config.hosts.clone(), origins: config.origins.clone() }
-    }
-
+impl Policy {
     /// Whether a request may go on; the other site whose page may read the answer, if it comes from one.
     fn check(&self, request: &mut Request) -> Result<Option<HeaderValue>, Problem> {
         let host = host(request).to_ascii_lowercase();
@@ -114,8 +101,9 @@ fn is_preflight(request: &Request) -> bool {
     request.method() == Method::OPTIONS && request.headers().contains_key(header::ACCESS_CONTROL_REQUEST_METHOD)
 }
 
-pub(crate) async fn guard(State(guard): State<Arc<Guard>>, mut request: Request, next: Next) -> Response {
-    let foreign = match guard.check(&mut request) {
+pub(crate) async fn guard(State(policy): State<SharedPolicy>, mut request: Request, next: Next) -> Response {
+    let checked = policy.get().check(&mut request);
+    let foreign = match checked {
         Ok(foreign) => foreign,
         Err(problem) => {
             // Who waits for a word before it sends the body need not send it.

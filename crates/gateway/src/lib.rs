@@ -62,6 +62,7 @@ mod observer;
 mod page;
 mod parameters;
 mod payload;
+mod policy;
 mod problem;
 mod publish;
 mod records;

@@ -46,6 +46,16 @@ pub(crate) async fn publish(
     answer
 }
 
+fn json_reader(parameters: &Parameters) -> Result<JsonEvents, Problem> {
+    let times = parameters.all("time").map(str::to_owned).collect();
+    Ok(JsonEvents::new(JsonReader { times, strict: parameters.flag("strict")?, ..JsonReader::default() }))
+}
+
+/// Reads one event exactly as publishing it would.
+pub(crate) fn read_event(parameters: &Parameters, json: &str) -> Result<Event, Problem> {
+    json_reader(parameters)?.read(json).map(|read| read.event).map_err(|error| Problem::from(&error))
+}
+
 /// What is promised for the events of a request.
 pub(crate) fn mode(parameters: &Parameters) -> Result<Mode, Problem> {
     Ok(match (parameters.flag("durable")?, parameters.flag("reliable")?) {
@@ -76,9 +86,7 @@ impl Reader {
             return Ok(Reader::CloudEvents);
         }
         parameters.only(&["time", "strict", "payload", "reliable", "durable"])?;
-        let times = parameters.all("time").map(str::to_owned).collect();
-        let reader = JsonReader { times, strict: parameters.flag("strict")?, ..JsonReader::default() };
-        Ok(Reader::Json { events: JsonEvents::new(reader), payload: parameters.flag("payload")? })
+        Ok(Reader::Json { events: json_reader(parameters)?, payload: parameters.flag("payload")? })
     }
 
     /// The event of a record, and what was not taken as it was written.

@@ -1,7 +1,8 @@
 //! What there is, and who answers.
 
 use crate::app::App;
-use crate::guard::{self, Guard};
+use crate::guard;
+use crate::policy::SharedPolicy;
 use crate::problem::Problem;
 use crate::{explain, health, metrics, mqtt, page, publish, subscribe, topics, trace};
 use axum::Router;
@@ -10,7 +11,6 @@ use axum::http::{Method, StatusCode, Uri};
 use axum::middleware;
 use axum::response::IntoResponse;
 use axum::routing::{MethodRouter, get, post};
-use std::sync::Arc;
 
 /// Paths, and who answers there.
 type Routes = Vec<(&'static str, MethodRouter<App>)>;
@@ -33,9 +33,9 @@ fn open_routes() -> Routes {
     vec![("/", get(page::page)), ("/healthz", get(health::is_alive)), ("/readyz", get(health::is_ready))]
 }
 
-pub(crate) fn router(app: App, guard: Guard) -> Router {
+pub(crate) fn router(app: App, policy: SharedPolicy) -> Router {
     let guarded = router_of(routes()).fallback(nothing);
-    let guarded = guarded.layer(middleware::from_fn_with_state(Arc::new(guard), guard::guard));
+    let guarded = guarded.layer(middleware::from_fn_with_state(policy, guard::guard));
     guarded.merge(router_of(open_routes())).with_state(app)
 }
 

@@ -2,9 +2,9 @@
 
 use crate::access::{Behalf, Peer};
 use crate::app::{App, Connect};
-use crate::config::{DEFAULT_ADDRESS, GatewayConfig};
-use crate::guard::Guard;
+use crate::config::{DEFAULT_ADDRESS, GatewayConfig, check_users};
 use crate::mqtt::Mqtt;
+use crate::policy::SharedPolicy;
 use crate::routes;
 use crate::tls::{Bytestream, Tls};
 use axum::{Extension, Router};
@@ -42,6 +42,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 pub struct Gateway {
     http: Option<SocketAddr>,
     mqtt: Option<SocketAddr>,
+    policy: SharedPolicy,
     stopping: CancellationToken,
     connections: TaskTracker,
 }
@@ -78,6 +79,9 @@ pub enum GatewayError {
         /// What is wrong with it.
         reason: String,
     },
+    /// The list of users is invalid, for example because two of them have the same token.
+    #[error("{0}")]
+    Users(String),
     /// There is no broker to speak to.
     #[error(transparent)]
     Client(#[from] ClientError),
@@ -104,27 +108,29 @@ impl Gateway {
 
     async fn start_here(config: GatewayConfig, connect: Box<Connect>) -> Result<Gateway, GatewayError> {
         let http = config.http.or(if config.mqtt.is_none() { Some(DEFAULT_ADDRESS) } else { None });
-        let tls = Tls::of(&config)?;
+        check_users(&config.users).map_err(GatewayError::Users)?;
+        let policy = SharedPolicy::new(&config, Tls::of(&config)?);
         let (http, mqtt) = (listen(http, &config).await?, listen(config.mqtt, &config).await?);
         let address =
             |listener: &Option<TcpListener>| listener.as_ref().and_then(|listener| listener.local_addr().ok());
         let (stopping, connections) = (CancellationToken::new(), TaskTracker::new());
-        let gateway = Gateway { http: address(&http), mqtt: address(&mqtt), stopping, connections };
+        let gateway =
+            Gateway { http: address(&http), mqtt: address(&mqtt), policy: policy.clone(), stopping, connections };
         let app = App::start(connect, gateway.stopping.clone()).await?;
         let service = match &mqtt {
-            Some(_) => Some(Mqtt::start(app.clone(), &config).await?),
+            Some(_) => Some(Mqtt::start(app.clone(), policy.clone()).await?),
             None => None,
         };
         if let Some((listener, mqtt)) = mqtt.zip(service.clone()) {
-            gateway.accept(listener, &tls, MQTT_CONNECTIONS, move |stream, address, place| {
+            gateway.accept(listener, MQTT_CONNECTIONS, move |stream, address, place| {
                 let mqtt = mqtt.clone();
                 async move { mqtt.serve(stream, address, place).await }
             });
         }
         if let Some(listener) = http {
-            let router = routes::router(app, Guard::of(&config)).layer(Extension(service));
+            let router = routes::router(app, policy).layer(Extension(service));
             let stopping = gateway.stopping.clone();
-            gateway.accept(listener, &tls, CONNECTIONS, move |stream, address, place| {
+            gateway.accept(listener, CONNECTIONS, move |stream, address, place| {
                 // Each request says where it comes from.
                 answer(stream, router.clone().layer(Extension(Peer(address))), stopping.clone(), place)
             });
@@ -136,13 +142,12 @@ impl Gateway {
     fn accept<F: Future<Output = ()> + Send + 'static>(
         &self,
         listener: TcpListener,
-        tls: &Tls,
         most: usize,
         serve: impl Fn(Box<dyn Bytestream>, IpAddr, OwnedSemaphorePermit) -> F + Send + Sync + 'static,
     ) {
-        let (connections, tls, serve) = (self.connections.clone(), tls.clone(), Arc::new(serve));
+        let (connections, policy, serve) = (self.connections.clone(), self.policy.clone(), Arc::new(serve));
         let accept = accept(listener, most, move |stream, address, place| {
-            let (tls, serve) = (tls.clone(), Arc::clone(&serve));
+            let (tls, serve) = (policy.get().tls.clone(), Arc::clone(&serve));
             connections.spawn(async move {
                 if let Some(stream) = tls.accept(stream).await {
                     serve(stream, address, place).await;
@@ -151,6 +156,30 @@ impl Gateway {
         });
         let stopping = self.stopping.clone();
         self.connections.spawn(async move { stopping.run_until_cancelled(accept).await });
+    }
+
+    /// Applies the users, `anonymous`, hosts, origins and views of a configuration, and reads its certificate again.
+    ///
+    /// The streams and MQTT connections of changed or removed users end. All others continue. If the last user is
+    /// removed, the gateway refuses every client, unless `anonymous` is set.
+    ///
+    /// A reload does not change the listening addresses, and does not turn TLS on or off.
+    ///
+    /// # Errors
+    /// [`GatewayError::Certificate`] or [`GatewayError::Users`]. The gateway then keeps all its previous settings.
+    pub fn reload(&self, config: &GatewayConfig) -> Result<(), GatewayError> {
+        check_users(&config.users).map_err(GatewayError::Users)?;
+        let (old, new) = (self.policy.get().tls.clone(), Tls::of(config)?);
+        self.policy.replace(config, if old.is_enabled() == new.is_enabled() { new } else { old });
+        if config.users.is_empty() && !self.policy.get().access.is_open() {
+            tracing::warn!("no gateway users are left, so all clients are refused; add a user or set anonymous = true");
+        }
+        Ok(())
+    }
+
+    /// A warning if the certificate in use has expired or expires within 14 days from now.
+    pub fn certificate_warning(&self) -> Option<String> {
+        self.policy.get().tls.warning()
     }
 
     /// Where it listens: for HTTP, if it serves that.

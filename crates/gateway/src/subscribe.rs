@@ -35,7 +35,8 @@ pub(crate) async fn subscribe(
     let (client, place) = app.stream(&caller, text(USER_AGENT)).await?;
     // A subscription that nobody waits for any more goes with its client.
     let (source, missing) = Source::begin(client, filters, past).await?;
-    let mut deliveries = Deliveries::new(source, form, count, missing, app.stopping(), place);
+    let mut deliveries = Deliveries::new(source, form, count, missing, &caller, app.stopping(), place);
+    deliveries.checks_topics = parameters.all("topic").next().is_some();
     parameters.all("filter").flat_map(|text| values.doubts(text)).for_each(|doubt| deliveries.warn(&doubt));
     let headers = [(CONTENT_TYPE, form.content_type()), (CACHE_CONTROL, "no-store"), (ACCEL_BUFFERING, "no")];
     Ok((headers, Body::from_stream(deliveries.into_stream())).into_response())

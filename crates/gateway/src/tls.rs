@@ -6,7 +6,7 @@ use enroute_filter::Timestamp;
 use rustls::ServerConfig;
 use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -26,7 +26,13 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin> Bytestream for S {}
 
 /// Encrypts connections if there is a certificate.
 #[derive(Clone)]
-pub(crate) struct Tls(Option<TlsAcceptor>);
+pub(crate) struct Tls(Option<Arc<Identity>>);
+
+struct Identity {
+    acceptor: TlsAcceptor,
+    file: PathBuf,
+    certificate: CertificateDer<'static>,
+}
 
 impl Tls {
     /// The log warns of a certificate that has expired or soon will. The gateway starts with it all the same.
@@ -35,12 +41,23 @@ impl Tls {
         if let Some(warning) = check_time(file, &certificate, Timestamp::now()) {
             tracing::warn!("{warning}");
         }
-        Ok(Tls(Some(TlsAcceptor::from(Arc::new(server)))))
+        let acceptor = TlsAcceptor::from(Arc::new(server));
+        Ok(Tls(Some(Arc::new(Identity { acceptor, file: file.to_owned(), certificate }))))
+    }
+
+    pub(crate) fn is_enabled(&self) -> bool {
+        self.0.is_some()
+    }
+
+    /// A warning if the loaded certificate has expired or soon will. Its file may already hold a newer one.
+    pub(crate) fn warning(&self) -> Option<String> {
+        let Identity { file, certificate, .. } = self.0.as_deref()?;
+        check_time(file, certificate, Timestamp::now())
     }
 
     /// Agrees on a key if need be; none if that fails.
     pub(crate) async fn accept(&self, stream: TcpStream) -> Option<Box<dyn Bytestream>> {
-        let Some(acceptor) = &self.0 else { return Some(Box::new(stream)) };
+        let Some(Identity { acceptor, .. }) = self.0.as_deref() else { return Some(Box::new(stream)) };
         match timeout(HANDSHAKE, acceptor.accept(stream)).await {
             Ok(Ok(stream)) => Some(Box::new(stream)),
             Ok(Err(error)) => {

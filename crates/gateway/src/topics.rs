@@ -11,7 +11,8 @@ use axum::body::Body;
 use axum::extract::rejection::PathRejection;
 use axum::extract::{Path, State};
 use axum::response::Response;
-use enroute_filter::{Filter, Value};
+use enroute_filter::{Event, Filter, Value, ValueRef};
+use std::sync::LazyLock;
 
 /// Levels of a topic.
 pub(crate) const LEVELS: usize = 32;
@@ -42,6 +43,22 @@ pub(crate) fn attributes(topic: &str) -> Result<Vec<(String, Value)>, Problem> {
     let levels = topic.split('/').enumerate().map(|(level, text)| (level_name(level), text.into()));
     let attributes: Vec<_> = levels.chain([("topic".to_owned(), topic.into())]).collect();
     if attributes.len() > LEVELS + 1 { Err(too_deep()) } else { Ok(attributes) }
+}
+
+/// Whether an event has a `topic` and exactly the levels of that topic.
+///
+/// Rights and subscriptions may test either form. If the two differed, a right to one topic would reach another.
+pub(crate) fn is_consistent(event: &Event) -> bool {
+    static NAMES: LazyLock<Vec<String>> = LazyLock::new(|| (0..=LEVELS).map(level_name).collect());
+    let Some(topic) = event.get("topic").and_then(ValueRef::as_str) else { return false };
+    let mut names = NAMES.iter();
+    let mut next_level = || names.next().map(|name| event.get(name));
+    topic.split('/').all(|level| next_level() == Some(Some(ValueRef::String(level)))) && next_level() == Some(None)
+}
+
+/// Whether an event has both a `topic` and levels, and they disagree.
+pub(crate) fn is_contradictory(event: &Event) -> bool {
+    event.get("topic.l1").is_some() && event.get("topic").is_some() && !is_consistent(event)
 }
 
 /// The filter of the topics that match a pattern: `+` is any one level, `#` at the end any others.
@@ -127,6 +144,22 @@ mod tests {
                 let event = payload::event(attributes(topic).unwrap(), Bytes::new()).unwrap();
                 assert_eq!(filter.matches(&event), matches(&pattern, topic), "{pattern:?} and {topic:?}: {filter}");
             }
+        }
+    }
+
+    #[test]
+    fn a_topic_and_its_levels_must_agree() {
+        for (json, expected) in [
+            (r#"{"topic":"a/b","topic.l1":"a","topic.l2":"b"}"#, (true, false)),
+            (r#"{"topic":"x/b","topic.l1":"a","topic.l2":"b"}"#, (false, true)),
+            (r#"{"topic":"a/b","topic.l1":"a"}"#, (false, true)),
+            (r#"{"topic":"a","topic.l1":"a","topic.l2":"b"}"#, (false, true)),
+            (r#"{"topic":"1","topic.l1":1}"#, (false, true)),
+            (r#"{"topic":"a/b"}"#, (false, false)),
+            (r#"{"topic.l1":"a"}"#, (false, false)),
+        ] {
+            let (event, _) = enroute_filter::JsonReader::default().read(json).unwrap();
+            assert_eq!((is_consistent(&event), is_contradictory(&event)), expected, "{json}");
         }
     }
 

@@ -5,17 +5,16 @@ use crate::app::App;
 use crate::json;
 use crate::parameters::Parameters;
 use crate::problem::Problem;
+use crate::publish::read_event;
 use axum::extract::State;
 use axum::response::Response;
-use enroute_filter::JsonReader;
 
 pub(crate) async fn trace(State(app): State<App>, caller: Caller, parameters: Parameters) -> Result<Response, Problem> {
     parameters.only(&["event", "time"])?;
     let Some(event) = parameters.all("event").last() else {
         return Err(Problem::bad("no_event", "there is no event").cure(r#"write ?event={"dest":"SFO"}"#));
     };
-    let reader = JsonReader { times: parameters.all("time").map(str::to_owned).collect(), ..JsonReader::default() };
-    let (event, _) = reader.read(event).map_err(|error| Problem::from(&error))?;
+    let event = read_event(&parameters, event)?;
     // One that publishes nothing else, and is gone with the answer.
     let client = app.client(caller.behalf(), "http trace", 1).await.map_err(|error| Problem::from(&error))?;
     Ok(json(&client.trace(event).await.map_err(|error| Problem::from(&error))?))

@@ -27,7 +27,7 @@ const DEFAULT: &str = "127.0.0.1:7480";
 const DEFAULT_MQTT: &str = "127.0.0.1:1883";
 
 /// The table of the configuration file.
-#[derive(Debug, Default, Deserialize)]
+#[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct Config {
     gateway: GatewayConfig,
@@ -36,7 +36,18 @@ pub(crate) struct Config {
 impl Config {
     /// Reads a file in which there is nothing else.
     pub(crate) fn read(text: &str) -> Result<Config, String> {
-        toml::from_str(text).map_err(|error| error.to_string())
+        toml::from_str(text).map_err(|error| describe_without_values(&error, text))
+    }
+
+    /// The settings that differ from `other` and that a reload cannot apply.
+    pub(crate) fn changes_needing_restart(&self, other: &Config) -> Vec<&'static str> {
+        let (old, new) = (&self.gateway, &other.gateway);
+        let changes = [
+            ("gateway.http", old.http != new.http),
+            ("gateway.mqtt", old.mqtt != new.mqtt),
+            ("gateway.certificate", old.certificate.is_some() != new.certificate.is_some()),
+        ];
+        changes.into_iter().filter_map(|(name, has_changed)| has_changed.then_some(name)).collect()
     }
 
     /// Files are looked for in this directory unless they say otherwise.
@@ -102,6 +113,18 @@ impl Config {
     }
 }
 
+/// Describes an error by its place, without the line or the value. Either could be a token, and errors are logged.
+fn describe_without_values(error: &toml::de::Error, text: &str) -> String {
+    let message = match error.message().rsplit_once(", expected ") {
+        Some((_, expected)) if error.message().starts_with("invalid type") => format!("expected {expected}"),
+        _ => error.message().to_owned(),
+    };
+    let Some(before) = error.span().and_then(|span| text.get(..span.start)) else { return message };
+    let line = before.matches('\n').count() + 1;
+    let column = before.chars().rev().take_while(|character| *character != '\n').count() + 1;
+    format!("line {line}, column {column}: {message}")
+}
+
 /// A gateway, if there is one, and what stands behind the names of its protocols in addresses.
 pub(crate) struct Running(Option<(Gateway, &'static str)>);
 
@@ -114,6 +137,21 @@ impl Running {
         http.into_iter().chain(mqtt).collect()
     }
 
+    /// Applies the settings that can change without a restart. On an error, nothing changes.
+    pub(crate) fn reload(&self, config: &Config) -> Result<(), String> {
+        self.0
+            .as_ref()
+            .map_or(Ok(()), |(gateway, _)| gateway.reload(&config.gateway).map_err(|error| error.to_string()))
+    }
+
+    pub(crate) fn certificate_warning(&self) -> Option<String> {
+        self.0.as_ref()?.0.certificate_warning()
+    }
+
+    pub(crate) fn has_certificate(&self) -> bool {
+        self.0.as_ref().is_some_and(|(_, secure)| !secure.is_empty())
+    }
+
     pub(crate) async fn shutdown(&self) {
         if let Some((gateway, _)) = &self.0 {
             gateway.shutdown().await;
@@ -124,6 +162,19 @@ impl Running {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_error_names_the_place_and_never_the_token() {
+        for (text, place) in [
+            ("[[gateway.users]]\nname = 'ann'\ntoken = 'secret4711'", "line 3, column 9"),
+            ("[[gateway.users]]\nname = 'ann'\ntoken = 4711", "line 3, column 9"),
+            ("[[gateway.users]]\npassword = 'secret4711'", "line 2, column 1"),
+            ("[gateway]\nusers = ['ann:secret4711']", "line 2"),
+        ] {
+            let error = Config::read(text).unwrap_err();
+            assert!(error.contains(place) && !error.contains("4711"), "{error}");
+        }
+    }
 
     #[test]
     fn the_defaults_are_those_of_the_gateway() {

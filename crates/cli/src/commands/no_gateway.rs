@@ -12,7 +12,7 @@ use std::sync::Arc;
 pub(crate) struct GatewayOptions {}
 
 /// There is none.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Config;
 
 impl Config {
@@ -22,6 +22,10 @@ impl Config {
             return Ok(Config);
         }
         Err("this program is built without the gateway: leave the table [gateway] out, or build it with --features gateway".to_owned())
+    }
+
+    pub(crate) fn changes_needing_restart(&self, _: &Config) -> Vec<&'static str> {
+        Vec::new()
     }
 
     pub(crate) fn beside(&mut self, _: &Path) {}
@@ -49,6 +53,18 @@ pub(crate) struct Running;
 impl Running {
     pub(crate) fn announcements(&self) -> Vec<String> {
         Vec::new()
+    }
+
+    pub(crate) fn reload(&self, _: &Config) -> Result<(), String> {
+        Ok(())
+    }
+
+    pub(crate) fn certificate_warning(&self) -> Option<String> {
+        None
+    }
+
+    pub(crate) fn has_certificate(&self) -> bool {
+        false
     }
 
     pub(crate) async fn shutdown(&self) {}

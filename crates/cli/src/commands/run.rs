@@ -1,5 +1,7 @@
 //! `enroute run`: a broker until ctrl-C.
 
+mod reload;
+
 use super::config::{self, Configuration};
 use super::gateway;
 use crate::arguments;
@@ -7,9 +9,10 @@ use crate::failure::Failure;
 use crate::output::{Output, tell};
 use crate::runtime::{Hangups, Interrupts, multi_thread};
 use clap::Args;
-use enroute_node::{AccessRules, Multiaddr, Node, NodeConfig, PeerId};
+use enroute_node::{Multiaddr, Node, NodeConfig, PeerId};
+use reload::Reloader;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 /// Where a broker listens if nothing is said, and where the other commands look for one.
 pub(crate) const DEFAULT_LISTEN: &str = "/ip4/127.0.0.1/tcp/7440";
@@ -20,6 +23,9 @@ pub(crate) struct Options {
     /// A configuration in TOML; `enroute config example` prints one
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
+    /// After each SIGHUP, write `ok` or the error to this file, so that a service manager can report a failed reload
+    #[arg(long, value_name = "FILE", requires = "config")]
+    reload_result: Option<PathBuf>,
     /// What people call the broker, in its neighbours' logs and status [default: the name of the host]
     #[arg(long)]
     name: Option<String>,
@@ -52,24 +58,24 @@ pub(crate) struct Options {
 }
 
 pub(crate) fn run(options: Options) -> Result<(), Failure> {
-    let file = options.config.clone();
-    let Configuration { node: config, settings, gateway, access, .. } = configuration(options)?;
     crate::memory::give_back_aside();
     multi_thread(async {
+        // First of all, because SIGHUP would otherwise end the process. A reload requested now happens after the start.
+        let hangups = Hangups::new();
+        let from_file = options.config.as_deref().map(config::load).transpose()?.unwrap_or_default();
+        let reloader = Arc::new(Reloader::new(options.config.clone(), &from_file, options.reload_result.clone()));
+        let Configuration { node: config, settings, gateway, access, .. } = configuration(options, from_file)?;
         let mut interrupts = Interrupts::new()?;
-        let mut builder = Node::builder().config(config).settings(settings);
-        if let Some(file) = file.clone() {
-            builder = builder.access(rules_of(file, access));
-        }
-        let node = builder.start().await;
-        let node = Arc::new(node.map_err(|error| Failure::new("the broker does not start").because(&error))?);
+        let node = reloader.install(Node::builder().config(config).settings(settings), access).start().await;
+        let node = Arc::new(node.map_err(|error| Failure::new("cannot start the broker").because(&error))?);
         #[cfg(target_os = "linux")]
         tokio::spawn(crate::memory::put_off_huge_pages(Arc::clone(&node)));
-        let gateway = gateway.start(&node).await?;
+        let gateway = Arc::new(gateway.start(&node).await?);
+        reloader.attach(&node, &gateway);
         announce(&node, gateway.announcements());
         let stopped = tokio::select! {
             () = interrupts.next() => None,
-            () = reload(&node), if file.is_some() => None,
+            () = reloader.serve(&node, &gateway, hangups) => None,
             reason = node.stopped() => Some(reason),
         };
         match stopped {
@@ -89,30 +95,9 @@ pub(crate) fn run(options: Options) -> Result<(), Failure> {
     })
 }
 
-/// Gives the rules that have been read with the configuration, and after that what stands in the file then.
-fn rules_of(file: PathBuf, first: AccessRules) -> impl Fn() -> Result<AccessRules, String> + Send + Sync {
-    let first = Mutex::new(Some(first));
-    move || match first.lock().unwrap_or_else(PoisonError::into_inner).take() {
-        Some(first) => Ok(first),
-        None => config::load(&file).map(|configuration| configuration.access).map_err(|failure| failure.text()),
-    }
-}
-
-/// Reads the rules again at each SIGHUP. Ends if that says that the terminal is gone.
-async fn reload(node: &Node) {
-    let mut hangups = Hangups::new();
-    while hangups.next().await {
-        if let Err(error) = node.reload_access() {
-            tracing::error!("the access rules are as before: {error}");
-        }
-    }
-}
-
-fn configuration(options: Options) -> Result<Configuration, Failure> {
-    let Configuration { node: mut config, mut settings, gateway, access, doubts } = match &options.config {
-        Some(file) => config::load(file)?,
-        None => Default::default(),
-    };
+/// Lets the command line override the configuration file.
+fn configuration(options: Options, from_file: Configuration) -> Result<Configuration, Failure> {
+    let Configuration { node: mut config, mut settings, gateway, access, doubts } = from_file;
     if !options.listen.is_empty() {
         config.listen = options.listen;
     }

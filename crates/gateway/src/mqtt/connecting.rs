@@ -11,6 +11,7 @@ use super::sessions::{Claim, Key};
 use super::subscribing::place;
 use super::wire::Wire;
 use crate::access::Caller;
+use enroute_filter::Filter;
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 use std::net::IpAddr;
@@ -50,7 +51,8 @@ pub(super) async fn serve<S: AsyncRead + AsyncWrite + Send + Unpin + 'static>(
     };
     wire.codec.limit_output(connect.max_packet_size.map_or(0, |most| most.get()));
     let token = connect.password.as_ref().and_then(|password| std::str::from_utf8(password).ok());
-    let caller = match service.access.bearer(token.or(connect.username.as_deref()), address) {
+    let caller = service.policy.get().access.bearer(token.or(connect.username.as_deref()), address);
+    let caller = match caller {
         Ok(caller) => caller,
         Err(problem) => {
             tracing::info!(%address, client = ?connect.client_id, "a client of MQTT has no valid token");
@@ -151,6 +153,9 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Connection<S> {
         }
         let Some(client) = self.session.client.clone() else { return };
         let placing = self.session.subscriptions.iter_mut().map(|(number, subscription)| {
+            // The user's rights may have been reloaded while the client was away.
+            let wanted = &mut subscription.wanted;
+            wanted.filter = self.caller.subscribes(wanted.requested.clone()).unwrap_or_else(|_| Filter::never());
             let (client, name) = (client.clone(), subscription.place());
             async move { (place(client, number, &subscription.wanted.filter, name).await, subscription) }
         });
@@ -198,6 +203,9 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Connection<S> {
                 None
             }
             End::Wrong(malformed) => {
+                if malformed.reason == Reason::NotAuthorized {
+                    self.session.discard_retained();
+                }
                 tracing::debug!(caller = %self.caller, %malformed, "a client of MQTT is cut off");
                 Some((malformed.reason, Some(malformed.detail.into())))
             }

@@ -10,7 +10,7 @@ use super::sessions::{Claim, Key};
 use super::subscribing::Placed;
 use super::subscription::Subscription;
 use super::wire::Wire;
-use crate::access::{Caller, ended_by_rules};
+use crate::access::{Caller, REVOKED, ended_by_rules};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt};
@@ -76,9 +76,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
     /// Runs until the end.
     pub(super) async fn run(&mut self, claim: &Claim) -> End {
         let stopping = self.service.stopping();
+        let revoked = self.caller.revoked().clone();
         let mut heard = Instant::now();
         let mut silence = std::pin::pin!(sleep_until(heard + self.patience.unwrap_or(FOR_EVER)));
         loop {
+            // Checked first, because the branches below are biased towards traffic.
+            if revoked.is_cancelled() {
+                return Malformed::new(Reason::NotAuthorized, REVOKED).into();
+            }
             if let Err(end) = self.take_all().await {
                 return end;
             }
@@ -106,6 +111,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
                     silence.as_mut().reset(until);
                 }
                 error = ended_by_rules(client) => return Malformed::new(Reason::NotAuthorized, error).into(),
+                () = revoked.cancelled() => {}
                 () = claim.is_claimed() => return End::TakenOver,
                 () = stopping.cancelled() => return End::Stopping,
             }
@@ -201,6 +207,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
 
     /// False if there is nothing to wait for.
     fn try_send(&mut self, came: &Came, origin: Option<Origin>) -> bool {
+        if !self.caller.may_read(&came.event) {
+            return false;
+        }
         let own = self.incoming.writer.client;
         let is_wanted = |subscription: &&Subscription| {
             !subscription.options.no_local || !own.is_some_and(|own| message::is_from(&came.event, own))

@@ -61,7 +61,8 @@ pub(super) struct Writer {
 pub(super) fn now() -> i64 {
     static LAST: AtomicI64 = AtomicI64::new(0);
     let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |time| time.as_micros() as i64);
-    now.max(LAST.fetch_max(now, Ordering::Relaxed).saturating_add(1))
+    let next = |last: i64| now.max(last.saturating_add(1));
+    next(LAST.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |last| Some(next(last))).unwrap_or(now))
 }
 
 impl Writer {
@@ -150,6 +151,7 @@ pub(super) fn publish(event: &Event, topic: Option<&str>) -> Option<Publish> {
     let text = |name| event.get(name).and_then(ValueRef::as_str);
     let topic = match topic {
         Some(topic) => topic.into(),
+        None if topics::is_contradictory(event) => return None,
         None => Bytes::copy_from_slice(text("topic").filter(|topic| is_topic(topic))?.as_bytes()).try_into().ok()?,
     };
     let qos = qos(event);
@@ -163,7 +165,7 @@ pub(super) fn publish(event: &Event, topic: Option<&str>) -> Option<Publish> {
         None => {}
     }
     if let Some(ttl) = event.get(TTL).and_then(ValueRef::as_i64) {
-        let age = event.get(AT).and_then(ValueRef::as_i64).map_or(0, |at| (now() - at).max(0) / SECOND);
+        let age = event.get(AT).and_then(ValueRef::as_i64).map_or(0, |at| now().saturating_sub(at).max(0) / SECOND);
         properties.message_expiry_interval = Some(NonZeroU32::new(u32::try_from(ttl.saturating_sub(age)).ok()?)?);
     }
     let retain = is_retained(event);

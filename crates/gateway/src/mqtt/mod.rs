@@ -7,6 +7,7 @@
 //! | `wire.rs`, `packet.rs` | a connection as packets; their bytes |
 //! | `incoming.rs`, `outgoing.rs` | messages in both directions, until they are acknowledged |
 //! | `refusals.rs` | messages that are not published |
+//! | `losses.rs` | logs the messages that a client has missed |
 //! | `message.rs` | messages as events, and back |
 //! | `subscription.rs` | patterns of topics as filters, and views |
 //! | `session.rs`, `stored.rs` | what waits for a client, also while it is away |
@@ -18,6 +19,7 @@
 mod connecting;
 mod connection;
 mod incoming;
+mod losses;
 mod message;
 mod outgoing;
 mod packet;
@@ -33,7 +35,7 @@ mod subscription;
 mod wire;
 
 use crate::app::App;
-use crate::config::GatewayConfig;
+use crate::policy::SharedPolicy;
 use enroute_session::ClientError;
 use service::Service;
 use std::net::IpAddr;
@@ -49,8 +51,8 @@ pub(crate) struct Mqtt(Arc<Service>);
 pub(crate) use socket::upgrade;
 
 impl Mqtt {
-    pub(crate) async fn start(app: App, config: &GatewayConfig) -> Result<Mqtt, ClientError> {
-        Service::start(app, config).await.map(Mqtt)
+    pub(crate) async fn start(app: App, policy: SharedPolicy) -> Result<Mqtt, ClientError> {
+        Service::start(app, policy).await.map(Mqtt)
     }
 
     /// How many messages were not published, as their clients may not or as they make no sense.

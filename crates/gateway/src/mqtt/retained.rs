@@ -1,6 +1,7 @@
 //! The latest retained message of each topic, for those who subscribe later.
 
 use super::message;
+use crate::topics;
 use enroute_filter::{Event, Filter, ValueRef};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -9,6 +10,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 /// Topics, and bytes of all their events. Beyond, the oldest go.
 const TOPICS: usize = 100_000;
 const BYTES: usize = 64 << 20;
+
+/// Microseconds by which another gateway's clock may plausibly be ahead of this one.
+const MAX_CLOCK_SKEW: i64 = 60_000_000;
 
 /// All of them, by topic.
 #[derive(Debug, Default)]
@@ -38,10 +42,18 @@ impl Kept {
 impl Retained {
     /// Takes in a retained message, unless there is a newer one. One without payload clears its topic.
     pub(super) fn put(&self, event: &Event) {
-        let Some(topic) = event.get("topic").and_then(ValueRef::as_str) else { return };
-        let at = event.get(message::AT).and_then(ValueRef::as_i64).unwrap_or_default();
+        let Some(topic) = event.get("topic").and_then(ValueRef::as_str).filter(|_| topics::is_consistent(event)) else {
+            return;
+        };
+        let (claimed, now) = (event.get(message::AT).and_then(ValueRef::as_i64), message::now());
         let mut store = self.lock();
-        if store.topics.get(topic).is_some_and(|kept| kept.at >= at) {
+        let previous = store.topics.get(topic).map(|kept| kept.at);
+        // Any publisher can set the time, and one in the future would make its message irreplaceable.
+        let at = match claimed.filter(|at| *at <= now + MAX_CLOCK_SKEW) {
+            Some(at) => at.min(now),
+            None => previous.map_or(0, |at| at + 1),
+        };
+        if previous.is_some_and(|previous| previous >= at) {
             return;
         }
         store.forget(topic);
@@ -121,6 +133,21 @@ mod tests {
         retained.put(&event("a/b", 5, ""));
         retained.put(&event("a/b", 4, "late"));
         assert_eq!(found(&retained, "a/b"), [""; 0]);
+    }
+
+    #[test]
+    fn neither_a_future_time_nor_false_levels_take_a_topic_from_its_owner() {
+        let retained = Retained::default();
+        for future in [i64::MAX, message::now() + MAX_CLOCK_SKEW / 2] {
+            retained.put(&event("a", future, "future"));
+            assert_eq!(found(&retained, "a"), ["future"]);
+            retained.put(&event("a", message::now(), "owner"));
+            assert_eq!(found(&retained, "a"), ["owner"]);
+        }
+        let forged = Event::builder().attribute("topic", "a").attribute(message::AT, message::now());
+        retained.put(&forged.clone().build().unwrap());
+        retained.put(&forged.attribute("topic.l1", "b").build().unwrap());
+        assert_eq!(found(&retained, "a"), ["owner"]);
     }
 
     #[test]

@@ -1,14 +1,15 @@
 //! What all connections share.
 
+use super::losses::log_losses;
 use super::message::{self, Writer};
 use super::packet::{Publish, QoS};
 use super::refusals::Refusals;
 use super::retained::Retained;
 use super::session::Session;
 use super::sessions::Sessions;
-use crate::access::{Access, Behalf, Caller};
+use crate::access::{Behalf, Caller};
 use crate::app::{App, Seat};
-use crate::config::{GatewayConfig, View};
+use crate::policy::SharedPolicy;
 use enroute_filter::{Event, Filter};
 use enroute_protocol::Refusal;
 use enroute_session::{Client, ClientError, Delivery, Mode, Replay};
@@ -22,6 +23,8 @@ use tokio_util::sync::CancellationToken;
 const PAST: Duration = Duration::from_secs(7 * 86_400);
 /// How long the first clients wait for them.
 const PATIENCE: Duration = Duration::from_secs(5);
+/// How often an idle replay is checked for its end.
+const CATCH_UP_CHECK: Duration = Duration::from_millis(10);
 /// Connections over WebSocket.
 const SOCKETS: usize = 2_000;
 /// Events that wait in a client's session. The broker keeps the others, within its own bounds.
@@ -30,8 +33,7 @@ const WINDOW: usize = 256;
 /// The part of a gateway that speaks MQTT.
 pub(super) struct Service {
     app: App,
-    pub(super) access: Access,
-    pub(super) views: Vec<View>,
+    pub(super) policy: SharedPolicy,
     pub(super) sessions: Arc<Sessions>,
     pub(super) retained: Arc<Retained>,
     pub(super) refusals: Refusals,
@@ -43,19 +45,18 @@ pub(super) struct Service {
 }
 
 impl Service {
-    pub(super) async fn start(app: App, config: &GatewayConfig) -> Result<Arc<Service>, ClientError> {
+    pub(super) async fn start(app: App, policy: SharedPolicy) -> Result<Arc<Service>, ClientError> {
         // There is none of this name. A broker that stores nothing says so first.
         let probe = app.own().forget_durable("mqtt").await;
         let gathers = !matches!(probe, Err(ClientError::Refused(Refusal::NothingStored)));
         let is_leaf = app.own().status().await?.broker.uplink.is_some();
         let retained = Arc::<Retained>::default();
         let client = app.client(Behalf::Gateway, "mqtt retained messages", WINDOW).await?;
+        tokio::spawn(log_losses(client.connection(), "retained messages".to_owned()));
         keep_retained(client, Arc::clone(&retained), app.stopping()).await?;
-        let (access, views) = (Access::of(config), config.views.clone());
         Ok(Arc::new(Service {
             app,
-            access,
-            views,
+            policy,
             sessions: Arc::default(),
             sockets: Arc::new(Semaphore::new(SOCKETS)),
             retained,
@@ -72,7 +73,9 @@ impl Service {
 
     /// A session with the broker for one client.
     pub(super) async fn client(&self, caller: &Caller, software: &str) -> Result<Client, ClientError> {
-        self.app.client(caller.behalf(), software, WINDOW).await
+        let client = self.app.client(caller.behalf(), software, WINDOW).await?;
+        tokio::spawn(log_losses(client.connection(), software.to_owned()));
+        Ok(client)
     }
 
     /// What is promised for a message. One that is retained should be there after the next start, too.
@@ -140,7 +143,7 @@ async fn keep_retained(
     tokio::spawn(async move {
         let collect = async {
             if let Some(past) = &mut past {
-                past.newest_by("topic").await.iter().for_each(|delivery| retained.put(&delivery.event));
+                catch_up(past, &retained).await;
             }
             // Nobody may wait any more.
             let _ = sender.send(());
@@ -152,6 +155,20 @@ async fn keep_retained(
     });
     let _ = timeout(PATIENCE, caught_up).await;
     Ok(())
+}
+
+/// Reads the whole history. Taking only the newest event of each `topic` would let an invalid one hide a valid one.
+async fn catch_up(past: &mut Replay, retained: &Retained) {
+    while !past.is_caught_up() {
+        match timeout(CATCH_UP_CHECK, past.next()).await {
+            Ok(Some(delivery)) => retained.put(&delivery.event),
+            Ok(None) => return,
+            Err(_) => {}
+        }
+    }
+    while let Some(delivery) = past.try_next() {
+        retained.put(&delivery.event);
+    }
 }
 
 async fn next(past: &mut Option<Replay>, client: &Client) -> Option<Delivery> {

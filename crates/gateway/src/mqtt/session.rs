@@ -79,6 +79,11 @@ impl Session {
         self.retained.extend(events.into_iter().take(room).map(|event| (event, number)));
     }
 
+    /// Drops the retained messages that are still to be sent, because the rights that selected them have changed.
+    pub(super) fn discard_retained(&mut self) {
+        self.retained.clear();
+    }
+
     /// An event comes once for all subscriptions that it matches, but again for those that the client knows by another number, or that give it
     /// another topic.
     pub(super) fn keep_apart(&mut self, came: Came) -> Came {

@@ -13,6 +13,7 @@ use enroute_filter::Filter;
 use enroute_protocol::Refusal;
 use enroute_session::{Client, ClientError, Sharing};
 use futures::future::{join, join_all};
+use futures::{FutureExt, StreamExt};
 use std::num::NonZeroU16;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -24,16 +25,17 @@ const PATIENCE: Duration = Duration::from_secs(3);
 /// What has become of a packet's subscriptions.
 #[derive(Debug)]
 pub(super) enum Placed {
-    Subscribed(NonZeroU16, Vec<Result<Made, Refused>>),
+    Subscribed(NonZeroU16, Vec<Result<Attempt, Refused>>),
     Unsubscribed(UnsubscribeAck),
 }
 
-/// A subscription that the broker knows.
+/// The broker's answer to one subscription.
 #[derive(Debug)]
-pub(super) struct Made {
+pub(super) struct Attempt {
     number: u32,
-    is_new: bool,
-    taking: Option<Taking>,
+    /// The filters of the subscription that this one replaces.
+    previous: Option<Wanted>,
+    result: Result<Option<Taking>, ClientError>,
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
@@ -43,10 +45,21 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
             self.session.client = Some(client.map_err(|error| Malformed::new(Reason::ServerBusy, error))?);
         }
         let Some(client) = self.session.client.clone() else { return Ok(()) };
-        let own = filters(&subscribe.user_properties);
+        // Retained messages are selected by the filter that the broker has approved. A second request for a pattern
+        // must therefore not replace the filter before the first one is answered.
+        if subscribe.topic_filters.iter().any(|(pattern, _)| self.session.subscriptions.wanted(pattern).is_some()) {
+            while let Some(placed) = self.placing.next().await {
+                self.placed(placed);
+            }
+        }
+        let (own, policy) = (filters(&subscribe.user_properties), self.service.policy.get());
+        // Looked up beforehand, because a packet may name a pattern twice.
+        let patterns = subscribe.topic_filters.iter();
+        let previous: Vec<_> =
+            patterns.map(|(pattern, _)| self.session.subscriptions.wanted(pattern).cloned()).collect();
         let mut placing = Vec::new();
-        for (pattern, options) in &subscribe.topic_filters {
-            let subscription = Wanted::of(pattern, &own, &self.caller, &self.service.views).map(|wanted| {
+        for ((pattern, options), previous) in subscribe.topic_filters.iter().zip(previous) {
+            let subscription = Wanted::of(pattern, &own, &self.caller, &policy.views).map(|wanted| {
                 let durable = || self.gathers(options.qos).then(|| Stored::new(&self.key, pattern));
                 let stored = wanted.group.clone().map(Stored::shared).or_else(durable);
                 Subscription { pattern: pattern.to_string(), wanted, options: *options, id: subscribe.id, stored }
@@ -59,14 +72,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
             }
             let subscription = subscription.map(|subscription| {
                 let (filter, name) = (subscription.wanted.filter.clone(), subscription.place());
-                let (number, is_new) = self.session.subscriptions.put(subscription);
-                (number, is_new, filter, name)
+                (self.session.subscriptions.put(subscription), filter, name)
             });
             let client = client.clone();
             placing.push(async move {
-                let (number, is_new, filter, name) = subscription?;
-                let taking = place(client, number, &filter, name).await.map_err(|error| refused(&error))?;
-                Ok(Made { number, is_new, taking })
+                let (number, filter, name) = subscription?;
+                Ok(Attempt { number, previous, result: place(client, number, &filter, name).await })
             });
         }
         let id = subscribe.packet_id;
@@ -106,8 +117,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         };
         let (mut status, mut reasons) = (Vec::new(), Vec::new());
         for result in results {
-            status.push(match result {
-                Ok(made) => self.made(made),
+            status.push(match result.and_then(|attempt| self.conclude(attempt)) {
+                Ok(granted) => granted,
                 Err(Refused { reason, detail }) => {
                     reasons.push(detail);
                     reason
@@ -118,7 +129,17 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         self.put(Packet::SubscribeAck(SubscribeAck { packet_id, properties: Vec::new(), reason_string, status }));
     }
 
-    fn made(&mut self, Made { number, is_new, taking }: Made) -> SubscribeAckReason {
+    fn conclude(&mut self, Attempt { number, previous, result }: Attempt) -> Result<SubscribeAckReason, Refused> {
+        match result {
+            Ok(taking) => Ok(self.made(number, previous.is_none(), taking)),
+            Err(error) => {
+                self.session.subscriptions.restore(number, previous);
+                Err(refused(&error))
+            }
+        }
+    }
+
+    fn made(&mut self, number: u32, is_new: bool, taking: Option<Taking>) -> SubscribeAckReason {
         // It may be withdrawn already.
         let Some(subscription) = self.session.subscriptions.get_mut(number) else {
             return SubscribeAckReason::GrantedQos0;
@@ -166,19 +187,24 @@ pub(super) async fn place(
             let member = client.group(&group, filter.clone(), Sharing::default()).await?;
             return Ok(Some(Taking::Group(member, Vec::new())));
         }
-        None => {
-            // Brokers that are missing follow by themselves.
-            return timeout(PATIENCE, client.subscribe(&name, filter.clone()))
-                .await
-                .map_or(Ok(None), |done| done.map(|_| None));
-        }
+        None => return subscribe_live(&client, &name, filter.clone()).await.map(|()| None),
     };
-    let present = timeout(PATIENCE, client.subscribe(&name, unassured(filter)));
+    let present = subscribe_live(&client, &name, unassured(filter));
     let (present, stored) = join(present, client.durable(&stored, assured(filter))).await;
-    if let Ok(present) = present {
-        present?;
-    }
+    present?;
     stored.map(|durable| Some(Taking::Durable(durable)))
+}
+
+/// Subscribes, and waits until the broker has approved the filter. Other brokers that are slow follow by themselves.
+async fn subscribe_live(client: &Client, name: &str, filter: Filter) -> Result<(), ClientError> {
+    let mut subscribing = std::pin::pin!(client.subscribe(name, filter));
+    if let Ok(answer) = timeout(PATIENCE, &mut subscribing).await {
+        return answer.map(drop);
+    }
+    // The broker checks requests in order, so a refusal precedes the answer to any later request. No subscription
+    // has this name, and the answer itself does not matter.
+    let _ = client.unsubscribe("barrier").await;
+    subscribing.now_or_never().transpose().map(drop)
 }
 
 fn refused(error: &ClientError) -> Refused {

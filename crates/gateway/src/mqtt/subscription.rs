@@ -44,7 +44,9 @@ impl Subscription {
 /// What matches.
 #[derive(Clone, Debug)]
 pub(super) struct Wanted {
+    /// The part of `requested` that the user's rights allow.
     pub(super) filter: Filter,
+    pub(super) requested: Filter,
     /// Whether it is a view's: its events are delivered under the pattern, whatever topic they have.
     pub(super) is_view: bool,
     /// The group whose members share its events.
@@ -109,7 +111,7 @@ impl Wanted {
         if allowed == Filter::never() && filter != allowed {
             return Err(Refused::new(SubscribeAckReason::NotAuthorized, "this user may subscribe to none of it"));
         }
-        Ok(Wanted { filter: allowed, is_view: view.is_some(), group })
+        Ok(Wanted { filter: allowed, requested: filter, is_view: view.is_some(), group })
     }
 }
 
@@ -120,25 +122,37 @@ pub(super) fn filters<T: AsRef<str>>(properties: &[(T, T)]) -> Vec<&str> {
 }
 
 impl Subscriptions {
-    /// Adds a subscription, or replaces the one with the same pattern; its number, and whether it is new.
-    pub(super) fn put(&mut self, mut subscription: Subscription) -> (u32, bool) {
+    /// Adds a subscription, or replaces the one with the same pattern; its number.
+    pub(super) fn put(&mut self, mut subscription: Subscription) -> u32 {
         let number = self.number(&subscription.pattern);
         if let Some(older) = number.and_then(|number| self.all.get_mut(&number)) {
             subscription.stored = subscription.stored.map(|stored| older.stored.take().unwrap_or(stored));
         }
         self.any_stored |= subscription.stored.is_some();
-        let is_new = number.is_none();
         let number = number.unwrap_or_else(|| {
             self.last += 1;
             self.last
         });
         self.all.insert(number, subscription);
-        (number, is_new)
+        number
     }
 
     pub(super) fn remove(&mut self, pattern: &str) -> Option<(u32, Subscription)> {
         let number = self.number(pattern)?;
         self.all.remove_entry(&number)
+    }
+
+    /// The filters of the subscription to a pattern.
+    pub(super) fn wanted(&self, pattern: &str) -> Option<&Wanted> {
+        self.get(self.number(pattern)?).map(|subscription| &subscription.wanted)
+    }
+
+    /// Undoes a subscription that the broker has refused, given what its pattern had before.
+    pub(super) fn restore(&mut self, number: u32, previous: Option<Wanted>) {
+        match (self.all.get_mut(&number), previous) {
+            (Some(subscription), Some(previous)) => subscription.wanted = previous,
+            _ => drop(self.all.remove(&number)),
+        }
     }
 
     pub(super) fn is_empty(&self) -> bool {

@@ -1,0 +1,164 @@
+//! Reloading the configuration of a running broker, on SIGHUP or `enroute access reload`.
+//!
+//! Both ask the node to read its access rules again, and the node calls [`Reloader::read`] for them. That function
+//! applies the gateway's settings from the same reading of the file.
+
+use crate::commands::config::{self, Configuration};
+use crate::commands::gateway;
+use crate::runtime::Hangups;
+use enroute_node::{AccessRules, Node, NodeBuilder, NodeConfig, Settings};
+use serde::Serialize;
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
+use std::time::Duration;
+use tokio::time::{MissedTickBehavior, interval};
+
+const RELOAD_FAILED: &str = "reload_failed";
+const CERTIFICATE_EXPIRING: &str = "certificate_expiring";
+/// How often the certificate's expiry is compared with the clock.
+const CERTIFICATE_CHECK_INTERVAL: Duration = Duration::from_secs(2);
+
+pub(super) struct Reloader {
+    file: Option<PathBuf>,
+    /// The file that receives the result of each SIGHUP.
+    result_file: Option<PathBuf>,
+    /// The file's settings at the start, to detect changes that need a restart.
+    initial: (NodeConfig, Settings, gateway::Config),
+    has_rules: AtomicBool,
+    /// Set once both have started. The references are weak because the node owns this reloader.
+    running: OnceLock<(Weak<Node>, Weak<gateway::Running>)>,
+    /// A client has requested a reload while the gateway was starting.
+    is_gateway_stale: AtomicBool,
+}
+
+impl Reloader {
+    pub(super) fn new(file: Option<PathBuf>, initial: &Configuration, result_file: Option<PathBuf>) -> Reloader {
+        Reloader {
+            file,
+            result_file,
+            initial: (initial.node.clone(), initial.settings.clone(), initial.gateway.clone()),
+            has_rules: AtomicBool::new(initial.access.count() > 0),
+            running: OnceLock::new(),
+            is_gateway_stale: AtomicBool::new(false),
+        }
+    }
+
+    /// Makes a node start with the rules that are already loaded, and read the file on each reload.
+    pub(super) fn install(self: &Arc<Reloader>, builder: NodeBuilder, rules: AccessRules) -> NodeBuilder {
+        let Some(file) = self.file.clone() else { return builder };
+        let (reloader, first) = (Arc::clone(self), Mutex::new(Some(rules)));
+        builder.access(move || {
+            let first = first.lock().unwrap_or_else(PoisonError::into_inner).take();
+            first.map_or_else(|| reloader.read(&file).inspect_err(|error| reloader.report_failure(error)), Ok)
+        })
+    }
+
+    pub(super) fn attach(&self, node: &Arc<Node>, gateway: &Arc<gateway::Running>) {
+        self.running.get_or_init(|| (Arc::downgrade(node), Arc::downgrade(gateway)));
+        check_certificate(node, gateway);
+    }
+
+    /// Handles SIGHUP and watches the certificate. Returns when the terminal has closed.
+    pub(super) async fn serve(&self, node: &Node, gateway: &gateway::Running, mut hangups: Hangups) {
+        if self.is_gateway_stale.load(Ordering::SeqCst) {
+            self.reload(node);
+        }
+        let mut checks = interval(CERTIFICATE_CHECK_INTERVAL);
+        checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            tokio::select! {
+                has_terminal = hangups.next() => match has_terminal {
+                    true => self.reload(node),
+                    false => return,
+                },
+                _ = checks.tick(), if gateway.has_certificate() => check_certificate(node, gateway),
+            }
+        }
+    }
+
+    fn reload(&self, node: &Node) {
+        if self.file.is_none() {
+            return tracing::warn!("ignoring SIGHUP: the broker was started without --config");
+        }
+        let result = node.reload_access().map_err(|error| error.to_string());
+        if let Err(error) = &result {
+            tracing::error!("reload failed, keeping the previous configuration: {error}");
+            self.report_failure(error);
+        }
+        if let Some(file) = &self.result_file
+            && let Err(error) = write_whole(file, result.as_ref().map_or_else(String::as_str, |_| "ok"))
+        {
+            tracing::error!("cannot write the result of the reload to {}: {error}", file.display());
+        }
+    }
+
+    /// Reads the file, applies the gateway's settings, and returns the access rules for the node to apply.
+    fn read(&self, file: &Path) -> Result<AccessRules, String> {
+        let new = config::load(file).map_err(|failure| failure.text())?;
+        let has_rules = new.access.count() > 0;
+        if !has_rules && self.has_rules.load(Ordering::SeqCst) {
+            // The node refuses to drop all its rules, so the gateway must not change either.
+            self.report_failure("the file no longer has any access rules");
+            return Ok(new.access);
+        }
+        match self.running() {
+            Some((node, gateway)) => {
+                gateway.reload(&new.gateway)?;
+                node.clear_problem(RELOAD_FAILED);
+                check_certificate(&node, &gateway);
+            }
+            None => self.is_gateway_stale.store(true, Ordering::SeqCst),
+        }
+        self.has_rules.store(has_rules, Ordering::SeqCst);
+        let changed = self.changes_needing_restart(&new);
+        if !changed.is_empty() {
+            tracing::warn!("these changed settings take effect only after a restart: {}", changed.join(", "));
+        }
+        Ok(new.access)
+    }
+
+    fn changes_needing_restart(&self, new: &Configuration) -> Vec<String> {
+        let (node, settings, gateway) = &self.initial;
+        let of_gateway = gateway.changes_needing_restart(&new.gateway).into_iter().map(str::to_owned);
+        changed_fields(node, &new.node).chain(changed_fields(settings, &new.settings)).chain(of_gateway).collect()
+    }
+
+    fn report_failure(&self, error: &str) {
+        if let Some((node, _)) = self.running() {
+            let cause = format!("The last reload failed, so the previous configuration is still in use: {error}");
+            node.report_problem(RELOAD_FAILED, cause, "Correct the file and reload again.");
+        }
+    }
+
+    fn running(&self) -> Option<(Arc<Node>, Arc<gateway::Running>)> {
+        let (node, gateway) = self.running.get()?;
+        node.upgrade().zip(gateway.upgrade())
+    }
+}
+
+fn check_certificate(node: &Node, gateway: &gateway::Running) {
+    match gateway.certificate_warning() {
+        Some(cause) => {
+            let remedy = "Renew the gateway's certificate, then send SIGHUP or run `enroute access reload`.";
+            node.report_problem(CERTIFICATE_EXPIRING, cause, remedy);
+        }
+        None => node.clear_problem(CERTIFICATE_EXPIRING),
+    }
+}
+
+/// The names of the fields that differ. Their values are left out because some are secret.
+fn changed_fields<T: Serialize>(old: &T, new: &T) -> impl Iterator<Item = String> {
+    let [old, new] = [old, new].map(|value| toml::Table::try_from(value).unwrap_or_default());
+    let names: BTreeSet<String> = old.keys().chain(new.keys()).cloned().collect();
+    names.into_iter().filter(move |name| old.get(name) != new.get(name))
+}
+
+/// Writes a line in such a way that a reader never sees a part of it.
+fn write_whole(file: &Path, line: &str) -> std::io::Result<()> {
+    let mut partial = file.as_os_str().to_owned();
+    partial.push(".partial");
+    std::fs::write(&partial, format!("{line}\n"))?;
+    std::fs::rename(partial, file)
+}
