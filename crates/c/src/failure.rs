@@ -1,11 +1,12 @@
 //! Errors as codes, with a text for each thread.
 
-use crate::{RUNTIME, enroute_code};
+use crate::enroute_code;
+use crate::runtime::Runtime;
 use enroute_node::ClientError;
 use std::cell::RefCell;
 use std::ffi::{CString, c_char};
 use std::fmt::Display;
-use tokio::runtime::Runtime;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 
 thread_local! {
     static LAST: RefCell<CString> = RefCell::default();
@@ -31,11 +32,11 @@ impl Failure {
     }
 
     pub(crate) fn timeout() -> Failure {
-        Failure::new(enroute_code::ENROUTE_TIMEOUT, "nothing has come in time")
+        Failure::new(enroute_code::ENROUTE_TIMEOUT, "timed out")
     }
 
     pub(crate) fn closed() -> Failure {
-        Failure::new(enroute_code::ENROUTE_CLOSED, "the session is over")
+        Failure::new(enroute_code::ENROUTE_CLOSED, "the session is closed")
     }
 }
 
@@ -51,16 +52,17 @@ impl From<ClientError> for Failure {
     }
 }
 
-/// Does what a call is for, and remembers what went wrong.
+/// Does the work of a call and records its error. A panic becomes an error, because unwinding into C would abort.
 pub(crate) fn attempt(work: impl FnOnce(&Runtime) -> Result<(), Failure>) -> enroute_code {
-    let result = match &*RUNTIME {
-        Ok(runtime) => work(runtime),
-        Err(error) => Err(Failure::failed(format_args!("there can be no threads: {error}"))),
-    };
+    let result = catch_unwind(AssertUnwindSafe(|| work(Runtime::get()?))).unwrap_or_else(|panic| {
+        let message = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref::<&str>().copied());
+        Err(Failure::failed(format_args!("internal error: {}", message.unwrap_or("unknown panic"))))
+    });
     match result {
         Ok(()) => enroute_code::ENROUTE_OK,
         Err(Failure { code, text }) => {
-            LAST.set(c_text(&text));
+            // In an `atexit` handler the thread's storage may be gone. The code still reports the failure.
+            let _ = LAST.try_with(|last| last.replace(c_text(&text)));
             code
         }
     }
@@ -68,10 +70,22 @@ pub(crate) fn attempt(work: impl FnOnce(&Runtime) -> Result<(), Failure>) -> enr
 
 /// The text of this thread's last failure.
 pub(crate) fn last_error() -> *const c_char {
-    LAST.with_borrow(|last| last.as_ptr())
+    let exiting = c"the error message is unavailable while the thread exits";
+    LAST.try_with(|last| last.borrow().as_ptr()).unwrap_or(exiting.as_ptr())
 }
 
 /// As C has it: a zero within it would be its end, and is left out.
 pub(crate) fn c_text(text: &str) -> CString {
     CString::new(text.replace('\0', "")).unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_panic_becomes_an_error() {
+        assert_eq!(attempt(|_| panic!("a bug")), enroute_code::ENROUTE_FAILED);
+        LAST.with_borrow(|last| assert_eq!(last.to_str(), Ok("internal error: a bug")));
+    }
 }

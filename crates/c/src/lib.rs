@@ -1,52 +1,47 @@
-//! Enroute for programs in C. The header `include/enroute.h` is made of this file, and says how it is used.
+//! The C interface of Enroute. The header `include/enroute.h` is generated from this file and documents it.
 
 // The whole crate is a face towards C, where pointers are all there is. `pointers.rs` says what they must be.
 #![allow(unsafe_code, non_camel_case_types)]
 
 mod failure;
 mod pointers;
+mod runtime;
 
 use ::enroute_client::{Builder, parse_address};
 use ::enroute_node::filter::JsonReader;
-use ::enroute_node::{Client, Limits, Node, Settings};
+use ::enroute_node::{Client, Limits, Node, Settings, read_keypair};
 use failure::{Failure, attempt, last_error};
-use pointers::{bytes, drop_handle, give, handle, text};
+use pointers::{bytes, drop_handle, give, handle, optional_text, text};
 use std::ffi::{CString, c_char};
-use std::sync::LazyLock;
+use std::path::Path;
 use std::time::Duration;
-use tokio::runtime::Runtime;
 use tokio::time::timeout;
 
 /// Publications of a client that may wait for a connection.
 const WAITING: usize = 1_000;
 
-/// Where nodes and sessions run.
-static RUNTIME: LazyLock<std::io::Result<Runtime>> = LazyLock::new(|| {
-    tokio::runtime::Builder::new_multi_thread().worker_threads(2).thread_name("enroute").enable_all().build()
-});
-
-/// What has become of a call. enroute_error() says more.
+/// The result of a call. enroute_error() describes a failure.
 #[repr(C)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[must_use]
 pub enum enroute_code {
-    /// It is done.
+    /// The call succeeded.
     ENROUTE_OK = 0,
-    /// Nothing has come in time.
+    /// No event arrived before the timeout.
     ENROUTE_TIMEOUT = 1,
-    /// The session or the node is over.
+    /// The client is closed, or the node has stopped.
     ENROUTE_CLOSED = 2,
-    /// An argument is not as it must be: an address, a filter, an event, a configuration.
+    /// An argument is invalid, such as an address, a filter, an event or a configuration.
     ENROUTE_INVALID = 3,
-    /// The broker refuses this.
+    /// The broker refused the request.
     ENROUTE_REFUSED = 4,
-    /// No broker can be reached, or the connection was lost.
+    /// No broker is reachable, or the connection was lost.
     ENROUTE_UNREACHABLE = 5,
-    /// Something else has failed.
+    /// Any other failure.
     ENROUTE_FAILED = 6,
 }
 
-/// A broker inside the program.
+/// A broker embedded in the program.
 #[derive(Debug)]
 pub struct enroute_node {
     node: Node,
@@ -59,7 +54,7 @@ pub struct enroute_client {
     client: Client,
 }
 
-/// An event that has come.
+/// A received event.
 #[derive(Debug)]
 pub struct enroute_event {
     json: CString,
@@ -67,17 +62,17 @@ pub struct enroute_event {
     subscription: CString,
 }
 
-/// What went wrong in this thread's last call that did not return ENROUTE_OK. The text stays until the next such call.
+/// Returns the message of this thread's last failed call. The string is valid until the next failed call.
 #[unsafe(no_mangle)]
 pub extern "C" fn enroute_error() -> *const c_char {
     last_error()
 }
 
-/// Starts a node with the settings of a configuration file, such as "listen = ['0.0.0.0:7440']", or "leaf = ['192.0.2.1:7440']" for a
-/// leaf below that broker.
+/// Starts a node. `settings` is the text of a configuration file, such as "listen = ['0.0.0.0:7440']", or
+/// "leaf = ['192.0.2.1:7440']" for a leaf broker. It can set `data_dir` for a lasting identity, and `invitation`.
 ///
 /// # Safety
-/// `settings` is text. `node` can be written to.
+/// `settings` is a string, and `node` is writable.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn enroute_node_start(settings: *const c_char, node: *mut *mut enroute_node) -> enroute_code {
     attempt(|runtime| {
@@ -92,7 +87,7 @@ pub unsafe extern "C" fn enroute_node_start(settings: *const c_char, node: *mut 
     })
 }
 
-/// The first address at which a node listens; empty if it listens nowhere. It stays until the node is stopped.
+/// Returns the node's first listening address, or an empty string. The string is valid until the node is stopped.
 ///
 /// # Safety
 /// `node` is a node that has not been stopped.
@@ -102,10 +97,10 @@ pub unsafe extern "C" fn enroute_node_address(node: *const enroute_node) -> *con
     unsafe { handle(node) }.map_or(c"".as_ptr(), |node| node.address.as_ptr())
 }
 
-/// Gives a client of a node in this program.
+/// Creates an in-process client of a node.
 ///
 /// # Safety
-/// `node` is a node that has not been stopped. `client` can be written to.
+/// `node` is a node that has not been stopped. `client` is writable.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn enroute_node_client(
     node: *const enroute_node,
@@ -120,36 +115,66 @@ pub unsafe extern "C" fn enroute_node_client(
     })
 }
 
-/// Stops a node, after it has sent what was published, and frees it. Clients of it are closed apart.
+/// Sends the pending events, stops the node and frees it. Its clients must be closed separately.
 ///
 /// # Safety
-/// `node` is null, or a node that has not been stopped and that no other call uses.
+/// `node` is NULL, or a node that has not been stopped and that no other call uses.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn enroute_node_stop(node: *mut enroute_node) {
-    // SAFETY: as the caller promises.
-    if let (Some(node), Ok(runtime)) = (unsafe { drop_handle(node) }, &*RUNTIME) {
-        runtime.block_on(node.node.shutdown());
-    }
+    let _ = attempt(|runtime| {
+        // SAFETY: as the caller promises.
+        if let Some(node) = unsafe { drop_handle(node) } {
+            runtime.block_on(async move { node.node.shutdown().await });
+        }
+        Ok(())
+    });
 }
 
-/// Connects to a broker, or to the first of several that answers, with commas between the addresses: "192.0.2.1:7440". After a loss it
-/// connects again by itself. If offline is true, there need be no broker yet. Up to 1,000 publications wait for a connection.
+/// Connects to the first broker that answers. `addresses` is a comma-separated list, such as "192.0.2.1:7440".
+/// The client reconnects automatically, and buffers up to 1,000 published events while it is disconnected. If
+/// `offline` is true, the call succeeds even if no broker is reachable yet.
 ///
 /// # Safety
-/// `addresses` is text. `client` can be written to.
+/// `addresses` is a string, and `client` is writable.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn enroute_connect(
     addresses: *const c_char,
     offline: bool,
     client: *mut *mut enroute_client,
 ) -> enroute_code {
+    // SAFETY: as the caller promises.
+    unsafe { enroute_connect_as(addresses, offline, std::ptr::null(), std::ptr::null(), client) }
+}
+
+/// Connects like enroute_connect(), with credentials for access rules and closed networks. `identity` is the
+/// directory of a key that `enroute key --data-dir DIR` has created, or NULL for a temporary identity. `invitation`
+/// is the line that `enroute invite` has printed for that key, or NULL.
+///
+/// # Safety
+/// `addresses` is a string, `identity` and `invitation` are strings or NULL, and `client` is writable.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn enroute_connect_as(
+    addresses: *const c_char,
+    offline: bool,
+    identity: *const c_char,
+    invitation: *const c_char,
+    client: *mut *mut enroute_client,
+) -> enroute_code {
     attempt(|runtime| {
         // SAFETY: as the caller promises.
-        let addresses = unsafe { text(addresses) }?;
+        let (addresses, identity, invitation) = unsafe { (text(addresses)?, optional_text(identity)?, optional_text(invitation)?) };
         let (first, others) = addresses.split_once(',').unwrap_or((addresses, ""));
         let mut builder = Builder::new(parse_address(first).map_err(Failure::invalid)?);
         for address in others.split(',').filter(|address| !address.is_empty()) {
             builder = builder.or(parse_address(address).map_err(Failure::invalid)?);
+        }
+        if let Some(directory) = identity {
+            let keypair = read_keypair(Path::new(directory)).map_err(Failure::invalid)?;
+            let missing = || format!("{directory} has no key; create one with `enroute key --data-dir {directory}`");
+            builder = builder.keypair(keypair.ok_or_else(|| Failure::invalid(missing()))?);
+        }
+        if let Some(line) = invitation {
+            builder = builder.invitation(line);
         }
         let connecting = builder.reconnect(true).offline(offline).waiting_publications(WAITING).connect();
         let connected = runtime.block_on(connecting)?;
@@ -158,10 +183,10 @@ pub unsafe extern "C" fn enroute_connect(
     })
 }
 
-/// Subscribes under a name, which replaces what was subscribed to under that name. The events come by enroute_next().
+/// Subscribes to a filter, replacing any subscription of the same name. enroute_next() returns the events.
 ///
 /// # Safety
-/// `client` is a client that has not been closed. `name` and `filter` are text.
+/// `client` is a client that has not been closed. `name` and `filter` are strings.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn enroute_subscribe(
     client: *const enroute_client,
@@ -176,10 +201,10 @@ pub unsafe extern "C" fn enroute_subscribe(
     })
 }
 
-/// Withdraws a subscription.
+/// Removes a subscription.
 ///
 /// # Safety
-/// `client` is a client that has not been closed. `name` is text.
+/// `client` is a client that has not been closed. `name` is a string.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn enroute_unsubscribe(client: *const enroute_client, name: *const c_char) -> enroute_code {
     attempt(|runtime| {
@@ -189,12 +214,12 @@ pub unsafe extern "C" fn enroute_unsubscribe(client: *const enroute_client, name
     })
 }
 
-/// Publishes an event: a JSON object with its attributes, and a payload, which may be null if it has no bytes. Nested objects give
-/// dotted names, and arrays are left out. Returns when the event is on its way. Without a connection it waits for one, and the call does
-/// not.
+/// Publishes a best-effort event. `json` is an object with its attributes: nested objects become dotted names, and
+/// arrays are dropped. `payload` may be NULL if its length is 0. The call returns when the broker has accepted the
+/// event. While the client is disconnected, the call buffers the event and returns immediately.
 ///
 /// # Safety
-/// `client` is a client that has not been closed. `json` is text. `payload` points to as many bytes as `payload_length` says.
+/// `client` is a client that has not been closed. `json` is a string. `payload` points to `payload_length` bytes.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn enroute_publish(
     client: *const enroute_client,
@@ -220,11 +245,11 @@ pub unsafe extern "C" fn enroute_publish(
     })
 }
 
-/// Waits for the next event, for so many milliseconds, or without an end if they are negative. The event is freed by
+/// Waits up to `timeout_ms` milliseconds for the next event, or indefinitely if that is negative. Free the event with
 /// enroute_event_free().
 ///
 /// # Safety
-/// `client` is a client that has not been closed. `event` can be written to.
+/// `client` is a client that has not been closed. `event` is writable.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn enroute_next(
     client: *const enroute_client,
@@ -251,7 +276,26 @@ pub unsafe extern "C" fn enroute_next(
     })
 }
 
-/// The attributes of an event as a JSON object. The text stays until the event is freed.
+/// Reports the losses since the client connected: the number of events that were dropped because it read too
+/// slowly, and the number of gaps in reliable or durable events.
+///
+/// # Safety
+/// `client` is a client that has not been closed. `dropped` and `gaps` are writable or NULL.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn enroute_losses(client: *const enroute_client, dropped: *mut u64, gaps: *mut u64) -> enroute_code {
+    attempt(|_| {
+        // SAFETY: as the caller promises.
+        let status = unsafe { handle(client) }?.client.connection().borrow().clone();
+        // SAFETY: as the caller promises.
+        unsafe {
+            pointers::write(dropped, status.lost());
+            pointers::write(gaps, status.gaps());
+        }
+        Ok(())
+    })
+}
+
+/// Returns the event's attributes as a JSON object. The string is valid until the event is freed.
 ///
 /// # Safety
 /// `event` is an event that has not been freed.
@@ -261,7 +305,7 @@ pub unsafe extern "C" fn enroute_event_json(event: *const enroute_event) -> *con
     unsafe { handle(event) }.map_or(c"".as_ptr(), |event| event.json.as_ptr())
 }
 
-/// The name of a subscription that the event matches. The text stays until the event is freed.
+/// Returns the name of a subscription that the event matches. The string is valid until the event is freed.
 ///
 /// # Safety
 /// `event` is an event that has not been freed.
@@ -271,10 +315,10 @@ pub unsafe extern "C" fn enroute_event_subscription(event: *const enroute_event)
     unsafe { handle(event) }.map_or(c"".as_ptr(), |event| event.subscription.as_ptr())
 }
 
-/// The payload of an event, and how many bytes it has. The bytes stay until the event is freed.
+/// Returns the event's payload and sets its length. The bytes are valid until the event is freed.
 ///
 /// # Safety
-/// `event` is an event that has not been freed. `length` can be written to.
+/// `event` is an event that has not been freed. `length` is writable.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn enroute_event_payload(event: *const enroute_event, length: *mut usize) -> *const u8 {
     // SAFETY: as the caller promises.
@@ -287,21 +331,25 @@ pub unsafe extern "C" fn enroute_event_payload(event: *const enroute_event, leng
 /// Frees an event.
 ///
 /// # Safety
-/// `event` is null, or an event that has not been freed.
+/// `event` is NULL, or an event that has not been freed.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn enroute_event_free(event: *mut enroute_event) {
     // SAFETY: as the caller promises.
     drop(unsafe { drop_handle(event) });
 }
 
-/// Ends a session, after it has sent what was published, and frees the client. If there is no broker to send it to, that takes 12 seconds.
+/// Sends the pending events, closes the session and frees the client. If events are pending and no broker is
+/// reachable, the call gives up after 12 seconds.
 ///
 /// # Safety
-/// `client` is null, or a client that has not been closed and that no other call uses.
+/// `client` is NULL, or a client that has not been closed and that no other call uses.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn enroute_close(client: *mut enroute_client) {
-    // SAFETY: as the caller promises.
-    if let (Some(client), Ok(runtime)) = (unsafe { drop_handle(client) }, &*RUNTIME) {
-        runtime.block_on(client.client.close());
-    }
+    let _ = attempt(|runtime| {
+        // SAFETY: as the caller promises.
+        if let Some(client) = unsafe { drop_handle(client) } {
+            runtime.block_on(async move { client.client.close().await });
+        }
+        Ok(())
+    });
 }

@@ -11,7 +11,16 @@ pub(crate) unsafe fn text<'a>(pointer: *const c_char) -> Result<&'a str, Failure
         return Err(null());
     }
     // SAFETY: it is not null, and for the rest as the caller promises.
-    unsafe { CStr::from_ptr(pointer) }.to_str().map_err(|_| Failure::invalid("a text is not UTF-8"))
+    unsafe { CStr::from_ptr(pointer) }.to_str().map_err(|_| Failure::invalid("a string is not valid UTF-8"))
+}
+
+/// As [`text`], for an argument that may be null.
+///
+/// # Safety
+/// As for [`text`].
+pub(crate) unsafe fn optional_text<'a>(pointer: *const c_char) -> Result<Option<&'a str>, Failure> {
+    // SAFETY: as the caller promises.
+    (!pointer.is_null()).then(|| unsafe { text(pointer) }).transpose()
 }
 
 /// # Safety
@@ -66,5 +75,5 @@ pub(crate) unsafe fn write<T>(to: *mut T, value: T) {
 }
 
 fn null() -> Failure {
-    Failure::new(enroute_code::ENROUTE_INVALID, "a pointer is null that must not be")
+    Failure::new(enroute_code::ENROUTE_INVALID, "a required pointer is NULL")
 }

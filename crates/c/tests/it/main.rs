@@ -54,6 +54,20 @@ fn c() {
     }
 }
 
+#[cfg(unix)]
+#[test]
+fn an_identity_a_fork_and_an_exit_handler() {
+    let scratch = Path::new(env!("CARGO_TARGET_TMPDIR"));
+    let (program, identity, library) = (scratch.join("lifecycle"), scratch.join("identity"), libraries());
+    let node = enroute_node::Node::builder().data_dir(&identity);
+    tokio::runtime::Runtime::new().unwrap().block_on(async { node.start().await.unwrap().shutdown().await });
+    let mut compiler = Command::new("cc");
+    compiler.args(["-std=c99", "-Wall", "-Werror", "-I"]).arg(here("include")).arg(here("tests/it/lifecycle.c"));
+    compiler.args([format!("-L{}", library.display()), format!("-Wl,-rpath,{}", library.display())]);
+    run(compiler.args(["-lenroute", "-o"]).arg(&program));
+    assert_eq!(run(Command::new(program).arg(identity).arg(scratch.join("nothing"))), "{\"n\":1}\n");
+}
+
 #[test]
 fn python() {
     let library = libraries().join(format!("{}enroute{}", std::env::consts::DLL_PREFIX, std::env::consts::DLL_SUFFIX));

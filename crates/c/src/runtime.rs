@@ -1,0 +1,37 @@
+//! The library's threads, and waiting for them from any thread of the program.
+
+use crate::failure::Failure;
+use std::panic::resume_unwind;
+use std::sync::LazyLock;
+use tokio::runtime::{Builder, Handle};
+
+static RUNTIME: LazyLock<std::io::Result<Runtime>> = LazyLock::new(|| {
+    let threads = Builder::new_multi_thread().worker_threads(2).thread_name("enroute").enable_all().build()?;
+    Ok(Runtime { threads, process: std::process::id() })
+});
+
+/// Runs all nodes and sessions.
+pub(crate) struct Runtime {
+    threads: tokio::runtime::Runtime,
+    /// The process that has the threads. A forked child has a copy of their memory, but not the threads.
+    process: u32,
+}
+
+impl Runtime {
+    pub(crate) fn get() -> Result<&'static Runtime, Failure> {
+        match &*RUNTIME {
+            Ok(runtime) if runtime.process == std::process::id() => Ok(runtime),
+            Ok(_) => Err(Failure::failed("the library cannot be used in a process that was forked after its first use")),
+            Err(error) => Err(Failure::failed(format_args!("cannot start the library's threads: {error}"))),
+        }
+    }
+
+    pub(crate) fn block_on<F: Future<Output: Send> + Send>(&self, future: F) -> F::Output {
+        // tokio needs thread-local state, which `exit` destroys before it calls the `atexit` handlers.
+        if Handle::try_current().is_err_and(|error| error.is_thread_local_destroyed()) {
+            let joined = std::thread::scope(|scope| scope.spawn(|| self.threads.block_on(future)).join());
+            return joined.unwrap_or_else(|panic| resume_unwind(panic));
+        }
+        self.threads.block_on(future)
+    }
+}
