@@ -131,3 +131,41 @@ fn the_page_and_the_examples_do_what_they_say() {
         );
     }
 }
+
+#[cfg(unix)]
+#[test]
+fn sighup_applies_users_reports_failures_and_names_what_needs_a_restart() {
+    let scratch = Scratch::new("reload");
+    let made = run(&["token", "ann"], "");
+    let (_, token) = made.stderr.trim_end().rsplit_once(' ').unwrap();
+    let settings = "listen = ['127.0.0.1:0']\n[gateway]\nhttp = '127.0.0.1:0'\n";
+    let (file, result) = (scratch.write("enroute.toml", settings), scratch.write("result", ""));
+    let mut broker = Broker::of(Running::start(&["run", "--config", &file, "--reload-result", &result]));
+    let gateway = gateway(&mut broker);
+
+    scratch.write("enroute.toml", &format!("{settings}[[gateway.users]]\nname = 'ann'\ntoken = '{token}'"));
+    broker.running.signal("HUP");
+    assert!(!broker.running.told("reload failed").contains(token));
+    assert!(post(&gateway, "{}").starts_with("HTTP/1.1 200"));
+
+    scratch.write("enroute.toml", &format!("mesh = false\n{settings}{}", made.stdout));
+    assert!(ask(&gateway, "GET /status", "").contains("reload_failed"));
+    broker.running.signal("HUP");
+    broker.running.told("only after a restart: mesh");
+    assert!(post(&gateway, "{}").starts_with("HTTP/1.1 401"));
+    let status = ask(&gateway, &format!("GET /status?token={token}"), "");
+    assert!(status.starts_with("HTTP/1.1 200") && !status.contains("reload_failed"), "{status}");
+    broker.running.interrupt();
+    assert_eq!(broker.running.end().code, Some(0));
+    assert_eq!(std::fs::read_to_string(result).unwrap(), "ok\n");
+}
+
+#[cfg(unix)]
+#[test]
+fn sighup_without_a_configuration_file_is_ignored() {
+    let mut broker = Broker::start(&[]);
+    broker.running.signal("HUP");
+    broker.running.told("ignoring SIGHUP");
+    broker.running.interrupt();
+    assert_eq!(broker.running.end().code, Some(0));
+}

@@ -101,3 +101,15 @@ async fn a_filter_is_explained_and_tried() {
         assert_eq!(site.call(&format!("GET /v1/explain?{query}"), "", "").await.problem(), kind, "{query}");
     }
 }
+
+#[tokio::test]
+async fn every_route_reads_an_event_as_publishing_does() {
+    let site = Site::start().await;
+    let filter = "made%3DTIMESTAMP%20'2020-09-13T12:26:40Z'";
+    let _stream = crate::site::Stream::open(&site, &format!("/v1/events?filter={filter}"), "").await;
+    let event = "time=made&event=%7B%22made%22:1600000000,%22x%22:NaN%7D";
+    let explained = site.call(&format!("GET /v1/explain?filter={filter}&{event}"), "", "").await;
+    assert_eq!(explained.json()["match"], true, "{explained:?}");
+    let traced = site.call(&format!("GET /v1/trace?{event}"), "", "").await;
+    assert_eq!(traced.json()["subscriptions"][0]["fails"], serde_json::json!([]), "{traced:?}");
+}

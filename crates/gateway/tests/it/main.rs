@@ -10,6 +10,7 @@ mod mqtt;
 mod openapi;
 mod page;
 mod publish;
+mod reload;
 mod rules;
 mod site;
 mod subscribe;

@@ -84,8 +84,8 @@ impl Reloader {
         }
         let result = node.reload_access().map_err(|error| error.to_string());
         if let Err(error) = &result {
-            tracing::error!("reload failed, keeping the previous configuration: {error}");
             self.report_failure(error);
+            tracing::error!("reload failed, keeping the previous configuration: {error}");
         }
         if let Some(file) = &self.result_file
             && let Err(error) = write_whole(file, result.as_ref().map_or_else(String::as_str, |_| "ok"))

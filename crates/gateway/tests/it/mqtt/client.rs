@@ -41,7 +41,7 @@ impl Client {
     }
 
     /// Connects, and gives the answer too.
-    pub(super) async fn connect(site: &Site, connect: Connect) -> (Client, ConnectAck) {
+    pub(crate) async fn connect(site: &Site, connect: Connect) -> (Client, ConnectAck) {
         let mut client = Client::open(site).await;
         client.send(connect).await;
         match client.next().await {

@@ -3,6 +3,7 @@
 pub(crate) mod client;
 mod hostile;
 mod messages;
+mod rights;
 mod sessions;
 mod subscriptions;
 mod transports;

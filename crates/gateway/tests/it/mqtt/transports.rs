@@ -4,7 +4,7 @@ use super::client::{Client, message, with_qos};
 use crate::site::{Site, soon};
 use bytes::BytesMut;
 use futures::{SinkExt, StreamExt};
-use rcgen::generate_simple_self_signed;
+use rcgen::{CertificateParams, KeyPair, date_time_ymd, generate_simple_self_signed};
 use rmqtt_codec::types::QoS;
 use rmqtt_codec::v5::{Codec, Connect, Packet};
 use std::sync::Arc;
@@ -58,14 +58,23 @@ async fn browsers_speak_it_in_websocket() {
 }
 
 #[tokio::test]
-async fn a_certificate_encrypts_both_ports() {
-    let made = generate_simple_self_signed(["localhost".to_owned()]).unwrap();
+async fn a_renewed_certificate_encrypts_both_ports() {
+    let (mut expired, key_pair) = (CertificateParams::new(["localhost".to_owned()]).unwrap(), KeyPair::generate().unwrap());
+    expired.not_after = date_time_ymd(2020, 1, 1);
     let directory = std::env::temp_dir().join(format!("enroute-gateway-tls-{}", std::process::id()));
     std::fs::create_dir_all(&directory).unwrap();
     let (certificate, key) = (directory.join("chain.pem"), directory.join("key.pem"));
+    std::fs::write(&certificate, expired.self_signed(&key_pair).unwrap().pem()).unwrap();
+    std::fs::write(&key, key_pair.serialize_pem()).unwrap();
+    let settings = format!("certificate = {certificate:?}\nkey = {key:?}");
+    let site = Site::mqtt(&settings).await;
+    assert!(site.gateway.certificate_warning().is_some_and(|warning| warning.contains("expired")));
+    // The certificate is renewed in place. The clients below trust only the new one.
+    let made = generate_simple_self_signed(["localhost".to_owned()]).unwrap();
     std::fs::write(&certificate, made.cert.pem()).unwrap();
     std::fs::write(&key, made.key_pair.serialize_pem()).unwrap();
-    let site = Site::mqtt(&format!("certificate = {certificate:?}\nkey = {key:?}")).await;
+    site.gateway.reload(&toml::from_str(&settings).unwrap()).unwrap();
+    assert_eq!(site.gateway.certificate_warning(), None);
     std::fs::remove_dir_all(directory).unwrap();
 
     let mut roots = RootCertStore::empty();

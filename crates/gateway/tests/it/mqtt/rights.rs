@@ -1,0 +1,87 @@
+//! Rights apply to retained messages and persistent sessions too.
+
+use super::client::{Client, id, message, with_qos};
+use crate::site::{Site, Stream};
+use enroute_filter::Event;
+use enroute_node::{AccessRules, Node, NodeBuilder};
+use rmqtt_codec::types::{Publish, QoS};
+use rmqtt_codec::v5::{Connect, Disconnect, Packet, Subscribe};
+use std::sync::{Arc, Mutex};
+
+/// A broker at which everybody may publish, and subscribe as the mutex says.
+fn node(rights: &Arc<Mutex<&'static str>>) -> NodeBuilder {
+    let rights = Arc::clone(rights);
+    Node::builder().access(move || {
+        let rule = format!("[[access.rule]]\nname = 'all'\nwho = ['*']\npublish = 'TRUE'\n{}", rights.lock().unwrap());
+        AccessRules::from_toml(&rule).map_err(|error| error.to_string())
+    })
+}
+
+async fn publish(sender: &mut Client, topic: &str, retain: bool) {
+    sender.send(Publish { retain, ..message(topic, "1", QoS::AtLeastOnce) }).await;
+    assert!(matches!(sender.next().await, Packet::PublishAck(_)));
+}
+
+#[tokio::test]
+async fn retained_messages_follow_the_approved_filter_when_subscriptions_overlap() {
+    for rights in ["subscribe = \"topic.l1 = 'public'\"", "subscribe = \"topic.l1 = 'public'\"\nnarrow = true"] {
+        let site = Site::of(node(&Arc::new(Mutex::new(rights))), "mqtt = '127.0.0.1:0'").await;
+        let (mut sender, mut reader) = (Client::new(&site, "sender").await, Client::new(&site, "reader").await);
+        publish(&mut sender, "private/door", true).await;
+        publish(&mut sender, "public/weather", true).await;
+        let approved = vec![("$where".into(), "topic.l1 = 'public'".into())];
+        for (number, user_properties) in (1..).zip([approved, Vec::new(), Vec::new()]) {
+            let topic_filters = vec![("#".into(), with_qos(QoS::AtMostOnce))];
+            reader.send(Packet::Subscribe(Subscribe { packet_id: id(number), id: None, user_properties, topic_filters })).await;
+        }
+        let (mut answers, mut topics) = (0, Vec::new());
+        while answers < 3 || topics.is_empty() {
+            match reader.next().await {
+                Packet::Publish(publish) => topics.push(publish.topic),
+                _ => answers += 1,
+            }
+        }
+        assert!(topics.iter().all(|topic| *topic == "public/weather"), "{topics:?}");
+    }
+}
+
+#[tokio::test]
+async fn an_event_whose_topic_contradicts_its_levels_reaches_no_topic_subscriber() {
+    let site = Site::mqtt("").await;
+    let mut reader = Client::new(&site, "reader").await;
+    reader.subscribe("+", with_qos(QoS::AtMostOnce)).await;
+    let mut stream = Stream::open(&site, "/v1/events?topic=%2B", "").await;
+    let posted = site.call("POST /v1/events", "", r#"{"topic":"theirs","topic.l1":"mine"}"#).await;
+    assert_eq!((posted.status, posted.problem().as_str()), (400, "topic"));
+    let native = site.node.client().await.unwrap();
+    for topic in ["theirs", "mine"] {
+        let event = Event::builder().attribute("topic", topic).attribute("topic.l1", "mine");
+        native.publish(event.build().unwrap()).await.unwrap();
+    }
+    assert_eq!(reader.message().await.topic, "mine");
+    assert_eq!(stream.json().await["attributes"]["topic"], "mine");
+}
+
+#[tokio::test]
+async fn a_persistent_session_continues_with_a_narrower_rule_or_filter() {
+    let directory = std::env::temp_dir().join(format!("enroute-gateway-narrowed-{}", std::process::id()));
+    let rights = Arc::new(Mutex::new("subscribe = 'TRUE'"));
+    let site = Site::of(node(&rights).data_dir(&directory), "mqtt = '127.0.0.1:0'").await;
+    let connect = || Connect { session_expiry_interval_secs: 100, ..Connect::default() }.client_id("a".to_owned());
+    let (mut reader, _) = Client::connect(&site, connect()).await;
+    assert_eq!(reader.subscribe("a/+", with_qos(QoS::AtLeastOnce)).await, [1]);
+    reader.send(Packet::Disconnect(Disconnect::default())).await;
+    assert!(reader.next_or_end().await.is_none());
+    let mut sender = Client::new(&site, "sender").await;
+    publish(&mut sender, "a/private", false).await;
+    publish(&mut sender, "a/public", false).await;
+
+    *rights.lock().unwrap() = "subscribe = \"topic.l2 = 'public'\"\nnarrow = true";
+    site.node.reload_access().unwrap();
+    let (mut reader, _) = Client::connect(&site, connect()).await;
+    assert_eq!(reader.message().await.topic, "a/public");
+    // That message is unacknowledged, and the new filter does not match it.
+    assert_eq!(reader.subscribe_where("a/+", with_qos(QoS::AtLeastOnce), &["value > 1"]).await.0, [1]);
+    site.node.shutdown().await;
+    std::fs::remove_dir_all(directory).unwrap();
+}
