@@ -162,7 +162,8 @@ pub unsafe extern "C" fn enroute_connect_as(
 ) -> enroute_code {
     attempt(|runtime| {
         // SAFETY: as the caller promises.
-        let (addresses, identity, invitation) = unsafe { (text(addresses)?, optional_text(identity)?, optional_text(invitation)?) };
+        let (addresses, identity, invitation) =
+            unsafe { (text(addresses)?, optional_text(identity)?, optional_text(invitation)?) };
         let (first, others) = addresses.split_once(',').unwrap_or((addresses, ""));
         let mut builder = Builder::new(parse_address(first).map_err(Failure::invalid)?);
         for address in others.split(',').filter(|address| !address.is_empty()) {
@@ -282,7 +283,11 @@ pub unsafe extern "C" fn enroute_next(
 /// # Safety
 /// `client` is a client that has not been closed. `dropped` and `gaps` are writable or NULL.
 #[unsafe(no_mangle)]
-pub unsafe extern "C" fn enroute_losses(client: *const enroute_client, dropped: *mut u64, gaps: *mut u64) -> enroute_code {
+pub unsafe extern "C" fn enroute_losses(
+    client: *const enroute_client,
+    dropped: *mut u64,
+    gaps: *mut u64,
+) -> enroute_code {
     attempt(|_| {
         // SAFETY: as the caller promises.
         let status = unsafe { handle(client) }?.client.connection().borrow().clone();

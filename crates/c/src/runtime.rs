@@ -21,7 +21,9 @@ impl Runtime {
     pub(crate) fn get() -> Result<&'static Runtime, Failure> {
         match &*RUNTIME {
             Ok(runtime) if runtime.process == std::process::id() => Ok(runtime),
-            Ok(_) => Err(Failure::failed("the library cannot be used in a process that was forked after its first use")),
+            Ok(_) => {
+                Err(Failure::failed("the library cannot be used in a process that was forked after its first use"))
+            }
             Err(error) => Err(Failure::failed(format_args!("cannot start the library's threads: {error}"))),
         }
     }

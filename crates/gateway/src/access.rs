@@ -16,15 +16,15 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
-/// For whom a gateway wants a client of the broker, whose access rules may tell them apart.
+/// The party on whose behalf the gateway connects to the broker. It selects the access rule.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Behalf {
-    /// For its own purposes, which no rule is about.
+    /// The gateway itself, to which no rule applies.
     Gateway,
-    /// For the user of this name.
+    /// The user of this name.
     User(String),
-    /// For somebody without a token.
+    /// A client without a token.
     Anybody,
 }
 

@@ -99,9 +99,9 @@ impl App {
     /// who it is.
     pub(crate) async fn stream(&self, caller: &Caller, agent: &str) -> Result<(Client, OwnedSemaphorePermit), Problem> {
         let place = Arc::clone(&self.0.streams).try_acquire_owned().map_err(|_| {
-            let detail = format!("there are {STREAMS} streams, which is the limit");
+            let detail = format!("the limit of {STREAMS} streams is reached");
             Problem::new(StatusCode::SERVICE_UNAVAILABLE, "limit_streams", detail)
-                .cure("several filters may share a stream: ?filter=A&filter=B")
+                .cure("put several filters on one stream: ?filter=A&filter=B")
                 .with("limit", STREAMS)
         })?;
         let options =

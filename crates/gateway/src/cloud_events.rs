@@ -44,7 +44,7 @@ pub(crate) fn from_headers(headers: &HeaderMap, data: Bytes) -> Result<Event, Pr
         };
         let text = text_of(value);
         let text = percent_decode_str(&text).decode_utf8();
-        let text = text.map_err(|_| wrong(format!("{name} is no text in UTF-8")))?;
+        let text = text.map_err(|_| wrong(format!("{name} is not valid UTF-8")))?;
         attributes.push((name.to_owned(), of_text(name, &text)));
     }
     event(attributes, data)
@@ -61,7 +61,9 @@ pub(crate) fn from_json(text: &str) -> Result<Event, Problem> {
             (name, Ok(serde_json::Value::Bool(_) | serde_json::Value::Number(_))) => {
                 attributes.push((name.to_owned(), payload::value(value.get())));
             }
-            (name, _) => return Err(wrong(format!("{name} is no attribute: put lists and objects into data"))),
+            (name, _) => {
+                return Err(wrong(format!("{name} is not a valid attribute; put arrays and objects into data")));
+            }
         }
     }
     event(attributes, data(&members)?)
@@ -100,7 +102,7 @@ fn of_text(name: &str, text: &str) -> Value {
 fn event(attributes: Vec<(String, Value)>, data: Bytes) -> Result<Event, Problem> {
     let is_there = |required: &&str| attributes.iter().any(|(name, _)| name == required);
     match REQUIRED.iter().find(|required| !is_there(required)) {
-        Some(missing) => Err(wrong(format!("a CloudEvent has the attribute {missing}, and this one has none"))),
+        Some(missing) => Err(wrong(format!("the CloudEvent lacks the required attribute {missing}"))),
         None => payload::event(attributes, data),
     }
 }

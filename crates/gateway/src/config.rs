@@ -1,4 +1,4 @@
-//! What a gateway can be told.
+//! The gateway's configuration.
 
 use crate::token::TokenHash;
 use enroute_filter::Filter;
@@ -7,72 +7,72 @@ use std::collections::HashMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
-/// Where a gateway listens if nothing is said.
+/// The default address for HTTP.
 pub const DEFAULT_ADDRESS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 7480);
 
-/// Where it listens for MQTT if only that is said.
+/// The default address for MQTT.
 pub const DEFAULT_MQTT_ADDRESS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 1883);
 
-/// A gateway's configuration; as a table in TOML, every field may be left out.
+/// The configuration of a gateway. In TOML, every field is optional.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 #[non_exhaustive]
 pub struct GatewayConfig {
-    /// Serves HTTP at this address, such as `127.0.0.1:7480`. Default: none, which is [`DEFAULT_ADDRESS`] for a gateway that is started all
-    /// the same, unless it serves MQTT.
+    /// The address for HTTP, such as `127.0.0.1:7480`. A gateway that is started with neither `http` nor `mqtt` uses
+    /// [`DEFAULT_ADDRESS`].
     #[serde(deserialize_with = "address")]
     pub http: Option<SocketAddr>,
     /// Serves MQTT at this address, such as `127.0.0.1:1883`. Default: none.
     #[serde(deserialize_with = "mqtt_address")]
     pub mqtt: Option<SocketAddr>,
-    /// Encrypts HTTP and MQTT with this chain of certificates, a file in PEM. Default: none.
+    /// A PEM file with the TLS certificate chain for HTTP and MQTT. Default: none.
     pub certificate: Option<PathBuf>,
-    /// The private key of the certificate, a file in PEM.
+    /// A PEM file with the certificate's private key.
     pub key: Option<PathBuf>,
-    /// Names under which browsers may reach it, besides `localhost` and addresses. Default: none.
+    /// Host names that requests without a token may use, besides `localhost` and IP addresses. Default: none.
     pub hosts: Vec<String>,
-    /// Other sites whose pages may use it, such as `https://example.org`; `*` is all. Default: none.
+    /// Origins that may make cross-origin requests, such as `https://example.org`, or `*` for all. Default: none.
     #[serde(deserialize_with = "origins")]
     pub origins: Vec<String>,
-    /// Whether requests without a token are served although there are users, or other machines can send some. Default: no.
+    /// Whether to serve clients without a token even if there are users or the address is not loopback. Default: false.
     pub anonymous: bool,
-    /// Who may use it. Default: none listed, which is everybody on this machine.
+    /// The users. Default: none, so that all local clients are served.
     #[serde(deserialize_with = "users")]
     pub users: Vec<User>,
-    /// Topics under which clients of MQTT get what matches a filter. Default: none.
+    /// MQTT topics that stand for filters. Default: none.
     pub views: Vec<View>,
 }
 
-/// A filter for clients that know only topics.
+/// A topic that stands for a filter, for MQTT clients that cannot send one.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct View {
-    /// Who subscribes to this topic gets the events, and under this topic.
+    /// The topic to subscribe to. Matching events are delivered under it.
     pub topic: String,
-    /// Which events.
+    /// The events to deliver.
     pub filter: Filter,
 }
 
-/// Somebody with a token.
+/// A user of the gateway, identified by a token.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct User {
-    /// What the broker's status calls this one.
+    /// The name in access rules, status and logs.
     pub name: String,
     /// The hash of the token.
     pub token: TokenHash,
-    /// What this one may publish. Default: anything.
+    /// The events that the user may publish. Default: all.
     #[serde(default)]
     pub publish: Option<Filter>,
-    /// What this one may subscribe to. Default: anything.
+    /// The events that the user may receive. Default: all.
     #[serde(default)]
     pub subscribe: Option<Filter>,
 }
 
 impl GatewayConfig {
-    /// Whether it is open to other machines without anybody having said so.
+    /// Whether this address would accept remote clients without a token although `anonymous` is not set.
     pub fn is_open(&self, address: SocketAddr) -> bool {
         !address.ip().to_canonical().is_loopback() && self.users.is_empty() && !self.anonymous
     }
@@ -112,25 +112,24 @@ fn origins<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<String>, D:
     match origins.iter().find(|origin| *origin != "*" && !origin.contains("://")) {
         Some(bare) => {
             let scheme = if bare.starts_with("localhost") || bare.starts_with("127.") { "http" } else { "https" };
-            Err(serde::de::Error::custom(format!("'{bare}' is no site: write '{scheme}://{bare}'")))
+            Err(serde::de::Error::custom(format!("'{bare}' is not a valid origin; write '{scheme}://{bare}'")))
         }
         None => Ok(origins),
     }
 }
 
-/// Reads an address to listen at as people write it: `0.0.0.0:7480`, `localhost:7480`, `[::1]:7480`, or a port alone, which is one of this
-/// machine only.
+/// Parses a listening address: `0.0.0.0:7480`, `localhost:7480`, `[::1]:7480`, or just a port, which means loopback.
 ///
 /// # Errors
-/// In words, with what would do.
+/// A message that shows valid examples.
 pub fn parse_address(text: &str) -> Result<SocketAddr, String> {
     parse(text, DEFAULT_ADDRESS)
 }
 
-/// As [`parse_address`], for MQTT, whose port is another one if none is said.
+/// As [`parse_address`], with MQTT's default port.
 ///
 /// # Errors
-/// As there.
+/// As for [`parse_address`].
 pub fn parse_mqtt_address(text: &str) -> Result<SocketAddr, String> {
     parse(text, DEFAULT_MQTT_ADDRESS)
 }
@@ -147,7 +146,7 @@ fn parse(text: &str, default: SocketAddr) -> Result<SocketAddr, String> {
         return Ok(SocketAddr::new(default.ip(), port));
     }
     let port = default.port();
-    Err(format!("'{text}' is no address to listen at: 127.0.0.1:{port} serves this machine, 0.0.0.0:{port} others too"))
+    Err(format!("'{text}' is not a valid address; use 127.0.0.1:{port} for local clients, or 0.0.0.0:{port} for all"))
 }
 
 #[cfg(test)]

@@ -156,7 +156,7 @@ impl Deliveries {
             }
             tokio::select! {
                 biased;
-                () = self.stopping.cancelled() => self.end("the gateway stops"),
+                () = self.stopping.cancelled() => self.end("the gateway is shutting down"),
                 () = self.revoked.cancelled() => self.end(REVOKED),
                 error = ended_by_rules(Some(client.clone())) => self.end(&error.to_string()),
                 Ok(()) = self.losses.changed() => self.tell_losses(),
@@ -165,7 +165,7 @@ impl Deliveries {
                     Some(delivery) => self.write_all(delivery),
                     None => {
                         let reason = self.source.ended().map(|error| error.to_string());
-                        self.end(reason.as_deref().unwrap_or("the broker has ended the session"));
+                        self.end(reason.as_deref().unwrap_or("the broker closed the session"));
                     }
                 },
                 () = tokio::time::sleep(SIGNS) => self.written.extend_from_slice(self.form.sign_of_life()), // sleep: a sign of life

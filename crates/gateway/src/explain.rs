@@ -44,7 +44,7 @@ pub(crate) async fn explain(parameters: Parameters) -> Result<Response, Problem>
     parameters.only(&["filter", ":NAME", "event", "time"])?;
     let values = Values::of(&parameters)?;
     let Some(text) = parameters.all("filter").last() else {
-        return Err(Problem::bad("no_filter", "there is no filter to explain").cure("write ?filter=dep_delay >= 60"));
+        return Err(Problem::bad("no_filter", "the parameter `filter` is missing").cure("add ?filter=dep_delay >= 60"));
     };
     let explanation = Explanation::of_bound(text, values.iter(), &Limits::default());
     let explanation = explanation.map_err(|error| wrong(&error, text))?;

@@ -13,8 +13,8 @@ impl<'p> Values<'p> {
         let value = |(name, value): (&'p str, &'p str)| match name.strip_suffix(':') {
             None => Ok((name, value.into())),
             Some(name) => literal(value).map(|value| (name, value)).ok_or_else(|| {
-                Problem::bad("parameter_value", format!("{value:?} is no number, true or false"))
-                    .cure(format!("for a text write :{name}= and not :{name}:="))
+                Problem::bad("parameter_value", format!("{value:?} is not a number or a boolean"))
+                    .cure(format!("for a string, write :{name}= instead of :{name}:="))
             }),
         };
         parameters.bound().map(value).collect::<Result<_, _>>().map(Values)

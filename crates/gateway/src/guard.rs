@@ -29,9 +29,8 @@ impl Policy {
         let caller = if comes_later { Caller::from(request) } else { self.access.caller(request)? };
         if !caller.is_known() && !self.knows(&host) && (self.access.is_open() || !comes_later) {
             let name = name(&host);
-            let detail =
-                format!("this gateway does not know itself by the name {name:?}, and the request has no token");
-            let cure = format!("call it by its address, or write in its configuration: hosts = [{name:?}]");
+            let detail = format!("the host name {name:?} is not allowed for requests without a token");
+            let cure = format!("use the gateway's IP address, or add this to its configuration: hosts = [{name:?}]");
             return Err(Problem::new(StatusCode::MISDIRECTED_REQUEST, "host", detail).cure(cure));
         }
         request.extensions_mut().insert(caller);
@@ -41,7 +40,7 @@ impl Policy {
     /// The site of the page that has sent a request, if it is not this one.
     fn foreign_origin(&self, headers: &HeaderMap, host: &str) -> Result<Option<HeaderValue>, Problem> {
         let Some(value) = headers.get(header::ORIGIN) else {
-            return if is_hidden(headers) { Err(refused("some other site")) } else { Ok(None) };
+            return if is_hidden(headers) { Err(refused("another site")) } else { Ok(None) };
         };
         let origin = String::from_utf8_lossy(value.as_bytes()).to_ascii_lowercase();
         if origin.split_once("://").is_some_and(|(scheme, site)| site_of(scheme, site) == site_of(scheme, host)) {
@@ -65,9 +64,9 @@ impl Policy {
 }
 
 fn refused(origin: &str) -> Problem {
-    let detail = format!("the request comes from a page of {origin}, and not of this gateway");
+    let detail = format!("cross-origin requests from {origin} are not allowed");
     Problem::new(StatusCode::FORBIDDEN, "origin", detail)
-        .cure("if that page may use this broker, add its site to `origins` in the gateway's configuration")
+        .cure("to allow them, add the origin to `origins` in the gateway's configuration")
 }
 
 /// Whether a page of another site asks for something as if it were a picture or a script of its own: it could not read it, and could still

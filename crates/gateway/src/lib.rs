@@ -1,8 +1,8 @@
-//! HTTP and MQTT for those who have no Enroute client: with curl, a browser, a device or whatever speaks either one can publish and
-//! subscribe, and by HTTP also watch a broker.
+//! The HTTP and MQTT gateway of Enroute. It lets curl, browsers and devices publish and subscribe without an Enroute
+//! client, and serves a broker's status and metrics.
 //!
-//! A [`Gateway`] stands on [`Client`](enroute_session::Client) handles alone. Whoever starts it says how to get one: from a node in the
-//! same process, or over a network.
+//! A [`Gateway`] uses only [`Client`](enroute_session::Client) handles. You supply a function that creates them,
+//! either from a node in the same process or over the network.
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
@@ -30,6 +30,7 @@
 //! | file | what it does |
 //! | --- | --- |
 //! | `server.rs` | accepts connections, and ends them in good order |
+//! | `policy.rs` | the settings that a reload replaces |
 //! | `tls.rs` | encrypts them, if there is a certificate |
 //! | `guard.rs`, `access.rs`, `token.rs` | whose request it is, and whether it may come from where it comes |
 //! | `routes.rs` | what there is; `openapi.json` says the same to programs |

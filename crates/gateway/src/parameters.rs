@@ -32,8 +32,8 @@ impl Parameters {
             |name: &str| name == "token" || known.contains(&if name.starts_with(':') { ":NAME" } else { name });
         match self.0.iter().find(|(name, _)| !is_known(name)) {
             None => Ok(()),
-            Some((name, _)) => Err(Problem::bad("unknown_parameter", format!("there is no parameter {name:?}"))
-                .cure(format!("the parameters here are {}", known.join(", ")))),
+            Some((name, _)) => Err(Problem::bad("unknown_parameter", format!("unknown parameter {name:?}"))
+                .cure(format!("this endpoint accepts {}", known.join(", ")))),
         }
     }
 
@@ -51,7 +51,7 @@ impl Parameters {
     pub(crate) fn number(&self, name: &str) -> Result<Option<u64>, Problem> {
         let number = |text: &str| match text.parse() {
             Ok(number) if number > 0 => Ok(number),
-            _ => Err(Problem::bad("parameter_value", format!("{name} is {text:?}, not a number from 1"))),
+            _ => Err(Problem::bad("parameter_value", format!("{name} must be a positive integer, not {text:?}"))),
         };
         self.all(name).last().map(number).transpose()
     }
@@ -61,7 +61,7 @@ impl Parameters {
         match self.all(name).last() {
             None | Some("false" | "0") => Ok(false),
             Some("" | "true" | "1") => Ok(true),
-            Some(other) => Err(Problem::bad("parameter_value", format!("{name} is {other:?}, not true or false"))),
+            Some(other) => Err(Problem::bad("parameter_value", format!("{name} must be true or false, not {other:?}"))),
         }
     }
 }

@@ -16,11 +16,11 @@ pub(crate) async fn read(mut body: Body) -> Result<Bytes, Problem> {
     let most = Limit::Payload.default_maximum();
     let mut read = Vec::new();
     while let Some(frame) = body.frame().await {
-        let frame = frame.map_err(|error| Problem::bad("body", format!("the body breaks off: {error}")))?;
+        let frame = frame.map_err(|error| Problem::bad("body", format!("cannot read the body: {error}")))?;
         read.extend_from_slice(frame.data_ref().map_or(&[], |data| data));
         if read.len() > most {
             discard(body).await;
-            let detail = format!("the body has more than {most} bytes, which is the most that an event carries");
+            let detail = format!("the body exceeds the payload limit of {most} bytes");
             return Err(Problem::new(StatusCode::PAYLOAD_TOO_LARGE, "limit_payload", detail).with("limit", most));
         }
     }

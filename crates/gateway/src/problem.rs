@@ -39,7 +39,9 @@ impl Problem {
     /// Adds what to do about it.
     #[must_use]
     pub(crate) fn cure(self, cure: impl Into<String>) -> Problem {
-        self.with("cure", cure.into())
+        // `cure` is the name under which earlier releases sent the hint.
+        let hint = cure.into();
+        self.with("hint", hint.clone()).with("cure", hint)
     }
 
     /// Adds something for programs.
@@ -117,10 +119,13 @@ impl From<&ClientError> for Problem {
 }
 
 fn refused(refusal: &enroute_protocol::Refusal) -> (StatusCode, &'static str) {
-    use enroute_protocol::Refusal;
+    use enroute_protocol::{Refusal, RejectionKind};
     match refusal {
         Refusal::NotAdvertised => (StatusCode::FORBIDDEN, "not_allowed"),
         Refusal::UnknownName { .. } => (StatusCode::NOT_FOUND, "unknown_name"),
+        Refusal::Limit { .. } if refusal.rejection().is_some_and(|it| it.kind == RejectionKind::LogFull) => {
+            (StatusCode::SERVICE_UNAVAILABLE, "log_full")
+        }
         Refusal::Limit { .. } => (StatusCode::SERVICE_UNAVAILABLE, "broker_full"),
         Refusal::ShuttingDown => (StatusCode::SERVICE_UNAVAILABLE, "broker_stops"),
         Refusal::Reserved => (StatusCode::BAD_REQUEST, "reserved_name"),

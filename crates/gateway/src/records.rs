@@ -58,7 +58,7 @@ impl Records {
             // A body may have no end. Whoever sends it learns how far it has come.
             () = self.stopping.cancelled() => return Err(stops().with("line", line)),
         };
-        let broken = |error| Problem::bad("body", format!("the body breaks off: {error}")).with("line", line);
+        let broken = |error| Problem::bad("body", format!("cannot read the body: {error}")).with("line", line);
         let frame = frame.map_err(broken)?;
         self.is_over = frame.is_none();
         let bytes = frame.and_then(|frame| frame.into_data().ok()).unwrap_or_default();
@@ -72,8 +72,8 @@ impl Records {
 }
 
 fn stops() -> Problem {
-    Problem::new(StatusCode::SERVICE_UNAVAILABLE, "broker_stops", "the gateway stops")
-        .cure("send what is not published yet to another broker, or later")
+    Problem::new(StatusCode::SERVICE_UNAVAILABLE, "broker_stops", "the gateway is shutting down")
+        .cure("send the remaining events later, or to another broker")
 }
 
 /// As [`Records::discard`].
@@ -154,7 +154,7 @@ impl Objects {
 
     fn no_object(&self) -> Problem {
         let found: String = self.text[self.at..].chars().take_while(|c| !c.is_control()).take(20).collect();
-        Problem::bad("event_syntax", format!("an event is a JSON object, and here is {found:?}"))
+        Problem::bad("event_syntax", format!("expected a JSON object, found {found:?}"))
             .cure(r#"an event looks like {"kind":"flight","dep_delay":75}"#)
             .with("line", self.line + 1)
     }
@@ -172,11 +172,12 @@ impl Objects {
     /// Whether the text may end here.
     fn end(&self) -> Result<(), Problem> {
         let (what, line) = match &self.open {
-            Some(open) => ("object that begins here", open.line),
+            Some(open) => ("object that starts on this line", open.line),
             None if self.in_array => ("array", self.line),
             None => return Ok(()),
         };
-        let problem = Problem::bad("event_syntax", format!("the {what} has no end")).cure("is the body cut short?");
+        let problem = Problem::bad("event_syntax", format!("the {what} is not closed"))
+            .cure("check whether the body is truncated");
         Err(problem.with("line", line + 1))
     }
 }
@@ -187,9 +188,9 @@ impl Open {
     }
 
     fn too_long(&self) -> Problem {
-        let detail = format!("the object that begins here is longer than {LONGEST} bytes");
+        let detail = format!("the object that starts on this line exceeds {LONGEST} bytes");
         Problem::new(StatusCode::PAYLOAD_TOO_LARGE, "limit_object", detail)
-            .cure("send less in one event, and see whether a bracket or a quote is missing")
+            .cure("send smaller events, and check for a missing bracket or quote")
             .with("limit", LONGEST)
             .with("line", self.line + 1)
     }
@@ -267,8 +268,8 @@ mod tests {
     #[test]
     fn what_is_cut_short_does_not_pass_for_more() {
         for (text, complaint) in [
-            ("{\"a\":1", "begins here has no end"),
-            ("[{},", "the array has no end"),
+            ("{\"a\":1", "this line is not closed"),
+            ("[{},", "the array is not closed"),
             ("kind=flight", "kind=flight"),
             ("[[{}]]", "JSON object"),
         ] {

@@ -56,13 +56,13 @@ async fn describe() -> impl IntoResponse {
 
 async fn nothing(uri: Uri) -> Problem {
     let paths = paths();
-    Problem::new(StatusCode::NOT_FOUND, "no_such_page", format!("there is nothing at {}", uri.path()))
-        .cure(format!("there is {}", paths.join(", ")))
+    Problem::new(StatusCode::NOT_FOUND, "no_such_page", format!("no endpoint at {}", uri.path()))
+        .cure(format!("the endpoints are {}", paths.join(", ")))
 }
 
 async fn no_such_method(method: Method, uri: Uri) -> Problem {
-    let detail = format!("{} takes no {method}", uri.path());
-    Problem::new(StatusCode::METHOD_NOT_ALLOWED, "method", detail).cure("the header Allow says what it takes")
+    let detail = format!("{} does not support {method}", uri.path());
+    Problem::new(StatusCode::METHOD_NOT_ALLOWED, "method", detail).cure("the Allow header lists the supported methods")
 }
 
 #[cfg(test)]

@@ -47,23 +47,25 @@ pub struct Gateway {
     connections: TaskTracker,
 }
 
-/// Why a gateway does not start.
+/// The reason why a gateway cannot start or reload.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum GatewayError {
-    /// The address cannot be listened at.
-    #[error("cannot listen at {address}: {reason} (does another program use it? Port 0 is a free one)")]
+    /// The gateway cannot listen on an address.
+    #[error(
+        "cannot listen on {address}: {reason} (check whether another program uses the port; port 0 picks a free one)"
+    )]
     #[non_exhaustive]
     Listen {
         /// The address.
         address: SocketAddr,
-        /// What the system says.
+        /// The operating system's error.
         reason: io::Error,
     },
-    /// Other machines could use it without a token, and nobody has said that they may.
+    /// Remote clients could connect without a token, and `anonymous` is not set.
     #[error(
-        "other machines can reach {address}, and there are no users: add one to the table [gateway] of the configuration, as \
-         `enroute token NAME` prints it, or write there: anonymous = true"
+        "{address} accepts remote connections, but the gateway has no users: append the output of \
+         `enroute token NAME` to the configuration, or set anonymous = true under [gateway]"
     )]
     #[non_exhaustive]
     Open {
@@ -82,7 +84,7 @@ pub enum GatewayError {
     /// The list of users is invalid, for example because two of them have the same token.
     #[error("{0}")]
     Users(String),
-    /// There is no broker to speak to.
+    /// The gateway cannot connect to its broker.
     #[error(transparent)]
     Client(#[from] ClientError),
 }
@@ -182,22 +184,22 @@ impl Gateway {
         self.policy.get().tls.warning()
     }
 
-    /// Where it listens: for HTTP, if it serves that.
+    /// The HTTP address, or the MQTT address if HTTP is not served.
     pub fn address(&self) -> SocketAddr {
         self.http.or(self.mqtt).unwrap_or(DEFAULT_ADDRESS)
     }
 
-    /// Where it listens for HTTP.
+    /// The HTTP address.
     pub fn http_address(&self) -> Option<SocketAddr> {
         self.http
     }
 
-    /// Where it listens for MQTT.
+    /// The MQTT address.
     pub fn mqtt_address(&self) -> Option<SocketAddr> {
         self.mqtt
     }
 
-    /// Accepts no further requests, ends streams, and returns when all are answered: at the latest after some seconds.
+    /// Stops accepting requests, ends all streams, and waits up to 5 seconds for open requests.
     pub async fn shutdown(&self) {
         self.stopping.cancel();
         self.connections.close();
@@ -225,7 +227,7 @@ async fn listen(address: Option<SocketAddr>, config: &GatewayConfig) -> Result<O
         return Err(GatewayError::Open { address });
     }
     if !address.ip().to_canonical().is_loopback() && !config.users.is_empty() && config.certificate.is_none() {
-        tracing::warn!(%address, "tokens cross the network in clear: give the gateway a certificate, or let a proxy with TLS stand before it");
+        tracing::warn!(%address, "tokens are sent in plaintext: configure a certificate or a TLS proxy");
     }
     let listener = TcpListener::bind(address).await;
     listener.map(Some).map_err(|reason| GatewayError::Listen { address, reason })
@@ -242,7 +244,7 @@ async fn accept(listener: TcpListener, most: usize, serve: impl Fn(TcpStream, Ip
                 serve(stream, peer.ip().to_canonical(), place);
             }
             Err(error) => {
-                tracing::warn!(%error, "a connection cannot be accepted");
+                tracing::warn!(%error, "cannot accept a connection");
                 tokio::time::sleep(PAUSE).await; // sleep: the system has no room, and would say so again at once
             }
         }
@@ -268,6 +270,6 @@ async fn answer(
         }
     };
     if let Err(error) = result {
-        tracing::debug!(%error, "a connection has ended early");
+        tracing::debug!(%error, "an HTTP connection failed");
     }
 }

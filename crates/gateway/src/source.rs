@@ -41,7 +41,7 @@ impl Past {
             _ if last.is_some() => Ok(last),
             None => Ok(None),
             Some(text) => Past::of_text(text).map(Some).ok_or_else(|| {
-                Problem::bad("parameter_value", format!("since is {text:?}, no span of time and no event"))
+                Problem::bad("parameter_value", format!("since must be a duration or an event id, not {text:?}"))
                     .cure("write 90s, 15m, 2h or 7d, or the id of an event")
             }),
         }

@@ -49,11 +49,11 @@ fn filters(parameters: &Parameters, values: &Values<'_>, caller: &Caller) -> Res
         filters.push(Filter::always());
     }
     match filters.len() {
-        0 => Err(Problem::bad("no_filter", "the request does not say which events")
-            .cure("add a filter, such as ?filter=dest='SFO'; filter=TRUE is every event of the network")),
+        0 => Err(Problem::bad("no_filter", "the request has no filter or topic")
+            .cure("add a filter, such as ?filter=dest='SFO'; filter=TRUE matches every event")),
         1..=FILTERS => filters.into_iter().map(|filter| caller.subscribes(within(filter, &topics)?)).collect(),
         many => Err(Problem::bad("limit_filters", format!("{many} filters, at most {FILTERS} allowed"))
-            .cure("join some with OR, or open another stream")
+            .cure("combine some with OR, or open another stream")
             .with("limit", FILTERS)),
     }
 }

@@ -23,9 +23,8 @@ impl Text {
         let content_type = headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
         let encoding = match charset(content_type) {
             None => UTF_8,
-            Some(name) => Encoding::for_label(name.as_bytes()).ok_or_else(|| {
-                unsupported("charset", format!("nothing is known of the charset {name:?}")).cure("send UTF-8")
-            })?,
+            Some(name) => Encoding::for_label(name.as_bytes())
+                .ok_or_else(|| unsupported("charset", format!("unsupported charset {name:?}")).cure("send UTF-8"))?,
         };
         Ok(Text { decoder: encoding.new_decoder(), encoding })
     }
@@ -41,7 +40,7 @@ impl Text {
                 DecoderResult::OutputFull => {}
                 DecoderResult::Malformed(..) if text.starts_with(GZIP) => return Err(compressed("gzip")),
                 DecoderResult::Malformed(..) => {
-                    let detail = format!("the body is not {}", self.encoding.name());
+                    let detail = format!("the body is not valid {}", self.encoding.name());
                     return Err(
                         Problem::bad("not_text", detail).cure("save it as UTF-8, or name its charset in Content-Type")
                     );
@@ -57,7 +56,7 @@ fn unsupported(kind: &str, detail: String) -> Problem {
 
 fn compressed(how: &str) -> Problem {
     unsupported("content_encoding", format!("the body is compressed: {how}"))
-        .cure("send it as it is: gunzip -c FILE | curl --data-binary @- URL")
+        .cure("send it uncompressed: gunzip -c FILE | curl --data-binary @- URL")
 }
 
 /// The charset that a content type names.

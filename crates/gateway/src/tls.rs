@@ -61,7 +61,7 @@ impl Tls {
         match timeout(HANDSHAKE, acceptor.accept(stream)).await {
             Ok(Ok(stream)) => Some(Box::new(stream)),
             Ok(Err(error)) => {
-                tracing::debug!(%error, "a connection is not encrypted");
+                tracing::debug!(%error, "the TLS handshake failed");
                 None
             }
             Err(_) => None,
@@ -86,17 +86,17 @@ fn read(config: &GatewayConfig) -> Result<Option<(&Path, CertificateDer<'static>
         (Some(certificate), Some(key)) => (certificate, key),
         (None, None) => return Ok(None),
         (Some(file), None) | (None, Some(file)) => {
-            return Err(wrong(file, "a certificate and its key go together: name both `certificate` and `key`"));
+            return Err(wrong(file, "set both `certificate` and `key`, or neither"));
         }
     };
     let chain = CertificateDer::pem_file_iter(certificate).and_then(Iterator::collect);
     let chain: Vec<_> = chain.map_err(|error| wrong(certificate, error))?;
     let Some(first) = chain.first().cloned() else {
-        return Err(wrong(certificate, "there is no certificate in it, in PEM"));
+        return Err(wrong(certificate, "the file contains no PEM certificate"));
     };
     let secret = PrivateKeyDer::from_pem_file(key).map_err(|error| match error {
         pem::Error::NoItemsFound | pem::Error::Base64Decode(_) => {
-            wrong(key, "there is no key without a passphrase in it, in PEM")
+            wrong(key, "the file contains no unencrypted PEM private key")
         }
         error => wrong(key, error),
     })?;
@@ -104,7 +104,7 @@ fn read(config: &GatewayConfig) -> Result<Option<(&Path, CertificateDer<'static>
     if provider.key_provider.load_private_key(secret.clone_key()).is_err() {
         return Err(wrong(
             key,
-            "a key must be of RSA with 2,048, 3,072 or 4,096 bits, of P-256 or P-384 with its public half, or of Ed25519",
+            "the key must be RSA (2,048, 3,072 or 4,096 bits), P-256 or P-384 (with its public key), or Ed25519",
         ));
     }
     let versions = ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
@@ -113,10 +113,10 @@ fn read(config: &GatewayConfig) -> Result<Option<(&Path, CertificateDer<'static>
     let server = server.map_err(|error| match error {
         rustls::Error::InconsistentKeys(_) => {
             let key = key.display();
-            wrong(certificate, format!("its first certificate is not that of the key in {key}"))
+            wrong(certificate, format!("the first certificate does not match the key in {key}"))
         }
         rustls::Error::InvalidCertificate(_) => {
-            wrong(certificate, "its first certificate is not an X.509 certificate of version 3")
+            wrong(certificate, "the first certificate is not an X.509 v3 certificate")
         }
         error => wrong(certificate, error),
     })?;
@@ -131,7 +131,7 @@ fn check_time(file: &Path, certificate: &CertificateDer<'_>, now: Timestamp) -> 
             let is_soon = end < Timestamp(now.0 + SOON.as_nanos() as i64);
             is_soon.then(|| format!("the certificate {} at {end}", if end < now { "expired" } else { "expires" }))?
         }
-        Err(error) => format!("nobody knows when the certificate expires: {error}"),
+        Err(error) => format!("cannot read the certificate's expiry date: {error}"),
     };
     Some(format!("{}: {reason}", file.display()))
 }
@@ -168,8 +168,8 @@ mod tests {
         assert!(check(13, &key).unwrap().unwrap().contains("chain.pem: the certificate expires at "));
         assert!(check(0, &key).unwrap().unwrap().contains("chain.pem: the certificate expired at "));
         for (days, key, reason) in [
-            (15, &other, "chain.pem: its first certificate is not that of the key in "),
-            (15, &certificate, "chain.pem: there is no key "),
+            (15, &other, "chain.pem: the first certificate does not match the key in "),
+            (15, &certificate, "chain.pem: the file contains no unencrypted "),
             (15, &directory.join("none"), "none: "),
         ] {
             let error = check(days, key).unwrap_err();

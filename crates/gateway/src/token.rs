@@ -15,13 +15,13 @@ const PREFIX: &str = "sha256:";
 pub struct TokenHash([u8; 32]);
 
 impl TokenHash {
-    /// Of this token.
+    /// Hashes a token.
     pub fn of(token: &str) -> TokenHash {
         TokenHash(Sha256::digest(token.as_bytes()).into())
     }
 }
 
-/// Makes a token that nobody can guess.
+/// Generates a random token.
 pub fn new_token() -> String {
     BASE64URL_NOPAD.encode(&rand::random::<[u8; 24]>())
 }
@@ -56,7 +56,9 @@ impl<'de> Deserialize<'de> for TokenHash {
         let hash = text.strip_prefix(PREFIX).and_then(|hash| HEXLOWER_PERMISSIVE.decode(hash.trim().as_bytes()).ok());
         // Not repeated: somebody may have written the token itself.
         hash.and_then(|hash| hash.try_into().ok()).map(TokenHash).ok_or_else(|| {
-            serde::de::Error::custom("a token stands here as sha256: and 64 digits, as `enroute token` prints it")
+            serde::de::Error::custom(
+                "expected the token's hash (sha256: and 64 hex digits), as printed by `enroute token`",
+            )
         })
     }
 }

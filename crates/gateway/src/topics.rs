@@ -38,7 +38,7 @@ pub(crate) async fn publish(
 /// What says to which topic an event belongs: all of it, and its levels.
 pub(crate) fn attributes(topic: &str) -> Result<Vec<(String, Value)>, Problem> {
     if topic.contains(['+', '#', '\0']) {
-        return Err(Problem::bad("topic", format!("{topic:?} is no topic: + and # stand for others")));
+        return Err(Problem::bad("topic", format!("invalid topic {topic:?}: + and # are wildcards")));
     }
     let levels = topic.split('/').enumerate().map(|(level, text)| (level_name(level), text.into()));
     let attributes: Vec<_> = levels.chain([("topic".to_owned(), topic.into())]).collect();
@@ -69,8 +69,8 @@ pub(crate) fn filter(pattern: &str) -> Result<Filter, Problem> {
         Some(_) | None => (pattern.split('/').collect(), false),
     };
     if levels.iter().any(|level| *level != "+" && level.contains(['+', '#'])) {
-        let detail = format!("{pattern:?} is no pattern of topics: + is a whole level, and # all that are left");
-        return Err(Problem::bad("topic", detail).cure("as in a/+/c or a/#; in an address + is written %2B, and # %23"));
+        let detail = format!("invalid topic filter {pattern:?}: + must be a whole level, and # the last level");
+        return Err(Problem::bad("topic", detail).cure("write a/+/c or a/#; in a URL, encode + as %2B and # as %23"));
     }
     if levels.len() > LEVELS {
         return Err(too_deep());

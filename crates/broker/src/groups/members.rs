@@ -196,8 +196,8 @@ impl Broker {
         let names = name.len() + by.as_deref().map_or(0, str::len);
         let members: usize = self.groups.here.values().map(|group| group.members.len()).sum();
         let limits = [
-            ("bytes in the name of a group, and of the attribute that orders it", names, MAX_NAMES),
-            ("members of groups at this broker", members + 1, MOST),
+            ("bytes in a group's name and ordering key", names, MAX_NAMES),
+            ("group members at this broker", members + 1, MOST),
         ];
         let exceeded = limits.into_iter().find(|(_, found, limit)| found > limit);
         if let Some((what, _, limit)) = exceeded {

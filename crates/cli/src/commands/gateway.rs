@@ -13,10 +13,10 @@ use std::sync::Arc;
 /// The options.
 #[derive(Args)]
 pub(crate) struct GatewayOptions {
-    /// Serve HTTP too, at this address [default: 127.0.0.1:7480]
+    /// Also serve HTTP and the dashboard on this address [default: 127.0.0.1:7480]
     #[arg(long, value_name = "ADDRESS", num_args = 0..=1, default_missing_value = DEFAULT, value_parser = parse_address)]
     http: Option<SocketAddr>,
-    /// Serve MQTT too, at this address [default: 127.0.0.1:1883]
+    /// Also serve MQTT on this address [default: 127.0.0.1:1883]
     #[arg(long, value_name = "ADDRESS", num_args = 0..=1, default_missing_value = DEFAULT_MQTT, value_parser = parse_mqtt_address)]
     mqtt: Option<SocketAddr>,
 }
@@ -63,15 +63,13 @@ impl Config {
             return Ok(());
         }
         let warning = self.gateway.check_certificate();
-        let warning = warning.map_err(|error| Failure::new("the gateway has no good certificate").because(&error))?;
+        let warning = warning.map_err(|error| Failure::new("cannot use the gateway's certificate").because(&error))?;
         warning.iter().for_each(|warning| tell(format_args!("warning: {warning}")));
         match self.listens().find(|(_, address)| self.gateway.is_open(*address)) {
             Some((name, address)) => Err(Failure::new(format!(
-                "other machines can reach `{name}` at {address}, and there are no users"
+                "`{name}` accepts remote connections on {address}, but the gateway has no users"
             ))
-            .hint(
-                "add one to the table [gateway], as `enroute token NAME` prints it, or write there: anonymous = true",
-            )),
+            .hint("append the output of `enroute token NAME` to the file, or set anonymous = true under [gateway]")),
             None => Ok(()),
         }
     }
@@ -109,7 +107,7 @@ impl Config {
         let gateway = Gateway::start(self.gateway, connect).await;
         gateway
             .map(|gateway| Running(Some((gateway, secure))))
-            .map_err(|error| Failure::new("the gateway does not start").because(&error))
+            .map_err(|error| Failure::new("cannot start the gateway").because(&error))
     }
 }
 

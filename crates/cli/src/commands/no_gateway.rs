@@ -21,7 +21,7 @@ impl Config {
         if text.lines().all(|line| matches!(line.trim(), "" | "[gateway]")) {
             return Ok(Config);
         }
-        Err("this program is built without the gateway: leave the table [gateway] out, or build it with --features gateway".to_owned())
+        Err("this build has no gateway: remove [gateway], or rebuild with --features gateway".to_owned())
     }
 
     pub(crate) fn changes_needing_restart(&self, _: &Config) -> Vec<&'static str> {

@@ -20,37 +20,38 @@ pub(crate) const DEFAULT_LISTEN: &str = "/ip4/127.0.0.1/tcp/7440";
 /// The options. Each goes before what the configuration file says.
 #[derive(Args)]
 pub(crate) struct Options {
-    /// A configuration in TOML; `enroute config example` prints one
+    /// The TOML configuration file, which options override. `enroute config example` prints one
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
     /// After each SIGHUP, write `ok` or the error to this file, so that a service manager can report a failed reload
     #[arg(long, value_name = "FILE", requires = "config")]
     reload_result: Option<PathBuf>,
-    /// What people call the broker, in its neighbours' logs and status [default: the name of the host]
+    /// The broker's name in logs and status [default: the host name]
     #[arg(long)]
     name: Option<String>,
-    /// Accept brokers and clients at this address; repeatable [default: /ip4/127.0.0.1/tcp/7440]
+    /// Listen for brokers and clients on this address; repeatable [default: /ip4/127.0.0.1/tcp/7440]
     #[arg(long, value_name = "MULTIADDR", value_parser = NodeConfig::parse_listen)]
     listen: Vec<Multiaddr>,
-    /// Keep a link to the broker at this address, with or without /p2p/ID; repeatable. One member of a network is enough to join it
+    /// Stay connected to this broker (/p2p/ID is optional); repeatable. One peer is enough to join a network
     #[arg(long, value_name = "MULTIADDR", value_parser = arguments::address)]
     peer: Vec<Multiaddr>,
-    /// Tell others this address too; repeatable
+    /// Also advertise this address to other brokers, for example behind NAT; repeatable
     #[arg(long, value_name = "MULTIADDR", value_parser = arguments::address)]
     announce: Vec<Multiaddr>,
-    /// Link to the given peers only, instead of choosing further ones among the members of the network
+    /// Connect only to the configured peers, and not to other brokers of the network
     #[arg(long)]
     no_mesh: bool,
-    /// Run a leaf broker, which hangs off the broker at one of these addresses at a time: the first that can be had
+    /// Run as a leaf broker, attached to the first of these brokers that is reachable
     #[arg(long, value_name = "MULTIADDR", num_args = 1.., value_parser = arguments::address, conflicts_with = "peer")]
     leaf: Vec<Multiaddr>,
-    /// Keep the identity and all else that must outlive a restart here; created at the first start
+    /// Store the identity, durable events and durable subscriptions in this directory, creating it if needed
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
-    /// Accept this peer as a broker, and no others but the configured peers or uplinks; repeatable
+    /// Accept broker links only from this peer id and from the configured peers or parents; repeatable
     #[arg(long, value_name = "PEER_ID", value_parser = arguments::peer_id)]
     allow: Vec<PeerId>,
-    /// Join the network to which this line of `enroute invite` invites, and let in only who is invited too
+    /// Join a closed network with this output of `enroute invite`. It is stored in the data directory, so later
+    /// starts need not repeat it
     #[arg(long, value_name = "LINE")]
     invitation: Option<String>,
     #[command(flatten)]
@@ -80,7 +81,7 @@ pub(crate) fn run(options: Options) -> Result<(), Failure> {
         };
         match stopped {
             None => {
-                tell("shutting down; again to stop at once");
+                tell("shutting down; interrupt again to stop immediately");
                 let shutdown = async {
                     gateway.shutdown().await;
                     node.shutdown().await;
@@ -90,7 +91,7 @@ pub(crate) fn run(options: Options) -> Result<(), Failure> {
                     () = interrupts.next() => Err(Failure::Interrupted),
                 }
             }
-            Some(reason) => Err(Failure::new(format!("the broker has stopped: {reason}"))),
+            Some(reason) => Err(Failure::new(format!("the broker stopped: {reason}"))),
         }
     })
 }
@@ -102,7 +103,8 @@ fn configuration(options: Options, from_file: Configuration) -> Result<Configura
         config.listen = options.listen;
     }
     if config.listen.is_empty() {
-        let default = DEFAULT_LISTEN.parse().map_err(|error| Failure::new("the default address").because(&error))?;
+        let default =
+            DEFAULT_LISTEN.parse().map_err(|error| Failure::new("invalid default address").because(&error))?;
         config.listen.push(default);
     }
     // Either way the file's word on what kind of broker this is counts no more.

@@ -8,14 +8,14 @@ use enroute_gateway::{TokenHash, new_token};
 /// The options.
 #[derive(Args)]
 pub(crate) struct Options {
-    /// What to call the user
+    /// The user's name
     name: String,
 }
 
 /// The configuration goes to standard output, and so into a file, the token to whoever sits there.
 pub(crate) fn run(options: &Options) -> Result<(), Failure> {
     let token = new_token();
-    tell(format_args!("The token of {}, which is shown only now: {token}", options.name));
+    tell(format_args!("Token for {} (it is shown only once): {token}", options.name));
     let mut output = Output::new();
     let name = toml::Value::from(options.name.as_str());
     output.line(format_args!("\n[[gateway.users]]\nname = {name}\ntoken = \"{}\"", TokenHash::of(&token)))?;

@@ -44,7 +44,7 @@ pub(super) async fn serve<S: AsyncRead + AsyncWrite + Send + Unpin + 'static>(
     let connect = match timeout(FIRST, first(&mut wire)).await {
         Ok(Ok(connect)) => connect,
         Ok(Err(malformed)) => {
-            tracing::debug!(%address, %malformed, "no client of MQTT");
+            tracing::debug!(%address, %malformed, "refused an MQTT connection: invalid CONNECT");
             return refuse(wire, malformed.refusal, &malformed.detail).await;
         }
         Err(_) => return,
@@ -55,12 +55,13 @@ pub(super) async fn serve<S: AsyncRead + AsyncWrite + Send + Unpin + 'static>(
     let caller = match caller {
         Ok(caller) => caller,
         Err(problem) => {
-            tracing::info!(%address, client = ?connect.client_id, "a client of MQTT has no valid token");
+            tracing::info!(%address, client = ?connect.client_id, "refused an MQTT connection: invalid token");
             return refuse(wire, ConnectAckReason::BadUserNameOrPassword, problem.detail()).await;
         }
     };
     if connect.auth_method.is_some() {
-        return refuse(wire, ConnectAckReason::BadAuthenticationMethod, "there is no enhanced authentication").await;
+        return refuse(wire, ConnectAckReason::BadAuthenticationMethod, "enhanced authentication is not supported")
+            .await;
     }
     let id = if connect.client_id.is_empty() {
         format!("{:016x}", rand::random::<u64>())
@@ -69,7 +70,7 @@ pub(super) async fn serve<S: AsyncRead + AsyncWrite + Send + Unpin + 'static>(
     };
     let key: Key = (caller.name().map(str::to_owned), id);
     let Some(claim) = service.sessions.claim(key).await else {
-        return refuse(wire, ConnectAckReason::QuotaExceeded, "there are too many sessions").await;
+        return refuse(wire, ConnectAckReason::QuotaExceeded, "too many sessions").await;
     };
     attend(service, wire, *connect, caller, claim).await;
 }
@@ -164,7 +165,7 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Connection<S> {
                 (Ok(taking), Some(stored)) => stored.taking = taking,
                 (Ok(_), None) => {}
                 (Err(error), _) => {
-                    tracing::warn!(caller = %self.caller, %error, "a subscription is not taken up again")
+                    tracing::warn!(caller = %self.caller, %error, "cannot resume an MQTT subscription")
                 }
             }
         }
@@ -199,14 +200,14 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Connection<S> {
                 None
             }
             End::Lost(error) => {
-                tracing::debug!(caller = %self.caller, %error, "a client of MQTT is gone");
+                tracing::debug!(caller = %self.caller, %error, "lost an MQTT connection");
                 None
             }
             End::Wrong(malformed) => {
                 if malformed.reason == Reason::NotAuthorized {
                     self.session.discard_retained();
                 }
-                tracing::debug!(caller = %self.caller, %malformed, "a client of MQTT is cut off");
+                tracing::debug!(caller = %self.caller, %malformed, "disconnecting an MQTT client");
                 Some((malformed.reason, Some(malformed.detail.into())))
             }
             End::TakenOver => Some((Reason::SessionTakenOver, None)),

@@ -106,7 +106,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
                 () = &mut silence => {
                     let until = heard + self.patience.unwrap_or(FOR_EVER);
                     if until <= Instant::now() {
-                        return Malformed::new(Reason::KeepAliveTimeout, "nothing heard for too long").into();
+                        return Malformed::new(Reason::KeepAliveTimeout, "keep-alive timeout").into();
                     }
                     silence.as_mut().reset(until);
                 }
@@ -175,7 +175,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
             | Packet::UnsubscribeAck(_)
             | Packet::PingResponse
             | Packet::Auth(_) => {
-                return Err(Malformed::new(Reason::ProtocolError, "a packet that does not belong here").into());
+                return Err(Malformed::new(Reason::ProtocolError, "unexpected packet type").into());
             }
         }
         Ok(())
@@ -189,7 +189,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
     /// Has a packet written that is no message. One that is larger than the client takes has explanations, which it can do without.
     pub(super) fn put(&mut self, packet: Packet) {
         if let Err(error) = self.wire.put(packet) {
-            tracing::debug!(caller = %self.caller, ?error, "a packet is too large for its client");
+            tracing::debug!(caller = %self.caller, ?error, "a packet exceeds the client's maximum packet size");
         }
     }
 

@@ -73,10 +73,7 @@ impl Incoming {
                 return Ok(());
             }
             if self.received.len() >= usize::from(RECEIVE_MAXIMUM) {
-                return Err(Malformed::new(
-                    Reason::ReceiveMaximumExceeded,
-                    "too many messages without acknowledgement",
-                ));
+                return Err(Malformed::new(Reason::ReceiveMaximumExceeded, "too many unacknowledged messages"));
             }
             self.received.insert(id);
         }
@@ -129,17 +126,13 @@ impl Incoming {
                     publish.topic = topic.as_str().into();
                     Ok(())
                 }
-                None => {
-                    Err(Malformed::new(Reason::TopicAliasInvalid, format!("topic alias {alias} stands for no topic")))
-                }
+                None => Err(Malformed::new(Reason::TopicAliasInvalid, format!("unknown topic alias {alias}"))),
             },
             Some(alias) => {
                 self.aliases.insert(alias, publish.topic.to_string());
                 Ok(())
             }
-            None if publish.topic.is_empty() => {
-                Err(Malformed::new(Reason::TopicNameInvalid, "a message without topic"))
-            }
+            None if publish.topic.is_empty() => Err(Malformed::new(Reason::TopicNameInvalid, "the topic is empty")),
             None => Ok(()),
         }
     }
@@ -176,13 +169,13 @@ fn check(publish: &Publish) -> Result<(), Malformed> {
     let properties = publish.properties.as_ref();
     let answer_to = properties.and_then(|properties| properties.response_topic.as_ref());
     let (reason, detail) = if publish.dup && publish.qos == QoS::AtMostOnce {
-        (Reason::MalformedPacket, "a message of QoS 0 that is sent again")
+        (Reason::MalformedPacket, "a QoS 0 message has the DUP flag")
     } else if is_pattern(&publish.topic) {
-        (Reason::TopicNameInvalid, "the topic of a message has a wildcard or a zero in it")
+        (Reason::TopicNameInvalid, "the topic contains a wildcard or a NUL character")
     } else if answer_to.is_some_and(|topic| is_pattern(topic)) {
-        (Reason::ProtocolError, "the response topic has a wildcard or a zero in it")
+        (Reason::ProtocolError, "the response topic contains a wildcard or a NUL character")
     } else if properties.is_some_and(|properties| !properties.subscription_ids.is_empty()) {
-        (Reason::ProtocolError, "a subscription identifier in a message from a client")
+        (Reason::ProtocolError, "a client's PUBLISH must not have a subscription identifier")
     } else {
         return Ok(());
     };

@@ -84,7 +84,7 @@ impl Codec {
                 Ok(Some(Packet::Connect(connect)))
             }
             Ok(Some(packet)) => Ok(Some(packet)),
-            Ok(None) => Err(Malformed::new(Reason::MalformedPacket, "a packet that makes no sense")),
+            Ok(None) => Err(Malformed::new(Reason::MalformedPacket, "malformed packet")),
             Err(error) => Err(malformed(&error)),
         }
     }
@@ -93,7 +93,7 @@ impl Codec {
         match VersionCodec.decode(first) {
             Ok(Some(ProtocolVersion::MQTT3)) => Ok(Codec::V3(v3::Codec::new(0))),
             Ok(Some(ProtocolVersion::MQTT5)) => Ok(Codec::V5(rmqtt_codec::v5::Codec::new(0, 0))),
-            Ok(None) => Err(Malformed::new(Reason::MalformedPacket, "the first packet is cut short")),
+            Ok(None) => Err(Malformed::new(Reason::MalformedPacket, "the first packet is truncated")),
             Err(error) => Err(malformed(&error)),
         }
     }
@@ -108,7 +108,7 @@ impl Codec {
         let length = first.get(name + 1).copied().unwrap_or_default();
         let Some(flags) = first.get_mut(name + 2 + usize::from(length) + 1) else { return Ok(None) };
         if *flags & WILL == 0 && *flags & ABOUT_WILL != 0 {
-            return Err(Malformed::new(Reason::MalformedPacket, "flags about a will, and no will"));
+            return Err(Malformed::new(Reason::MalformedPacket, "will flags are set without a will"));
         }
         let is_clean = *flags & CLEAN_START != 0;
         if self.is_5() {
@@ -156,7 +156,7 @@ fn length(input: &[u8], most: usize) -> Result<Option<usize>, Malformed> {
             return Ok(Some(length + place + 2));
         }
     }
-    Err(Malformed::new(Reason::MalformedPacket, "the length of a packet has no end"))
+    Err(Malformed::new(Reason::MalformedPacket, "invalid remaining length"))
 }
 
 fn malformed(error: &DecodeError) -> Malformed {

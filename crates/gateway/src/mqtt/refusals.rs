@@ -26,7 +26,7 @@ impl Refusals {
         self.count.fetch_add(1, Ordering::Relaxed);
         if self.is_to_be_told(client, Instant::now()) {
             let topic: String = topic.chars().take(SHOWN).collect();
-            tracing::info!(client, topic, reason, "a message is not published");
+            tracing::info!(client, topic, reason, "refused an MQTT message");
         }
     }
 

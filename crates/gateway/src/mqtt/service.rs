@@ -115,11 +115,11 @@ impl Service {
             Ok(event) if caller.publishes(&event).is_ok() => {
                 self.publish(will, caller, event).await.map_err(|error| error.to_string())
             }
-            Ok(_) => Err("its client may not publish it".to_owned()),
+            Ok(_) => Err("the user may not publish it".to_owned()),
             Err(problem) => Err(problem.detail().to_owned()),
         };
         if let Err(reason) = published {
-            tracing::warn!(%caller, reason, "a will is not published");
+            tracing::warn!(%caller, reason, "cannot publish an MQTT will");
         }
     }
 }

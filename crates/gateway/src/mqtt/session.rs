@@ -74,7 +74,7 @@ impl Session {
         self.retained.retain(|(_, other)| *other != number);
         let room = RETAINED.saturating_sub(self.retained.len());
         if events.len() > room {
-            tracing::warn!(number, "a client subscribes to more retained messages than it takes: some do not come");
+            tracing::warn!(number, "too many retained messages are queued for an MQTT client; skipping some");
         }
         self.retained.extend(events.into_iter().take(room).map(|event| (event, number)));
     }

@@ -25,19 +25,15 @@ pub(crate) async fn upgrade(
     upgrade: Result<WebSocketUpgrade, WebSocketUpgradeRejection>,
 ) -> Result<Response, Problem> {
     let Some(mqtt) = mqtt else {
-        let problem = Problem::new(StatusCode::NOT_FOUND, "no_mqtt", "this gateway does not speak MQTT");
+        let problem = Problem::new(StatusCode::NOT_FOUND, "no_mqtt", "MQTT is not enabled on this gateway");
         return Err(problem.cure("start the broker with --mqtt"));
     };
     let upgrade = upgrade.map_err(|error| {
         Problem::bad("no_websocket", error.body_text())
-            .cure("here is MQTT over WebSocket: give a client of MQTT this address")
+            .cure("this endpoint serves MQTT over WebSocket; connect with an MQTT client")
     })?;
     let Some(place) = mqtt.place() else {
-        return Err(Problem::new(
-            StatusCode::SERVICE_UNAVAILABLE,
-            "limit_connections",
-            "there are too many connections",
-        ));
+        return Err(Problem::new(StatusCode::SERVICE_UNAVAILABLE, "limit_connections", "too many connections"));
     };
     // An aggregate of packets may come in one message.
     let upgrade = upgrade.protocols(["mqtt", "mqttv3.1"]).max_message_size(2 * LONGEST).max_frame_size(2 * LONGEST);
@@ -65,7 +61,7 @@ impl AsyncRead for Socket {
                 Some(Ok(Message::Binary(bytes))) => self.read = bytes,
                 Some(Ok(Message::Ping(_) | Message::Pong(_))) => {}
                 Some(Ok(Message::Text(_))) => {
-                    return Poll::Ready(Err(io::Error::other("text on a connection of MQTT")));
+                    return Poll::Ready(Err(io::Error::other("MQTT requires binary WebSocket messages")));
                 }
                 Some(Ok(Message::Close(_))) | None => return Poll::Ready(Ok(())),
                 Some(Err(error)) => return Poll::Ready(Err(io::Error::other(error))),

@@ -67,7 +67,7 @@ impl Stored {
         if let Place::Durable(name) = &self.place
             && let Err(error) = client.forget_durable(name).await
         {
-            tracing::debug!(name, %error, "there is no such durable subscription");
+            tracing::debug!(name, %error, "cannot delete the durable subscription");
         }
     }
 

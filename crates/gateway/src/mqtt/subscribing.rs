@@ -65,7 +65,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
                 Subscription { pattern: pattern.to_string(), wanted, options: *options, id: subscribe.id, stored }
             });
             if options.no_local && pattern.starts_with(SHARED) {
-                return Err(Malformed::new(Reason::ProtocolError, "no local, for a shared subscription").into());
+                return Err(Malformed::new(Reason::ProtocolError, "a shared subscription cannot set No Local").into());
             }
             if options.no_local {
                 self.incoming.writer.client.get_or_insert_with(|| i64::from(rand::random::<u32>()));

@@ -90,12 +90,12 @@ impl Wanted {
                 let (name, pattern) = shared
                     .split_once('/')
                     .filter(|(name, _)| is_name(name))
-                    .ok_or_else(|| wrong("write '$share/GROUP/TOPIC', with a group without wildcards"))?;
+                    .ok_or_else(|| wrong("write '$share/GROUP/TOPIC', with no wildcard in GROUP"))?;
                 (pattern, Some(format!("{name}/{pattern}")))
             }
         };
         if pattern.is_empty() {
-            return Err(wrong("a pattern of topics has one character at least"));
+            return Err(wrong("the topic filter is empty"));
         }
         let limits = Limits::default();
         let view = views.iter().find(|view| view.topic == pattern);
@@ -109,7 +109,10 @@ impl Wanted {
         }
         let allowed = caller.subscribes(filter.clone()).map_err(|problem| unclear(problem.detail().to_owned()))?;
         if allowed == Filter::never() && filter != allowed {
-            return Err(Refused::new(SubscribeAckReason::NotAuthorized, "this user may subscribe to none of it"));
+            return Err(Refused::new(
+                SubscribeAckReason::NotAuthorized,
+                "this user may not read any event that matches",
+            ));
         }
         Ok(Wanted { filter: allowed, requested: filter, is_view: view.is_some(), group })
     }

@@ -32,7 +32,9 @@ async fn retained_messages_follow_the_approved_filter_when_subscriptions_overlap
         let approved = vec![("$where".into(), "topic.l1 = 'public'".into())];
         for (number, user_properties) in (1..).zip([approved, Vec::new(), Vec::new()]) {
             let topic_filters = vec![("#".into(), with_qos(QoS::AtMostOnce))];
-            reader.send(Packet::Subscribe(Subscribe { packet_id: id(number), id: None, user_properties, topic_filters })).await;
+            reader
+                .send(Packet::Subscribe(Subscribe { packet_id: id(number), id: None, user_properties, topic_filters }))
+                .await;
         }
         let (mut answers, mut topics) = (0, Vec::new());
         while answers < 3 || topics.is_empty() {

@@ -59,7 +59,8 @@ async fn browsers_speak_it_in_websocket() {
 
 #[tokio::test]
 async fn a_renewed_certificate_encrypts_both_ports() {
-    let (mut expired, key_pair) = (CertificateParams::new(["localhost".to_owned()]).unwrap(), KeyPair::generate().unwrap());
+    let (mut expired, key_pair) =
+        (CertificateParams::new(["localhost".to_owned()]).unwrap(), KeyPair::generate().unwrap());
     expired.not_after = date_time_ymd(2020, 1, 1);
     let directory = std::env::temp_dir().join(format!("enroute-gateway-tls-{}", std::process::id()));
     std::fs::create_dir_all(&directory).unwrap();
