@@ -6,24 +6,25 @@ use crate::commands::{
 };
 use clap::{ArgAction, Parser, Subcommand, ValueEnum};
 use enroute_broker::EventId;
+use enroute_client::{ResumeToken, StartPosition, Timestamp};
 use enroute_node::{Multiaddr, PeerId, parse_address, parse_peer_id};
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// Content-based publish/subscribe over a network of brokers: an event travels only over the links that lead to somebody
-/// whose filter it matches.
+/// Content-based publish/subscribe: subscribers filter events by their attributes, and a network of brokers routes each
+/// event towards the subscribers that want it.
 #[derive(Parser)]
 #[command(name = "enroute", version, propagate_version = true)]
 pub(crate) struct Arguments {
     #[command(subcommand)]
     pub(crate) command: Command,
-    /// What to log on standard error: error, warn, info, debug, trace, or directives such as enroute_node=debug [env: ENROUTE_LOG]
+    /// Log level: error, warn, info, debug, trace, or directives such as enroute_node=debug [env: ENROUTE_LOG]
     // The variable is read elsewhere: for clap it would be in conflict with `verbose`.
     #[arg(long, value_name = "LEVEL", global = true)]
     pub(crate) log: Option<String>,
-    /// Log more: -v info (as `run` does anyway), -vv debug, -vvv trace
+    /// Log more: -v for info (the default of `run`), -vv for debug, -vvv for trace
     #[arg(short, long, action = ArgAction::Count, global = true, conflicts_with = "log")]
     pub(crate) verbose: u8,
-    /// The form of the log
+    /// Format of the log on standard error
     #[arg(long, value_name = "FORMAT", global = true, default_value = "text")]
     pub(crate) log_format: LogFormat,
 }
@@ -31,62 +32,70 @@ pub(crate) struct Arguments {
 /// See [`Arguments::log_format`].
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum LogFormat {
-    /// A line for a person
+    /// Human-readable lines
     Text,
-    /// A JSON object a line
+    /// One JSON object per line
     Json,
 }
 
 /// The commands, in the order of the help text.
 #[derive(Subcommand)]
 pub(crate) enum Command {
-    /// Replay a month of flights and weather through eight brokers in this process, and count
+    /// Run a demo: route a month of flight and weather events through eight brokers in this process
     Demo(demo::Options),
-    /// Run a broker until ctrl-C
+    /// Run a broker
+    #[command(visible_alias = "serve")]
     Run(run::Options),
     /// Publish events from a file or standard input: JSON, CSV or TSV
+    #[command(visible_alias = "publish")]
     Pub(publish::Options),
-    /// Subscribe: print each matching event as a JSON line
+    /// Subscribe, and print each matching event as a line of JSON
+    #[command(visible_alias = "subscribe")]
     Sub(subscribe::Options),
-    /// Ask: publish an event, and print what those answer who get it
+    /// Send a request and print the reply
     Request(request::Options),
-    /// Hold an advertisement until ctrl-C: say what will be published, so that the network is ready for it
+    /// Advertise what will be published, so that publishers start without a delay
     Advertise(advertise::Options),
-    /// Show what a broker knows and has counted
+    /// Show a broker's health, links, clients and counters
     Status(status::Options),
-    /// Show who is slow and who is busy: clients, links and groups, anew each second
+    /// Show live rates and backlogs of clients, links and groups
     Top(top::Options),
-    /// Say where an event would go, and why not elsewhere; it is not published
+    /// Show how an event would be routed, without publishing it
     Trace(trace::Options),
-    /// List and end the durable subscriptions of a broker
+    /// Create, inspect and manage durable subscriptions
     #[command(subcommand)]
     Durable(durable::DurableCommand),
-    /// Explain, evaluate and compare filters; no broker needed
+    /// Explain, evaluate and compare filters without a broker
     #[command(subcommand)]
     Filter(filter::FilterCommand),
-    /// Say what access rules let a client do, or have a broker read its rules again
+    /// Check or reload access rules (ACLs)
     #[command(subcommand)]
     Access(access::AccessCommand),
-    /// Check a configuration of `run`, or print one to start from
+    /// Check a broker configuration, or print an example
     #[command(subcommand)]
     Config(config::ConfigCommand),
-    /// Make a closed network, or put a peer out of one
+    /// Create a closed network, and manage its members
     #[command(subcommand)]
     Network(network::NetworkCommand),
-    /// Invite a broker or client to a closed network: prints a line for `run --invitation`
+    /// Create an invitation that admits a broker or client to a closed network
     Invite(network::InviteOptions),
-    /// Show the identity that a data directory holds, creating it if there is none
+    /// Show the identity in a data directory, creating it if needed
     Key(key::Options),
-    /// Make a token for a user of the HTTP gateway, and the lines for the configuration
+    /// Generate a token for a gateway user, with the lines for the configuration
     #[cfg(feature = "gateway")]
     Token(crate::commands::token::Options),
-    /// Print what a shell needs to complete the commands and options of this program
+    /// Print a shell completion script
     Completions(pages::Completions),
-    /// Write man pages, one for each command, into a directory
+    /// Write a man page for each command into a directory
     Man(pages::Manual),
+    /// Print the version
+    Version,
 }
 
-/// Reads a span of time: `10s`, `1.5m`, `500ms`, `2h`; without a unit it is seconds.
+/// Durations are capped at about 1,000 years, so that adding one to a time cannot overflow.
+const MAX_DURATION: Duration = Duration::from_secs(1_000 * 365 * 86_400);
+
+/// Parses a duration such as `10s`, `1.5m`, `500ms` or `2h`. A number without a unit is in seconds.
 pub(crate) fn duration(text: &str) -> Result<Duration, String> {
     let text = text.trim();
     let digits = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
@@ -99,34 +108,99 @@ pub(crate) fn duration(text: &str) -> Result<Duration, String> {
         unknown => return Err(format!("unknown unit '{unknown}': use ms, s, m, h or d")),
     };
     let count: f64 = digits.trim_end().parse().map_err(|_| "expected a number and a unit, such as 10s".to_owned())?;
-    Duration::try_from_secs_f64(count * unit).map_err(|error| error.to_string())
+    Ok(Duration::try_from_secs_f64(count * unit).map_err(|error| error.to_string())?.min(MAX_DURATION))
 }
 
-/// Reads a name that others will see.
+/// Parses a name that other users will see.
 pub(crate) fn name(text: &str) -> Result<String, String> {
     match text.trim() {
-        "" => Err("a name has at least one character".to_owned()),
-        name if name.len() > 255 => Err("a name has 255 bytes at most".to_owned()),
+        "" => Err("a name must not be empty".to_owned()),
+        name if name.len() > 255 => Err("a name must not be longer than 255 bytes".to_owned()),
         name if name.contains(char::is_control) => {
-            Err("a name has no line breaks or other control characters".to_owned())
+            Err("a name must not contain line breaks or other control characters".to_owned())
         }
         name => Ok(name.to_owned()),
     }
 }
 
-/// Where a subscription begins in the past.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Since {
-    Ago(Duration),
-    After(EventId),
+/// Parses the name of an attribute.
+pub(crate) fn attribute(text: &str) -> Result<String, String> {
+    if text.is_empty() { Err("an attribute's name must not be empty".to_owned()) } else { Ok(text.to_owned()) }
 }
 
-/// Reads a span of time, or the id of an event.
+/// A position in the history of durable events.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Position {
+    Start,
+    End,
+    Ago(Duration),
+    Time(SystemTime),
+    Event(EventId),
+}
+
+impl Position {
+    /// Brokers take an age instead of a time, so call this just before sending it.
+    pub(crate) fn start(self) -> StartPosition {
+        match self {
+            Position::Start => StartPosition::Start,
+            Position::End => StartPosition::End,
+            Position::Ago(duration) => StartPosition::Ago(duration),
+            Position::Time(time) => StartPosition::Ago(time.elapsed().unwrap_or_default()),
+            Position::Event(event) => StartPosition::Event(event),
+        }
+    }
+}
+
+/// Parses `start`, `end`, a duration, a date, a time or an event id.
+pub(crate) fn position(text: &str) -> Result<Position, String> {
+    match text.trim() {
+        "start" => Ok(Position::Start),
+        "end" => Ok(Position::End),
+        // A date would also parse as an event id.
+        text if text.split_once('-').is_some_and(|(year, _)| year.len() == 4 && year.parse::<u16>().is_ok()) => {
+            past_time(text).map(Position::Time)
+        }
+        text => text.parse().map(Position::Event).or_else(|_| duration(text).map(Position::Ago)).map_err(|_| {
+            "expected start, end, a duration such as 2h, a date such as 2026-12-24, a time such as \
+             2026-12-24T08:00:00Z, or an event id"
+                .to_owned()
+        }),
+    }
+}
+
+/// Parses a time with a zone, or a date, which means midnight UTC.
+fn past_time(text: &str) -> Result<SystemTime, String> {
+    let time = if text.contains(':') { text.to_owned() } else { format!("{text}T00:00:00Z") };
+    let Timestamp(nanoseconds) = time.parse::<Timestamp>().map_err(|error| error.to_string())?;
+    let time = UNIX_EPOCH + Duration::from_nanos(nanoseconds.try_into().unwrap_or(0));
+    if time > SystemTime::now() { Err("this time is in the future".to_owned()) } else { Ok(time) }
+}
+
+/// The start of a replay.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Since {
+    Position(Position),
+    Token(ResumeToken),
+}
+
+impl Since {
+    pub(crate) fn token(&self) -> ResumeToken {
+        match self {
+            Since::Position(Position::Start) => ResumeToken::at(UNIX_EPOCH),
+            Since::Position(Position::End) => ResumeToken::ago(Duration::ZERO),
+            Since::Position(Position::Ago(duration)) => ResumeToken::ago(*duration),
+            Since::Position(Position::Time(time)) => ResumeToken::at(*time),
+            Since::Position(Position::Event(event)) => ResumeToken::ago(Duration::ZERO).after(*event),
+            Since::Token(token) => token.clone(),
+        }
+    }
+}
+
+/// Parses a position or a resume token.
 pub(crate) fn since(text: &str) -> Result<Since, String> {
-    match text.parse() {
-        Ok(event) => Ok(Since::After(event)),
-        Err(error) if text.contains('-') => Err(error),
-        Err(_) => duration(text).map(Since::Ago).map_err(|error| format!("{error}; or give the id of an event")),
+    match text.trim().starts_with("resume") {
+        true => text.parse::<ResumeToken>().map(Since::Token).map_err(|error| error.to_string()),
+        false => position(text).map(Since::Position),
     }
 }
 
@@ -165,11 +239,24 @@ mod tests {
         assert_eq!(duration("1.5 m"), Ok(Duration::from_secs(90)));
         assert_eq!(duration("500ms"), Ok(Duration::from_millis(500)));
         assert_eq!(duration("2h"), Ok(Duration::from_secs(7200)));
-        assert_eq!(since("7d"), Ok(Since::Ago(Duration::from_secs(7 * 86_400))));
-        assert!(matches!(since("e5-17-1"), Ok(Since::After(_))) && since("e5-17").is_err());
+        assert_eq!(duration("1e19"), Ok(MAX_DURATION));
         for bad in ["", "s", "-1s", "10 parsecs", "nan", "inf", "1e300h", "é"] {
             assert!(duration(bad).is_err(), "{bad}");
         }
+    }
+
+    #[test]
+    fn positions() {
+        let time = |seconds| Ok(Position::Time(UNIX_EPOCH + Duration::from_secs(seconds)));
+        assert_eq!(position("7d"), Ok(Position::Ago(Duration::from_secs(7 * 86_400))));
+        assert_eq!(position("1970-01-02"), time(86_400));
+        assert_eq!(position("1970-01-02T02:00+01:00"), time(90_000));
+        assert_eq!(position("1900-01-01"), time(0));
+        assert!(matches!(position("e5-17-1"), Ok(Position::Event(_))));
+        for bad in ["e5-17", "2020-13-45", "2020-1-2", "2020-01-02T08:00", "2200-01-01", "yesterday", "resume1.5"] {
+            assert!(since(bad).is_err(), "{bad}");
+        }
+        assert!(matches!(since("resume1.5.0"), Ok(Since::Token(_))));
     }
 
     #[test]

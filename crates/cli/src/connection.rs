@@ -13,6 +13,7 @@ use futures::{StreamExt, stream};
 use std::cell::Cell;
 use std::path::{Path, PathBuf};
 use std::pin::pin;
+use std::sync::OnceLock;
 use std::time::Duration;
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -24,10 +25,12 @@ const AT_ONCE: usize = 1_000;
 /// Up to so many subscriptions have a line each that says how far they have got.
 const FEW: usize = 10;
 
+static COMMAND: OnceLock<String> = OnceLock::new();
+
 /// Which broker to talk to.
 #[derive(Args)]
 pub(crate) struct BrokerOption {
-    /// The broker's address: HOST:PORT or a multiaddress, with or without /p2p/ID; repeatable, and the first that can be had is taken
+    /// Broker address: HOST:PORT or a multiaddress, optionally with /p2p/ID. Repeat it for failover
     #[arg(
         long,
         value_name = "ADDRESS",
@@ -37,12 +40,20 @@ pub(crate) struct BrokerOption {
         value_parser = arguments::address
     )]
     broker: Vec<Multiaddr>,
-    /// Speak as the peer whose key is in this directory, which `enroute key` makes: access rules name clients by it
+    /// Authenticate with the key in this directory, which `enroute key` creates. Access rules refer to its peer id
     #[arg(long, value_name = "DIR", env = "ENROUTE_IDENTITY")]
     identity: Option<PathBuf>,
-    /// Show the broker this line of `enroute invite`, by which access rules know the team of the --identity
+    /// Present this invitation from `enroute invite`. It must have been issued for the key of --identity
     #[arg(long, value_name = "LINE", env = "ENROUTE_INVITATION")]
     invitation: Option<String>,
+    /// The name of this client in `status`, `top` and the dashboard [default: COMMAND[PID]]
+    #[arg(long, value_name = "NAME", env = "ENROUTE_CLIENT_NAME", value_parser = arguments::name)]
+    client_name: Option<String>,
+}
+
+/// Records the subcommand, which is part of the default client name.
+pub(crate) fn set_command(name: &str) {
+    let _ = COMMAND.set(name.to_owned());
 }
 
 impl BrokerOption {
@@ -57,10 +68,13 @@ impl BrokerOption {
     }
 
     async fn session(&self, reconnect: bool) -> Result<Client, Failure> {
-        let software = concat!("enroute ", env!("CARGO_PKG_VERSION"));
+        let command = COMMAND.get().map_or("enroute", String::as_str);
+        let name = self.client_name.clone().unwrap_or_else(|| format!("{command}[{}]", std::process::id()));
+        let software = format!("enroute {} as {name}", env!("CARGO_PKG_VERSION"));
         let mut brokers = self.broker.iter().cloned();
-        let first = brokers.next().ok_or_else(|| Failure::usage("--broker names no broker"))?;
-        let mut builder = brokers.fold(Builder::new(first), Builder::or).software(software).reconnect(reconnect);
+        let first = brokers.next().ok_or_else(|| Failure::usage("--broker is empty"))?;
+        let mut builder =
+            brokers.fold(Builder::new(first), Builder::add_broker).software(software).reconnect(reconnect);
         if let Some(dir) = &self.identity {
             builder = builder.keypair(read_identity(dir)?);
         }
@@ -72,31 +86,31 @@ impl BrokerOption {
 }
 
 fn read_identity(dir: &Path) -> Result<Keypair, Failure> {
-    let keypair = read_keypair(dir).map_err(|error| Failure::new("no identity").because(&error))?;
+    let keypair = read_keypair(dir).map_err(|error| Failure::new("cannot read the identity").because(&error))?;
     keypair.ok_or_else(|| {
         let dir = dir.display();
-        Failure::new(format!("there is no key in {dir}")).hint(format!("`enroute key --data-dir {dir}` makes one"))
+        Failure::new(format!("there is no key in {dir}")).hint(format!("`enroute key --data-dir {dir}` creates one"))
     })
 }
 
 fn no_broker(error: &ClientError) -> Failure {
     if matches!(error, ClientError::HelloRefused(_)) {
-        return Failure::new("the broker does not take this client")
+        return Failure::new("the broker refused the connection")
             .because(error)
-            .hint("--broker or ENROUTE_BROKER names another");
+            .hint("check --identity and --invitation, or choose another broker with --broker or ENROUTE_BROKER");
     }
-    Failure::new("no broker to talk to")
+    Failure::new("cannot connect to a broker")
         .because(error)
-        .hint("`enroute run` starts one; --broker or ENROUTE_BROKER names another")
+        .hint("start one with `enroute run`, or give its address with --broker or ENROUTE_BROKER")
 }
 
 /// A session, unless there is none at this time.
-pub(crate) async fn in_time(
+pub(crate) async fn in_time<T>(
     until: Option<Instant>,
-    session: impl Future<Output = Result<Client, Failure>>,
-) -> Result<Client, Failure> {
+    session: impl Future<Output = Result<T, Failure>>,
+) -> Result<T, Failure> {
     let Some(until) = until else { return session.await };
-    let late = |_| Err(Failure::new("no broker has answered in time"));
+    let late = |_| Err(Failure::new("timed out while connecting to the broker"));
     timeout_at(until, session).await.unwrap_or_else(late)
 }
 
@@ -112,8 +126,8 @@ pub(crate) async fn advertise_all(client: &Client, filters: Vec<Filter>) -> Resu
         (1u64..).zip(filters).map(|(name, filter)| async move { client.advertise(&name.to_string(), filter).await });
     let mut answers = pin!(stream::iter(asked).buffered(AT_ONCE));
     while let Some(answer) = answers.next().await {
-        let answer = answer.map_err(|error| Failure::new("the advertisement was not made").because(&error))?;
-        tell(format_args!("advertisement {}", progress(&answer, client.broker())));
+        let answer = answer.map_err(|error| Failure::new("cannot advertise").because(&error))?;
+        tell(progress("advertised", &answer, client.broker()));
     }
     Ok(())
 }
@@ -130,29 +144,29 @@ pub(crate) async fn subscribe_all(client: &Client, filters: Vec<Filter>, placed:
         let (mut told, mut refusal) = (Vec::new(), None);
         for (answer, name) in some {
             match answer {
-                Ok(answer) => told.push(progress(&answer, client.broker())),
+                Ok(answer) => told.push(progress("subscribed", &answer, client.broker())),
                 Err(error) => refusal = refusal.or(Some((name.clone(), error))),
             }
             tell_narrowed(client, &name);
         }
-        tell_placed(placed.get() + 1, &told, are_few);
+        tell_placed(placed.get() + 1, &told, are_few, is_only);
         placed.set(placed.get() + told.len());
         if let Some((name, error)) = refusal {
-            let which = if is_only { "the subscription".to_owned() } else { format!("subscription {name}") };
-            return Err(Failure::new(format!("{which} was not placed")).because(&error));
+            let which = if is_only { String::new() } else { format!(" to filter {name}") };
+            return Err(Failure::new(format!("cannot subscribe{which}")).because(&error));
         }
     }
     Ok(())
 }
 
 /// Says how far subscriptions have got, of which the first has this number: line by line if there are few.
-fn tell_placed(first: usize, told: &[String], are_few: bool) {
+fn tell_placed(first: usize, told: &[String], are_few: bool, is_only: bool) {
     let mut first = first;
     for same in told.chunk_by(|one, next| !are_few && one == next) {
         match same {
-            [one] if are_few => tell(format_args!("subscription {one}")),
-            [one] => tell(format_args!("subscription {first} {one}")),
-            [one, ..] => tell(format_args!("subscriptions {first} to {} {one}", first + same.len() - 1)),
+            [one] if is_only => tell(one),
+            [one] => tell(format_args!("{one} (filter {first})")),
+            [one, ..] => tell(format_args!("{one} (filters {first} to {})", first + same.len() - 1)),
             [] => {}
         }
         first += same.len();
@@ -162,22 +176,33 @@ fn tell_placed(first: usize, told: &[String], are_few: bool) {
 /// Says so if the broker's access rules leave only a part of a subscription.
 pub(crate) fn tell_narrowed(client: &Client, name: &str) {
     if let Some(filter) = client.narrowed(name) {
-        tell(format_args!("the broker's access rules leave of subscription {name}: {filter}"));
+        tell(format_args!("the broker's access rules narrow subscription {name} to: {filter}"));
     }
 }
 
-/// How far it has got, in words. `own` is the client's broker.
-pub(crate) fn progress(answer: &Subscribed, own: BrokerId) -> String {
+pub(crate) fn tell_subscribed(client: &Client, answer: &Subscribed) {
+    tell(progress("subscribed", answer, client.broker()));
+}
+
+/// Returns `done`, such as "subscribed", or else what is still pending. `own` is the client's broker.
+fn progress(done: &str, answer: &Subscribed, own: BrokerId) -> String {
+    match pending_brokers(answer, own) {
+        None => done.to_owned(),
+        Some(pending) => format!("not {done} everywhere yet: {pending}"),
+    }
+}
+
+/// The reason why a filter has not reached all brokers, if it has not.
+pub(crate) fn pending_brokers(answer: &Subscribed, own: BrokerId) -> Option<String> {
     match answer {
-        Subscribed::InForce { brokers: 1 } => "in force at 1 broker besides its own".to_owned(),
-        Subscribed::InForce { brokers } => format!("in force at {brokers} brokers besides its own"),
-        Subscribed::Partial { missing } if missing.is_empty() => "is being placed".to_owned(),
+        Subscribed::InForce { .. } => None,
+        Subscribed::Partial { missing } if missing.is_empty() => Some("the filter is propagating".to_owned()),
         Subscribed::Partial { missing } if missing.contains(&own) => {
-            "not in force yet: the broker has no parent; it will follow when there is one".to_owned()
+            Some("waiting for the broker's connection, or for its parent if it is a leaf".to_owned())
         }
         Subscribed::Partial { missing } => {
             let missing: Vec<_> = missing.iter().map(ToString::to_string).collect();
-            format!("not in force yet: no answer from {}; they will follow", missing.join(", "))
+            Some(format!("waiting for confirmation from {}", missing.join(", ")))
         }
     }
 }
@@ -203,17 +228,19 @@ pub(crate) async fn tell_notices_until_refused(client: &Client) -> bool {
 /// What has happened to the connection, in words.
 fn describe(notice: &Notice, client: &Client) -> String {
     let own = client.broker();
-    let answer = |result: &Result<_, _>| match result {
-        Ok(answer) => progress(answer, own),
-        Err(error) => format!("refused: {error}"),
-    };
     match notice {
         Notice::Disconnected { reason } => format!("{reason}; trying again"),
         Notice::Reconnected { broker } => match client.connection().borrow().broker_name().filter(|_| *broker == own) {
             Some(name) => format!("connected again, to broker {name} ({broker})"),
             None => format!("connected again, to broker {broker}"),
         },
-        Notice::Resubscribed { name, result } => format!("subscription {name} {}", answer(result)),
-        Notice::Readvertised { name, result } => format!("advertisement {name} {}", answer(result)),
+        Notice::Resubscribed { name, result: Ok(answer) } => {
+            format!("{} (subscription {name})", progress("subscribed", answer, own))
+        }
+        Notice::Resubscribed { name, result: Err(error) } => format!("subscription {name} was refused: {error}"),
+        Notice::Readvertised { name, result: Ok(answer) } => {
+            format!("{} (advertisement {name})", progress("advertised", answer, own))
+        }
+        Notice::Readvertised { name, result: Err(error) } => format!("advertisement {name} was refused: {error}"),
     }
 }

@@ -111,7 +111,7 @@ impl Failure {
             Failure::BrokenPipe => ExitCode::SUCCESS,
             Failure::Interrupted => ExitCode::from(INTERRUPTED),
             Failure::Nobody => {
-                tell("nobody answers: no client has subscribed to this event");
+                tell("no responders: no subscription matches this request");
                 ExitCode::from(NOBODY)
             }
             Failure::Reported => ExitCode::from(FAILED),

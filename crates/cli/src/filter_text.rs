@@ -29,6 +29,10 @@ fn parameter(text: &str) -> Result<(String, Value), String> {
 }
 
 impl Parameters {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.values.is_empty()
+    }
+
     /// Parses filters given as arguments, and warns of those that hardly match anything.
     pub(crate) fn parse_all(&self, texts: &[String]) -> Result<Vec<Filter>, Failure> {
         let filters = texts.iter().map(|text| self.parse(text)).collect::<Result<_, _>>()?;

@@ -19,7 +19,7 @@ pub(crate) fn start(arguments: &Arguments) -> Result<(), Failure> {
         (None, _) => ("-v", default_directives(&arguments.command, arguments.verbose)),
     };
     let filter = EnvFilter::try_new(&directives).map_err(|error| {
-        Failure::usage(format!("{origin} {directives}: not a level or directive"))
+        Failure::usage(format!("{origin}: '{directives}' is not a valid log level or directive"))
             .because(&error)
             .hint("use error, warn, info, debug or trace, or a directive such as enroute_node=debug")
     })?;
@@ -49,7 +49,7 @@ pub(crate) fn report_panics() {
     std::panic::set_hook(Box::new(|panic| {
         let thread = std::thread::current();
         let trace = std::backtrace::Backtrace::capture();
-        tell(format_args!("error: a bug: thread '{}' {panic}\n{trace}", thread.name().unwrap_or("unnamed")));
+        tell(format_args!("internal error: thread '{}' {panic}\n{trace}", thread.name().unwrap_or("unnamed")));
         finish();
     }));
 }

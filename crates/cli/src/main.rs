@@ -1,8 +1,8 @@
-//! The `enroute` program: runs a broker, publishes, subscribes, and shows what is going on.
+//! The `enroute` program: runs a broker, publishes, subscribes, and inspects a network.
 //!
-//! This file parses the command line and calls; each command has a file of its own under `commands`. Standard output carries
-//! results only; everything said to a person goes to standard error. Exit codes: 0 done (also when the reader of the output
-//! goes away), 1 failed, 2 the command line makes no sense, 3 nobody answers a request, 130 interrupted before the work was done.
+//! This file parses the command line and dispatches to a module under `commands`. Standard output carries only results,
+//! and messages go to standard error. The exit codes are 0 for success (also when the reader of the output leaves), 1 for
+//! a failure, 2 for a usage error, 3 for a request without responders, and 130 for an interrupt before the work was done.
 
 mod arguments;
 mod commands;
@@ -19,7 +19,7 @@ mod runtime;
 mod table;
 
 use arguments::{Arguments, Command};
-use clap::Parser;
+use clap::{CommandFactory, FromArgMatches};
 use failure::Failure;
 use std::process::ExitCode;
 
@@ -28,7 +28,9 @@ use std::process::ExitCode;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    let arguments = Arguments::parse();
+    let matches = Arguments::command().get_matches();
+    let arguments = Arguments::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
+    connection::set_command(matches.subcommand_name().unwrap_or_default());
     logging::report_panics();
     let result = logging::start(&arguments).and_then(|()| call(arguments.command));
     let code = match result {
@@ -61,5 +63,6 @@ fn call(command: Command) -> Result<(), Failure> {
         Command::Token(options) => commands::token::run(&options),
         Command::Completions(options) => commands::pages::completions(&options),
         Command::Man(options) => commands::pages::manual(&options),
+        Command::Version => commands::pages::version(),
     }
 }

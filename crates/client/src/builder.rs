@@ -1,11 +1,12 @@
 //! How a client finds its broker.
 
-use crate::connector::Connector;
+use crate::connector::{Connector, CurrentAddress};
+use crate::home::{HomeDialer, addresses_of, no_address};
 use enroute_protocol::Home;
-use enroute_session::{Beginning, Client, ClientError, Options, Settings, SlowSubscriber};
+use enroute_session::{Beginning, Client, ClientError, HomeTarget, Options, Settings, SlowSubscriber};
 use enroute_transport::check_address;
+use libp2p::Multiaddr;
 use libp2p::identity::Keypair;
-use libp2p::{Multiaddr, PeerId};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, LazyLock, OnceLock};
 use std::thread::available_parallelism;
@@ -80,9 +81,15 @@ impl Builder {
     /// Names one more broker that may serve this client. They are tried in the order in which they are named; after a loss the next
     /// one comes first. Which one it is, [`Client::broker`] says.
     #[must_use]
-    pub fn or(mut self, address: Multiaddr) -> Builder {
+    pub fn add_broker(mut self, address: Multiaddr) -> Builder {
         self.addresses.push(address);
         self
+    }
+
+    /// Old name of [`Builder::add_broker`].
+    #[must_use]
+    pub fn or(self, address: Multiaddr) -> Builder {
+        self.add_broker(address)
     }
 
     /// Uses a key instead of a new one, so that the broker sees the same peer id each time.
@@ -117,15 +124,22 @@ impl Builder {
     /// use enroute_client::Builder;
     ///
     /// let (a, b) = ("/dns/a.example/tcp/7440".parse()?, "/dns/b.example/tcp/7440".parse()?);
-    /// let client = Builder::new(a).or(b).offline(true).waiting_publications(1_000).connect().await?;
+    /// let builder = Builder::new(a).add_broker(b).retry_initial_connect(true);
+    /// let client = builder.waiting_publications(1_000).connect().await?;
     /// client.subscribe("late", "dep_delay >= 60".parse()?).await?;
     /// # Ok(())
     /// # }
     /// ```
     #[must_use]
-    pub fn offline(mut self, offline: bool) -> Builder {
-        self.settings.offline = offline;
+    pub fn retry_initial_connect(mut self, retry: bool) -> Builder {
+        self.settings.offline = retry;
         self
+    }
+
+    /// Old name of [`Builder::retry_initial_connect`].
+    #[must_use]
+    pub fn offline(self, offline: bool) -> Builder {
+        self.retry_initial_connect(offline)
     }
 
     /// How many publications may wait while there is no connection, in 64 MiB at most; of more the oldest fail. What was sent and
@@ -177,57 +191,88 @@ impl Builder {
         self.connect_boxed().await
     }
 
-    /// In a box, so that sessions and libp2p are compiled with this crate, and not anew with each program that connects.
+    /// Boxed, so that sessions and libp2p are compiled with this crate instead of with each program that connects.
     fn connect_boxed(self) -> Beginning {
-        Box::pin(self.begin())
-    }
-
-    async fn begin(self) -> Result<Client, ClientError> {
-        let runtime = self.runtime.clone().map_or_else(|| runtime().as_ref().cloned(), Ok);
-        let runtime = runtime.map_err(|error| ClientError::Unreachable {
-            address: self.addresses[0].to_string(),
-            reason: format!("there can be no threads for it: {error}"),
-        })?;
-        for address in self.addresses.iter().filter(|_| self.settings.offline) {
-            check_address(address)
-                .map_err(|error| ClientError::Address { address: address.to_string(), reason: error.to_string() })?;
-        }
-        let elsewhere = self.clone();
-        let keypair = self.keypair.unwrap_or_else(Keypair::generate_ed25519);
-        let brokers = self.addresses.len();
-        let connector = Arc::new(Mutex::new(Connector::new(keypair, self.addresses)));
-        let connect = move |place| {
-            let connector = Arc::clone(&connector);
-            async move { connector.lock().await.connect(place).await }
-        };
-        let starting = Client::start_remote(brokers, connect, self.options, self.settings).in_current_span();
-        let starting = runtime.spawn(starting);
-        match AbortOnDropHandle::new(starting).await {
-            Ok(result) => Ok(result?.with_elsewhere(Arc::new(move |home| elsewhere.clone().connect_to(home)))),
-            Err(failed) => match failed.try_into_panic() {
-                Ok(panic) => std::panic::resume_unwind(panic),
-                Err(_) => Err(ClientError::Unreachable {
-                    address: elsewhere.addresses[0].to_string(),
-                    reason: "the runtime that was named for the session has ended".into(),
-                }),
-            },
-        }
-    }
-
-    /// A session with another broker, at the first of its addresses where it answers.
-    fn connect_to(mut self, Home { peer_id, addresses }: Home) -> Beginning {
-        let peer = peer_id.parse::<PeerId>().ok();
-        let address = |text: &String| text.parse::<Multiaddr>().ok()?.with_p2p(peer?).ok();
-        self.addresses = addresses.iter().filter_map(address).collect();
-        // It is known to be there, so that it counts if it cannot be reached now.
-        self.options.reconnect |= self.settings.offline;
-        self.settings.offline = false;
         Box::pin(async move {
-            if self.addresses.is_empty() {
-                let reason = "it has what is asked for, and names no address".into();
-                return Err(ClientError::Unreachable { address: peer_id.to_string(), reason });
+            for address in self.addresses.iter().filter(|_| self.settings.offline) {
+                let invalid = |reason| ClientError::Address { address: address.to_string(), reason };
+                check_address(address).map_err(|error| invalid(error.to_string()))?;
             }
-            self.connect().await
+            let connector = self.connector(self.addresses.clone());
+            let (brokers, current) = (self.addresses.len(), connector.current_address());
+            self.start(Dialer::AnyBroker(Box::new(connector)), brokers, current).await
         })
     }
+
+    async fn start(self, dialer: Dialer, brokers: usize, current: CurrentAddress) -> Result<Client, ClientError> {
+        let unreachable = |reason| ClientError::Unreachable { address: self.addresses[0].to_string(), reason };
+        let runtime = self.runtime.clone().map_or_else(|| runtime().as_ref().cloned(), Ok);
+        let runtime = runtime.map_err(|error| unreachable(format!("cannot start the session's thread: {error}")))?;
+        let dialer = Arc::new(Mutex::new(dialer));
+        let connect = move |place| {
+            let dialer = Arc::clone(&dialer);
+            async move {
+                match &mut *dialer.lock().await {
+                    Dialer::AnyBroker(connector) => connector.connect(place).await,
+                    Dialer::Home(home) => home.connect(place).await,
+                }
+            }
+        };
+        let starting = Client::start_remote(brokers, connect, self.options.clone(), self.settings.clone());
+        let client = match AbortOnDropHandle::new(runtime.spawn(starting.in_current_span())).await {
+            Ok(result) => result?,
+            Err(failed) => match failed.try_into_panic() {
+                Ok(panic) => std::panic::resume_unwind(panic),
+                Err(_) => return Err(unreachable("the session's runtime has shut down".into())),
+            },
+        };
+        let builder = self.without_initial_retry();
+        let for_homes = builder.clone();
+        Ok(client
+            .with_elsewhere(Arc::new(move |broker| builder.clone().connect_to(&broker)))
+            .with_home_connector(Arc::new(move |target| for_homes.clone().connect_home(target, current.get()))))
+    }
+
+    /// The settings for further sessions. Their broker is known to run, so failing to reach it is an error.
+    fn without_initial_retry(mut self) -> Builder {
+        self.options.reconnect |= self.settings.offline;
+        self.settings.offline = false;
+        self
+    }
+
+    pub(crate) fn connector(&self, addresses: Vec<Multiaddr>) -> Connector {
+        Connector::new(self.keypair.clone().unwrap_or_else(Keypair::generate_ed25519), addresses)
+    }
+
+    pub(crate) fn addresses(&self) -> &[Multiaddr] {
+        &self.addresses
+    }
+
+    /// A session with one address, which ends with its connection.
+    pub(crate) fn connect_once(&self, address: Multiaddr) -> Beginning {
+        Builder { addresses: vec![address], ..self.clone() }.reconnect(false).connect_boxed()
+    }
+
+    /// A session that stays with the home of a durable subscription. `current` is the address of the calling session.
+    fn connect_home(self, target: HomeTarget, current: Option<Multiaddr>) -> Beginning {
+        Box::pin(async move {
+            let dialer = HomeDialer::new(self.clone(), target, current);
+            self.start(Dialer::Home(Box::new(dialer)), 1, CurrentAddress::default()).await
+        })
+    }
+
+    /// A session with another broker, at the first of its addresses that works.
+    fn connect_to(mut self, broker: &Home) -> Beginning {
+        self.addresses = addresses_of(broker);
+        if self.addresses.is_empty() {
+            return Box::pin(std::future::ready(Err(no_address(&broker.peer_id))));
+        }
+        self.connect_boxed()
+    }
+}
+
+/// Chooses the address for each connection of a session.
+enum Dialer {
+    AnyBroker(Box<Connector>),
+    Home(Box<HomeDialer>),
 }

@@ -10,6 +10,7 @@ use libp2p::swarm::dial_opts::DialOpts;
 use libp2p::swarm::{Config, DialError, NetworkBehaviour, SwarmEvent};
 use libp2p::{Multiaddr, PeerId, Stream, StreamProtocol, Swarm, identify, ping};
 use libp2p_stream::{Control, OpenStreamError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio_util::compat::{Compat, FuturesAsyncReadCompatExt};
@@ -33,6 +34,21 @@ pub(crate) struct Connector {
     keypair: Keypair,
     addresses: Vec<Multiaddr>,
     connection: Option<Connection>,
+    current: CurrentAddress,
+}
+
+/// The address of a connector's latest connection, with the broker's peer id.
+#[derive(Clone, Default)]
+pub(crate) struct CurrentAddress(Arc<Mutex<Option<Multiaddr>>>);
+
+impl CurrentAddress {
+    pub(crate) fn get(&self) -> Option<Multiaddr> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    fn set(&self, address: Option<Multiaddr>) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = address;
+    }
 }
 
 /// A connection to a broker, which ends when this is dropped.
@@ -44,7 +60,20 @@ struct Connection {
 
 impl Connector {
     pub(crate) fn new(keypair: Keypair, addresses: Vec<Multiaddr>) -> Connector {
-        Connector { keypair, addresses, connection: None }
+        Connector { keypair, addresses, connection: None, current: CurrentAddress::default() }
+    }
+
+    pub(crate) fn addresses(&self) -> &[Multiaddr] {
+        &self.addresses
+    }
+
+    pub(crate) fn current_address(&self) -> CurrentAddress {
+        self.current.clone()
+    }
+
+    /// The broker of the current connection.
+    pub(crate) fn peer(&self) -> Option<PeerId> {
+        self.connection.as_ref().map(|connection| connection.peer)
     }
 
     /// One try: the client's stream over a new connection, or once more over the last one if that is known to work. Otherwise whatever
@@ -60,6 +89,7 @@ impl Connector {
         self.connection = None;
         let mut connection = Connection::to(address, &self.keypair).await?;
         let stream = connection.open(address).await?;
+        self.current.set(address.clone().with_p2p(connection.peer).ok());
         self.connection = Some(connection);
         Ok(stream)
     }
@@ -70,7 +100,7 @@ impl Connection {
         let undialable = |reason| ClientError::Address { address: address.to_string(), reason };
         let mut swarm = build(keypair).map_err(undialable)?;
         let connected = tokio::time::timeout(STEP, dial(&mut swarm, address)).await;
-        let connected = connected.map_err(|_| unreachable(address, "no answer in time"))?;
+        let connected = connected.map_err(|_| unreachable(address, "the connection attempt timed out"))?;
         let peer = connected.map_err(|error| match error {
             DialError::WrongPeerId { obtained, .. } => {
                 undialable(format!("another broker answers there: its peer id is {obtained}"))
@@ -86,10 +116,10 @@ impl Connection {
     async fn open(&mut self, address: &Multiaddr) -> Result<Compat<Stream>, ClientError> {
         let stream = self.streams.open_stream(self.peer, StreamProtocol::new(CLIENT_PROTOCOL));
         let stream = tokio::time::timeout(STEP, stream).await;
-        let stream = stream.map_err(|_| unreachable(address, "no stream in time"))?;
+        let stream = stream.map_err(|_| unreachable(address, "opening a stream timed out"))?;
         let stream = stream.map_err(|error| match error {
             OpenStreamError::UnsupportedProtocol(protocol) => {
-                unreachable(address, format!("whoever answers there is no broker: it does not speak {protocol}"))
+                unreachable(address, format!("the peer is not an Enroute broker: it does not speak {protocol}"))
             }
             error => unreachable(address, error.to_string()),
         })?;

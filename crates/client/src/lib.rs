@@ -37,18 +37,23 @@
 
 mod builder;
 mod connector;
+mod home;
 
 pub use builder::{Builder, connect};
 pub use enroute_filter::{
     self as filter, ConvertError, Event, EventBuilder, EventError, Filter, FilterBuilder, Limits, ParseError,
     Timestamp, Value, ValueRef,
 };
-pub use enroute_protocol::{BrokerId, EventId, Gap, Mode, Receipt, Refusal};
+pub use enroute_protocol::{BrokerId, EventId, Gap, Mode, Receipt, Refusal, Rejection, RejectionKind};
 pub use enroute_session::{
     Advertising, Answers, BrokerTrace, Client, ClientError, ClientStatus, ConnectionState, ConnectionStatus, Delivery,
     DurableSubscription, Job, LinkQueueStatus, LinkReason, Member, MemberStatus, NodeStatus, Notice, Options,
     PeerStatus, Portion, Publication, Publisher, RefusedStatus, Replay, RequestError, SharedSubscription, Sharing,
     SlowSubscriber, Subscribe, Subscribed, Subscription, SubscriptionTrace, Task, Trace, Verdict, WhenFull,
+};
+pub use enroute_session::{
+    ConsumerOptions, DurableHandle, DurableInfo, DurableListing, DurableOptions, GroupMessage, GroupOptions,
+    IncompleteReplay, InvalidResumeToken, Message, ResumeToken, StartPosition, WaitingEvent,
 };
 pub use enroute_session::{DroppedEvents, Health, HealthState, StatusReport};
 pub use enroute_transport::{AddressError, parse_address, parse_peer_id};

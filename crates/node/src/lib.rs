@@ -103,6 +103,10 @@ pub use enroute_session::{
     SharedSubscription, Sharing, SlowSubscriber, Subscribe, Subscribed, Subscription, SubscriptionTrace, Task, Trace,
     Verdict, WhenFull,
 };
+pub use enroute_session::{
+    ConsumerOptions, DurableHandle, DurableInfo, DurableListing, DurableOptions, GroupMessage, GroupOptions,
+    IncompleteReplay, InvalidResumeToken, Message, ResumeToken, StartPosition, WaitingEvent,
+};
 pub use enroute_session::{DroppedEvents, Health, HealthState, StatusReport};
 pub use enroute_transport::{AddressError, parse_address, parse_peer_id};
 pub use error::NodeError;

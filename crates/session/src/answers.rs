@@ -12,10 +12,10 @@ use tokio::sync::mpsc;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RequestError {
     /// No client got it, or all that got it have gone on without an answer.
-    #[error("nobody answers: no client has subscribed to this event")]
+    #[error("no responders: no subscription matches this request")]
     Nobody,
     /// No answer came in time.
-    #[error("no answer came in time")]
+    #[error("the request timed out")]
     TimedOut,
     /// It could not be asked, or the connection was lost.
     #[error(transparent)]

@@ -1,7 +1,8 @@
 //! The handle.
 
 use crate::brokers::{Brokers, Place};
-use crate::durable::DurableSubscription;
+use crate::gaps::Gaps;
+use crate::home::{ConsumerSessions, HomeConnector};
 use crate::inbox::Inbox;
 use crate::keeper::{Ends, Keeper, Request, Settings};
 use crate::later::Later;
@@ -9,20 +10,18 @@ use crate::notices::Notices;
 use crate::publisher::Publisher;
 use crate::queue::Queue;
 use crate::receipts::Ticket;
-use crate::replay::Replay;
 use crate::requests::{HandedOver, Requests, over};
 use crate::{
     Advertising, ClientError, ConnectionState, ConnectionStatus, NodeStatus, Notice, Options, Response, Subscribe,
 };
 use enroute_filter::{Comparison, Conjunction, Constraint, Event, Filter};
-use enroute_protocol::{BrokerId, Command, CommandExt, EventId, Home, Mode, Purpose, Receipt, Reply, Trace};
+use enroute_protocol::{BrokerId, Command, CommandExt, EventId, Gap, Home, Mode, Purpose, Receipt, Reply, Trace};
 use std::fmt;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll};
-use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{oneshot, watch};
 use tracing::Instrument;
@@ -31,9 +30,12 @@ use tracing::Instrument;
 /// broker then forgets its subscriptions and advertisements.
 #[derive(Clone)]
 pub struct Client {
-    shared: Arc<Shared>,
+    pub(crate) shared: Arc<Shared>,
     /// Connects to other brokers, if the session is over a network.
-    elsewhere: Option<Elsewhere>,
+    pub(crate) elsewhere: Option<Elsewhere>,
+    pub(crate) home_connector: Option<HomeConnector>,
+    /// Whether the session has several addresses to reconnect to.
+    pub(crate) fails_over: bool,
 }
 
 /// Begins a session like another one with a broker that has a peer id, and may be dialled at some addresses.
@@ -41,10 +43,12 @@ pub type Elsewhere = Arc<dyn Fn(Home) -> Beginning + Send + Sync>;
 /// A session that is being begun.
 pub type Beginning = Pin<Box<dyn Future<Output = Result<Client, ClientError>> + Send>>;
 
-struct Shared {
+pub(crate) struct Shared {
     requests: Arc<Requests>,
     inbox: Arc<Inbox>,
     notices: Arc<Notices>,
+    pub(crate) gaps: Arc<Gaps>,
+    pub(crate) consumers: ConsumerSessions,
     status: watch::Receiver<ConnectionStatus>,
     losses: watch::Receiver<u64>,
     /// How many events have been [traced](Client::trace).
@@ -134,7 +138,9 @@ impl Client {
         S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
     {
         let offline = settings.offline;
-        let (client, mut keeper) = Client::new(Brokers::new(brokers, true, connect), options, settings);
+        let fails_over = brokers > 1 && (options.reconnect || offline);
+        let (mut client, mut keeper) = Client::new(Brokers::new(brokers, true, connect), options, settings);
+        client.fails_over = fails_over;
         let connection = if offline { None } else { Some(keeper.connect().await?) };
         tokio::spawn(keeper.run(connection).in_current_span());
         Ok(client)
@@ -152,18 +158,29 @@ impl Client {
         let inbox = Arc::new(Inbox::new(options.delivery_window));
         let (status_sender, status) = watch::channel(ConnectionStatus::new(ConnectionState::Connecting));
         let (losses_sender, losses) = watch::channel(0);
+        let status_sender = Arc::new(status_sender);
+        let gaps = Arc::new(Gaps::new(&status_sender));
         let ends = Ends {
             requests: Arc::clone(&requests),
             inbox: Arc::clone(&inbox),
             notices: Arc::clone(&notices),
+            gaps: Arc::clone(&gaps),
             status: status_sender,
             losses: losses_sender,
             later: Later::new(settings.waiting_publications),
             reason: over(),
         };
-        let shared = Arc::new(Shared { requests, inbox, notices, status, losses, traces: AtomicU64::new(0) });
-        let client = Client { shared, elsewhere: None };
-        (client, Keeper::new(brokers, options, ends))
+        let (consumers, traces) = (ConsumerSessions::default(), AtomicU64::new(0));
+        let shared = Arc::new(Shared { requests, inbox, notices, gaps, consumers, status, losses, traces });
+        (Client::from_shared(shared), Keeper::new(brokers, options, ends))
+    }
+
+    pub(crate) fn from_shared(shared: Arc<Shared>) -> Client {
+        Client { shared, elsewhere: None, home_connector: None, fails_over: false }
+    }
+
+    pub(crate) fn has_extensions(&self) -> bool {
+        self.shared.status.borrow().has_extensions
     }
 
     /// Lets the session be sent on to other brokers, to which this connects.
@@ -210,6 +227,20 @@ impl Client {
         self.shared.losses.clone()
     }
 
+    /// Waits for the next gap: a range of reliable or durable events that may have matched a subscription and cannot be
+    /// delivered. This includes the gaps of consumers that were redirected to another broker. Returns `None` when the
+    /// session has ended. This method is cancel safe.
+    ///
+    /// No gap is dropped. Once 4,096 are unread, a new one widens the last gap of the same broker.
+    pub async fn next_gap(&self) -> Option<Gap> {
+        self.shared.gaps.next().await
+    }
+
+    /// Returns the next [gap](Client::next_gap) if it has already been reported.
+    pub fn try_next_gap(&self) -> Option<Gap> {
+        self.shared.gaps.try_next()
+    }
+
     /// Places a subscription whose events come by [`Client::next`], among those of all others that are placed so.
     /// [`Client::subscription`] gives one a stream of its own. It replaces the one of that name, if there is one. Returns when it is in
     /// force, or when the wait for others (10 s) has run out.
@@ -242,81 +273,6 @@ impl Client {
         Subscribe::new(self.clone(), name.into(), filter)
     }
 
-    /// Takes what a durable subscription has gathered and will gather, beginning with what no client has acknowledged; places it if there
-    /// is none of that name. The broker gathers events also while no client takes them, and through crashes. If another broker in reach has
-    /// it, its events come over a [session of their own](Client::at_home_of) with that; a client in its broker's process takes only what
-    /// that has.
-    ///
-    /// ```no_run
-    /// # async fn example(client: enroute_session::Client) -> Result<(), Box<dyn std::error::Error>> {
-    /// let mut orders = client.durable("orders", "kind = 'order'".parse()?).await?;
-    /// while let Some(delivery) = orders.next().await {
-    ///     println!("{:?}", delivery.event);
-    ///     orders.acknowledge(&delivery).await?;
-    /// }
-    /// # Ok(())
-    /// # }
-    /// ```
-    ///
-    /// # Errors
-    /// As [`Client::subscribe`]; refused by a broker without a data directory.
-    pub async fn durable(&self, name: &str, filter: Filter) -> Result<DurableSubscription, ClientError> {
-        DurableSubscription::begin(self.at_home_of(name).await?, name.into(), filter).await
-    }
-
-    /// A session with the broker that has a durable subscription: this one, unless it is over a network and another broker in reach has it.
-    ///
-    /// # Errors
-    /// [`ClientError::Unreachable`] if that broker cannot be reached from here; [`ClientError::Refused`] if several have one of this name.
-    pub async fn at_home_of(&self, name: &str) -> Result<Client, ClientError> {
-        let Some(elsewhere) = &self.elsewhere else { return Ok(self.clone()) };
-        match self.command(Command::FindDurable { name: name.into() }).await? {
-            Reply::Home(Some(home)) => elsewhere(home).await,
-            Reply::Home(None) => Ok(self.clone()),
-            reply => Err(unexpected(reply)),
-        }
-    }
-
-    /// Subscribes to events from some time ago on: of the [durable](Mode::Durable) ones those that were published `since` then, as far as
-    /// their brokers still have them, and then whatever is published. Behind an event in `after`, its broker goes on, whatever `since` says. Nothing is
-    /// lost while the client is slow, or between two connections.
-    ///
-    /// ```no_run
-    /// # async fn example(client: enroute_session::Client) -> Result<(), Box<dyn std::error::Error>> {
-    /// use std::time::Duration;
-    ///
-    /// let mut prices = client.replay("prices", "kind = 'price'".parse()?, Duration::from_secs(7_200), None).await?;
-    /// for price in prices.newest_by("symbol").await {
-    ///     println!("so far: {:?}", price.event);
-    /// }
-    /// while let Some(price) = prices.next().await {
-    ///     println!("{:?}", price.event);
-    /// }
-    /// # Ok(())
-    /// # }
-    /// ```
-    ///
-    /// # Errors
-    /// As [`Client::subscribe`].
-    pub async fn replay(
-        &self,
-        name: &str,
-        filter: Filter,
-        since: Duration,
-        after: impl IntoIterator<Item = EventId>,
-    ) -> Result<Replay, ClientError> {
-        let after = after.into_iter().map(|id| (id.origin, id)).collect();
-        Replay::begin(self.clone(), name.into(), filter, since, after).await
-    }
-
-    /// Ends a durable subscription, whoever takes it, and forgets what it has gathered.
-    ///
-    /// # Errors
-    /// As [`Client::subscribe`]; refused if there is none of that name.
-    pub async fn forget_durable(&self, name: &str) -> Result<(), ClientError> {
-        stored(self.command(Command::Forget { name: name.into() }).await?)
-    }
-
     /// Publishes durable events under a name, each exactly once: see [`Publisher`]. A session has one at a time.
     ///
     /// # Errors
@@ -334,7 +290,7 @@ impl Client {
         let stream = self.shared.inbox.stream(name);
         let withdrawn = withdrawn(self.command(Command::Unsubscribe { name: name.into() }).await?);
         if let Some(queue) = stream {
-            self.shared.inbox.end_stream(&queue, ClientError::disconnected("the subscription is withdrawn"));
+            self.shared.inbox.end_stream(&queue, ClientError::disconnected("the client has unsubscribed"));
         }
         withdrawn
     }
@@ -342,7 +298,7 @@ impl Client {
     /// The filter that a subscription has in place of the one that was asked for, if the broker's access rules let this client have only a
     /// part of it. Known when the subscription is answered.
     pub fn narrowed(&self, name: &str) -> Option<Filter> {
-        self.shared.requests.standing.narrowed(name)
+        self.shared.consumers.get(name).as_ref().unwrap_or(self).shared.requests.standing.narrowed(name)
     }
 
     /// Has the broker read its access rules again; how many there are then.
@@ -488,6 +444,13 @@ impl Client {
     /// Ends the session: what was handed over is sent and answered (for which 12 s are left), the broker is told, and every
     /// handle is of no more use. Returns when that is done. Dropping the last handle does the same without the wait.
     pub async fn close(&self) {
+        for consumer in self.shared.consumers.take() {
+            consumer.close_session().await;
+        }
+        self.close_session().await;
+    }
+
+    async fn close_session(&self) {
         let (sender, done) = oneshot::channel();
         if self.hand_over(Request::Close { done: sender }).await.is_ok() {
             // Either way it is over.
@@ -642,6 +605,6 @@ fn withdrawn(reply: Reply) -> Result<(), ClientError> {
 pub(crate) fn unexpected(reply: Reply) -> ClientError {
     match reply {
         Reply::Refused(refusal) => refusal.into(),
-        reply => ClientError::protocol(format!("an answer of the wrong kind: {reply:?}")),
+        reply => ClientError::protocol(format!("unexpected reply: {reply:?}")),
     }
 }

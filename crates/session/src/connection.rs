@@ -56,12 +56,20 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Connection<S> {
         let hello = tokio::time::timeout(HELLO_WAIT, exchange_hellos(&mut stream, &mut frames, options, invitation));
         match hello.await {
             Ok(hello) => Ok(Connection { hello: hello?, stream, frames, mortal }),
-            Err(_) => Err(ClientError::protocol("it has not answered the hello in time")),
+            Err(_) => Err(ClientError::protocol("the handshake timed out")),
         }
     }
 
     pub(crate) fn broker(&self) -> BrokerId {
         self.hello.broker
+    }
+
+    pub(crate) fn has_extensions(&self) -> bool {
+        supports_extensions(self.hello.version)
+    }
+
+    pub(crate) fn limits(&self) -> &Limits {
+        &self.hello.limits
     }
 
     /// A broker's name stands behind its software.
@@ -156,7 +164,7 @@ async fn exchange_hellos<S: AsyncRead + AsyncWrite + Unpin>(
         }
         let count = stream.read(frames.room(HELLO)).await.map_err(lost)?;
         if count == 0 {
-            return Err(ClientError::disconnected("the broker has closed the stream without answering the hello"));
+            return Err(ClientError::disconnected("the broker closed the connection during the handshake"));
         }
         frames.filled(count);
     }
@@ -218,12 +226,12 @@ impl Incoming<'_> {
             came = tokio::select! {
                 biased;
                 read = reader.read(room) => match read {
-                    Ok(0) => Err(ClientError::disconnected("the broker has closed the stream")),
+                    Ok(0) => Err(ClientError::disconnected("the broker closed the connection")),
                     read => read.map_err(lost),
                 },
                 () = std::future::ready(()), if gathers => Ok(0),
                 () = silence.is_too_long(&reads) => {
-                    Err(ClientError::disconnected("nothing has been heard from the broker for too long"))
+                    Err(ClientError::disconnected("the connection timed out: no heartbeat from the broker"))
                 }
             };
             if let Ok(count @ 1..) = came {
@@ -251,7 +259,7 @@ impl Incoming<'_> {
             let place = (request.0 - first.0) as u32;
             match waiter {
                 Waiter::Publish { ticket, .. } => tickets.push((ticket, place)),
-                waiter @ (Waiter::Command { .. } | Waiter::Extension { .. } | Waiter::Status { .. }) => {
+                waiter => {
                     on_reply(waiter, ServerFrame::Reply { request, reply: Reply::Published(nth(place)) });
                 }
             }
@@ -414,10 +422,14 @@ impl<S: AsyncWrite> Output<S> {
                     let frame = || ClientFrame::Request { request: number, command: (**command).clone() };
                     check_command(self.version, command).and_then(|()| frame().encode(&mut self.buffer))
                 }
-                Request::Extension { command, .. } if supports_extensions(self.version) => {
+                Request::Extension { command, .. } | Request::Reattach { command }
+                    if supports_extensions(self.version) =>
+                {
                     encode_command_ext(number, command, &mut self.buffer)
                 }
-                Request::Extension { .. } => Err(WireError::Older { what: "this operation" }),
+                Request::Extension { .. } | Request::Reattach { .. } => {
+                    Err(WireError::Older { what: "this operation" })
+                }
                 Request::Status { event: None, .. } => {
                     ClientFrame::StatusRequest { request: number }.encode(&mut self.buffer)
                 }
@@ -471,7 +483,7 @@ impl<S: AsyncWrite> Output<S> {
 #[inline]
 fn check_publication(purpose: Purpose, event: &Event, version: u16) -> Result<(), WireError> {
     if purpose != Purpose::default() && !promises(version) {
-        return Err(WireError::Older { what: "reliable events, and no requests" });
+        return Err(WireError::Older { what: "reliable events or requests" });
     }
     if carries(version, event.as_bytes()) {
         return Ok(());
@@ -481,5 +493,5 @@ fn check_publication(purpose: Purpose, event: &Event, version: u16) -> Result<()
 }
 
 fn lost(error: std::io::Error) -> ClientError {
-    ClientError::disconnected(format!("the connection to the broker is lost: {error}"))
+    ClientError::disconnected(format!("lost the connection to the broker: {error}"))
 }

@@ -1,6 +1,7 @@
 //! How a session is connected, for whoever wants to follow it.
 
 use crate::ClientError;
+use enroute_filter::Limits;
 use enroute_protocol::{BrokerId, Gap};
 
 /// How a session is connected, and what it has lost; see [`Client::connection`](crate::Client::connection).
@@ -15,6 +16,10 @@ pub struct ConnectionStatus {
     pub(crate) unpublished: u64,
     pub(crate) gaps: u64,
     pub(crate) last_gap: Option<Gap>,
+    /// Whether the broker understands extension commands.
+    pub(crate) has_extensions: bool,
+    /// The broker's limits on events.
+    pub(crate) limits: Limits,
 }
 
 /// Whether a session has a connection.
@@ -42,6 +47,8 @@ impl ConnectionStatus {
             unpublished: 0,
             gaps: 0,
             last_gap,
+            has_extensions: false,
+            limits: Limits::default(),
         }
     }
 

@@ -1,9 +1,13 @@
 //! What has come for subscriptions that lose nothing: durable ones, and those that begin in the past.
 
+use crate::client::stored;
+use crate::gaps::GapList;
+use crate::handle::subscribed;
 use crate::{Client, ClientError, Delivery, Subscribed};
 use enroute_filter::Filter;
-use enroute_protocol::{BrokerId, Command, EventId, Position};
+use enroute_protocol::{BrokerId, Command, CommandExt, EventId, Gap, Position};
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
+use std::future::Future;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::Notify;
@@ -29,6 +33,9 @@ pub(crate) struct Came {
     /// How often it was handed over before.
     pub(crate) tries: u8,
     pub(crate) delivery: Delivery,
+    pub(crate) is_durable: bool,
+    /// Whether it arrived before the replay had caught up.
+    is_past: bool,
     /// None if that was before this machine started.
     published: Option<Instant>,
 }
@@ -52,7 +59,16 @@ pub(crate) struct State {
     pub(crate) past: Option<Past>,
     /// All up to here has come, from this broker. What comes again on a new connection is no news.
     reached: Option<(BrokerId, Position)>,
+    /// The last acknowledgement that the broker has confirmed.
+    confirmed: Option<Position>,
+    pub(crate) gaps: GapList,
     end: Option<ClientError>,
+}
+
+impl State {
+    pub(crate) fn is_caught_up(&self) -> bool {
+        self.past.as_ref().is_some_and(|past| past.is_caught_up)
+    }
 }
 
 /// From where a subscription goes on when it is placed again.
@@ -64,8 +80,7 @@ pub(crate) struct Past {
     pub(crate) placed: Instant,
     /// The last durable event that has come from each broker, or that was known before.
     pub(crate) last: BTreeMap<BrokerId, EventId>,
-    /// The last position at which all had come that was published before.
-    pub(crate) caught_up: Option<Position>,
+    pub(crate) is_caught_up: bool,
 }
 
 impl Past {
@@ -73,7 +88,7 @@ impl Past {
         Command::Replay {
             name: name.clone(),
             filter: self.filter.clone(),
-            since: self.since + self.placed.elapsed(),
+            since: self.since.saturating_add(self.placed.elapsed()),
             after: self.last.values().copied().collect(),
         }
     }
@@ -111,6 +126,10 @@ impl Gathered {
             same.tries = tries;
             return;
         }
+        // A seek or a restore has moved the subscription back, so this is not a duplicate to be skipped.
+        if state.confirmed.take_if(|confirmed| at <= *confirmed).is_some() {
+            state.reached = None;
+        }
         if state.shared || state.reached.is_none_or(|(from, reached)| from != broker || reached < at) {
             state.reached = Some((broker, at));
             if let Some(past) = &mut state.past
@@ -118,7 +137,8 @@ impl Gathered {
             {
                 past.last.insert(delivery.id.origin, delivery.id);
             }
-            state.waiting.push_back(Came { broker, at, tries, delivery, published: Instant::now().checked_sub(age) });
+            let (is_past, published) = (!state.is_caught_up(), Instant::now().checked_sub(age));
+            state.waiting.push_back(Came { broker, at, tries, delivery, is_durable: durable, is_past, published });
             drop(state);
             waiting.changed.notify_one();
         }
@@ -128,11 +148,24 @@ impl Gathered {
     pub(crate) fn caught_up(&self, name: &str) {
         let waiting = self.lock().get(name).cloned();
         let Some(waiting) = waiting else { return };
-        let mut state = waiting.lock();
-        let reached = state.reached.map(|(_, at)| at).unwrap_or_default();
-        state.past.iter_mut().for_each(|past| past.caught_up = Some(reached));
-        drop(state);
+        if let Some(past) = &mut waiting.lock().past {
+            past.is_caught_up = true;
+        }
         waiting.changed.notify_one();
+    }
+
+    /// Records that the broker has stored an acknowledgement.
+    pub(crate) fn confirm(&self, name: &str, upto: Position) {
+        if let Some(waiting) = self.lock().get(name) {
+            waiting.lock().confirmed = Some(upto);
+        }
+    }
+
+    /// Reports a gap to every consumer and replay, because the broker does not say which one it concerns.
+    pub(crate) fn report_gap(&self, gap: Gap) {
+        for waiting in self.lock().values() {
+            waiting.lock().gaps.push(gap);
+        }
     }
 
     /// What is to be placed again on a new connection, besides durable subscriptions.
@@ -174,7 +207,7 @@ impl Gathered {
     fn open(&self, name: Arc<str>) -> Arc<Waiting> {
         let waiting = Arc::<Waiting>::default();
         let older = self.lock().insert(name, waiting.clone());
-        let reason = ClientError::disconnected("this session takes the durable subscription anew");
+        let reason = ClientError::disconnected("this session has attached to the subscription again");
         older.into_iter().for_each(|older| older.end(&reason));
         waiting
     }
@@ -194,28 +227,39 @@ pub(crate) struct Taking {
     pub(crate) answer: Subscribed,
 }
 
+/// The request that starts the deliveries.
+pub(crate) enum Opening {
+    Command(Command),
+    Extension(CommandExt),
+}
+
 impl Taking {
     /// Places a subscription. `begin` is done before anything comes.
     pub(crate) async fn begin(
         client: Client,
         name: Arc<str>,
-        command: Command,
+        opening: Opening,
         begin: impl FnOnce(&mut State),
     ) -> Result<Taking, ClientError> {
         let waiting = client.inbox().durable.open(name.clone());
         begin(&mut waiting.lock());
         let answer = Subscribed::Partial { missing: Vec::new() };
         let mut taking = Taking { client, name, waiting, answer };
-        taking.answer = Subscribed::from_reply(taking.client.command(command).await?)?;
+        taking.answer = match opening {
+            Opening::Command(command) => Subscribed::from_reply(taking.client.command(command).await?)?,
+            Opening::Extension(command) => subscribed(taking.client.command_ext(command).await?)?,
+        };
         Ok(taking)
     }
 
     /// Waits for the next event; none when there will be no more. Cancelling the wait loses nothing.
     pub(crate) async fn next(&self) -> Option<Came> {
         loop {
-            let next = self.try_next();
-            if next.is_some() || self.ended().is_some() {
-                return next;
+            {
+                let mut state = self.waiting.lock();
+                if !state.waiting.is_empty() || state.end.is_some() {
+                    return state.waiting.pop_front();
+                }
             }
             self.waiting.changed.notified().await;
         }
@@ -225,9 +269,49 @@ impl Taking {
         self.waiting.lock().waiting.pop_front()
     }
 
-    /// Waits until something comes or ends.
-    pub(crate) async fn changed(&self) {
-        self.waiting.changed.notified().await;
+    /// Waits for the next event that arrived before the replay had caught up. Cancel safe.
+    pub(crate) async fn next_past(&self) -> Option<Came> {
+        loop {
+            {
+                let mut state = self.waiting.lock();
+                if state.waiting.front().is_some_and(|came| came.is_past) {
+                    return state.waiting.pop_front();
+                }
+                if state.is_caught_up() || state.end.is_some() {
+                    return None;
+                }
+            }
+            self.waiting.changed.notified().await;
+        }
+    }
+
+    /// Sends an acknowledgement now. The future waits for the confirmation, and resends after each reconnect.
+    pub(crate) fn acknowledge(
+        &self,
+        broker: BrokerId,
+        upto: Position,
+    ) -> impl Future<Output = Result<(), ClientError>> + Send + use<> {
+        let (client, command) = (self.client.clone(), Command::Acknowledge { name: self.name.clone(), upto });
+        let mut reply = client.command_eagerly(command.clone());
+        async move {
+            loop {
+                let result = reply.await.and_then(stored);
+                match &result {
+                    Err(ClientError::Disconnected { .. }) if client.connected().await? == broker => {
+                        reply = client.command_eagerly(command.clone());
+                    }
+                    _ => return result,
+                }
+            }
+        }
+    }
+
+    pub(crate) fn take_gaps(&self) -> Vec<Gap> {
+        std::mem::take(&mut self.waiting.lock().gaps.0).into()
+    }
+
+    pub(crate) fn buffered(&self) -> usize {
+        self.waiting.lock().waiting.len()
     }
 
     pub(crate) fn ended(&self) -> Option<ClientError> {

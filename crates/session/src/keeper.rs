@@ -3,6 +3,7 @@
 use crate::brokers::{Brokers, Place};
 use crate::client::receipt_of;
 use crate::connection::Connection;
+use crate::gaps::Gaps;
 use crate::inbox::Inbox;
 use crate::later::Later;
 use crate::notices::Notices;
@@ -13,8 +14,8 @@ use crate::run::Run;
 use crate::standing::{notice_of, reply_without};
 use crate::{ClientError, ConnectionState, ConnectionStatus, Response, Subscribed};
 use enroute_filter::{Event, Filter};
-use enroute_protocol::{BrokerId, Command, CommandExt, Gap, Purpose, Refusal, Reply};
-use enroute_wire::{RefusalCode, ServerFrame, SlowSubscriber};
+use enroute_protocol::{BrokerId, Command, CommandExt, Gap, Purpose, Refusal, RejectionKind, Reply};
+use enroute_wire::{RefusalCode, ServerFrame, SlowSubscriber, WireError};
 use std::collections::VecDeque;
 use std::future::Future;
 use std::sync::Arc;
@@ -123,6 +124,10 @@ pub(crate) enum Request {
         command: Box<CommandExt>,
         answer: oneshot::Sender<Result<Response, ClientError>>,
     },
+    /// Attaches a durable consumer again on a new connection.
+    Reattach {
+        command: Box<CommandExt>,
+    },
     Publish(Outgoing),
     Run(Run),
     /// How the broker is; or where an event would go, if there is one.
@@ -158,6 +163,7 @@ impl Request {
             }
             Request::Status { event: _, answer } => Some(Waiter::Status { answer }),
             Request::Extension { command: _, answer } => Some(Waiter::Extension { answer }),
+            Request::Reattach { command } => Some(Waiter::Reattach { name: command.name().into() }),
             Request::Close { done: _ } => None,
             Request::Run(_) => unreachable!("a run is taken apart first"),
         }
@@ -173,6 +179,9 @@ pub(crate) enum Waiter {
     },
     Extension {
         answer: oneshot::Sender<Result<Response, ClientError>>,
+    },
+    Reattach {
+        name: Arc<str>,
     },
     Publish {
         ticket: Ticket,
@@ -196,7 +205,7 @@ impl Waiter {
                 let _ = answer.send(Err(error));
             }
             Waiter::Extension { answer } => drop(answer.send(Err(error))),
-            Waiter::Command { answer: None, .. } => {}
+            Waiter::Command { answer: None, .. } | Waiter::Reattach { .. } => {}
         }
     }
 
@@ -227,7 +236,8 @@ pub(crate) struct Ends {
     pub(crate) requests: Arc<Requests>,
     pub(crate) inbox: Arc<Inbox>,
     pub(crate) notices: Arc<Notices>,
-    pub(crate) status: watch::Sender<ConnectionStatus>,
+    pub(crate) gaps: Arc<Gaps>,
+    pub(crate) status: Arc<watch::Sender<ConnectionStatus>>,
     pub(crate) losses: watch::Sender<u64>,
     pub(crate) later: Later,
     /// Why it is over then.
@@ -235,12 +245,35 @@ pub(crate) struct Ends {
 }
 
 impl Ends {
-    fn connected_to(&self, broker: BrokerId, name: Option<String>) {
+    fn connected_to<S: AsyncRead + AsyncWrite + Send + Unpin + 'static>(&self, connection: &Connection<S>) {
         self.status.send_modify(|status| {
             status.state = ConnectionState::Connected;
-            status.broker_name = name;
-            status.broker = Some(broker);
+            status.broker_name = connection.broker_name();
+            status.broker = Some(connection.broker());
+            status.has_extensions = connection.has_extensions();
+            status.limits = connection.limits().clone();
         });
+    }
+
+    /// Ends the durable consumers that cannot continue at `broker`. At any broker but their home, attaching would
+    /// create a second subscription.
+    fn end_stranded_consumers(&self, broker: BrokerId, has_extensions: bool) {
+        let home = self.status.borrow().broker.unwrap_or(broker);
+        for name in self.requests.standing.stranded(home == broker, has_extensions) {
+            let error = if home == broker {
+                ClientError::Unsendable(WireError::Older { what: "attaching without a filter" })
+            } else {
+                let message = format!("the home of '{name}' is broker {home}, but the client reconnected to {broker}");
+                RejectionKind::HomeUnreachable.refusal(message).into()
+            };
+            self.end_consumer(&name, error.clone());
+            self.notices.push(Notice::Resubscribed { name, result: Err(error) });
+        }
+    }
+
+    fn end_consumer(&self, name: &str, error: ClientError) {
+        self.requests.standing.forget_durable(name);
+        self.inbox.durable.end(name, error);
     }
 
     /// The broker has dropped deliveries.
@@ -251,7 +284,8 @@ impl Ends {
 
     /// Reliable events cannot be had any more.
     pub(crate) fn on_gap(&self, gap: Gap) {
-        self.status.send_modify(|status| (status.gaps, status.last_gap) = (status.gaps + 1, Some(gap)));
+        self.inbox.durable.report_gap(gap);
+        self.gaps.report(gap);
     }
 
     /// The access rules of the broker leave so much of a subscription. `again` if it was placed already: else the answer to that follows.
@@ -311,6 +345,7 @@ impl Drop for Ends {
         self.requests.end(&self.reason);
         self.inbox.end(&self.reason);
         self.notices.end();
+        self.gaps.end();
     }
 }
 
@@ -327,7 +362,7 @@ where
     /// A connection, over which the handles may be told of.
     pub(crate) async fn connect(&mut self) -> Result<Connection<S>, ClientError> {
         let connection = self.brokers.connect(&self.options).await?;
-        self.ends.connected_to(connection.broker(), connection.broker_name());
+        self.ends.connected_to(&connection);
         Ok(connection)
     }
 
@@ -342,7 +377,7 @@ where
                 None => {
                     let Some(connection) = self.reconnect(&lost, &mut wait).await else { break };
                     self.ends.notices.push(Notice::Reconnected { broker: connection.broker() });
-                    let mut first = self.ends.requests.standing.again();
+                    let mut first = self.ends.requests.standing.again(connection.has_extensions());
                     let replays = self.ends.inbox.durable.again();
                     first.extend(replays.into_iter().map(|command| Request::Again { command: Box::new(command) }));
                     first.extend(self.ends.later.take());
@@ -403,15 +438,16 @@ where
                 brokers.connect(options).await
             };
             let error = tokio::select! {
-                result = attempt => match result {
-                    Ok(connection) => {
-                        ends.connected_to(connection.broker(), connection.broker_name());
-                        return Some(connection);
-                    }
-                    Err(error) => error,
-                },
-                () = &mut alone => return None,
-            };
+                           result = attempt => match result {
+                               Ok(connection) => {
+                                   ends.end_stranded_consumers(connection.broker(), connection.has_extensions());
+            ends.connected_to(&connection);
+                                   return Some(connection);
+                               }
+                               Err(error) => error,
+                           },
+                           () = &mut alone => return None,
+                       };
             tracing::debug!(%error, "no connection yet");
             ends.status.send_modify(|status| status.last_error = Some(error.clone()));
             if is_news(&error) && told.as_ref() != Some(&error) {
@@ -445,6 +481,9 @@ fn on_reply(waiter: Waiter, frame: ServerFrame, ends: &Ends) {
     match (waiter, frame) {
         (Waiter::Command { command, answer }, ServerFrame::Reply { reply, .. }) => {
             requests.standing.answered(&command, &reply);
+            if let (Command::Acknowledge { name, upto }, Reply::Stored) = (&*command, &reply) {
+                inbox.durable.confirm(name, *upto);
+            }
             match answer {
                 Some(answer) => drop(answer.send(Ok(reply))),
                 None => {
@@ -477,6 +516,14 @@ fn on_reply(waiter: Waiter, frame: ServerFrame, ends: &Ends) {
             drop(answer.send(Err(refusal.into())));
         }
         (Waiter::Extension { answer }, frame) => drop(answer.send(Response::read(frame))),
+        (Waiter::Reattach { name }, ServerFrame::Reply { reply, .. }) => {
+            if let Reply::Refused(refusal) = &reply
+                && *refusal != Refusal::ShuttingDown
+            {
+                ends.end_consumer(&name, refusal.clone().into());
+            }
+            notices.push(Notice::Resubscribed { name, result: Subscribed::from_reply(reply) });
+        }
         (waiter, _) => waiter.fail(requests, ClientError::protocol("an answer of the wrong kind")),
     }
 }

@@ -23,12 +23,16 @@ mod connection_status;
 mod durable;
 mod error;
 mod extension;
+mod gaps;
 mod gathered;
 mod group;
+mod handle;
 mod health;
+mod home;
 mod inbox;
 mod keeper;
 mod later;
+mod listing;
 mod notices;
 mod pending;
 mod publisher;
@@ -37,6 +41,7 @@ mod receipts;
 mod replay;
 mod report;
 mod requests;
+mod resume;
 mod run;
 mod shared;
 mod signs;
@@ -52,17 +57,26 @@ pub use client::{Beginning, Client, Delivery, Elsewhere, Publication, Subscribed
 pub use connection_status::{ConnectionState, ConnectionStatus};
 pub use durable::DurableSubscription;
 pub use enroute_protocol::{BrokerTrace, Gap, Mode, Portion, Sharing, SubscriptionTrace, Trace, Verdict};
+pub use enroute_protocol::{DurableInfo, DurableOptions, StartPosition};
 pub use enroute_wire::SlowSubscriber;
 pub use error::ClientError;
 pub use extension::Response;
-pub use group::{Job, Member};
+/// Old name of [`GroupMessage`].
+pub use group::GroupMessage as Job;
+pub use group::{GroupMessage, GroupOptions, Member};
+pub use handle::{DurableHandle, WaitingEvent};
 pub use health::{Health, HealthMonitor, HealthState, QueueKind};
+pub use home::{HomeConnector, HomeTarget};
 pub use keeper::{Notice, Options, Settings};
+pub use listing::DurableListing;
 pub use publisher::Publisher;
-pub use replay::Replay;
+pub use replay::{IncompleteReplay, Replay};
 pub use report::{DroppedEvents, StatusReport};
 pub use requests::HandedOver;
-pub use shared::{SharedSubscription, Task};
+pub use resume::{InvalidResumeToken, ResumeToken};
+/// Old name of [`Message`].
+pub use shared::Message as Task;
+pub use shared::{ConsumerOptions, Message, SharedSubscription};
 pub use signs::{SignsOfLife, Silence};
 pub use status::{
     AccessStatus, ClientStatus, LinkQueueStatus, LinkReason, MemberStatus, NodeStatus, PeerStatus, RefusedStatus,

@@ -1,82 +1,147 @@
-//! Subscriptions that begin in the past, as a client takes them.
+//! Replays: subscriptions that start in the past.
 
-use crate::gathered::{Came, Past, State, Taking};
-use crate::{Client, ClientError, Delivery, Subscribed};
+use crate::gathered::{Came, Opening, Past, Taking};
+use crate::{Client, ClientError, Delivery, ResumeToken, Subscribed};
 use enroute_filter::Filter;
-use enroute_protocol::{BrokerId, Command, EventId};
+use enroute_protocol::{Command, EventId, Gap, RejectionKind};
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// So many events are acknowledged together, by themselves.
-const TAKEN: usize = 512;
-/// Or so many bytes.
-const TAKEN_BYTES: usize = 4 << 20;
+/// The number of events, or of their bytes, after which the replay asks the broker for more.
+const ACK_EVENTS: usize = 512;
+const ACK_BYTES: usize = 4 << 20;
 
-/// The events of a subscription that begins in the past, made by [`Client::replay`]. It ends when it is dropped.
+/// A subscription that starts in the past, returned by [`Client::replay`] and [`Client::resume`]. Dropping it
+/// unsubscribes.
 #[derive(Debug)]
 pub struct Replay {
     taking: Taking,
-    /// Events that have been taken since the last acknowledgement, and their bytes.
+    /// The position after the last event that the application has received.
+    token: ResumeToken,
+    /// The events since the last acknowledgement, and their bytes.
     taken: usize,
     taken_bytes: usize,
 }
 
-impl Replay {
-    pub(crate) async fn begin(
-        client: Client,
-        name: Arc<str>,
+/// The error of [`Replay::try_newest_by`]: part of the history is missing, so newer values may exist.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the replay is incomplete, so newer values may be missing")]
+#[non_exhaustive]
+pub struct IncompleteReplay {
+    /// The newest events among those that did arrive.
+    pub newest: Vec<Delivery>,
+    /// The ranges of events that are lost, or whose broker is unreachable.
+    pub gaps: Vec<Gap>,
+    /// The error that ended the replay before it had caught up.
+    #[source]
+    pub ended: Option<ClientError>,
+}
+
+impl Client {
+    /// Replays the [durable](crate::Mode::Durable) events that were published within `since` before now, and then
+    /// delivers new events. For each event in `after`, the replay of that event's broker starts just after it instead.
+    ///
+    /// No durable event is lost while the client is slow or reconnects. Events that a broker no longer retains, and
+    /// brokers that are unreachable, are reported as [gaps](Replay::gaps).
+    ///
+    /// ```no_run
+    /// # async fn example(client: enroute_session::Client) -> Result<(), Box<dyn std::error::Error>> {
+    /// use std::time::Duration;
+    ///
+    /// let mut prices = client.replay("prices", "kind = 'price'".parse()?, Duration::from_secs(7_200), None).await?;
+    /// for price in prices.try_newest_by("symbol").await? {
+    ///     println!("so far: {:?}", price.event);
+    /// }
+    /// while let Some(price) = prices.next().await {
+    ///     println!("{:?}", price.event);
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// As [`Client::subscribe`].
+    pub async fn replay(
+        &self,
+        name: &str,
         filter: Filter,
         since: Duration,
-        last: BTreeMap<BrokerId, EventId>,
+        after: impl IntoIterator<Item = EventId>,
     ) -> Result<Replay, ClientError> {
-        let past = Past { filter, since, placed: Instant::now(), last, caught_up: None };
-        let command = past.command(&name);
-        let taking = Taking::begin(client, name, command, |state| state.past = Some(past)).await?;
-        Ok(Replay { taking, taken: 0, taken_bytes: 0 })
+        let token = after.into_iter().fold(ResumeToken::ago(since), ResumeToken::after);
+        Replay::begin(self, name, filter, since, token).await
     }
 
-    /// Waits for the next event; `None` when there will be no more. Cancelling the wait loses nothing.
+    /// Starts a replay at a position from [`Replay::resume_token`], or at a time given by [`ResumeToken::at`].
+    ///
+    /// # Errors
+    /// As [`Client::subscribe`]. A position in the future is refused, because it means that the clock is wrong.
+    pub async fn resume(&self, name: &str, filter: Filter, token: &ResumeToken) -> Result<Replay, ClientError> {
+        let in_future = || RejectionKind::InvalidArgument.refusal("the replay starts in the future: check the clock");
+        Replay::begin(self, name, filter, token.age().ok_or_else(in_future)?, token.clone()).await
+    }
+}
+
+impl Replay {
+    async fn begin(
+        client: &Client,
+        name: &str,
+        filter: Filter,
+        since: Duration,
+        token: ResumeToken,
+    ) -> Result<Replay, ClientError> {
+        let past = Past { filter, since, placed: Instant::now(), last: token.last.clone(), is_caught_up: false };
+        let name = name.into();
+        let opening = Opening::Command(past.command(&name));
+        let taking = Taking::begin(client.clone(), name, opening, |state| state.past = Some(past)).await?;
+        Ok(Replay { taking, token, taken: 0, taken_bytes: 0 })
+    }
+
+    /// Waits for the next event. Returns `None` when the replay has [ended](Replay::ended). This method is cancel safe.
     pub async fn next(&mut self) -> Option<Delivery> {
         let came = self.taking.next().await?;
-        self.take(&came);
-        Some(came.delivery)
+        Some(self.take(came).delivery)
     }
 
-    /// The next event if it is here already.
+    /// Returns the next event if it has already arrived.
     pub fn try_next(&mut self) -> Option<Delivery> {
         let came = self.taking.try_next()?;
-        self.take(&came);
-        Some(came.delivery)
+        Some(self.take(came).delivery)
     }
 
-    /// Makes room for more at the broker now and then.
-    fn take(&mut self, came: &Came) {
+    /// Waits for the next event of the history. Returns `None` when the application has read everything up to the
+    /// point where the replay [caught up](Replay::is_caught_up), or when it has ended. This method is cancel safe.
+    pub async fn next_past(&mut self) -> Option<Delivery> {
+        let came = self.taking.next_past().await?;
+        Some(self.take(came).delivery)
+    }
+
+    /// Advances the resume token, and periodically makes room at the broker.
+    fn take(&mut self, came: Came) -> Came {
+        if came.is_durable {
+            self.token.last.insert(came.delivery.id.origin, came.delivery.id);
+        }
         self.taken += 1;
         self.taken_bytes += came.delivery.event.as_bytes().len();
-        if self.taken >= TAKEN || self.taken_bytes >= TAKEN_BYTES {
+        if self.taken >= ACK_EVENTS || self.taken_bytes >= ACK_BYTES {
             (self.taken, self.taken_bytes) = (0, 0);
             let Taking { client, name, .. } = &self.taking;
             client.command_now(Command::Acknowledge { name: name.clone(), upto: came.at });
         }
+        came
     }
 
-    /// Waits until all has been taken that was published before the subscription was placed, which this drops, and gives the newest events
-    /// among it: one for each value of an attribute, in the order in which they came. Of those without the attribute there is none.
-    pub async fn newest_by(&mut self, attribute: &str) -> Vec<Delivery> {
+    /// Reads the whole history, and returns the newest event for each value of an attribute, in order of arrival.
+    /// Events without the attribute are skipped.
+    ///
+    /// # Errors
+    /// [`IncompleteReplay`] if part of the history is missing. The replay continues after a gap.
+    pub async fn try_newest_by(&mut self, attribute: &str) -> Result<Vec<Delivery>, IncompleteReplay> {
         let mut newest = BTreeMap::<String, (u64, Came)>::new();
         for number in 0.. {
-            while !self.is_caught_up() && self.taking.waiting.lock().waiting.is_empty() && self.ended().is_none() {
-                self.taking.changed().await;
-            }
-            let is_past = |state: &State| {
-                let upto = state.past.as_ref().and_then(|past| past.caught_up);
-                state.waiting.front().is_some_and(|came| upto.is_none_or(|upto| came.at <= upto))
-            };
-            let is_over = !is_past(&self.taking.waiting.lock());
-            let Some(came) = (if is_over { None } else { self.taking.try_next() }) else { break };
-            self.take(&came);
+            let Some(came) = self.taking.next_past().await else { break };
+            let came = self.take(came);
             let Some(value) = came.delivery.event.get(attribute).map(|value| format!("{value:?}")) else { continue };
             if newest.get(&value).is_none_or(|(_, earlier)| came.is_newer_than(earlier)) {
                 newest.insert(value, (number, came));
@@ -84,20 +149,41 @@ impl Replay {
         }
         let mut newest: Vec<_> = newest.into_values().collect();
         newest.sort_by_key(|(number, _)| *number);
-        newest.into_iter().map(|(_, came)| came.delivery).collect()
+        let newest = newest.into_iter().map(|(_, came)| came.delivery).collect();
+        let (gaps, ended) = (self.gaps(), self.ended().filter(|_| !self.is_caught_up()));
+        if gaps.is_empty() && ended.is_none() { Ok(newest) } else { Err(IncompleteReplay { newest, gaps, ended }) }
     }
 
-    /// Whether all has come that was published before the subscription was placed; some of it may wait to be taken.
+    /// Like [`Replay::try_newest_by`], but for an incomplete history it logs a warning and returns what did arrive.
+    pub async fn newest_by(&mut self, attribute: &str) -> Vec<Delivery> {
+        self.try_newest_by(attribute).await.unwrap_or_else(|incomplete| {
+            tracing::warn!(replay = &*self.taking.name, gaps = incomplete.gaps.len(), "{incomplete}");
+            incomplete.newest
+        })
+    }
+
+    /// The position after the last event that this replay has returned. Save it once you have processed that event.
+    pub fn resume_token(&self) -> &ResumeToken {
+        &self.token
+    }
+
+    /// All gaps since the replay started: ranges of events that are lost, or whose broker is
+    /// [unreachable](Gap::is_unreachable). Brokers report gaps per session, so some may concern another subscription.
+    pub fn gaps(&self) -> Vec<Gap> {
+        self.taking.waiting.lock().gaps.0.iter().copied().collect()
+    }
+
+    /// Whether the whole history has arrived, apart from the [gaps](Replay::gaps). Some of it may still be buffered.
     pub fn is_caught_up(&self) -> bool {
-        self.taking.waiting.lock().past.as_ref().is_some_and(|past| past.caught_up.is_some())
+        self.taking.waiting.lock().is_caught_up()
     }
 
-    /// How far it had got when it was made.
+    /// How far the subscription had propagated when the replay started.
     pub fn subscribed(&self) -> &Subscribed {
         &self.taking.answer
     }
 
-    /// Why there are no more events than those that wait, if that is so.
+    /// The reason why the replay has ended, if it has. Buffered events can still be read.
     pub fn ended(&self) -> Option<ClientError> {
         self.taking.ended()
     }

@@ -229,8 +229,10 @@ impl Requests {
         state.more_room = Arc::strong_count(&self.crowd) - 1;
         drop(state);
         for request in taken.iter() {
-            if let Request::Command { command, .. } = request {
-                self.standing.ask(command);
+            match request {
+                Request::Command { command, .. } => self.standing.ask(command),
+                Request::Extension { command, .. } => self.standing.ask_ext(command),
+                _ => {}
             }
         }
         self.emptied.notify_waiters();

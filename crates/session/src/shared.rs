@@ -1,25 +1,69 @@
-//! Durable subscriptions that several clients share, as one of them takes its part.
+//! One of several consumers of a durable subscription.
 
-use crate::client::stored;
-use crate::gathered::{Came, Taking};
-use crate::{Client, ClientError, Delivery, Subscribed};
+use crate::gathered::{Came, Opening, Taking};
+use crate::{Client, ClientError, Delivery, DurableHandle, Subscribed};
 use enroute_filter::Filter;
-use enroute_protocol::{BrokerId, Command, Portion, Position};
+use enroute_protocol::{BrokerId, Command, Gap, Portion, Position};
 use std::future::Future;
 use std::ops::Deref;
 use std::sync::Arc;
+use std::time::Duration;
 
-/// A part of a durable subscription, made by [`Client::durable_shared`]. When it and all its tasks are dropped, what has come and is not done
-/// goes to other clients.
+/// The options of a consumer that shares a durable subscription.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ConsumerOptions {
+    pub(crate) portion: Portion,
+    pub(crate) key: Option<Arc<str>>,
+}
+
+impl ConsumerOptions {
+    /// Returns the defaults: 16 events in flight, no ack timeout, and the subscription's current ordering key.
+    pub fn new() -> ConsumerOptions {
+        ConsumerOptions::default()
+    }
+
+    /// Sets the maximum number of unacknowledged events of this consumer. Use 1 for slow jobs.
+    #[must_use]
+    pub fn max_in_flight(mut self, events: u16) -> ConsumerOptions {
+        self.portion.at_once = events;
+        self
+    }
+
+    /// Sets the ack timeout. If the consumer holds events and neither acknowledges nor rejects any for this long, the
+    /// broker redelivers them to other consumers, and pauses this one until it responds.
+    #[must_use]
+    pub fn ack_wait(mut self, timeout: Duration) -> ConsumerOptions {
+        self.portion.within = Some(timeout);
+        self
+    }
+
+    /// Sets the subscription's ordering key. Events with the same value of this attribute are delivered one at a time,
+    /// in order.
+    #[must_use]
+    pub fn key(mut self, attribute: &str) -> ConsumerOptions {
+        self.key = Some(attribute.into());
+        self
+    }
+}
+
+impl From<Portion> for ConsumerOptions {
+    fn from(portion: Portion) -> ConsumerOptions {
+        ConsumerOptions { portion, key: None }
+    }
+}
+
+/// One of several consumers of a durable subscription, returned by [`Client::consume_shared`].
+///
+/// When it and all its messages are dropped, the broker redelivers its unacknowledged events to other consumers.
 #[derive(Debug)]
 pub struct SharedSubscription {
     taking: Arc<Taking>,
 }
 
-/// An event that this client alone has, until it says what has become of it. Dropping it refuses it.
+/// An event that this consumer must [`ack`](Message::ack) or [`nack`](Message::nack). Dropping it counts as a `nack`.
 #[derive(Debug)]
-#[must_use = "a task that is dropped comes again, here or elsewhere"]
-pub struct Task {
+#[must_use = "a message that is dropped is redelivered"]
+pub struct Message {
     broker: BrokerId,
     at: Position,
     delivery: Delivery,
@@ -29,28 +73,43 @@ pub struct Task {
 }
 
 impl Client {
-    /// Takes a part of what a durable subscription gathers, besides other clients that do the same: each event goes to one
-    /// of them. What a client has not done when it is lost comes to another one.
+    /// Attaches to a durable subscription as one of several consumers, creating the subscription if needed. Each event
+    /// goes to one consumer. If that consumer fails before it acknowledges, the event is redelivered to another.
     ///
     /// ```no_run
     /// # async fn example(client: enroute_session::Client) -> Result<(), Box<dyn std::error::Error>> {
-    /// use enroute_session::Portion;
+    /// use enroute_session::ConsumerOptions;
     ///
-    /// let portion = Portion { at_once: 1, within: None };
-    /// let mut orders = client.durable_shared("orders", "kind = 'order'".parse()?, portion).await?;
+    /// let options = ConsumerOptions::new().max_in_flight(1);
+    /// let mut orders = client.consume_shared("orders", "kind = 'order'".parse()?, options).await?;
     /// while let Some(order) = orders.next().await {
-    ///     match order.event.get("customer") {
-    ///         Some(customer) => println!("{customer:?}"),
-    ///         None => {
-    ///             order.refuse("it names no customer"); // It comes again, and after 16 tries is set aside.
-    ///             continue;
-    ///         }
+    ///     if order.event.get("customer").is_some() {
+    ///         order.ack().await?;
+    ///     } else {
+    ///         order.nack("the order has no customer"); // After 16 attempts it becomes a dead letter.
     ///     }
-    ///     order.done().await?; // It never comes again.
     /// }
     /// # Ok(())
     /// # }
     /// ```
+    ///
+    /// # Errors
+    /// As [`Client::durable`].
+    pub async fn consume_shared(
+        &self,
+        name: &str,
+        filter: Filter,
+        options: ConsumerOptions,
+    ) -> Result<SharedSubscription, ClientError> {
+        let handle = DurableHandle::new(self, self.at_home_of(name).await?, name);
+        if options.key.is_some() {
+            return handle.consume_shared(Some(filter), options).await;
+        }
+        let opening = handle.subscribe_durably(filter, Some(options.portion));
+        SharedSubscription::begin(handle.consumer_session(), name.into(), opening).await
+    }
+
+    /// Old name of [`Client::consume_shared`]. [`Portion`] is the old form of [`ConsumerOptions`].
     ///
     /// # Errors
     /// As [`Client::durable`].
@@ -60,93 +119,137 @@ impl Client {
         filter: Filter,
         portion: Portion,
     ) -> Result<SharedSubscription, ClientError> {
-        let command = Command::SubscribeDurably { name: name.into(), filter, shared: Some(portion) };
-        let taking = Taking::begin(self.at_home_of(name).await?, name.into(), command, |state| {
-            (state.shared, state.in_hand) = (true, Some(Default::default()));
-        });
-        Ok(SharedSubscription { taking: Arc::new(taking.await?) })
+        self.consume_shared(name, filter, portion.into()).await
     }
 }
 
 impl SharedSubscription {
-    /// Waits for the next event; `None` when there will be no more, of which [`SharedSubscription::ended`] says why. Cancelling the wait
-    /// loses nothing.
-    pub async fn next(&mut self) -> Option<Task> {
+    pub(crate) async fn begin(
+        client: Client,
+        name: Arc<str>,
+        opening: Opening,
+    ) -> Result<SharedSubscription, ClientError> {
+        let taking = Taking::begin(client, name, opening, |state| {
+            (state.shared, state.in_hand) = (true, Some(Default::default()));
+        });
+        Ok(SharedSubscription { taking: Arc::new(taking.await?) })
+    }
+
+    /// Waits for the next event. Returns `None` when the consumer has [ended](SharedSubscription::ended). This method
+    /// is cancel safe.
+    pub async fn next(&mut self) -> Option<Message> {
         let came = self.taking.next().await?;
         Some(self.take(came))
     }
 
-    /// The next event if it is here already.
-    pub fn try_next(&mut self) -> Option<Task> {
+    /// Returns the next event if it has already arrived.
+    pub fn try_next(&mut self) -> Option<Message> {
         let came = self.taking.try_next()?;
         Some(self.take(came))
     }
 
-    fn take(&self, Came { broker, at, tries, delivery, .. }: Came) -> Task {
+    fn take(&self, Came { broker, at, tries, delivery, .. }: Came) -> Message {
         self.taking.waiting.lock().in_hand.get_or_insert_default().insert((broker, at));
-        Task { broker, at, delivery, tries, is_settled: false, taking: self.taking.clone() }
+        Message { broker, at, delivery, tries, is_settled: false, taking: self.taking.clone() }
     }
 
-    /// How far it had got when it was made.
+    /// Returns the gaps since the last call. See [`DurableSubscription::take_gaps`](crate::DurableSubscription::take_gaps).
+    pub fn take_gaps(&mut self) -> Vec<Gap> {
+        self.taking.take_gaps()
+    }
+
+    /// The number of events that have arrived and that [`next`](SharedSubscription::next) has not returned yet.
+    pub fn buffered(&self) -> usize {
+        self.taking.buffered()
+    }
+
+    /// The session with the subscription's home, for its connection state and notices.
+    pub fn client(&self) -> &Client {
+        &self.taking.client
+    }
+
+    /// How far the subscription had propagated when the consumer attached.
     pub fn subscribed(&self) -> &Subscribed {
         &self.taking.answer
     }
 
-    /// Why there are no more events than those that wait, if that is so.
+    /// The reason why the consumer has ended, if it has. Buffered events can still be read.
     pub fn ended(&self) -> Option<ClientError> {
         self.taking.ended()
     }
 }
 
-impl Task {
-    /// How often the event was handed over before, to this client or another one. What was done then, and how far, nobody knows; after a
-    /// crash of the broker it may even have been nothing.
-    pub fn tries(&self) -> u8 {
+impl Message {
+    /// The number of earlier deliveries of this event, to any consumer. An earlier consumer may have processed it in
+    /// part or in full. After a broker restart, the number is 1 even if there was no earlier delivery.
+    pub fn redeliveries(&self) -> u8 {
         self.tries
     }
 
-    /// Says that the event has been dealt with. The broker is told at once; await the answer to know that it is stored and that the event
-    /// never comes again. While there is no connection, it waits for the next one.
+    /// Acknowledges the event immediately, and returns a future for the broker's confirmation that the event will not
+    /// be redelivered. While the future is polled, it repeats the acknowledgement after a reconnect.
     ///
     /// # Errors
-    /// [`ClientError::Disconnected`] if the session is over, or goes on with another broker; [`ClientError::Refused`] if the subscription
-    /// has ended. The event may then come again, to whoever takes it.
-    pub fn done(mut self) -> impl Future<Output = Result<(), ClientError>> + Send {
-        let mut answer = self.acknowledge();
+    /// [`ClientError::Disconnected`] if the session has ended, and [`ClientError::Refused`] if the consumer has ended.
+    /// The event may then be redelivered.
+    pub fn ack(mut self) -> impl Future<Output = Result<(), ClientError>> + Send {
+        self.is_settled = true;
+        let confirmation = self.taking.acknowledge(self.broker, self.at);
         async move {
-            let client = self.taking.client.clone();
-            loop {
-                match answer.await {
-                    Err(ClientError::Disconnected { .. }) if client.connected().await? == self.broker => {
-                        answer = self.acknowledge();
-                    }
-                    answer => return answer.and_then(stored),
-                }
-            }
+            let confirmed = confirmation.await;
+            // Until now, a redelivery of this event had to be recognized as a duplicate.
+            drop(self);
+            confirmed
         }
     }
 
-    fn acknowledge(&mut self) -> impl Future<Output = Result<enroute_protocol::Reply, ClientError>> + Send + use<> {
-        self.is_settled = true;
-        let Taking { client, name, .. } = &*self.taking;
-        client.command_eagerly(Command::Acknowledge { name: name.clone(), upto: self.at })
+    /// Rejects the event. The broker redelivers it after a backoff. After the subscription's maximum number of
+    /// attempts, 16 by default, the event becomes a dead letter that carries the last reason.
+    pub fn nack(mut self, reason: &str) {
+        self.give_back(reason);
     }
 
-    /// Says that the event cannot be dealt with. It comes again after a pause, to whoever has room then. After 16 tries it is set aside, with
-    /// the last reason.
-    pub fn refuse(mut self, reason: &str) {
-        self.give_back(reason);
+    /// Leaves the event unprocessed without using up a delivery attempt, for a consumer that is about to stop. The
+    /// event stays in flight until the consumer is dropped, and is then redelivered.
+    pub fn release(mut self) {
+        self.is_settled = true;
+    }
+
+    /// Old name of [`Message::redeliveries`].
+    pub fn tries(&self) -> u8 {
+        self.redeliveries()
+    }
+
+    /// Old name of [`Message::ack`].
+    ///
+    /// # Errors
+    /// As [`Message::ack`].
+    pub fn done(self) -> impl Future<Output = Result<(), ClientError>> + Send {
+        self.ack()
+    }
+
+    /// Old name of [`Message::nack`].
+    pub fn refuse(self, reason: &str) {
+        self.nack(reason);
     }
 
     fn give_back(&mut self, reason: &str) {
         if !std::mem::replace(&mut self.is_settled, true) {
+            // With no backoff, the redelivery can arrive before this message is dropped.
+            self.leave_hand();
             let Taking { client, name, .. } = &*self.taking;
             client.command_now(Command::Refuse { name: name.clone(), at: self.at, reason: reason.into() });
         }
     }
+
+    fn leave_hand(&self) {
+        if let Some(in_hand) = &mut self.taking.waiting.lock().in_hand {
+            in_hand.remove(&(self.broker, self.at));
+        }
+    }
 }
 
-impl Deref for Task {
+impl Deref for Message {
     type Target = Delivery;
 
     fn deref(&self) -> &Delivery {
@@ -154,10 +257,9 @@ impl Deref for Task {
     }
 }
 
-impl Drop for Task {
+impl Drop for Message {
     fn drop(&mut self) {
-        self.give_back("its taker dropped it");
-        let mut state = self.taking.waiting.lock();
-        state.in_hand.iter_mut().for_each(|in_hand| _ = in_hand.remove(&(self.broker, self.at)));
+        self.give_back("the consumer dropped the message");
+        self.leave_hand();
     }
 }

@@ -3,7 +3,7 @@
 use crate::Subscribed;
 use crate::keeper::{Notice, Request};
 use enroute_filter::Filter;
-use enroute_protocol::{BrokerId, Command, Refusal, Reply};
+use enroute_protocol::{Attachment, BrokerId, Command, CommandExt, DurableCommand, Portion, Refusal, Reply};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -15,12 +15,40 @@ pub(crate) struct Standing(Mutex<Filters>);
 struct Filters {
     advertisements: BTreeMap<Arc<str>, Filter>,
     subscriptions: BTreeMap<Arc<str>, Filter>,
-    /// Durable subscriptions and groups, by how they were placed.
-    shared: BTreeMap<Arc<str>, Command>,
+    /// Consumers of durable subscriptions, and members of groups.
+    shared: BTreeMap<Arc<str>, Consumer>,
     /// What the access rules of the broker have made of subscriptions.
     narrowed: BTreeMap<Arc<str>, Filter>,
     /// The name under which the client publishes.
     publisher: Option<Arc<str>>,
+}
+
+enum Consumer {
+    /// The command that joined the group.
+    Group(Command),
+    /// Only an older broker needs the filter again.
+    Durable { filter: Option<Filter>, shared: Option<Portion> },
+}
+
+impl Consumer {
+    /// The request for a new connection, if the broker has one.
+    fn request(&self, name: &Arc<str>, has_extensions: bool) -> Option<Request> {
+        let command = match self {
+            Consumer::Group(join) => join.clone(),
+            // This neither recreates a deleted subscription nor reverts an update of its filter or key.
+            Consumer::Durable { shared, .. } if has_extensions => {
+                let mut attachment = Attachment::default();
+                attachment.shared.clone_from(shared);
+                attachment.must_exist = true;
+                let command = CommandExt::Durable { name: name.clone(), command: DurableCommand::Attach(attachment) };
+                return Some(Request::Reattach { command: Box::new(command) });
+            }
+            Consumer::Durable { filter, shared } => {
+                Command::SubscribeDurably { name: name.clone(), filter: filter.clone()?, shared: shared.clone() }
+            }
+        };
+        Some(Request::Again { command: Box::new(command) })
+    }
 }
 
 impl Standing {
@@ -43,9 +71,11 @@ impl Standing {
                 }
             }
             Command::Unadvertise { name } => drop(filters.advertisements.remove(name)),
-            Command::SubscribeDurably { name, .. } | Command::Join { name, .. } => {
-                drop(filters.shared.insert(name.clone(), command.clone()));
+            Command::SubscribeDurably { name, filter, shared } => {
+                let consumer = Consumer::Durable { filter: Some(filter.clone()), shared: shared.clone() };
+                filters.shared.insert(name.clone(), consumer);
             }
+            Command::Join { name, .. } => drop(filters.shared.insert(name.clone(), Consumer::Group(command.clone()))),
             Command::Forget { name } => drop(filters.shared.remove(name)),
             Command::Publisher { name } => filters.publisher = Some(name.clone()),
             Command::Acknowledge { .. }
@@ -54,6 +84,25 @@ impl Standing {
             | Command::FindDurable { .. }
             | Command::ReloadAccess => {}
         }
+    }
+
+    /// Like [`Standing::ask`], for an extension command.
+    pub(crate) fn ask_ext(&self, command: &CommandExt) {
+        if let CommandExt::Durable { name, command: DurableCommand::Attach(attachment) } = command {
+            let consumer = Consumer::Durable { filter: attachment.filter.clone(), shared: attachment.shared.clone() };
+            let mut filters = self.lock();
+            filters.narrowed.remove(name);
+            filters.shared.insert(name.clone(), consumer);
+        }
+    }
+
+    /// The names of the durable consumers that cannot attach on a new connection.
+    pub(crate) fn stranded(&self, is_same_broker: bool, has_extensions: bool) -> Vec<Arc<str>> {
+        let is_stranded = |consumer: &Consumer| match consumer {
+            Consumer::Durable { filter, .. } => !is_same_broker || (filter.is_none() && !has_extensions),
+            Consumer::Group(_) => false,
+        };
+        self.lock().shared.iter().filter(|(_, consumer)| is_stranded(consumer)).map(|(name, _)| name.clone()).collect()
     }
 
     /// The access rules leave this of a subscription, which may be all of it.
@@ -109,7 +158,7 @@ impl Standing {
     }
 
     /// Everything that stands, advertisements first.
-    pub(crate) fn again(&self) -> VecDeque<Request> {
+    pub(crate) fn again(&self, has_extensions: bool) -> VecDeque<Request> {
         let mut filters = self.lock();
         // The next broker may have other rules.
         filters.narrowed.clear();
@@ -120,8 +169,8 @@ impl Standing {
         let publisher = filters.publisher.iter().map(|name| Command::Publisher { name: name.clone() });
         let advertisements = publisher.chain(filters.advertisements.iter().map(advertise));
         let commands = advertisements.chain(filters.subscriptions.iter().map(subscribe));
-        let commands = commands.chain(filters.shared.values().cloned());
-        commands.map(|command| Request::Again { command: Box::new(command) }).collect()
+        let consumers = filters.shared.iter().filter_map(|(name, consumer)| consumer.request(name, has_extensions));
+        commands.map(|command| Request::Again { command: Box::new(command) }).chain(consumers).collect()
     }
 
     fn lock(&self) -> MutexGuard<'_, Filters> {

@@ -10,7 +10,7 @@ use enroute_filter::Filter;
 /// The options.
 #[derive(Args)]
 pub(crate) struct Options {
-    /// What will be published; of several filters any may match
+    /// A filter that matches the events to be published. With several, an event must match one
     #[arg(value_name = "FILTER", required = true)]
     filters: Vec<String>,
     #[command(flatten)]
@@ -37,5 +37,5 @@ async fn hold(broker: &BrokerOption, filters: Vec<Filter>) -> Result<(), Failure
     let client = broker.connect_for_good().await?;
     advertise_all(&client, filters).await?;
     tell_notices(&client).await;
-    Err(Failure::new("the session with the broker is over"))
+    Err(Failure::new("the session with the broker has ended"))
 }

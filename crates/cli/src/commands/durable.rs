@@ -1,61 +1,349 @@
-//! `enroute durable`: the durable subscriptions of a broker.
+//! `enroute durable`: manages the durable subscriptions of a network.
 
-use crate::connection::{BrokerOption, say_goodbye};
+mod report;
+
+use crate::arguments::{self, Position};
+use crate::commands::subscribe::any_of;
+use crate::connection::{BrokerOption, pending_brokers, say_goodbye};
 use crate::failure::Failure;
-use crate::output::Output;
+use crate::filter_text::Parameters;
+use crate::output::{FullEvent, Output, tell};
 use crate::runtime::{Interrupts, this_thread};
-use crate::table::{Table, count, span};
-use clap::Subcommand;
-use enroute_client::Client;
+use crate::table::counted;
+use clap::{Args, Subcommand};
+use enroute_client::{Client, ClientError, DurableHandle, DurableOptions, Refusal, RejectionKind, Subscribed};
+use enroute_filter::Filter;
+use std::time::Duration;
 
-/// The commands.
 #[derive(Subcommand)]
 pub(crate) enum DurableCommand {
-    /// Show each durable subscription, and how many events wait for it
+    /// List the durable subscriptions of all core brokers, with their backlogs
+    ///
+    /// The exit code is 1 if a broker could not be asked. A leaf broker's subscriptions are listed only at that leaf.
     List {
+        /// Print one JSON object instead of a table
+        #[arg(long)]
+        json: bool,
+        /// List only the subscriptions of the connected broker
+        #[arg(long)]
+        local: bool,
         #[command(flatten)]
         broker: BrokerOption,
     },
-    /// End a durable subscription, and forget what it has gathered
-    Forget {
-        /// Its name
-        #[arg(value_name = "NAME")]
-        name: String,
+    /// Create a durable subscription without consuming it
+    Create(Create),
+    /// Show a subscription's home, filter, options and backlog
+    Show {
         #[command(flatten)]
-        broker: BrokerOption,
+        target: Target,
+        /// Print one JSON object
+        #[arg(long)]
+        json: bool,
     },
+    /// Change a subscription's filter or delivery options
+    Update(Update),
+    /// Move a subscription to another position, to skip events or to receive them again
+    Seek {
+        #[command(flatten)]
+        target: Target,
+        /// The next event to deliver: start, end, 2h (ago), 2026-12-24 (UTC), 2026-12-24T08:00+01:00 or an event id
+        #[arg(value_name = "POSITION", value_parser = arguments::position)]
+        position: Position,
+        /// Disconnect attached consumers instead of refusing
+        #[arg(long)]
+        force: bool,
+    },
+    /// Print the oldest unacknowledged events without consuming them
+    Peek {
+        #[command(flatten)]
+        target: Target,
+        /// The most events to print, up to 1000
+        #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=1000))]
+        count: u32,
+        /// Print ids and payloads too, as `sub --full` does
+        #[arg(long)]
+        full: bool,
+    },
+    /// Discard a subscription's backlog, and keep the subscription
+    Purge(Target),
+    /// Append a subscription's dead letters to its backlog
+    Redeliver(Target),
+    /// Delete a subscription and its backlog, and disconnect its consumers
+    #[command(alias = "forget")]
+    Delete(Target),
+}
+
+#[derive(Args)]
+pub(crate) struct Target {
+    /// The subscription's name
+    #[arg(value_name = "NAME")]
+    name: String,
+    /// Use the connected broker without looking for the subscription's home
+    #[arg(long)]
+    here: bool,
+    #[command(flatten)]
+    broker: BrokerOption,
+}
+
+#[derive(Args)]
+pub(crate) struct Create {
+    #[command(flatten)]
+    target: Target,
+    /// Store the events that match this filter, or any of several
+    #[arg(value_name = "FILTER", required = true)]
+    filters: Vec<String>,
+    #[command(flatten)]
+    parameters: Parameters,
+    /// The first event: start, end, 2h (ago), 2026-12-24 (UTC), 2026-12-24T08:00+01:00 or an event id [default: end]
+    #[arg(long, alias = "since", value_name = "POSITION", value_parser = arguments::position)]
+    from: Option<Position>,
+    #[command(flatten)]
+    delivery: DeliveryOptions,
+    /// If the subscription exists, apply the given filter, options and position to it, even if that discards events
+    #[arg(long)]
+    force: bool,
+}
+
+#[derive(Args)]
+pub(crate) struct Update {
+    #[command(flatten)]
+    target: Target,
+    /// The new filter. With several, the subscription stores the events that match any
+    #[arg(value_name = "FILTER")]
+    filters: Vec<String>,
+    #[command(flatten)]
+    parameters: Parameters,
+    #[command(flatten)]
+    delivery: DeliveryOptions,
+    /// Remove the ordering key
+    #[arg(long, conflicts_with = "key")]
+    no_key: bool,
+    /// Change the filter or key even if that discards waiting events or affects attached consumers
+    #[arg(long)]
+    force: bool,
+}
+
+#[derive(Args)]
+struct DeliveryOptions {
+    /// Ordering key for shared consumers: events with the same value of this attribute are delivered one at a time
+    #[arg(long, value_name = "ATTR", value_parser = arguments::attribute)]
+    key: Option<String>,
+    /// Failed delivery attempts after which an event becomes a dead letter. A new subscription allows 16
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..))]
+    max_attempts: Option<u8>,
+    /// Delay before the first redelivery, which doubles with each attempt. A new subscription waits 100ms
+    #[arg(long, value_name = "DURATION", value_parser = arguments::duration)]
+    backoff: Option<Duration>,
+    /// Longest delay before a redelivery. A new subscription waits at most 60s
+    #[arg(long, value_name = "DURATION", value_parser = arguments::duration)]
+    max_backoff: Option<Duration>,
+}
+
+impl DeliveryOptions {
+    fn options(&self) -> Result<DurableOptions, Failure> {
+        if self.backoff.zip(self.max_backoff).is_some_and(|(first, longest)| first > longest) {
+            return Err(Failure::usage("--backoff is longer than --max-backoff"));
+        }
+        let mut options = DurableOptions::default();
+        options.key = self.key.as_deref().map(Into::into);
+        options.max_attempts = self.max_attempts;
+        options.backoff = self.backoff;
+        options.max_backoff = self.max_backoff;
+        Ok(options)
+    }
 }
 
 pub(crate) fn run(command: DurableCommand) -> Result<(), Failure> {
+    match command {
+        DurableCommand::List { json, local, broker } => {
+            with_client(&broker, async |client| report::list(client, local, json).await)
+        }
+        DurableCommand::Create(options) => create(&options),
+        DurableCommand::Show { target, json } => target.run(async |handle| {
+            let info = handle.show().await.map_err(|error| target.failed("show", &error))?;
+            report::show(&info, handle.client().connection().borrow().broker_name(), json)
+        }),
+        DurableCommand::Update(options) => update(&options),
+        DurableCommand::Seek { target, position, force } => target.run(async |handle| {
+            handle.force(force).seek(position.start()).await.map_err(|error| target.failed("seek", &error))?;
+            tell(format_args!("moved '{}' to the new position", target.name));
+            Ok(())
+        }),
+        DurableCommand::Peek { target, count, full } => {
+            target.run(async |handle| peek(&target, handle, count, full).await)
+        }
+        DurableCommand::Purge(target) => target.run(async |handle| {
+            let events = handle.purge().await.map_err(|error| target.failed("purge", &error))?;
+            tell(format_args!("discarded {} of '{}'", counted(events, "event", "events"), target.name));
+            Ok(())
+        }),
+        DurableCommand::Redeliver(target) => target.run(async |handle| {
+            let events = handle.redeliver_dead_letters().await;
+            let events = events.map_err(|error| target.failed("redeliver the dead letters of", &error))?;
+            tell(format_args!("redelivering {} of '{}'", counted(events, "dead letter", "dead letters"), target.name));
+            Ok(())
+        }),
+        DurableCommand::Delete(target) => with_client(&target.broker, async |client| {
+            let deleted = match target.here {
+                true => open(client, &target.name, true).await?.delete().await,
+                false => client.delete_durable(&target.name).await,
+            };
+            deleted.map_err(|error| target.failed("delete", &error))
+        }),
+    }
+}
+
+fn create(create: &Create) -> Result<(), Failure> {
+    let Create { target, from, force, .. } = create;
+    if arguments::name(&target.name).map_err(Failure::usage)? != target.name {
+        return Err(Failure::usage("a name must not start or end with a space"));
+    }
+    let filter = any_of(&create.parameters.parse_all(&create.filters)?)?.unwrap_or_else(Filter::never);
+    let options = create.delivery.options()?;
+    target.run(async |handle| {
+        let failed = |error| target.failed("create", &error);
+        let (name, exists) = (&target.name, handle.show().await.is_ok());
+        if exists && *force {
+            let handle = handle.force(true);
+            let subscribed = handle.update(Some(filter), options).await.map_err(failed)?;
+            if let Some(position) = from {
+                handle.seek(position.start()).await.map_err(failed)?;
+            }
+            tell_done(&handle, &format!("updated '{name}'"), &subscribed);
+            return Ok(());
+        }
+        let start = from.map(Position::start).unwrap_or_default();
+        let subscribed = handle.create(filter, start, options).await.map_err(failed)?;
+        let done = match (exists, from) {
+            (false, _) => format!("created '{name}' at broker {}", handle.client().broker()),
+            (true, None) => format!("'{name}' already exists with this filter and these options"),
+            (true, Some(_)) => {
+                format!("'{name}' already exists and keeps its position; `enroute durable seek` moves it")
+            }
+        };
+        tell_done(&handle, &done, &subscribed);
+        Ok(())
+    })
+}
+
+fn update(update: &Update) -> Result<(), Failure> {
+    let filter = any_of(&update.parameters.parse_all(&update.filters)?)?;
+    let mut options = update.delivery.options()?;
+    if update.no_key {
+        options.key = Some("".into());
+    }
+    if filter.is_none() {
+        if options == DurableOptions::default() {
+            let hint = "give a filter, --key, --no-key, --max-attempts, --backoff or --max-backoff";
+            return Err(Failure::usage("there is nothing to update").hint(hint));
+        } else if update.force && options.key.is_none() {
+            return Err(Failure::usage("--force has no effect without a filter, --key or --no-key"));
+        } else if !update.parameters.is_empty() {
+            return Err(Failure::usage("--set has no effect without a filter"));
+        }
+    }
+    update.target.run(async |handle| {
+        let handle = handle.force(update.force);
+        let subscribed =
+            handle.update(filter, options).await.map_err(|error| update.target.failed("update", &error))?;
+        tell_done(&handle, &format!("updated '{}'", handle.name()), &subscribed);
+        Ok(())
+    })
+}
+
+async fn peek(target: &Target, handle: DurableHandle, count: u32, full: bool) -> Result<(), Failure> {
+    let events = handle.peek(count).await.map_err(|error| target.failed("peek at", &error))?;
+    let (mut output, names) = (Output::new(), [handle.name().into()]);
+    for waiting in &events {
+        match full {
+            true => output.json(&FullEvent::new(waiting.id, &waiting.event, &names))?,
+            false => output.json(&waiting.event)?,
+        }
+    }
+    output.flush()?;
+    if events.len() < count as usize
+        && let Ok(info) = handle.show().await
+        && info.waiting > events.len() as u64
+    {
+        tell(format_args!(
+            "showing {} of {} waiting events; one reply holds at most 1 MiB",
+            events.len(),
+            info.waiting
+        ));
+    }
+    Ok(())
+}
+
+fn tell_done(handle: &DurableHandle, done: &str, subscribed: &Subscribed) {
+    tell(done);
+    if let Some(pending) = pending_brokers(subscribed, handle.client().broker()) {
+        tell(format_args!("the filter is not active everywhere yet: {pending}"));
+    }
+}
+
+impl Target {
+    /// Runs an operation at the subscription's home.
+    fn run(&self, operation: impl AsyncFnOnce(DurableHandle) -> Result<(), Failure>) -> Result<(), Failure> {
+        with_client(&self.broker, async |client| {
+            let handle = open(client, &self.name, self.here).await?;
+            let home = handle.client().clone();
+            let result = operation(handle).await;
+            say_goodbye(&home).await;
+            result
+        })
+    }
+
+    fn failed(&self, verb: &str, error: &ClientError) -> Failure {
+        refused(format!("cannot {verb} '{}'", self.name), error, "--force")
+    }
+}
+
+fn with_client(broker: &BrokerOption, work: impl AsyncFnOnce(&Client) -> Result<(), Failure>) -> Result<(), Failure> {
     this_thread(async {
-        let (DurableCommand::List { broker } | DurableCommand::Forget { broker, .. }) = &command;
         let mut interrupts = Interrupts::new()?;
         let client = interrupts.cut_short(broker.connect()).await?;
-        let result = match &command {
-            DurableCommand::List { .. } => interrupts.cut_short(list(&client)).await,
-            DurableCommand::Forget { name, .. } => interrupts.cut_short(forget(&client, name)).await,
-        };
+        let result = interrupts.cut_short(work(&client)).await;
         say_goodbye(&client).await;
         result
     })
 }
 
-async fn list(client: &Client) -> Result<(), Failure> {
-    let status = client.status().await.map_err(|error| Failure::new("the broker does not answer").because(&error))?;
-    let columns = ["name", "waiting", "oldest", "takers", "in hand", "again", "a minute", "given up", "filter"];
-    let mut table = Table::new(&columns);
-    for it in status.broker.durable.subscriptions {
-        let oldest = it.oldest_seconds.map_or("-".to_owned(), span);
-        let [waiting, takers, in_hand] = [it.waiting, it.takers, it.in_hand].map(count);
-        let [again, per_minute, given_up] = [it.again, it.per_minute, it.given_up].map(count);
-        table.row([it.name, waiting, oldest, takers, in_hand, again, per_minute, given_up, it.filter]);
-    }
-    let mut output = Output::new();
-    output.line(table)?;
-    output.flush()
+/// Finds the home of a subscription, or takes the connected broker if `here` is set.
+pub(crate) async fn open(client: &Client, name: &str, here: bool) -> Result<DurableHandle, Failure> {
+    let handle = if here { client.durable_handle_here(name).await } else { client.durable_handle(name).await };
+    handle.map_err(|error| refused(format!("cannot connect to the home of '{name}'"), &error, "--force"))
 }
 
-async fn forget(client: &Client, name: &str) -> Result<(), Failure> {
-    let forgotten = client.forget_durable(name).await;
-    forgotten.map_err(|error| Failure::new(format!("'{name}' is not forgotten")).because(&error))
+/// A failed operation on a durable subscription, with a hint. `force` is the option that overrides refusals.
+pub(crate) fn refused(what: String, error: &ClientError, force: &str) -> Failure {
+    let failure = Failure::new(what).because(error);
+    let refusal = match error {
+        ClientError::Refused(refusal) => refusal,
+        ClientError::Unsendable(_) if error.to_string().contains("older") => {
+            return failure.hint("upgrade the broker that stores the subscription");
+        }
+        _ => return failure,
+    };
+    let hint = match (refusal, refusal.rejection().map(|rejection| rejection.kind)) {
+        (Refusal::UnknownName { .. }, _) => {
+            "`enroute durable list` shows the names, and `enroute durable create` creates a subscription".to_owned()
+        }
+        (Refusal::SeveralHomes { .. }, _) => {
+            "`enroute durable list` shows the homes; choose one with --broker and --here".to_owned()
+        }
+        (_, Some(RejectionKind::FilterChange)) => {
+            format!("omit the filter and --key to keep the current ones, or add {force} to change them anyway")
+        }
+        (_, Some(RejectionKind::AlreadyExists)) => {
+            "`enroute durable update` changes it, and so does --force".to_owned()
+        }
+        (_, Some(RejectionKind::HomeUnreachable)) => {
+            "wait for the home to return; if it is gone for good, --here uses the connected broker instead".to_owned()
+        }
+        (_, Some(RejectionKind::InUse)) => {
+            "stop its consumers and try again; `seek --force` disconnects them".to_owned()
+        }
+        _ => return failure,
+    };
+    failure.hint(hint)
 }

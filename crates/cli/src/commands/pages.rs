@@ -1,4 +1,4 @@
-//! `enroute completions` and `enroute man`: what a shell and `man` want to know of the command line.
+//! `enroute completions`, `enroute man` and `enroute version`.
 
 use crate::arguments::Arguments;
 use crate::failure::Failure;
@@ -10,14 +10,14 @@ use std::path::PathBuf;
 /// The options of `completions`.
 #[derive(Args)]
 pub(crate) struct Completions {
-    /// The shell that will read them
+    /// The shell to generate the script for
     shell: Shell,
 }
 
 /// The options of `man`.
 #[derive(Args)]
 pub(crate) struct Manual {
-    /// Where the pages go, such as /usr/local/share/man/man1; created if need be
+    /// The output directory, such as /usr/local/share/man/man1. It is created if needed
     #[arg(value_name = "DIR")]
     directory: PathBuf,
 }
@@ -27,6 +27,12 @@ pub(crate) fn completions(options: &Completions) -> Result<(), Failure> {
     clap_complete::generate(options.shell, &mut Arguments::command(), "enroute", &mut script);
     let mut output = Output::new();
     output.line(String::from_utf8_lossy(&script).trim_end())?;
+    output.flush()
+}
+
+pub(crate) fn version() -> Result<(), Failure> {
+    let mut output = Output::new();
+    output.line(Arguments::command().render_version().trim_end())?;
     output.flush()
 }
 

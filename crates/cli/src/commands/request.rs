@@ -1,38 +1,37 @@
-//! `enroute request`: publish an event, and print what those answer who get it.
+//! `enroute request`: sends a request and prints the replies.
 
 use crate::arguments;
 use crate::connection::{BrokerOption, in_time, say_goodbye};
+use crate::event_text::EventOptions;
 use crate::failure::Failure;
-use crate::output::Output;
+use crate::output::{Output, tell};
 use crate::runtime::{Interrupts, this_thread};
 use clap::Args;
 use enroute_client::{Client, RequestError};
-use enroute_filter::{Event, JsonReader};
+use enroute_filter::Event;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
 /// The options.
 #[derive(Args)]
 pub(crate) struct Options {
-    /// What to ask: a JSON object, such as '{"kind":"quote","symbol":"ACME"}'
+    /// The request, as a JSON object such as '{"kind":"quote","symbol":"ACME"}'
     #[arg(value_name = "EVENT")]
     event: String,
     #[command(flatten)]
     broker: BrokerOption,
-    /// Print all answers that come, not only the first
+    #[command(flatten)]
+    reading: EventOptions,
+    /// Print the replies of all responders instead of only the first
     #[arg(long)]
     all: bool,
-    /// How long to wait
+    /// How long to wait for replies
     #[arg(long, value_name = "DURATION", value_parser = arguments::duration, default_value = "5s")]
     timeout: Duration,
 }
 
 pub(crate) fn run(options: Options) -> Result<(), Failure> {
-    let reader = JsonReader { strict: true, ..JsonReader::default() };
-    let (event, _) = reader.read(&options.event).map_err(|error| {
-        let example = r#"an event is a JSON object: '{"kind":"quote","symbol":"ACME"}'"#;
-        Failure::usage("this is no event").because(&error).hint(example)
-    })?;
+    let event = options.reading.read(&options.event)?;
     this_thread(async {
         let mut interrupts = Interrupts::new()?;
         let until = Instant::now() + options.timeout;
@@ -63,6 +62,10 @@ async fn print_answers(client: &Client, event: Event, until: Instant, all: bool)
         count += 1;
     }
     match ended {
+        RequestError::TimedOut if count > 0 => {
+            tell("warning: timed out before all subscribers had replied");
+            Ok(())
+        }
         _ if count > 0 => Ok(()),
         RequestError::Nobody => Err(Failure::Nobody),
         ended => Err(failed(&ended)),

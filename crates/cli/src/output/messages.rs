@@ -111,7 +111,7 @@ impl Messages {
                 self.stalled.store(false, Relaxed);
                 // A line like any other: if it is lost too, the count grows, and the next one tells that.
                 if lost > told {
-                    tracing::error!(lost, "so many messages could not be written since the start, or not fast enough");
+                    tracing::error!(lost, "log messages were dropped because standard error is blocked or failing");
                     told = lost;
                 }
             }

@@ -1,5 +1,6 @@
 //! Standard output for results, standard error for people.
 
+mod full;
 mod messages;
 mod patient;
 mod printer;
@@ -7,6 +8,7 @@ mod progress;
 mod queue;
 mod visible;
 
+pub(crate) use full::FullEvent;
 pub(crate) use messages::{finish, tell};
 pub(crate) use printer::{Printer, reader_gone};
 pub(crate) use progress::Progress;

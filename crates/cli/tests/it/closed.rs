@@ -61,7 +61,7 @@ fn four_commands_make_a_closed_network_of_three_brokers() {
         until("three brokers", || status(broker), |status| reached(status) == 3);
     }
     let mut subscriber = Running::start(&["sub", "--broker", &others[0].address, "n = 1", "--count", "1"]);
-    subscriber.told("in force at 2 ");
+    subscriber.told_subscribed();
 
     let stranger = Broker::start(&["--peer", first.plain_address()]);
     let mut stranger = stranger.running;
@@ -90,7 +90,7 @@ fn a_client_that_is_put_out_gets_nothing_more() {
     let directory = closed.0.path("c");
     let identity = ["--identity", &directory, "--invitation", invitation.trim()];
     let mut subscriber = Running::start(&[&["sub", "--broker", &broker.address, "n = 1"], &identity[..]].concat());
-    subscriber.told("in force at ");
+    subscriber.told_subscribed();
     let revoked = closed.run(&format!("enroute network revoke --peer {}", peer["peer"].as_str().unwrap()));
     assert_eq!(run(&["pub", "--broker", &broker.address], &revoked.stdout).code, Some(0));
     subscriber.told("is revoked");

@@ -97,7 +97,7 @@ fn who_asks_another_broker_for_a_durable_subscription_is_sent_on() {
     assert_eq!(run(&["pub", "--broker", &home.address, "--durable"], lines(1..=100)).code, Some(0));
     let (near, far) = (near.end(), far.end());
     assert_eq!((near.code, far.code), (Some(0), Some(0)), "{} {}", near.stderr, far.stderr);
-    assert!(far.stderr.contains("has 'all': connected there"), "{}", far.stderr);
+    assert!(far.stderr.contains("the home of 'all'"), "{}", far.stderr);
     let mut all: Vec<&str> = near.stdout.lines().chain(far.stdout.lines()).collect();
     all.sort_by_key(|line| (line.len(), *line));
     assert_eq!(all, lines(1..=100).lines().collect::<Vec<_>>());

@@ -34,7 +34,7 @@ fn a_broker_whose_log_nobody_reads_goes_on_and_says_what_was_lost() {
     // Each handshake makes some 90 kB of log. Fifty make four times as much as a pipe and the program's own queue hold.
     serve(&broker, 50);
     broker.running.read_messages();
-    broker.running.told("could not be written");
+    broker.running.told("log messages were dropped");
     serve(&broker, 1);
 }
 

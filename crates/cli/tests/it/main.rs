@@ -1,6 +1,7 @@
 //! Runs the built program, as a shell does.
 
 mod closed;
+mod consumers;
 mod demo;
 mod durable;
 mod files;

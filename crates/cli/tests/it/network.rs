@@ -40,7 +40,7 @@ impl Broker {
     /// A subscriber whose subscription is in force.
     pub(crate) fn subscriber(&self, arguments: &[&str]) -> Running {
         let mut running = Running::start(&[&["sub", "--broker", &self.address], arguments].concat());
-        running.told("in force at ");
+        running.told_subscribed();
         running
     }
 }
@@ -139,8 +139,8 @@ fn what_is_not_advertised_is_refused() {
 fn full_output_names_the_subscriptions() {
     let broker = Broker::start(&[]);
     let mut subscriber = broker.subscriber(&["a = 1", "a < 5", "a = 2", "--full", "--count", "1"]);
-    subscriber.told("in force at ");
-    subscriber.told("in force at ");
+    subscriber.told_subscribed();
+    subscriber.told_subscribed();
     assert_eq!(run(&["pub", "--broker", &broker.address], "{\"a\":1}").code, Some(0));
     let full: serde_json::Value = serde_json::from_str(&subscriber.line()).unwrap();
     assert!(full["id"].as_str().unwrap().starts_with(&broker.id), "{full}");
@@ -156,7 +156,7 @@ fn the_time_runs_out() {
     assert_eq!(ended.code, Some(0), "{}", ended.stderr);
     let ended = broker.subscriber(&["a = 1", "--timeout", "0.1", "--count", "1"]).end();
     assert_eq!(ended.code, Some(1));
-    assert!(ended.stderr.contains("error: the time is up after 0 of 1 events"), "{}", ended.stderr);
+    assert!(ended.stderr.contains("error: timed out after 0 of 1 events"), "{}", ended.stderr);
 }
 
 #[test]
@@ -242,7 +242,7 @@ fn signals_end_everything_cleanly() {
     assert_eq!(cut_short.end().code, Some(130));
 
     let mut advertiser = Running::start(&["advertise", "a", "--broker", &broker.address]);
-    advertiser.told("in force at ");
+    advertiser.told("advertised");
     advertiser.interrupt();
     assert_eq!(advertiser.end().code, Some(0));
 
@@ -278,7 +278,7 @@ fn a_subscriber_outlives_its_broker() {
     let broker = Broker::start_at(&listen, &["--data-dir", &data, "--name", "hub"]);
     assert_eq!(broker.id, id);
     subscriber.told(&format!("connected again, to broker hub ({id})"));
-    subscriber.told("subscription 1 in force at ");
+    subscriber.told("subscribed (subscription 1)");
     assert_eq!(run(&["pub", "--broker", &listen], "{\"a\":1,\"n\":2}").code, Some(0));
     assert_eq!(subscriber.line(), r#"{"a":1,"n":2}"#);
     assert_eq!(subscriber.end().code, Some(0));
@@ -339,7 +339,7 @@ fn a_subscriber_whose_reader_pauses_stays_connected_and_loses_nothing() {
     let broker = Broker::start(&[]);
     let mut subscriber = Running::start_unread(&["sub", "n >= 0", "--broker", &broker.address]);
     subscriber.read_messages();
-    subscriber.told("in force at ");
+    subscriber.told_subscribed();
     let text = "x".repeat(1000);
     let events: String = (0..EVENTS).map(|n| format!("{{\"n\":{n},\"text\":\"{text}\"}}\n")).collect();
     assert_eq!(run(&["pub", "--broker", &broker.address], events).code, Some(0));
@@ -350,7 +350,7 @@ fn a_subscriber_whose_reader_pauses_stays_connected_and_loses_nothing() {
 
     let mut paused = Running::start_unread(&["sub", "n >= 0", "--broker", &broker.address]);
     paused.read_messages();
-    paused.told("in force at ");
+    paused.told_subscribed();
     let events = format!("{{\"n\":1,\"text\":\"{text}\"}}\n").repeat(EVENTS);
     assert_eq!(run(&["pub", "--broker", &broker.address], events).code, Some(0));
     broker.running.kill();
@@ -363,7 +363,7 @@ fn a_subscriber_whose_reader_goes_away_ends() {
     let broker = Broker::start(&[]);
     let mut subscriber = Running::start_unread(&["sub", "a", "--broker", &broker.address]);
     subscriber.read_messages();
-    subscriber.told("in force at ");
+    subscriber.told_subscribed();
     // Nothing is published that it could fail to write.
     subscriber.close_output();
     let ended = subscriber.end();

@@ -110,6 +110,11 @@ impl Running {
         }
     }
 
+    /// Waits until a subscription is active at all brokers.
+    pub(crate) fn told_subscribed(&mut self) {
+        while !self.told("subscribed").starts_with("subscribed") {}
+    }
+
     /// Asks it to end, as ctrl-C does.
     #[cfg(unix)]
     pub(crate) fn interrupt(&self) {

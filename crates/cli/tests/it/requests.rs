@@ -23,9 +23,9 @@ fn a_program_answers_what_another_one_asks() {
 
     let broken = there.subscriber(&["kind = 'sum'", "--reply", "exit 7", "--count", "1"]);
     let late = ask(&["--timeout", "1s"]);
-    assert!(late.code == Some(1) && late.stderr.contains("no answer came in time"), "{}", late.stderr);
+    assert!(late.code == Some(1) && late.stderr.contains("the request timed out"), "{}", late.stderr);
     let broken = broken.end();
-    assert!(broken.stderr.contains("'exit 7' has ended with exit status: 7"), "{}", broken.stderr);
+    assert!(broken.stderr.contains("'exit 7' ended with exit status: 7"), "{}", broken.stderr);
 }
 
 #[test]

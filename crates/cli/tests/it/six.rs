@@ -109,7 +109,7 @@ fn january_comes_exactly_once_whichever_broker_was_killed_before() {
             six.start_one(killed);
             for (subscriber, (at, _, _)) in subscribers.iter_mut().zip(SUBSCRIPTIONS) {
                 if at == killed {
-                    subscriber.told("subscription 1 in force at ");
+                    subscriber.told("subscribed (subscription 1)");
                 }
             }
             six.settle();

@@ -1,8 +1,9 @@
 //! Durable publications and subscriptions over several connections.
 
 use super::*;
-use crate::Delivery;
-use enroute_protocol::{Position, Purpose};
+use crate::{Delivery, ResumeToken};
+use enroute_protocol::{Attachment, CommandExt, DurableCommand, Gap, Home, Position, Purpose, RejectionKind};
+use enroute_wire::ClientFrameExt;
 use std::sync::Arc;
 
 impl Broker {
@@ -14,6 +15,27 @@ impl Broker {
                 ClientFrame::Credit { .. } | ClientFrame::KeepAlive => {}
                 frame => panic!("{frame:?}"),
             }
+        }
+    }
+
+    /// Answers the attachment that follows a reconnect.
+    pub(super) async fn reattach(&mut self, reply: Reply) -> Attachment {
+        let mut chunk = [0; 4096];
+        loop {
+            let Some(frame) = self.frames.next_frame().unwrap() else {
+                let count = self.stream.read(&mut chunk).await.unwrap();
+                assert!(count > 0, "the session has gone");
+                self.frames.push(&chunk[..count]);
+                continue;
+            };
+            if let Some(ClientFrameExt::Command { request, command }) = ClientFrameExt::decode(&frame).unwrap() {
+                let CommandExt::Durable { command: DurableCommand::Attach(attachment), .. } = command else {
+                    panic!("{command:?}")
+                };
+                self.say(&ServerFrame::Reply { request, reply }).await;
+                return attachment;
+            }
+            assert!(matches!(ClientFrame::decode(frame), Ok(ClientFrame::Credit { .. } | ClientFrame::KeepAlive)));
         }
     }
 
@@ -74,7 +96,7 @@ async fn what_a_durable_subscription_brings_again_is_no_news() {
     assert_eq!(sequence(all.next().await), 2);
     drop(broker);
     let mut broker = Broker::accept(streams.recv().await.unwrap(), 4).await;
-    assert!(matches!(broker.follow().await, Command::SubscribeDurably { .. }));
+    broker.reattach(Reply::InForce { brokers: 0 }).await;
     broker.hand_over((1, 5), 1).await;
     broker.hand_over((1, 6), 2).await;
     broker.hand_over((2, 1), 3).await;
@@ -88,7 +110,7 @@ async fn what_a_durable_subscription_brings_again_is_no_news() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_one_broker_has_brought_is_not_acknowledged_to_another() {
+async fn a_consumer_ends_instead_of_attaching_at_another_broker() {
     let options = Options { reconnect: true, ..Options::default() };
     let (client, mut broker, mut streams) = start(options, 4).await;
     let mut all = tokio::join!(client.durable("all", Filter::always()), broker.follow()).0.unwrap();
@@ -96,14 +118,78 @@ async fn what_one_broker_has_brought_is_not_acknowledged_to_another() {
     let first = all.next().await.unwrap();
     drop(broker);
     let mut broker = Broker::accept_as(BrokerId(2), CLIENT_VERSIONS.max, streams.recv().await.unwrap(), 4).await;
-    assert!(matches!(broker.follow().await, Command::SubscribeDurably { .. }));
-    broker.hand_over((1, 1), 2).await;
-    let second = all.next().await.unwrap();
-    // Its log has other positions, and what stands before this one there would be lost.
-    assert_eq!(all.acknowledge(&first).await, Ok(()));
-    let (acknowledged, command) = tokio::join!(all.acknowledge(&second), broker.follow());
-    let upto = Position { incarnation: 1, number: 1 };
-    assert_eq!((acknowledged, command), (Ok(()), Command::Acknowledge { name: "all".into(), upto }));
+    assert_eq!(all.next().await, None);
+    let Some(ClientError::Refused(refusal)) = all.ended() else { panic!("{:?}", all.ended()) };
+    assert_eq!(refusal.rejection().map(|it| it.kind), Some(RejectionKind::HomeUnreachable));
+    // Neither an attachment nor this acknowledgement reaches the other broker.
+    assert_eq!(all.ack(&first).await, Ok(()));
+    assert_eq!(tokio::join!(client.reload_access(), broker.follow()).1, Command::ReloadAccess);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_reconnect_neither_reverts_a_filter_nor_recreates_a_subscription() {
+    let options = Options { reconnect: true, ..Options::default() };
+    let (client, mut broker, mut streams) = start(options, 4).await;
+    let mut all = tokio::join!(client.durable("all", Filter::always()), broker.follow()).0.unwrap();
+    drop(broker);
+    let mut broker = Broker::accept(streams.recv().await.unwrap(), 4).await;
+    let deleted = Refusal::UnknownName { name: "all".into() };
+    let attachment = broker.reattach(Reply::Refused(deleted.clone())).await;
+    assert_eq!((attachment.filter, attachment.must_exist), (None, true));
+    assert_eq!((all.next().await, all.ended()), (None, Some(deleted.into())));
+}
+
+#[tokio::test(start_paused = true)]
+async fn acknowledged_events_are_delivered_again_if_the_subscription_was_moved_back() {
+    let options = Options { reconnect: true, ..Options::default() };
+    let (client, mut broker, mut streams) = start(options, 4).await;
+    let mut all = tokio::join!(client.durable("all", Filter::always()), broker.follow()).0.unwrap();
+    broker.hand_over((1, 5), 1).await;
+    let first = all.next().await.unwrap();
+    assert_eq!(tokio::join!(all.ack_pipelined(first.id), broker.follow()).0, Ok(()));
+    drop(broker);
+    let mut broker = Broker::accept(streams.recv().await.unwrap(), 4).await;
+    broker.reattach(Reply::InForce { brokers: 0 }).await;
+    broker.hand_over((1, 5), 1).await;
+    broker.hand_over((1, 6), 2).await;
+    assert_eq!(sequence(all.next().await), 1);
+}
+
+#[tokio::test]
+async fn every_gap_of_a_redirected_consumer_reaches_the_application() {
+    let (client, mut entry, _streams) = start(Options::default(), 4).await;
+    let (at_home, mut home, _home_streams) = start(Options::default(), 4).await;
+    let client = client.with_elsewhere(Arc::new(move |_| Box::pin(std::future::ready(Ok(at_home.clone())))));
+    let redirect = async {
+        let (request, _) = entry.next_command().await;
+        let reply = Reply::Home(Some(Home { peer_id: "home".into(), addresses: Vec::new() }));
+        entry.say(&ServerFrame::Reply { request, reply }).await;
+        home.follow().await
+    };
+    let mut all = tokio::join!(client.durable("all", Filter::always()), redirect).0.unwrap();
+    let gaps = [1, 5].map(|after| Gap { after: receipt(after).id, until: receipt(after + 2).id });
+    for gap in gaps {
+        home.say(&ServerFrame::Gap(gap)).await;
+    }
+    assert_eq!([client.next_gap().await, client.next_gap().await], gaps.map(Some));
+    assert_eq!((all.take_gaps(), client.connection().borrow().gaps()), (gaps.to_vec(), 2));
+}
+
+#[tokio::test]
+async fn a_replay_reports_its_gaps_and_its_token_covers_only_what_was_read() {
+    let (client, mut broker, _streams) = start(Options::default(), 4).await;
+    let start = ResumeToken::at(std::time::UNIX_EPOCH);
+    let mut replay = tokio::join!(client.resume("all", Filter::always(), &start), broker.follow()).0.unwrap();
+    let gap = Gap::unreachable(EventId { origin: BrokerId(9), incarnation: 0, sequence: 0 });
+    broker.hand_over((9, 1), 1).await;
+    broker.hand_over((9, 2), 2).await;
+    broker.say(&ServerFrame::Gap(gap)).await;
+    broker.say(&ServerFrame::CaughtUp("all".into())).await;
+    broker.hand_over((9, 3), 3).await;
+    assert_eq!(sequence(replay.next_past().await), 1);
+    assert_eq!(*replay.resume_token(), start.after(receipt(1).id));
+    assert_eq!(replay.try_newest_by("symbol").await.unwrap_err().gaps, [gap]);
+    assert_eq!((replay.next_past().await, sequence(replay.next().await)), (None, 3));
 }
 
 #[tokio::test(start_paused = true)]

@@ -33,7 +33,7 @@ async fn each_task_is_done_or_given_back_by_itself() {
     // The broker takes back what waits here when the last task is settled, and not before.
     drop(all);
     drop(first);
-    assert_eq!(broker.follow().await, refuse(1, "its taker dropped it"));
+    assert_eq!(broker.follow().await, refuse(1, "the consumer dropped the message"));
     assert_eq!(broker.follow().await, Command::Unsubscribe { name: "all".into() });
 }
 
@@ -50,7 +50,7 @@ async fn what_is_in_hand_when_the_connection_is_lost_comes_once() {
     assert_eq!(broker.next_command().await.1, acknowledge(2));
     drop(broker);
     let mut broker = Broker::accept(streams.recv().await.unwrap(), 8).await;
-    assert!(matches!(broker.follow().await, Command::SubscribeDurably { .. }));
+    broker.reattach(Reply::InForce { brokers: 0 }).await;
     // What was acknowledged without an answer is acknowledged again.
     let (done, command) = tokio::join!(second, broker.follow());
     assert_eq!((done, command), (Ok(()), acknowledge(2)));
@@ -58,7 +58,7 @@ async fn what_is_in_hand_when_the_connection_is_lost_comes_once() {
     broker.hand_over((1, 1), 1).await;
     broker.hand_over((1, 4), 4).await;
     assert_eq!(all.next().await.unwrap().id.sequence, 4);
-    assert_eq!(broker.follow().await, refuse(4, "its taker dropped it"));
+    assert_eq!(broker.follow().await, refuse(4, "the consumer dropped the message"));
     assert_eq!(tokio::join!(first.done(), broker.follow()), (Ok(()), acknowledge(1)));
 }
 

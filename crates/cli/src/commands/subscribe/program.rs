@@ -1,124 +1,246 @@
-//! Programs of the user that deal with events.
+//! Runs the programs of `--exec` and `--reply`.
 
+use super::acks::Acks;
+use super::source::ended;
 use crate::failure::Failure;
-use crate::output::tell;
+use crate::output::{FullEvent, tell};
 use crate::table::counted;
-use enroute_client::{SharedSubscription, Task};
+use enroute_client::{EventId, Message, SharedSubscription};
+use std::collections::BTreeSet;
 use std::process::{ExitStatus, Output, Stdio};
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, stderr};
-use tokio::process::{ChildStderr, ChildStdin, Command};
-use tokio::task::JoinSet;
+use tokio::process::{Child, ChildStderr, ChildStdin, Command};
+use tokio::task::{JoinError, JoinSet};
+use tokio::time::timeout;
 
-/// Bytes of what a program says that may be told the broker as the reason why it has failed; that keeps no more.
-const MOST_REASON: usize = 256;
-/// Of what a program says so many bytes are kept, to find the last line.
-const KEPT: usize = 4_096;
+/// The longest failure reason that the broker stores.
+const MAX_REASON_BYTES: usize = 256;
+/// The tail of a program's standard error that is searched for its last line.
+const STDERR_TAIL_BYTES: usize = 4_096;
+/// The shortest ack timeout, as at the broker.
+const MIN_ACK_WAIT: Duration = Duration::from_millis(100);
+/// The time that a rejection has to reach the broker after a program was killed.
+const REJECTION_GRACE: Duration = Duration::from_secs(2);
 
-/// The program that deals with the events of a shared durable subscription, and those that it is dealing with: as many at a time as may come
-/// ahead.
+/// The ack timeout to ask of the broker. The broker's timeout stalls the whole consumer, so it must expire later than
+/// the one that kills a single program.
+pub(super) fn broker_ack_wait(ack_wait: Duration) -> Duration {
+    ack_wait.max(MIN_ACK_WAIT) + REJECTION_GRACE
+}
+
+/// Runs the program of `--exec` for each event. The broker's in-flight limit bounds the concurrency.
 pub(super) struct Handler {
     program: Arc<str>,
-    running: JoinSet<()>,
+    full: bool,
+    time_limit: Option<Duration>,
+    acks: Acks,
+    running: JoinSet<(Message, Outcome)>,
+    has_succeeded: bool,
+    /// The events whose last run failed. `None` for a service, which would collect them for ever.
+    failed: Option<BTreeSet<EventId>>,
+}
+
+enum Outcome {
+    Succeeded,
+    Failed(String),
+    /// The program was not found or is not executable.
+    NotRun(String),
 }
 
 impl Handler {
-    pub(super) fn new(program: &str) -> Handler {
-        Handler { program: program.into(), running: JoinSet::new() }
+    pub(super) fn new(program: &str, options: &super::Options, acks: Acks) -> Handler {
+        let is_batch = options.count.is_some() || options.timeout.is_some() || options.exit_when_caught_up;
+        Handler {
+            program: program.into(),
+            full: options.full,
+            time_limit: options.ack_wait.map(|limit| limit.max(MIN_ACK_WAIT)),
+            acks,
+            running: JoinSet::new(),
+            has_succeeded: false,
+            failed: is_batch.then(BTreeSet::new),
+        }
     }
 
-    /// Begins to deal with each event that comes, until there are enough.
-    pub(super) async fn begin_all(
+    /// Starts the program for each event, until `remaining` reaches zero.
+    pub(super) async fn start_all(
         &mut self,
         shared: &mut SharedSubscription,
         remaining: &mut Option<u64>,
     ) -> Result<(), Failure> {
         while *remaining != Some(0) {
-            let Some(task) = shared.next().await else {
-                let over = Failure::new("the session with the broker is over");
-                return Err(shared
-                    .ended()
-                    .map_or(over, |error| Failure::new("there is no more to do").because(&error)));
+            let message = tokio::select! {
+                biased;
+                Some(finished) = self.running.join_next() => {
+                    self.settle(finished)?;
+                    continue;
+                }
+                message = shared.next() => message,
             };
+            self.start(message.ok_or_else(|| ended(shared.ended()))?)?;
             *remaining = remaining.map(|remaining| remaining - 1);
-            self.running.spawn(handle(self.program.clone(), task));
-            while self.running.try_join_next().is_some() {}
         }
         Ok(())
     }
 
-    /// Waits until all that has begun is done.
-    pub(super) async fn finish(&mut self) {
-        while self.running.try_join_next().is_some() {}
+    fn start(&mut self, message: Message) -> Result<(), Failure> {
+        let input = match self.full {
+            true => serde_json::to_string(&FullEvent::of(&message, message.redeliveries()))
+                .map_err(|error| Failure::new("cannot encode an event").because(&error))?,
+            false => message.event.to_json(),
+        };
+        let (program, time_limit) = (self.program.clone(), self.time_limit);
+        self.running.spawn(async move { (message, execute(&program, input, time_limit).await) });
+        Ok(())
+    }
+
+    /// Acknowledges or rejects the event of a finished program.
+    fn settle(&mut self, finished: Result<(Message, Outcome), JoinError>) -> Result<(), Failure> {
+        let (message, outcome) = finished.map_err(|error| Failure::new("cannot run the program").because(&error))?;
+        match outcome {
+            Outcome::Succeeded => {
+                self.has_succeeded = true;
+                if let Some(failed) = &mut self.failed {
+                    failed.remove(&message.id);
+                }
+                self.acks.track(message.ack());
+            }
+            // The event is not at fault, and retrying would turn the whole backlog into dead letters.
+            Outcome::NotRun(reason) if !self.has_succeeded => {
+                message.release();
+                return Err(Failure::new(format!("cannot run '{}': {reason}", self.program))
+                    .hint("check --exec; the events are still waiting, and no delivery attempt was used"));
+            }
+            Outcome::Failed(reason) | Outcome::NotRun(reason) => {
+                tell(format_args!("event {} has failed: {reason}", message.id));
+                if let Some(failed) = &mut self.failed {
+                    failed.insert(message.id);
+                }
+                message.nack(&reason);
+            }
+        }
+        Ok(())
+    }
+
+    /// Waits for the running programs.
+    pub(super) async fn finish(&mut self) -> Result<(), Failure> {
+        let mut result = Ok(());
+        while let Some(finished) = self.running.try_join_next() {
+            result = result.and(self.settle(finished));
+        }
         if !self.running.is_empty() {
             tell(format_args!("waiting for {}", counted(self.running.len() as u64, "program", "programs")));
         }
-        while self.running.join_next().await.is_some() {}
-    }
-}
-
-/// An event is done if its program ends without an error.
-async fn handle(program: Arc<str>, task: Task) {
-    let id = task.id;
-    let reason = match run_aloud(&program, task.event.to_json()).await {
-        Ok((status, _)) if status.success() => {
-            if let Err(error) = task.done().await {
-                tell(format_args!("event {id} is done, and may come again: {error}"));
-            }
-            return;
+        while let Some(finished) = self.running.join_next().await {
+            result = result.and(self.settle(finished));
         }
-        Ok((status, said)) => last_line(&said).unwrap_or_else(|| status.to_string()),
-        Err(error) => format!("'{program}' could not be run: {error}"),
-    };
-    tell(format_args!("event {id} has failed: {reason}"));
-    task.refuse(&reason);
-}
-
-/// What a program has said last.
-fn last_line(said: &[u8]) -> Option<String> {
-    let text = String::from_utf8_lossy(said);
-    let line = text.lines().rev().map(str::trim).find(|line| !line.is_empty())?;
-    Some(line[..line.floor_char_boundary(MOST_REASON)].to_owned())
-}
-
-/// Runs a program with an input. What it says goes where this one's does; the last of its errors are given too.
-async fn run_aloud(program: &str, input: String) -> std::io::Result<(ExitStatus, Vec<u8>)> {
-    let mut child = shell(program).stderr(Stdio::piped()).spawn()?;
-    let (stdin, errors) = (child.stdin.take(), child.stderr.take());
-    let ((), said, status) = tokio::join!(give(stdin, input), pass_on(errors), child.wait());
-    Ok((status?, said))
-}
-
-async fn pass_on(errors: Option<ChildStderr>) -> Vec<u8> {
-    let (mut buffer, mut said) = (vec![0; KEPT], Vec::new());
-    let Some(mut errors) = errors else { return said };
-    while let Ok(length @ 1..) = errors.read(&mut buffer).await {
-        // If nobody reads that, the program goes on all the same.
-        let _ = stderr().write_all(&buffer[..length]).await;
-        said.extend_from_slice(&buffer[..length]);
-        said.drain(..said.len().saturating_sub(KEPT));
+        result
     }
-    said
+
+    /// Fails if the last run for some event has failed.
+    pub(super) fn verdict(&self) -> Result<(), Failure> {
+        match self.failed.as_ref().map_or(0, BTreeSet::len) {
+            0 => Ok(()),
+            events => {
+                Err(Failure::new(format!("the program failed for {}", counted(events as u64, "event", "events"))))
+            }
+        }
+    }
 }
 
-/// Runs a program with an input, and gives its output.
+async fn execute(program: &str, input: String, time_limit: Option<Duration>) -> Outcome {
+    let running = run_with_stderr(program, input);
+    let result = match time_limit {
+        Some(limit) => match timeout(limit, running).await {
+            Ok(result) => result,
+            Err(_) => return Outcome::Failed(format!("killed after the ack timeout of {limit:?}")),
+        },
+        None => running.await,
+    };
+    match result {
+        Ok((status, _)) if status.success() => Outcome::Succeeded,
+        Ok((status, errors)) => {
+            let reason = last_line(&errors).unwrap_or_else(|| status.to_string());
+            // These are the shell's codes for "not executable" and "not found".
+            if matches!(status.code(), Some(126 | 127)) { Outcome::NotRun(reason) } else { Outcome::Failed(reason) }
+        }
+        Err(error) => Outcome::NotRun(format!("cannot start a shell: {error}")),
+    }
+}
+
+fn last_line(output: &[u8]) -> Option<String> {
+    let text = String::from_utf8_lossy(output);
+    let line = text.lines().rev().map(str::trim).find(|line| !line.is_empty())?;
+    Some(line[..line.floor_char_boundary(MAX_REASON_BYTES)].to_owned())
+}
+
+/// Runs a program with this process's outputs, and also returns the tail of its standard error.
+async fn run_with_stderr(program: &str, input: String) -> std::io::Result<(ExitStatus, Vec<u8>)> {
+    let mut child = shell(program).stderr(Stdio::piped()).spawn()?;
+    let group = ProcessGroup::of(&child);
+    let (stdin, errors) = (child.stdin.take(), child.stderr.take());
+    let ((), tail, status) = tokio::join!(write_input(stdin, input), forward(errors), child.wait());
+    group.keep();
+    Ok((status?, tail))
+}
+
+async fn forward(errors: Option<ChildStderr>) -> Vec<u8> {
+    let (mut buffer, mut tail) = (vec![0; STDERR_TAIL_BYTES], Vec::new());
+    let Some(mut errors) = errors else { return tail };
+    let mut own = stderr();
+    while let Ok(length @ 1..) = errors.read(&mut buffer).await {
+        // The program continues even if nobody reads its errors.
+        let _ = own.write_all(&buffer[..length]).await;
+        tail.extend_from_slice(&buffer[..length]);
+        tail.drain(..tail.len().saturating_sub(STDERR_TAIL_BYTES));
+    }
+    let _ = own.flush().await;
+    tail
+}
+
+/// Runs a program and captures its standard output.
 pub(super) async fn run(program: &str, input: String) -> std::io::Result<Output> {
     let mut child = shell(program).stdout(Stdio::piped()).spawn()?;
-    let stdin = child.stdin.take();
-    let ((), output) = tokio::join!(give(stdin, input), child.wait_with_output());
+    let (group, stdin) = (ProcessGroup::of(&child), child.stdin.take());
+    let ((), output) = tokio::join!(write_input(stdin, input), child.wait_with_output());
+    group.keep();
     output
 }
 
-/// An interrupt from the terminal does not reach the program.
+/// The program gets its own process group, so that ctrl-C lets it finish and a timeout reaches its children.
 fn shell(program: &str) -> Command {
     let mut command = Command::new("sh");
     command.args(["-c", program]).stdin(Stdio::piped()).process_group(0).kill_on_drop(true);
     command
 }
 
-async fn give(stdin: Option<ChildStdin>, input: String) {
+/// Kills a program's process group when dropped.
+struct ProcessGroup(Option<rustix::process::Pid>);
+
+impl ProcessGroup {
+    fn of(leader: &Child) -> ProcessGroup {
+        ProcessGroup(leader.id().and_then(|id| rustix::process::Pid::from_raw(id.try_into().ok()?)))
+    }
+
+    /// The program has finished, so its background processes may stay.
+    fn keep(mut self) {
+        self.0 = None;
+    }
+}
+
+impl Drop for ProcessGroup {
+    fn drop(&mut self) {
+        if let Some(group) = self.0 {
+            // This fails only if the group has already ended.
+            let _ = rustix::process::kill_process_group(group, rustix::process::Signal::KILL);
+        }
+    }
+}
+
+async fn write_input(stdin: Option<ChildStdin>, input: String) {
     if let Some(mut stdin) = stdin {
-        // A program need not read what it is given.
+        // A program need not read its input.
         let _ = stdin.write_all((input + "\n").as_bytes()).await;
     }
 }

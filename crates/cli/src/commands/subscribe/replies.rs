@@ -1,10 +1,10 @@
 //! Answers to requests, which a program of the user gives.
 
 use super::program::run;
+use crate::event_text::{self, EventOptions};
 use crate::failure::Failure;
 use crate::output::tell;
 use enroute_client::{Client, Delivery};
-use enroute_filter::JsonReader;
 use std::sync::Arc;
 use tokio::task::JoinSet;
 
@@ -47,20 +47,22 @@ async fn answer(client: &Client, program: &str, request: &Delivery) {
 }
 
 async fn try_answer(client: &Client, program: &str, request: &Delivery) -> Result<(), Failure> {
-    let failed = |what: &str| Failure::new(format!("'{program}' {what}, so that request {} has no answer", request.id));
+    let failed = |what: &str| Failure::new(format!("no reply to request {}: '{program}' {what}", request.id));
     let output = run(program, request.event.to_json()).await;
     let output = output.map_err(|error| failed("could not be run").because(&error))?;
     if !output.status.success() {
-        return Err(failed(&format!("has ended with {}", output.status)));
+        return Err(failed(&format!("ended with {}", output.status)));
     }
     let text = String::from_utf8_lossy(&output.stdout);
-    let (answer, _) = JsonReader { strict: true, ..JsonReader::default() }
+    let read = EventOptions::default()
+        .reader()
         .read(text.trim())
-        .map_err(|error| failed("printed no JSON object").because(&error))?;
-    let receipt = client.reply(request, answer).await;
-    let receipt = receipt.map_err(|error| Failure::new("an answer could not be sent").because(&error))?;
+        .map_err(|error| failed("did not print a JSON object").because(&error))?;
+    event_text::warn(&read.warnings);
+    let receipt = client.reply(request, read.event).await;
+    let receipt = receipt.map_err(|error| Failure::new("cannot send a reply").because(&error))?;
     if receipt.destinations == 0 {
-        tell(format_args!("nobody waits any more for the answer to {}", request.id));
+        tell(format_args!("the requester no longer waits for the reply to {}", request.id));
     }
     Ok(())
 }

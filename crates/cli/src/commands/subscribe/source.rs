@@ -1,202 +1,289 @@
-//! Where the events that `sub` prints come from.
+//! The kinds of subscription that `sub` reads from.
 
-use crate::arguments::Since;
-use crate::connection::progress;
+use super::Options;
+use super::acks::Acks;
+use super::program::broker_ack_wait;
+use crate::commands::durable::refused;
+use crate::connection::{tell_narrowed, tell_subscribed};
 use crate::failure::Failure;
 use crate::output::tell;
 use enroute_client::{
-    Client, ClientError, Delivery, DurableSubscription, Job, Member, Portion, Replay, SharedSubscription, Sharing,
-    Subscribed, Task,
+    Client, ClientError, ConsumerOptions, Delivery, DurableHandle, DurableInfo, DurableSubscription, EventId,
+    GroupMessage, GroupOptions, Member, Message, Refusal, Replay, ResumeToken, SharedSubscription,
 };
-use enroute_filter::{Filter, Limits};
+use enroute_filter::Filter;
+use futures::FutureExt;
 use std::collections::VecDeque;
 use std::ops::Deref;
 use std::time::Duration;
+use tokio::time::{Instant, interval};
 
-/// What is asked for.
-pub(super) enum Wish {
-    /// What is published from now on.
-    New,
-    /// What a durable subscription of this name has gathered and will gather.
-    Durable(String),
-    /// This client's part of that.
-    Shared(String, Portion),
-    /// What falls to a member of this group.
-    Group(String, Sharing),
-    /// Durable events of the past too; of these perhaps only the newest for each value of an attribute.
-    Past(Since, Option<String>),
-}
+/// How often `--exit-when-caught-up` checks the backlog of a durable subscription.
+const BACKLOG_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-impl Wish {
-    /// The session with the broker that has the durable subscription, if it is about one.
-    pub(super) async fn at_home(&self, client: Client) -> Result<Client, Failure> {
-        let (Wish::Durable(name) | Wish::Shared(name, _)) = self else { return Ok(client) };
-        let failed = |error| Failure::new(format!("cannot go on with '{name}'")).because(&error);
-        let home = client.at_home_of(name).await.map_err(failed)?;
-        if home.broker() != client.broker() {
-            tell(format_args!("broker {} has '{name}': connected there", home.broker()));
-        }
-        Ok(home)
-    }
-}
-
-/// See the module's page.
+/// A subscription, with the events that are printed and not yet acknowledged.
 pub(super) enum Source {
-    Session(Client),
-    /// With the last event that was printed.
-    Durable(Client, DurableSubscription, Option<Delivery>),
-    /// With what is printed, and perhaps not written.
-    Shared(SharedSubscription, Vec<Task>),
-    /// With what is printed, and perhaps not written.
-    Group(Member, Vec<Job>),
-    /// With what has still to be printed of the newest ones.
-    Past(Replay, VecDeque<Delivery>),
+    Plain(Client),
+    Durable(DurableSubscription, Option<EventId>),
+    Shared(SharedSubscription, Vec<Message>),
+    Group(Member, Vec<GroupMessage>),
+    Replay(History),
+}
+
+pub(super) struct History {
+    replay: Replay,
+    /// The attribute of `--newest-by`, until the history has been read.
+    newest_by: Option<String>,
+    /// The newest events that are still to be printed.
+    newest: VecDeque<Delivery>,
+    ends_when_caught_up: bool,
 }
 
 impl Source {
-    /// Subscribes, and says how far that has got. Only what is [`Wish::New`] is placed elsewhere: its events come meanwhile.
-    pub(super) async fn begin(client: &Client, wish: Wish, filters: Vec<Filter>) -> Result<Source, Failure> {
-        let refused = |error: ClientError| Failure::new("the subscription was not placed").because(&error);
-        let placed = |answer: &Subscribed| tell(format_args!("subscription {}", progress(answer, client.broker())));
-        match wish {
-            Wish::New => Ok(Source::Session(client.clone())),
-            Wish::Durable(name) => {
-                let filter = any_of(&filters)?;
-                tell_change(client, &name, &filter).await;
-                let durable = client.durable(&name, filter).await.map_err(refused)?;
-                placed(durable.subscribed());
-                Ok(Source::Durable(client.clone(), durable, None))
-            }
-            Wish::Shared(name, portion) => {
-                let filter = any_of(&filters)?;
-                tell_change(client, &name, &filter).await;
-                let shared = client.durable_shared(&name, filter, portion).await.map_err(refused)?;
-                placed(shared.subscribed());
-                Ok(Source::Shared(shared, Vec::new()))
-            }
-            Wish::Group(name, sharing) => {
-                let member = client.group(&name, any_of(&filters)?, sharing).await.map_err(refused)?;
-                placed(member.subscribed());
-                Ok(Source::Group(member, Vec::new()))
-            }
-            Wish::Past(since, newest_by) => {
-                let (since, after) = match since {
-                    Since::Ago(since) => (since, None),
-                    Since::After(event) => (Duration::ZERO, Some(event)),
-                };
-                let mut replay = client.replay("1", any_of(&filters)?, since, after).await.map_err(refused)?;
-                placed(replay.subscribed());
-                let newest = match newest_by {
-                    Some(attribute) => replay.newest_by(&attribute).await.into(),
-                    None => VecDeque::new(),
-                };
-                Ok(Source::Past(replay, newest))
-            }
+    pub(super) async fn attach(
+        handle: &DurableHandle,
+        filter: Option<Filter>,
+        options: &Options,
+    ) -> Result<Source, Failure> {
+        let (name, client) = (handle.name(), handle.client());
+        let failed = |error| refused(format!("cannot attach to '{name}'"), &error, "--force-filter");
+        let change = match &filter {
+            Some(filter) => describe_change(name, filter, handle.show().await),
+            None => None,
+        };
+        let (source, subscribed) = if options.shared {
+            let shared = handle.consume_shared(filter, consumer_options(options)).await.map_err(failed)?;
+            let subscribed = shared.subscribed().clone();
+            (Source::Shared(shared, Vec::new()), subscribed)
+        } else {
+            let durable = handle.consume(filter).await.map_err(failed)?;
+            let subscribed = durable.subscribed().clone();
+            (Source::Durable(durable, None), subscribed)
+        };
+        if let Some(change) = change {
+            tell(change);
         }
+        tell_narrowed(client, name);
+        tell_subscribed(client, &subscribed);
+        Ok(source)
     }
 
-    /// The next event if it is here already.
+    pub(super) async fn join(
+        client: &Client,
+        name: &str,
+        filter: Filter,
+        options: &Options,
+    ) -> Result<Source, Failure> {
+        let mut group = GroupOptions::new();
+        if let Some(events) = options.max_in_flight {
+            group = group.max_in_flight(events);
+        }
+        if let Some(key) = &options.key {
+            group = group.key(key);
+        }
+        let member = client.join_group(name, filter, group).await;
+        let member = member.map_err(|error| Failure::new(format!("cannot join the group '{name}'")).because(&error))?;
+        tell_narrowed(client, name);
+        tell_subscribed(client, member.subscribed());
+        Ok(Source::Group(member, Vec::new()))
+    }
+
+    pub(super) async fn replay(
+        client: &Client,
+        filter: Filter,
+        start: &ResumeToken,
+        options: &Options,
+    ) -> Result<Source, Failure> {
+        let replay = client.resume("1", filter, start).await;
+        let replay = replay.map_err(|error| Failure::new("cannot subscribe").because(&error))?;
+        tell_narrowed(client, "1");
+        tell_subscribed(client, replay.subscribed());
+        Ok(Source::Replay(History {
+            replay,
+            newest_by: options.newest_by.clone(),
+            newest: VecDeque::new(),
+            ends_when_caught_up: options.exit_when_caught_up,
+        }))
+    }
+
+    /// Returns the next event if it has already arrived.
     pub(super) fn try_next(&mut self) -> Option<Delivery> {
         match self {
-            Source::Session(client) => client.try_next(),
-            Source::Durable(_, durable, last) => {
-                let next = durable.try_next();
-                *last = next.clone().or(last.take());
-                next
-            }
-            Source::Shared(shared, tasks) => shared.try_next().map(|task| keep(tasks, task)),
-            Source::Group(member, jobs) => member.try_next().map(|job| keep(jobs, job)),
-            Source::Past(replay, newest) => newest.pop_front().or_else(|| replay.try_next()),
+            Source::Plain(client) => client.try_next(),
+            Source::Durable(durable, last) => durable.try_next().inspect(|next| *last = Some(next.id)),
+            Source::Shared(shared, held) => shared.try_next().map(|message| hold(held, message)),
+            Source::Group(member, held) => member.try_next().map(|message| hold(held, message)),
+            Source::Replay(history) => history.try_next(),
         }
     }
 
-    /// Waits for the next event.
-    pub(super) async fn next(&mut self) -> Result<Delivery, Failure> {
-        let (next, ended) = match self {
-            Source::Session(client) => (client.next().await, None),
-            Source::Durable(_, durable, last) => {
-                let next = durable.next().await;
-                last.clone_from(&next);
-                (next, durable.ended())
+    /// Waits for the next event. Returns `None` when a replay has caught up and is to end there.
+    pub(super) async fn next(&mut self) -> Result<Option<Delivery>, Failure> {
+        let (next, reason) = match self {
+            Source::Plain(client) => (client.next().await, None),
+            Source::Durable(durable, last) => {
+                (durable.next().await.inspect(|next| *last = Some(next.id)), durable.ended())
             }
-            Source::Shared(shared, tasks) => (shared.next().await.map(|task| keep(tasks, task)), shared.ended()),
-            Source::Group(member, jobs) => (member.next().await.map(|job| keep(jobs, job)), member.ended()),
-            Source::Past(replay, _) => (replay.next().await, replay.ended()),
+            Source::Shared(shared, held) => (shared.next().await.map(|message| hold(held, message)), shared.ended()),
+            Source::Group(member, held) => (member.next().await.map(|message| hold(held, message)), member.ended()),
+            Source::Replay(history) => match history.next().await {
+                None if history.ends_when_caught_up && history.replay.is_caught_up() => return Ok(None),
+                next => (next, history.replay.ended()),
+            },
         };
-        let over = || Failure::new("the session with the broker is over");
-        next.ok_or_else(|| ended.map_or_else(over, |error| over().because(&error)))
+        next.map(Some).ok_or_else(|| ended(reason))
     }
 
-    /// How often the last event was handed over before.
-    pub(super) fn tries(&self) -> u8 {
+    /// The number of earlier deliveries of the last event.
+    pub(super) fn redeliveries(&self) -> u8 {
         match self {
-            Source::Shared(_, tasks) => tasks.last().map_or(0, Task::tries),
-            Source::Session(_) | Source::Durable(..) | Source::Group(..) | Source::Past(..) => 0,
+            Source::Shared(_, held) => held.last().map_or(0, Message::redeliveries),
+            Source::Plain(_) | Source::Durable(..) | Source::Group(..) | Source::Replay(_) => 0,
         }
     }
 
-    /// Whether something has to be acknowledged when it is written.
-    pub(super) fn owes(&self) -> bool {
+    pub(super) fn has_unacknowledged(&self) -> bool {
         match self {
-            Source::Durable(_, _, last) => last.is_some(),
-            Source::Shared(_, tasks) => !tasks.is_empty(),
-            Source::Group(_, jobs) => !jobs.is_empty(),
-            Source::Session(_) | Source::Past(..) => false,
+            Source::Durable(_, last) => last.is_some(),
+            Source::Shared(_, held) => !held.is_empty(),
+            Source::Group(_, held) => !held.is_empty(),
+            Source::Plain(_) | Source::Replay(_) => false,
         }
     }
 
-    /// Acknowledges all events so far.
-    pub(super) async fn acknowledge(&mut self) -> Result<(), Failure> {
-        let failed = |error| Failure::new("what is printed cannot be acknowledged").because(&error);
-        if let Source::Group(_, jobs) = self {
-            jobs.clear();
-        }
-        if let Source::Shared(shared, tasks) = self {
-            // All are told the broker before the first answer is awaited.
-            let done: Vec<_> = tasks.drain(..).map(Task::done).collect();
-            for done in done {
-                match done.await {
-                    // At another broker: the first one gives the event to somebody else.
-                    Err(ClientError::Disconnected { .. }) if shared.ended().is_none() => {}
-                    done => done.map_err(failed)?,
+    /// Acknowledges all events so far, without waiting for the broker.
+    pub(super) fn acknowledge(&mut self, acks: &Acks) {
+        match self {
+            Source::Durable(durable, last) => {
+                if let Some(event) = last.take() {
+                    acks.track(durable.ack_pipelined(event));
                 }
             }
-        }
-        let Source::Durable(client, durable, last) = self else { return Ok(()) };
-        while let Some(delivery) = last {
-            match durable.acknowledge(delivery).await {
-                Ok(()) => *last = None,
-                Err(ClientError::Disconnected { .. }) if client.connected().await.is_ok() => {}
-                Err(error) => return Err(failed(error)),
+            Source::Shared(_, held) => {
+                for message in held.drain(..) {
+                    acks.track(message.ack());
+                }
             }
+            Source::Group(_, held) => held.clear(),
+            Source::Plain(_) | Source::Replay(_) => {}
         }
-        Ok(())
+    }
+
+    /// The number of unread events of a durable subscription.
+    pub(super) fn buffered(&self) -> usize {
+        match self {
+            Source::Durable(durable, _) => durable.buffered(),
+            Source::Shared(shared, _) => shared.buffered(),
+            Source::Plain(_) | Source::Group(..) | Source::Replay(_) => 0,
+        }
+    }
+
+    /// The position after the last printed event. There is none until `--newest-by` has printed all its values.
+    pub(super) fn resume_token(&self) -> Option<&ResumeToken> {
+        let Source::Replay(History { replay, newest_by: None, newest, .. }) = self else { return None };
+        newest.is_empty().then(|| replay.resume_token())
+    }
+
+    /// Whether `--newest-by` is still reading the history, and so has printed nothing.
+    pub(super) fn is_reading_newest(&self) -> bool {
+        matches!(self, Source::Replay(History { newest_by: Some(_), .. }))
     }
 }
 
-/// Holds an event that others do not get until it is written.
-fn keep<T: Deref<Target = Delivery>>(held: &mut Vec<T>, job: T) -> Delivery {
-    let delivery = job.clone();
-    held.push(job);
+impl History {
+    fn try_next(&mut self) -> Option<Delivery> {
+        if self.newest_by.is_some() {
+            return None;
+        }
+        self.newest.pop_front().or_else(|| match self.ends_when_caught_up {
+            true => self.replay.next_past().now_or_never().flatten(),
+            false => self.replay.try_next(),
+        })
+    }
+
+    /// Cancelling this while it reads the history for `--newest-by` loses values, so only an exit may do that.
+    async fn next(&mut self) -> Option<Delivery> {
+        if let Some(attribute) = &self.newest_by {
+            let newest = match self.replay.try_newest_by(attribute).await {
+                Ok(newest) => newest,
+                Err(incomplete) if incomplete.ended.is_some() => return None,
+                Err(incomplete) => {
+                    tell(format_args!("warning: {incomplete}"));
+                    incomplete.newest
+                }
+            };
+            (self.newest, self.newest_by) = (newest.into(), None);
+        }
+        match self.newest.pop_front() {
+            Some(newest) => Some(newest),
+            None if self.ends_when_caught_up => self.replay.next_past().await,
+            None => self.replay.next().await,
+        }
+    }
+}
+
+/// Returns when all events that were waiting at the time of the call have been acknowledged, by any consumer.
+pub(super) async fn backlog_drained(handle: &DurableHandle) -> Result<(), Failure> {
+    let (started, mut polls) = (Instant::now(), interval(BACKLOG_POLL_INTERVAL));
+    polls.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    // A gap is not part of the backlog, and may arrive just after the first answer. The second check waits for it.
+    let mut was_drained = false;
+    loop {
+        polls.tick().await;
+        let elapsed = started.elapsed().as_secs();
+        let is_drained = match handle.show().await {
+            Ok(info) => {
+                let has_only_newer = info.oldest_seconds.is_some_and(|age| age < elapsed);
+                !info.is_backfilling && (info.waiting == 0 || has_only_newer)
+            }
+            Err(ClientError::Disconnected { .. }) => false,
+            Err(error) => return Err(Failure::new("cannot check the backlog").because(&error)),
+        };
+        if is_drained && was_drained {
+            return Ok(());
+        }
+        was_drained = is_drained;
+    }
+}
+
+pub(super) fn ended(reason: Option<ClientError>) -> Failure {
+    let failure = Failure::new("the subscription has ended");
+    match reason {
+        Some(error) => failure.because(&error),
+        None => failure,
+    }
+}
+
+fn consumer_options(options: &Options) -> ConsumerOptions {
+    let mut consumer = ConsumerOptions::new();
+    if let Some(events) = options.max_in_flight {
+        consumer = consumer.max_in_flight(events);
+    }
+    if let Some(timeout) = options.ack_wait {
+        consumer = consumer.ack_wait(if options.exec.is_some() { broker_ack_wait(timeout) } else { timeout });
+    }
+    if let Some(key) = &options.key {
+        consumer = consumer.key(key);
+    }
+    consumer
+}
+
+/// Keeps a message until its line is written.
+fn hold<T: Deref<Target = Delivery>>(held: &mut Vec<T>, message: T) -> Delivery {
+    let delivery = message.clone();
+    held.push(message);
     delivery
 }
 
-/// Says so if a durable subscription is new, or gets another filter: perhaps a name or a filter is mistyped, or the broker is away that has it.
-async fn tell_change(client: &Client, name: &str, filter: &Filter) {
-    let Ok(status) = client.status().await else { return };
-    let placed = status.broker.durable.subscriptions.into_iter().find(|placed| placed.name == name);
-    match placed {
-        None => tell(format_args!("'{name}' is new: this broker gathers events for it from now on")),
-        Some(placed) if placed.filter != filter.to_string() => {
-            tell(format_args!("'{name}' had another filter: {}; from now on it is {filter}", placed.filter));
+/// A new subscription or a changed filter may be a typing error, so the user should see it.
+fn describe_change(name: &str, filter: &Filter, before: Result<DurableInfo, ClientError>) -> Option<String> {
+    match before {
+        Err(ClientError::Refused(Refusal::UnknownName { .. })) => {
+            Some(format!("created the durable subscription '{name}'"))
         }
-        Some(_) => {}
+        Ok(before) if before.filter != filter.to_string() => {
+            Some(format!("changed the filter of '{name}' from {} to {filter}", before.filter))
+        }
+        Ok(_) | Err(_) => None,
     }
-}
-
-/// One subscription to all that one of the filters matches.
-fn any_of(filters: &[Filter]) -> Result<Filter, Failure> {
-    let conjunctions = filters.iter().flat_map(|filter| filter.conjunctions().iter().cloned());
-    let filter = Filter::any_of(conjunctions, &Limits::default());
-    filter.map_err(|error| Failure::usage(format!("the filters are too many together: {error}")))
 }

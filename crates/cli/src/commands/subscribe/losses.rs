@@ -1,0 +1,73 @@
+//! Reports every way in which events fail to reach `sub`.
+
+use crate::failure::Failure;
+use crate::output::tell;
+use crate::table::counted;
+use enroute_client::{Client, Gap};
+use std::future::pending;
+
+pub(super) struct Losses {
+    client: Client,
+    fail_on_gap: bool,
+    /// Whether events that are published while the client is disconnected still reach it.
+    survives_reconnects: bool,
+    gaps: u64,
+    /// The number of dropped events in the last warning.
+    dropped: u64,
+}
+
+impl Losses {
+    pub(super) fn new(client: Client, fail_on_gap: bool, survives_reconnects: bool) -> Losses {
+        Losses { client, fail_on_gap, survives_reconnects, gaps: 0, dropped: 0 }
+    }
+
+    /// Warns of losses as they happen. With `--fail-on-gap`, it returns after the first.
+    pub(super) async fn watch(&mut self) -> Failure {
+        let (mut dropped, mut connection) = (self.client.lost(), self.client.connection());
+        loop {
+            // A slow reader loses events all the time, so the count is printed only when it has doubled.
+            let threshold = self.dropped.saturating_mul(2);
+            let (client, watches_connection) = (self.client.clone(), self.fail_on_gap && !self.survives_reconnects);
+            tokio::select! {
+                Some(gap) = client.next_gap() => self.report(gap),
+                true = async { dropped.wait_for(|&count| count > threshold).await.is_ok() } => self.report_dropped(),
+                true = async { connection.wait_for(|it| it.interruptions() > 0).await.is_ok() }, if watches_connection => {
+                    return Failure::new("the connection was lost, so events may be missing")
+                        .hint("--durable and --since continue after a reconnect without a gap");
+                }
+                else => pending().await,
+            }
+            if self.fail_on_gap {
+                return incomplete();
+            }
+        }
+    }
+
+    /// Prints the warnings that are still due at exit. `must_be_complete` makes a gap a failure.
+    pub(super) fn finish(&mut self, must_be_complete: bool) -> Result<(), Failure> {
+        while let Some(gap) = self.client.try_next_gap() {
+            self.report(gap);
+        }
+        self.report_dropped();
+        let has_failed = (self.gaps > 0 && must_be_complete) || (self.fail_on_gap && self.gaps + self.dropped > 0);
+        if has_failed { Err(incomplete()) } else { Ok(()) }
+    }
+
+    fn report(&mut self, gap: Gap) {
+        self.gaps += 1;
+        tell(format_args!("warning: gap: events of broker {} may be missing: {gap}", gap.until.origin));
+    }
+
+    fn report_dropped(&mut self) {
+        let dropped = *self.client.lost().borrow();
+        if dropped > self.dropped {
+            self.dropped = dropped;
+            let events = counted(dropped, "event", "events");
+            tell(format_args!("warning: gap: {events} lost so far, because they arrive faster than they are read"));
+        }
+    }
+}
+
+fn incomplete() -> Failure {
+    Failure::new("the output is incomplete: see the gaps above")
+}

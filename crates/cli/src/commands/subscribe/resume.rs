@@ -1,0 +1,56 @@
+//! The file of `--resume-file`.
+
+use crate::failure::Failure;
+use enroute_client::ResumeToken;
+use std::fs::{self, File};
+use std::io::{self, ErrorKind, Write};
+use std::path::PathBuf;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// The longest time that a written line is not covered by the file. After a kill, these lines are printed again.
+const SAVE_DELAY: Duration = Duration::from_millis(500);
+
+pub(super) struct ResumeFile {
+    path: PathBuf,
+    /// The time of the next save, if the position has changed.
+    pub(super) due: Option<Instant>,
+}
+
+impl ResumeFile {
+    pub(super) fn new(path: PathBuf) -> ResumeFile {
+        ResumeFile { path, due: None }
+    }
+
+    /// Reads the token, if the file exists.
+    pub(super) fn load(&self) -> Result<Option<ResumeToken>, Failure> {
+        let failure = || Failure::new(format!("cannot resume from {}", self.path.display()));
+        match fs::read_to_string(&self.path) {
+            Ok(text) => match text.parse() {
+                Ok(token) => Ok(Some(token)),
+                Err(error) => Err(failure().because(&error).hint("delete the file to start at --since")),
+            },
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(failure().because(&error)),
+        }
+    }
+
+    /// Schedules a save.
+    pub(super) fn mark_changed(&mut self) {
+        self.due.get_or_insert_with(|| Instant::now() + SAVE_DELAY);
+    }
+
+    pub(super) fn save(&self, token: &ResumeToken) -> Result<(), Failure> {
+        let failure = || Failure::new(format!("cannot save the resume token in {}", self.path.display()));
+        self.replace(token).map_err(|error| failure().because(&error))
+    }
+
+    /// A crash leaves the old token or the new one, never a part of one.
+    fn replace(&self, token: &ResumeToken) -> io::Result<()> {
+        let mut temporary = self.path.clone().into_os_string();
+        temporary.push(format!(".{}.tmp", std::process::id()));
+        let mut file = File::create(&temporary)?;
+        let written = file.write_all(format!("{token}\n").as_bytes()).and_then(|()| file.sync_data());
+        written.and_then(|()| fs::rename(&temporary, &self.path)).inspect_err(|_| _ = fs::remove_file(&temporary))
+    }
+}

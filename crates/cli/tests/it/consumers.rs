@@ -1,0 +1,164 @@
+//! `enroute durable`, and the ways in which `enroute sub` attaches, resumes and exits.
+
+use crate::files::Scratch;
+use crate::network::Broker;
+use crate::program::{Ended, Running, run};
+use serde_json::Value;
+use std::ops::RangeInclusive;
+
+fn lines(numbers: RangeInclusive<u32>) -> String {
+    numbers.map(|n| format!("{{\"n\":{n}}}\n")).collect()
+}
+
+fn at(broker: &Broker, arguments: &[&str]) -> Ended {
+    run(&[arguments, &["--broker", &broker.address]].concat(), "")
+}
+
+/// Runs a command that must succeed, and returns its output.
+fn ok(broker: &Broker, arguments: &[&str]) -> String {
+    let ended = at(broker, arguments);
+    assert_eq!(ended.code, Some(0), "{arguments:?}: {}", ended.stderr);
+    ended.stdout
+}
+
+fn fails(broker: &Broker, arguments: &[&str], message: &str) {
+    let ended = at(broker, arguments);
+    assert!(ended.code == Some(1) && ended.stderr.contains(message), "{arguments:?}: {ended:?}");
+}
+
+fn store(broker: &Broker, numbers: RangeInclusive<u32>) {
+    let published = run(&["pub", "--durable", "--broker", &broker.address], lines(numbers));
+    assert_eq!(published.code, Some(0), "{}", published.stderr);
+}
+
+fn show(broker: &Broker, name: &str) -> Value {
+    serde_json::from_str(&ok(broker, &["durable", "show", name, "--json"])).unwrap()
+}
+
+fn pair(scratch: &Scratch) -> (Broker, Broker) {
+    let home = Broker::start(&["--data-dir", &scratch.path("home")]);
+    let other = Broker::start(&["--data-dir", &scratch.path("other"), "--peer", &home.address]);
+    drop(other.subscriber(&["FALSE"]));
+    (home, other)
+}
+
+#[test]
+fn a_subscription_is_managed_from_any_broker() {
+    let scratch = Scratch::new("managed");
+    let (home, other) = pair(&scratch);
+    store(&home, 1..=5);
+    ok(&home, &["durable", "create", "all", "n > 0", "--from", "start"]);
+    let drain = ["sub", "--durable", "all", "--exit-when-caught-up"];
+    assert_eq!(ok(&other, &drain), lines(1..=5));
+    store(&home, 6..=8);
+    assert_eq!(ok(&other, &["durable", "peek", "all", "--count", "2"]), lines(6..=7));
+    fails(&other, &["durable", "create", "all", "n > 7"], "`enroute durable update`");
+    fails(&other, &["sub", "--durable", "all", "n > 7"], "--force-filter");
+    fails(&other, &["durable", "update", "all", "n > 7"], "--force");
+    ok(&other, &["durable", "update", "all", "--max-attempts", "3"]);
+    let info = show(&other, "all");
+    assert_eq!((&info["waiting"], &info["max_attempts"], &info["broker"]), (&3.into(), &3.into(), &(*home.id).into()));
+    ok(&other, &["durable", "purge", "all"]);
+    assert_eq!(ok(&other, &drain), "");
+    ok(&other, &["durable", "seek", "all", "2000-01-01"]);
+    assert_eq!(ok(&other, &drain), lines(1..=8));
+    store(&home, 9..=10);
+    assert_eq!(ok(&other, &[&drain[..], &["n > 9", "--force-filter"]].concat()), lines(10..=10));
+
+    ok(&other, &["durable", "create", "all", "n > 0", "--here"]);
+    let listed = at(&other, &["durable", "list"]);
+    assert!(listed.stdout.contains(&home.id) && listed.stderr.contains("'all' has 2 homes"), "{listed:?}");
+    ok(&other, &["durable", "delete", "all", "--here"]);
+    ok(&other, &["durable", "delete", "all"]);
+    let listed: Value = serde_json::from_str(&ok(&other, &["durable", "list", "--json"])).unwrap();
+    assert_eq!(listed, serde_json::json!({ "subscriptions": [], "errors": [] }));
+    fails(&home, &["sub", "--durable", "all"], "`enroute durable create`");
+
+    let lost = home.id.clone();
+    home.running.kill();
+    fails(&other, &["durable", "list"], &lost);
+    ok(&other, &["durable", "list", "--local"]);
+}
+
+#[test]
+fn a_consumer_with_two_addresses_waits_for_its_home_and_finds_it_at_a_new_address() {
+    let scratch = Scratch::new("moving");
+    let (home, other) = pair(&scratch);
+    let both = format!("{},{}", home.plain_address(), other.address);
+    let mut consumer = Running::start(&["sub", "--broker", &both, "--durable", "all", "n > 0"]);
+    consumer.told_subscribed();
+    home.running.kill();
+    consumer.told("trying again");
+    let home = Broker::start(&["--data-dir", &scratch.path("home"), "--peer", &other.address]);
+    store(&home, 1..=1);
+    assert_eq!(consumer.line(), r#"{"n":1}"#);
+    assert!(consumer.told("connected again").contains(&home.id));
+    fails(&other, &["durable", "show", "all", "--here"], "'all'");
+}
+
+#[test]
+fn a_resume_file_covers_written_lines_and_brokers_that_had_sent_nothing() {
+    let scratch = Scratch::new("resume");
+    let (one, other) = pair(&scratch);
+    let file = scratch.path("position");
+    let resume = ["sub", "n > 0", "--resume-file", &file];
+    store(&one, 1..=3);
+    assert_eq!(ok(&one, &[&resume[..], &["--since", "1h", "--count", "2"]].concat()), lines(1..=2));
+    store(&other, 4..=4);
+    let token = std::fs::read_to_string(&file).unwrap();
+    for arguments in [&["sub", "n > 0", "--since", &token], &resume] {
+        let output = ok(&other, &[&arguments[..], &["--exit-when-caught-up"]].concat());
+        let mut events: Vec<_> = output.lines().collect();
+        events.sort_unstable();
+        assert_eq!(events, lines(3..=4).lines().collect::<Vec<_>>());
+    }
+    assert_eq!(ok(&other, &[&resume[..], &["--exit-when-caught-up"]].concat()), "");
+    scratch.write("position", "resume1.17");
+    fails(&one, &resume, "not a valid resume token");
+}
+
+#[test]
+fn a_failing_program_is_a_failure_and_a_missing_one_uses_no_attempt() {
+    let scratch = Scratch::new("failing");
+    let broker = Broker::start(&["--data-dir", &scratch.path("data")]);
+    ok(&broker, &["durable", "create", "jobs", "n > 0", "--max-attempts", "1"]);
+    store(&broker, 1..=1);
+    let exec = |program| ["sub", "--durable", "jobs", "--shared", "--exit-when-caught-up", "--full", "--exec", program];
+    fails(&broker, &exec("./misspelt"), "cannot run './misspelt'");
+    fails(&broker, &exec("false"), "the program failed for 1 event");
+    assert_eq!(show(&broker, "jobs")["dead_letters"], 1);
+    ok(&broker, &["durable", "redeliver", "jobs"]);
+    let input: Value = serde_json::from_str(&ok(&broker, &exec("cat"))).unwrap();
+    assert!(input["attributes"]["n"] == 1 && input["id"].is_string(), "{input}");
+}
+
+#[test]
+fn a_hanging_program_is_killed_with_its_children_and_later_events_are_handled() {
+    let scratch = Scratch::new("hanging");
+    let broker = Broker::start(&["--data-dir", &scratch.path("data")]);
+    ok(&broker, &["durable", "create", "jobs", "n > 0", "--max-attempts", "1"]);
+    store(&broker, 1..=2);
+    // A surviving child would hold standard output open, and the run would never end.
+    let program = r#"read event; case $event in *1*) tail -f /dev/null & wait;; *) echo "$event";; esac"#;
+    let limits = ["--max-in-flight", "1", "--ack-wait", "2s", "--count", "2"];
+    let ended = at(&broker, &[&["sub", "--durable", "jobs", "--shared", "--exec", program], &limits[..]].concat());
+    assert!(ended.stderr.contains("killed after the ack timeout"), "{}", ended.stderr);
+    assert_eq!((ended.code, ended.stdout), (Some(1), lines(2..=2)));
+}
+
+#[test]
+fn fail_on_gap_ends_a_plain_subscription_with_its_connection() {
+    let broker = Broker::start(&[]);
+    let subscriber = broker.subscriber(&["TRUE", "--fail-on-gap"]);
+    broker.running.kill();
+    let ended = subscriber.end();
+    assert!(ended.code == Some(1) && ended.stderr.contains("events may be missing"), "{ended:?}");
+}
+
+#[test]
+fn commands_have_their_usual_long_names() {
+    assert_eq!(run(&["version"], "").stdout, run(&["--version"], "").stdout);
+    for (long, short) in [("publish", "pub"), ("subscribe", "sub"), ("serve", "run")] {
+        assert!(run(&[long, "--help"], "").stdout.contains(&format!("Usage: enroute {short} ")), "{long}");
+    }
+}

@@ -1,0 +1,133 @@
+//! Finds the home of a durable subscription, which is the one broker that stores it, and connects to it.
+
+use crate::client::{Shared, stored, unexpected};
+use crate::{Beginning, Client, ClientError};
+use enroute_protocol::{BrokerId, Command, Home, Refusal, Reply};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+
+/// Opens a session that connects only to the home of a durable subscription, and finds it again if it moves.
+pub type HomeConnector = Arc<dyn Fn(HomeTarget) -> Beginning + Send + Sync>;
+
+/// The broker that a [`HomeConnector`] connects to.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct HomeTarget {
+    /// The name of the durable subscription.
+    pub name: Arc<str>,
+    /// The id of its home.
+    pub broker: BrokerId,
+    /// The home's addresses, or `None` if the calling session is connected to it.
+    pub home: Option<Home>,
+}
+
+/// The sessions that a session has opened for its consumers, by subscription name.
+#[derive(Default)]
+pub(crate) struct ConsumerSessions(Mutex<Vec<(Arc<str>, Weak<Shared>)>>);
+
+impl ConsumerSessions {
+    pub(crate) fn add(&self, name: Arc<str>, session: &Client) {
+        let mut sessions = self.lock();
+        sessions.retain(|(_, session)| session.strong_count() > 0);
+        sessions.push((name, Arc::downgrade(&session.shared)));
+    }
+
+    pub(crate) fn get(&self, name: &str) -> Option<Client> {
+        self.lock().iter().rev().find(|(known, _)| **known == *name)?.1.upgrade().map(Client::from_shared)
+    }
+
+    pub(crate) fn take(&self) -> Vec<Client> {
+        self.lock().drain(..).filter_map(|(_, session)| session.upgrade()).map(Client::from_shared).collect()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Vec<(Arc<str>, Weak<Shared>)>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Client {
+    /// Sets the function that opens sessions with the homes of durable subscriptions. `enroute-client` calls this.
+    #[must_use]
+    pub fn with_home_connector(mut self, connector: HomeConnector) -> Client {
+        self.home_connector = Some(connector);
+        self
+    }
+
+    /// Asks the network which other broker stores a durable subscription. Returns `None` if this client's broker
+    /// stores it, or if no broker does.
+    ///
+    /// # Errors
+    /// [`ClientError::Refused`] if several brokers store a subscription of this name, or if its home is unreachable.
+    pub async fn find_durable(&self, name: &str) -> Result<Option<Home>, ClientError> {
+        match self.command(Command::FindDurable { name: name.into() }).await? {
+            Reply::Home(home) => Ok(home),
+            reply => Err(unexpected(reply)),
+        }
+    }
+
+    /// Returns a session with the home of a durable subscription, or with this client's broker if the name is new.
+    ///
+    /// The returned session never fails over to another broker. It is this session, unless the home is another broker
+    /// or this session has several addresses to reconnect to. A client in its broker's process always gets itself.
+    ///
+    /// # Errors
+    /// As [`Client::find_durable`], and [`ClientError::Unreachable`] if this client cannot connect to the home.
+    pub async fn at_home_of(&self, name: &str) -> Result<Client, ClientError> {
+        match self.elsewhere {
+            Some(_) => self.session_at(name, self.find_durable(name).await?).await,
+            None => Ok(self.clone()),
+        }
+    }
+
+    /// Returns a session that stays with `home`, or with the current broker if that is `None`.
+    pub(crate) async fn session_at(&self, name: &str, home: Option<Home>) -> Result<Client, ClientError> {
+        match (home, &self.home_connector) {
+            (Some(home), Some(connect)) => {
+                let broker = BrokerId::of_peer(&home.peer_id);
+                connect(HomeTarget { name: name.into(), broker, home: Some(home) }).await
+            }
+            (Some(home), None) => self.session_with(home).await,
+            (None, Some(connect)) if self.fails_over => {
+                connect(HomeTarget { name: name.into(), broker: self.broker(), home: None }).await
+            }
+            (None, _) => Ok(self.clone()),
+        }
+    }
+
+    /// Opens a session with another broker.
+    pub(crate) async fn session_with(&self, broker: Home) -> Result<Client, ClientError> {
+        match &self.elsewhere {
+            Some(connect) => connect(broker).await,
+            None => Err(ClientError::Unreachable {
+                address: broker.peer_id.to_string(),
+                reason: "a client in its broker's process cannot connect to other brokers; use enroute-client".into(),
+            }),
+        }
+    }
+
+    /// Deletes a durable subscription and its backlog, and ends its consumers. If this client's broker does not store
+    /// the subscription, a client that is connected over a network deletes it at its home.
+    ///
+    /// # Errors
+    /// As [`Client::at_home_of`], and [`ClientError::Refused`] if no subscription has this name.
+    pub async fn delete_durable(&self, name: &str) -> Result<(), ClientError> {
+        let delete = || Command::Forget { name: name.into() };
+        // Access rules let the session that consumes a subscription delete it.
+        let session = self.shared.consumers.get(name).unwrap_or_else(|| self.clone());
+        let reply = session.command(delete()).await?;
+        if matches!(reply, Reply::Refused(Refusal::UnknownName { .. } | Refusal::NothingStored))
+            && self.elsewhere.is_some()
+            && let Some(home) = self.find_durable(name).await?
+        {
+            return stored(self.session_with(home).await?.command(delete()).await?);
+        }
+        stored(reply)
+    }
+
+    /// Old name of [`Client::delete_durable`].
+    ///
+    /// # Errors
+    /// As [`Client::delete_durable`].
+    pub async fn forget_durable(&self, name: &str) -> Result<(), ClientError> {
+        self.delete_durable(name).await
+    }
+}

@@ -1,0 +1,134 @@
+//! Lists the durable subscriptions of one broker or of the whole network.
+
+use crate::handle::mismatch;
+use crate::{Client, ClientError, Response};
+use enroute_protocol::{BrokerId, CommandExt, DurableInfo, DurableSubscriptionStatus, Home, Refusal, ReplyExt};
+use enroute_wire::WireError;
+use std::sync::Arc;
+use tokio::sync::Semaphore;
+use tokio::task::JoinSet;
+
+/// The most durable subscriptions in a broker's status.
+const STATUS_LIMIT: usize = 1_000;
+/// The most brokers that are asked concurrently.
+const MAX_CONNECTIONS: usize = 16;
+
+/// The durable subscriptions of one broker.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct DurableListing {
+    /// The broker's id.
+    pub broker: BrokerId,
+    /// The broker's name, if it has one and could be reached.
+    pub broker_name: Option<String>,
+    /// The subscriptions, in name order.
+    pub subscriptions: Vec<DurableInfo>,
+    /// The reason why `subscriptions` is incomplete, or `None` if it is complete.
+    pub error: Option<ClientError>,
+}
+
+impl DurableListing {
+    fn failed(broker: BrokerId, error: ClientError) -> DurableListing {
+        DurableListing { broker, broker_name: None, subscriptions: Vec::new(), error: Some(error) }
+    }
+}
+
+impl Client {
+    /// Lists the durable subscriptions of this client's broker. Check [`DurableListing::error`] before you rely on the
+    /// list.
+    pub async fn list_durable(&self) -> DurableListing {
+        let mut subscriptions = Vec::new();
+        let listed = match self.has_extensions() {
+            true => self.list_pages(&mut subscriptions).await,
+            false => list_from_status(self, &mut subscriptions).await,
+        };
+        let error = listed.err().filter(|error| *error != ClientError::Refused(Refusal::NothingStored));
+        let broker_name = self.connection().borrow().broker_name.clone();
+        DurableListing { broker: self.broker(), broker_name, subscriptions, error }
+    }
+
+    /// Lists the durable subscriptions of this client's broker and of every core broker that it knows, by connecting to
+    /// each. This client's broker comes first. A broker that cannot be asked has a [`DurableListing::error`].
+    ///
+    /// A leaf broker keeps its subscriptions to itself, and is listed only to its own clients.
+    ///
+    /// # Errors
+    /// As [`Client::status`].
+    pub async fn list_durable_in_network(&self) -> Result<Vec<DurableListing>, ClientError> {
+        let status = self.status().await?.broker;
+        let (mut listings, mut asking) = (Vec::new(), JoinSet::new());
+        let connections = Arc::new(Semaphore::new(MAX_CONNECTIONS));
+        for other in status.brokers.into_iter().filter(|other| other.id != status.id) {
+            let broker = BrokerId(u64::from_str_radix(&other.id, 16).map_err(ClientError::protocol)?);
+            if !other.reachable {
+                let reason = "the other brokers have no route to it".into();
+                let address = other.addresses.into_iter().next().unwrap_or(other.peer_id);
+                listings.push(DurableListing::failed(broker, ClientError::Unreachable { address, reason }));
+                continue;
+            }
+            let (client, connections) = (self.clone(), connections.clone());
+            asking.spawn(async move {
+                let _permit = connections.acquire().await;
+                match client.session_with(Home { peer_id: other.peer_id.into(), addresses: other.addresses }).await {
+                    Ok(session) => session.list_durable().await,
+                    Err(error) => DurableListing::failed(broker, error),
+                }
+            });
+        }
+        listings.extend(asking.join_all().await);
+        listings.sort_by_key(|listing| listing.broker);
+        listings.insert(0, self.list_durable().await);
+        Ok(listings)
+    }
+
+    async fn list_pages(&self, subscriptions: &mut Vec<DurableInfo>) -> Result<(), ClientError> {
+        let mut after = None;
+        loop {
+            let page = match self.command_ext(CommandExt::ListDurable { after: after.clone() }).await? {
+                Response::Data(ReplyExt::DurablePage(page)) => page,
+                response => return Err(mismatch(response)),
+            };
+            subscriptions.extend(page.subscriptions);
+            match page.next {
+                None => return Ok(()),
+                next if next > after => after = next,
+                Some(_) => return Err(ClientError::protocol("the pages of a list do not advance")),
+            }
+        }
+    }
+}
+
+/// Reads the subscriptions of an older broker from its status.
+async fn list_from_status(client: &Client, subscriptions: &mut Vec<DurableInfo>) -> Result<(), ClientError> {
+    let status = client.status().await?.broker;
+    subscriptions.extend(status.durable.subscriptions.into_iter().map(|listed| convert(&status.id, listed)));
+    if subscriptions.len() >= STATUS_LIMIT {
+        return Err(ClientError::Unsendable(WireError::Older { what: "lists of more than 1,000 subscriptions" }));
+    }
+    Ok(())
+}
+
+/// Reads one subscription of an older broker from its status.
+pub(crate) async fn info_from_status(client: &Client, name: &Arc<str>) -> Result<DurableInfo, ClientError> {
+    let mut subscriptions = Vec::new();
+    let listed = list_from_status(client, &mut subscriptions).await;
+    let found = subscriptions.into_iter().find(|info| info.name == **name);
+    found.ok_or_else(|| listed.err().unwrap_or_else(|| Refusal::UnknownName { name: name.clone() }.into()))
+}
+
+fn convert(broker: &str, listed: DurableSubscriptionStatus) -> DurableInfo {
+    let mut info = DurableInfo::default();
+    info.name = listed.name;
+    info.broker = broker.to_owned();
+    info.filter = listed.filter;
+    // Older brokers have these values built in.
+    (info.max_attempts, info.backoff_ms, info.max_backoff_ms) = (16, 100, 60_000);
+    info.waiting = listed.waiting;
+    info.oldest_seconds = listed.oldest_seconds;
+    info.consumers = listed.takers;
+    info.in_flight = listed.in_hand;
+    info.retrying = listed.again;
+    info.acked_per_minute = listed.per_minute;
+    info.dead_letters = listed.given_up;
+    info
+}
