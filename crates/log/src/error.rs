@@ -8,13 +8,13 @@ use std::path::PathBuf;
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// Another process has the log open, or this one has it twice.
-    #[error("another program uses the log {}: stop that one first", .dir.display())]
+    #[error("the log {} is in use by another process; stop that process first", .dir.display())]
     InUse {
         /// The log's directory.
         dir: PathBuf,
     },
     /// A newer program wrote this log.
-    #[error("{} has format {version}, and this program knows formats up to {known}: start a newer version", .file.display())]
+    #[error("{} has format {version}, but this release reads formats up to {known}; use a newer release", .file.display())]
     NewerFormat {
         /// The segment.
         file: PathBuf,
@@ -44,13 +44,13 @@ pub enum Error {
         upto: Position,
     },
     /// There is no room. Nothing is lost: the same call succeeds when there is.
-    #[error("the disk of {} is full: make room, and the log goes on", .dir.display())]
+    #[error("the disk that holds {} is full; writing resumes when there is free space", .dir.display())]
     Full {
         /// The log's directory.
         dir: PathBuf,
     },
     /// Storing failed, and the log takes nothing more until it is opened anew.
-    #[error("the log takes nothing more until the broker starts again, because storing failed: {reason}")]
+    #[error("a write failed, and the log accepts no more until the broker is restarted: {reason}")]
     Failed {
         /// What the system said.
         reason: String,
@@ -66,7 +66,7 @@ pub enum Error {
         source: io::Error,
     },
     /// Positions must ascend.
-    #[error("an entry at {}.{} cannot follow one at {}.{}: perhaps the clock was ahead when that was written; move the log away to begin a new one", .position.life, .position.number, .last.life, .last.number)]
+    #[error("an entry at {}.{} cannot follow the entry at {}.{}, because positions must ascend", .position.life, .position.number, .last.life, .last.number)]
     NotAscending {
         /// The position of the refused entry.
         position: Position,
@@ -74,13 +74,13 @@ pub enum Error {
         last: Position,
     },
     /// An entry or a checkpoint is too long.
-    #[error("{bytes} bytes are too many: an entry or a checkpoint may have {}", crate::format::MAX_BYTES)]
+    #[error("an entry or checkpoint of {bytes} bytes exceeds the limit of {} bytes", crate::format::MAX_BYTES)]
     TooLong {
         /// How long it is.
         bytes: usize,
     },
     /// A segment cannot begin while entries wait for a commit, since the checkpoint would or would not count them.
-    #[error("entries wait to be committed: commit them before a segment begins")]
+    #[error("a segment cannot begin while entries are uncommitted")]
     NotCommitted,
 }
 

@@ -148,21 +148,37 @@ pub(crate) fn take_entry(entries: &mut Bytes, stamp: &Stamp) -> Option<Entry> {
     (length <= entries.len()).then(|| Entry { position, clock, running, bytes: entries.split_to(length) })
 }
 
-fn put_stamp(bytes: &mut Vec<u8>, stamp: &Stamp) {
+/// The position of the first of a write's entries.
+pub(crate) fn first_position(mut entries: &[u8]) -> Option<Position> {
+    (entries.len() >= ENTRY_HEAD_BYTES).then(|| take_position(&mut entries))
+}
+
+/// The number of a write's entries.
+pub(crate) fn count_entries(mut entries: &[u8]) -> u64 {
+    let mut count = 0;
+    while let Some((head, rest)) = entries.split_at_checked(ENTRY_HEAD_BYTES) {
+        let length = (&head[ENTRY_HEAD_BYTES - 4..]).get_u32_le() as usize;
+        entries = rest.get(length..).unwrap_or_default();
+        count += 1;
+    }
+    count
+}
+
+pub(crate) fn put_stamp(bytes: &mut Vec<u8>, stamp: &Stamp) {
     put_position(bytes, stamp.stored);
     bytes.put_u64_le(stamp.clock);
     bytes.put_u64_le(stamp.running);
 }
 
-fn take_stamp(bytes: &mut impl Buf) -> Stamp {
+pub(crate) fn take_stamp(bytes: &mut impl Buf) -> Stamp {
     Stamp { stored: take_position(bytes), clock: bytes.get_u64_le(), running: bytes.get_u64_le() }
 }
 
-fn put_position(bytes: &mut Vec<u8>, position: Position) {
+pub(crate) fn put_position(bytes: &mut Vec<u8>, position: Position) {
     bytes.put_u64_le(position.life);
     bytes.put_u64_le(position.number);
 }
 
-fn take_position(bytes: &mut impl Buf) -> Position {
+pub(crate) fn take_position(bytes: &mut impl Buf) -> Position {
     Position { life: bytes.get_u64_le(), number: bytes.get_u64_le() }
 }

@@ -5,11 +5,11 @@ use crate::format::{HEAD_BYTES, Head, Stamp, put_entry};
 use crc32c::crc32c;
 
 /// A write takes no more entries when it has so many bytes: a reader always takes whole writes.
-const WRITE_BYTES: usize = 1 << 20;
+pub(crate) const WRITE_BYTES: usize = 1 << 20;
 /// What is kept of the memory behind a commit.
 const KEPT_BYTES: usize = 4 << 20;
 /// As large as pages of memory mostly are.
-const PAGE_BYTES: u64 = 4_096;
+pub(crate) const PAGE_BYTES: u64 = 4_096;
 
 #[derive(Default)]
 pub(crate) struct Gathered {

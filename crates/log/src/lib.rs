@@ -32,6 +32,8 @@
 //! - [`Log::open`] checks the header of each segment, and all of the last one: only there can a crash leave something unfinished. It
 //!   cuts off what was being written. If something was written behind that, the disk has lost what it had stored, and `open` says
 //!   where and changes nothing.
+//! - [`LogFiles::open`] also compares the log with a state file, and checks the end of each sealed segment. It detects
+//!   truncated and missing segments. [`LogFiles::check`] reads everything, and [`LogFiles::repair`] keeps what is readable.
 //! - Reading checks what it reads.
 //! - After a failed sync nobody knows what the disk holds, and asking again does not tell. The log takes nothing more until it is opened
 //!   anew.
@@ -67,27 +69,38 @@
 //! An entry is its position, its length in 4 bytes, and its bytes.
 //!
 //! A checksum that depends on segment and place tells a write from the remains of older ones, and from a copy within an entry. A segment
-//! is read by its own version and never rewritten. A new segment is written under the name `new` and gets its own when it is whole,
+//! is read by its own version, and only a repair rewrites it. A new segment is written under the name `new` and gets its own when it is whole,
 //! so that a crash leaves no half of one.
+//!
+//! The state file has two slots of 512 bytes, and the valid one with the higher sequence number counts. A slot holds
+//! `ENRT-ST1`, the sequence number, the numbers of the first and last segment, the position before the first entry, a
+//! stamp, the downtime in milliseconds, one byte that is 1 after a clean stop, zeros, and a checksum.
 //!
 //! # A full disk
 //!
 //! [`Error::Full`] loses nothing: what was gathered waits, and the same call can be tried again. Whoever forgets a segment makes room by
 //! that. While the disk is full, the caller has to bound what it appends.
 
+mod check;
+mod copy;
 mod disk;
 mod error;
+mod files;
 mod format;
 mod gathered;
 mod lock;
 mod log;
 mod reader;
 mod recovery;
+mod repair;
 mod segment;
+mod state;
 #[cfg(test)]
 mod tests;
 
+pub use check::{Damage, Loss, Report};
 pub use error::Error;
+pub use files::{LogFiles, Opening};
 pub use log::{Log, Part, Settings};
 pub use reader::{After, Entries, Entry, Found, Reader};
 pub use recovery::Recovered;

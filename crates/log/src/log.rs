@@ -7,6 +7,7 @@ use crate::lock::Lock;
 use crate::reader::{After, Found, Reader};
 use crate::recovery::{self, Recovered};
 use crate::segment::{self, Mark, SPARE, mark_place};
+use crate::state::{State, StateFile};
 use crate::{Error, Position};
 use std::fs::{self, File};
 use std::io;
@@ -51,6 +52,13 @@ pub struct Log {
     pub(crate) end: u64,
     /// The last commit.
     pub(crate) stamp: Stamp,
+    /// The running time of the first commit in the last segment.
+    pub(crate) first_commit: Option<Duration>,
+    pub(crate) state_file: Option<StateFile>,
+    /// The latest known clock and running time.
+    pub(crate) time: Stamp,
+    /// See [`Log::set_downtime`]. In milliseconds.
+    pub(crate) downtime: u64,
     pub(crate) gathered: Gathered,
     /// Why nothing more is taken.
     pub(crate) failed: Option<String>,
@@ -109,6 +117,9 @@ impl Log {
         self.end += self.gathered.len() as u64;
         self.stamp = Stamp { stored: last, ..stamp };
         self.gathered.clear();
+        self.first_commit.get_or_insert(Duration::from_millis(running));
+        (self.time, self.downtime) = (stamp, 0);
+        self.update_state();
         let mut table = self.reader.table();
         table.newest = last;
         let segment = table.last();
@@ -119,7 +130,8 @@ impl Log {
 
     /// Whether the segment is full. Commits succeed even so, and make it longer.
     pub fn wants_checkpoint(&self) -> bool {
-        self.end >= self.settings.segment_bytes
+        // A checkpoint that fills a segment by itself must not be repeated after every commit.
+        self.end >= self.settings.segment_bytes.max(2 * self.reader.table().last().marks[0].offset)
     }
 
     /// Begins a segment with a checkpoint, which sums up all that was committed. Two syncs.
@@ -128,13 +140,32 @@ impl Log {
     /// [`Error::Full`]: the log goes on in the old segment; when another is forgotten, there is room. [`Error::NotCommitted`] if
     /// entries are gathered. [`Error::TooLong`], [`Error::Failed`].
     pub fn begin_segment(&mut self, checkpoint: &[u8]) -> Result<(), Error> {
+        self.begin_reserved(checkpoint, self.settings.segment_bytes)
+    }
+
+    /// As [`Log::begin_segment`], for a full disk: it reserves no space, and may use what the last segment has reserved.
+    ///
+    /// # Errors
+    /// As [`Log::begin_segment`].
+    pub fn begin_small_segment(&mut self, checkpoint: &[u8]) -> Result<(), Error> {
+        match self.begin_reserved(checkpoint, 0) {
+            Err(Error::Full { .. }) => {}
+            begun => return begun,
+        }
+        self.file.set_len(self.end).map_err(|e| self.refused(e))?;
+        self.begin_reserved(checkpoint, 0).inspect_err(|_| {
+            // The log stays in the old segment, which works without a reservation too.
+            let _ = self.disk.reserve(&self.file, self.settings.segment_bytes);
+        })
+    }
+
+    fn begin_reserved(&mut self, checkpoint: &[u8], room: u64) -> Result<(), Error> {
         self.check(checkpoint)?;
         if self.gathered.last().is_some() {
             return Err(Error::NotCommitted);
         }
         let number = self.reader.table().last().number + 1;
-        let created =
-            segment::create(&mut *self.disk, &self.dir, number, self.stamp, checkpoint, self.settings.segment_bytes);
+        let created = segment::create(&mut *self.disk, &self.dir, number, self.stamp, checkpoint, room);
         let (segment, file) = created.map_err(|e| self.refused(e))?;
         sync_directory(&self.dir).map_err(|e| self.fail(e))?;
         // The room that the old one did not need.
@@ -144,6 +175,9 @@ impl Log {
         table.last().bytes = self.end;
         self.end = segment.marks[0].offset;
         table.segments.push_back(segment);
+        drop(table);
+        (self.first_commit, self.downtime) = (None, 0);
+        self.update_state();
         Ok(())
     }
 
@@ -155,11 +189,85 @@ impl Log {
         while self.oldest_part().is_some_and(|part| part.before <= before) {
             let forgotten = self.reader.table().segments.pop_front().expect("a log has a segment");
             let path = segment::path(&self.dir, forgotten.number);
-            fs::rename(&path, self.dir.join(SPARE)).map_err(Error::io("rename", &path))?;
+            // The record goes first, or a crash would make the segment look lost. If a full disk refuses the record,
+            // deleting is the only way to make room for it.
+            let recorded = self.write_state(false, StateFile::write_synced);
+            match fs::rename(&path, self.dir.join(SPARE)) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                Err(error) if is_full(&error) => fs::remove_file(&path).map_err(Error::io("remove", &path))?,
+                renamed => renamed.map_err(Error::io("rename", &path))?,
+            }
+            if recorded.is_err() {
+                self.remove_spare();
+                self.update_state();
+            }
             // One after the other, so that a crash leaves no hole between segments.
             sync_directory(&self.dir).map_err(Error::io("sync", &self.dir))?;
         }
         Ok(())
+    }
+
+    /// Deletes the file that [`Log::forget`] keeps for reuse, which frees its space and removes its entries from disk.
+    pub fn remove_spare(&mut self) {
+        // There need not be one.
+        let _ = fs::remove_file(self.dir.join(SPARE));
+    }
+
+    /// The running time of the first commit in the last segment, or `None` if that segment has no entries.
+    pub fn active_since(&self) -> Option<Duration> {
+        self.first_commit
+    }
+
+    /// The bytes of entries and checkpoints. Unlike [`Log::bytes`], this excludes the space that is only reserved.
+    pub fn used_bytes(&self) -> u64 {
+        self.reader.table().segments.iter().rev().skip(1).map(|segment| segment.bytes).sum::<u64>() + self.end
+    }
+
+    /// Sets the downtime that no entry records yet. The state file keeps it until the next commit or checkpoint.
+    pub fn set_downtime(&mut self, downtime: Duration) {
+        self.downtime = downtime.as_millis() as u64;
+    }
+
+    /// Records the clock and the running time in the state file, if there is one. This takes no space and no sync.
+    ///
+    /// # Errors
+    /// [`Error::Io`]
+    pub fn record_time(&mut self, clock: u64, running: Duration) -> Result<(), Error> {
+        (self.time.clock, self.time.running) = (clock, running.as_millis() as u64);
+        self.write_state(false, StateFile::write)
+    }
+
+    /// Writes and syncs the closing record. Entries that are not committed are dropped.
+    ///
+    /// # Errors
+    /// [`Error::Io`]
+    pub fn close(mut self, clock: u64, running: Duration) -> Result<(), Error> {
+        (self.time.clock, self.time.running) = (clock, running.as_millis() as u64);
+        self.write_state(true, StateFile::write_synced)
+    }
+
+    /// An older record is still a lower bound, so a failure stops nothing. [`Log::record_time`] reports it.
+    pub(crate) fn update_state(&mut self) {
+        let _ = self.write_state(false, StateFile::write);
+    }
+
+    fn write_state(
+        &mut self,
+        is_closed: bool,
+        write: fn(&mut StateFile, &State) -> io::Result<()>,
+    ) -> Result<(), Error> {
+        let Some(file) = &mut self.state_file else { return Ok(()) };
+        let mut table = self.reader.table();
+        let state = State {
+            first_segment: table.segments[0].number,
+            oldest: table.segments[0].beginning().stored,
+            last_segment: table.last().number,
+            stamp: Stamp { stored: self.stamp.stored, ..self.time },
+            downtime: self.downtime,
+            is_closed,
+        };
+        drop(table);
+        write(file, &state).map_err(|error| Error::io("write", file.path())(error))
     }
 
     /// What can be forgotten next; None if there is only one segment.

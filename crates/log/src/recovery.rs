@@ -1,13 +1,15 @@
 //! Opening a log: what is there, what a crash left unfinished, and whether the disk kept what it had stored.
 
-use crate::Error;
 use crate::disk::{Disk, is_full, sync_directory};
 use crate::format::{HEADER_BYTES, Stamp};
 use crate::gathered::Gathered;
 use crate::lock::Lock;
 use crate::log::{Log, Settings};
 use crate::reader::{After, Entries, Reader, Table};
-use crate::segment::{self, NEW, Segment, Walk, look_behind, mark_place, path, read_header};
+use crate::segment::{self, MISSING, NEW, Segment, TRUNCATED, Walk};
+use crate::segment::{ends_at, look_behind, looks_truncated, mark_place, path, read_header};
+use crate::state::{State, StateFile};
+use crate::{Error, LogFiles, Opening};
 use crc32c::crc32c;
 use std::collections::VecDeque;
 use std::fs::{self, File};
@@ -28,12 +30,27 @@ pub struct Recovered {
     pub clock: u64,
 }
 
-pub(crate) fn open(dir: &Path, settings: Settings, mut disk: Box<dyn Disk>) -> Result<(Log, Recovered), Error> {
+pub(crate) fn open(dir: &Path, settings: Settings, disk: Box<dyn Disk>) -> Result<(Log, Recovered), Error> {
+    open_verified(dir, None, settings, disk).map(|(log, recovered, _)| (log, recovered))
+}
+
+/// Opens a log. With `files`, it verifies the log's extent first, and keeps the state file up to date afterwards.
+pub(crate) fn open_verified(
+    dir: &Path,
+    files: Option<&LogFiles>,
+    settings: Settings,
+    mut disk: Box<dyn Disk>,
+) -> Result<(Log, Recovered, Opening), Error> {
     create_directory(dir).map_err(Error::io("create", dir))?;
     let lock = Lock::take(dir)?;
     // A crash may have left a segment that was not whole.
     let _ = fs::remove_file(dir.join(NEW));
+    let state = files.map(LogFiles::read_state).transpose()?.flatten();
+    let is_state_damaged = state.is_none() && files.is_some_and(|files| files.state.exists());
     let mut segments = segments(dir)?;
+    if files.is_some() {
+        verify_segments(dir, &segments, state)?;
+    }
     if segments.is_empty() {
         segments.push_back(create_first(&mut *disk, dir, settings)?);
     }
@@ -42,34 +59,82 @@ pub(crate) fn open(dir: &Path, settings: Settings, mut disk: Box<dyn Disk>) -> R
     let mut file = File::options().read(true).write(true).open(&path).map_err(Error::io("open", &path))?;
     let checkpoint = read_checkpoint(&path, &mut file)?;
     let tail = Tail::read(&path, &file, last)?;
+    let is_truncated = match state {
+        Some(state) => state.stamp.stored > tail.stamp.stored,
+        None => {
+            files.is_some() && looks_truncated(last.bytes, byte_at(&file, tail.end).map_err(Error::io("read", &path))?)
+        }
+    };
+    if is_truncated || tail.precedes_commit {
+        let mut cure = TRUNCATED.to_owned();
+        if files.is_none() {
+            cure +=
+                &format!("; restore the file, or drop the rest with: truncate -s {} '{}'", tail.end, path.display());
+        }
+        return Err(Error::Damaged { file: path, offset: tail.end, cure });
+    }
     tail.secure(&mut *disk, &file).map_err(|e| not_written(dir, e))?;
+    // The previous run may have ended between renaming a segment and syncing the directory.
+    sync_directory(dir).map_err(Error::io("sync", dir))?;
 
+    // The record has the newer time unless the log has a commit that the record lacks.
+    let state = state.filter(|state| state.stamp.stored == tail.stamp.stored);
+    let time = state.map_or(tail.stamp, |state| state.stamp);
+    let downtime = state.filter(|state| state.last_segment == last.number).map_or(0, |state| state.downtime);
     let checkpoint_at = last.beginning().stored;
     let reader = Reader::new(dir.to_owned(), Table { segments, newest: tail.stamp.stored });
     let after_checkpoint = reader.entries(After::Position(checkpoint_at));
-    let recovered = Recovered {
-        checkpoint,
-        after_checkpoint,
-        running: Duration::from_millis(tail.stamp.running),
-        clock: tail.stamp.clock,
-    };
-    let log = Log {
+    let recovered =
+        Recovered { checkpoint, after_checkpoint, running: Duration::from_millis(time.running), clock: time.clock };
+    let mut log = Log {
         dir: dir.to_owned(),
         settings,
         disk,
         file,
         end: tail.end,
         stamp: tail.stamp,
+        first_commit: tail.first_commit,
+        state_file: files.map(|files| StateFile::new(&files.state)),
+        time,
+        downtime,
         gathered: Gathered::default(),
         failed: None,
         reader,
         _lock: lock,
     };
-    Ok((log, recovered))
+    log.update_state();
+    let was_torn = tail.torn_end > tail.end;
+    Ok((log, recovered, Opening { was_torn, is_state_damaged, downtime: Duration::from_millis(downtime) }))
+}
+
+fn byte_at(mut file: &File, offset: u64) -> io::Result<Option<u8>> {
+    let mut byte = [0];
+    file.seek(SeekFrom::Start(offset))?;
+    Ok((file.read(&mut byte)? == 1).then_some(byte[0]))
+}
+
+/// Verifies that no segment is missing from either end, and that each sealed one reaches the next.
+fn verify_segments(dir: &Path, segments: &VecDeque<Segment>, state: Option<State>) -> Result<(), Error> {
+    let damaged = |number, offset, cure: &str| Error::Damaged { file: path(dir, number), offset, cure: cure.into() };
+    let [first, last] = [segments.front(), segments.back()].map(|segment| segment.map_or(0, |it| it.number));
+    match state {
+        Some(state) if state.last_segment > last => return Err(damaged(state.last_segment, 0, MISSING)),
+        Some(state) if state.knows_start(last) && state.first_segment < first => {
+            return Err(damaged(state.first_segment, 0, MISSING));
+        }
+        _ => {}
+    }
+    for (segment, next) in segments.iter().zip(segments.iter().skip(1)) {
+        let path = path(dir, segment.number);
+        if !ends_at(&path, segment, next.beginning().stored).map_err(Error::io("read", &path))? {
+            return Err(damaged(segment.number, segment.bytes, TRUNCATED));
+        }
+    }
+    Ok(())
 }
 
 /// Creates a directory for its owner alone.
-fn create_directory(dir: &Path) -> io::Result<()> {
+pub(crate) fn create_directory(dir: &Path) -> io::Result<()> {
     let mut builder = fs::DirBuilder::new();
     #[cfg(unix)]
     std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
@@ -78,22 +143,18 @@ fn create_directory(dir: &Path) -> io::Result<()> {
 
 /// The segments by their headers, oldest first.
 fn segments(dir: &Path) -> Result<VecDeque<Segment>, Error> {
-    let names =
-        fs::read_dir(dir).and_then(|files| files.map(|file| Ok(file?.file_name())).collect::<io::Result<Vec<_>>>());
-    let names = names.map_err(Error::io("read", dir))?;
-    let mut numbers: Vec<u64> = names.iter().filter_map(|name| segment::number(name.to_str()?)).collect();
-    numbers.sort_unstable();
+    let numbers = segment::numbers(dir)?;
     let mut segments = VecDeque::new();
     for (number, expected) in numbers.iter().zip(numbers.first().copied().unwrap_or_default()..) {
         let path = path(dir, expected);
         let damaged = |cure: &str| Error::Damaged { file: path.clone(), offset: 0, cure: cure.into() };
         if *number != expected {
-            return Err(damaged("it is missing; bring it back from a copy, or give up all before it: move them away"));
+            return Err(damaged(MISSING));
         }
         let mut file = File::open(&path).map_err(Error::io("open", &path))?;
         let (header, seed) = read_header(&path, &mut file)?;
         if header.number != expected {
-            return Err(damaged(&format!("it was {:08}.log; give it back its name", header.number)));
+            return Err(damaged(&format!("the file holds segment {:08}.log", header.number)));
         }
         let bytes = file.metadata().map_err(Error::io("read", &path))?.len();
         segments.push_back(Segment::new(&header, seed, bytes));
@@ -121,11 +182,12 @@ fn read_checkpoint(path: &Path, file: &mut File) -> Result<Vec<u8>, Error> {
     if checkpoint.len() as u64 == length && crc32c(&checkpoint) == header.checkpoint_checksum {
         return Ok(checkpoint);
     }
-    let cure = "its checkpoint is lost; bring it back from a copy, or give it up: move it away";
+    let cure = "the checkpoint is unreadable";
     Err(Error::Damaged { file: path.to_owned(), offset: HEADER_BYTES as u64, cure: cure.into() })
 }
 
 /// The end of the last segment.
+#[derive(Default)]
 struct Tail {
     /// The last commit.
     stamp: Stamp,
@@ -135,12 +197,16 @@ struct Tail {
     end: u64,
     /// Where something unfinished behind it ends.
     torn_end: u64,
+    /// Whether a later commit follows the unreadable write, which was therefore not torn by a crash.
+    precedes_commit: bool,
+    /// The running time of the segment's first commit.
+    first_commit: Option<Duration>,
 }
 
 impl Tail {
     fn read(path: &Path, file: &File, segment: &mut Segment) -> Result<Tail, Error> {
         let first = segment.marks[0];
-        let mut tail = Tail { stamp: first.stamp, start: first.offset, end: first.offset, torn_end: 0 };
+        let mut tail = Tail { stamp: first.stamp, start: first.offset, end: first.offset, ..Tail::default() };
         let mut walk = Walk::new(path.to_owned(), segment.seed, &first, first.stamp.stored)?;
         let mut stored_before = None;
         loop {
@@ -155,18 +221,11 @@ impl Tail {
             }
             tail.stamp = Stamp { stored: write.head.last, ..write.head.stamp };
             tail.end = walk.offset;
+            tail.first_commit.get_or_insert(Duration::from_millis(write.head.stamp.running));
             mark_place(&mut segment.marks, write.mark);
         }
         let rest = look_behind(file, segment.seed, tail.end, tail.stamp.stored).map_err(Error::io("read", path))?;
-        if rest.is_missed {
-            let cure = format!(
-                "what stood there was stored; bring the file back from a copy, or give up all behind with: truncate -s {} '{}'",
-                tail.end,
-                path.display()
-            );
-            return Err(Error::Damaged { file: path.to_owned(), offset: tail.end, cure });
-        }
-        Ok(Tail { torn_end: rest.end, ..tail })
+        Ok(Tail { torn_end: rest.end, precedes_commit: rest.is_missed, ..tail })
     }
 
     /// Makes sure that the last commit is on the disk, and nothing behind it.

@@ -2,7 +2,8 @@
 
 use crate::disk::Disk;
 use crate::format::{HEAD_BYTES, HEADER_BYTES, Head, Header, MARKER, NoHeader, Stamp, VERSION, take_entry};
-use crate::{Entry, Error, Position};
+use crate::gathered::PAGE_BYTES;
+use crate::{Entry, Error, Position, Settings};
 use bytes::Bytes;
 use crc32c::crc32c;
 use std::fs::{self, File};
@@ -17,6 +18,10 @@ pub(crate) const NEW: &str = "new";
 pub(crate) const SPARE: &str = "spare";
 /// How much of a file is read at once.
 const READ_BYTES: usize = 64 << 10;
+
+/// Descriptions of damage that both opening and checking find.
+pub(crate) const MISSING: &str = "the segment is missing";
+pub(crate) const TRUNCATED: &str = "committed entries are missing from the end of the segment";
 
 /// What is known of a segment without reading it.
 #[derive(Debug)]
@@ -67,6 +72,50 @@ pub(crate) fn number(name: &str) -> Option<u64> {
     (path(Path::new(""), number) == Path::new(name)).then_some(number)
 }
 
+/// The numbers of the segments in a directory, ascending. A missing directory has none.
+pub(crate) fn numbers(dir: &Path) -> Result<Vec<u64>, Error> {
+    let files = match fs::read_dir(dir) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
+        files => files.map_err(Error::io("read", dir))?,
+    };
+    let mut numbers = Vec::new();
+    for file in files {
+        numbers.extend(file.map_err(Error::io("read", dir))?.file_name().to_str().and_then(number));
+    }
+    numbers.sort_unstable();
+    Ok(numbers)
+}
+
+/// Whether the length of a last segment shows a loss, for a log without a state file. `next` is the byte after its last
+/// complete write.
+///
+/// Writes are padded to whole pages. A file of another length was either cut, or trimmed when the next segment began.
+pub(crate) fn looks_truncated(length: u64, next: Option<u8>) -> bool {
+    let is_full = length >= Settings::default().segment_bytes;
+    !length.is_multiple_of(PAGE_BYTES) && next.map_or(is_full, |byte| byte == MARKER[0] && !is_full)
+}
+
+/// Whether the last write of a sealed segment is complete and ends at `last`. It reads only the end of the file.
+pub(crate) fn ends_at(path: &Path, segment: &Segment, last: Position) -> io::Result<bool> {
+    let (mut file, first) = (File::open(path)?, segment.marks[0].offset);
+    let (mut end, mut bytes) = (segment.bytes, Vec::new());
+    while end >= first + HEAD_BYTES as u64 {
+        let start = end.saturating_sub(READ_BYTES as u64).max(first);
+        bytes.resize((end - start) as usize, 0);
+        file.seek(SeekFrom::Start(start))?;
+        file.read_exact(&mut bytes)?;
+        for (index, window) in bytes.windows(HEAD_BYTES).enumerate().rev() {
+            let offset = start + index as u64;
+            if let Some(head) = Head::decode(window.try_into().expect("as long as a head"), segment.seed, offset) {
+                return Ok(head.last == last && offset + HEAD_BYTES as u64 + head.length <= segment.bytes);
+            }
+        }
+        // A head may span two pieces.
+        end = start + HEAD_BYTES as u64 - 1;
+    }
+    Ok(segment.beginning().stored == last)
+}
+
 /// Creates a segment, under another name until it is whole. The directory is still to be synced.
 pub(crate) fn create(
     disk: &mut dyn Disk,
@@ -85,7 +134,9 @@ pub(crate) fn create(
     // There need not be a spare one.
     let _ = fs::rename(dir.join(SPARE), &new);
     let file = File::options().read(true).write(true).create(true).truncate(false).open(&new)?;
-    let created = disk.reserve(&file, room).and_then(|()| disk.write(&file, 0, &bytes)).and_then(|()| disk.sync(&file));
+    let trimmed = if file.metadata()?.len() > room { file.set_len(room) } else { Ok(()) };
+    let reserved = trimmed.and_then(|()| disk.reserve(&file, room));
+    let created = reserved.and_then(|()| disk.write(&file, 0, &bytes)).and_then(|()| disk.sync(&file));
     if let Err(error) = created.and_then(|()| fs::rename(&new, path(dir, number))) {
         // It must not keep the room that it took.
         let _ = fs::remove_file(&new);
@@ -104,11 +155,9 @@ pub(crate) fn read_header(path: &Path, file: &mut File) -> Result<(Header, u32),
     };
     decoded.map_err(|error| match error {
         NoHeader::Newer(version) => Error::NewerFormat { file: path.to_owned(), version, known: VERSION },
-        NoHeader::Damaged => Error::Damaged {
-            file: path.to_owned(),
-            offset: 0,
-            cure: "bring it back from a copy, or give it up: move it away, and if it is not the last one, all before it too".into(),
-        },
+        NoHeader::Damaged => {
+            Error::Damaged { file: path.to_owned(), offset: 0, cure: "the header is unreadable".into() }
+        }
     })
 }
 
@@ -136,7 +185,10 @@ pub(crate) struct Write {
 
 impl Walk {
     pub(crate) fn new(path: PathBuf, seed: u32, from: &Mark, upto: Position) -> Result<Walk, Error> {
-        let file = File::open(&path).map_err(Error::io("open", &path))?;
+        let file = File::open(&path).map_err(|error| match error.kind() {
+            ErrorKind::NotFound => Error::Unreadable { file: path.clone(), offset: 0, upto },
+            _ => Error::io("open", &path)(error),
+        })?;
         let mut file = BufReader::with_capacity(READ_BYTES, file);
         file.seek(SeekFrom::Start(from.offset)).map_err(Error::io("read", &path))?;
         Ok(Walk { path, file, seed, offset: from.offset, reached: from.stamp.stored, upto })

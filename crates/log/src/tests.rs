@@ -1,5 +1,6 @@
 //! Disks that are full, or fail.
 
+mod backups;
 mod crashes;
 
 use crate::disk::{Disk, RealDisk};
@@ -157,6 +158,21 @@ fn without_room_for_a_segment_the_log_goes_on_in_the_old_one() {
     drop(log);
     let (log, recovered) = bench.open().unwrap();
     assert_eq!((recovered.checkpoint, numbers(&log)), (b"two".to_vec(), vec![1]));
+}
+
+#[test]
+fn a_small_segment_lets_retention_free_a_full_disk() {
+    let bench = Bench::new("small-segment");
+    let (mut log, _) = bench.open().unwrap();
+    append(&mut log, 1).unwrap();
+    commit(&mut log).unwrap();
+    bench.make_room(SEGMENT_BYTES);
+    assert!(matches!(log.begin_segment(b"one"), Err(Error::Full { .. })));
+    log.begin_small_segment(b"one").unwrap();
+    log.forget(log.oldest_part().unwrap().before).unwrap();
+    append(&mut log, 2).unwrap();
+    commit(&mut log).unwrap();
+    assert_eq!(numbers(&log), [2]);
 }
 
 #[test]

@@ -5,4 +5,5 @@ mod format;
 mod kill;
 mod model;
 mod reading;
+mod repair;
 mod support;

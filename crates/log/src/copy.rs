@@ -1,0 +1,105 @@
+//! Copies a log while its owner appends, adds segments and deletes them.
+//!
+//! The copy needs no lock. Committed bytes never change, and a segment is renamed before its file is reused. A segment
+//! that still has its name after it was read was therefore read intact.
+
+use crate::check::{Report, heads, read_run};
+use crate::disk::sync_directory;
+use crate::format::{HEADER_BYTES, Header};
+use crate::gathered::PAGE_BYTES;
+use crate::recovery::create_directory;
+use crate::segment::{self, looks_truncated};
+use crate::state::{State, StateFile};
+use crate::{Error, LogFiles};
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::path::Path;
+
+impl LogFiles {
+    /// Copies the log, which may be open, to an empty location, and returns the [check](LogFiles::check) of the copy.
+    ///
+    /// The copy has every entry that was committed before the call, unless retention deletes it meanwhile. Damage in
+    /// the original shows in the report.
+    ///
+    /// # Errors
+    /// As [`LogFiles::check`].
+    pub fn copy_to(&self, target: &LogFiles) -> Result<Report, Error> {
+        self.copy_with(target, &mut |_| {})
+    }
+
+    /// `on_read` is called after each segment was read, which lets tests change the log at the worst moment.
+    pub(crate) fn copy_with(&self, target: &LogFiles, on_read: &mut dyn FnMut(u64)) -> Result<Report, Error> {
+        let before = self.read_state()?;
+        create_directory(&target.dir).map_err(Error::io("create", &target.dir))?;
+        let mut numbers = segment::numbers(&self.dir)?;
+        // A listing can miss a segment that is added during it, and a later one cannot have the same gap.
+        if numbers.windows(2).any(|pair| pair[0] + 1 != pair[1]) {
+            numbers = segment::numbers(&self.dir)?;
+        }
+        while !self.copy_segments(&numbers, target, on_read)? {
+            let listed = segment::numbers(&self.dir)?;
+            if listed == numbers {
+                return Err(Error::io("read", &self.dir)(io::ErrorKind::NotFound.into()));
+            }
+            numbers = listed;
+        }
+        sync_directory(&target.dir).map_err(Error::io("sync", &target.dir))?;
+        if let Some((before, after)) = before.zip(self.read_state()?) {
+            let state = State { first_segment: after.first_segment, oldest: after.oldest, ..before };
+            StateFile::new(&target.state).write_synced(&state).map_err(Error::io("write", &target.state))?;
+        }
+        target.check()
+    }
+
+    /// Returns false if retention has deleted all of these segments, so that newer ones have to be copied.
+    fn copy_segments(&self, numbers: &[u64], target: &LogFiles, on_read: &mut dyn FnMut(u64)) -> Result<bool, Error> {
+        let mut copied = Vec::new();
+        for &number in numbers {
+            let (from, to) = (segment::path(&self.dir, number), segment::path(&target.dir, number));
+            let bytes = if numbers.last() == Some(&number) { read_active(&from) } else { fs::read(&from) };
+            on_read(number);
+            if from.try_exists().map_err(Error::io("read", &from))? {
+                write_file(&to, &bytes.map_err(Error::io("read", &from))?).map_err(Error::io("write", &to))?;
+                copied.push(to);
+            } else {
+                // Retention deletes from the front, so the earlier segments are gone too.
+                for path in copied.drain(..) {
+                    fs::remove_file(&path).map_err(Error::io("remove", &path))?;
+                }
+            }
+        }
+        Ok(numbers.is_empty() || !copied.is_empty())
+    }
+}
+
+/// Reads the last segment up to its last complete write. A damaged one is returned whole, for the check to find.
+fn read_active(path: &Path) -> io::Result<Vec<u8>> {
+    let mut previous_end = None;
+    loop {
+        let mut bytes = fs::read(path)?;
+        let Some(Ok((header, seed))) = bytes.first_chunk().map(Header::decode) else { return Ok(bytes) };
+        let run = read_run(&bytes, seed, HEADER_BYTES + header.checkpoint_bytes as usize, header.stamp);
+        // A later commit means either that the writer overtook this read, or damage. Only damage is still there on the
+        // next read.
+        let has_later_commit = heads(&bytes, seed, run.end).any(|(_, head)| head.stamp.stored > run.stamp.stored);
+        let is_suspect = has_later_commit || looks_truncated(bytes.len() as u64, bytes.get(run.end).copied());
+        match previous_end.replace(run.end) {
+            None if is_suspect => {}
+            Some(previous) if is_suspect && previous == run.end => return Ok(bytes),
+            _ => {
+                bytes.truncate(run.end);
+                bytes.resize(bytes.len().next_multiple_of(PAGE_BYTES as usize), 0);
+                return Ok(bytes);
+            }
+        }
+    }
+}
+
+fn write_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    let mut options = File::options();
+    #[cfg(unix)]
+    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
+    let mut file = options.write(true).create_new(true).open(path)?;
+    file.write_all(bytes)?;
+    file.sync_all()
+}
