@@ -22,7 +22,7 @@ impl Broker {
             CloseReason::Oneself
         } else if BrokerId::of_peer(&neighbour.peer_id) != neighbour.broker {
             CloseReason::Violation("a broker id that is not the hash of its peer id".into())
-        } else if !self.can_have_begun(neighbour.incarnation) {
+        } else if !self.accepts_authenticated(neighbour.incarnation) {
             CloseReason::Violation(not_begun(neighbour.incarnation))
         } else if self.leaves.by_link.len() >= limit {
             CloseReason::Full { limit: limit as u64 }

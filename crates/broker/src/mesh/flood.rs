@@ -64,7 +64,7 @@ impl Broker {
             return self.close(link, CloseReason::Violation(what.into()));
         }
         let origin = record.origin;
-        if !self.believes(link, origin, record.version.incarnation) {
+        if !self.believes(link, origin, record.version.incarnation, record.seal.is_some()) {
             return;
         }
         if origin == self.identity.id {
@@ -131,7 +131,7 @@ impl Broker {
 
     pub(crate) fn on_scope(&mut self, link: LinkId, record: Arc<ScopeRecord>) {
         let origin = record.origin;
-        if !self.believes(link, origin, record.version.incarnation) {
+        if !self.believes(link, origin, record.version.incarnation, record.seal.is_some()) {
             return;
         }
         if origin == self.identity.id {

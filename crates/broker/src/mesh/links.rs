@@ -263,7 +263,7 @@ impl Broker {
         if BrokerId::of_peer(&neighbour.peer_id) != neighbour.broker {
             return Err(CloseReason::Violation("a broker id that is not the hash of its peer id".into()));
         }
-        if !self.can_have_begun(neighbour.incarnation) {
+        if !self.accepts_authenticated(neighbour.incarnation) {
             return Err(CloseReason::Violation(not_begun(neighbour.incarnation)));
         }
         if self.mesh.links.links.len() >= self.config.links {

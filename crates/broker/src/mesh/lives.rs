@@ -1,9 +1,11 @@
 //! Incarnations: which are believed, and what a broker does about another that speaks under its name.
 //!
-//! Records carry no proof of who wrote them. So that a single one cannot shut a broker out for good, no life is
-//! believed that has not begun yet by the driver's clock: whatever is said under a broker's name, there is a later life
-//! that it can begin. For the same reason such words never end a broker. It asks its driver to, which may know whether
-//! there is a second one.
+//! An unsigned record carries no proof of who wrote it. It is accepted only if its incarnation has begun by the
+//! driver's clock, so that its victim can always start a later one. For the same reason such a record never ends a
+//! broker: the broker asks its driver, which may know whether there is a second one.
+//!
+//! A signed record and an authenticated neighbour speak for themselves, so the clock does not limit them. A broker whose
+//! clock was once far ahead has to keep its high incarnation, because the positions in its log must ascend.
 
 use crate::broker::Broker;
 use crate::timers::Timer;
@@ -49,7 +51,7 @@ impl Lives {
 
 impl Broker {
     /// Tells the latest incarnation that another broker can have at `now`: the Unix time in milliseconds, and as much
-    /// more as clocks may differ by. Later ones are refused, on whatever way they come.
+    /// more as clocks may differ by. Later ones are refused in unsigned records.
     ///
     /// To be called before the first input, and again every minute or when the clock has been set. The limit moves on
     /// with the time by itself and never falls, so that a clock that is set back shuts out nobody. A driver without a
@@ -65,10 +67,15 @@ impl Broker {
         incarnation <= self.mesh.lives.latest(self.now)
     }
 
+    /// Whether an incarnation is acceptable from the broker that has it.
+    pub(crate) fn accepts_authenticated(&self, incarnation: u64) -> bool {
+        incarnation <= LAST
+    }
+
     /// Whether what a neighbour passes on is of a life that can have begun. If not, it is forgotten, and the neighbour
     /// is asked again later.
-    pub(super) fn believes(&mut self, link: LinkId, origin: BrokerId, incarnation: u64) -> bool {
-        if self.can_have_begun(incarnation) {
+    pub(super) fn believes(&mut self, link: LinkId, origin: BrokerId, incarnation: u64, is_signed: bool) -> bool {
+        if self.can_have_begun(incarnation) || (is_signed && self.accepts_authenticated(incarnation)) {
             return true;
         }
         if self.timers.start(Timer::OfferAgain(link), self.now + OFFER_AGAIN) {
@@ -143,6 +150,6 @@ impl Broker {
 /// What is wrong with a life that is not believed.
 pub(crate) fn not_begun(incarnation: u64) -> String {
     format!(
-        "incarnation {incarnation}, which begins later than the clock here allows: one of the clocks is wrong, or somebody lies"
+        "incarnation {incarnation} is ahead of this broker's clock: one of the clocks is wrong, or the message is forged"
     )
 }
