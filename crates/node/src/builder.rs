@@ -193,7 +193,8 @@ impl NodeBuilder {
         (core.kept_events, core.kept_bytes) = (config.kept_events, config.kept_bytes);
         let data_dir = if WHOLE { config.data_dir.as_ref().map(DataDir::open).transpose()? } else { None };
         let keypair = choose_keypair(data_dir.as_ref(), keypair)?;
-        let incarnation = data_dir.as_ref().map_or_else(unix_milliseconds, DataDir::begin_incarnation);
+        let storage = data_dir.as_ref().map(|dir| storage::Storage::open(dir, &settings)).transpose()?;
+        let incarnation = storage.as_ref().map_or_else(unix_milliseconds, storage::Storage::incarnation);
         let (admission, invitation) = admission_of(&config, &settings, keypair.public().to_peer_id())?;
         let (room, bundle) = (Room::make(), Bundle::new());
         let mut swarm = transport::build::<WHOLE>(&keypair, room, bundle.clone())?;
@@ -229,7 +230,7 @@ impl NodeBuilder {
         let broker = Broker::new(identity_of(&context, incarnation), core, Time(0));
         let (mut log, mut disk) = (None, None);
         if WHOLE && let Some(data_dir) = data_dir {
-            log = Some(storage::start(&context, data_dir.path(), started)?);
+            log = storage.map(|storage| storage.start(&context, started));
             disk = Some(Disk::start(&context, data_dir, stored_incarnation(incarnation)));
         }
         let event_loop = EventLoop::new(context.clone(), broker, started, disk.clone(), log);

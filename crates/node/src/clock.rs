@@ -1,5 +1,5 @@
-//! The wall clock, where it can be relied on. Time is measured on the monotonic clock; this one is for incarnations alone, which are
-//! compared between machines.
+//! The wall clock, where it can be relied on. Time is measured on the monotonic clock; this one is for incarnations, which are
+//! compared between machines, and for downtime.
 
 use enroute_transport::is_clock_set;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -18,6 +18,37 @@ pub(crate) fn latest_incarnation() -> Option<u64> {
     is_clock_set(now).then(|| milliseconds(now + CLOCKS_DIFFER))
 }
 
+/// The broker's downtime: `earlier` up to the moment `stopped`, in milliseconds since 1970, and the time since then.
+pub(crate) fn downtime_since(stopped: u64, earlier: Duration) -> Duration {
+    downtime(UNIX_EPOCH.checked_add(Duration::from_millis(stopped)).unwrap_or(UNIX_EPOCH), SystemTime::now(), earlier)
+}
+
+/// Downtime counts towards the time to live of events, so a doubtful clock adds nothing to it. A clock that went back
+/// was probably ahead before, and takes back what it added then.
+fn downtime(stopped: SystemTime, now: SystemTime, earlier: Duration) -> Duration {
+    if !is_clock_set(stopped) || !is_clock_set(now) {
+        return earlier;
+    }
+    match now.duration_since(stopped) {
+        Ok(passed) => earlier.saturating_add(passed),
+        Err(set_back) => earlier.saturating_sub(set_back.duration()),
+    }
+}
+
 fn milliseconds(time: SystemTime) -> u64 {
     u64::try_from(time.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis()).unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_wrong_clock_does_not_inflate_downtime() {
+        let (hour, now) = (Duration::from_hours(1), UNIX_EPOCH + Duration::from_secs(2_000_000_000));
+        assert_eq!(downtime(now - hour, now, hour), 2 * hour);
+        assert_eq!(downtime(UNIX_EPOCH + hour, now, hour), hour);
+        assert_eq!(downtime(now, UNIX_EPOCH, hour), hour);
+        assert_eq!(downtime(now + 48 * hour, now, 49 * hour), hour);
+    }
 }

@@ -56,7 +56,7 @@ impl Files {
             Some(error) if !self.is_failing => {
                 tracing::warn!(%error, "cannot write to the data directory; the broker keeps trying");
             }
-            None if self.is_failing => tracing::info!("can write to the data directory again"),
+            None if self.is_failing => tracing::info!("the data directory is writable again"),
             Some(_) | None => {}
         }
         self.is_failing = failure.is_some();

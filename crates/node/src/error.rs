@@ -34,7 +34,7 @@ pub enum NodeError {
         source: io::Error,
     },
     /// A file of the data directory does not hold what it should.
-    #[error("{} is damaged: {reason} (restore it, or remove it to start with a new one)", .path.display())]
+    #[error("{} is damaged: {reason}", .path.display())]
     Damaged {
         /// The file.
         path: PathBuf,

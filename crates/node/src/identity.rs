@@ -5,6 +5,7 @@
 //! | `identity.key` | the ed25519 key in libp2p's protobuf encoding, readable by its owner only |
 //! | `incarnation` | the number of the present life, in decimal; replaced as a whole. Without it the clock counts |
 //! | `members` | members of the network and their addresses, one a line (`mesh/members.rs`); not needed, and replaced as a whole |
+//! | `log`, `log.*` | see `storage/mod.rs` |
 //! | `lock` | locked while a node runs |
 
 use crate::NodeError;
@@ -16,7 +17,9 @@ use std::path::{Path, PathBuf};
 
 const KEY: &str = "identity.key";
 const INCARNATION: &str = "incarnation";
-const LOCK: &str = "lock";
+pub(crate) const LOCK: &str = "lock";
+
+const KEY_REMEDY: &str = "restore it from a backup, or delete it to start with a new identity";
 
 /// The latest incarnation that is believed where there is no clock to go by: as milliseconds since 1970 it is thousands of years away.
 const LAST_INCARNATION: u64 = 1 << 48;
@@ -24,7 +27,7 @@ const LAST_INCARNATION: u64 = 1 << 48;
 /// More than any key or number takes.
 const MAX_FILE: u64 = 4096;
 
-/// A data directory that this process has locked; unlocked when dropped.
+/// A data directory that this process has locked. Dropping it releases the lock.
 #[derive(Debug)]
 pub struct DataDir {
     path: PathBuf,
@@ -33,10 +36,10 @@ pub struct DataDir {
 }
 
 impl DataDir {
-    /// Locks a data directory, creating it if need be.
+    /// Locks a data directory, and creates it if it does not exist.
     ///
     /// # Errors
-    /// [`NodeError::DataDirInUse`] if another node has it, [`NodeError::DataDir`] if it cannot be used.
+    /// [`NodeError::DataDirInUse`] if another node holds the lock, [`NodeError::DataDir`] if it cannot be used.
     pub fn open(path: impl Into<PathBuf>) -> Result<DataDir, NodeError> {
         let path = path.into();
         create(&path).map_err(|source| failed("create", &path, source))?;
@@ -49,12 +52,12 @@ impl DataDir {
         }
     }
 
-    /// The directory.
+    /// The path of the directory.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// The key, created at the first call.
+    /// Returns the broker's key. The first call generates and stores it.
     ///
     /// # Errors
     /// [`NodeError::DataDir`], [`NodeError::Damaged`].
@@ -78,25 +81,33 @@ impl DataDir {
         replace(&self.path, KEY, &bytes)
     }
 
-    /// Begins a life: an incarnation above every earlier one, as far as the file is to be believed; the clock mostly gives such a one
-    /// too.
-    pub(crate) fn begin_incarnation(&self) -> u64 {
+    /// Chooses the incarnation of this run: the clock, or the next one after all that are known if that is greater.
+    /// `in_log` is the last incarnation in the log, or 0.
+    ///
+    /// Positions in the log must ascend, so a broker with a log stays above a run whose clock was ahead. One without a
+    /// log returns to its clock, because brokers before 0.1.2 refuse an incarnation from the future.
+    pub(crate) fn begin_incarnation(&self, in_log: u64) -> u64 {
         let latest = latest_incarnation().unwrap_or(LAST_INCARNATION);
         let stored = match self.read_incarnation() {
-            Ok(stored) if stored <= latest => stored,
+            Ok(stored) if stored <= latest || (in_log > 0 && stored < LAST_INCARNATION) => stored,
             Ok(stored) => {
-                tracing::warn!(
-                    stored,
-                    "the stored incarnation is later than the clock allows: beginning with the clock's"
-                );
+                tracing::warn!(stored, "ignoring the stored incarnation, which is ahead of the clock");
                 0
             }
             Err(error) => {
-                tracing::warn!(%error, "the stored incarnation is of no use: beginning with the clock's");
+                tracing::warn!(%error, "ignoring the stored incarnation");
                 0
             }
         };
-        unix_milliseconds().max(stored + 1)
+        let incarnation = unix_milliseconds().max(stored.max(in_log).saturating_add(1));
+        if incarnation > latest {
+            tracing::warn!(
+                incarnation,
+                "the clock is more than a day behind that of an earlier run; if it is correct now, brokers before 0.1.2 \
+                 refuse this broker until their clocks reach that time"
+            );
+        }
+        incarnation
     }
 
     /// 0 before the first life.
@@ -111,6 +122,15 @@ impl DataDir {
 /// The file that holds an incarnation, by its name and content.
 pub(crate) fn stored_incarnation(incarnation: u64) -> (&'static str, String) {
     (INCARNATION, format!("{incarnation}\n"))
+}
+
+/// Refuses a path where no broker has ever run, so that a mistyped one is not taken for an empty data directory.
+pub(crate) fn require_data_dir(path: &Path) -> Result<(), NodeError> {
+    let names = path.read_dir().map_err(|source| failed("read", path, source))?;
+    match names.flatten().any(|entry| [KEY, INCARNATION].iter().any(|name| entry.file_name() == *name)) {
+        true => Ok(()),
+        false => Err(failed("use", path, io::Error::other("it is not the data directory of a broker"))),
+    }
 }
 
 /// Opens the lock file, which others may not even read: who can read it can lock it.
@@ -138,7 +158,7 @@ fn open_lock(file: &Path) -> io::Result<Option<File>> {
 }
 
 /// Creates a directory for its owner alone, unless there is one.
-fn create(path: &Path) -> io::Result<()> {
+pub(crate) fn create(path: &Path) -> io::Result<()> {
     if path.is_dir() {
         return Ok(());
     }
@@ -156,7 +176,7 @@ fn create(path: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// The key in a data directory, whether a node runs there or not; `None` if no node ever did.
+/// Reads the key of a data directory without locking it. Returns `None` if the directory has no key.
 ///
 /// # Errors
 /// [`NodeError::DataDir`], [`NodeError::Damaged`].
@@ -167,8 +187,8 @@ pub fn read_keypair(data_dir: &Path) -> Result<Option<Keypair>, NodeError> {
     // What the decoder says of no bytes at all is of another kind of key.
     match Keypair::from_protobuf_encoding(&bytes) {
         Ok(keypair) => Ok(Some(keypair)),
-        Err(_) if bytes.is_empty() => Err(NodeError::Damaged { path, reason: "it is empty".into() }),
-        Err(e) => Err(NodeError::Damaged { path, reason: format!("not a key: {e}") }),
+        Err(_) if bytes.is_empty() => Err(NodeError::Damaged { path, reason: format!("it is empty; {KEY_REMEDY}") }),
+        Err(e) => Err(NodeError::Damaged { path, reason: format!("not a key: {e}; {KEY_REMEDY}") }),
     }
 }
 
@@ -215,13 +235,13 @@ fn warn_of_readers(path: &Path) {
     if let Ok(metadata) = fs::metadata(path)
         && metadata.permissions().mode() & 0o077 != 0
     {
-        tracing::warn!(path = %path.display(), "others than its owner may read the key: chmod 600 it");
+        tracing::warn!(path = %path.display(), "the key file is accessible to other users; run `chmod 600` on it");
     }
 }
 
 #[cfg(not(unix))]
 fn warn_of_readers(_path: &Path) {}
 
-fn failed(action: &'static str, path: &Path, source: io::Error) -> NodeError {
+pub(crate) fn failed(action: &'static str, path: &Path, source: io::Error) -> NodeError {
     NodeError::DataDir { action, path: path.to_owned(), source }
 }

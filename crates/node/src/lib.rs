@@ -117,3 +117,4 @@ pub use node::{Node, StopReason};
 pub use revocations::REVOCATION;
 pub use settings::Settings;
 pub use signatures::Signatures;
+pub use storage::{BackupReport, LogDamage, LogReport, LostRange, backup, check_log, repair_log};

@@ -1,0 +1,227 @@
+//! The log in the data directory: opening it, writing to it on its own thread, and the operator's tools.
+//!
+//! | file | content |
+//! | --- | --- |
+//! | `log/` | the segments |
+//! | `log.state` | the log's extent and the running time; see [`LogFiles`] |
+//! | `log.gaps` | losses that the next start has to report; see [`gaps`] |
+//! | `log.damaged-N/` | the original segments that a repair has replaced |
+
+mod backup;
+mod gaps;
+mod repair;
+mod retention;
+mod writer;
+
+pub use backup::{BackupReport, backup};
+pub use repair::{LogDamage, LogReport, LostRange, check_log, repair_log};
+
+use crate::clock::downtime_since;
+use crate::context::Shared;
+use crate::event_loop::ControlInput;
+use crate::{DataDir, NodeError, Settings};
+use bytes::Bytes;
+use enroute_broker::{After, InputExt, LogEntry, Position, Problem, Recovered};
+use enroute_log::{Entry, Error, Log, LogFiles};
+use gaps::{Cause, PendingGap};
+use retention::Limits;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use tokio::sync::mpsc::{UnboundedSender, WeakUnboundedSender, unbounded_channel};
+use tokio::sync::oneshot;
+use tokio::time::{Instant, MissedTickBehavior, interval};
+use writer::Writer;
+
+const LOG_DIRECTORY: &str = "log";
+const STATE_FILE: &str = "log.state";
+/// The kind of [`Problem`] for a damaged, repaired or restored log.
+const LOG_DAMAGED: &str = "log_damaged";
+/// The interval at which retention is applied and failed writes and reads are retried.
+const TICK: Duration = Duration::from_secs(1);
+
+/// A request to the log's thread.
+pub(crate) enum Work {
+    Append {
+        at: Position,
+        entry: Bytes,
+    },
+    Checkpoint(Bytes),
+    Fetch {
+        read: u64,
+        after: After,
+        bytes: usize,
+    },
+    Release {
+        upto: Position,
+    },
+    /// The core has appended its record of the pending gaps.
+    GapsAppended,
+    Tick,
+}
+
+/// An opened log whose thread has not started yet.
+pub(crate) struct Storage {
+    data_dir: PathBuf,
+    /// `None` until something is stored: a broker that stores nothing takes no space.
+    log: Option<Log>,
+    limits: Limits,
+    recovered: Recovered,
+    gaps: Vec<PendingGap>,
+    incarnation: u64,
+}
+
+impl Storage {
+    /// Opens and verifies the log, and chooses the incarnation of this run.
+    ///
+    /// # Errors
+    /// [`NodeError::Damaged`], [`NodeError::DataDir`].
+    pub(crate) fn open(data_dir: &DataDir, settings: &Settings) -> Result<Storage, NodeError> {
+        let path = data_dir.path();
+        backup::refuse_incomplete(path)?;
+        let (files, limits, gaps) = (log_files(path), Limits::new(settings), gaps::read(path)?);
+        let (log, recovered) = match files.exist() {
+            true => recover(&files, limits).map_err(|error| start_error(error, path))?,
+            false => (None, Recovered::default()),
+        };
+        let lost = gaps.iter().map(|gap| gap.until.unwrap_or(gap.after));
+        let incarnation = data_dir.begin_incarnation(lost.fold(recovered.stored, Position::max).incarnation);
+        Ok(Storage { data_dir: path.to_owned(), log, limits, recovered, gaps, incarnation })
+    }
+
+    pub(crate) fn incarnation(&self) -> u64 {
+        self.incarnation
+    }
+
+    /// Starts the log's thread, which closes the log when the returned sender is dropped.
+    ///
+    /// Call this before the core's task starts, so that the core learns of gaps before it serves anyone.
+    pub(crate) fn start(self, context: &Shared, started: Instant) -> (UnboundedSender<Work>, Recovered) {
+        let gaps_handled = self.report_gaps(context);
+        let Storage { data_dir, log, limits, recovered, .. } = self;
+        let writer = Writer::new(context.clone(), data_dir, log, limits, recovered.ran, started);
+        let (sender, work) = unbounded_channel();
+        let ticks = send_ticks(sender.downgrade(), gaps_handled);
+        context.spawn(async move {
+            let mut thread = tokio::task::spawn_blocking(move || writer.run(work));
+            let ended = tokio::select! {
+                ended = &mut thread => ended,
+                () = ticks => thread.await,
+            };
+            if let Err(error) = ended {
+                tracing::error!(%error, "the log's thread has failed");
+            }
+        });
+        (sender, recovered)
+    }
+
+    /// Queues the pending gaps for the core. The receiver is answered when the core has handled them.
+    fn report_gaps(&self, context: &Shared) -> Option<oneshot::Receiver<u64>> {
+        let cause = match self.gaps.last()?.cause {
+            Cause::Repair => "the log was repaired, and the durable events in its damaged parts are lost",
+            Cause::Restore => "the data directory was restored, and durable events stored after the backup are lost",
+        };
+        tracing::warn!("{cause}; subscribers are notified of the gap");
+        let remedy = "publish the lost events again if you have them; the next restart clears this condition";
+        context.problems.report(Problem::new(LOG_DAMAGED, cause, remedy));
+        let now = Position { incarnation: self.incarnation, number: 0 };
+        for gap in &self.gaps {
+            let input = InputExt::LogGap { after: gap.after, until: gap.until.unwrap_or(now) };
+            context.control.try_send(ControlInput::StorageExt(input)).ok()?;
+        }
+        // The core handles inputs in order, so any question serves as a barrier.
+        let (question, answer) = oneshot::channel();
+        context.control.try_send(ControlInput::FilterCount(question)).ok()?;
+        Some(answer)
+    }
+}
+
+/// Wakes the log's thread regularly, without keeping it alive.
+async fn send_ticks(work: WeakUnboundedSender<Work>, gaps_handled: Option<oneshot::Receiver<u64>>) {
+    let send = |item| work.upgrade().is_some_and(|work| work.send(item).is_ok());
+    if let Some(handled) = gaps_handled
+        && handled.await.is_ok()
+    {
+        send(Work::GapsAppended);
+    }
+    let mut ticks = interval(TICK);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    while send(Work::Tick) {
+        ticks.tick().await;
+    }
+}
+
+fn log_files(data_dir: &Path) -> LogFiles {
+    LogFiles::new(data_dir.join(LOG_DIRECTORY), data_dir.join(STATE_FILE))
+}
+
+fn recover(files: &LogFiles, limits: Limits) -> Result<(Option<Log>, Recovered), Error> {
+    let (mut log, found, opening) = files.open(limits.log_settings())?;
+    if opening.was_torn {
+        tracing::warn!(
+            "removed an incomplete write from the end of the log; a crash leaves one that was not acknowledged"
+        );
+    }
+    if opening.is_state_damaged {
+        tracing::warn!("{STATE_FILE} was unreadable, so a loss at the start or end of the log could not be detected");
+    }
+    let away = downtime_since(found.clock, opening.downtime);
+    log.set_downtime(away);
+    // The downtime is now counted up to this moment. If the write fails, the next periodic one reports it.
+    let _ = log.record_time(crate::clock::unix_milliseconds(), found.running);
+    let recovered = Recovered {
+        checkpoint: found.checkpoint.into(),
+        entries: found.after_checkpoint.map(|entry| entry.map(entry_of)).collect::<Result<_, Error>>()?,
+        stored: from_log(log.newest()),
+        ran: found.running,
+        away,
+    };
+    Ok((Some(log), recovered))
+}
+
+fn start_error(error: Error, data_dir: &Path) -> NodeError {
+    let (path, offset, reason) = match error {
+        Error::Damaged { file, offset, cure } => (file, offset, cure),
+        Error::Unreadable { file, offset, .. } => (file, offset, "a write is unreadable".to_owned()),
+        error => return error.into(),
+    };
+    let place = if offset > 0 { format!(" (at byte {offset})") } else { String::new() };
+    let reason = format!(
+        "{reason}{place}. Restore a backup, or run `enroute log repair --data-dir {}` to keep what is readable and \
+         report the rest as a gap",
+        data_dir.display()
+    );
+    NodeError::Damaged { path, reason }
+}
+
+/// Gives a file the owner of another, so that a tool run by root leaves files that the broker's user can write.
+#[cfg(unix)]
+fn copy_owner(from: &Path, to: &Path) {
+    use std::os::unix::fs::{MetadataExt, lchown};
+    if let Ok(owner) = from.metadata() {
+        // Only root may do this, and other users do not need to.
+        let _ = lchown(to, Some(owner.uid()), Some(owner.gid()));
+    }
+}
+
+#[cfg(not(unix))]
+fn copy_owner(_: &Path, _: &Path) {}
+
+/// Applies [`copy_owner`] to a file, or to a directory and the files directly in it.
+fn copy_owner_to_all(from: &Path, to: &Path) {
+    copy_owner(from, to);
+    for file in to.read_dir().into_iter().flatten().flatten() {
+        copy_owner(from, &file.path());
+    }
+}
+
+fn entry_of(entry: Entry) -> LogEntry {
+    LogEntry { at: from_log(entry.position), ran: entry.running, bytes: entry.bytes }
+}
+
+fn from_log(position: enroute_log::Position) -> Position {
+    Position { incarnation: position.life, number: position.number }
+}
+
+fn to_log(position: Position) -> enroute_log::Position {
+    enroute_log::Position { life: position.incarnation, number: position.number }
+}

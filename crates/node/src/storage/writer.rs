@@ -1,0 +1,317 @@
+//! The log's thread. Everything that the core appends while the disk is busy goes into the next commit.
+
+use super::retention::{Due, Limits};
+use super::{LOG_DAMAGED, Work, entry_of, from_log, gaps, log_files, to_log};
+use crate::clock::unix_milliseconds;
+use crate::context::Shared;
+use crate::event_loop::ControlInput;
+use bytes::Bytes;
+use enroute_broker::{After, Fetched, Input, InputExt, Position, Problem, Time};
+use enroute_log::{Error, Found, Log};
+use std::path::PathBuf;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+use tokio::sync::mpsc::UnboundedReceiver;
+use tokio::time::Instant;
+
+/// Delay before another attempt to start a segment on a full disk.
+const SEGMENT_RETRY_DELAY: Duration = Duration::from_secs(10);
+/// The interval at which running time is recorded. After a crash, at most this much of it counts as downtime.
+const RECORD_INTERVAL: Duration = Duration::from_secs(5);
+/// Kinds of [`Problem`] for reads and deletions that the system refuses.
+const LOG_UNREADABLE: &str = "log_unreadable";
+const RETENTION_FAILED: &str = "retention_failed";
+
+struct Read {
+    number: u64,
+    after: After,
+    bytes: usize,
+}
+
+pub(super) struct Writer {
+    context: Shared,
+    data_dir: PathBuf,
+    log: Option<Log>,
+    limits: Limits,
+    /// Entries that wait for the log to be created.
+    unlogged: Vec<(Position, Bytes)>,
+    /// The running time of earlier runs, and the start of this one.
+    ran: Duration,
+    started: Instant,
+    /// The running time of the last record.
+    recorded: Duration,
+    is_recording_failing: bool,
+    /// Reads to repeat at the next tick.
+    failed_reads: Vec<Read>,
+    /// The last damage that was logged, by the end of its range.
+    logged_damage: Option<Position>,
+    /// The last request to release a segment.
+    due: Option<Due>,
+    /// Whether the pending gaps are appended, and their file can go once they are committed.
+    are_gaps_appended: bool,
+    is_disk_full: bool,
+    next_segment_attempt: Option<Instant>,
+    has_failed: bool,
+}
+
+impl Writer {
+    pub(super) fn new(
+        context: Shared,
+        data_dir: PathBuf,
+        log: Option<Log>,
+        limits: Limits,
+        ran: Duration,
+        started: Instant,
+    ) -> Writer {
+        Writer {
+            context,
+            data_dir,
+            log,
+            limits,
+            unlogged: Vec::new(),
+            ran,
+            started,
+            recorded: ran,
+            is_recording_failing: false,
+            failed_reads: Vec::new(),
+            logged_damage: None,
+            due: None,
+            are_gaps_appended: false,
+            is_disk_full: false,
+            next_segment_attempt: None,
+            has_failed: false,
+        }
+    }
+
+    /// Runs until the core is gone, and then closes the log.
+    pub(super) fn run(mut self, mut work: UnboundedReceiver<Work>) {
+        while let Some(first) = work.blocking_recv() {
+            let (mut next, mut reads, mut is_tick) = (Some(first), Vec::new(), false);
+            while let Some(item) = next {
+                match item {
+                    Work::Append { at, entry } => self.append(at, entry),
+                    Work::Checkpoint(checkpoint) => self.begin_segment(&checkpoint),
+                    Work::Fetch { read, after, bytes } => reads.push(Read { number: read, after, bytes }),
+                    Work::Release { upto } => self.release(upto),
+                    Work::GapsAppended => self.are_gaps_appended = true,
+                    Work::Tick => is_tick = true,
+                }
+                next = work.try_recv().ok();
+            }
+            let has_committed = self.commit();
+            if has_committed || (is_tick && self.wants_segment()) {
+                self.confirm();
+            }
+            if is_tick {
+                self.due = None;
+                reads.append(&mut self.failed_reads);
+                self.record_time();
+            }
+            for read in reads {
+                self.fetch(read);
+            }
+            self.apply_retention();
+            self.clear_gaps();
+        }
+        let running = self.running();
+        if let Some(Err(error)) = self.log.map(|log| log.close(unix_milliseconds(), running)) {
+            tracing::warn!(%error, "cannot write the log's closing record");
+        }
+    }
+
+    fn running(&self) -> Duration {
+        self.ran + self.started.elapsed()
+    }
+
+    fn append(&mut self, at: Position, entry: Bytes) {
+        match &mut self.log {
+            _ if self.has_failed => {}
+            None => self.unlogged.push((at, entry)),
+            Some(log) => {
+                let appended = log.append(to_log(at), &entry);
+                appended.unwrap_or_else(|error| self.fail(&error));
+            }
+        }
+    }
+
+    fn create_log(&mut self) {
+        match log_files(&self.data_dir).open(self.limits.log_settings()) {
+            Ok((log, ..)) => {
+                self.log = Some(log);
+                for (at, entry) in std::mem::take(&mut self.unlogged) {
+                    self.append(at, entry);
+                }
+            }
+            Err(error) => self.on_write_error(&error),
+        }
+    }
+
+    /// Commits what was appended. Returns whether anything was stored.
+    fn commit(&mut self) -> bool {
+        if !self.unlogged.is_empty() && !self.has_failed {
+            self.create_log();
+        }
+        let running = self.running();
+        let Some(log) = self.log.as_mut().filter(|log| !self.has_failed && log.gathered_bytes() > 0) else {
+            return false;
+        };
+        if let Err(error) = log.commit(unix_milliseconds(), running) {
+            self.on_write_error(&error);
+            return false;
+        }
+        if std::mem::take(&mut self.is_disk_full) {
+            self.context.is_disk_full.store(false, Ordering::Relaxed);
+            tracing::info!("the disk has free space again; storing durable events resumes");
+        }
+        true
+    }
+
+    /// Reports the stored position to the core, and asks it for a checkpoint if a new segment is due.
+    fn confirm(&self) {
+        if let Some(log) = &self.log {
+            self.send(Input::Stored { upto: from_log(log.newest()), is_full: self.wants_segment() });
+        }
+    }
+
+    fn wants_segment(&self) -> bool {
+        let Some(log) = self.log.as_ref().filter(|_| !self.has_failed) else { return false };
+        (log.wants_checkpoint() || self.limits.is_active_segment_old(log, self.running()))
+            && self.next_segment_attempt.is_none_or(|at| at <= Instant::now())
+    }
+
+    fn begin_segment(&mut self, checkpoint: &[u8]) {
+        let has_committed = self.commit();
+        // The core may have been asked for several checkpoints before the first one arrived.
+        let is_wanted = self.wants_segment();
+        if let Some(log) = self.log.as_mut().filter(|_| is_wanted) {
+            let begun = match log.begin_segment(checkpoint) {
+                Err(Error::Full { .. }) => log.begin_small_segment(checkpoint),
+                begun => begun,
+            };
+            match begun {
+                Ok(()) => self.next_segment_attempt = None,
+                Err(Error::Full { .. } | Error::NotCommitted) => {
+                    self.next_segment_attempt = Some(Instant::now() + SEGMENT_RETRY_DELAY);
+                }
+                Err(error) => self.fail(&error),
+            }
+        }
+        if has_committed && !self.has_failed {
+            self.confirm();
+        }
+    }
+
+    /// Asks the core to release the oldest segment if it exceeds a limit: immediately, and again after each tick.
+    fn apply_retention(&mut self) {
+        let due = self.log.as_ref().and_then(|log| self.limits.due(log, self.running()));
+        if std::mem::replace(&mut self.due, due) != due
+            && let Some(Due { upto, is_over_size }) = due
+        {
+            self.send_control(ControlInput::StorageExt(InputExt::RetentionDue { upto, is_over_size }));
+        }
+    }
+
+    fn release(&mut self, upto: Position) {
+        // The core's record of what it loses has to be stored first, unless only the deletion makes room for it.
+        if self.commit() {
+            self.confirm();
+        }
+        let Some(log) = &mut self.log else { return };
+        let released = log.forget(to_log(Position { number: upto.number.saturating_add(1), ..upto }));
+        // A busy log reuses the file soon. A quiet one would keep expired events on the disk.
+        if self.is_disk_full || !self.due.is_some_and(|due| due.is_over_size) {
+            log.remove_spare();
+        }
+        self.next_segment_attempt = None;
+        if let Err(error) = released {
+            tracing::warn!(%error, "retention cannot delete the oldest segment of the log");
+            let remedy = "check the permissions of the log directory, and restart the broker";
+            self.context.problems.report(Problem::new(RETENTION_FAILED, error.to_string(), remedy));
+        }
+    }
+
+    fn record_time(&mut self) {
+        let running = self.running();
+        let Some(log) = self.log.as_mut().filter(|_| running >= self.recorded + RECORD_INTERVAL) else { return };
+        self.recorded = running;
+        let error = log.record_time(unix_milliseconds(), running).err();
+        let was_failing = std::mem::replace(&mut self.is_recording_failing, error.is_some());
+        if let Some(error) = error.filter(|_| !was_failing) {
+            tracing::warn!(%error, "cannot update the log's state file; the broker keeps trying");
+        }
+    }
+
+    /// Deletes the file of pending gaps once the log has them.
+    fn clear_gaps(&mut self) {
+        let is_committed = || self.unlogged.is_empty() && self.log.as_ref().is_none_or(|log| log.gathered_bytes() == 0);
+        if self.are_gaps_appended && !self.has_failed && is_committed() {
+            self.are_gaps_appended = false;
+            if let Err(error) = gaps::clear(&self.data_dir) {
+                tracing::warn!(%error, "the next start will report the same gaps again");
+            }
+        }
+    }
+
+    fn on_write_error(&mut self, error: &Error) {
+        if !matches!(error, Error::Full { .. }) {
+            self.fail(error);
+        } else if !std::mem::replace(&mut self.is_disk_full, true) {
+            self.context.is_disk_full.store(true, Ordering::Relaxed);
+            tracing::warn!(%error, "durable events are waiting for free disk space");
+        }
+    }
+
+    /// Nothing more is stored in this run.
+    fn fail(&mut self, error: &Error) {
+        if !std::mem::replace(&mut self.has_failed, true) {
+            tracing::error!(%error, "cannot write to the log; durable events are refused until the broker is restarted");
+            self.send(Input::StorageFailed { reason: error.to_string() });
+        }
+    }
+
+    fn fetch(&mut self, read: Read) {
+        let after = match read.after {
+            After::Position(position) => enroute_log::After::Position(to_log(position)),
+            After::Ran(ran) => enroute_log::After::Ran(ran.since(Time(0))),
+        };
+        let fetched = match self.log.as_ref().map_or(Ok(Found::default()), |log| log.read(after, read.bytes)) {
+            Ok(Found { entries, end, lost }) => {
+                Fetched { entries: entries.into_iter().map(entry_of).collect(), end, lost: lost.map(from_log) }
+            }
+            Err(error @ Error::Unreadable { upto, .. }) => {
+                self.report_damage(&error, from_log(upto));
+                Fetched { lost: Some(from_log(upto)), ..Fetched::default() }
+            }
+            // The entries may be intact, as when the process is out of file descriptors. Any answer would skip them.
+            Err(error) => {
+                if !self.context.problems.all().iter().any(|problem| problem.kind == LOG_UNREADABLE) {
+                    tracing::error!(%error, "cannot read the log; the broker keeps trying");
+                }
+                let remedy = "check the disk, the file's permissions and the limit of open files";
+                self.context.problems.report(Problem::new(LOG_UNREADABLE, error.to_string(), remedy));
+                return self.failed_reads.push(read);
+            }
+        };
+        if self.failed_reads.is_empty() {
+            self.context.problems.clear(LOG_UNREADABLE);
+        }
+        self.send(Input::Fetched { read: read.number, fetched });
+    }
+
+    fn report_damage(&mut self, error: &Error, upto: Position) {
+        if self.logged_damage.replace(upto) != Some(upto) {
+            tracing::error!(%error, "a part of the log is unreadable; its readers are notified of a gap");
+            let remedy = format!("stop the broker and run `enroute log repair --data-dir {}`", self.data_dir.display());
+            self.context.problems.report(Problem::new(LOG_DAMAGED, error.to_string(), remedy));
+        }
+    }
+
+    fn send(&self, input: Input) {
+        self.send_control(ControlInput::Storage(input));
+    }
+
+    fn send_control(&self, input: ControlInput) {
+        // The core may have ended already.
+        let _ = self.context.control.blocking_send(input);
+    }
+}
