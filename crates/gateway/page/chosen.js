@@ -37,7 +37,7 @@ function factsOfSelf() {
   const { broker, status } = network;
   return [
     ["Clients", number(broker.clients)],
-    ["Subscriptions", number(broker.subscriptions)],
+    ["Subscriptions", number(broker.subscriptions + durableCount())],
     ["Links", number(network.links.length)],
     ["Leaf brokers", number(network.leaves.size)],
     ["Publishes", scopeText(broker.scope)],

@@ -2,10 +2,11 @@
 
 const ROW = 50;
 
+const durableCount = () => network.status.extension?.durable_subscriptions ?? network.broker.durable.subscriptions.length;
+
 function showCovering() {
   const { forest_roots, announced, merging, leaves, roots = [] } = network.broker;
-  const durable = network.status.extension?.durable_subscriptions ?? network.broker.durable.subscriptions.length;
-  const subscriptions = network.broker.subscriptions + durable;
+  const subscriptions = network.broker.subscriptions + durableCount();
   const plural = (count, noun) => noun + (count === 1 ? "" : "s");
   showCounts(
     [

@@ -320,7 +320,7 @@ async fn serve(context: &Shared, link: &Arc<Link>, control: StreamFrames, data: 
         }
         End::Silent => {
             link.close(Goodbye::Silent);
-            (Loss::Silent, "heartbeat timeout: no data for three times keep_alive_ms".into())
+            (Loss::Silent, "heartbeat timeout: no data for three keep_alive intervals".into())
         }
     };
     readers.shutdown().await;

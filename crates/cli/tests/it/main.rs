@@ -8,6 +8,7 @@ mod files;
 mod filters;
 mod gateway;
 mod groups;
+mod health;
 mod input;
 mod leaves;
 mod log;
