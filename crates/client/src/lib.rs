@@ -56,6 +56,7 @@ pub use enroute_session::{
     IncompleteReplay, InvalidResumeToken, Message, ResumeToken, StartPosition, WaitingEvent,
 };
 pub use enroute_session::{DroppedEvents, Health, HealthState, StatusReport};
+pub use enroute_session::{ProducerInfo, chain_digest};
 pub use enroute_transport::{AddressError, parse_address, parse_peer_id};
 pub use libp2p::identity::Keypair;
 pub use libp2p::{Multiaddr, PeerId};

@@ -108,6 +108,7 @@ pub use enroute_session::{
     IncompleteReplay, InvalidResumeToken, Message, ResumeToken, StartPosition, WaitingEvent,
 };
 pub use enroute_session::{DroppedEvents, Health, HealthState, StatusReport};
+pub use enroute_session::{ProducerInfo, chain_digest};
 pub use enroute_transport::{AddressError, parse_address, parse_peer_id};
 pub use error::NodeError;
 pub use identity::{DataDir, read_keypair};

@@ -99,6 +99,7 @@ pub struct Publication {
     requests: Arc<Requests>,
     /// None when the receipt has been had.
     ticket: Option<Ticket>,
+    pub(crate) sequenced: Option<Box<crate::publisher::Sequenced>>,
 }
 
 impl Client {
@@ -379,7 +380,11 @@ impl Client {
             // In a box: this future is made and moved for each event.
             Err(event) => Box::pin(self.shared.requests.publish(purpose, event)).await?,
         };
-        Ok(Publication { requests: Arc::clone(&self.shared.requests), ticket: Some(ticket) })
+        Ok(Publication { requests: Arc::clone(&self.shared.requests), ticket: Some(ticket), sequenced: None })
+    }
+
+    pub(crate) fn current_producer(&self) -> &crate::publisher::CurrentProducer {
+        &self.shared.requests.producer
     }
 
     /// What has been and will be handed over to this session, to wait for its end without keeping the session.
@@ -522,8 +527,11 @@ impl Future for Publication {
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         let Some(ticket) = self.ticket else { return Poll::Ready(Err(over())) };
         let answer = self.requests.poll(ticket, context);
-        if answer.is_ready() {
+        if let Poll::Ready(result) = &answer {
             self.ticket = None;
+            if let Some(sequenced) = self.sequenced.take() {
+                sequenced.observe(result);
+            }
         }
         answer
     }
@@ -531,6 +539,13 @@ impl Future for Publication {
 
 impl Drop for Publication {
     fn drop(&mut self) {
+        if let Some(sequenced) = self.sequenced.take() {
+            sequenced.adopt(Publication {
+                requests: self.requests.clone(),
+                ticket: self.ticket.take(),
+                sequenced: None,
+            });
+        }
         self.ticket.into_iter().for_each(|ticket| self.requests.drop_ticket(ticket));
     }
 }

@@ -380,6 +380,7 @@ where
                     let mut first = self.ends.requests.standing.again(connection.has_extensions());
                     let replays = self.ends.inbox.durable.again();
                     first.extend(replays.into_iter().map(|command| Request::Again { command: Box::new(command) }));
+                    first.extend(self.ends.requests.producer.failover_request(connection.broker()));
                     first.extend(self.ends.later.take());
                     (connection, first)
                 }
@@ -435,7 +436,8 @@ where
             *wait = (*wait * 2).clamp(FIRST_RETRY, LAST_RETRY);
             let attempt = async {
                 tokio::time::sleep(pause).await; // sleep: before trying again
-                brokers.connect(options).await
+                let connection = brokers.connect(options).await?;
+                ends.requests.producer.admit(connection.broker()).map(|()| connection)
             };
             let error = tokio::select! {
                            result = attempt => match result {

@@ -58,6 +58,7 @@ pub use connection_status::{ConnectionState, ConnectionStatus};
 pub use durable::DurableSubscription;
 pub use enroute_protocol::{BrokerTrace, Gap, Mode, Portion, Sharing, SubscriptionTrace, Trace, Verdict};
 pub use enroute_protocol::{DurableInfo, DurableOptions, StartPosition};
+pub use enroute_protocol::{ProducerInfo, chain_digest};
 pub use enroute_wire::SlowSubscriber;
 pub use error::ClientError;
 pub use extension::Response;

@@ -29,6 +29,7 @@ pub(crate) struct Requests {
     state: Mutex<State>,
     /// What the requests taken so far have asked to stand.
     pub(crate) standing: Standing,
+    pub(crate) producer: crate::publisher::CurrentProducer,
     /// What takes them while there is a connection.
     pub(crate) writing: Writing,
     /// Room for more, or the end.

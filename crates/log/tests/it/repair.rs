@@ -79,7 +79,7 @@ fn any_missing_segment_is_refused_and_only_its_entries_are_lost() {
         fs::remove_file(example.segment(number)).unwrap();
         example.assert_refused();
         let (report, found) = example.repair();
-        assert_eq!(found, (1..=80).filter(|entry| (entry + 19) / 20 != number).collect::<Vec<_>>());
+        assert_eq!(found, (1..=80u64).filter(|entry| entry.div_ceil(20) != number).collect::<Vec<_>>());
         assert_eq!((report.uses_earlier_checkpoint, report.is_recovery_incomplete), (number == 4, number == 4));
     }
 }

@@ -17,5 +17,6 @@ mod recorded;
 mod restricted_groups;
 mod sessions;
 mod slow;
+mod storage;
 mod support;
 mod throttled;
