@@ -65,6 +65,14 @@ pub(crate) enum Command {
     /// Create, inspect and manage durable subscriptions
     #[command(subcommand)]
     Durable(durable::DurableCommand),
+    /// Show or delete the producer id of an idempotent producer
+    #[command(subcommand)]
+    Producer(crate::commands::producer::ProducerCommand),
+    /// Check or repair the log of durable events in a data directory
+    #[command(subcommand)]
+    Log(crate::commands::log::LogCommand),
+    /// Back up the data directory of a running or stopped broker
+    Backup(crate::commands::backup::Options),
     /// Explain, evaluate and compare filters without a broker
     #[command(subcommand)]
     Filter(filter::FilterCommand),

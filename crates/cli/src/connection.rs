@@ -28,7 +28,7 @@ const FEW: usize = 10;
 static COMMAND: OnceLock<String> = OnceLock::new();
 
 /// Which broker to talk to.
-#[derive(Args)]
+#[derive(Args, Clone)]
 pub(crate) struct BrokerOption {
     /// Broker address: HOST:PORT or a multiaddress, optionally with /p2p/ID. Repeat it for failover
     #[arg(
@@ -65,6 +65,15 @@ impl BrokerOption {
     /// A session that connects again whenever its connection is lost, and restores what it had asked for.
     pub(crate) async fn connect_for_good(&self) -> Result<Client, Failure> {
         self.session(true).await
+    }
+
+    pub(crate) fn addresses(&self) -> &[Multiaddr] {
+        &self.broker
+    }
+
+    /// The same credentials for other addresses.
+    pub(crate) fn with_addresses(&self, broker: Vec<Multiaddr>) -> BrokerOption {
+        BrokerOption { broker, ..self.clone() }
     }
 
     async fn session(&self, reconnect: bool) -> Result<Client, Failure> {

@@ -2,6 +2,7 @@
 
 pub(crate) mod access;
 pub(crate) mod advertise;
+pub(crate) mod backup;
 pub(crate) mod config;
 pub(crate) mod demo;
 pub(crate) mod durable;
@@ -9,8 +10,10 @@ pub(crate) mod filter;
 #[cfg_attr(not(feature = "gateway"), path = "no_gateway.rs")]
 pub(crate) mod gateway;
 pub(crate) mod key;
+pub(crate) mod log;
 pub(crate) mod network;
 pub(crate) mod pages;
+pub(crate) mod producer;
 pub(crate) mod publish;
 pub(crate) mod request;
 pub(crate) mod run;

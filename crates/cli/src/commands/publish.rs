@@ -7,6 +7,7 @@ mod pace;
 mod patience;
 mod preamble;
 mod records;
+mod resume;
 mod rows;
 mod sent;
 mod table;
@@ -22,13 +23,14 @@ use crate::output::{Progress, tell};
 use crate::runtime::{Interrupts, this_thread};
 use crate::table::counted;
 use clap::Args;
-use enroute_broker::{Mode, Receipt, Refusal};
+use enroute_broker::{Mode, Receipt, Refusal, RejectionKind};
 use enroute_client::{Client, ClientError};
 use enroute_filter::{Event, Filter, JsonReader};
 use feed::{Feed, Item, Manner};
 use pace::Pace;
 use patience::Patience;
 use records::Format;
+use resume::{Producer, Skipped};
 use sent::Sent;
 use std::future::pending;
 use std::path::PathBuf;
@@ -39,49 +41,57 @@ use tokio::time::timeout;
 /// How long receipts are waited for when the rest has been cut short.
 const LAST_RECEIPTS: Duration = Duration::from_secs(2);
 
-const UNKNOWN: &str = "what had no receipt yet may or may not have been published";
+const UNKNOWN: &str = "events that were not acknowledged may or may not have been published";
 
 /// The options.
 #[derive(Args)]
 pub(crate) struct Options {
-    /// JSON objects (a line each, over several lines, or in an array), CSV or TSV with a header; none or - is standard input
+    /// The file to publish: JSON objects, or CSV or TSV with a header. Without it, or with -, standard input is read
     ///
-    /// Plain or gzip, in UTF-8 or UTF-16, of any size; one event may have 16 MiB of text. The columns of a table are numbers, true and
-    /// false, or text, as all of their cells say; where the table comes through a pipe, as its first rows say.
+    /// JSON objects may be one per line, span several lines, or form an array. The input may be gzip-compressed, in UTF-8
+    /// or UTF-16, and of any size; one record may have 16 MiB. The type of a table column (number, boolean or string) is
+    /// inferred from all of its cells, or from the first rows if the table comes through a pipe.
     #[arg(value_name = "FILE")]
     file: Option<PathBuf>,
-    /// Read FILE as this, whatever it looks like
+    /// The input format [default: detected from the content]
     #[arg(long, value_name = "FORMAT")]
     format: Option<Format>,
-    /// What stands before the decimals of a table's numbers; separators of thousands are read then [default: judged by the content]
+    /// The decimal separator in a table. With this option, thousands separators are read too [default: detected]
     #[arg(long, value_enum, value_name = "SIGN")]
     decimal: Option<numbers::Decimal>,
     #[command(flatten)]
     broker: BrokerOption,
-    /// Read this attribute as a time (RFC 3339, or seconds or thousandths since 1970); repeatable
+    /// Read this attribute as a timestamp: RFC 3339, or seconds or milliseconds since 1970. Repeatable
     #[arg(long = "time", value_name = "ATTR")]
     times: Vec<String>,
-    /// Send each event's text along as its payload
+    /// Send the original text of each record as the event's payload
     #[arg(long)]
     payload: bool,
-    /// Stop at the first bad line instead of reporting it and going on; odd values, such as arrays, make a line bad
+    /// Stop at the first invalid record, or the first with a value that would be dropped, such as an array
     #[arg(long)]
     strict: bool,
-    /// Every subscriber gets each event exactly once and in order, whatever links and brokers fail on the way
+    /// Deliver each event exactly once and in order, even if links or brokers on the way fail
     #[arg(long)]
     reliable: bool,
-    /// As --reliable, also if the publisher's broker fails: each event counts as published when it is stored there. Without --as,
-    /// the events that were under way when it failed may come twice
+    /// As --reliable, and the broker stores each event on disk before it acknowledges it. Without --producer-id, events
+    /// that are in flight when the broker fails may be duplicated
     #[arg(long, conflicts_with = "reliable")]
     durable: bool,
-    /// Publish under this name: started again with the same input, go on behind the last event that the broker has. Stops at the first bad
-    /// line
-    #[arg(long = "as", value_name = "NAME", requires = "durable", value_parser = arguments::name)]
-    name: Option<String>,
-    /// Publish at most this many events a second
+    /// Publish as an idempotent producer: a rerun with the same input resumes after the last stored record. Stops at the
+    /// first invalid record
+    #[arg(long, alias = "as", value_name = "ID", requires = "durable", conflicts_with = "reliable")]
+    #[arg(value_parser = arguments::name)]
+    producer_id: Option<String>,
+    /// Skip as many records as the broker has of the producer id, even if the input differs from what it stored
+    #[arg(long, requires = "producer_id", conflicts_with = "reliable")]
+    force_resume: bool,
+    /// Use another --broker when the one that has the producer id is unreachable. Events may then be duplicated
+    #[arg(long, requires = "producer_id", conflicts_with = "reliable")]
+    allow_failover: bool,
+    /// Publish at most this many events per second
     #[arg(long, value_name = "N", value_parser = arguments::positive)]
     rate: Option<f64>,
-    /// Advertise first that what is published matches this filter; repeatable. Without it anything may be published
+    /// Declare that every event matches this filter; the broker refuses others. Repeatable
     #[arg(long, value_name = "FILTER")]
     advertise: Vec<String>,
     #[command(flatten)]
@@ -92,8 +102,9 @@ pub(crate) struct Options {
 struct Publisher {
     client: Client,
     feed: Feed,
-    /// Events at the beginning that the broker has already.
-    known: u64,
+    skipped: Skipped,
+    /// The first line that the broker refused to an idempotent producer.
+    refused_line: Option<u64>,
     strict: bool,
     /// When the next event may go; none if it always may.
     pace: Option<Pace>,
@@ -112,20 +123,26 @@ pub(crate) fn run(options: Options) -> Result<(), Failure> {
         (_, true) => Mode::Durable,
         _ => Mode::BestEffort,
     };
+    let Options { force_resume, allow_failover, .. } = options;
+    if allow_failover && options.broker.addresses().len() < 2 {
+        return Err(Failure::usage("--allow-failover needs more than one --broker"));
+    }
+    let producer = options.producer_id.map(|id| Producer { id, force_resume, allow_failover });
     let source = Source::open(options.file.as_deref())?;
     let patience = Patience::new(source.is_file());
     let feed = Feed::start(source, manner)?;
     this_thread(async {
         let mut interrupts = Interrupts::new()?;
-        let client = interrupts.cut_short(connect(&options.broker, filters)).await?;
-        let named = match options.name {
-            Some(name) => Some(interrupts.cut_short(begin(&client, &name)).await?),
-            None => None,
+        let client = interrupts.cut_short(connect(&options.broker, producer.as_ref(), filters)).await?;
+        let (named, skipped) = match &producer {
+            Some(producer) => Some(interrupts.cut_short(producer.begin(&client)).await?).unzip(),
+            None => (None, None),
         };
         let mut publisher = Publisher {
             client: client.clone(),
             feed,
-            known: named.as_ref().map_or(0, enroute_client::Publisher::last),
+            skipped: skipped.unwrap_or_default(),
+            refused_line: None,
             // A later start goes on with the bad line, when that is right.
             strict: options.strict || named.is_some(),
             pace: options.rate.map(Pace::new),
@@ -164,23 +181,13 @@ pub(crate) fn run(options: Options) -> Result<(), Failure> {
 }
 
 /// A session that has made its advertisements.
-async fn connect(broker: &BrokerOption, filters: Vec<Filter>) -> Result<Client, Failure> {
-    let client = broker.connect_for_good().await?;
+async fn connect(broker: &BrokerOption, producer: Option<&Producer>, filters: Vec<Filter>) -> Result<Client, Failure> {
+    let client = match producer {
+        Some(producer) => producer.connect(broker).await?,
+        None => broker.connect_for_good().await?,
+    };
     advertise_all(&client, filters).await?;
     Ok(client)
-}
-
-/// Takes the publisher's name, and says where it goes on.
-async fn begin(client: &Client, name: &str) -> Result<enroute_client::Publisher, Failure> {
-    let publisher = client.publisher(name).await;
-    let publisher = publisher.map_err(|error| Failure::new(format!("cannot publish as '{name}'")).because(&error))?;
-    if publisher.last() > 0 {
-        tell(format_args!(
-            "the broker has {} of '{name}': going on behind",
-            counted(publisher.last(), "event", "events")
-        ));
-    }
-    Ok(publisher)
 }
 
 impl Publisher {
@@ -198,11 +205,7 @@ impl Publisher {
                 },
             }
         }
-        match self.known {
-            0 => Ok(()),
-            _ => Err(Failure::new("nothing is published: the broker has more events of this name than the input has")
-                .hint("--as goes on with the same input; take another name for another one")),
-        }
+        if self.tally.bad > 0 { Ok(()) } else { self.skipped.finish() }
     }
 
     /// Publishes an item, and if nothing says when, those that have been read with it; whether to go on.
@@ -221,10 +224,7 @@ impl Publisher {
     /// Publishes an item; whether to go on.
     async fn publish(&mut self, item: Item) -> Result<bool, Failure> {
         match item {
-            Item::Event { .. } if self.known > 0 => {
-                self.known -= 1;
-                Ok(true)
-            }
+            Item::Event { event, .. } if self.skipped.has_more() => self.skipped.skip(&event).map(|()| true),
             Item::Event { line, event, arrays, left_out } => {
                 self.pace.as_mut().map(Pace::advance);
                 self.tally.arrays += arrays;
@@ -254,17 +254,30 @@ impl Publisher {
     ) -> Result<bool, Failure> {
         match receipt {
             Ok(receipt) => {
+                if let Some(refused) = self.refused_line.take() {
+                    tell(format_args!("warning: the broker stored later records, so a rerun will skip line {refused}"));
+                }
                 self.tally.add(&receipt);
                 self.progress.iter().for_each(Progress::advance);
                 self.patience.renew();
                 Ok(true)
             }
             Err(error @ ClientError::Refused(Refusal::TakenOver { .. })) => Err(lost(&error)),
+            // The producer's events that were in flight after a refused one. A rerun publishes them.
+            Err(ClientError::Refused(_)) if self.sent.has_producer() && self.tally.bad > 0 => Ok(false),
+            Err(error) if is_rejected(&error, RejectionKind::OutOfSequence) => {
+                let hint = "run the command again with the same input; it resumes after the last stored record";
+                Err(stopped_at(line, &error).hint(hint))
+            }
+            Err(error) if is_rejected(&error, RejectionKind::LogFull) => Err(stopped_at(line, &error)),
             // It would be the same with all that follow.
             Err(error @ ClientError::Refused(Refusal::NothingStored | Refusal::StorageFailed { .. })) => {
-                Err(Failure::new(format!("publishing has stopped at line {line}")).because(&error))
+                Err(stopped_at(line, &error))
             }
             Err(error @ (ClientError::Refused(_) | ClientError::Unsendable(_))) => {
+                if self.sent.has_producer() && self.tally.bad == 0 {
+                    self.refused_line = Some(line);
+                }
                 Ok(self.refuse(line, &error.to_string()))
             }
             Err(ClientError::Disconnected { .. }) => {
@@ -296,10 +309,10 @@ impl Publisher {
     fn tell_wait(&self) {
         let published = counted(self.tally.published, "event", "events");
         let awaited = match self.sent.len() {
-            0 => "the end of the session".to_owned(),
-            receipts => counted(receipts as u64, "receipt", "receipts"),
+            0 => "the connection to close".to_owned(),
+            receipts => counted(receipts as u64, "acknowledgement", "acknowledgements"),
         };
-        tell(format_args!("{published} published; waiting for {awaited}; press ctrl-C again to stop at once"));
+        tell(format_args!("{published} published; waiting for {awaited}; press ctrl-C again to stop immediately"));
     }
 
     /// What was on its way when something cut the rest short is counted too.
@@ -315,6 +328,14 @@ async fn next(feed: &mut Feed, pace: &Option<Pace>) -> Option<Item> {
         pace.wait().await;
     }
     feed.next().await
+}
+
+fn is_rejected(error: &ClientError, kind: RejectionKind) -> bool {
+    matches!(error, ClientError::Refused(refusal) if refusal.rejection().is_some_and(|it| it.kind == kind))
+}
+
+fn stopped_at(line: u64, error: &ClientError) -> Failure {
+    Failure::new(format!("publishing has stopped at line {line}")).because(error)
 }
 
 fn lost(error: &ClientError) -> Failure {

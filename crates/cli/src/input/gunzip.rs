@@ -31,7 +31,7 @@ impl<R: BufRead> Read for Gunzip<R> {
 
 fn in_words(error: io::Error) -> io::Error {
     let what = match error.kind() {
-        io::ErrorKind::UnexpectedEof => "cut short",
+        io::ErrorKind::UnexpectedEof => "truncated",
         io::ErrorKind::InvalidInput | io::ErrorKind::InvalidData => "damaged",
         _ => return error,
     };
@@ -63,7 +63,7 @@ mod tests {
         let mut whole = Vec::new();
         flate2::read::GzEncoder::new(&[b'a'; 999][..], Default::default()).read_to_end(&mut whole).unwrap();
         let error = |bytes: &[u8]| Gunzip::new(bytes).read_to_end(&mut Vec::new()).unwrap_err().to_string();
-        assert!((1..whole.len()).all(|length| error(&whole[..length]).contains("cut short")));
+        assert!((1..whole.len()).all(|length| error(&whole[..length]).contains("truncated")));
         *whole.last_mut().unwrap() ^= 1;
         assert!(error(&whole).contains("damaged"));
     }

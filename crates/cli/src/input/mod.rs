@@ -19,7 +19,7 @@ pub(crate) const LONGEST: usize = 16 << 20;
 
 /// Why bytes are no text, and the cure.
 pub(crate) const NOT_UTF8: &str =
-    "the line is not UTF-8; if a program of Windows wrote it, `iconv -f WINDOWS-1252 -t UTF-8 FILE` mends it";
+    "the line is not UTF-8; if a Windows program wrote it, convert it with `iconv -f WINDOWS-1252 -t UTF-8 FILE`";
 
 const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
 

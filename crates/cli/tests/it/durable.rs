@@ -30,7 +30,7 @@ fn a_durable_subscription_lacks_nothing_though_both_brokers_are_killed() {
     publishers.running.kill();
     let publishers = Broker::start_at(&publishers_at, &["--data-dir", &here, "--peer", &subscribers_at]);
     let told = publish(&publishers, lines(1..=20));
-    assert!(told.contains("the broker has 10 events of 'import'") && told.contains("published 10 events"), "{told}");
+    assert!(told.contains("skipping the first 10 records") && told.contains("published 10 events"), "{told}");
     let subscribers = Broker::start_at(&subscribers_at, &["--data-dir", &there, "--peer", &publishers_at]);
     let rest = subscribers.subscriber(&["--durable", "all", "n > 0", "--count", "17"]).end();
     assert_eq!((rest.code, rest.stdout), (Some(0), lines(4..=20)));

@@ -139,7 +139,7 @@ fn a_second_interrupt_does_not_wait_for_a_broker_that_hangs() {
     assert_eq!(ended.code, Some(130));
     let last = ended.stderr.lines().last().unwrap();
     assert!(
-        last.contains(" published; waiting for ") && last.ends_with("; press ctrl-C again to stop at once"),
+        last.contains(" published; waiting for ") && last.ends_with("; press ctrl-C again to stop immediately"),
         "{last}"
     );
 }
@@ -156,8 +156,8 @@ fn odd_values_are_named_and_the_text_can_be_sent_along() {
         "line 2: \"tags\" is an array",
         "\"a0\" is NaN",
         "3 warnings not shown",
-        "1 array left out",
-        "12 values left out",
+        "1 array dropped",
+        "12 values dropped",
         "attribute \"at\"",
     ] {
         assert!(published.stderr.contains(part), "{part}: {}", published.stderr);
@@ -173,7 +173,7 @@ fn values_that_are_too_long_are_warned_of_once_and_counted() {
     let published = run(&["pub", "--broker", &broker.address], line.repeat(3));
     assert_eq!(published.code, Some(0), "{}", published.stderr);
     assert_eq!(published.stderr.matches("\"body\" has 70000 bytes").count(), 1, "{}", published.stderr);
-    assert!(published.stderr.trim_end().ends_with(", 3 values left out"), "{}", published.stderr);
+    assert!(published.stderr.trim_end().ends_with(", 3 values dropped"), "{}", published.stderr);
 }
 
 #[test]

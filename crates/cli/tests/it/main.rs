@@ -18,5 +18,6 @@ mod network;
 mod program;
 mod promised;
 mod real;
+mod recovery;
 mod requests;
 mod six;

@@ -315,7 +315,7 @@ fn a_file_does_not_wait_for_a_broker_for_ever() {
     publisher.told("trying again");
     let ended = publisher.end();
     assert_eq!(ended.code, Some(1), "{}", ended.stderr);
-    assert!(ended.stderr.contains("there was no broker for 30 s"), "{}", ended.stderr);
+    assert!(ended.stderr.contains("no broker was reachable for 30 s"), "{}", ended.stderr);
 }
 
 #[test]

@@ -100,7 +100,10 @@ fn read(mut source: Source, manner: Manner, batch: &mut Batch) -> Result<(), Fai
     let mut is_empty = true;
     while !batch.sender.is_closed() {
         let record = records.next(&mut || batch.hand_over());
-        let Some(record) = record.map_err(|error| Failure::new("cannot read on").because(&error))? else { break };
+        let Some(record) = record.map_err(|error| Failure::new("cannot read the rest of the input").because(&error))?
+        else {
+            break;
+        };
         is_empty = false;
         match event_of(record, &mut events, manner.payload, batch) {
             Ok(event) => batch.items.push(event),

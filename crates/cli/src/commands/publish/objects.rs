@@ -39,9 +39,8 @@ impl Objects {
         {
             self.pass_parts(expected, before_wait)?;
             let last = self.text.line - u64::from(self.text.is_line_start);
-            let json = Err(format!(
-                "up to line {last} this may belong to the object before, which is broken, and is left out"
-            ));
+            let json =
+                Err(format!("skipped the text up to line {last}, which may belong to the preceding invalid object"));
             return Ok(Some(Record { line, column, json, original: &[], warnings: Vec::new() }));
         }
         self.object.clear();
@@ -145,7 +144,7 @@ impl Objects {
     /// What there is to say at the end.
     fn end(&mut self) -> Option<Record<'_>> {
         let Text { line, column, .. } = self.text;
-        let json = Err("the array has no end: the input may be cut short".to_owned());
+        let json = Err("the array is not closed: the input may be truncated".to_owned());
         std::mem::take(&mut self.in_array).then_some(Record { line, column, json, original: &[], warnings: Vec::new() })
     }
 }

@@ -32,7 +32,7 @@ impl Patience {
         let connected = match self.limit {
             None => client.connected().await,
             Some(limit) => timeout(limit, client.connected()).await.map_err(|_| {
-                Failure::new(format!("publishing has stopped: there was no broker for {} s", limit.as_secs()))
+                Failure::new(format!("publishing has stopped: no broker was reachable for {} s", limit.as_secs()))
                     .hint(UNKNOWN)
             })?,
         };
@@ -44,10 +44,10 @@ impl Patience {
         let lost = *self.lost.get_or_insert_with(Instant::now);
         match self.limit {
             Some(limit) if lost.elapsed() >= limit => Err(Failure::new(format!(
-                "publishing has stopped: brokers could be reached, but for {} s none has taken an event",
+                "publishing has stopped: brokers were reachable, but none acknowledged an event for {} s",
                 limit.as_secs()
             ))
-            .hint("perhaps large packets are lost on the way, as where a VPN has too large an MTU")),
+            .hint("large packets may be getting lost, for example because a VPN's MTU is too large")),
             Some(_) | None => Ok(()),
         }
     }

@@ -12,11 +12,11 @@ use std::io::{self, Cursor};
 /// How events may stand in a text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Format {
-    /// JSON objects: a line each, over several lines, or in an array
+    /// JSON objects: one per line, spanning several lines, or in an array
     Json,
-    /// A header, then a row for each event, with commas, semicolons or bars between the cells
+    /// A header and one row per event, separated by commas, semicolons or vertical bars
     Csv,
-    /// The same with tabs
+    /// A header and one row per event, separated by tabs
     Tsv,
 }
 
@@ -84,7 +84,7 @@ impl Records {
     /// What to say if there is no record.
     pub(super) fn why_empty(&self) -> String {
         match self {
-            Records::Objects(_) => "the input has no event".to_owned(),
+            Records::Objects(_) => "the input has no records".to_owned(),
             Records::Table(table) => format!("the table has no rows below its header, '{}'", table.header()),
         }
     }
@@ -151,7 +151,7 @@ fn unknown(head: &[u8]) -> Failure {
     let line = head.trim_ascii_start().split(|&byte| byte == b'\n').next().unwrap_or_default();
     let line: String = String::from_utf8_lossy(line).chars().take(60).collect();
     Failure::new(format!("the input is neither JSON nor a table with a header; it begins with '{}'", line.trim_end()))
-        .hint("--format json, csv or tsv reads it as that all the same")
+        .hint("use --format json, csv or tsv to override the detection")
 }
 
 #[cfg(test)]

@@ -59,8 +59,10 @@ impl Rows {
                 ReadRecordResult::Record => break,
                 ReadRecordResult::End => return Ok(false),
                 _ if row.original.len() > LONGEST => {
-                    let error =
-                        format!("the row in line {line} is longer than {} MiB: a quote may lack", LONGEST >> 20);
+                    let error = format!(
+                        "the row in line {line} is longer than {} MiB: a closing quote may be missing",
+                        LONGEST >> 20
+                    );
                     return Err(io::Error::new(io::ErrorKind::InvalidData, error));
                 }
                 _ => {}
@@ -80,7 +82,7 @@ impl Rows {
         };
         let lines_before = self.row.original[..at].trim_ascii_start().iter().filter(|&&byte| byte == b'\n').count();
         let line = self.row.line + lines_before as u64;
-        let error = format!("the quote that begins in line {line} has no end: all that follows would be one cell");
+        let error = format!("the quote that opens in line {line} is never closed");
         Err(io::Error::new(io::ErrorKind::InvalidData, error))
     }
 }

@@ -33,6 +33,10 @@ impl Sent {
         Sent { mode, publisher, ..Sent::default() }
     }
 
+    pub(super) fn has_producer(&self) -> bool {
+        self.publisher.is_some()
+    }
+
     pub(super) fn len(&self) -> usize {
         self.events.len()
     }

@@ -420,7 +420,7 @@ mod tests {
         assert!(read("Weather,,\n,,\na,b,c\n1,2,3\n", b',', 25).unwrap_err().contains("tail -n +3 "));
         assert!(read("Weather,,\na,b,c\n1,2,3\n", b',', 22).unwrap_err().contains("column 2"));
         assert!(read("a,b,a\n1,2,3\n", b',', 12).unwrap_err().contains("two columns"));
-        assert!(read("a,\"b\n1,2\n", b',', 9).unwrap_err().contains("the quote that begins in line 1 has no end"));
+        assert!(read("a,\"b\n1,2\n", b',', 9).unwrap_err().contains("the quote that opens in line 1 is never closed"));
         let (objects, warnings) = whole(",a,\n0,5,\n1,6,\n", b',');
         assert_eq!(objects, [r#"2 {"a":5}"#, r#"3 {"a":6}"#]);
         assert!(warnings.len() == 1 && warnings[0].contains("first column"), "{warnings:?}");

@@ -60,11 +60,11 @@ impl Tally {
         }
         let unshown = odd.saturating_sub(WARNINGS);
         let rest = [
-            (incomplete, counted(incomplete, "event", "events") + " sent before all brokers had said what they want"),
-            (again, counted(again, "event", "events") + " sent again, which may come twice"),
+            (incomplete, counted(incomplete, "event", "events") + " sent before subscriptions were synchronized"),
+            (again, counted(again, "event", "events") + " resent and possibly duplicated"),
             (bad, counted(bad, "error", "errors")),
-            (arrays, counted(arrays, "array", "arrays") + " left out"),
-            (left_out, counted(left_out, "value", "values") + " left out"),
+            (arrays, counted(arrays, "array", "arrays") + " dropped"),
+            (left_out, counted(left_out, "value", "values") + " dropped"),
             (unshown, counted(unshown, "warning", "warnings") + " not shown"),
         ];
         for (number, what) in rest {

@@ -11,9 +11,9 @@ const FORMS: [(&[u8], &str, &str); 10] = [
     (b"7z\xbc\xaf\x27\x1c", "a 7z archive", "7z x -so FILE | enroute pub -"),
     (b"PK\x03\x04", "a zip archive", "unzip -p FILE | enroute pub -"),
     (b"PAR1", "a Parquet file", "duckdb -c \"COPY (FROM 'FILE') TO '/dev/stdout' (FORMAT json)\" | enroute pub -"),
-    (b"SQLite format 3\0", "a database of SQLite", "sqlite3 -json FILE 'SELECT * FROM …' | enroute pub -"),
-    (b"\xd0\xcf\x11\xe0", "a file of an old office program", SAVE_AS_CSV),
-    (b"%PDF", "a PDF", "get the data that it was made from"),
+    (b"SQLite format 3\0", "an SQLite database", "sqlite3 -json FILE 'SELECT * FROM …' | enroute pub -"),
+    (b"\xd0\xcf\x11\xe0", "a legacy Office document", SAVE_AS_CSV),
+    (b"%PDF", "a PDF", "export its source data as JSON or CSV"),
 ];
 
 const SAVE_AS_CSV: &str = "save the sheet as CSV, which `enroute pub` reads";
@@ -30,10 +30,12 @@ pub(super) fn refusal(head: &[u8]) -> Option<Failure> {
         // Where the first file of a tar archive is described.
         _ if head.get(257..262) == Some(b"ustar") => ("a tar archive", "tar -xOf FILE | enroute pub -"),
         Some((_, what, cure)) => (*what, *cure),
-        None if head.contains(&0) => ("binary data", "JSON, CSV and TSV are read, plain or gzip"),
+        None if head.contains(&0) => {
+            ("binary data", "the supported formats are JSON, CSV and TSV, plain or gzip-compressed")
+        }
         None => return None,
     };
-    Some(Failure::new(format!("the input is {what}, which is not read")).hint(cure))
+    Some(Failure::new(format!("the input is {what}, which is not supported")).hint(cure))
 }
 
 #[cfg(test)]
