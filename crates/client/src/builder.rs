@@ -42,7 +42,7 @@ fn runtime() -> &'static std::io::Result<Handle> {
     })
 }
 
-/// Connects to the broker at an address, with or without `/p2p/ID` at its end; with it, nobody else is accepted there.
+/// Connects to the broker at an address. If the address ends in `/p2p/ID`, only that broker is accepted.
 ///
 /// ```no_run
 /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
@@ -60,7 +60,7 @@ pub async fn connect(address: Multiaddr) -> Result<Client, ClientError> {
     Builder::new(address).connect().await
 }
 
-/// Describes a client's connection.
+/// Configures a client's connection.
 #[derive(Clone, Debug)]
 pub struct Builder {
     addresses: Vec<Multiaddr>,
@@ -71,15 +71,15 @@ pub struct Builder {
 }
 
 impl Builder {
-    /// A client of the broker at an address. [`parse_address`](crate::parse_address) reads `broker.example.org:7440` too.
+    /// Starts with the address of one broker. [`parse_address`](crate::parse_address) also accepts `HOST:PORT`.
     pub fn new(address: Multiaddr) -> Builder {
         let software = concat!("enroute-client ", env!("CARGO_PKG_VERSION")).to_owned();
         let options = Options { software, ..Options::default() };
         Builder { addresses: vec![address], keypair: None, options, settings: Settings::default(), runtime: None }
     }
 
-    /// Names one more broker that may serve this client. They are tried in the order in which they are named; after a loss the next
-    /// one comes first. Which one it is, [`Client::broker`] says.
+    /// Adds a broker for failover. The client tries the brokers in order, and after a lost connection it starts with
+    /// the next one. [`Client::broker`] returns the current one.
     #[must_use]
     pub fn add_broker(mut self, address: Multiaddr) -> Builder {
         self.addresses.push(address);
@@ -92,32 +92,35 @@ impl Builder {
         self.add_broker(address)
     }
 
-    /// Uses a key instead of a new one, so that the broker sees the same peer id each time.
+    /// Authenticates with this key instead of a random one, so that the client has a stable peer id.
     #[must_use]
     pub fn keypair(mut self, keypair: Keypair) -> Builder {
         self.keypair = Some(keypair);
         self
     }
 
-    /// Shows the broker this line of `enroute invite`, so that access rules know the client by its team. The [key](Builder::keypair) must be the
-    /// one that is invited.
+    /// Presents an invitation from `enroute invite`, which identifies the client's team to the access rules. It must
+    /// have been issued for the client's [key](Builder::keypair).
     #[must_use]
     pub fn invitation(mut self, line: impl Into<String>) -> Builder {
         self.settings.invitation = Some(line.into());
         self
     }
 
-    /// Connects again after a loss and places advertisements and subscriptions again; [`Client::next_notice`] tells of it.
+    /// Reconnects after a lost connection, and restores subscriptions and advertisements. [`Client::next_notice`]
+    /// reports each step.
     #[must_use]
     pub fn reconnect(mut self, reconnect: bool) -> Builder {
         self.options.reconnect = reconnect;
         self
     }
 
-    /// Takes it for normal that there is no broker: [`Builder::connect`] returns at once, whether one answers or not, and after a loss the
-    /// session connects [again](Builder::reconnect). What is subscribed to, advertised and withdrawn meanwhile is so on the next
-    /// connection. Publications fail meanwhile, unless they [may wait](Builder::waiting_publications). [`Client::connected`] waits for a
-    /// connection, and [`Client::connection`] tells of all that come and go.
+    /// Makes [`Builder::connect`] return immediately and connect in the background. This implies
+    /// [`Builder::reconnect`].
+    ///
+    /// Changes to subscriptions and advertisements take effect on the next connection. Publications fail while
+    /// disconnected, unless they are [buffered](Builder::waiting_publications). [`Client::connected`] waits for a
+    /// connection, and [`Client::connection`] reports its state.
     ///
     /// ```no_run
     /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
@@ -142,51 +145,52 @@ impl Builder {
         self.retry_initial_connect(offline)
     }
 
-    /// How many publications may wait while there is no connection, in 64 MiB at most; of more the oldest fail. What was sent and
-    /// not answered when a connection was lost fails in any case, as it may have arrived. Default: none wait.
+    /// Buffers up to this many publications, and at most 64 MiB, while disconnected. On overflow the oldest fail. A
+    /// publication that was sent but not confirmed when the connection was lost always fails, because it may have
+    /// arrived. Default: 0.
     #[must_use]
     pub fn waiting_publications(mut self, publications: usize) -> Builder {
         self.settings.waiting_publications = publications;
         self
     }
 
-    /// What the broker does when this client takes deliveries more slowly than they come.
+    /// Sets the broker's policy for when this client reads too slowly.
     #[must_use]
     pub fn slow_subscriber(mut self, policy: SlowSubscriber) -> Builder {
         self.options.slow_subscriber = Some(policy);
         self
     }
 
-    /// Deliveries that may wait in this process. Default: 4,096.
+    /// Sets the most events that this process buffers. Default: 4,096.
     #[must_use]
     pub fn delivery_window(mut self, deliveries: usize) -> Builder {
         self.options.delivery_window = deliveries;
         self
     }
 
-    /// Name and version of the software, told to the broker.
+    /// Sets the name and version of the software, as reported to the broker.
     #[must_use]
     pub fn software(mut self, software: impl Into<String>) -> Builder {
         self.options.software = software.into();
         self
     }
 
-    /// Runs the session on this runtime, which must have I/O and time enabled. By default it runs on a thread of this library.
+    /// Runs the session on this runtime instead of a thread of this library. The runtime must have I/O and time
+    /// enabled.
     ///
-    /// An event then comes a little sooner, as no other thread has to be woken. But the runtime must never stand still for seconds:
-    /// the session is silent meanwhile, and the broker takes it for gone.
+    /// This saves a thread wake-up per event. The runtime must never block for seconds, because the broker disconnects
+    /// a client that sends no heartbeats.
     #[must_use]
     pub fn runtime(mut self, runtime: Handle) -> Builder {
         self.runtime = Some(runtime);
         self
     }
 
-    /// Connects.
+    /// Connects to a broker.
     ///
     /// # Errors
-    /// [`ClientError::Address`] alone, if the session may begin [offline](Builder::offline). Otherwise
-    /// [`ClientError::Address`], [`ClientError::Unreachable`], [`ClientError::HelloRefused`], [`ClientError::Protocol`],
-    /// [`ClientError::Disconnected`].
+    /// [`ClientError::Address`], [`ClientError::Unreachable`], [`ClientError::HelloRefused`], [`ClientError::Protocol`]
+    /// or [`ClientError::Disconnected`]. With [`Builder::retry_initial_connect`], only the first.
     pub async fn connect(self) -> Result<Client, ClientError> {
         self.connect_boxed().await
     }

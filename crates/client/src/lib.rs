@@ -1,4 +1,4 @@
-//! Publish and subscribe through a running Enroute node.
+//! Publish and subscribe through a running Enroute broker.
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
@@ -14,15 +14,16 @@
 //! # }
 //! ```
 //!
-//! [`connect`] gives a [`Client`], the same handle that a node gives to clients in its own process. A [`Builder`] offers
-//! more: a key, further brokers, a policy for when the client is slow, reconnecting, and beginning [offline](Builder::offline).
+//! [`connect`] returns a [`Client`], the same type that `enroute-node` gives to clients in its own process. A [`Builder`]
+//! adds an identity, failover addresses, reconnecting and a policy for slow reading. [`Client::durable_handle`] manages
+//! and consumes durable subscriptions, and [`Client::replay`] reads the history.
 //!
-//! With [`Builder::reconnect`] a session outlives its connection: what the client has subscribed to and advertised is placed again on the
-//! next one. What was published and has no receipt then is for the application to publish again; some of it may come twice.
+//! With [`Builder::reconnect`], the client restores its subscriptions and advertisements after a lost connection. The
+//! application must republish events that have no receipt, and subscribers may then receive duplicates.
 //!
 //! ```no_run
 //! # use enroute_client::{Client, ClientError};
-//! /// Takes events from one network to another, and loses none of them on the way.
+//! /// Forwards events from one network to another, retrying each until it is published.
 //! async fn bridge(from: Client, to: Client) -> Result<(), ClientError> {
 //!     while let Some(delivery) = from.next().await {
 //!         while let Err(ClientError::Disconnected { .. }) = to.publish(delivery.event.clone()).await {
@@ -58,5 +59,6 @@ pub use enroute_session::{
 pub use enroute_session::{DroppedEvents, Health, HealthState, StatusReport};
 pub use enroute_session::{ProducerInfo, chain_digest};
 pub use enroute_transport::{AddressError, parse_address, parse_peer_id};
+pub use enroute_wire::WireError;
 pub use libp2p::identity::Keypair;
 pub use libp2p::{Multiaddr, PeerId};

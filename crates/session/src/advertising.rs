@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use tokio::sync::oneshot;
 
-/// An advertisement under way: await it to know when the network is ready for it, or drop it if that does not matter.
+/// An advertisement in progress. Await it to learn when it has propagated, or drop it if you do not need to know.
 pub struct Advertising {
     requests: Arc<Requests>,
     answer: oneshot::Receiver<Result<Reply, ClientError>>,

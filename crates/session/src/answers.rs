@@ -8,16 +8,16 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::mpsc;
 
-/// Why a request has no answer.
+/// The reason why a request got no reply.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RequestError {
-    /// No client got it, or all that got it have gone on without an answer.
+    /// No subscriber received the request, or all that did have left without replying.
     #[error("no responders: no subscription matches this request")]
     Nobody,
-    /// No answer came in time.
+    /// No reply arrived in time.
     #[error("the request timed out")]
     TimedOut,
-    /// It could not be asked, or the connection was lost.
+    /// The request could not be sent, or the connection was lost.
     #[error(transparent)]
     Client(#[from] ClientError),
 }
@@ -55,7 +55,7 @@ impl Asked {
 }
 
 impl Client {
-    /// Publishes an event that whoever gets it may answer, and waits for the first answer.
+    /// Sends a request, which is an event that subscribers can reply to, and waits for the first reply.
     ///
     /// ```no_run
     /// # async fn example(client: enroute_session::Client) -> Result<(), Box<dyn std::error::Error>> {
@@ -70,17 +70,17 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// [`RequestError::Nobody`] at once if no client gets the event, or none that gets it is left who has not answered;
-    /// [`RequestError::TimedOut`]; else as [`Client::publish`].
-    pub async fn request(&self, event: Event, patience: Duration) -> Result<Event, RequestError> {
+    /// [`RequestError::Nobody`] as soon as no subscriber can reply, [`RequestError::TimedOut`], or an error of
+    /// [`Client::publish`].
+    pub async fn request(&self, event: Event, timeout: Duration) -> Result<Event, RequestError> {
         let first = async { self.request_all(event).await?.next().await };
-        match tokio::time::timeout(patience, first).await {
+        match tokio::time::timeout(timeout, first).await {
             Ok(answer) => answer?.ok_or(RequestError::Nobody),
             Err(_) => Err(RequestError::TimedOut),
         }
     }
 
-    /// As [`Client::request`], for all answers: they come until all who have got the event have answered, or until they are dropped.
+    /// Like [`Client::request`], but returns all replies. They end when every recipient has replied.
     ///
     /// # Errors
     /// As [`Client::publish`].
@@ -88,8 +88,8 @@ impl Client {
         Answers::ask(self, event).await
     }
 
-    /// Answers a request, that is an event for which [`Delivery::is_request`] holds. The receipt says by `destinations` whether somebody
-    /// may still wait for the answer.
+    /// Replies to a [request](Delivery::is_request). If the receipt's `destinations` is 0, the requester is no longer
+    /// waiting.
     ///
     /// # Errors
     /// As [`Client::publish`].
@@ -98,7 +98,7 @@ impl Client {
     }
 }
 
-/// The answers to a request, made by [`Client::request_all`].
+/// The replies to a request, returned by [`Client::request_all`].
 #[derive(Debug)]
 pub struct Answers {
     client: Client,
@@ -116,10 +116,10 @@ impl Answers {
         Ok(asked)
     }
 
-    /// Waits for the next answer; `None` when all who have got the request have answered. Cancelling the wait loses nothing.
+    /// Waits for the next reply. Returns `None` when every recipient has replied. This method is cancel safe.
     ///
     /// # Errors
-    /// [`ClientError::Disconnected`] if the connection is lost: what is answered after that does not come.
+    /// [`ClientError::Disconnected`] if the connection is lost. Later replies are lost with it.
     pub async fn next(&mut self) -> Result<Option<Event>, ClientError> {
         self.answers.recv().await.transpose()
     }

@@ -11,12 +11,12 @@ use tokio::io::{AsyncRead, AsyncWrite};
 const FIRST_HELLO: Duration = Duration::from_millis(20);
 const LAST_HELLO: Duration = Duration::from_secs(6);
 
-/// Where a stream is wanted.
+/// The broker to which a session wants a stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Place {
-    /// To which broker, from 0 to one less than there are.
+    /// The broker's index, starting at 0.
     pub broker: usize,
-    /// Whether the last stream has ended before its hello was answered. Its connection may be as good as new.
+    /// Whether the previous stream ended during the handshake. Its underlying connection may still work.
     pub again: bool,
 }
 
@@ -52,7 +52,7 @@ where
             match self.connect_current(options).await {
                 Ok(connection) => return Ok(connection),
                 Err(error) => {
-                    tracing::debug!(%error, "no session with this broker");
+                    tracing::debug!(%error, "cannot connect to this broker");
                     errors.push(error);
                 }
             }

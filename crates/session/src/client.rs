@@ -26,8 +26,8 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{oneshot, watch};
 use tracing::Instrument;
 
-/// A session with a broker. Cloning gives another handle to the same session; it ends when the last one is dropped, and the
-/// broker then forgets its subscriptions and advertisements.
+/// A session with a broker. Clones share the session. It ends when the last clone is dropped, and the broker then
+/// removes its subscriptions and advertisements, except for durable subscriptions.
 #[derive(Clone)]
 pub struct Client {
     pub(crate) shared: Arc<Shared>,
@@ -38,9 +38,9 @@ pub struct Client {
     pub(crate) fails_over: bool,
 }
 
-/// Begins a session like another one with a broker that has a peer id, and may be dialled at some addresses.
+/// Opens a session with another broker, using the same settings as the current session.
 pub type Elsewhere = Arc<dyn Fn(Home) -> Beginning + Send + Sync>;
-/// A session that is being begun.
+/// A future that resolves to a new session.
 pub type Beginning = Pin<Box<dyn Future<Output = Result<Client, ClientError>> + Send>>;
 
 pub(crate) struct Shared {
@@ -61,40 +61,40 @@ impl Drop for Shared {
     }
 }
 
-/// How far a subscription or an advertisement has got when it is answered.
+/// How far a subscription or an advertisement had propagated when the broker confirmed it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Subscribed {
-    /// It is in force everywhere: an event published from now on is not missed.
+    /// It is active at all reachable brokers, so no event that is published from now on is missed.
     InForce {
-        /// At how many other brokers.
+        /// The number of other brokers.
         brokers: u32,
     },
-    /// It stands, but these brokers have not acknowledged in time; they will follow.
+    /// It exists, but some brokers did not confirm it in time. It keeps propagating to them.
     Partial {
-        /// Who is missing. Nobody is named before a session's first connection.
+        /// The brokers that have not confirmed. The list is empty before the session's first connection.
         missing: Vec<BrokerId>,
     },
 }
 
-/// An event, and why it came.
+/// A received event.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Delivery {
     /// The event's id.
     pub id: EventId,
     /// The event.
     pub event: Event,
-    /// Names of this client's subscriptions that match, sorted.
+    /// The names of this client's matching subscriptions, sorted.
     pub subscriptions: Arc<[Arc<str>]>,
 }
 
 impl Delivery {
-    /// Whether somebody waits for an [answer](Client::reply).
+    /// Whether the publisher is waiting for a [reply](Client::reply).
     pub fn is_request(&self) -> bool {
         self.id.is_request()
     }
 }
 
-/// A publication under way: await it for the receipt, or drop it if the receipt does not matter.
+/// A publication in progress. Await it for the broker's receipt, or drop it if you do not need one.
 pub struct Publication {
     requests: Arc<Requests>,
     /// None when the receipt has been had.
@@ -103,11 +103,13 @@ pub struct Publication {
 }
 
 impl Client {
-    /// Begins a session over the stream that `connect` gives, which must tell when it ends, as a pipe does; it is called again for each
-    /// new connection if [`Options::reconnect`] says so. Must be called within a tokio runtime, on which the session's task then runs.
+    /// Starts a session over the stream that `connect` returns. The stream must signal its end, as a pipe does. With
+    /// [`Options::reconnect`], `connect` is called again for each new connection. The session runs on the current tokio
+    /// runtime.
     ///
     /// # Errors
-    /// What `connect` says, [`ClientError::HelloRefused`], [`ClientError::Protocol`], [`ClientError::Disconnected`].
+    /// Any error of `connect`, [`ClientError::HelloRefused`], [`ClientError::Protocol`] or
+    /// [`ClientError::Disconnected`].
     pub async fn start<C, F, S>(mut connect: C, options: Options) -> Result<Client, ClientError>
     where
         C: FnMut() -> F + Send + 'static,
@@ -121,12 +123,12 @@ impl Client {
         Ok(client)
     }
 
-    /// As [`Client::start`], with one of several brokers over a network; `connect` is told which. They are tried in turn until one
-    /// takes the session in; after a loss the next one first. Streams may die without a word: a broker that has been silent for 14 s
-    /// is taken for gone, and takes this session for gone when its task does not run for so long.
+    /// Like [`Client::start`], for one of several brokers on a network. The session tries them in turn, and after a
+    /// lost connection it starts with the next one. Each side treats about 14 s without a heartbeat as a lost
+    /// connection.
     ///
     /// # Errors
-    /// As [`Client::start`], if none takes it in and the session may not begin [offline](Settings::offline).
+    /// As [`Client::start`], if no broker accepts the session and [`Settings::offline`] is not set.
     pub async fn start_remote<C, F, S>(
         brokers: usize,
         connect: C,
@@ -184,19 +186,18 @@ impl Client {
         self.shared.status.borrow().has_extensions
     }
 
-    /// Lets the session be sent on to other brokers, to which this connects.
+    /// Sets the function that opens sessions with other brokers. `enroute-client` calls this.
     #[must_use]
     pub fn with_elsewhere(self, elsewhere: Elsewhere) -> Client {
         Client { elsewhere: Some(elsewhere), ..self }
     }
 
-    /// The broker this client is, or was last, connected to. Before an offline session's first connection it is a broker of id 0, which
-    /// does not exist; [`Client::connection`] tells that apart.
+    /// The id of the current or most recent broker. It is 0 before the first connection; see [`Client::connection`].
     pub fn broker(&self) -> BrokerId {
         self.shared.status.borrow().broker.unwrap_or(BrokerId(0))
     }
 
-    /// How the session is connected, always the newest state of it. Follow it to be woken when that changes.
+    /// Returns a watch channel with the state of the connection.
     ///
     /// ```no_run
     /// # async fn example(client: enroute_session::Client) {
@@ -211,19 +212,19 @@ impl Client {
         self.shared.status.clone()
     }
 
-    /// Waits until there is a connection, if there is none just now; to which broker. What has failed because the last one was lost can
-    /// then be tried again.
+    /// Waits until the session is connected, and returns the broker's id. Use it before retrying an operation that
+    /// failed with a lost connection.
     ///
     /// # Errors
-    /// [`ClientError::Disconnected`] if the session is over.
+    /// [`ClientError::Disconnected`] if the session has ended.
     pub async fn connected(&self) -> Result<BrokerId, ClientError> {
         let mut status = self.connection();
         let connected = status.wait_for(ConnectionStatus::is_connected).await.is_ok();
         if connected { Ok(self.broker()) } else { Err(self.shared.requests.reason()) }
     }
 
-    /// How many events this client has not got because it takes them too slowly, over all its connections and as far as its brokers have
-    /// told. Follow it to be woken when there are more; it ends with the session.
+    /// Returns a watch channel with the total number of events that brokers have dropped because this client reads too
+    /// slowly. The channel closes when the session ends.
     pub fn lost(&self) -> watch::Receiver<u64> {
         self.shared.losses.clone()
     }
@@ -242,9 +243,8 @@ impl Client {
         self.shared.gaps.try_next()
     }
 
-    /// Places a subscription whose events come by [`Client::next`], among those of all others that are placed so.
-    /// [`Client::subscription`] gives one a stream of its own. It replaces the one of that name, if there is one. Returns when it is in
-    /// force, or when the wait for others (10 s) has run out.
+    /// Creates or replaces a subscription whose events arrive through [`Client::next`]. Returns when it is active at
+    /// all reachable brokers, or after 10 s. [`Client::subscription`] gives a subscription its own stream.
     ///
     /// # Errors
     /// [`ClientError::Refused`], [`ClientError::Disconnected`], [`ClientError::Unsendable`].
@@ -253,8 +253,8 @@ impl Client {
         Subscribed::from_reply(self.command(Command::Subscribe { name: name.into(), filter }).await?)
     }
 
-    /// Places a subscription whose events come as a stream of their own, and not by [`Client::next`]. It takes the place of one of the
-    /// same name. Await it as it is, or say before how many events may wait and what happens then.
+    /// Creates or replaces a subscription that has its own stream of events. Await the result, optionally after setting
+    /// its capacity and overflow policy.
     ///
     /// ```no_run
     /// # async fn example(client: enroute_session::Client) -> Result<(), Box<dyn std::error::Error>> {
@@ -266,7 +266,7 @@ impl Client {
     /// # }
     /// ```
     ///
-    /// A thousand of them on one session are no burden: each costs its filter and its name.
+    /// A session can have thousands of these. Each costs only its filter and its name.
     ///
     /// # Errors
     /// As [`Client::subscribe`].
@@ -274,18 +274,19 @@ impl Client {
         Subscribe::new(self.clone(), name.into(), filter)
     }
 
-    /// Publishes durable events under a name, each exactly once: see [`Publisher`]. A session has one at a time.
+    /// Returns an idempotent producer, which stores each durable event exactly once; see [`Publisher`]. A session has
+    /// one producer id at a time.
     ///
     /// # Errors
-    /// As [`Client::subscribe`]; refused by a broker without a data directory.
+    /// As [`Client::subscribe`]. A broker without a data directory refuses.
     pub async fn publisher(&self, name: &str) -> Result<Publisher, ClientError> {
         Publisher::begin(self.clone(), name.into()).await
     }
 
-    /// Withdraws a subscription. Events that were under way may still come.
+    /// Removes a subscription. Events that are already in transit may still arrive.
     ///
     /// # Errors
-    /// As [`Client::subscribe`]; refused if there is none of that name.
+    /// As [`Client::subscribe`]. The broker refuses an unknown name.
     pub async fn unsubscribe(&self, name: &str) -> Result<(), ClientError> {
         // There may be a newer one of its name before the answer comes.
         let stream = self.shared.inbox.stream(name);
@@ -296,16 +297,16 @@ impl Client {
         withdrawn
     }
 
-    /// The filter that a subscription has in place of the one that was asked for, if the broker's access rules let this client have only a
-    /// part of it. Known when the subscription is answered.
+    /// The effective filter of a confirmed subscription, if the broker's access rules have narrowed the requested one.
     pub fn narrowed(&self, name: &str) -> Option<Filter> {
         self.shared.consumers.get(name).as_ref().unwrap_or(self).shared.requests.standing.narrowed(name)
     }
 
-    /// Has the broker read its access rules again; how many there are then.
+    /// Makes the broker reload its access rules, and returns their number.
     ///
     /// # Errors
-    /// [`ClientError::Refused`] if they are wrong, which changes nothing, or if this client may not ask for that.
+    /// [`ClientError::Refused`] if this client lacks the admin right, or if the rules are invalid. The old rules then
+    /// stay.
     pub async fn reload_access(&self) -> Result<u32, ClientError> {
         match self.command(Command::ReloadAccess).await? {
             Reply::Reloaded { rules } => Ok(rules),
@@ -313,8 +314,8 @@ impl Client {
         }
     }
 
-    /// Says what will be published, or replaces what was said under that name. A client that has said so may publish nothing
-    /// else.
+    /// Declares which events this client will publish, replacing any advertisement of the same name. A client with
+    /// advertisements may publish only events that match one of them.
     ///
     /// # Errors
     /// As [`Client::subscribe`].
@@ -322,10 +323,11 @@ impl Client {
         Subscribed::from_reply(self.command(Command::Advertise { name: name.into(), filter }).await?)
     }
 
-    /// As [`Client::advertise`], without waiting until the network is ready. What is published before that waits for it by itself.
+    /// Like [`Client::advertise`], but does not wait for the advertisement to propagate. The broker holds back events
+    /// that are published before it has.
     ///
     /// # Errors
-    /// [`ClientError::Disconnected`] if the session is over.
+    /// [`ClientError::Disconnected`] if the session has ended.
     pub async fn advertise_nowait(&self, name: &str, filter: Filter) -> Result<Advertising, ClientError> {
         let (sender, answer) = oneshot::channel();
         let command = Command::Advertise { name: name.into(), filter };
@@ -333,7 +335,7 @@ impl Client {
         Ok(Advertising::new(Arc::clone(&self.shared.requests), answer))
     }
 
-    /// Withdraws an advertisement.
+    /// Removes an advertisement.
     ///
     /// # Errors
     /// As [`Client::unsubscribe`].
@@ -341,32 +343,32 @@ impl Client {
         withdrawn(self.command(Command::Unadvertise { name: name.into() }).await?)
     }
 
-    /// Publishes an event; returns when it is on its way to all who want it.
+    /// Publishes an event with at-most-once delivery. Returns when the broker has forwarded it to all subscribers.
     ///
     /// # Errors
-    /// [`ClientError::Refused`] if it is outside this client's advertisements, else as [`Client::subscribe`].
+    /// As [`Client::subscribe`]. The broker refuses an event that matches none of this client's advertisements.
     pub async fn publish(&self, event: Event) -> Result<Receipt, ClientError> {
         self.publish_nowait(event).await?.await
     }
 
-    /// As [`Client::publish`], with a promise: `client.publish_as(Mode::Reliable, event)`.
+    /// Like [`Client::publish`], with a delivery guarantee: `client.publish_as(Mode::Reliable, event)`.
     ///
     /// # Errors
-    /// As [`Client::publish`]; and [`ClientError::Unsendable`] if the broker is too old for the promise.
+    /// As [`Client::publish`], and [`ClientError::Unsendable`] if the broker does not support the mode.
     pub async fn publish_as(&self, mode: Mode, event: Event) -> Result<Receipt, ClientError> {
         self.publish_as_nowait(mode, event).await?.await
     }
 
-    /// Hands over an event without waiting for its receipt. Waits only while too many receipts are outstanding already, which
-    /// makes a loop over this run at the broker's pace. Events are published in the order they are handed over.
+    /// Queues an event without waiting for its receipt. Events are published in the order of the calls. The call waits
+    /// while too many receipts are outstanding, which applies backpressure to a loop.
     ///
     /// # Errors
-    /// [`ClientError::Disconnected`] if the session is over.
+    /// [`ClientError::Disconnected`] if the session has ended.
     pub async fn publish_nowait(&self, event: Event) -> Result<Publication, ClientError> {
         self.publish_as_nowait(Mode::BestEffort, event).await
     }
 
-    /// As [`Client::publish_nowait`], with a promise.
+    /// Like [`Client::publish_nowait`], with a delivery guarantee.
     ///
     /// # Errors
     /// As [`Client::publish_nowait`].
@@ -387,28 +389,28 @@ impl Client {
         &self.shared.requests.producer
     }
 
-    /// What has been and will be handed over to this session, to wait for its end without keeping the session.
+    /// Returns a handle to wait for this session's outstanding publications. It does not keep the session alive.
     pub fn handed_over(&self) -> HandedOver {
         HandedOver::to(&self.shared.requests)
     }
 
-    /// Waits for the next event; `None` when the session is over. Cancelling the wait loses nothing.
+    /// Waits for the next event. Returns `None` when the session has ended. This method is cancel safe.
     pub async fn next(&self) -> Option<Delivery> {
         self.shared.inbox.next().await
     }
 
-    /// The next event if it is here already.
+    /// Returns the next event if it has already arrived.
     pub fn try_next(&self) -> Option<Delivery> {
         self.shared.inbox.try_next()
     }
 
-    /// Waits for the next thing to know about the connection; `None` when the session is over. Old ones are dropped if nobody
-    /// asks. Cancelling the wait loses nothing.
+    /// Waits for the next notice about the connection. Returns `None` when the session has ended. Only the latest 1,024
+    /// unread notices are kept. This method is cancel safe.
     pub async fn next_notice(&self) -> Option<Notice> {
         self.shared.notices.next().await
     }
 
-    /// How the broker is.
+    /// Returns the broker's status.
     ///
     /// # Errors
     /// [`ClientError::Disconnected`], [`ClientError::Protocol`].
@@ -416,7 +418,7 @@ impl Client {
         read_status(&self.status_json().await?)
     }
 
-    /// As [`Client::status`], in the broker's own words: a newer broker may say more than [`NodeStatus`] holds.
+    /// Returns the broker's status as JSON, which can have more fields than [`NodeStatus`].
     ///
     /// # Errors
     /// [`ClientError::Disconnected`].
@@ -424,13 +426,13 @@ impl Client {
         self.ask(None).await
     }
 
-    /// Where an event would go if it were published at the broker now, and why not elsewhere. It is not sent.
+    /// Shows how the broker would route an event, and why, without publishing it.
     ///
-    /// Others say only what they want of events that may be published. So this advertises such an event until there is an answer. The client
-    /// should be one that publishes nothing.
+    /// Brokers announce only the filters that are relevant to advertised events, so this call advertises the event
+    /// while it runs. Use a client that publishes nothing.
     ///
     /// # Errors
-    /// As [`Client::advertise`]; [`ClientError::Unsendable`] also if the broker is too old to say it.
+    /// As [`Client::advertise`], and [`ClientError::Unsendable`] if the broker does not support traces.
     pub async fn trace(&self, event: Event) -> Result<Trace, ClientError> {
         let constraints = event.attributes().map(|(name, value)| Constraint::compare(name, Comparison::Eq, value));
         let filter = Conjunction::new(constraints).map_or_else(Filter::always, Filter::from);
@@ -446,8 +448,8 @@ impl Client {
         answer.await.map_err(|_| self.shared.requests.reason())?
     }
 
-    /// Ends the session: what was handed over is sent and answered (for which 12 s are left), the broker is told, and every
-    /// handle is of no more use. Returns when that is done. Dropping the last handle does the same without the wait.
+    /// Ends the session for all clones, and the sessions of its durable consumers. It sends queued requests and waits
+    /// up to 12 s for their replies. Dropping the last clone ends the session without waiting.
     pub async fn close(&self) {
         for consumer in self.shared.consumers.take() {
             consumer.close_session().await;

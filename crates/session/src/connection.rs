@@ -216,7 +216,7 @@ impl Incoming<'_> {
                 && (1..GATHERED).contains(&arrived.deliveries.len())
                 && tokio::task::coop::has_budget_remaining();
             if !gathers && !inbox.push(&mut arrived.deliveries) {
-                return ClientError::protocol("a delivery beyond the credit");
+                return ClientError::protocol("more events than the client has granted credit for");
             }
             if let Err(error) = taken {
                 return error;

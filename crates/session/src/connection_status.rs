@@ -4,7 +4,7 @@ use crate::ClientError;
 use enroute_filter::Limits;
 use enroute_protocol::{BrokerId, Gap};
 
-/// How a session is connected, and what it has lost; see [`Client::connection`](crate::Client::connection).
+/// The state of a session's connection, and its losses. See [`Client::connection`](crate::Client::connection).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConnectionStatus {
     pub(crate) state: ConnectionState,
@@ -26,11 +26,11 @@ pub struct ConnectionStatus {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ConnectionState {
-    /// There is none just now. One is looked for.
+    /// The session is trying to connect.
     Connecting,
-    /// There is one.
+    /// The session is connected.
     Connected,
-    /// The session is over.
+    /// The session has ended.
     Closed,
 }
 
@@ -52,52 +52,52 @@ impl ConnectionStatus {
         }
     }
 
-    /// Whether there is a connection, or will be one.
+    /// The state of the connection.
     pub fn state(&self) -> ConnectionState {
         self.state
     }
 
-    /// Whether there is one now.
+    /// Whether the session is connected now.
     pub fn is_connected(&self) -> bool {
         self.state == ConnectionState::Connected
     }
 
-    /// The broker that the session is, or was last, connected to.
+    /// The current or most recent broker.
     pub fn broker(&self) -> Option<BrokerId> {
         self.broker
     }
 
-    /// What people call that broker, if it has told a name.
+    /// That broker's name, if it has one.
     pub fn broker_name(&self) -> Option<&str> {
         self.broker_name.as_deref()
     }
 
-    /// Why the last connection ended, or why there was none at the last try. It stays when there is a connection again.
+    /// The error of the last lost connection or failed attempt. A reconnect does not clear it.
     pub fn last_error(&self) -> Option<&ClientError> {
         self.last_error.as_ref()
     }
 
-    /// How often the connection was lost and another one looked for.
+    /// The number of lost connections that the session has tried to restore.
     pub fn interruptions(&self) -> u64 {
         self.interruptions
     }
 
-    /// Events that were dropped because this client takes them too slowly, as [`Client::lost`](crate::Client::lost) counts them.
+    /// The number of events that brokers dropped because this client reads too slowly.
     pub fn lost(&self) -> u64 {
         self.lost
     }
 
-    /// How often reliable events could not be had any more that may have been for this client.
+    /// The number of gaps so far. [`Client::next_gap`](crate::Client::next_gap) returns each of them.
     pub fn gaps(&self) -> u64 {
         self.gaps
     }
 
-    /// Which events they were the last time.
+    /// The most recent gap.
     pub fn last_gap(&self) -> Option<Gap> {
         self.last_gap
     }
 
-    /// Publications that failed for want of a connection, or because too many waited for one.
+    /// The number of publications that failed because the session was disconnected and could not buffer them.
     pub fn unpublished(&self) -> u64 {
         self.unpublished
     }

@@ -3,44 +3,45 @@
 use enroute_protocol::Refusal;
 use enroute_wire::{HelloRefused, WireError};
 
-/// Why something a client asked for did not happen.
+/// The error of a client operation.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ClientError {
-    /// The address is none that can be dialled, or whoever answers there is not the broker that it names.
+    /// The address cannot be dialled, or the broker there has another peer id than the address names.
     #[error("cannot dial {address}: {reason}")]
     Address {
         /// The address.
         address: String,
-        /// What is wrong with it.
+        /// The problem.
         reason: String,
     },
-    /// No broker answers at the address.
-    #[error("cannot reach a broker at {address}: {reason} (is it running, and does it listen there?)")]
+    /// No broker is reachable at the address.
+    #[error("cannot reach a broker at {address}: {reason} (is it running and listening there?)")]
     Unreachable {
         /// The address.
         address: String,
-        /// What the transport says.
+        /// The transport's error.
         reason: String,
     },
-    /// The broker does not take this client.
+    /// The broker refused the connection.
     #[error("the broker refuses this client: {}", .0.text)]
     HelloRefused(HelloRefused),
-    /// The broker has refused a request; nothing has changed.
+    /// The broker refused a request, and nothing has changed.
     #[error(transparent)]
     Refused(#[from] Refusal),
-    /// A request is beyond the protocol's limits and was not sent.
-    #[error("this cannot be sent: {0}")]
+    /// The request was not sent, because it exceeds the protocol's limits or the broker does not support it.
+    #[error("cannot send the request: {0}")]
     Unsendable(WireError),
-    /// There is no connection, or the session or subscription is over. Whether an unanswered request took effect is not known.
+    /// The connection is lost, or the session or subscription has ended. An unconfirmed request may or may not have
+    /// taken effect.
     #[error("{reason}")]
     Disconnected {
-        /// Why.
+        /// The cause.
         reason: String,
     },
-    /// The broker does not keep to the protocol.
-    #[error("the broker broke the protocol: {reason}")]
+    /// The broker violated the protocol.
+    #[error("protocol violation by the broker: {reason}")]
     Protocol {
-        /// How.
+        /// The violation.
         reason: String,
     },
 }

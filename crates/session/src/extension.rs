@@ -22,7 +22,7 @@ impl Response {
             ServerFrame::Status { json, .. } => {
                 decode_reply_ext(&json).map(Response::Data).map_err(ClientError::protocol)
             }
-            _ => Err(ClientError::protocol("an answer of the wrong kind")),
+            _ => Err(ClientError::protocol("unexpected kind of reply")),
         }
     }
 }

@@ -134,7 +134,7 @@ impl Inbox {
         let older = state.streams.insert(queue.name().clone(), queue);
         drop(state);
         if let Some(older) = older {
-            older.end(ClientError::disconnected("there is a newer subscription of this name"));
+            older.end(ClientError::disconnected("a newer subscription has replaced this one"));
         }
     }
 

@@ -31,16 +31,16 @@ const LASTING: Duration = Duration::from_secs(10);
 /// How long a session that is to end looks for a broker that takes what still waits to be published.
 const LAST_WORDS: Duration = Duration::from_secs(12);
 
-/// How a session behaves.
+/// The options of a session.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// What the broker does when this client takes deliveries more slowly than they come; the broker's default if `None`.
+    /// The broker's policy when this client reads too slowly. `None` selects the broker's default.
     pub slow_subscriber: Option<SlowSubscriber>,
-    /// Whether to connect again after a loss, and to place advertisements and subscriptions again. Default: no.
+    /// Whether to reconnect after a lost connection and restore subscriptions and advertisements. Default: false.
     pub reconnect: bool,
-    /// Deliveries that may wait in the session for the application. Default: 4,096.
+    /// The most events that the session buffers for the application. Default: 4,096.
     pub delivery_window: usize,
-    /// Name and version of the software, told to the broker.
+    /// The name and version of the software, as reported to the broker.
     pub software: String,
 }
 
@@ -51,42 +51,42 @@ impl Default for Options {
     }
 }
 
-/// What a session is told besides its [`Options`], which have the fields of their first release and no others.
+/// Further options of a session. Unlike [`Options`], this struct can gain fields.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Settings {
-    /// Whether the session begins before there is a broker, and reconnects. Default: no.
+    /// Whether the session starts without a connection and keeps retrying. Implies reconnecting. Default: false.
     pub offline: bool,
-    /// Publications that may wait while there is no connection. Default: none, so that they fail.
+    /// The most publications that are buffered while disconnected. Default: 0, so they fail.
     pub waiting_publications: usize,
-    /// The line by which the network knows to which team this client belongs. Default: none.
+    /// The invitation that identifies this client's team to the broker. Default: none.
     pub invitation: Option<String>,
 }
 
-/// Something to know about a session's connection.
+/// A change of a session's connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Notice {
-    /// The connection is lost, or there is a new reason why there is none. Publications that were sent and not answered have failed, and
-    /// so do those that come before the next connection, unless they may wait for it. Subscriptions and advertisements that are made or
-    /// withdrawn meanwhile are so on the next connection.
+    /// The connection was lost, or reconnecting fails for a new reason. Unconfirmed publications have failed, and new
+    /// ones fail unless they can be buffered. Changes to subscriptions and advertisements take effect on the next
+    /// connection.
     Disconnected {
-        /// Why.
+        /// The cause.
         reason: String,
     },
-    /// There is a connection again; advertisements and subscriptions are being placed.
+    /// The session has reconnected, and is restoring its subscriptions and advertisements.
     Reconnected {
-        /// To this broker.
+        /// The broker of the new connection.
         broker: BrokerId,
     },
-    /// A subscription has been placed again; events published between the loss and this may have been missed. Or the broker's access rules
-    /// have changed: then this says that they have ended the subscription, or [narrowed](crate::Client::narrowed) it.
+    /// A subscription was restored after a reconnect; a plain one has missed the events in between. This notice also
+    /// reports that changed access rules have ended or [narrowed](crate::Client::narrowed) a subscription.
     Resubscribed {
         /// Its name.
         name: Arc<str>,
         /// As [`Client::subscribe`](crate::Client::subscribe).
         result: Result<Subscribed, ClientError>,
     },
-    /// An advertisement has been made again.
+    /// An advertisement was restored after a reconnect.
     Readvertised {
         /// Its name.
         name: Arc<str>,
@@ -526,6 +526,6 @@ fn on_reply(waiter: Waiter, frame: ServerFrame, ends: &Ends) {
             }
             notices.push(Notice::Resubscribed { name, result: Subscribed::from_reply(reply) });
         }
-        (waiter, _) => waiter.fail(requests, ClientError::protocol("an answer of the wrong kind")),
+        (waiter, _) => waiter.fail(requests, ClientError::protocol("unexpected kind of reply")),
     }
 }

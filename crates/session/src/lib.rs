@@ -1,16 +1,14 @@
-//! A client's session with a broker: publish, subscribe, take in what is delivered.
+//! A client's session with a broker: publishing, subscribing and receiving events.
 //!
-//! A [`Client`] speaks the client protocol of `enroute-wire` over one byte stream, whatever that is: `enroute-client` brings
-//! it a libp2p stream to a broker elsewhere, `enroute-node` a pipe to a broker in the same process. Both users see the same
-//! handle.
+//! A [`Client`] speaks the client protocol of `enroute-wire` over any byte stream. `enroute-client` supplies a libp2p
+//! stream to a remote broker, and `enroute-node` supplies a pipe to a broker in the same process.
 //!
-//! Behind the handle runs one task. It sends requests as they come and passes answers and deliveries on. Deliveries flow
-//! against credit: the session grants the broker as many as it has room for, so that an application that takes no deliveries
-//! still gets its answers, and what becomes of the events it does not take is for the broker to decide, by the
-//! [`SlowSubscriber`] policy the client chose.
+//! One task per session sends requests and dispatches replies and events. Flow control is credit-based: the session
+//! grants the broker as many events as it can buffer, so an application that stops reading events still gets its
+//! replies. The broker handles the excess according to the client's [`SlowSubscriber`] policy.
 //!
-//! With [`Options::reconnect`] the session outlives its connection: it connects again, places its advertisements and
-//! subscriptions again, and says so by [`Notice`]s.
+//! With [`Options::reconnect`], the session reconnects after a lost connection, restores its advertisements and
+//! subscriptions, and reports this as [`Notice`]s.
 
 #![warn(missing_debug_implementations)]
 

@@ -80,7 +80,7 @@ impl Pending {
         }
         for request in (first.0..=u64::MAX).take(count as usize).skip(oldest).map(RequestId) {
             let waiter = sent.take(request);
-            let unasked = || ClientError::protocol(format!("an answer to no request: {}", request.0));
+            let unasked = || ClientError::protocol(format!("a reply to the unknown request {}", request.0));
             each(request, waiter.ok_or_else(unasked)?);
         }
         if was_full || sent.unanswered == 0 {

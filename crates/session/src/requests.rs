@@ -40,7 +40,7 @@ pub(crate) struct Requests {
     settled: Notify,
 }
 
-/// The publications handed over to a session, which this does not keep alive.
+/// A handle to a session's outstanding publications. It does not keep the session alive.
 #[derive(Debug)]
 pub struct HandedOver(Weak<Requests>);
 
@@ -49,12 +49,12 @@ impl HandedOver {
         HandedOver(Arc::downgrade(requests))
     }
 
-    /// Whether there are none and will be none.
+    /// Whether the session is gone, so that no publication is or will be outstanding.
     pub fn is_over(&self) -> bool {
         self.0.strong_count() == 0
     }
 
-    /// Waits until every one has an answer, wanted or not.
+    /// Waits until every publication has succeeded or failed, including those whose receipt was dropped.
     pub async fn answered(&self) {
         if let Some(requests) = self.0.upgrade() {
             requests.settled().await;

@@ -153,7 +153,7 @@ impl SharedSubscription {
         Message { broker, at, delivery, tries, is_settled: false, taking: self.taking.clone() }
     }
 
-    /// Returns the gaps since the last call. See [`DurableSubscription::take_gaps`](crate::DurableSubscription::take_gaps).
+    /// Returns the gaps since the last call. See [`take_gaps`](crate::DurableSubscription::take_gaps).
     pub fn take_gaps(&mut self) -> Vec<Gap> {
         self.taking.take_gaps()
     }

@@ -13,17 +13,17 @@ const KEEP_ALIVE: Duration = Duration::from_secs(5);
 const LOOK: Duration = Duration::from_millis(3_500);
 const SILENT: u32 = 3;
 
-/// Tells when it is time to say something.
+/// The timer for sending heartbeats.
 #[derive(Debug)]
 pub struct SignsOfLife(Option<Interval>);
 
 impl SignsOfLife {
-    /// To somebody who knows them, or not: then it is never time.
+    /// Creates the timer. It never fires unless `known` says that the peer understands heartbeats.
     pub fn new(known: bool) -> SignsOfLife {
         SignsOfLife(known.then(|| every(KEEP_ALIVE)))
     }
 
-    /// Waits until it is time again. Cancelling the wait changes nothing.
+    /// Waits until the next heartbeat is due. This method is cancel safe.
     pub async fn due(&mut self) {
         match &mut self.0 {
             Some(ticks) => drop(ticks.tick().await),
@@ -32,8 +32,8 @@ impl SignsOfLife {
     }
 }
 
-/// Tells when the other side has been silent for too long. It counts its own looks and not the time, so that a moment in which this
-/// whole process stood still is not taken for the other's silence.
+/// Detects a peer that has stopped sending. It counts its own checks instead of elapsed time, so that a pause of this
+/// process is not mistaken for the peer's silence.
 #[derive(Debug)]
 pub struct Silence {
     looks: Option<Interval>,
@@ -43,13 +43,13 @@ pub struct Silence {
 }
 
 impl Silence {
-    /// Of somebody who sends signs of life, or not: then it is never too long.
+    /// Creates the detector. It never fires unless `judged` says that the peer sends heartbeats.
     pub fn new(judged: bool) -> Silence {
         Silence { looks: judged.then(|| every(LOOK)), reads: 0, missed: 0 }
     }
 
-    /// Waits until it has lasted too long, by the number of reads that have brought something. To be awaited only while somebody
-    /// reads: what nobody reads is no silence. Cancelling the wait changes nothing.
+    /// Waits until `reads`, the number of successful reads, has not changed for too long. Await it only while the
+    /// stream is being read. This method is cancel safe.
     pub async fn is_too_long(&mut self, reads: &AtomicU64) {
         let Some(looks) = &mut self.looks else { return pending().await };
         while self.missed < SILENT {

@@ -13,11 +13,11 @@ use std::task::{Context, Poll};
 /// Deliveries that may wait for a stream, if nothing else is said.
 const CAPACITY: usize = 1_024;
 
-/// The events of one subscription, made by [`Client::subscription`]. Dropping it withdraws the subscription.
+/// The events of one subscription, returned by [`Client::subscription`]. Dropping it unsubscribes.
 ///
-/// It is also a [`Stream`], which never fails: after `None`, [`Subscription::ended`] says why there is no more. It keeps the session
-/// alive, as a [`Client`] does.
-#[must_use = "dropping it withdraws the subscription"]
+/// It implements [`Stream`]. When the stream ends, [`Subscription::ended`] returns the reason. Like a [`Client`], it
+/// keeps the session alive.
+#[must_use = "dropping it unsubscribes"]
 pub struct Subscription {
     client: Client,
     queue: Arc<Queue>,
@@ -26,21 +26,21 @@ pub struct Subscription {
     interruptions: u64,
 }
 
-/// What becomes of events while a subscription's queue is full.
+/// The overflow policy of a subscription's buffer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum WhenFull {
-    /// The oldest is dropped and counted.
+    /// Drop the oldest event, and count it.
     #[default]
     DropOldest,
-    /// The new one is dropped and counted.
+    /// Drop the new event, and count it.
     DropNewest,
-    /// Nothing is dropped here. What waits takes room of the session's window, as what waits for [`Client::next`] does: when that is
-    /// full, all subscriptions of the session wait, and the broker does as its [`SlowSubscriber`](crate::SlowSubscriber) policy says.
+    /// Apply backpressure. Buffered events count against the session's delivery window. When that is full, all
+    /// subscriptions of the session wait, and the broker applies its [`SlowSubscriber`](crate::SlowSubscriber) policy.
     HoldUp,
 }
 
-/// A subscription to be made: say how, then await it. Made by [`Client::subscription`].
+/// A builder for a subscription, returned by [`Client::subscription`]. Await it to subscribe.
 #[must_use = "nothing is subscribed to until this is awaited"]
 pub struct Subscribe {
     client: Client,
@@ -59,19 +59,19 @@ impl Subscribe {
         Subscribe { client, name, filter, capacity: CAPACITY, when_full: WhenFull::default(), placing: None }
     }
 
-    /// How many events may wait to be taken, unless they [hold up](WhenFull::HoldUp) the session. Default: 1,024.
+    /// Sets the most events to buffer. It does not apply with [`WhenFull::HoldUp`]. Default: 1,024.
     pub fn capacity(mut self, events: usize) -> Subscribe {
         self.capacity = events;
         self
     }
 
-    /// What happens when so many wait. Default: the oldest is dropped.
+    /// Sets the overflow policy. Default: [`WhenFull::DropOldest`].
     ///
     /// ```no_run
     /// # async fn example(client: enroute_session::Client) -> Result<(), Box<dyn std::error::Error>> {
     /// use enroute_session::WhenFull;
     ///
-    /// // Of a crowd of orders the first ones are worth more.
+    /// // In a burst of orders, keep the earliest.
     /// let orders = client.subscription("orders", "kind = 'order'".parse()?).capacity(50).when_full(WhenFull::DropNewest);
     /// let mut orders = orders.await?;
     /// # Ok(())
@@ -106,48 +106,49 @@ impl Subscription {
         Ok(subscription)
     }
 
-    /// Waits for the next event; `None` when there will be no more. Cancelling the wait loses nothing.
+    /// Waits for the next event. Returns `None` when the subscription has ended. This method is cancel safe.
     pub async fn next(&mut self) -> Option<Delivery> {
         poll_fn(|context| self.poll(context)).await
     }
 
-    /// The next event if it is here already.
+    /// Returns the next event if it has already arrived.
     pub fn try_next(&mut self) -> Option<Delivery> {
         let next = self.queue.try_next();
         self.taken(next.is_some());
         next
     }
 
-    /// The name under which the broker knows it. [`Client::subscribe`] under this name changes the filter, and the stream goes on.
+    /// The subscription's name. Calling [`Client::subscribe`] with it changes the filter and keeps this stream.
     pub fn name(&self) -> &str {
         self.queue.name()
     }
 
-    /// How far it had got when it was made.
+    /// How far the subscription had propagated when it was created.
     pub fn subscribed(&self) -> &Subscribed {
         &self.answer
     }
 
-    /// How many events were dropped because its queue was full. What the broker drops of the whole session, [`Client::lost`] counts.
+    /// The number of events dropped because the buffer was full. [`Client::lost`] counts those that the broker dropped.
     pub fn lost(&self) -> u64 {
         self.queue.lost()
     }
 
-    /// How often the connection was lost since it was made. Events published between a loss and the next connection have not come.
+    /// The number of lost connections since the subscription was created. Events published while disconnected are
+    /// missed.
     pub fn interruptions(&self) -> u64 {
         self.client.connection().borrow().interruptions() - self.interruptions
     }
 
-    /// Why there are no more events than those that wait, if that is so: the session is over, the broker has refused to take the
-    /// subscription again, or there is another one of that name.
+    /// The reason why the subscription has ended, if it has: the session ended, the broker refused to restore it, or
+    /// another subscription took its name. Buffered events can still be read.
     pub fn ended(&self) -> Option<ClientError> {
         self.queue.reason()
     }
 
-    /// Withdraws it, and waits until the broker has done so. Dropping it does the same without the wait.
+    /// Unsubscribes and waits for the broker's confirmation. Dropping the subscription does not wait.
     ///
     /// # Errors
-    /// As [`Client::unsubscribe`]. Nothing is left of it in any case.
+    /// As [`Client::unsubscribe`]. The subscription ends even then.
     pub async fn close(self) -> Result<(), ClientError> {
         if self.queue.reason().is_some() {
             return Ok(());

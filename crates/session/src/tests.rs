@@ -408,7 +408,7 @@ async fn losses_are_told_and_what_an_older_broker_does_not_know_is_not_sent_to_i
     let error = client.publish(wide).await.unwrap_err().to_string();
     assert!(error.contains("257 attributes") && error.contains("older version"), "{error}");
     let error = client.subscribe("late", Filter::parse("arr > dep").unwrap()).await.unwrap_err().to_string();
-    assert!(error.contains("an older version, which does not know filters that reckon"), "{error}");
+    assert!(error.contains("an older release, which does not support filters with expressions"), "{error}");
     let (published, _) = tokio::join!(client.publish_nowait(event()), broker.next_publication());
     published.unwrap();
     drop(client);

@@ -102,7 +102,7 @@ async fn edge() {
     let mut lines = BufReader::new(device.stdout.take().unwrap()).lines();
     let served = async {
         assert!(lines.next_line().await.unwrap().unwrap().starts_with("leaf broker "));
-        assert_eq!(lines.next_line().await.unwrap().unwrap(), "nobody wants to know");
+        assert_eq!(lines.next_line().await.unwrap().unwrap(), "no subscribers");
         office.subscribe("warm", "celsius >= 20".parse().unwrap()).await.unwrap();
         office.next().await.unwrap()
     };

@@ -11,7 +11,9 @@ use crate::output::{FullEvent, Output, tell};
 use crate::runtime::{Interrupts, this_thread};
 use crate::table::counted;
 use clap::{Args, Subcommand};
-use enroute_client::{Client, ClientError, DurableHandle, DurableOptions, Refusal, RejectionKind, Subscribed};
+use enroute_client::{
+    Client, ClientError, DurableHandle, DurableOptions, Refusal, RejectionKind, Subscribed, WireError,
+};
 use enroute_filter::Filter;
 use std::time::Duration;
 
@@ -316,18 +318,19 @@ pub(crate) async fn open(client: &Client, name: &str, here: bool) -> Result<Dura
 
 /// A failed operation on a durable subscription, with a hint. `force` is the option that overrides refusals.
 pub(crate) fn refused(what: String, error: &ClientError, force: &str) -> Failure {
+    if let ClientError::Refused(Refusal::UnknownName { .. }) = error {
+        return Failure::new(format!("{what}: no durable subscription has this name"))
+            .hint("`enroute durable list` shows the names, and `enroute durable create` creates a subscription");
+    }
     let failure = Failure::new(what).because(error);
     let refusal = match error {
         ClientError::Refused(refusal) => refusal,
-        ClientError::Unsendable(_) if error.to_string().contains("older") => {
+        ClientError::Unsendable(WireError::Older { .. }) => {
             return failure.hint("upgrade the broker that stores the subscription");
         }
         _ => return failure,
     };
     let hint = match (refusal, refusal.rejection().map(|rejection| rejection.kind)) {
-        (Refusal::UnknownName { .. }, _) => {
-            "`enroute durable list` shows the names, and `enroute durable create` creates a subscription".to_owned()
-        }
         (Refusal::SeveralHomes { .. }, _) => {
             "`enroute durable list` shows the homes; choose one with --broker and --here".to_owned()
         }
@@ -335,7 +338,7 @@ pub(crate) fn refused(what: String, error: &ClientError, force: &str) -> Failure
             format!("omit the filter and --key to keep the current ones, or add {force} to change them anyway")
         }
         (_, Some(RejectionKind::AlreadyExists)) => {
-            "`enroute durable update` changes it, and so does --force".to_owned()
+            "use `enroute durable update`, or add --force to apply this configuration to it".to_owned()
         }
         (_, Some(RejectionKind::HomeUnreachable)) => {
             "wait for the home to return; if it is gone for good, --here uses the connected broker instead".to_owned()

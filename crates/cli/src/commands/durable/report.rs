@@ -68,6 +68,9 @@ pub(super) async fn list(client: &Client, local: bool, json: bool) -> Result<(),
             brokers.join(", ")
         ));
     }
+    if !local && listings.len() == 1 && client.status().await.is_ok_and(|status| status.broker.uplink.is_some()) {
+        tell("this is a leaf broker, which manages only its own subscriptions; ask a core broker for the network's");
+    }
     if errors.is_empty() {
         return Ok(());
     }
