@@ -1,8 +1,9 @@
 //! The `enroute` program: runs a broker, publishes, subscribes, and inspects a network.
 //!
 //! This file parses the command line and dispatches to a module under `commands`. Standard output carries only results,
-//! and messages go to standard error. The exit codes are 0 for success (also when the reader of the output leaves), 1 for
-//! a failure, 2 for a usage error, 3 for a request without responders, and 130 for an interrupt before the work was done.
+//! and messages go to standard error. The exit codes are 0 for success (also when the reader of the output leaves),
+//! 1 for a failure, 2 for a usage error, 3 for a request without responders, and 130 for an interrupt before the work
+//! was done.
 
 mod arguments;
 mod commands;

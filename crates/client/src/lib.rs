@@ -14,9 +14,9 @@
 //! # }
 //! ```
 //!
-//! [`connect`] returns a [`Client`], the same type that `enroute-node` gives to clients in its own process. A [`Builder`]
-//! adds an identity, failover addresses, reconnecting and a policy for slow reading. [`Client::durable_handle`] manages
-//! and consumes durable subscriptions, and [`Client::replay`] reads the history.
+//! [`connect`] returns a [`Client`], the same type that `enroute-node` gives to clients in its own process.
+//! A [`Builder`] adds an identity, failover addresses, reconnecting and a policy for slow reading.
+//! [`Client::durable_handle`] manages and consumes durable subscriptions, and [`Client::replay`] reads the history.
 //!
 //! With [`Builder::reconnect`], the client restores its subscriptions and advertisements after a lost connection. The
 //! application must republish events that have no receipt, and subscribers may then receive duplicates.

@@ -106,7 +106,7 @@ async fn subscribe(options: &Options, plain: Vec<Filter>, combined: Option<Filte
     match result {
         // A signal is the normal way to stop a subscriber that has no goal.
         Err(Failure::Interrupted) if options.count.is_none() && !options.exit_when_caught_up => settled.and(complete),
-        Ok(()) => settled.and(complete).and_then(|()| subscriber.handler.as_ref().map_or(Ok(()), Handler::verdict)),
+        Ok(()) => settled.and(complete).and_then(|()| subscriber.verdict()),
         failure => failure,
     }
 }
@@ -239,6 +239,12 @@ impl Subscriber<'_> {
         } else {
             self.printer.json(&delivery.event).await
         }
+    }
+
+    /// Fails if the programs of `--exec` or `--reply` have left work undone.
+    fn verdict(&self) -> Result<(), Failure> {
+        self.handler.as_ref().map_or(Ok(()), Handler::verdict)?;
+        self.replies.as_ref().map_or(Ok(()), Replies::verdict)
     }
 
     /// The result when `--timeout` expires.

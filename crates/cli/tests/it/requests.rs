@@ -25,6 +25,7 @@ fn a_program_answers_what_another_one_asks() {
     let late = ask(&["--timeout", "1s"]);
     assert!(late.code == Some(1) && late.stderr.contains("the request timed out"), "{}", late.stderr);
     let broken = broken.end();
+    assert_eq!(broken.code, Some(1));
     assert!(broken.stderr.contains("'exit 7' ended with exit status: 7"), "{}", broken.stderr);
 }
 

@@ -28,10 +28,11 @@ impl Losses {
             // A slow reader loses events all the time, so the count is printed only when it has doubled.
             let threshold = self.dropped.saturating_mul(2);
             let (client, watches_connection) = (self.client.clone(), self.fail_on_gap && !self.survives_reconnects);
+            let interrupted = async { connection.wait_for(|status| status.interruptions() > 0).await.is_ok() };
             tokio::select! {
                 Some(gap) = client.next_gap() => self.report(gap),
                 true = async { dropped.wait_for(|&count| count > threshold).await.is_ok() } => self.report_dropped(),
-                true = async { connection.wait_for(|it| it.interruptions() > 0).await.is_ok() }, if watches_connection => {
+                true = interrupted, if watches_connection => {
                     return Failure::new("the connection was lost, so events may be missing")
                         .hint("--durable and --since continue after a reconnect without a gap");
                 }

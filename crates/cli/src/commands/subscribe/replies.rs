@@ -1,48 +1,56 @@
-//! Answers to requests, which a program of the user gives.
+//! Replies to requests with the program of `--reply`.
 
 use super::program::run;
 use crate::event_text::{self, EventOptions};
 use crate::failure::Failure;
 use crate::output::tell;
+use crate::table::counted;
 use enroute_client::{Client, Delivery};
 use std::sync::Arc;
 use tokio::task::JoinSet;
 
-/// Requests that are answered at a time.
-const AT_ONCE: usize = 16;
+/// The most programs that run concurrently.
+const MAX_RUNNING: usize = 16;
 
-/// The program that answers requests, and those that it is answering.
 pub(super) struct Replies {
     program: Arc<str>,
-    running: JoinSet<()>,
+    /// Each task returns whether it has sent a reply.
+    running: JoinSet<bool>,
+    failed: u64,
 }
 
 impl Replies {
     pub(super) fn new(program: &str) -> Replies {
-        Replies { program: program.into(), running: JoinSet::new() }
+        Replies { program: program.into(), running: JoinSet::new(), failed: 0 }
     }
 
-    /// Begins to answer a request, when there are not too many already.
+    /// Starts the program for a request, as soon as there is room. A failure is reported and does not stop the others.
     pub(super) async fn begin(&mut self, client: &Client, request: Delivery) {
-        while self.running.len() >= AT_ONCE {
-            self.running.join_next().await;
-        }
+        self.wait_until_fewer_than(MAX_RUNNING).await;
         let (client, program) = (client.clone(), self.program.clone());
-        self.running.spawn(async move { answer(&client, &program, &request).await });
+        self.running.spawn(async move {
+            try_answer(&client, &program, &request).await.inspect_err(|failure| tell(failure.text())).is_ok()
+        });
     }
 
-    /// Waits until all are answered.
+    /// Waits for the running programs.
     pub(super) async fn finish(&mut self) {
-        while self.running.join_next().await.is_some() {}
+        self.wait_until_fewer_than(1).await;
     }
-}
 
-/// Runs a program for a request: its input is the event, and its output the answer. What goes wrong with one is said, and the next
-/// one is answered all the same.
-async fn answer(client: &Client, program: &str, request: &Delivery) {
-    if let Err(failure) = try_answer(client, program, request).await {
-        // What there is to say is said.
-        let _ = failure.report();
+    /// Fails if some request got no reply.
+    pub(super) fn verdict(&self) -> Result<(), Failure> {
+        match self.failed {
+            0 => Ok(()),
+            failed => Err(Failure::new(format!("{} got no reply", counted(failed, "request", "requests")))),
+        }
+    }
+
+    async fn wait_until_fewer_than(&mut self, limit: usize) {
+        while self.running.len() >= limit {
+            let has_replied = matches!(self.running.join_next().await, Some(Ok(true)));
+            self.failed += u64::from(!has_replied);
+        }
     }
 }
 
