@@ -316,7 +316,7 @@ async fn a_broker_that_says_nothing_is_taken_for_gone_and_one_that_lives_is_not(
     assert!(signs >= 19, "the application takes nothing, and yet there are signs of life: {signs}");
     let silent = tokio::time::Instant::now();
     let notice = client.next_notice().await;
-    assert!(matches!(&notice, Some(Notice::Disconnected { reason }) if reason.contains("nothing")), "{notice:?}");
+    assert!(matches!(&notice, Some(Notice::Disconnected { reason }) if reason.contains("no heartbeat")), "{notice:?}");
     assert!((10..=14).contains(&silent.elapsed().as_secs()), "{:?}", silent.elapsed());
     let _broker = Broker::accept(streams.recv().await.unwrap(), 4).await;
     assert_eq!(client.next_notice().await, Some(Notice::Reconnected { broker: BrokerId(1) }));
