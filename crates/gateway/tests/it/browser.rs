@@ -209,7 +209,7 @@ async fn users_show_their_token() {
     browser.shows("#login", "requires a token").await;
     browser.write("#token", "bob's").await;
     browser.click("#login button").await;
-    browser.shows("#login-problem", "the token is that of no user").await;
+    browser.shows("#login-problem", "invalid token").await;
     browser.write("#token", "ann's").await;
     browser.click("#login button").await;
     browser.shows("#about", "Standalone broker").await;
