@@ -3,7 +3,7 @@
 use crate::failure::Failure;
 use crate::output::tell;
 use clap::Args;
-use enroute_filter::{Event, JsonEvents, JsonReader, JsonWarning};
+use enroute_filter::{Class, Event, Filter, JsonEvents, JsonReader, JsonWarning, Test, ValueSet};
 
 /// The options that control how JSON values become attributes.
 #[derive(Args, Default)]
@@ -40,4 +40,20 @@ pub(crate) fn warn(warnings: &[JsonWarning]) {
     for warning in warnings {
         tell(format_args!("warning: {warning}"));
     }
+}
+
+/// Warns if the filter does arithmetic on a timestamp of this event, and returns whether it warned. The filter's own
+/// warning about this can only guess from attribute names.
+pub(crate) fn warn_of_timestamp_arithmetic(filter: &Filter, event: &Event) -> bool {
+    let needs_number = Test::In(ValueSet::all_of(Class::Number));
+    for conjunction in filter.conjunctions() {
+        for name in conjunction.formulas().iter().flat_map(|test| test.formula().attributes()) {
+            let is_timestamp = event.get(name).is_some_and(|value| value.class() == Class::Time);
+            if is_timestamp && conjunction.test(name).is_some_and(|test| needs_number.covers(test)) {
+                tell(format_args!("warning: {name:?} is a timestamp, but arithmetic works only on numbers"));
+                return true;
+            }
+        }
+    }
+    false
 }

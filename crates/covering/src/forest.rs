@@ -45,10 +45,10 @@ use std::cmp::Reverse;
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
-/// Conjunctions with their owners, ordered by covering: a root is one that no other one covers. What the roots are depends
-/// on what is in the forest, not on the order in which it came.
+/// An index of conjunctions and their owners, ordered by covering. A root is a conjunction that no other one covers.
+/// The set of roots depends only on the contents, not on the order of insertion.
 ///
-/// Owners are numbers of the caller's choice; the forest only tells them apart.
+/// Owners are opaque ids that the caller chooses.
 #[derive(Clone, Debug, Default)]
 pub struct Forest {
     nodes: Nodes,
@@ -73,27 +73,26 @@ struct Everything {
     owners: BTreeSet<u64>,
 }
 
-/// What an insert or a remove changed in the set of roots: the difference between what it is and what it was.
+/// The difference that an insertion or removal made to the set of roots.
 ///
-/// No conjunction is in both lists. They are sorted, unless the function that returns them says otherwise. Whoever tells others
-/// applies `added` before `removed`, so that no event falls between.
+/// No conjunction is in both lists. The lists are sorted unless the function that returns them says otherwise. When
+/// announcing a change, apply `added` before `removed`, so that no event is missed in between.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RootChange {
-    /// Roots now that were none before.
+    /// The conjunctions that became roots.
     pub added: Vec<Arc<Conjunction>>,
-    /// Roots before that are none now.
+    /// The conjunctions that are no longer roots.
     pub removed: Vec<Arc<Conjunction>>,
 }
 
 impl RootChange {
-    /// Whether the roots are what they were.
+    /// Returns whether the roots are unchanged.
     pub fn is_empty(&self) -> bool {
         self.added.is_empty() && self.removed.is_empty()
     }
 }
 
-/// The net change of the roots over several changes of a forest: what becomes a root and what stops being one. What does both
-/// cancels out.
+/// Accumulates several [`RootChange`]s into one. An addition and a removal of the same root cancel out.
 #[derive(Clone, Debug, Default)]
 pub struct RootDifference {
     /// Each with whether it was added, and its place in the order of the changes.
@@ -117,31 +116,32 @@ impl Moves<'_> {
 }
 
 impl Forest {
-    /// A forest without conjunctions.
+    /// Creates an empty forest.
     pub fn new() -> Forest {
         Forest::default()
     }
 
-    /// Notes that `owner` wants `conjunction`. Nothing changes if it is known to want it already.
+    /// Adds `conjunction` for `owner`. This has no effect if the owner already has it.
     ///
-    /// Costs the look-up of a root that covers it and, if there is none, of the roots that it covers.
+    /// The cost is one look-up for a covering root and, if there is none, one for the roots that it covers.
     pub fn insert(&mut self, owner: u64, conjunction: &Conjunction) -> RootChange {
         let change = self.insert_with(owner, conjunction, &Effort::default());
         self.settled_after(change)
     }
 
-    /// Notes that `owner` no longer wants `conjunction`. Nothing changes if it is not known to want it.
+    /// Removes `conjunction` for `owner`. This has no effect if the owner does not have it.
     ///
-    /// Costs an [insert](Forest::insert) of each child that a root leaves behind, at most.
+    /// Removing a root costs at most one [insertion](Forest::insert) for each of its children.
     pub fn remove(&mut self, owner: u64, conjunction: &Conjunction) -> RootChange {
         let change = self.remove_with(owner, conjunction, &Effort::default());
         self.settled_after(change)
     }
 
-    /// Notes that owners want these, and then that they no longer want those: each conjunction with its owner. Takes some milliseconds
-    /// at most; if the forest is not [settled](Forest::is_settled) then, [`Forest::settle`] goes on.
+    /// Applies a batch of insertions and then a batch of removals, each a conjunction with its owner. The call takes at
+    /// most a few milliseconds. If the forest is not [settled](Forest::is_settled) afterwards, [`Forest::settle`]
+    /// continues the work.
     ///
-    /// The roots come in the order in which they changed, which is the same in every run. Long ones would take long to sort.
+    /// The roots are listed in the deterministic order in which they changed, because sorting large ones is slow.
     pub fn change<'a>(
         &mut self,
         wanted: impl IntoIterator<Item = (u64, &'a Conjunction)>,
@@ -154,8 +154,8 @@ impl Forest {
         roots.in_order_of_change()
     }
 
-    /// Asks the processor for what inserting some conjunctions will need. It pays for some dozens that are inserted next, and changes
-    /// no result.
+    /// Prefetches the memory that inserting these conjunctions will touch. This is worthwhile for the next few dozen
+    /// insertions, and never changes a result.
     pub fn expect(&mut self, conjunctions: &[&Conjunction]) {
         if self.len() >= CACHED {
             conjunctions.iter().for_each(|conjunction| self.nodes.expect(conjunction));
@@ -195,39 +195,39 @@ impl Forest {
         self.release(id, effort)
     }
 
-    /// The conjunctions that no other one covers, sorted. Goes through all conjunctions.
+    /// Returns the roots in sorted order. This visits every conjunction.
     pub fn roots(&self) -> impl ExactSizeIterator<Item = &Conjunction> {
         let mut roots: Vec<&Conjunction> = self.unsorted_roots().collect();
         roots.order();
         roots.into_iter()
     }
 
-    /// As [`Forest::roots`], in no order that means anything, but the same in every run. Nothing is sorted, which takes long with long
-    /// ones.
+    /// Returns the roots in an arbitrary but deterministic order, which avoids the cost of sorting.
     pub fn unsorted_roots(&self) -> impl Iterator<Item = &Conjunction> {
         let everything = self.everything.iter().map(|everything| &everything.conjunction);
         let told = self.nodes.roots().filter(|id| self.is_told(*id));
         everything.chain(told.map(|id| self.nodes.conjunction(id)))
     }
 
-    /// How many distinct conjunctions there are.
+    /// Returns the number of distinct conjunctions.
     pub fn len(&self) -> usize {
         self.nodes.len() + usize::from(self.everything.is_some())
     }
 
-    /// Whether there are none.
+    /// Returns whether the forest is empty.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// How many of the conjunctions are roots: until the forest is settled, how many others are told of.
+    /// Returns the number of roots. Until the forest is settled, this is the number currently announced.
     pub fn root_count(&self) -> usize {
         self.root_count
     }
 
-    /// What the roots say of their attributes, for the 32 of which most of them speak, these first. TRUE does not count.
+    /// Summarises the predicates of the roots for the 32 most used attributes, most used first. TRUE is not counted.
     ///
-    /// Looks at each attribute, and sorts 4,096 predicates at most, of those attributes that come first: a few milliseconds.
+    /// This visits every attribute and sorts at most 4,096 predicates, starting with the most used attributes, which
+    /// takes a few milliseconds.
     pub fn predicates(&self) -> Vec<PredicateSummary> {
         predicates(&[self.index_and_nodes()])
     }
@@ -293,8 +293,8 @@ impl Forest {
         found.map(|root| self.nodes.conjunction(root)).take_while(may_move).collect()
     }
 
-    /// The roots that stand for most owners, these first: `most` at most. `None` if there are more than 16,384 conjunctions, which takes
-    /// too long to look through.
+    /// Returns up to `most` roots, ordered by the number of owners that they represent. Returns `None` if the forest
+    /// has more than 16,384 conjunctions, because the search would take too long.
     pub fn largest_roots(&self, most: usize) -> Option<Vec<RootSummary>> {
         if self.len() > LOOKED_THROUGH {
             return None;
@@ -428,7 +428,7 @@ fn is_above(nodes: &Nodes, a: NodeId, b: NodeId, effort: &Effort) -> bool {
 }
 
 impl RootDifference {
-    /// Takes in a further change.
+    /// Adds a change.
     pub fn apply(&mut self, change: RootChange) {
         if self.last == 0 && change.added.len() + change.removed.len() == 1 {
             (self.only, self.last) = (change, 1);
@@ -438,7 +438,7 @@ impl RootDifference {
         change.removed.into_iter().for_each(|root| self.remove(root));
     }
 
-    /// All changes as one.
+    /// Returns the net change.
     pub fn into_change(self) -> RootChange {
         sorted(self.in_order_of_change())
     }

@@ -12,12 +12,12 @@ use enroute_tables::Order;
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
 
-/// Names one of the forests.
+/// Identifies one of the two forests of a [`Joined`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Part {
-    /// The larger one, for the best speed.
+    /// The first forest. For the best speed, make this the larger one.
     First,
-    /// The other one.
+    /// The second forest.
     Second,
 }
 
@@ -30,10 +30,10 @@ impl Part {
     }
 }
 
-/// Two forests side by side, and the roots that both have together: those that no root of the other one covers.
+/// Two forests and their combined roots: the roots of each that no root of the other covers.
 ///
-/// As in a [`Forest`], what takes long is done in pieces: a new root does not hide at once all that it covers in the other forest, and one
-/// that goes stays until there is a new place for all that it hid.
+/// As in a [`Forest`], long operations are incremental. A new root hides the roots that it covers in the other forest
+/// gradually, and a removed root remains until everything that it hid has been reassigned.
 #[derive(Clone, Debug, Default)]
 pub struct Joined {
     sides: [Side; 2],
@@ -97,32 +97,33 @@ impl Side {
 }
 
 impl Joined {
-    /// One of the forests.
+    /// Returns one of the forests.
     pub fn forest(&self, part: Part) -> &Forest {
         &self.sides[part as usize].forest
     }
 
-    /// One of the forests, to be changed. [`Joined::apply`] must be told before anything else is asked.
+    /// Returns one of the forests for modification. Pass each change to [`Joined::apply`] before any other call.
     pub fn forest_mut(&mut self, part: Part) -> &mut Forest {
         &mut self.sides[part as usize].forest
     }
 
-    /// How many roots there are.
+    /// Returns the number of combined roots.
     pub fn root_count(&self) -> usize {
         self.sides.iter().map(|side| side.forest.root_count() + side.late.len() - side.hidden.len()).sum()
     }
 
-    /// The roots, in no order that means anything, but the same in every run. Goes through all conjunctions.
+    /// Returns the combined roots in an arbitrary but deterministic order. This visits every conjunction.
     pub fn roots(&self) -> impl Iterator<Item = &Conjunction> {
         self.sides.iter().flat_map(Side::shown)
     }
 
-    /// What the roots of both forests say of their attributes: see [`Forest::predicates`].
+    /// Summarises the predicates of the roots of both forests. See [`Forest::predicates`].
     pub fn predicates(&self) -> Vec<PredicateSummary> {
         predicates(&self.sides.each_ref().map(|side| side.forest.index_and_nodes()))
     }
 
-    /// The roots of one of the forests have changed: says what this changes for both together, in the order in which it happened.
+    /// Applies a change to the roots of one forest, and returns the resulting change to the combined roots in the order
+    /// in which it happened.
     pub fn apply(&mut self, part: Part, change: &RootChange) -> RootChange {
         let is_alone = self.sides[part.other() as usize].forest.is_empty() && self.leaving.is_empty();
         if is_alone && change.removed.is_empty() {
@@ -148,7 +149,7 @@ impl Joined {
         roots.in_order_of_change()
     }
 
-    /// Goes on with what took too long: see [`Forest::settle`], which each forest needs as well.
+    /// Continues deferred work. Each forest also needs its own [`Forest::settle`].
     pub fn settle(&mut self) -> RootChange {
         let mut roots = RootDifference::default();
         let effort = Effort::default();
@@ -164,7 +165,7 @@ impl Joined {
         roots.in_order_of_change()
     }
 
-    /// Whether all changes are complete, also those of the two forests.
+    /// Returns whether no deferred work remains, here or in either forest.
     pub fn is_settled(&self) -> bool {
         self.leaving.is_empty() && self.above.is_empty() && self.sides.iter().all(|side| side.forest.is_settled())
     }

@@ -1,55 +1,52 @@
-//! Covering and overlapping of filters, and the covering forest.
+//! Decides whether filters cover or overlap each other, so that brokers can announce fewer of them.
 //!
-//! **f covers g** if every event that matches g matches f: whoever gets all that f asks for needs not hear of g. **f and g
-//! overlap** if some event could match both: whoever publishes only what matches f need not tell those who ask for g
-//! unless they overlap. [`covers`] and [`overlaps`] decide it for conjunctions, [`filter_covers`] and [`filter_overlaps`] for
-//! filters, [`relation`] says all there is to say of two filters.
+//! Filter `f` **covers** `g` if every event that matches `g` also matches `f`. A broker that has announced `f` need not
+//! announce `g`. Two filters **overlap** if some event could match both. A publisher that advertises `f` is irrelevant
+//! to a subscriber of `g` unless they overlap. [`covers`] and [`overlaps`] compare conjunctions, [`filter_covers`] and
+//! [`filter_overlaps`] compare filters, and [`relation`] classifies a pair of filters.
 //!
-//! A wrong yes of `covers` loses events, a wrong no costs traffic; for `overlaps` it is the other way round. So where
-//! something is not decided, `covers` says no and `overlaps` says yes.
+//! A wrong `true` from `covers` would lose events, while a wrong `false` only costs traffic. For `overlaps` the reverse
+//! holds. In undecided cases `covers` therefore returns `false` and `overlaps` returns `true`.
 //!
 //! # What is decided
 //!
-//! - **Conjunctions without patterns** (all constraints are intervals or sets of values, `IS NULL` or `IS NOT NULL`): both
-//!   questions, exactly. f covers g if on each attribute that f speaks of, g allows no more than f does; they overlap if no
-//!   attribute that both speak of keeps them apart.
-//! - **Filters without patterns**: both questions, exactly, also where only several conjunctions of f together cover one of
-//!   g (`a < 5 AND b = 1 OR a >= 5` covers `b = 1 AND a > 0`). The search for what f leaves of g is bounded, though: filters of
-//!   very many conjunctions over the same attributes may be left undecided.
-//! - **Patterns** (`SUFFIX`, `CONTAINS`, general `LIKE`; not `PREFIX`, which is an interval), also negated, several on one
-//!   attribute, together with intervals and values, and several conjunctions of f that cover g together: as sets of strings,
-//!   exactly, as long as a bounded search suffices. It does not for patterns of more than 127 characters, for many `_`
-//!   behind a `%` (`%a____________`: whether it fits depends on where each `a` stood), and for many patterns, or patterns and
-//!   many values, at once on one attribute. What those leave undecided is compared pattern by pattern, unless both sets have
-//!   hundreds of patterns: then only equal ones cover each other. Apart from size, [`covers`] of conjunctions says
-//!   no in two cases where it might say yes: if patterns of g contradict each other in a way that only the search finds out,
-//!   and if the intervals among which patterns of g are kept reach beyond f though no string that fits does (`s IN ('a',
-//!   'b', 'c')` and `s LIKE '_' AND s BETWEEN 'a' AND 'cz'`). Whether a no to `covers`, or a yes to `overlaps`, is certain,
-//!   [`relation`] finds out by looking for an event that shows it.
-//! - **Formulas** (`price * quantity > 1000`): f covers g as above, and each formula that f speaks of stands in g too, with no more values.
-//!   Formulas are the same if they are written alike. What follows from their sense is not seen: `a + 1 > 2` does not cover `a > 1`.
+//! - **Conjunctions without patterns** are decided exactly. `f` covers `g` if `g` is at least as strict on every
+//!   attribute that `f` constrains. They overlap unless their constraints on some attribute are disjoint.
+//! - **Filters without patterns** are decided exactly, even if it takes several conjunctions of `f` to cover one of
+//!   `g`: `a < 5 AND b = 1 OR a >= 5` covers `b = 1 AND a > 0`. The search is bounded, so filters with very many
+//!   conjunctions over the same attributes may remain undecided.
+//! - **Patterns** (`SUFFIX`, `CONTAINS` and general `LIKE`, but not `PREFIX`, which is an interval) are compared
+//!   exactly as sets of strings while a bounded search suffices. This includes negations and combinations with other
+//!   patterns, intervals and values. The search gives up on patterns longer than 127 characters, on many `_` after a
+//!   `%` (`%a____________`), and on many patterns or values on one attribute. It then compares pattern by pattern; if
+//!   both sets have hundreds of patterns, only equal sets cover each other.
+//! - [`covers`] also misses two cases regardless of size: when only the search would show that the patterns of `g`
+//!   contradict each other, and when the intervals around the patterns of `g` extend beyond `f` although no matching
+//!   string does (`s IN ('a', 'b', 'c')` and `s LIKE '_' AND s BETWEEN 'a' AND 'cz'`). [`relation`] reports whether a
+//!   result is certain, by searching for an event that proves it.
+//! - **Expressions** (`price * quantity > 1000`) are compared syntactically. Each expression in `f` must also appear in
+//!   `g`, with the same or fewer accepted values. There is no algebra: `a + 1 > 2` does not cover `a > 1`.
 //!
-//! `covers` is reflexive, and as far as all is decided transitive.
+//! `covers` is reflexive, and it is transitive wherever it is exact.
 //!
 //! # The forest
 //!
-//! The [`Forest`] keeps the conjunctions of many owners ordered by covering, and says with each change which ones became
-//! roots and which stopped being any: the roots are all that other brokers need to know.
+//! A [`Forest`] orders the conjunctions of many owners by covering. Its roots are the conjunctions that no other one
+//! covers, and they are all that a broker must announce. Each change reports which roots were added and removed.
 //!
-//! What a change costs depends little on how many conjunctions there are. Roots are looked up by what they say of their
-//! attributes: for each there is a forest of predicates, again ordered by covering, which is a sorted list (see
-//! [`Forest::predicates`] for its size and depth). A look-up ends in a few hundred candidates at most where one of the
-//! constraints is selective: single values, intervals, prefixes, `<>`. What it does not narrow down are wide intervals that
-//! all overlap and larger sets of scattered values; and patterns, of which those that name other characters are passed
-//! over. Those are looked at one by one, if nothing else that their conjunctions ask for tells them apart. So are conjunctions
-//! of more than 256 constraints, whatever they ask for.
+//! The cost of a change depends little on the size of the forest, because roots are indexed by attribute, in a sorted
+//! list of predicates that is also ordered by covering (see [`Forest::predicates`]). A look-up examines at most a few
+//! hundred candidates if one constraint is selective: a single value, an interval, a prefix or `<>`. The index cannot
+//! narrow down wide overlapping intervals, large sets of scattered values, or patterns (beyond skipping those with
+//! different characters). Such candidates are examined one by one unless another constraint separates them, as are all
+//! conjunctions with more than 256 constraints.
 //!
-//! [`Joined`] is two forests, and says what the roots of both together are.
+//! [`Joined`] maintains the combined roots of two forests.
 //!
 //! # Merging
 //!
-//! [`Merging`] makes fewer of the roots: without changing what matches, or, within a budget, by announcing somewhat more than
-//! is wanted.
+//! [`Merging`] reduces the number of announced filters further, either without changing what matches or by accepting a
+//! bounded share of false positives.
 
 #[cfg(test)]
 mod domain;

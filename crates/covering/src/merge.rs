@@ -21,26 +21,26 @@ use perfect::{Changes, Groups};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Which merging to do.
+/// Selects the kinds of merging.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct MergingConfig {
-    /// Make one of conjunctions that differ in one attribute only.
+    /// Whether to merge conjunctions that differ in only one attribute, which does not change what matches.
     pub perfect: bool,
-    /// Announce what matches more than is wanted, within a budget.
+    /// The budget for announcing broader filters that also match unwanted events. `None` disables this.
     pub imperfect: Option<Budget>,
 }
 
-/// How far imperfect merging goes.
+/// The limits of imperfect merging.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Budget {
-    /// The most filters to announce. More are announced where false interest would pass its bound.
+    /// The target number of announced filters. More are announced if the false-positive limit requires it.
     pub filters: usize,
-    /// The greatest share of the seen events, from 0 to 1, that may match what is announced though nobody wants them. It is
-    /// estimated from 512 events: less than 0.002 is never sure, so nothing is merged.
+    /// The highest share of observed events, from 0 to 1, that may match an announced filter without matching a root.
+    /// It is estimated from 512 events, so a limit below 0.002 disables imperfect merging.
     pub false_interest: f64,
 }
 
-/// Takes in how roots change, and tells how what is to be announced changes.
+/// Converts changes to the roots of a forest into changes to a smaller set of announced filters.
 ///
 /// ```
 /// use enroute_covering::{Forest, Merging, MergingConfig};
@@ -68,7 +68,7 @@ pub struct Merging {
 }
 
 impl Merging {
-    /// Without roots.
+    /// Creates an instance without roots.
     pub fn new(config: MergingConfig) -> Merging {
         Merging {
             groups: config.perfect.then(Groups::default),
@@ -78,10 +78,11 @@ impl Merging {
         }
     }
 
-    /// Takes in a change of the roots, one after the other as a forest tells them, and returns that of what is announced.
+    /// Applies a change to the roots, and returns the change to the announced filters. Pass changes in the order in
+    /// which the forest reports them.
     ///
-    /// Each root is looked up once for each of its attributes; a group that changes, of a few kilobytes at most, is made anew.
-    /// With imperfect merging, what changes is matched against a sample of events, and from time to time all that is announced.
+    /// Each root is looked up once per attribute, and each affected group of at most a few kilobytes is rebuilt.
+    /// Imperfect merging also matches the changed filters, and periodically all filters, against a sample of events.
     pub fn apply(&mut self, change: &RootChange) -> RootChange {
         let counted = |roots: &[Arc<Conjunction>], count| -> Vec<(Conjunction, i64)> {
             roots.iter().map(|root| (Conjunction::clone(root), count)).collect()
@@ -98,16 +99,16 @@ impl Merging {
         }
     }
 
-    /// Sees an event, on which the estimate of false interest is based. Costs little: only now and then one is looked at more
-    /// closely. Whoever sees very many may show a part of them only.
+    /// Offers an event to the sample from which the false-positive rate is estimated. This is cheap, because few events
+    /// are examined. A busy caller may offer only some of its events.
     ///
-    /// Says whether something else should be announced now, though no root has changed, since there is more false interest than the
-    /// budget allows or more can be merged: [`Merging::apply`] with an empty change says what.
+    /// Returns `true` if the announced filters should change, because the budget is exceeded or more can be merged.
+    /// Call [`Merging::apply`] with an empty change to get the update.
     pub fn observe(&mut self, event: &Event) -> bool {
         self.hulls.as_mut().is_some_and(|hulls| hulls.observe(event))
     }
 
-    /// What is announced, sorted.
+    /// Returns the announced filters in sorted order.
     pub fn announced(&self) -> impl ExactSizeIterator<Item = &Conjunction> {
         let announced: Vec<&Conjunction> = match &self.hulls {
             Some(hulls) => hulls.announced().collect(),
@@ -116,8 +117,9 @@ impl Merging {
         announced.into_iter()
     }
 
-    /// The share of the seen events, from 0 to 1, that match what is announced but no root, as estimated from a sample of some
-    /// hundreds. `None` without imperfect merging (there is no false interest then), and before two events were seen.
+    /// Returns the estimated false-positive rate: the share of observed events, from 0 to 1, that match an announced
+    /// filter but no root. The sample has a few hundred events. Returns `None` without imperfect merging, or before two
+    /// events have been observed.
     pub fn false_interest(&self) -> Option<f64> {
         self.hulls.as_ref()?.false_interest()
     }

@@ -7,28 +7,28 @@ use enroute_filter::{Conjunction, Filter, Test};
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 
-/// How two filters stand to each other.
+/// The relation between two filters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Relation {
-    /// The first of these that is known to hold.
+    /// The strongest relation that is known to hold.
     #[serde(rename = "relation")]
     pub kind: Kind,
-    /// Whether more is known not to hold. Without it, [`Kind::Covers`] might be [`Kind::Equal`] in truth, likewise
-    /// [`Kind::Covered`], and [`Kind::Overlaps`] anything.
+    /// Whether the result is certain. If not, [`Kind::Covers`] and [`Kind::Covered`] may really be [`Kind::Equal`], and
+    /// [`Kind::Overlaps`] may be any kind.
     pub exact: bool,
 }
 
-/// See [`Relation`].
+/// The kinds of [`Relation`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Kind {
     /// Both match the same events.
     Equal,
-    /// The first matches all that the second does.
+    /// The first filter matches every event that the second matches.
     Covers,
-    /// The second matches all that the first does.
+    /// The second filter matches every event that the first matches.
     Covered,
-    /// Some event matches both, or nobody knows better.
+    /// Some event matches both, or the relation could not be decided.
     Overlaps,
     /// No event matches both.
     Disjoint,
@@ -42,9 +42,10 @@ enum Answer {
     Undecided,
 }
 
-/// Whether every event that matches `g` matches `f`. A yes is always right; a no mostly, see the page of the crate.
+/// Returns whether every event that matches `g` also matches `f`. `true` is always correct; the [crate
+/// documentation](crate) lists when `false` may be wrong.
 ///
-/// Linear in the size of both where patterns do not matter, bounded in any case.
+/// Without patterns the cost is linear in the size of both. With patterns it is bounded.
 pub fn covers(f: &Conjunction, g: &Conjunction) -> bool {
     covers_with(f, g, &Effort::of_two())
 }
@@ -75,9 +76,10 @@ fn all_cover(f: &Conjunction, g: &Conjunction, mut covers: impl FnMut(&Test, &Te
         })
 }
 
-/// Whether some event matches both. A no is always right; a yes mostly, see the page of the crate.
+/// Returns whether some event matches both. `false` is always correct; the [crate documentation](crate) lists when
+/// `true` may be wrong.
 ///
-/// Linear in the size of both where patterns do not matter, bounded in any case.
+/// Without patterns the cost is linear in the size of both. With patterns it is bounded.
 pub fn overlaps(f: &Conjunction, g: &Conjunction) -> bool {
     f.overlaps(g)
         && !f.constraints().iter().any(|constraint| {
@@ -86,22 +88,23 @@ pub fn overlaps(f: &Conjunction, g: &Conjunction) -> bool {
         })
 }
 
-/// Whether every event that matches `g` matches `f`. A yes is always right; a no where nothing has patterns, and the filters
-/// are not so large and so much entangled that the bounded search ends.
+/// Returns whether every event that matches `g` also matches `f`. `true` is always correct. `false` is correct unless
+/// the filters have patterns or expressions, or are complex enough to exhaust the bounded search.
 ///
-/// Mostly the conjunctions of one times those of the other, bounded in any case.
+/// The cost is bounded, and is usually the product of the numbers of conjunctions.
 pub fn filter_covers(f: &Filter, g: &Filter) -> bool {
     whether_covers(f, g) == Answer::Yes
 }
 
-/// Whether some event matches both. A no is always right; a yes mostly, see the page of the crate.
+/// Returns whether some event matches both. `false` is always correct; the [crate documentation](crate) lists when
+/// `true` may be wrong.
 ///
-/// The conjunctions of one times those of the other.
+/// The cost is the product of the numbers of conjunctions.
 pub fn filter_overlaps(f: &Filter, g: &Filter) -> bool {
     whether_overlaps(f, g) != Answer::No
 }
 
-/// How `f` stands to `g`: `Covers` is "f covers g", `Covered` is "g covers f".
+/// Classifies the relation of `f` to `g`. `Covers` means that `f` covers `g`, and `Covered` that `g` covers `f`.
 ///
 /// ```
 /// use enroute_covering::{Kind, relation};

@@ -7,35 +7,35 @@ use enroute_tables::Order;
 use std::cmp::Ordering;
 use std::sync::Arc;
 
-/// What the roots of a [`Forest`](crate::Forest) say of one attribute, as a forest of predicates ordered by covering.
+/// A summary of the predicates that the roots of a [`Forest`](crate::Forest) have on one attribute.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PredicateSummary {
-    /// The attribute.
+    /// The attribute's name.
     pub attribute: Arc<str>,
-    /// How many roots speak of it.
+    /// The number of roots that constrain the attribute.
     pub users: usize,
-    /// What they say; `None` if that is too much to look through.
+    /// The shape of the predicates, or `None` if there are too many to examine.
     pub shape: Option<PredicateShape>,
 }
 
-/// A root of a [`Forest`](crate::Forest), and what it stands for.
+/// A root of a [`Forest`](crate::Forest) and the conjunctions that it represents.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RootSummary {
     /// The root.
     pub conjunction: Conjunction,
-    /// How many owners it and all below it have; who owns several of these counts as often.
+    /// The number of owners of the root and of the conjunctions below it. An owner counts once per conjunction.
     pub owners: usize,
-    /// One that it covers, if there is any.
+    /// One of the conjunctions that the root covers, if there are any.
     pub example: Option<Conjunction>,
 }
 
-/// The predicates of one attribute, ordered by covering.
+/// The size and depth of the covering order of one attribute's predicates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PredicateShape {
-    /// How many different ones there are.
+    /// The number of distinct predicates.
     pub predicates: usize,
-    /// How many stand one below the other at most: `>= 1`, `>= 2`, `between 3 and 5`, `= 4` is four deep. Sets with gaps count
-    /// as the interval that they lie in.
+    /// The length of the longest covering chain. For example, `>= 1`, `>= 2`, `BETWEEN 3 AND 5`, `= 4` has depth 4. A
+    /// set with gaps counts as its enclosing interval.
     pub depth: usize,
 }
 

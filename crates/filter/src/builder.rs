@@ -2,14 +2,14 @@
 
 use crate::{Comparison, Conjunction, Constraint, Filter, Limit, LimitExceeded, Limits, Test, ValueRef};
 
-/// Collects what a filter asks for, all of which must hold; see [`Filter::builder`].
+/// Builds a filter from conditions that must all hold. See [`Filter::builder`].
 #[derive(Clone, Debug, Default)]
 pub struct FilterBuilder {
     constraints: Vec<Constraint>,
 }
 
 impl Filter {
-    /// Starts a filter that matches where all that is said holds. [`Filter::or`] joins alternatives.
+    /// Starts a filter whose conditions are joined with AND. Use [`Filter::or`] for alternatives.
     ///
     /// ```
     /// # use enroute_filter::Filter;
@@ -23,59 +23,59 @@ impl Filter {
 }
 
 impl FilterBuilder {
-    /// The attribute equals a value.
+    /// Requires the attribute to equal `value`.
     #[must_use]
     pub fn eq<'a>(self, attribute: &str, value: impl Into<ValueRef<'a>>) -> FilterBuilder {
         self.test(attribute, Test::compare(Comparison::Eq, value))
     }
 
-    /// It is there, is comparable with the value, and differs from it.
+    /// Requires the attribute to be present, of the same type as `value`, and different from it.
     #[must_use]
     pub fn ne<'a>(self, attribute: &str, value: impl Into<ValueRef<'a>>) -> FilterBuilder {
         self.test(attribute, Test::compare(Comparison::Ne, value))
     }
 
-    /// It is less than a value.
+    /// Requires the attribute to be less than `value`.
     #[must_use]
     pub fn lt<'a>(self, attribute: &str, value: impl Into<ValueRef<'a>>) -> FilterBuilder {
         self.test(attribute, Test::compare(Comparison::Lt, value))
     }
 
-    /// It is a value or less.
+    /// Requires the attribute to be less than or equal to `value`.
     #[must_use]
     pub fn le<'a>(self, attribute: &str, value: impl Into<ValueRef<'a>>) -> FilterBuilder {
         self.test(attribute, Test::compare(Comparison::Le, value))
     }
 
-    /// It is greater than a value.
+    /// Requires the attribute to be greater than `value`.
     #[must_use]
     pub fn gt<'a>(self, attribute: &str, value: impl Into<ValueRef<'a>>) -> FilterBuilder {
         self.test(attribute, Test::compare(Comparison::Gt, value))
     }
 
-    /// It is a value or greater.
+    /// Requires the attribute to be greater than or equal to `value`.
     #[must_use]
     pub fn ge<'a>(self, attribute: &str, value: impl Into<ValueRef<'a>>) -> FilterBuilder {
         self.test(attribute, Test::compare(Comparison::Ge, value))
     }
 
-    /// It is there.
+    /// Requires the attribute to be present.
     #[must_use]
     pub fn present(self, attribute: &str) -> FilterBuilder {
         self.test(attribute, Test::Present)
     }
 
-    /// It passes a test, such as [`Test::one_of`], [`Test::between`] or [`Test::prefix`].
+    /// Requires the attribute to pass a test, such as [`Test::one_of`], [`Test::between`] or [`Test::prefix`].
     #[must_use]
     pub fn test(mut self, attribute: &str, test: Test) -> FilterBuilder {
         self.constraints.push(Constraint::new(attribute, test));
         self
     }
 
-    /// The filter. It matches nothing if its parts contradict each other.
+    /// Builds the filter. If its conditions contradict each other, it matches nothing.
     ///
     /// # Errors
-    /// A name is longer than an attribute's may be, or the filter is larger than allowed.
+    /// Fails if an attribute name or the filter exceeds a limit.
     pub fn build(self) -> Result<Filter, LimitExceeded> {
         let limits = Limits::default();
         self.constraints.into_iter().try_fold(Filter::always(), |filter, constraint| {

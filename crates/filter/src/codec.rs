@@ -59,7 +59,7 @@ const UP_TO: u8 = 3;
 /// For so many items of a list there is room before they are read; most lists have one or two.
 const FEW: usize = 4;
 
-/// Why bytes are no filter.
+/// The error returned when bytes are not a valid encoded filter.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("malformed filter: {0}")]
 pub struct DecodeError(pub &'static str);
@@ -67,7 +67,7 @@ pub struct DecodeError(pub &'static str);
 const NOT_CANONICAL: DecodeError = DecodeError("not in canonical form");
 
 impl Filter {
-    /// The canonical form as bytes, versioned; equal filters give equal bytes.
+    /// Encodes the canonical form in a versioned binary format. Equal filters produce equal bytes.
     pub fn to_bytes(&self) -> Vec<u8> {
         let version = version_for(self.conjunctions());
         let mut writer = Writer::new(version);
@@ -75,7 +75,8 @@ impl Filter {
         writer.0
     }
 
-    /// No fewer than the bytes that [`Filter::to_bytes`] gives, and found much sooner. With patterns or formulas it is `usize::MAX`.
+    /// Returns a cheap upper bound on the length of [`Filter::to_bytes`], or `usize::MAX` if the filter has patterns or
+    /// expressions.
     pub fn bytes_at_most(&self) -> usize {
         /// Counts and lengths take no more bytes, nor does a number.
         const VARINT: usize = 10;
@@ -99,10 +100,10 @@ impl Filter {
         bytes
     }
 
-    /// Reads and checks what [`Filter::to_bytes`] wrote.
+    /// Decodes and validates the output of [`Filter::to_bytes`].
     ///
     /// # Errors
-    /// Anything that is not canonical, or exceeds the default [`Limits`](crate::Limits).
+    /// Fails if the input is not canonical or exceeds the default [`Limits`](crate::Limits).
     pub fn from_bytes(bytes: &[u8]) -> Result<Filter, DecodeError> {
         let mut reader = Reader::new(bytes)?;
         let conjunctions = reader.list(Reader::conjunction)?;
@@ -116,7 +117,7 @@ impl Filter {
 }
 
 impl Conjunction {
-    /// The canonical form as bytes, versioned; equal conjunctions give equal bytes.
+    /// Encodes the canonical form in a versioned binary format. Equal conjunctions produce equal bytes.
     pub fn to_bytes(&self) -> Vec<u8> {
         let version = version_for(std::slice::from_ref(self));
         let mut writer = Writer::new(version);
@@ -124,10 +125,10 @@ impl Conjunction {
         writer.0
     }
 
-    /// Reads and checks what [`Conjunction::to_bytes`] wrote.
+    /// Decodes and validates the output of [`Conjunction::to_bytes`].
     ///
     /// # Errors
-    /// Anything that is not canonical, or exceeds the default [`Limits`](crate::Limits).
+    /// Fails if the input is not canonical or exceeds the default [`Limits`](crate::Limits).
     pub fn from_bytes(bytes: &[u8]) -> Result<Conjunction, DecodeError> {
         let mut reader = Reader::new(bytes)?;
         let conjunction = reader.conjunction()?;

@@ -6,11 +6,11 @@ use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Constraints on distinct attributes, sorted by attribute, and tests of distinct [formulas](crate::Formula), sorted too; none at
-/// all is TRUE. Never unsatisfiable, as far as single attributes and formulas show. Cloning is cheap.
+/// An AND of constraints on distinct attributes and tests of distinct [expressions](crate::Formula), both sorted. The
+/// empty conjunction is TRUE. No single constraint or test in it is unsatisfiable. Cloning is cheap.
 ///
-/// What a formula asks of an attribute, that it is a number for instance, is always among the constraints. Two conjunctions without
-/// patterns and formulas are equal exactly if they match the same events.
+/// The constraints always include what the expressions require of their attributes, such as being a number. Two
+/// conjunctions without patterns or expressions are equal if and only if they match the same events.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Conjunction {
     constraints: Constraints,
@@ -19,15 +19,16 @@ pub struct Conjunction {
 }
 
 impl Conjunction {
-    /// TRUE.
+    /// Returns the conjunction that matches every event.
     pub fn always() -> Conjunction {
         Conjunction { constraints: Constraints::default(), formulas: None }
     }
 
-    /// What satisfies all constraints, of which several may be on one attribute; `None` if nothing does.
+    /// Combines constraints, several of which may be on the same attribute. Returns `None` if they contradict each
+    /// other.
     ///
-    /// Patterns on one attribute may multiply. Where the constraints come from somebody else, use
-    /// [`Filter::and`](crate::Filter::and), which bounds that.
+    /// Combining patterns on one attribute can multiply their number. For untrusted input use
+    /// [`Filter::and`](crate::Filter::and), which enforces limits.
     pub fn new(constraints: impl IntoIterator<Item = Constraint>) -> Option<Conjunction> {
         let mut constraints: Vec<Constraint> = constraints.into_iter().collect();
         constraints.sort_by(|a, b| a.attribute().cmp(b.attribute()));
@@ -62,13 +63,13 @@ impl Conjunction {
         Some(Conjunction::new(test.implied())?.with_formulas(vec![test]))
     }
 
-    /// The tests of formulas, sorted by formula.
+    /// Returns the expression tests, sorted by expression.
     #[inline]
     pub fn formulas(&self) -> &[FormulaTest] {
         self.formulas.as_deref().map_or(&[], Vec::as_slice)
     }
 
-    /// The constraints but for those that say no more than that there is something for its formulas, of the right class.
+    /// Returns the constraints, except those that only require an expression's attribute to have the right type.
     pub fn own_constraints(&self) -> impl Iterator<Item = &Constraint> {
         let implied = self.implied();
         self.constraints.iter().filter(move |one| !one.test().is_any() || !implied.contains(one))
@@ -80,31 +81,32 @@ impl Conjunction {
         all.map_or_else(Vec::new, |all| all.constraints.to_vec())
     }
 
-    /// The same without its tests of formulas: what an index finds, and more than matches.
+    /// Returns the conjunction without its expression tests. This is the part that an index can look up, and it matches
+    /// a superset of the events.
     #[must_use]
     pub fn without_formulas(&self) -> Conjunction {
         Conjunction { constraints: self.constraints.clone(), formulas: None }
     }
 
-    /// The constraints, sorted by attribute.
+    /// Returns the constraints, sorted by attribute.
     #[inline]
     pub fn constraints(&self) -> &[Constraint] {
         &self.constraints
     }
 
-    /// What is said of an attribute, if anything; binary search.
+    /// Looks up the test of an attribute by binary search.
     pub fn test(&self, attribute: &str) -> Option<&Test> {
         let found = self.constraints.binary_search_by(|constraint| (**constraint.attribute()).cmp(attribute));
         found.ok().map(|index| self.constraints[index].test())
     }
 
-    /// Whether the event satisfies every constraint, and passes every test of a formula.
+    /// Returns whether the event passes every constraint and expression test.
     pub fn matches(&self, event: &Event) -> bool {
         self.constraints.iter().all(|constraint| constraint.matches(event.get(constraint.attribute())))
             && self.formulas().iter().all(|test| test.matches(event))
     }
 
-    /// Whether patterns are involved. Between conjunctions without patterns and [formulas](Conjunction::formulas),
+    /// Returns whether any constraint has a pattern. Without patterns and [expressions](Conjunction::formulas),
     /// [`covers`](Conjunction::covers) and [`overlaps`](Conjunction::overlaps) are exact.
     pub fn has_patterns(&self) -> bool {
         self.constraints.iter().any(|constraint| constraint.test().has_patterns())
@@ -126,11 +128,12 @@ impl Conjunction {
         self.formulas().iter().map(FormulaTest::cost).sum()
     }
 
-    /// Whether every event that matches `other` matches this. Exact without patterns and formulas; where those leave it undecided, no.
+    /// Returns whether every event that matches `other` also matches `self`. Returns `false` if patterns or expressions
+    /// leave this undecided.
     ///
-    /// Holds if each constraint covers the other's on the same attribute; an attribute of which the other says nothing may
-    /// be absent as well as anything else, which no constraint allows. Formulas are compared by how they are written, but for the order
-    /// of two attributes in a sum or product. Linear in the size of both.
+    /// Each constraint must cover the constraint of `other` on the same attribute, so `other` must constrain at least
+    /// the same attributes. Expressions are compared syntactically, except for the order of two attributes in a sum or
+    /// product. The cost is linear in the size of both conjunctions.
     pub fn covers(&self, other: &Conjunction) -> bool {
         let mut theirs = other.constraints.iter();
         self.constraints.len() <= other.constraints.len()
@@ -142,7 +145,7 @@ impl Conjunction {
             })
     }
 
-    /// Whether whatever passes the other's tests of formulas passes this one's, as far as the same formulas show.
+    /// Returns whether the expression tests of `other` imply those of `self`, comparing identical expressions only.
     pub fn formulas_cover(&self, other: &Conjunction) -> bool {
         let mut theirs = other.formulas().iter();
         self.formulas().iter().all(|mine| {
@@ -150,7 +153,7 @@ impl Conjunction {
         })
     }
 
-    /// Whether some event matches both. Exact without patterns and formulas; where those leave it undecided, yes.
+    /// Returns whether some event matches both. Returns `true` if patterns or expressions leave this undecided.
     pub fn overlaps(&self, other: &Conjunction) -> bool {
         let share_values = |mine: &FormulaTest| {
             let theirs = other.formulas().iter().find(|theirs| theirs.formula() == mine.formula());
@@ -163,7 +166,8 @@ impl Conjunction {
             })
     }
 
-    /// What matches both; `None` if nothing does. Patterns on one attribute may multiply, see [`Conjunction::new`].
+    /// Returns the AND of both, or `None` if they contradict each other. Patterns on one attribute can multiply; see
+    /// [`Conjunction::new`].
     pub fn and(&self, other: &Conjunction) -> Option<Conjunction> {
         let constraints: Option<Vec<Constraint>> = pairs(self, other)
             .map(|pair| match pair {
@@ -181,10 +185,10 @@ impl Conjunction {
         Some(Conjunction { formulas, ..Conjunction::from_sorted(constraints?) })
     }
 
-    /// What matches any of some conjunctions, if they differ in one constraint only, or in what they say of one formula, and one
-    /// conjunction says so.
+    /// Returns the OR of some conjunctions as a single conjunction, if they differ in only one constraint or expression
+    /// test and one conjunction can express the result.
     ///
-    /// Linear in their sizes, apart from sorting and from patterns, which are compared each with each.
+    /// The cost is linear in their sizes, apart from sorting and the pairwise comparison of patterns.
     pub fn union(conjunctions: &[&Conjunction]) -> Option<Conjunction> {
         let (first, others) = conjunctions.split_first()?;
         if others.iter().any(|other| other.formulas != first.formulas) {

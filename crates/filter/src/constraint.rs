@@ -8,7 +8,7 @@ use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
-/// What a conjunction says of one attribute. Cloning is cheap.
+/// A test of one attribute. Cloning is cheap.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Constraint(pub(crate) Shared);
 
@@ -24,24 +24,24 @@ impl fmt::Debug for Constraint {
     }
 }
 
-/// The values an attribute may take.
+/// The condition that a [`Constraint`] puts on an attribute's value.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Test {
-    /// `IS NULL`: there must be none.
+    /// `IS NULL`: the attribute must be absent.
     Absent,
-    /// `IS NOT NULL`: there must be one, any; the only test that NaN passes.
+    /// `IS NOT NULL`: the attribute must be present. This is the only test that NaN passes.
     Present,
-    /// There must be one, of this set; if the set is empty, nothing passes.
+    /// The attribute must have a value in this set. Nothing passes if the set is empty.
     In(ValueSet),
 }
 
 impl Constraint {
-    /// Says `test` of `attribute`.
+    /// Creates a constraint that applies `test` to `attribute`.
     pub fn new(attribute: impl Into<Arc<str>>, test: Test) -> Constraint {
         Constraint(Shared::new(attribute.into(), test))
     }
 
-    /// `attribute comparison operand`, as in `delay >= 60`; see [`ValueSet::compare`].
+    /// Creates a comparison such as `delay >= 60`. See [`ValueSet::compare`].
     pub fn compare<'a>(
         attribute: impl Into<Arc<str>>,
         comparison: Comparison,
@@ -50,37 +50,37 @@ impl Constraint {
         Constraint::new(attribute, Test::compare(comparison, operand))
     }
 
-    /// The attribute.
+    /// Returns the attribute's name.
     #[inline]
     pub fn attribute(&self) -> &Arc<str> {
         &self.0.attribute
     }
 
-    /// The values it may take.
+    /// Returns the test that the attribute must pass.
     #[inline]
     pub fn test(&self) -> &Test {
         &self.0.test
     }
 
-    /// Whether the attribute's value, `None` if it is absent, passes.
+    /// Returns whether a value passes. `None` means that the attribute is absent.
     pub fn matches(&self, value: Option<ValueRef<'_>>) -> bool {
         self.test().matches(value)
     }
 }
 
 impl Test {
-    /// The values for which the comparison is true; see [`ValueSet::compare`].
+    /// Creates a comparison with `operand`. See [`ValueSet::compare`].
     pub fn compare<'a>(comparison: Comparison, operand: impl Into<ValueRef<'a>>) -> Test {
         Test::In(ValueSet::compare(comparison, operand.into()))
     }
 
-    /// `IN`: one of these values, of whatever classes. NaN equals nothing.
+    /// `IN`: the value equals one of `values`, which may be of different types. NaN equals nothing.
     pub fn one_of<'a>(values: impl IntoIterator<Item = ValueRef<'a>>) -> Test {
         Test::In(ValueSet::one_of(values))
     }
 
-    /// `NOT IN`: differs from all of these values. Where they are of several classes nothing passes, as a value cannot be
-    /// compared with all of them; nor does it if one is NaN. Without any value, everything present passes.
+    /// `NOT IN`: the value differs from all of `values`. Nothing passes if they include NaN or several types, because
+    /// no value is comparable with all of them. If the list is empty, every present value passes.
     pub fn none_of<'a>(values: impl IntoIterator<Item = ValueRef<'a>>) -> Test {
         let values: Vec<_> = values.into_iter().collect();
         let Some(first) = values.first() else { return Test::Present };
@@ -92,13 +92,14 @@ impl Test {
         Test::In(if comparable { listed.complement_within(first.class()) } else { ValueSet::none() })
     }
 
-    /// `BETWEEN`: at least `low` and at most `high`. Nothing passes if they are of different classes or in descending order.
+    /// `BETWEEN`: the value is at least `low` and at most `high`. Nothing passes if the bounds have different types or
+    /// are in descending order.
     pub fn between<'a>(low: impl Into<ValueRef<'a>>, high: impl Into<ValueRef<'a>>) -> Test {
         let from_low = ValueSet::compare(Comparison::Ge, low.into());
         Test::In(from_low.intersection(&ValueSet::compare(Comparison::Le, high.into())))
     }
 
-    /// `NOT BETWEEN`: less than `low` or greater than `high`.
+    /// `NOT BETWEEN`: the value is less than `low` or greater than `high`.
     pub fn not_between<'a>(low: impl Into<ValueRef<'a>>, high: impl Into<ValueRef<'a>>) -> Test {
         let below = ValueSet::compare(Comparison::Lt, low.into());
         Test::In(below.union(&ValueSet::compare(Comparison::Gt, high.into())))
@@ -119,10 +120,11 @@ impl Test {
         Test::strings(Pattern::contains(part))
     }
 
-    /// `LIKE`: `%` stands for any run of characters, `_` for any one; after `escape` they, and it, stand for themselves.
+    /// `LIKE`: `%` matches any run of characters and `_` matches one character. After `escape`, these two and `escape`
+    /// itself match literally.
     ///
     /// # Errors
-    /// If `escape` stands before anything else, unless it is `%` or `_`, which are wildcards there.
+    /// Fails if `escape` precedes any other character. An `escape` of `%` or `_` acts as a wildcard there instead.
     pub fn like(pattern: &str, escape: Option<char>) -> Result<Test, PatternError> {
         Ok(Test::strings(Pattern::like(pattern, escape)?))
     }
@@ -131,8 +133,9 @@ impl Test {
         Test::In(ValueSet::from(strings.into()))
     }
 
-    /// What passes where this test of one comparison is false: absent for present and the other way round; of a set the
-    /// values of its class outside it. From a set with values of no class, or of several, nothing: it is not one comparison's.
+    /// Negates the test of a single comparison. Absent and present swap, and a set becomes the other values of its
+    /// type. A set that is empty or has several types cannot come from one comparison, so nothing passes its
+    /// complement.
     pub fn complement(&self) -> Test {
         let set = match self {
             Test::Absent => return Test::Present,
@@ -146,7 +149,7 @@ impl Test {
         }
     }
 
-    /// Whether nothing passes.
+    /// Returns whether no value passes.
     pub fn is_never(&self) -> bool {
         match self {
             Test::Absent | Test::Present => false,
@@ -163,7 +166,8 @@ impl Test {
         }
     }
 
-    /// Whether patterns are involved. Between tests without, [`covers`](Test::covers) and [`overlaps`](Test::overlaps) are exact.
+    /// Returns whether the test has a pattern. Without patterns, [`covers`](Test::covers) and
+    /// [`overlaps`](Test::overlaps) are exact.
     pub fn has_patterns(&self) -> bool {
         match self {
             Test::Absent | Test::Present => false,
@@ -171,7 +175,7 @@ impl Test {
         }
     }
 
-    /// Whether an attribute's value, `None` if it is absent, passes.
+    /// Returns whether a value passes. `None` means that the attribute is absent.
     pub fn matches(&self, value: Option<ValueRef<'_>>) -> bool {
         match self {
             Test::Absent => value.is_none(),
@@ -180,7 +184,7 @@ impl Test {
         }
     }
 
-    /// Whether all that passes `other` passes this. Exact without patterns; where those leave it undecided, no.
+    /// Returns whether every value that passes `other` also passes `self`, or `false` if patterns leave this undecided.
     pub fn covers(&self, other: &Test) -> bool {
         match (self, other) {
             (Test::Absent, Test::Absent) | (Test::Present, Test::Present | Test::In(_)) => true,
@@ -192,7 +196,7 @@ impl Test {
         }
     }
 
-    /// Whether something passes both. Exact without patterns; where those leave it undecided, yes.
+    /// Returns whether some value passes both tests, or `true` if patterns leave this undecided.
     pub fn overlaps(&self, other: &Test) -> bool {
         match (self, other) {
             (Test::Absent, Test::Absent) | (Test::Present, Test::Present) => true,
@@ -202,7 +206,7 @@ impl Test {
         }
     }
 
-    /// What passes both; `None` if nothing does.
+    /// Returns the AND of both tests, or `None` if no value passes both.
     pub fn intersection(&self, other: &Test) -> Option<Test> {
         let both = match (self, other) {
             (same, other) if same == other => same.clone(),
@@ -214,12 +218,13 @@ impl Test {
         (!both.is_never()).then_some(both)
     }
 
-    /// What passes either; `None` if no one test says so, as of [`Test::Absent`] and a set.
+    /// Returns the OR of both tests, or `None` if a single test cannot express it, as with [`Test::Absent`] and a set.
     pub fn union(&self, other: &Test) -> Option<Test> {
         Test::union_of(&[self, other])
     }
 
-    /// What passes any; `None` if no one test says so, as of [`Test::Absent`] and a set. Nothing, if there are no tests.
+    /// Returns the OR of some tests, or `None` if a single test cannot express it, as with [`Test::Absent`] and a set.
+    /// Nothing passes the union of no tests.
     pub fn union_of(tests: &[&Test]) -> Option<Test> {
         let mut sets = Vec::with_capacity(tests.len());
         let (mut absent, mut present) = (false, false);

@@ -56,67 +56,68 @@ const CLASS_FLOAT: u8 = 2;
 const CLASS_STRING: u8 = 3;
 const CLASS_TIME: u8 = 4;
 
-/// What is published: an immutable, validated run of bytes. Cloning is cheap.
+/// A published message: typed attributes and an opaque payload in one immutable, validated buffer. Cloning is cheap.
 ///
-/// Equality is that of the bytes: same attributes, same values bit by bit, same payload.
+/// Two events are equal if their bytes are equal, so values are compared bit by bit.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub struct Event {
     bytes: Bytes,
 }
 
-/// Collects attributes and payload; see [`Event::builder`].
+/// Builds an event from attributes and a payload. See [`Event::builder`].
 #[derive(Clone, Debug, Default)]
 pub struct EventBuilder {
     pub(crate) attributes: Vec<(String, Value)>,
     payload: Bytes,
 }
 
-/// Why attributes and payload, or bytes, are no event.
+/// The error returned when an event cannot be built or decoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EventError {
     /// An attribute was set twice.
     #[error("attribute {0:?} is set twice")]
     DuplicateAttribute(String),
-    /// An attribute has the empty string as its name.
+    /// An attribute name is empty.
     #[error("an attribute has an empty name")]
     EmptyName,
-    /// The event is larger than allowed.
+    /// The event exceeds a limit.
     #[error(transparent)]
     Limit(#[from] LimitExceeded),
-    /// Bytes are not laid out as an event.
+    /// The bytes are not a valid encoded event.
     #[error("malformed event: {0}")]
     Malformed(&'static str),
 }
 
 impl Event {
-    /// Starts an event.
+    /// Returns a builder for an empty event.
     pub fn builder() -> EventBuilder {
         EventBuilder::default()
     }
 
-    /// Checks bytes that came from elsewhere against the layout and `limits`; keeps them without copying.
+    /// Validates untrusted bytes against the event layout and `limits`, and keeps them without copying. This takes
+    /// linear time in the attribute data and does not allocate.
     ///
     /// # Errors
-    /// [`EventError::Malformed`] and [`EventError::Limit`]. Linear in the table and the text, no allocation.
+    /// Returns [`EventError::Malformed`] or [`EventError::Limit`].
     #[inline(always)]
     pub fn from_bytes(bytes: Bytes, limits: &Limits) -> Result<Event, EventError> {
         check(&bytes, limits)?;
         Ok(Event { bytes })
     }
 
-    /// The bytes that travel.
+    /// Returns the wire encoding.
     pub fn as_bytes(&self) -> &Bytes {
         &self.bytes
     }
 
-    /// The same event in memory of its own: the bytes of one that was read may be a piece of a much larger read, which is kept
-    /// as a whole while the event is.
+    /// Copies the event into its own allocation. A decoded event may be a slice of a much larger read buffer, and would
+    /// keep that whole buffer alive.
     #[must_use]
     pub fn unshared(&self) -> Event {
         Event { bytes: Bytes::copy_from_slice(&self.bytes) }
     }
 
-    /// The value of an attribute, if present. Logarithmic in the number of attributes.
+    /// Returns the value of an attribute, if present. The cost is logarithmic in the number of attributes.
     pub fn get(&self, name: &str) -> Option<ValueRef<'_>> {
         let (table, text) = self.parts();
         let (mut low, mut high) = (0, table.len());
@@ -134,14 +135,14 @@ impl Event {
         None
     }
 
-    /// All attributes, sorted by name (byte order).
+    /// Iterates over the attributes, sorted by name in byte order.
     pub fn attributes(&self) -> Attributes<'_> {
         let (table, text) = self.parts();
         // The one UTF-8 check of the whole text costs less than one for every name and string.
         Attributes { table: table.iter(), text: utf8(text) }
     }
 
-    /// All attributes, sorted by name, without a check that costs anything: for indexes.
+    /// Iterates over the attributes, sorted by name, without revalidating their strings. This is meant for indexes.
     #[inline]
     pub fn raw_attributes(&self) -> RawAttributes<'_> {
         let table = self.parts().0;
@@ -149,29 +150,29 @@ impl Event {
         RawAttributes { table: table.iter(), text }
     }
 
-    /// How many attributes there are.
+    /// Returns the number of attributes.
     pub fn attribute_count(&self) -> usize {
         self.parts().0.len()
     }
 
-    /// Whether there are more than 256 attributes. Not every broker and client takes such an event: some end the session or link that
-    /// brings one.
+    /// Returns whether the event has more than 256 attributes. Some brokers and clients reject such an event and close
+    /// the session or link that carries it.
     #[inline]
     pub fn is_wide(&self) -> bool {
         self.attribute_count() > NARROW
     }
 
-    /// The opaque payload; shares the event's memory.
+    /// Returns the payload, which shares the event's memory.
     pub fn payload(&self) -> Bytes {
         let (table, text) = self.parts();
         self.bytes.slice(HEADER + table.len() * ENTRY + text.len()..)
     }
 
-    /// An event with the same attributes and another payload: for whoever publishes much of which only that changes. Costs a
-    /// copy.
+    /// Returns a copy with the same attributes and a different payload. Use it to publish many events that differ only
+    /// in their payloads.
     ///
     /// # Errors
-    /// [`EventError::Limit`] if the payload is longer than allowed.
+    /// Returns [`EventError::Limit`] if the payload is too long.
     pub fn with_payload(&self, payload: &[u8], limits: &Limits) -> Result<Event, EventError> {
         limits.check(Limit::Payload, payload.len())?;
         let (table, text) = self.parts();
@@ -184,7 +185,7 @@ impl Event {
         Ok(Event { bytes: bytes.into() })
     }
 
-    /// A builder with this event's attributes and payload.
+    /// Returns a builder that starts with this event's attributes and payload.
     pub fn to_builder(&self) -> EventBuilder {
         let attributes = self.attributes().map(|(name, value)| (name.to_owned(), value.to_value())).collect();
         EventBuilder { attributes, payload: self.payload() }
@@ -252,7 +253,7 @@ impl fmt::Debug for Event {
 }
 
 impl EventBuilder {
-    /// Sets an attribute; a second value for one name is an error of [`EventBuilder::build`].
+    /// Sets an attribute. If a name is set twice, [`EventBuilder::build`] fails.
     #[must_use]
     pub fn attribute(mut self, name: impl Into<String>, value: impl Into<Value>) -> Self {
         self.attributes.push((name.into(), value.into()));
@@ -269,7 +270,7 @@ impl EventBuilder {
     /// Encodes the event within the default limits.
     ///
     /// # Errors
-    /// [`EventError::DuplicateAttribute`], [`EventError::EmptyName`], [`EventError::Limit`].
+    /// Returns [`EventError::DuplicateAttribute`], [`EventError::EmptyName`] or [`EventError::Limit`].
     pub fn build(self) -> Result<Event, EventError> {
         self.build_with(&Limits::default())
     }
@@ -277,7 +278,7 @@ impl EventBuilder {
     /// Encodes the event within the given limits.
     ///
     /// # Errors
-    /// As [`EventBuilder::build`].
+    /// See [`EventBuilder::build`].
     pub fn build_with(self, limits: &Limits) -> Result<Event, EventError> {
         let mut attributes: Vec<_> =
             self.attributes.iter().map(|(name, value)| (name.as_str(), value.as_ref())).collect();
@@ -285,7 +286,7 @@ impl EventBuilder {
     }
 }
 
-/// The attributes of an event, sorted by name; see [`Event::attributes`].
+/// An iterator over the attributes of an event, sorted by name. See [`Event::attributes`].
 #[derive(Clone, Debug)]
 pub struct Attributes<'a> {
     table: std::slice::Iter<'a, [u8; ENTRY]>,

@@ -6,31 +6,32 @@ use crate::{Conjunction, Event, Limit, LimitExceeded, Limits, Test, ValueSet};
 use enroute_tables::Order;
 use std::sync::Arc;
 
-/// A disjunction of conjunctions in canonical form. None at all is FALSE; one empty conjunction is TRUE.
+/// A condition over an event's attributes, stored as an OR of [`Conjunction`]s in canonical form. A filter without
+/// conjunctions is FALSE, and a filter with one empty conjunction is TRUE.
 ///
-/// The conjunctions are sorted; none is covered by another, and no two differ in one attribute only. For one conjunction
-/// without patterns equal forms mean equal filters, however they were written; for disjunctions over several attributes
-/// no such form exists, but the same parts always give the same filter.
+/// The conjunctions are sorted. None covers another, and no two differ in only one attribute. Equivalent filters that
+/// consist of one conjunction without patterns compare equal, however they were written. Disjunctions over several
+/// attributes have no unique form, but the same parts always produce the same filter.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Filter {
     conjunctions: Few<Conjunction>,
 }
 
 impl Filter {
-    /// TRUE.
+    /// Returns the filter that matches every event.
     pub fn always() -> Filter {
         Filter::from(Conjunction::always())
     }
 
-    /// FALSE.
+    /// Returns the filter that matches no event.
     pub fn never() -> Filter {
         Filter { conjunctions: Few::none() }
     }
 
-    /// What matches any of some conjunctions. Quadratic in their number at worst.
+    /// Returns the OR of some conjunctions. The worst-case cost is quadratic in their number.
     ///
     /// # Errors
-    /// The result needs more conjunctions, patterns or bytes than `limits` allow.
+    /// Fails if the result has more conjunctions, patterns or bytes than `limits` allow.
     pub fn any_of(
         conjunctions: impl IntoIterator<Item = Conjunction>,
         limits: &Limits,
@@ -42,18 +43,19 @@ impl Filter {
         union.finish()
     }
 
-    /// What matches either. Quadratic in the number of conjunctions at worst.
+    /// Returns the OR of two filters. The worst-case cost is quadratic in the number of conjunctions.
     ///
     /// # Errors
-    /// The result needs more conjunctions, patterns or bytes than `limits` allow.
+    /// Fails if the result has more conjunctions, patterns or bytes than `limits` allow.
     pub fn or(&self, other: &Filter, limits: &Limits) -> Result<Filter, LimitExceeded> {
         Filter::any_of(self.conjunctions.iter().chain(&*other.conjunctions).cloned(), limits)
     }
 
-    /// What matches both: each conjunction with each of the other filter, so the number of conjunctions may multiply.
+    /// Returns the AND of two filters. Their conjunctions are combined pairwise, so their number can multiply.
     ///
     /// # Errors
-    /// The result needs more conjunctions, patterns or bytes than `limits` allow; found out before much more than that is built.
+    /// Fails if the result has more conjunctions, patterns or bytes than `limits` allow. This is detected early, before
+    /// a much larger result is built.
     pub fn and(&self, other: &Filter, limits: &Limits) -> Result<Filter, LimitExceeded> {
         let mut union = Union::new(limits);
         for mine in &*self.conjunctions {
@@ -81,17 +83,17 @@ impl Filter {
         (sorted && irreducible()).then(|| Filter { conjunctions: conjunctions.into() })
     }
 
-    /// The conjunctions, sorted.
+    /// Returns the sorted conjunctions.
     pub fn conjunctions(&self) -> &[Conjunction] {
         &self.conjunctions
     }
 
-    /// Whether any conjunction matches.
+    /// Returns whether the event matches any of the conjunctions.
     pub fn matches(&self, event: &Event) -> bool {
         self.conjunctions.iter().any(|conjunction| conjunction.matches(event))
     }
 
-    /// The attributes that every event that matches has, sorted; none of FALSE.
+    /// Returns the sorted names of the attributes that every matching event has. The list is empty for FALSE.
     pub fn required_attributes(&self) -> Vec<Arc<str>> {
         let Some((first, others)) = self.conjunctions.split_first() else { return Vec::new() };
         let requires = |conjunction: &Conjunction, attribute: &str| match conjunction.test(attribute) {

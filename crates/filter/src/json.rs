@@ -17,8 +17,8 @@ use serde_json::value::RawValue;
 use std::borrow::Cow;
 use std::fmt;
 
-/// Reads events from JSON, as they are written: an event with a value that is no attribute is refused. [`JsonEvents`] takes what can be
-/// taken, and says what could not.
+/// Settings for converting JSON objects to events. [`JsonReader::read`] converts exactly, and fails on a scalar that an
+/// attribute cannot represent. To read events as `enroute pub` does, with warnings instead, use [`JsonEvents`].
 ///
 /// ```
 /// # use enroute_filter::{JsonReader, ValueRef};
@@ -30,60 +30,62 @@ use std::fmt;
 /// ```
 #[derive(Clone, Debug, Default)]
 pub struct JsonReader {
-    /// Attributes (by their flattened names) whose strings are RFC 3339 times. Values of other kinds stay what they are.
+    /// The flattened names of the attributes whose strings are RFC 3339 timestamps. [`JsonReader::read`] leaves other
+    /// values unchanged, while [`JsonEvents`] also converts epoch numbers.
     pub times: Vec<String>,
-    /// Refuse arrays instead of dropping them.
+    /// Whether to reject arrays instead of dropping them.
     pub strict: bool,
-    /// Limits of the events, and of the nesting of objects.
+    /// The limits on events and on the nesting of objects.
     pub limits: Limits,
 }
 
-/// Why a text is no event.
+/// The error returned when JSON cannot be converted to an event.
 #[derive(Debug, thiserror::Error)]
 pub enum JsonError {
-    /// Not a JSON object.
+    /// The text is not a JSON object.
     #[error("not a JSON object: {0}")]
     Syntax(#[from] serde_json::Error),
-    /// An array, under [`JsonReader::strict`].
-    #[error("{0:?} is an array; an attribute has one value")]
+    /// The object contains an array, and [`JsonReader::strict`] is set.
+    #[error("{0:?} is an array; an attribute has a single value")]
     Array(String),
-    /// An integer outside i64.
-    #[error("{attribute:?}: integer {number} is beyond 64 bits; write it as a string or a float")]
+    /// An integer does not fit in an `i64`.
+    #[error("{attribute:?}: integer {number} does not fit in 64 bits; write it as a string or a float")]
     IntegerOutOfRange {
-        /// Where.
+        /// The attribute's name.
         attribute: String,
-        /// The number as it was written, shortened.
+        /// The number as written, truncated if long.
         number: String,
     },
-    /// A number beyond the largest float.
+    /// A number does not fit in an `f64`.
     #[error("{attribute:?}: number {number} is out of range")]
     FloatOutOfRange {
-        /// Where.
+        /// The attribute's name.
         attribute: String,
-        /// The number as it was written, shortened.
+        /// The number as written, truncated if long.
         number: String,
     },
-    /// Two members of one name, as written or once flattened.
-    #[error("two members are called {0:?}")]
+    /// Two fields have the same name, as written or after flattening.
+    #[error("two fields are named {0:?}")]
     Duplicate(String),
-    /// A string of a time attribute is no time.
+    /// The value of a timestamp attribute is not a valid timestamp.
     #[error("{attribute:?}: {error}")]
     Time {
-        /// Where.
+        /// The attribute's name.
         attribute: String,
-        /// Why.
+        /// The cause.
         error: TimestampError,
     },
-    /// Objects nested too deeply.
+    /// A limit was exceeded, such as the nesting depth.
     #[error(transparent)]
     Limit(#[from] LimitExceeded),
-    /// The attributes are no event.
+    /// The attributes do not form a valid event.
     #[error(transparent)]
     Event(EventError),
 }
 
 impl JsonError {
-    /// The error's name in machine-readable output, such as `event_syntax`; a passed limit is `limit_` and its name, as in a filter.
+    /// Returns the error's name for machine-readable output, such as `event_syntax`. An exceeded limit is `limit_`
+    /// followed by the limit's name.
     pub fn name(&self) -> String {
         let name = match self {
             JsonError::Syntax(_) => "event_syntax",
@@ -109,10 +111,11 @@ impl From<EventError> for JsonError {
 }
 
 impl JsonReader {
-    /// Reads one JSON object as an event without payload; also says how many arrays were dropped.
+    /// Reads one JSON object as an event without a payload, and returns it with the number of dropped arrays. The cost
+    /// is linear in the text times the nesting depth, which is limited.
     ///
     /// # Errors
-    /// See [`JsonError`]. Time is linear in the text, times the nesting of objects, which is limited.
+    /// See [`JsonError`].
     pub fn read(&self, text: &str) -> Result<(Event, usize), JsonError> {
         self.read_in(text, Manner::Exact).map(|JsonEvent { event, arrays, .. }| (event, arrays))
     }
@@ -162,7 +165,7 @@ fn in_words(error: serde_json::Error, text: &str) -> serde_json::Error {
     };
     let expected = match text.trim_start().starts_with('{') {
         true => r#"expected a value ("text", a number, true, false, null, {…} or […])"#,
-        false => r#"expected one such as {"a":1}"#,
+        false => r#"expected an object such as {"a":1}"#,
     };
     serde_json::Error::custom(format!("{expected}{place}"))
 }
@@ -258,7 +261,8 @@ impl<'t> Walk<'_, 't> {
             }
             _ => {
                 if let Some(written) = self.mended.and_then(|mended| mended.written(raw)) {
-                    let error = serde_json::Error::custom(format!("{name:?} is {written}, which is no number"));
+                    let error =
+                        serde_json::Error::custom(format!("{name:?} is {written}, which is not a finite number"));
                     self.odd(JsonWarning::no_number(name, written), error.into())?;
                     return Ok(None);
                 }
@@ -424,15 +428,15 @@ impl<'t> Visitor<'t> for Key {
 }
 
 impl Event {
-    /// The attributes as one flat JSON object: times in RFC 3339, floats as short as they read back the same, NaN and
-    /// infinities as null.
+    /// Serialises the attributes as one flat JSON object. Timestamps use RFC 3339, floats use the shortest form that
+    /// round-trips, and NaN and infinities become null.
     pub fn to_json(&self) -> String {
         // A map of scalars under string keys always serialises.
         serde_json::to_string(self).unwrap_or_default()
     }
 }
 
-/// The attributes as a flat map, without the payload; in binary formats the event's own bytes.
+/// Serialises the attributes as a flat map without the payload. Binary formats get the event's wire encoding.
 impl Serialize for Event {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         if !serializer.is_human_readable() {
@@ -446,7 +450,7 @@ impl Serialize for Event {
     }
 }
 
-/// As a bare scalar; a time as RFC 3339 text.
+/// Serialises a bare scalar. A timestamp becomes an RFC 3339 string.
 impl Serialize for ValueRef<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match *self {

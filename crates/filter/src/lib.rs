@@ -1,8 +1,10 @@
-//! Values, events, constraints and the filter language of Enroute.
+//! Events, values and the filter language of Enroute.
 //!
-//! A [`Filter`] is what a subscription asks for: a disjunction of [`Conjunction`]s, each a set of [`Constraint`]s, at most
-//! one for an attribute. An [`Event`] is what is published: named, single-valued attributes and an opaque payload.
-//! [`Filter::matches`] is the one simple truth that every engine, index and broker is tested against.
+//! An [`Event`] is a published message: named, single-valued attributes and an opaque payload. A [`Filter`] is the
+//! condition of a subscription. It is stored as an OR of [`Conjunction`]s, each of which has at most one [`Constraint`]
+//! per attribute. [`Filter::matches`] defines matching, and every index and broker is tested against it.
+//!
+//! The manual calls a [`Formula`] an expression, and a [`Class`] a type.
 
 #![warn(missing_debug_implementations)]
 

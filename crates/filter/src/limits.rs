@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// Something that is bounded.
+/// A quantity that has a limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Limit {
@@ -10,7 +10,7 @@ pub enum Limit {
     FilterText,
     /// Tokens in the text of a filter.
     Tokens,
-    /// Parentheses open at once in a filter; objects open at once in JSON.
+    /// The nesting depth of parentheses in a filter, or of objects in JSON.
     Nesting,
     /// Values of one `IN`.
     InValues,
@@ -22,7 +22,7 @@ pub enum Limit {
     FilterBytes,
     /// Attributes of an event.
     Attributes,
-    /// Attribute data of an event in bytes: names, values and their table, all but header and payload.
+    /// The attribute data of an event in bytes: names, values and their table, excluding the header and payload.
     AttributeData,
     /// The name of an attribute, in bytes.
     AttributeName,
@@ -46,7 +46,7 @@ impl Limit {
         Limit::Payload,
     ];
 
-    /// The default maximum, which is also the highest that can be configured.
+    /// Returns the default maximum, which is also the highest that can be configured.
     pub const fn default_maximum(self) -> usize {
         match self {
             Limit::FilterText => 16 * 1024,
@@ -63,7 +63,7 @@ impl Limit {
         }
     }
 
-    /// The limit's name in configurations and machine-readable errors, such as `filter_text`.
+    /// Returns the name used in configuration and machine-readable errors, such as `filter_text`.
     pub const fn name(self) -> &'static str {
         match self {
             Limit::FilterText => "filter_text",
@@ -98,19 +98,19 @@ impl Limit {
     }
 }
 
-/// A bound was passed.
+/// The error returned when a limit is exceeded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("limit {} exceeded: {found} {}, at most {maximum} allowed", .limit.name(), .limit.description())]
 pub struct LimitExceeded {
-    /// Which bound.
+    /// The exceeded limit.
     pub limit: Limit,
-    /// How much there was, as far as was counted: work stops at the first excess.
+    /// The amount counted. Counting stops at the first excess, so the true amount may be higher.
     pub found: usize,
-    /// How much is allowed.
+    /// The allowed maximum.
     pub maximum: usize,
 }
 
-/// Upper bounds on what is accepted. The defaults are the highest; each can be lowered.
+/// Limits on the size of filters and events. Each can be lowered from its default, but not raised.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Limits {
     maxima: [usize; Limit::ALL.len()],
@@ -123,7 +123,7 @@ impl Default for Limits {
 }
 
 impl Limits {
-    /// Lowers one limit; a maximum above the present one changes nothing.
+    /// Lowers one limit. A maximum above the current one has no effect.
     #[must_use]
     pub fn lowered(mut self, limit: Limit, maximum: usize) -> Limits {
         let present = &mut self.maxima[limit as usize];
@@ -131,15 +131,15 @@ impl Limits {
         self
     }
 
-    /// What is allowed.
+    /// Returns the current maximum for a limit.
     pub fn maximum(&self, limit: Limit) -> usize {
         self.maxima[limit as usize]
     }
 
-    /// Compares what there is with what is allowed.
+    /// Checks an amount against a limit.
     ///
     /// # Errors
-    /// If there is more.
+    /// Fails if `found` exceeds the maximum.
     pub fn check(&self, limit: Limit, found: usize) -> Result<(), LimitExceeded> {
         let maximum = self.maximum(limit);
         if found <= maximum { Ok(()) } else { Err(LimitExceeded { limit, found, maximum }) }

@@ -13,7 +13,7 @@ const TWO_POW_63: f64 = 9_223_372_036_854_775_808.0;
 /// 2^53: from here on every float is an integer.
 const TWO_POW_53: i64 = 1 << 53;
 
-/// A number: an integer or a float, never NaN. Equal numbers are one and the same: 2 and 2.0, 0 and -0.
+/// An integer or a float, never NaN. Mathematically equal numbers are identical, such as 2 and 2.0, or 0 and -0.
 #[derive(Clone, Copy, Debug)]
 pub struct Number(Repr);
 
@@ -30,7 +30,7 @@ impl Number {
     /// The greatest number, infinity.
     pub const MAX: Number = Number(Repr::Float(f64::INFINITY));
 
-    /// The number a float stands for; `None` for NaN.
+    /// Converts a float. Returns `None` for NaN.
     #[inline]
     pub fn from_f64(float: f64) -> Option<Number> {
         if float.is_nan() {
@@ -43,7 +43,7 @@ impl Number {
         Some(Number(Repr::Float(float)))
     }
 
-    /// The number as a value: an integer wherever it is one that fits `i64`, else a float.
+    /// Converts to an integer value if the number is whole and fits in an `i64`, and to a float value otherwise.
     pub fn to_value(self) -> ValueRef<'static> {
         match self.0 {
             Repr::Int(int) => ValueRef::Int(int),
@@ -51,7 +51,7 @@ impl Number {
         }
     }
 
-    /// The nearest `f64`. Keeps the order, though different integers beyond 2^53 may become the same float.
+    /// Rounds to the nearest `f64`. This preserves order, but distinct integers above 2^53 may become equal.
     pub fn to_f64_rounded(self) -> f64 {
         match self.0 {
             Repr::Int(int) => int as f64,
@@ -69,7 +69,7 @@ impl Number {
         })
     }
 
-    /// The least number that is greater; `None` for infinity.
+    /// Returns the next greater number, or `None` for infinity.
     pub fn successor(self) -> Option<Number> {
         match self.0 {
             // The next float is at most the next integer.
@@ -82,7 +82,7 @@ impl Number {
         }
     }
 
-    /// The greatest number that is less; `None` for negative infinity.
+    /// Returns the next smaller number, or `None` for negative infinity.
     #[inline]
     pub fn predecessor(self) -> Option<Number> {
         match self.0 {

@@ -16,10 +16,10 @@ const MAX_COMPARED: usize = 1 << 14;
 /// How many symbols of a text may be read again before it is searched in another way, which begins with some work of its own.
 const PATIENCE: usize = 1_024;
 
-/// A pattern of strings, in canonical form: patterns written differently that mean the same are equal.
+/// A string pattern in canonical form, so that equivalent patterns compare equal.
 ///
-/// Never one that an interval says as well: a string without wildcards, any string at all, a prefix, or one that goes on
-/// (`abc_%`).
+/// Patterns that an interval can express are stored as intervals instead: a literal string, any string, a prefix, or a
+/// prefix with a non-empty remainder (`abc_%`).
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Pattern(Shape);
 
@@ -33,29 +33,29 @@ pub(crate) enum Like {
     Pattern(Pattern),
 }
 
-/// Why a text is no pattern.
+/// The error returned when a `LIKE` pattern misuses its escape character.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the escape character must be followed by %, _ or itself")]
 pub struct PatternError {
-    /// Where in the pattern's text the escape character stands, in bytes.
+    /// The byte offset of the escape character in the pattern.
     pub at: usize,
 }
 
 /// The forms of a [`Pattern`], for engines that index them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PatternKind<'a> {
-    /// Ends with this, which is not empty.
+    /// Matches strings with this non-empty suffix.
     Suffix(&'a str),
-    /// Contains this, which is not empty.
+    /// Matches strings with this non-empty substring.
     Contains(&'a str),
-    /// Any other LIKE.
+    /// Any other `LIKE` pattern.
     Like(&'a [Symbol]),
 }
 
 /// An element of a pattern.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Symbol {
-    /// This character.
+    /// A literal character.
     Char(char),
     /// Any one character, `_`.
     One,
@@ -196,7 +196,7 @@ impl Pattern {
         Like::Pattern(Pattern(shape))
     }
 
-    /// Which form it has.
+    /// Returns the form of the pattern.
     pub fn kind(&self) -> PatternKind<'_> {
         match &self.0 {
             Shape::Suffix(suffix) => PatternKind::Suffix(suffix),
@@ -205,7 +205,7 @@ impl Pattern {
         }
     }
 
-    /// Its elements, in order.
+    /// Returns the elements of the pattern, in order.
     pub fn symbols(&self) -> Vec<Symbol> {
         self.shared_symbols().into_owned()
     }
@@ -219,8 +219,8 @@ impl Pattern {
         }
     }
 
-    /// Whether `text` fits. Takes time linear in the text, whatever the pattern; where very many characters stand between `_`
-    /// without a `%`, by a greater factor.
+    /// Returns whether `text` matches. The cost is linear in the text for any pattern, with a larger factor for long
+    /// runs of characters and `_` without a `%`.
     pub fn matches(&self, text: &str) -> bool {
         match &self.0 {
             Shape::Suffix(suffix) => text.ends_with(&**suffix),
@@ -234,7 +234,7 @@ impl Pattern {
         }
     }
 
-    /// What every string that fits starts with; may be empty.
+    /// Returns the prefix, possibly empty, that all matching strings share.
     pub fn literal_prefix(&self) -> String {
         match &self.0 {
             Shape::Suffix(_) | Shape::Contains(_) => String::new(),
@@ -245,10 +245,11 @@ impl Pattern {
         }
     }
 
-    /// Whether every string that fits this pattern fits `other` too; `None` where that is not decided.
+    /// Returns whether every string that matches `self` also matches `other`, or `None` if this is undecided.
     ///
-    /// A yes comes from fitting this pattern's symbols themselves into `other`, a no from a string that fits only this
-    /// one: this pattern with each wildcard filled in by a character strange to `other`, the runs left empty or long.
+    /// Inclusion is proved by matching the symbols of `self` against `other`. It is disproved by a counterexample:
+    /// `self` with each wildcard replaced by a character that `other` does not contain, and with `%` either empty or
+    /// long.
     pub fn inclusion(&self, other: &Pattern) -> Option<bool> {
         match self.obvious_inclusion(other) {
             Some(included) => return Some(included),
@@ -290,8 +291,8 @@ impl Pattern {
         }
     }
 
-    /// Whether no string fits both; false also where that is not decided. Only two suffixes are ever told apart:
-    /// prefixes are intervals, which the sets that hold patterns keep beside them.
+    /// Returns whether no string matches both patterns, or `false` if this is undecided. Only pairs of suffixes are
+    /// decided here, because the enclosing sets handle prefixes as intervals.
     pub fn is_disjoint(&self, other: &Pattern) -> bool {
         match (&self.0, &other.0) {
             (Shape::Contains(_), _) | (_, Shape::Contains(_)) => return false,
@@ -368,7 +369,7 @@ fn fits_soon(pattern: &[Symbol], mut text: impl Iterator<Item = Symbol> + Clone)
     }
 }
 
-/// As LIKE's text; a literal `%`, `_` or `\` is escaped by `\`.
+/// Prints a `LIKE` pattern in which `\` escapes a literal `%`, `_` or `\`.
 impl fmt::Display for Pattern {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.to_text())

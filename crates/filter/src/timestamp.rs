@@ -13,32 +13,34 @@ const SECONDS_PER_DAY: i64 = 86_400;
 /// In seconds since the epoch.
 const YEAR_10000: i128 = 253_402_300_800;
 
-/// A moment: nanoseconds since the Unix epoch, UTC. Reaches from September 1677 to April 2262.
+/// A point in time, in nanoseconds since the Unix epoch. The range is September 1677 to April 2262.
 ///
-/// Prints as RFC 3339 in UTC (`2013-01-01T05:00:00.5Z`) with as many decimals as needed. Reads that and its relatives: any offset
-/// (`+01:00`, `+0100`, `+01`, `UTC`), a space for the T, no seconds. Decimals beyond the ninth are cut, a leap second is the next one,
-/// and what lies beyond the range is its end: `9999-12-31T23:59:59Z` is the last moment there is.
+/// `Display` prints RFC 3339 in UTC (`2013-01-01T05:00:00.5Z`) with as many decimals as needed. Parsing also accepts
+/// any offset (`+01:00`, `+0100`, `+01`, `UTC`), a space instead of the `T`, and omitted seconds. It truncates decimals
+/// after the ninth, reads a leap second as the following second, and clamps values such as `9999-12-31T23:59:59Z` to
+/// the range.
 ///
-/// Under serde it is that text, or a number in formats that are not for people. [`Timestamp::now`] asks the system's clock.
+/// Serde uses the text in human-readable formats and the number in others. [`Timestamp::now`] reads the system clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Timestamp(pub i64);
 
-/// Why a text is no moment.
+/// The error returned when a text is not a valid timestamp.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TimestampError {
-    /// Not of the form RFC 3339 asks for.
+    /// The text is not in RFC 3339 format.
     #[error("not an RFC 3339 time; expected something like 2013-01-01T06:00:00Z")]
     Malformed,
-    /// The zone is missing.
+    /// The time zone is missing.
     #[error("a time needs a zone: Z, or an offset like +01:00")]
     NoZone,
-    /// There is no such day or time of day.
+    /// The date or the time of day does not exist.
     #[error("there is no such day or time of day")]
     NoSuchTime,
-    /// More than nine decimals. No text gives this error: further decimals are cut.
+    /// More than nine decimals. Parsing never returns this error, because it truncates extra decimals.
     #[error("a time is kept to the nanosecond: at most nine decimals")]
     TooPrecise,
-    /// Before 1677 or after 2262. Only strict reading of JSON gives this error: elsewhere such times are the ends of the range.
+    /// The timestamp is before 1677 or after 2262. Only strict JSON reading returns this error; other parsers clamp the
+    /// value.
     #[error("the time is out of range; times reach from September 1677 to April 2262")]
     OutOfRange,
 }
@@ -81,9 +83,9 @@ impl Timestamp {
         Timestamp(nanoseconds.clamp(i64::MIN.into(), i64::MAX.into()) as i64)
     }
 
-    /// Reads a number, as it is written, that counts from the epoch: seconds, or thousandths, millionths or billionths of them. It is
-    /// the largest unit by which the time lies before the year 10000. `None` if it is no number, or eight digits that read like
-    /// a date (`20130101`).
+    /// Parses a number of seconds, milliseconds, microseconds or nanoseconds since the epoch, choosing the largest unit
+    /// that gives a time before the year 10000. Returns `None` if the text is not a number, or is eight digits that
+    /// look like a date (`20130101`).
     ///
     /// ```
     /// # use enroute_filter::Timestamp;

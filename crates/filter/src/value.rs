@@ -4,24 +4,25 @@ use crate::Timestamp;
 
 const TWO_63: f64 = 9_223_372_036_854_775_808.0;
 
-/// An owned value of an attribute. Integers and floats are one class, compared by mathematical value.
+/// An owned attribute value. Filters treat integers and floats as one type and compare them mathematically.
 ///
-/// `==` is the equality of Rust values, kind by kind (`Int(1)` is not `Float(1.0)`); what a filter sees is [`Number`](crate::Number)'s.
+/// `==` compares variants, so `Int(1)` differs from `Float(1.0)`. Filters use the equality of
+/// [`Number`](crate::Number).
 #[derive(Clone, Debug, PartialEq)]
 pub enum Value {
-    /// Only equal or not equal.
+    /// A boolean. It can be tested for equality but has no order.
     Bool(bool),
-    /// A number.
+    /// An integer.
     Int(i64),
-    /// A number; NaN equals nothing, satisfies nothing, and comes in only through the API.
+    /// A float. NaN fails every comparison, and can be published only through the API.
     Float(f64),
-    /// Ordered by code points.
+    /// A string, ordered by code points.
     String(String),
-    /// A moment in UTC.
+    /// A timestamp.
     Time(Timestamp),
 }
 
-/// A borrowed [`Value`], as an [`Event`](crate::Event) hands it out.
+/// A borrowed [`Value`], as returned by an [`Event`](crate::Event).
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum ValueRef<'a> {
     /// See [`Value::Bool`].
@@ -36,7 +37,7 @@ pub enum ValueRef<'a> {
     Time(Timestamp),
 }
 
-/// What values can be compared with each other: only those of one class.
+/// The type of a value. Only values of the same type are comparable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Class {
     /// True and false.
@@ -45,12 +46,12 @@ pub enum Class {
     Number,
     /// Strings.
     String,
-    /// Moments.
+    /// Timestamps.
     Time,
 }
 
 impl Value {
-    /// The value, borrowed.
+    /// Borrows the value.
     pub fn as_ref(&self) -> ValueRef<'_> {
         match self {
             Value::Bool(bool) => ValueRef::Bool(*bool),
@@ -61,19 +62,19 @@ impl Value {
         }
     }
 
-    /// Its class.
+    /// Returns the value's type.
     pub fn class(&self) -> Class {
         self.as_ref().class()
     }
 }
 
 impl<'a> ValueRef<'a> {
-    /// If it is a bool.
+    /// Returns the value if it is a boolean.
     pub fn as_bool(self) -> Option<bool> {
         if let ValueRef::Bool(value) = self { Some(value) } else { None }
     }
 
-    /// If it is a number that an `i64` can hold: `3.0` is 3, and `3.5` is none.
+    /// Returns the value if it is a whole number that fits in an `i64`: `3.0` gives 3, and `3.5` gives `None`.
     pub fn as_i64(self) -> Option<i64> {
         match self {
             ValueRef::Int(value) => Some(value),
@@ -83,7 +84,7 @@ impl<'a> ValueRef<'a> {
         }
     }
 
-    /// If it is a number; an integer beyond 2^53 is rounded.
+    /// Returns the value if it is a number. An integer above 2^53 is rounded.
     ///
     /// ```
     /// # use enroute_filter::Event;
@@ -99,17 +100,17 @@ impl<'a> ValueRef<'a> {
         }
     }
 
-    /// If it is a string.
+    /// Returns the value if it is a string.
     pub fn as_str(self) -> Option<&'a str> {
         if let ValueRef::String(value) = self { Some(value) } else { None }
     }
 
-    /// If it is a time.
+    /// Returns the value if it is a timestamp.
     pub fn as_time(self) -> Option<Timestamp> {
         if let ValueRef::Time(value) = self { Some(value) } else { None }
     }
 
-    /// The value, owned.
+    /// Converts to an owned value.
     pub fn to_value(self) -> Value {
         match self {
             ValueRef::Bool(bool) => Value::Bool(bool),
@@ -120,7 +121,7 @@ impl<'a> ValueRef<'a> {
         }
     }
 
-    /// Its class.
+    /// Returns the value's type.
     pub fn class(self) -> Class {
         match self {
             ValueRef::Bool(_) => Class::Bool,
@@ -150,7 +151,7 @@ from!(
     bool, Bool; i64, Int; i32, Int; u32, Int; i16, Int; u16, Int; i8, Int; u8, Int; f64, Float; Timestamp, Time
 );
 
-/// As it is written: 0.1 becomes the `f64` that is written 0.1 too, and not the one next to the `f32`.
+/// Converts by decimal representation, so `0.1f32` becomes `0.1f64` rather than the `f64` nearest to the `f32`.
 impl From<f32> for ValueRef<'_> {
     fn from(value: f32) -> Self {
         let written = value.to_string().parse().unwrap_or(f64::from(value));

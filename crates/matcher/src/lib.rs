@@ -1,16 +1,17 @@
-//! The Enindex and the scan it is tested against: events to matching subscriptions, or to the owners interested.
+//! Finds the subscriptions that match an event.
 //!
-//! A subscription is a [`Filter`](enroute_filter::Filter) with an id and an owner; at a broker the owners are its clients,
-//! or the other brokers. Both engines answer the same two questions through the same methods, `matches` (which
-//! subscriptions does this event match?) and `interested` (whose?):
+//! A subscription is a [`Filter`](enroute_filter::Filter) with an id and an owner. In a broker, the owners are clients
+//! and other brokers. There are two engines with the same methods: `matches` returns the matching subscriptions, and
+//! `interested` returns their owners.
 //!
-//! - [`Enindex`] is what brokers use: the index of Cui, Wu, Zhou et al. (Knowledge-Based Systems 110, 2016) with its key sharpened
-//!   from an attribute to a predicate, laid out for the processor. How it works is told in `engine/mod.rs`.
-//! - [`NaiveScan`] tests one filter after the other. It is the truth.
+//! - [`Enindex`] is the index that brokers use. It is based on Cui, Wu, Zhou et al. (Knowledge-Based Systems 110,
+//!   2016), but its keys are predicates rather than attributes. `engine/mod.rs` describes the design.
+//! - [`NaiveScan`] tests every filter in turn, and is the reference for tests.
 //!
-//! The index as the paper has it, and the other systems of the literature, are in `enroute-baselines`.
+//! `enroute-baselines` has the index as published, and other algorithms from the literature.
 //!
-//! All matching is through `&self`; what it writes is in a [`Scratch`], one for each thread, which any engine takes.
+//! Matching takes `&self` and keeps its mutable state in a [`Scratch`], so threads can share an engine if each has its
+//! own scratch.
 //!
 //! ```
 //! use enroute_filter::{Comparison, Conjunction, Constraint, Event, Filter};
@@ -36,11 +37,11 @@ pub use naive::NaiveScan;
 pub use parallel::answer_all;
 pub use scratch::Scratch;
 
-/// Names a subscription; an engine holds each id once.
+/// Identifies a subscription. Ids are unique within an engine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(transparent)]
 pub struct SubscriptionId(pub u64);
 
-/// Whose a subscription is: what [`Enindex::interested`] reports.
+/// Identifies the owner of a subscription, such as a client. [`Enindex::interested`] reports owners.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Owner(pub u64);

@@ -4,7 +4,7 @@ use crate::{Owner, Scratch, SubscriptionId};
 use enroute_filter::{Event, Filter};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Tests [`Filter::matches`] of one subscription after the other.
+/// The reference engine, which calls [`Filter::matches`] for every subscription.
 #[derive(Clone, Debug, Default)]
 pub struct NaiveScan {
     subscriptions: BTreeMap<SubscriptionId, (Owner, Filter)>,
@@ -12,12 +12,12 @@ pub struct NaiveScan {
 }
 
 impl NaiveScan {
-    /// An engine without subscriptions.
+    /// Creates an empty engine.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Adds a subscription; false, and nothing changes, if the id is there already.
+    /// Adds a subscription. Returns `false` and changes nothing if the id is already in use.
     pub fn insert(&mut self, id: SubscriptionId, owner: Owner, filter: &Filter) -> bool {
         if self.contains(id) {
             return false;
@@ -27,7 +27,7 @@ impl NaiveScan {
         true
     }
 
-    /// Removes a subscription; false if there is none of this id.
+    /// Removes a subscription. Returns `false` if the id is unknown.
     pub fn remove(&mut self, id: SubscriptionId) -> bool {
         let Some((owner, _)) = self.subscriptions.remove(&id) else { return false };
         let ids = self.by_owner.get_mut(&owner).expect("every subscription stands under its owner");
@@ -38,14 +38,14 @@ impl NaiveScan {
         true
     }
 
-    /// The subscriptions that the event matches, each once, in no order of meaning, in place of what `out` held.
+    /// Replaces the contents of `out` with the subscriptions that match the event, each once and in arbitrary order.
     pub fn matches(&self, event: &Event, scratch: &mut Scratch, out: &mut Vec<SubscriptionId>) {
         scratch.counts.tested = self.subscriptions.len();
         out.clear();
         out.extend(self.subscriptions.iter().filter(|(_, (_, filter))| filter.matches(event)).map(|(id, _)| *id));
     }
 
-    /// The owners of at least one subscription that the event matches, sorted, in place of what `out` held.
+    /// Replaces the contents of `out` with the sorted owners that have a matching subscription.
     pub fn interested(&self, event: &Event, scratch: &mut Scratch, out: &mut Vec<Owner>) {
         scratch.counts.tested = 0;
         out.clear();
@@ -60,22 +60,22 @@ impl NaiveScan {
         }
     }
 
-    /// How many subscriptions there are.
+    /// Returns the number of subscriptions.
     pub fn len(&self) -> usize {
         self.subscriptions.len()
     }
 
-    /// Whether there is no subscription.
+    /// Returns whether there are no subscriptions.
     pub fn is_empty(&self) -> bool {
         self.subscriptions.is_empty()
     }
 
-    /// Whether there is a subscription of this id.
+    /// Returns whether a subscription has this id.
     pub fn contains(&self, id: SubscriptionId) -> bool {
         self.subscriptions.contains_key(&id)
     }
 
-    /// An estimate of the bytes in use. Linear in the subscriptions.
+    /// Estimates the memory in use, in bytes. The cost is linear in the number of subscriptions.
     pub fn memory_usage(&self) -> usize {
         let subscription = size_of::<(SubscriptionId, (Owner, Filter))>() + size_of::<SubscriptionId>();
         let owner = size_of::<(Owner, BTreeSet<SubscriptionId>)>();

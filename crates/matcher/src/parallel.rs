@@ -5,10 +5,10 @@ use enroute_filter::Event;
 use std::sync::{Mutex, PoisonError};
 use std::thread;
 
-/// Answers a question about each of some events: what `answer` appends. The answers are in the order of the events. Each scratch
-/// is for a thread of its own, but the first, which is for the calling one.
+/// Calls `answer` for each event in parallel, and returns what it appends, in the order of the events. The first
+/// scratch serves the calling thread, and each further scratch starts one more thread.
 ///
-/// To begin a thread takes as long as some events do against a million subscriptions.
+/// Starting a thread takes about as long as matching a few events against a million subscriptions.
 pub fn answer_all<T: Send>(
     events: &[Event],
     scratches: &mut [Scratch],

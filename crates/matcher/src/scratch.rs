@@ -1,9 +1,8 @@
 //! What matching writes while it runs, kept apart from the engines so that they are matched through `&self`.
 
-/// Reusable buffers of one thread. Any engine takes any scratch, whatever it served before.
+/// Reusable buffers for matching on one thread. A scratch works with any engine, regardless of its earlier use.
 ///
-/// Everything that must be fresh for each event carries the number of the event it was written for, so that nothing is
-/// cleared in between: this is how marks are "restored".
+/// Per-event state is tagged with the event's number, so nothing needs clearing between events.
 #[derive(Clone, Debug, Default)]
 pub struct Scratch {
     pub(crate) marks: Marks,
@@ -15,8 +14,8 @@ pub struct Scratch {
 }
 
 impl Scratch {
-    /// How many subscriptions the production engine has found or looked at closely for an event, on the average of the last few: its work,
-    /// but for a part that is always the same.
+    /// Returns how many subscriptions [`Enindex`](crate::Enindex) matched or examined per event, averaged over recent
+    /// events. This measures its work apart from a fixed overhead.
     pub fn tested(&self) -> usize {
         self.counts.lately.div_ceil(Counts::LAST)
     }

@@ -2,14 +2,14 @@
 
 use super::status::Names;
 use crate::connection::{BrokerOption, say_goodbye};
-use crate::event_text::EventOptions;
+use crate::event_text::{EventOptions, warn_of_timestamp_arithmetic};
 use crate::failure::Failure;
 use crate::output::Output;
 use crate::runtime::{Interrupts, this_thread};
 use crate::table::{Table, count, counted};
 use clap::Args;
 use enroute_client::{BrokerTrace, Client, NodeStatus, SubscriptionTrace, Trace, Verdict};
-use enroute_filter::Event;
+use enroute_filter::{Event, Filter};
 
 /// The options.
 #[derive(Args)]
@@ -39,7 +39,13 @@ pub(crate) fn run(options: Options) -> Result<(), Failure> {
 
 async fn print(client: &Client, event: Event, json: bool) -> Result<(), Failure> {
     let failed = |error| Failure::new("cannot trace the event").because(&error);
-    let trace = client.trace(event).await.map_err(failed)?;
+    let trace = client.trace(event.clone()).await.map_err(failed)?;
+    // Only local subscriptions can have expressions: other brokers do not announce theirs.
+    for text in trace.subscriptions.iter().filter_map(|subscription| subscription.verdict.filter.as_deref()) {
+        if Filter::parse(text).is_ok_and(|filter| warn_of_timestamp_arithmetic(&filter, &event)) {
+            break;
+        }
+    }
     let mut output = Output::new();
     if json {
         output.json(&trace)?;

@@ -76,6 +76,21 @@ fn eval_and_trace_read_an_event_as_pub_does() {
 }
 
 #[test]
+fn eval_and_trace_warn_of_arithmetic_on_timestamps() {
+    let event = r#"{"a":1600000000,"b":1600000100}"#;
+    for (filter, warnings) in [("b - a > 60", 1), ("b > a", 0)] {
+        let broker = Broker::start(&[]);
+        let _subscriber = broker.subscriber(&[filter]);
+        let line = format!("{{\"filter\":\"{filter}\",\"event\":{event}}}\n");
+        let evaluated = run(&["filter", "eval", "--time", "a", "--time", "b"], line.repeat(2));
+        let traced = run(&["trace", "--broker", &broker.address, "--time", "a", "--time", "b", event], "");
+        for ended in [evaluated, traced] {
+            assert_eq!(ended.stderr.matches("is a timestamp").count(), warnings, "{filter}: {ended:?}");
+        }
+    }
+}
+
+#[test]
 fn eval_survives_what_is_no_text() {
     let mut input = b"\xff\xfe\n".to_vec();
     input.extend(vec![b'['; 100_000]);

@@ -172,7 +172,7 @@ fn values_that_are_too_long_are_warned_of_once_and_counted() {
     let line = format!("{{\"n\":1,\"body\":\"{}\"}}\n", "x".repeat(70_000));
     let published = run(&["pub", "--broker", &broker.address], line.repeat(3));
     assert_eq!(published.code, Some(0), "{}", published.stderr);
-    assert_eq!(published.stderr.matches("\"body\" has 70000 bytes").count(), 1, "{}", published.stderr);
+    assert_eq!(published.stderr.matches("\"body\" was dropped: its 70000 bytes").count(), 1, "{}", published.stderr);
     assert!(published.stderr.trim_end().ends_with(", 3 values dropped"), "{}", published.stderr);
 }
 

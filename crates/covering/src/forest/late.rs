@@ -28,15 +28,15 @@ pub(super) struct Late {
 }
 
 impl Forest {
-    /// Goes on with changes that took too long, for some milliseconds at most, and says how the roots change by it. They come in the order
-    /// in which they changed.
+    /// Continues deferred work for at most a few milliseconds, and returns the roots that changed, in the order in
+    /// which they changed.
     pub fn settle(&mut self) -> RootChange {
         let mut roots = RootDifference::default();
         self.settle_with(&Effort::default(), &mut roots);
         roots.in_order_of_change()
     }
 
-    /// Whether all changes are complete: else there may be more roots than need be.
+    /// Returns whether no deferred work remains. Until then there may be more roots than necessary.
     pub fn is_settled(&self) -> bool {
         self.late.above.is_empty() && self.late.gone.is_empty() && self.everything_is_settled()
     }

@@ -11,7 +11,7 @@ pub struct RawAttributes<'a> {
     pub(super) text: &'a [u8],
 }
 
-/// An attribute whose value is read only if it is asked for; see [`RawAttributes::lazily`].
+/// An attribute whose value is decoded on demand. See [`RawAttributes::lazily`].
 #[derive(Clone, Copy, Debug)]
 pub struct RawAttribute<'a> {
     entry: &'a [u8; ENTRY],
@@ -19,7 +19,7 @@ pub struct RawAttribute<'a> {
     rest: &'a [u8],
 }
 
-/// A [`ValueRef`](crate::ValueRef) whose string is not known to the compiler to be one.
+/// A [`ValueRef`](crate::ValueRef) that holds a string as bytes rather than as a `str`.
 #[derive(Clone, Copy, Debug)]
 pub enum RawValue<'a> {
     /// See [`Value::Bool`](crate::Value::Bool).
@@ -34,7 +34,7 @@ pub enum RawValue<'a> {
     Time(Timestamp),
 }
 
-/// A name or a string, with whatever follows it in memory: so its first bytes can be read all at once.
+/// A name or string together with the bytes that follow it in memory, so that its start can be read in a single load.
 #[derive(Clone, Copy, Debug)]
 pub struct RawText<'a> {
     rest: &'a [u8],
@@ -42,24 +42,24 @@ pub struct RawText<'a> {
 }
 
 impl<'a> RawText<'a> {
-    /// Its bytes, which are UTF-8.
+    /// Returns the UTF-8 bytes.
     #[inline]
     pub fn as_bytes(self) -> &'a [u8] {
         self.rest.get(..self.length).unwrap_or_default()
     }
 
-    /// Its bytes as a string. Linear: they are checked once more.
+    /// Returns the text as a `str`. This validates the bytes again, in linear time.
     pub fn to_str(self) -> &'a str {
         super::utf8(self.as_bytes())
     }
 
-    /// How many bytes it has.
+    /// Returns the length in bytes.
     #[inline]
     pub fn length(self) -> usize {
         self.length
     }
 
-    /// Its first 16 bytes as a little-endian number; bytes that it does not have are zero.
+    /// Returns the first 16 bytes as a little-endian number, padded with zeros.
     #[inline]
     pub fn head(self) -> u128 {
         const BYTES: usize = size_of::<u128>();
@@ -89,13 +89,13 @@ impl<'a> From<&'a str> for RawText<'a> {
 }
 
 impl<'a> RawAttributes<'a> {
-    /// The attribute at a place among those that are left.
+    /// Returns the attribute at an index among the remaining ones.
     #[inline]
     pub fn get(&self, place: usize) -> Option<RawAttribute<'a>> {
         Some(RawAttribute::new(self.table.as_slice().get(place)?, self.text))
     }
 
-    /// The attributes, whose values are read only if they are asked for.
+    /// Iterates over the attributes without decoding their values.
     #[inline]
     pub fn lazily(self) -> impl ExactSizeIterator<Item = RawAttribute<'a>> {
         let RawAttributes { table, text } = self;
@@ -109,13 +109,13 @@ impl<'a> RawAttribute<'a> {
         RawAttribute { entry, rest: text.get(Entry(entry).start()..).unwrap_or_default() }
     }
 
-    /// Its name.
+    /// Returns the attribute's name.
     #[inline]
     pub fn name(self) -> RawText<'a> {
         RawText { rest: self.rest, length: Entry(self.entry).name_length() }
     }
 
-    /// Its value.
+    /// Decodes the attribute's value.
     #[inline]
     pub fn value(self) -> RawValue<'a> {
         let entry = Entry(self.entry);

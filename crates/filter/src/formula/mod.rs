@@ -21,10 +21,10 @@ pub use test::FormulaTest;
 /// How many intermediate results a formula may have at a time; `(a + b) * (c + d)` has three.
 pub(crate) const HEIGHT: usize = 16;
 
-/// What is reckoned from an event's attributes, such as `price * quantity`.
+/// An expression that is computed from an event's attributes, such as `price * quantity`.
 ///
-/// It is unknown where an attribute is absent or of another class than it takes, and where a number is divided by zero. Whole
-/// numbers are exact as long as they fit 64 bits; all others are floats.
+/// Its value is unknown if an attribute is absent or has the wrong type, or after a division by zero. Integer results
+/// are exact while they fit in 64 bits. All other numbers are floats.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Formula {
     steps: Arc<[Step]>,
@@ -176,12 +176,12 @@ impl Formula {
         &self.steps
     }
 
-    /// The attributes it is reckoned from, in its order, each as often as it occurs.
+    /// Iterates over the attributes in the expression, in order and with repetitions.
     pub fn attributes(&self) -> impl Iterator<Item = &Arc<str>> {
         self.steps.iter().filter_map(|step| if let Step::Attribute(name) = step { Some(name) } else { None })
     }
 
-    /// Whether it has no literal, so that others are likely to have the same.
+    /// Returns whether the expression has no literal, which makes it likely that other filters share it.
     pub fn is_without_constants(&self) -> bool {
         !self.steps.iter().any(|step| matches!(step, Step::Constant(_)))
     }

@@ -19,7 +19,8 @@ const FEW: usize = 4;
 /// Whole numbers up to here are exact as floats.
 const EXACT: f64 = (1_u64 << 53) as f64;
 
-/// What is left of tests without their constants, such as `price * _ > qty + _`.
+/// The shape of expression tests with their constants removed, such as `price * _ > qty + _`. Tests that share an
+/// outline can be evaluated as a batch.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Outline {
     parts: Vec<Part>,
@@ -36,22 +37,22 @@ enum Part {
     Compare(Operation, bool),
 }
 
-/// The constants of tests that have an outline in common.
+/// The constants of several tests that share an [`Outline`], stored by column.
 #[derive(Clone, Copy, Debug)]
 pub struct Constants<'a> {
-    /// The first of all tests, then the second of all, and so on.
+    /// The first constant of every test, then the second constant of every test, and so on.
     pub columns: &'a [f64],
-    /// How far it is from one column to the next.
+    /// The stride from one column to the next.
     pub room: usize,
-    /// How many tests there are.
+    /// The number of tests.
     pub count: usize,
-    /// None is larger, whatever its sign.
+    /// An upper bound on the absolute value of the constants.
     pub largest: f64,
-    /// By bits: which of the first columns have the same constant everywhere.
+    /// A bit mask over the first columns, set where every test has the same constant.
     pub alike: u64,
 }
 
-/// Memory for intermediate results, to be used again. It takes none until it is needed.
+/// A reusable buffer for intermediate results. It allocates on first use.
 #[derive(Clone, Debug, Default)]
 pub struct Room(Vec<[f64; MANY]>);
 
@@ -59,8 +60,9 @@ pub struct Room(Vec<[f64; MANY]>);
 type Comparison = (Vec<Step>, Operation, bool);
 
 impl FormulaTest {
-    /// The test in two parts: what others may have too, and its constants. `None` if it has none, takes or gives other values than numbers, needs many
-    /// intermediate results, or if what the formula may give is neither an interval nor all but a point.
+    /// Splits the test into its outline and its constants. Returns `None` if the test has no constants, is not purely
+    /// numeric, needs many intermediate results, or accepts a set of values that is neither an interval nor the
+    /// complement of a point.
     pub fn outline(&self) -> Option<(Outline, Vec<f64>)> {
         let (mut parts, mut constants) = (Vec::new(), Vec::new());
         for (steps, operation, holds) in self.comparisons()? {
@@ -129,17 +131,18 @@ fn exact(number: Number) -> Option<f64> {
 }
 
 impl Outline {
-    /// Adds another one, whose constants follow: both tests have to pass.
+    /// Appends another outline, so that both tests must pass. Its constants follow the existing ones.
     pub fn and(&mut self, other: Outline) {
         self.parts.extend(other.parts);
     }
 
-    /// The attributes, each as often as it occurs.
+    /// Iterates over the attributes, with repetitions.
     pub fn attributes(&self) -> impl Iterator<Item = &Arc<str>> {
         self.parts.iter().filter_map(|part| if let Part::Attribute(name) = part { Some(name) } else { None })
     }
 
-    /// By bits: the constants in whose order those tests stand together that pass, if they differ in this one only. None if there are 64 or more.
+    /// Returns a bit mask of the constants that can serve as a sort key: if tests differ only in such a constant and
+    /// are sorted by it, the passing tests are contiguous. The mask is empty for 64 or more constants.
     pub fn ordering(&self) -> u64 {
         // By bits, too: on which constants each intermediate result depends.
         let (mut results, mut next, mut unordered) = (Vec::new(), 0, 0);
@@ -167,8 +170,8 @@ impl Outline {
         1_u64.checked_shl(next).map_or(0, |end| !unordered & (end - 1))
     }
 
-    /// The tests that pass, of some that stand in the [order](Outline::ordering) of the only constant in which they differ. `None` if one of
-    /// them might have to be made exactly.
+    /// Finds the passing tests among tests that differ in one constant and are [sorted](Outline::ordering) by it.
+    /// Returns `None` if one of them may need exact evaluation.
     #[inline]
     pub fn passing_in_order(
         &self,
@@ -196,8 +199,8 @@ impl Outline {
         Some(if first_passes { 0..like_last } else { like_last..constants.count })
     }
 
-    /// Says which tests pass, for up to 64 at a time: the place of the first, and a bit for each. `number_of` says the event's number for each
-    /// of the attributes, by its place among them.
+    /// Reports the passing tests in batches of up to 64, as the index of the first test and one bit per test.
+    /// `number_of` returns the event's value for an attribute, given its index in [`Outline::attributes`].
     #[inline(always)]
     pub fn passing(
         &self,
@@ -288,7 +291,7 @@ impl Outline {
         Some(passing)
     }
 
-    /// Whether a single test passes, with these constants.
+    /// Returns whether a single test with these constants passes.
     #[inline]
     pub fn passes(
         &self,

@@ -57,7 +57,7 @@ impl<'a> Quantity<'a> {
 }
 
 impl Formula {
-    /// Its value for an event; `None` if that is unknown.
+    /// Evaluates the expression for an event. Returns `None` if the value is unknown.
     pub fn reckon(&self, event: &Event) -> Option<Value> {
         self.quantity(event).map(|quantity| quantity.as_ref().to_value())
     }

@@ -5,7 +5,7 @@ use super::{Constant, Formula, Operation, Step, class_of};
 use crate::{Class, Constraint, Event, Test, ValueSet};
 use std::sync::Arc;
 
-/// A formula and the values it may take, as in `price * quantity > 1000`.
+/// An expression and the set of values that it must have, as in `price * quantity > 1000`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct FormulaTest {
     formula: Formula,
@@ -25,17 +25,17 @@ impl FormulaTest {
         (!ValueSet::is_empty(&values)).then_some(FormulaTest { formula, values })
     }
 
-    /// What is reckoned.
+    /// Returns the expression.
     pub fn formula(&self) -> &Formula {
         &self.formula
     }
 
-    /// The values it may take.
+    /// Returns the values that pass.
     pub fn values(&self) -> &ValueSet {
         &self.values
     }
 
-    /// Whether the event gives the formula one of these values. Not where it is unknown.
+    /// Returns whether the expression has one of these values for the event. An unknown value does not pass.
     pub fn matches(&self, event: &Event) -> bool {
         self.formula.quantity(event).is_some_and(|value| self.values.contains(value.as_ref()))
     }

@@ -12,10 +12,11 @@ const REMEMBERED: usize = 100;
 /// The shortest string, in bytes, that is left out to make room for the rest of an event.
 const LONG: usize = 4 << 10;
 
-/// Reads many events from JSON, one after the other. What is no attribute as it is written is taken as the nearest one that
-/// there is, or left out, and a warning names it; under [`JsonReader::strict`] it is an error. Each thing is said once.
+/// Reads a sequence of JSON objects as events, the way `enroute pub` does. A value that an attribute cannot represent
+/// is approximated or dropped, with one warning per attribute and cause. With [`JsonReader::strict`] it is an error
+/// instead.
 ///
-/// Attributes that are [times](JsonReader::times) may also count from the epoch; see [`Timestamp::from_epoch`].
+/// [Timestamp attributes](JsonReader::times) may also be epoch numbers; see [`Timestamp::from_epoch`].
 ///
 /// ```
 /// # use enroute_filter::{JsonEvents, JsonReader};
@@ -24,8 +25,8 @@ const LONG: usize = 4 << 10;
 /// assert_eq!(read.event.to_json(), r#"{"at":"2013-01-01T06:00:00Z"}"#);
 /// let warnings: Vec<_> = read.warnings.iter().map(|warning| warning.to_string()).collect();
 /// assert_eq!(warnings, [
-///     r#""celsius" is NaN, which is no number: it is left out"#,
-///     r#""tags" is an array, which is no attribute: it is left out"#,
+///     r#""celsius" is NaN and was dropped: JSON numbers must be finite"#,
+///     r#""tags" is an array and was dropped: an attribute has a single value"#,
 /// ]);
 /// assert!(events.unread_times().is_empty());
 /// # Ok::<(), enroute_filter::JsonError>(())
@@ -38,103 +39,103 @@ pub struct JsonEvents {
     times: Vec<(bool, bool)>,
 }
 
-/// What has come of a text.
+/// The result of reading one JSON object.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct JsonEvent {
-    /// The event, without payload.
+    /// The event, without a payload.
     pub event: Event,
-    /// How many arrays were left out.
+    /// The number of dropped arrays.
     pub arrays: usize,
-    /// How many other values were left out, such as NaN and what is too long.
+    /// The number of other dropped values, such as NaN and oversized strings.
     pub left_out: usize,
-    /// What was not taken as it was written, unless that was said of an event before.
+    /// The warnings that were not already reported for an earlier event.
     pub warnings: Vec<JsonWarning>,
 }
 
-/// Something that was not taken as it was written. `Display` says what has become of it.
+/// A value that was dropped or altered during conversion. `Display` describes what happened to it.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 #[non_exhaustive]
 pub enum JsonWarning {
-    /// An array.
-    #[error("{0:?} is an array, which is no attribute: it is left out")]
+    /// An array was dropped.
+    #[error("{0:?} is an array and was dropped: an attribute has a single value")]
     Array(String),
-    /// NaN or an infinity.
-    #[error("{attribute:?} is {value}, which is no number: it is left out")]
+    /// NaN or an infinity was dropped.
+    #[error("{attribute:?} is {value} and was dropped: JSON numbers must be finite")]
     #[non_exhaustive]
     NoNumber {
-        /// Where.
+        /// The attribute's name.
         attribute: String,
-        /// As it was written.
+        /// The value as written.
         value: String,
     },
-    /// An integer outside i64.
+    /// An integer that does not fit in an `i64` was rounded to a float.
     #[error(
-        "{attribute:?}: integer {value} is beyond 64 bits and is read as {read:e}; written as a string it keeps all digits"
+        "{attribute:?}: integer {value} does not fit in 64 bits and was rounded to {read:e}; write it as a string to keep all digits"
     )]
     #[non_exhaustive]
     LargeInteger {
-        /// Where.
+        /// The attribute's name.
         attribute: String,
-        /// As it was written, shortened.
+        /// The value as written, truncated if long.
         value: String,
-        /// As it was read.
+        /// The rounded value.
         read: f64,
     },
-    /// A number beyond the largest float.
-    #[error("{attribute:?}: number {value} is out of range: it is left out")]
+    /// A number that does not fit in an `f64` was dropped.
+    #[error("{attribute:?}: number {value} is out of range and was dropped")]
     #[non_exhaustive]
     LargeNumber {
-        /// Where.
+        /// The attribute's name.
         attribute: String,
-        /// As it was written, shortened.
+        /// The value as written, truncated if long.
         value: String,
     },
-    /// A value of a time attribute that is no time.
-    #[error("{attribute:?} is no time but {value}: {error}")]
+    /// The value of a timestamp attribute is not a valid timestamp, and was left unconverted.
+    #[error("{attribute:?} is {value}, which was not read as a timestamp: {error}")]
     #[non_exhaustive]
     NoTime {
-        /// Where.
+        /// The attribute's name.
         attribute: String,
-        /// As it was written, shortened.
+        /// The value as written, truncated if long.
         value: String,
-        /// Why.
+        /// The cause.
         error: TimestampError,
     },
-    /// A time before 1677 or after 2262.
+    /// A timestamp before 1677 or after 2262 was clamped.
     #[error("{attribute:?}: time {value} is out of range and is read as {read}")]
     #[non_exhaustive]
     FarTime {
-        /// Where.
+        /// The attribute's name.
         attribute: String,
-        /// As it was written, shortened.
+        /// The value as written, truncated if long.
         value: String,
-        /// As it was read: an end of the range.
+        /// The clamped value.
         read: Timestamp,
     },
-    /// A string with half a character in it, as it comes of cutting a text short.
-    #[error("{0:?} has half a character in it, which is replaced")]
+    /// An unpaired surrogate, as left by truncating a UTF-16 string, was replaced with U+FFFD.
+    #[error("{0:?} contains an unpaired surrogate, which was replaced")]
     HalfCharacter(String),
-    /// A name that is too long.
-    #[error("{0:?} is too long for an attribute's name: it is left out")]
+    /// A field was dropped because its name is too long.
+    #[error("{0:?} was dropped: the name is too long for an attribute")]
     LongName(String),
-    /// A string too long for the event.
-    #[error("{attribute:?} has {bytes} bytes, too many for an event's attributes: it is left out")]
+    /// A string was dropped because it does not fit in the event.
+    #[error("{attribute:?} was dropped: its {bytes} bytes do not fit in the attributes of an event")]
     #[non_exhaustive]
     LongString {
-        /// Where.
+        /// The attribute's name.
         attribute: String,
-        /// How long it is.
+        /// The string's length in bytes.
         bytes: usize,
     },
-    /// An attribute that was asked for as time and is in no event.
-    #[error("no event has an attribute {0:?}, which was to be read as a time")]
+    /// A timestamp attribute appeared in no event.
+    #[error("the timestamp attribute {0:?} is not in any event; check its spelling")]
     TimeNowhere(String),
-    /// An attribute that was asked for as time and never was one.
-    #[error("no value of {0:?} could be read as a time")]
+    /// No value of a timestamp attribute was a valid timestamp.
+    #[error("no value of {0:?} could be read as a timestamp")]
     TimeNever(String),
-    /// There are too many warnings.
-    #[error("there is more that is not taken as it is written; no further warnings")]
+    /// Further warnings are suppressed.
+    #[error("more values were dropped or altered; no further warnings are shown")]
     More,
 }
 
@@ -173,7 +174,7 @@ impl JsonWarning {
         }
     }
 
-    /// The attribute that it is about.
+    /// Returns the name of the affected attribute.
     pub fn attribute(&self) -> &str {
         match self {
             JsonWarning::Array(attribute)
@@ -193,7 +194,7 @@ impl JsonWarning {
 }
 
 impl JsonEvents {
-    /// Reads as `reader` says.
+    /// Creates a reader with the given settings.
     pub fn new(reader: JsonReader) -> JsonEvents {
         let times = vec![(false, false); reader.times.len()];
         JsonEvents { reader, told: HashSet::new(), times }
@@ -231,8 +232,8 @@ impl JsonEvents {
         });
     }
 
-    /// Which of the [times](JsonReader::times) asked for have not been read so far, in any event: a misspelt name, or values of
-    /// another form. None before there was an event.
+    /// Returns a warning for each [timestamp attribute](JsonReader::times) that has not been converted in any event so
+    /// far, because its name is misspelt or its values have another format. Call it after reading at least one event.
     pub fn unread_times(&self) -> Vec<JsonWarning> {
         let unread = self.reader.times.iter().zip(&self.times).filter(|(_, (_, was_read))| !was_read);
         let warning = |name: String, was_there| {

@@ -4,26 +4,26 @@ use crate::LimitExceeded;
 use std::fmt::{self, Write};
 use std::ops::Range;
 
-/// Why a text is no filter: what is wrong, where, and what would have been right.
+/// The error returned when a text is not a valid filter: the problem, its position, and what was expected.
 ///
-/// `Display` is one line; [`ParseError::render`] shows the place under the source.
+/// `Display` prints one line. [`ParseError::render`] also marks the position in the source.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ParseError {
-    /// What is wrong.
+    /// The problem.
     pub kind: ParseErrorKind,
-    /// Where, in bytes of the text. Empty at the end of the text.
+    /// The byte range in the text. It is empty at the end of the text.
     pub span: Range<usize>,
-    /// What would have been right; completes the sentence "expected …".
+    /// The valid alternatives, phrased to follow the word "expected".
     pub expected: String,
 }
 
 /// The kinds of [`ParseError`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ParseErrorKind {
-    /// A bound was passed.
+    /// A limit was exceeded.
     #[error(transparent)]
     Limit(LimitExceeded),
-    /// A character that starts nothing.
+    /// A character that cannot start a token.
     #[error("unexpected character {0:?}")]
     UnexpectedCharacter(char),
     /// A string without its closing quote.
@@ -32,43 +32,45 @@ pub enum ParseErrorKind {
     /// A name in backticks without the closing one.
     #[error("name without closing backtick")]
     UnterminatedName,
-    /// A name in backticks with nothing between them.
+    /// An empty name in backticks or brackets.
     #[error("empty attribute name")]
     EmptyName,
-    /// Digits that are no number, or that run into a name.
+    /// Digits that are not a valid number, or that run into a name.
     #[error("malformed number {0:?}")]
     MalformedNumber(String),
-    /// An integer beyond 64 bits, or a float beyond its largest finite value.
+    /// An integer that does not fit in an `i64`, or a float that does not fit in an `f64`.
     #[error("number {0} is out of range")]
     NumberOutOfRange(String),
-    /// The text goes on where it should not, or otherwise than it should.
+    /// A token that is not valid at its position.
     #[error("unexpected {0}")]
     UnexpectedToken(String),
-    /// The text stops too early.
+    /// The text ends too early.
     #[error("unexpected end of the filter")]
     UnexpectedEnd,
     /// `<`, `<=`, `>`, `>=` or `BETWEEN` with TRUE or FALSE.
     #[error("booleans have no order")]
     OrderOfBooleans,
-    /// NULL where a literal belongs.
+    /// NULL in place of a literal.
     #[error("NULL is not a value")]
     NullLiteral,
-    /// Two literals compared with each other, one of which looks like a name; or formulas where there is no place for them.
+    /// A comparison of two literals, one of which looks like a name; or an expression in a text that
+    /// [`Expression`](crate::Expression) was asked to parse.
     #[error("no attribute is compared, only {0}")]
     NotAttributeAndLiteral(&'static str),
-    /// `ESCAPE` with anything but one character.
+    /// `ESCAPE` with a string that is not exactly one character.
     #[error("ESCAPE takes one character, not {0}")]
     EscapeLength(usize),
     /// An escape character that escapes nothing.
-    #[error("escape character {0:?} before something that needs no escape")]
+    #[error("escape character {0:?} precedes a character that cannot be escaped")]
     StrayEscape(char),
-    /// A string after `TIMESTAMP` that is no time.
+    /// The string after `TIMESTAMP` is not a valid timestamp.
     #[error("invalid timestamp: {0}")]
     InvalidTimestamp(String),
 }
 
 impl ParseErrorKind {
-    /// The kind's name in machine-readable output, such as `unexpected_token`; a passed limit is `limit_` and its name.
+    /// Returns the name for machine-readable output, such as `unexpected_token`. An exceeded limit is `limit_` followed
+    /// by the limit's name.
     pub fn name(&self) -> String {
         let name = match self {
             ParseErrorKind::Limit(excess) => return format!("limit_{}", excess.limit.name()),
@@ -99,10 +101,10 @@ impl ParseError {
         ParseError { kind, span, expected: expected.into() }
     }
 
-    /// The error with a caret under the line of the source where it is. `source` is the text that was parsed.
+    /// Formats the error with the source line and a caret under the position. `source` must be the parsed text.
     ///
-    /// Tabs stay tabs, so that the caret stands right at any tab width; other control characters are replaced; long
-    /// lines are cut. The result ends without a line break.
+    /// Tabs are preserved, so the caret lines up at any tab width. Other control characters are replaced, and long
+    /// lines are truncated. The result has no trailing line break.
     pub fn render(&self, source: &str) -> String {
         let start = floor_boundary(source, self.span.start);
         let line_start = source[..start].rfind('\n').map_or(0, |at| at + 1);
@@ -137,7 +139,7 @@ impl ParseError {
         out
     }
 
-    /// What is wrong and what would have been right, without the place.
+    /// Returns the problem and what was expected, without the position.
     pub fn message(&self) -> String {
         // A limit says by itself what would have been right.
         if self.expected.is_empty() {

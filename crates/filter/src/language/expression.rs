@@ -6,29 +6,30 @@ use super::parse_condition;
 use crate::{Comparison, Event, Limits, Value, ValueRef};
 use std::cmp::Ordering;
 
-/// A filter as it was written, if it speaks of single attributes only: it has no place for [formulas](crate::Formula).
+/// The syntax tree of a filter that only compares single attributes with literals. It cannot represent a
+/// [`Formula`](crate::Formula).
 ///
-/// What [`Expression::parse`] returns is nested as deep as [`Limit::Nesting`](crate::Limit::Nesting) allows, and no deeper.
+/// The depth of a tree from [`Expression::parse`] is bounded by [`Limit::Nesting`](crate::Limit::Nesting).
 #[derive(Clone, Debug, PartialEq)]
 pub enum Expression {
     /// TRUE or FALSE.
     Constant(bool),
-    /// NOT, also that of `NOT IN`, `IS NOT NULL` and the like.
+    /// NOT, including the negation in `NOT IN`, `IS NOT NULL` and similar forms.
     Not(Box<Expression>),
-    /// AND of two or more.
+    /// AND of two or more operands.
     And(Vec<Expression>),
-    /// OR of two or more.
+    /// OR of two or more operands.
     Or(Vec<Expression>),
-    /// What is said of one attribute.
+    /// A test of one attribute.
     Constraint {
-        /// The attribute.
+        /// The attribute's name.
         attribute: String,
-        /// What is said of it.
+        /// The test.
         operator: Operator,
     },
 }
 
-/// What an [`Expression`] says of one attribute.
+/// The test that an [`Expression`] applies to one attribute.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Operator {
     /// `IS NULL`.
@@ -41,9 +42,9 @@ pub enum Operator {
     Between(Value, Value),
     /// `LIKE`.
     Like {
-        /// The pattern as it was written: `%` and `_` are wildcards.
+        /// The pattern as written, with `%` and `_` as wildcards.
         pattern: String,
-        /// The character that takes a wildcard's meaning away.
+        /// The character that makes a following wildcard literal.
         escape: Option<char>,
     },
     /// `PREFIX`.
@@ -66,17 +67,17 @@ impl Expression {
     /// Parses a filter's text within the given limits.
     ///
     /// # Errors
-    /// The text is not of the language, passes a limit, or speaks of more than single attributes.
+    /// Fails if the text is invalid, exceeds a limit, or compares anything but a single attribute with literals.
     pub fn parse_with(text: &str, limits: &Limits) -> Result<Expression, ParseError> {
         parse_condition(text, &[], limits)?.into_expression().ok_or_else(|| {
-            let kind = ParseErrorKind::NotAttributeAndLiteral("formulas");
+            let kind = ParseErrorKind::NotAttributeAndLiteral("expressions");
             ParseError::new(kind, 0..text.len(), "one attribute and literals in each comparison")
         })
     }
 
-    /// TRUE, FALSE or UNKNOWN (`None`); an event matches only where this is TRUE.
+    /// Evaluates the tree to TRUE, FALSE or UNKNOWN (`None`). An event matches only if the result is TRUE.
     ///
-    /// This is kept plain rather than fast.
+    /// This is a reference implementation and is not optimised.
     pub fn evaluate(&self, event: &Event) -> Option<bool> {
         Condition::from(self).evaluate(event)
     }

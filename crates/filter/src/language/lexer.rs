@@ -194,9 +194,9 @@ impl<'a> Lexer<'a> {
             }
             None => {
                 let expected = match first {
-                    '|' => "`||` or OR",
-                    '&' => "`&&` or AND",
-                    '.' => "an attribute (between backticks, its dots are part of the name)",
+                    '|' => "OR or `||` between conditions (filters have no bitwise operators)",
+                    '&' => "AND or `&&` between conditions (filters have no bitwise operators)",
+                    '.' => "an attribute (inside backticks, dots are part of the name)",
                     _ if cure::is_quote(first) => "a plain quote, ' or \"",
                     _ => match cure::character(first) {
                         Some(meant) => return Err(self.unexpected(&format!("`{meant}`"))),
@@ -226,7 +226,7 @@ impl<'a> Lexer<'a> {
             (true, _) => {
                 format!("spaces around a minus, as in {word} - {more}")
             }
-            (false, true) => format!("spaces around `{sign}`, or a time such as TIMESTAMP '2013-01-31T00:00:00Z'"),
+            (false, true) => format!("spaces around `{sign}`, or a timestamp such as TIMESTAMP '2013-01-31T00:00:00Z'"),
             (false, false) => return Ok(()),
         };
         let kind = ParseErrorKind::UnexpectedToken(format!("`{sign}`"));

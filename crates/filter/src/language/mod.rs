@@ -66,7 +66,7 @@ impl Filter {
     /// Parses a filter's text within the given limits.
     ///
     /// # Errors
-    /// The text is not of the language, or passes a limit, or its canonical form does.
+    /// Fails if the text is invalid, or if the text or its canonical form exceeds a limit.
     pub fn parse_with(text: &str, limits: &Limits) -> Result<Filter, ParseError> {
         let condition = parse_condition(text, &[], limits)?;
         canonical(&condition, text, limits)
@@ -82,7 +82,8 @@ fn parse_condition(text: &str, parameters: Parameters<'_>, limits: &Limits) -> R
 fn canonical(condition: &Condition, text: &str, limits: &Limits) -> Result<Filter, ParseError> {
     lower::lower(condition, false, limits).map_err(|excess| {
         let is_cost = excess.limit == Limit::Tokens;
-        let expected = if is_cost { "fewer formulas, each counted as often as an OR of ANDs repeats it" } else { "" };
+        let expected =
+            if is_cost { "fewer expressions (each counts once per conjunction after normalisation)" } else { "" };
         ParseError::new(ParseErrorKind::Limit(excess), 0..text.len(), expected)
     })
 }

@@ -9,8 +9,8 @@ use std::ops::Range;
 pub(super) type Parameters<'p> = &'p [(&'p str, Value)];
 
 impl Filter {
-    /// Parses a filter's text in which parameters, such as `:owner`, stand for values. A value is never read as text of the language: it
-    /// can change what is compared with, and nothing else.
+    /// Parses a filter and binds its parameters, such as `:owner`, to values. A value is never parsed as filter text,
+    /// so untrusted input cannot change the structure of the filter.
     ///
     /// ```
     /// use enroute_filter::{Event, Filter};
@@ -22,10 +22,11 @@ impl Filter {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     ///
-    /// A parameter stands where a literal may, and behind `PREFIX`, `SUFFIX` and `CONTAINS`. It is no pattern for `LIKE`.
+    /// A parameter is allowed wherever a literal is, and after `PREFIX`, `SUFFIX` and `CONTAINS`. It cannot be a `LIKE`
+    /// pattern.
     ///
     /// # Errors
-    /// As [`Filter::parse_with`], and if a parameter has no value, or one that is no finite number.
+    /// Fails as [`Filter::parse_with`] does, or if a parameter is unbound, NaN or infinite.
     pub fn parse_bound<'p>(
         text: &str,
         parameters: impl IntoIterator<Item = (&'p str, Value)>,
@@ -40,7 +41,11 @@ impl Filter {
 pub(super) fn value(parameters: Parameters<'_>, name: &str, span: &Range<usize>) -> Result<Value, ParseError> {
     let Some((_, value)) = parameters.iter().find(|(other, _)| *other == name) else {
         let known: Vec<String> = parameters.iter().map(|(name, _)| format!(":{name}")).collect();
-        let known = if known.is_empty() { "none has one".to_owned() } else { format!("there is {}", known.join(", ")) };
+        let known = if known.is_empty() {
+            "no parameters are bound".to_owned()
+        } else {
+            format!("bound: {}", known.join(", "))
+        };
         let kind = ParseErrorKind::UnexpectedToken(format!("`:{name}`"));
         return Err(ParseError::new(kind, span.clone(), format!("a parameter that has a value ({known})")));
     };
@@ -77,17 +82,17 @@ mod tests {
     #[test]
     fn errors_say_what_a_parameter_lacks() {
         for (text, error) in [
-            ("a = :b", "unexpected `:b`: expected a parameter that has a value (there is :text, :nan, :one)"),
+            ("a = :b", "unexpected `:b`: expected a parameter that has a value (bound: :text, :nan, :one)"),
             ("a = :nan", "number NaN is out of range: expected a finite number"),
             ("a PREFIX :one", "unexpected `:one`: expected a parameter whose value is a string"),
             (
                 "a LIKE :text",
-                "unexpected `:text`: expected a pattern in quotes (PREFIX, SUFFIX and CONTAINS take parameters)",
+                "unexpected `:text`: expected a pattern in quotes (for a parameter, use PREFIX, SUFFIX or CONTAINS)",
             ),
             (":one", "unexpected end of the filter: expected a comparison with an attribute"),
             (
                 "a < :yes",
-                "booleans have no order: expected a number, a string or a TIMESTAMP; booleans know only = and <>",
+                "booleans have no order: expected a number, a string or a TIMESTAMP; booleans support only = and <>",
             ),
         ] {
             let parameters = [("text", "x".into()), ("nan", f64::NAN.into()), ("one", 1.into()), ("yes", true.into())];
@@ -98,6 +103,6 @@ mod tests {
         let long = Filter::parse_bound("a = :long", [("long", "x".repeat(100_000).into())]).unwrap_err().message();
         assert!(long.contains("at most 65536 allowed"), "{long}");
         let error = Filter::parse("a = :b").unwrap_err().message();
-        assert_eq!(error, "unexpected `:b`: expected a parameter that has a value (none has one)");
+        assert_eq!(error, "unexpected `:b`: expected a parameter that has a value (no parameters are bound)");
     }
 }

@@ -198,7 +198,7 @@ impl<'a> Parser<'a> {
             self.advance()?;
             let other = self.operand()?;
             if self::comparison(&self.token.kind).is_some() {
-                return Err(self.unexpected("AND and one more comparison, or BETWEEN"));
+                return Err(self.unexpected("AND before the next comparison, or BETWEEN"));
             }
             return compare(subject, comparison, other, self.source).map(Node::Condition);
         }
@@ -221,7 +221,7 @@ impl<'a> Parser<'a> {
 
     fn is_null(&mut self, subject: Operand) -> Result<Condition, ParseError> {
         let Operand::Attribute { name: attribute, .. } = subject else {
-            return Err(self.unexpected("a comparison (IS NULL asks for an attribute)"));
+            return Err(self.unexpected("a comparison (IS NULL applies only to an attribute)"));
         };
         self.advance()?;
         let negated = self.accept(Keyword::Not)?;
@@ -262,7 +262,7 @@ impl<'a> Parser<'a> {
     fn between(&mut self, subject: Operand) -> Result<Condition, ParseError> {
         self.advance()?;
         let low = self.operand()?;
-        self.require(&TokenKind::Keyword(Keyword::And), "AND and the upper end")?;
+        self.require(&TokenKind::Keyword(Keyword::And), "AND and the upper bound")?;
         let high = self.operand()?;
         for end in [&low, &high] {
             if let Operand::Literal { value: Value::Bool(_), span } = end {
@@ -281,7 +281,7 @@ impl<'a> Parser<'a> {
         self.advance()?;
         if let TokenKind::Parameter(_) = self.token.kind {
             // Its value could have a % in it, which nobody meant to say anything.
-            return Err(self.unexpected("a pattern in quotes (PREFIX, SUFFIX and CONTAINS take parameters)"));
+            return Err(self.unexpected("a pattern in quotes (for a parameter, use PREFIX, SUFFIX or CONTAINS)"));
         }
         let (pattern, span) = self.string("a pattern in quotes")?;
         let mut escape = None;
@@ -353,7 +353,7 @@ fn order_of_booleans(span: Range<usize>) -> ParseError {
     ParseError::new(
         ParseErrorKind::OrderOfBooleans,
         span,
-        "a number, a string or a TIMESTAMP; booleans know only = and <>",
+        "a number, a string or a TIMESTAMP; booleans support only = and <>",
     )
 }
 

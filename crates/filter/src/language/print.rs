@@ -65,15 +65,15 @@ impl Piece {
 }
 
 impl fmt::Display for Filter {
-    /// The canonical form as text. [`Filter::parse`] gives back an equal filter, provided that the text is within its limits.
+    /// Prints the canonical form. [`Filter::parse`] reads it back as an equal filter if the text is within the limits.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&Piece::any(self.conjunctions().iter().map(|one| conjunction(one, constraint)).collect()).text)
     }
 }
 
 impl fmt::Display for Conjunction {
-    /// With a precision, as in `{:.500}`, the text ends after so many characters, and leaves out what is in long sets: that takes little time
-    /// whatever the conjunction is.
+    /// A precision, as in `{:.500}`, truncates the text to that many characters and omits the contents of long sets,
+    /// which keeps formatting fast for any conjunction.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let constraint = if f.precision().is_some() { in_short } else { constraint };
         write_up_to_precision(&conjunction(self, constraint).text, f)
@@ -81,7 +81,7 @@ impl fmt::Display for Conjunction {
 }
 
 impl fmt::Display for Constraint {
-    /// With a precision as a [`Conjunction`].
+    /// A precision truncates the text, as it does for a [`Conjunction`].
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let constraint = if f.precision().is_some() { in_short } else { constraint };
         write_up_to_precision(&constraint(self).text, f)

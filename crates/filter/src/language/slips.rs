@@ -65,5 +65,7 @@ fn further_values(tokens: &[Token<'_>]) -> Option<String> {
     let (name, word) = (named(name), named(words.first()?));
     let values: Vec<_> = [&first].into_iter().chain(&words).map(|value| string_literal(value)).collect();
     let (not, values) = (if *kind(1) == NotEqual { "NOT " } else { "" }, values.join(", "));
-    Some(format!("{word} alone is read as {word} = TRUE; if it is a value of {name}, write {name} {not}IN ({values})"))
+    Some(format!(
+        "the bare name {word} is read as {word} = TRUE; if it is a value of {name}, write {name} {not}IN ({values})"
+    ))
 }

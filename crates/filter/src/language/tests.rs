@@ -166,5 +166,5 @@ fn formulas_have_limits() {
     let factors: Vec<String> = (0..7).map(|n| format!("(x{n} OR y{n} + {} > {n})", sum(10))).collect();
     let error = Filter::parse(&factors.join(" AND ")).unwrap_err();
     assert_eq!(error.kind.name(), "limit_tokens");
-    assert!(error.message().contains("fewer formulas"), "{}", error.message());
+    assert!(error.message().contains("fewer expressions"), "{}", error.message());
 }

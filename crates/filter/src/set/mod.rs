@@ -9,7 +9,7 @@ use std::cmp::Ordering;
 pub(crate) use strings::prefix_interval;
 pub use strings::{StringSet, StringTerm};
 
-/// How a value is compared with an operand.
+/// A comparison operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Comparison {
     /// `=`
@@ -27,7 +27,7 @@ pub enum Comparison {
 }
 
 impl Comparison {
-    /// What is true of two comparable values exactly where this is false.
+    /// Returns the operator that gives the opposite result for two comparable values.
     pub fn negated(self) -> Comparison {
         match self {
             Comparison::Eq => Comparison::Ne,
@@ -39,7 +39,7 @@ impl Comparison {
         }
     }
 
-    /// The same comparison with its sides exchanged.
+    /// Returns the equivalent operator for swapped operands.
     pub fn flipped(self) -> Comparison {
         match self {
             Comparison::Eq => Comparison::Eq,
@@ -52,22 +52,22 @@ impl Comparison {
     }
 }
 
-/// A set of bools.
+/// A set of booleans.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct BoolSet {
     has_false: bool,
     has_true: bool,
 }
 
-/// A set of numbers: closed intervals, ascending, with at least one number between each two. NaN is in none.
+/// A set of numbers, stored as sorted, non-adjacent closed intervals. It never contains NaN.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct NumberSet(pub(crate) Intervals<Number>);
 
-/// A set of moments: closed intervals, ascending, with at least one nanosecond between each two.
+/// A set of timestamps, stored as sorted, non-adjacent closed intervals.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct TimeSet(pub(crate) Intervals<Timestamp>);
 
-/// A set of values, with a part for each class. Equal sets have equal forms, unless they need patterns to say.
+/// A set of values, with one part per type. Equal sets without patterns have the same representation.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct ValueSet(Parts);
 
@@ -93,7 +93,7 @@ impl PartialOrd for ValueSet {
     }
 }
 
-/// Class by class: filters are sent with their parts in this order.
+/// Compares type by type. The wire format of filters relies on this order.
 impl Ord for ValueSet {
     fn cmp(&self, other: &ValueSet) -> Ordering {
         self.parts().cmp(&other.parts())
@@ -123,12 +123,12 @@ impl BoolSet {
         BoolSet { has_false, has_true }
     }
 
-    /// Whether `value` is in the set.
+    /// Returns whether `value` is in the set.
     pub fn contains(self, value: bool) -> bool {
         if value { self.has_true } else { self.has_false }
     }
 
-    /// Whether nothing is in the set.
+    /// Returns whether the set is empty.
     pub fn is_empty(self) -> bool {
         self == BoolSet::default()
     }
@@ -139,17 +139,17 @@ impl BoolSet {
 }
 
 impl NumberSet {
-    /// Whether `number` is in the set; binary search.
+    /// Returns whether `number` is in the set, using binary search.
     pub fn contains(&self, number: Number) -> bool {
         self.0.contains(&number)
     }
 
-    /// Whether nothing is in the set.
+    /// Returns whether the set is empty.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Its intervals, ascending, as first and last number.
+    /// Iterates over the intervals in ascending order. Both bounds are inclusive.
     pub fn intervals(&self) -> impl DoubleEndedIterator<Item = (Number, Number)> + ExactSizeIterator {
         self.0.iter().map(|interval| {
             let last = interval.end.map_or(Some(Number::MAX), Number::predecessor);
@@ -167,17 +167,17 @@ impl NumberSet {
 }
 
 impl TimeSet {
-    /// Whether `time` is in the set; binary search.
+    /// Returns whether `time` is in the set, using binary search.
     pub fn contains(&self, time: Timestamp) -> bool {
         self.0.contains(&time)
     }
 
-    /// Whether nothing is in the set.
+    /// Returns whether the set is empty.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Its intervals, ascending, as first and last moment.
+    /// Iterates over the intervals in ascending order. Both bounds are inclusive.
     pub fn intervals(&self) -> impl DoubleEndedIterator<Item = (Timestamp, Timestamp)> + ExactSizeIterator {
         self.0.iter().map(|interval| {
             let last = interval.end.map_or(i64::MAX, |end| end.0.saturating_sub(1));
@@ -211,7 +211,7 @@ impl From<StringSet> for ValueSet {
 }
 
 impl ValueSet {
-    /// No value.
+    /// Returns the empty set.
     pub fn none() -> ValueSet {
         BoolSet::default().into()
     }
@@ -227,7 +227,7 @@ impl ValueSet {
         }
     }
 
-    /// Every value of a class.
+    /// Returns the set of all values of a type.
     pub fn all_of(class: Class) -> ValueSet {
         match class {
             Class::Bool => BoolSet::from_membership(true, true).into(),
@@ -237,8 +237,8 @@ impl ValueSet {
         }
     }
 
-    /// The values for which the comparison with `operand` is true: values of its class only, and none if it is NaN.
-    /// Bools have no order: `<` and its like are true of none.
+    /// Returns the values of the operand's type for which the comparison is true. The set is empty if `operand` is NaN,
+    /// or if it is a boolean and the comparison needs an order.
     pub fn compare(comparison: Comparison, operand: ValueRef<'_>) -> ValueSet {
         let number = |number| NumberSet(compare_on(comparison, number)).into();
         match operand {
@@ -254,7 +254,7 @@ impl ValueSet {
         }
     }
 
-    /// These values, of whatever classes; a NaN among them adds nothing.
+    /// Returns the set of these values, which may be of different types. NaN is ignored.
     pub fn one_of<'a>(values: impl IntoIterator<Item = ValueRef<'a>>) -> ValueSet {
         let mut bools = BoolSet::default();
         let (mut numbers, mut times, mut strings) = (Vec::new(), Vec::new(), Vec::new());
@@ -280,7 +280,7 @@ impl ValueSet {
         (self.bools(), self.numbers(), self.times(), self.strings())
     }
 
-    /// The part that is bools.
+    /// Returns the booleans in the set.
     pub fn bools(&self) -> BoolSet {
         match &self.0 {
             Parts::Bools(bools) => *bools,
@@ -289,7 +289,7 @@ impl ValueSet {
         }
     }
 
-    /// The part that is numbers.
+    /// Returns the numbers in the set.
     pub fn numbers(&self) -> &NumberSet {
         match &self.0 {
             Parts::Numbers(numbers) => numbers,
@@ -298,7 +298,7 @@ impl ValueSet {
         }
     }
 
-    /// The part that is times.
+    /// Returns the timestamps in the set.
     pub fn times(&self) -> &TimeSet {
         match &self.0 {
             Parts::Times(times) => times,
@@ -307,7 +307,7 @@ impl ValueSet {
         }
     }
 
-    /// The part that is strings.
+    /// Returns the strings in the set.
     pub fn strings(&self) -> &StringSet {
         match &self.0 {
             Parts::Strings(strings) => strings,
@@ -316,7 +316,7 @@ impl ValueSet {
         }
     }
 
-    /// The classes of which it has values, ascending.
+    /// Iterates over the types that have values in the set, in ascending order.
     #[inline]
     pub fn classes(&self) -> impl Iterator<Item = Class> {
         [
@@ -329,17 +329,17 @@ impl ValueSet {
         .filter_map(|(class, is_empty)| (!is_empty).then_some(class))
     }
 
-    /// Whether patterns are needed to say what is in the set. Without, all answers about it are exact.
+    /// Returns whether the set is described with patterns. Without patterns, all queries on it are exact.
     pub fn has_patterns(&self) -> bool {
         !self.strings().terms().is_empty()
     }
 
-    /// Whether nothing is in the set. With patterns a set may count as not empty though no string fits.
+    /// Returns whether the set is empty. With patterns it may return `false` even though no string matches.
     pub fn is_empty(&self) -> bool {
         self.classes().next().is_none()
     }
 
-    /// Whether `value` is in the set. NaN is in none.
+    /// Returns whether `value` is in the set. No set contains NaN.
     pub fn contains(&self, value: ValueRef<'_>) -> bool {
         match value {
             ValueRef::Bool(bool) => self.bools().contains(bool),
@@ -350,36 +350,36 @@ impl ValueSet {
         }
     }
 
-    /// Whether every value of `other` is in this set; false also where patterns leave that undecided.
+    /// Returns whether `other` is a subset of this set, or `false` if patterns leave this undecided.
     pub fn covers(&self, other: &ValueSet) -> bool {
         self.covers_apart_from_strings(other) && self.strings().covers(other.strings())
     }
 
-    /// Whether every bool, number and time of `other` is in this set.
+    /// Returns whether this set contains every boolean, number and timestamp of `other`.
     pub fn covers_apart_from_strings(&self, other: &ValueSet) -> bool {
         self.bools().combine(other.bools(), |mine, theirs| mine && theirs) == other.bools()
             && self.numbers().0.covers(&other.numbers().0)
             && self.times().0.covers(&other.times().0)
     }
 
-    /// Whether some value is in both; true also where patterns leave that undecided.
+    /// Returns whether the sets share a value, or `true` if patterns leave this undecided.
     pub fn overlaps(&self, other: &ValueSet) -> bool {
         self.overlaps_apart_from_strings(other) || self.strings().overlaps(other.strings())
     }
 
-    /// Whether some bool, number or time is in both.
+    /// Returns whether the sets share a boolean, number or timestamp.
     pub fn overlaps_apart_from_strings(&self, other: &ValueSet) -> bool {
         !self.bools().combine(other.bools(), |mine, theirs| mine && theirs).is_empty()
             || self.numbers().0.overlaps(&other.numbers().0)
             || self.times().0.overlaps(&other.times().0)
     }
 
-    /// The values that are in either.
+    /// Returns the union of two sets.
     pub fn union(&self, other: &ValueSet) -> ValueSet {
         ValueSet::union_of(&[self, other])
     }
 
-    /// The values that are in any of some sets. Sorts their intervals; patterns are compared each with each.
+    /// Returns the union of several sets. This sorts their intervals and compares their patterns pairwise.
     pub fn union_of(sets: &[&ValueSet]) -> ValueSet {
         let no_bools = BoolSet::default();
         ValueSet::of_parts(
@@ -390,7 +390,7 @@ impl ValueSet {
         )
     }
 
-    /// The values that are in both.
+    /// Returns the intersection of two sets.
     pub fn intersection(&self, other: &ValueSet) -> ValueSet {
         ValueSet::of_parts(
             self.bools().combine(other.bools(), |mine, theirs| mine && theirs),
@@ -400,7 +400,7 @@ impl ValueSet {
         )
     }
 
-    /// The values of `class` that are not in the set. With many pattern terms the result may be large: they multiply.
+    /// Returns the values of type `class` that are not in the set. Pattern terms multiply, so the result can be large.
     pub fn complement_within(&self, class: Class) -> ValueSet {
         match class {
             Class::Bool => self.bools().combine(BoolSet::default(), |mine, _| !mine).into(),

@@ -6,7 +6,7 @@ use crate::pattern::Like;
 use enroute_tables::Order;
 use std::sync::Arc;
 
-/// A set of strings: intervals in the order of code points, and terms that need patterns to say.
+/// A set of strings, stored as intervals in code point order plus terms with patterns.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct StringSet {
     pub(crate) intervals: Intervals<Box<str>>,
@@ -14,10 +14,10 @@ pub struct StringSet {
     terms: Option<Arc<Vec<StringTerm>>>,
 }
 
-/// The strings within some intervals that fit all of some patterns and none of some others.
+/// The strings in some intervals that match all patterns of one list and none of another.
 ///
-/// At least one pattern is named. The intervals are no single points (which are decided at once), and lie within what the
-/// literal prefixes of the patterns allow.
+/// A term has at least one pattern. Its intervals lie within the literal prefixes of the patterns. They are never
+/// single points, which are evaluated immediately.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct StringTerm {
     pub(crate) all_of: Vec<Pattern>,
@@ -80,17 +80,18 @@ impl From<Like> for StringSet {
 }
 
 impl StringTerm {
-    /// The intervals it lies within, ascending: first string, and the first one behind; without that, all that follow.
+    /// Iterates over the term's intervals in ascending order, as an inclusive start and an exclusive end. `None` means
+    /// that there is no upper bound.
     pub fn within(&self) -> impl DoubleEndedIterator<Item = (&str, Option<&str>)> + ExactSizeIterator {
         self.within.iter().map(|interval| (&*interval.start, interval.end.as_deref()))
     }
 
-    /// The patterns that all have to fit, sorted.
+    /// Returns the sorted patterns that a string must match.
     pub fn all_of(&self) -> &[Pattern] {
         &self.all_of
     }
 
-    /// The patterns none of which may fit, sorted.
+    /// Returns the sorted patterns that a string must not match.
     pub fn none_of(&self) -> &[Pattern] {
         &self.none_of
     }
@@ -232,12 +233,13 @@ impl StringSet {
         StringSet::from_parts(intervals, terms)
     }
 
-    /// Its intervals, ascending: first string, and the first one behind; without that, all that follow.
+    /// Iterates over the intervals in ascending order, as an inclusive start and an exclusive end. `None` means that
+    /// there is no upper bound.
     pub fn intervals(&self) -> impl DoubleEndedIterator<Item = (&str, Option<&str>)> + ExactSizeIterator {
         self.intervals.iter().map(|interval| (&*interval.start, interval.end.as_deref()))
     }
 
-    /// What the intervals leave out: strings described by patterns.
+    /// Returns the part of the set that is described by patterns rather than intervals.
     pub fn terms(&self) -> &[StringTerm] {
         self.terms.as_deref().map_or(&[], Vec::as_slice)
     }
@@ -247,12 +249,12 @@ impl StringSet {
         self.terms().iter().map(|term| term.all_of.len() + term.none_of.len()).sum()
     }
 
-    /// Whether nothing is in the set. With terms it may count as not empty though no string fits.
+    /// Returns whether the set is empty. With terms it may return `false` even though no string matches.
     pub fn is_empty(&self) -> bool {
         self.intervals.is_empty() && self.terms().is_empty()
     }
 
-    /// Whether `string` is in the set: a binary search, then one pattern after the other.
+    /// Returns whether `string` is in the set. This searches the intervals and then tries each pattern.
     pub fn contains(&self, string: &str) -> bool {
         self.intervals.contains(string) || self.terms().iter().any(|term| term.contains(string))
     }

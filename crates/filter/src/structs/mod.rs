@@ -12,13 +12,13 @@ use serde::de::{Deserialize, DeserializeSeed, Deserializer, MapAccess, Visitor};
 use serde::ser::Serialize;
 use std::fmt::{self, Display};
 
-/// Why a value is no event, or an event no such value.
+/// The error returned when a conversion between an event and a Rust value fails.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ConvertError {
-    /// The attribute that it is about; empty if it is none in particular.
+    /// The affected attribute, or an empty string if the error concerns the whole value.
     pub attribute: String,
-    /// What is wrong.
+    /// The cause.
     pub reason: String,
 }
 
@@ -66,8 +66,9 @@ impl From<EventError> for ConvertError {
 }
 
 impl Event {
-    /// An event with the fields of a struct, or the entries of a map, as its attributes, and without a payload. Nested ones flatten to
-    /// dotted names. An enum's variant is its name, and what is in it stands below that name.
+    /// Creates an event without a payload from the fields of a struct or the entries of a map. Nested values are
+    /// flattened to dotted names. An enum is represented by the name of its variant, and the variant's fields are
+    /// nested under that name.
     ///
     /// ```
     /// use enroute_filter::{Event, Timestamp};
@@ -94,26 +95,26 @@ impl Event {
     /// ```
     ///
     /// # Errors
-    /// [`ConvertError`], if a field is a list or bytes, an integer does not fit 64 bits with a sign, or a limit is passed.
+    /// Fails if a field is a list or a byte array, an integer does not fit in an `i64`, or a limit is exceeded.
     pub fn from_serialize<T: Serialize + ?Sized>(value: &T) -> Result<Event, ConvertError> {
         let mut event = Event::builder();
         value.serialize(Place::root(&mut event))?;
         Ok(event.build()?)
     }
 
-    /// A struct, or whatever else can be read of a map, from the attributes. Attributes that it does not name are skipped. A nested struct
-    /// of which the event has nothing is missing, so that it needs `#[serde(default)]` if all its fields may be absent.
+    /// Deserialises the attributes into a struct or another map-like type, ignoring unknown attributes. A nested struct
+    /// counts as missing if the event has none of its fields, so give it `#[serde(default)]` if all are optional.
     ///
     /// # Errors
-    /// [`ConvertError`], with the attribute that is missing or of another kind.
+    /// Returns a [`ConvertError`] that names the missing or mistyped attribute.
     pub fn deserialize<'e, T: Deserialize<'e>>(&'e self) -> Result<T, ConvertError> {
         let attributes: Vec<_> = self.attributes().collect();
         T::deserialize(Member::event(&attributes))
     }
 }
 
-/// From a map, nested or flat, in formats for people: strings stay strings there, also if they read like times, which
-/// [`JsonReader`](crate::JsonReader) can be told. From the event's own bytes in other formats.
+/// Human-readable formats are read as a nested or flat map, in which strings are never converted to timestamps (use
+/// [`JsonReader`](crate::JsonReader) for that). Other formats are read as the event's wire encoding.
 impl<'de> Deserialize<'de> for Event {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Event, D::Error> {
         if deserializer.is_human_readable() {
@@ -168,13 +169,14 @@ impl<'a> Place<'a> {
     }
 
     fn put<E: serde::de::Error>(self, value: impl Into<Value>) -> Result<(), E> {
-        let name = self.name.ok_or_else(|| E::custom("an event is made of a struct or a map"))?;
+        let name = self.name.ok_or_else(|| E::custom("only a struct or a map can be converted to an event"))?;
         self.event.attributes.push((name, value.into()));
         Ok(())
     }
 
     fn put_integer<E: serde::de::Error>(self, value: impl TryInto<i64> + Copy + Display) -> Result<(), E> {
-        let integer = value.try_into().map_err(|_| E::custom(format_args!("{value} is beyond 64 bits with a sign")))?;
+        let integer =
+            value.try_into().map_err(|_| E::custom(format_args!("{value} does not fit in a signed 64-bit integer")))?;
         if self.is_time { self.put(Timestamp(integer)) } else { self.put(integer) }
     }
 }

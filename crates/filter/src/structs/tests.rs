@@ -81,13 +81,16 @@ fn errors_name_the_attribute() {
     fn error<T: Serialize>(value: T) -> String {
         Event::from_serialize(&Bad { outer: [("inner", value)].into() }).unwrap_err().to_string()
     }
-    let list = r#""outer.inner": an attribute has one value, and this is a list; #[serde(skip)] leaves it out"#;
+    let list = r#""outer.inner": a list cannot be an attribute; omit it with #[serde(skip)]"#;
     assert_eq!([error([1, 2]), error((1, 2)), error(vec!["a"])], [list; 3]);
-    assert_eq!(error(u64::MAX), r#""outer.inner": 18446744073709551615 is beyond 64 bits with a sign"#);
-    assert_eq!(error(i128::MIN), format!(r#""outer.inner": {} is beyond 64 bits with a sign"#, i128::MIN));
+    assert_eq!(error(u64::MAX), r#""outer.inner": 18446744073709551615 does not fit in a signed 64-bit integer"#);
+    assert_eq!(error(i128::MIN), format!(r#""outer.inner": {} does not fit in a signed 64-bit integer"#, i128::MIN));
     let early = std::time::UNIX_EPOCH - std::time::Duration::from_secs(1);
     assert_eq!(error(early), r#""outer.inner": SystemTime must be later than UNIX_EPOCH"#, "what others say");
-    assert_eq!(Event::from_serialize(&5).unwrap_err().to_string(), "an event is made of a struct or a map");
+    assert_eq!(
+        Event::from_serialize(&5).unwrap_err().to_string(),
+        "only a struct or a map can be converted to an event"
+    );
 
     let event = Event::builder().attribute("gust", 1).attribute("from", "north").build().unwrap();
     let error = event.deserialize::<Wind>().unwrap_err().to_string();

@@ -17,7 +17,7 @@ fn refuse<T>(reason: &str) -> Result<T, ConvertError> {
 }
 
 fn refuse_list<T>() -> Result<T, ConvertError> {
-    refuse("an attribute has one value, and this is a list; #[serde(skip)] leaves it out")
+    refuse("a list cannot be an attribute; omit it with #[serde(skip)]")
 }
 
 macro_rules! scalars {
@@ -54,7 +54,7 @@ impl<'a> Serializer for Place<'a> {
     }
 
     fn serialize_bytes(self, _: &[u8]) -> Result<(), ConvertError> {
-        refuse("bytes are no attribute; #[serde(skip)] leaves them out, and the event has a payload for them")
+        refuse("bytes cannot be an attribute; omit them with #[serde(skip)] and send them as the payload")
     }
 
     fn serialize_none(self) -> Result<(), ConvertError> {
@@ -153,7 +153,7 @@ impl SerializeMap for Members<'_> {
         let mut named = Event::builder();
         key.serialize(Place::root(&mut named).below("key"))?;
         let Some((_, Value::String(key))) = named.attributes.pop() else {
-            return refuse("the key of a map is no text");
+            return refuse("map keys must be strings");
         };
         self.key = key;
         Ok(())

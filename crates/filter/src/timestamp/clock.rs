@@ -4,7 +4,7 @@ use crate::{Timestamp, Value, ValueRef};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 impl Timestamp {
-    /// The present moment, by the system's clock.
+    /// Returns the current time from the system clock.
     pub fn now() -> Timestamp {
         SystemTime::now().into()
     }

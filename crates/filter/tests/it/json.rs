@@ -75,7 +75,7 @@ fn numbers_keep_their_value() {
         assert_eq!((attribute.as_str(), number.as_str()), ("x.y", text));
     }
     refused(r#"{"x":1e400}"#, "\"x\": number 1e400 is out of range");
-    refused(&format!("{{\"x\":{}}}", "9".repeat(100_000)), "999… is beyond 64 bits");
+    refused(&format!("{{\"x\":{}}}", "9".repeat(100_000)), "999… does not fit in 64 bits");
     for text in ["01", "1.", ".5", "+1", "1e", "NaN", "Infinity", "0x1", "-"] {
         refused(&format!("{{\"x\":{text}}}"), "not a JSON object");
     }
@@ -129,7 +129,7 @@ fn what_is_no_object_is_refused() {
         refused(text, "not a JSON object");
     }
     refused("[1]", "expected a JSON object");
-    refused("kind=x", r#"expected one such as {"a":1} at line 1 column 1"#);
+    refused("kind=x", r#"expected an object such as {"a":1} at line 1 column 1"#);
     for text in ["{\"a\":\n x}", "{\"a\":\ntru}"] {
         refused(text, r#"expected a value ("text", a number, true, false, null, {…} or […]) at line 2 column "#);
     }
@@ -239,24 +239,28 @@ fn mended(times: &[&str], text: &str) -> (String, Vec<String>) {
 #[test]
 fn one_odd_value_costs_no_event() {
     for (text, event, warning) in [
-        (r#"{"a":1,"x":NaN}"#, r#"{"a":1}"#, r#""x" is NaN, which is no number: it is left out"#),
+        (r#"{"a":1,"x":NaN}"#, r#"{"a":1}"#, r#""x" is NaN and was dropped: JSON numbers must be finite"#),
         (
             r#"{"o":{"x":-Infinity},"s":"é NaN"}"#,
             r#"{"s":"é NaN"}"#,
-            r#""o.x" is -Infinity, which is no number: it is left out"#,
+            r#""o.x" is -Infinity and was dropped: JSON numbers must be finite"#,
         ),
-        (r#"{"x":1e999}"#, "{}", r#""x": number 1e999 is out of range: it is left out"#),
+        (r#"{"x":1e999}"#, "{}", r#""x": number 1e999 is out of range and was dropped"#),
         (
             r#"{"x":18446744073709551615}"#,
             r#"{"x":1.8446744073709552e+19}"#,
-            r#""x": integer 18446744073709551615 is beyond 64 bits and is read as 1.8446744073709552e19; written as a string it keeps all digits"#,
+            r#""x": integer 18446744073709551615 does not fit in 64 bits and was rounded to 1.8446744073709552e19; write it as a string to keep all digits"#,
         ),
-        (r#"{"x":"cut \ud83d"}"#, "{\"x\":\"cut \u{FFFD}\"}", r#""x" has half a character in it, which is replaced"#),
-        (r#"{"x":[1,NaN],"a":1}"#, r#"{"a":1}"#, r#""x" is an array, which is no attribute: it is left out"#),
+        (
+            r#"{"x":"cut \ud83d"}"#,
+            "{\"x\":\"cut \u{FFFD}\"}",
+            r#""x" contains an unpaired surrogate, which was replaced"#,
+        ),
+        (r#"{"x":[1,NaN],"a":1}"#, r#"{"a":1}"#, r#""x" is an array and was dropped: an attribute has a single value"#),
         (
             r#"{"t":"2013-01-01T06:00:00"}"#,
             r#"{"t":"2013-01-01T06:00:00"}"#,
-            r#""t" is no time but 2013-01-01T06:00:00: a time needs a zone: Z, or an offset like +01:00"#,
+            r#""t" is 2013-01-01T06:00:00, which was not read as a timestamp: a time needs a zone: Z, or an offset like +01:00"#,
         ),
         (
             r#"{"t":"9999-12-31T23:59:59Z"}"#,
@@ -266,7 +270,7 @@ fn one_odd_value_costs_no_event() {
         (
             r#"{"t":20130101}"#,
             r#"{"t":20130101}"#,
-            r#""t" is no time but 20130101: not an RFC 3339 time; expected something like 2013-01-01T06:00:00Z"#,
+            r#""t" is 20130101, which was not read as a timestamp: not an RFC 3339 time; expected something like 2013-01-01T06:00:00Z"#,
         ),
     ] {
         assert_eq!(mended(&["t"], text), (event.to_owned(), vec![warning.to_owned()]), "{text}");
@@ -280,7 +284,10 @@ fn one_odd_value_costs_no_event() {
     assert_eq!(JsonEvents::new(JsonReader::default()).read(&long).unwrap().left_out, 2);
     let (event, warnings) = mended(&[], &long);
     assert_eq!(event, r#"{"a":1}"#);
-    assert!(warnings[0].contains("nnn…\" ") && warnings[1].starts_with("\"body\" has 70000 bytes"), "{warnings:?}");
+    assert!(
+        warnings[0].contains("nnn…\" ") && warnings[1].starts_with("\"body\" was dropped: its 70000"),
+        "{warnings:?}"
+    );
 }
 
 #[test]
@@ -294,7 +301,9 @@ fn times_may_count_from_the_epoch() {
     assert_eq!(time("\"2013\"").1.len(), 1);
     assert_eq!(
         time("true").1,
-        ["\"t\" is no time but true: not an RFC 3339 time; expected something like 2013-01-01T06:00:00Z"]
+        [
+            "\"t\" is true, which was not read as a timestamp: not an RFC 3339 time; expected something like 2013-01-01T06:00:00Z"
+        ]
     );
     assert_eq!(time("null").1, [""; 0]);
 }

@@ -54,11 +54,11 @@ fn errors_say_what_was_expected_and_show_the_place() {
     assert_eq!(&source[error.span.clone()], "NULL");
     assert_eq!(
         error.to_string(),
-        "NULL is not a value: expected a literal (`attribute IS NULL` asks for absence) (bytes 37..41)"
+        "NULL is not a value: expected a literal (to test for absence, write `attribute IS NULL`) (bytes 37..41)"
     );
     assert_eq!(
         error.render(source),
-        "error: NULL is not a value: expected a literal (`attribute IS NULL` asks for absence)\n\
+        "error: NULL is not a value: expected a literal (to test for absence, write `attribute IS NULL`)\n\
          \x20--> line 2, column 18\n\
          \x20 |\n\
          2 | \tdest IN ('SFO', NULL)\n\
@@ -192,7 +192,7 @@ fn explain_warns_of_negations_that_skip_the_absent() {
     }
     assert_eq!(
         explain("`x y` <> 1").warnings[0].message,
-        "the negation skips events without `x y`; to have those too, add: OR `x y` IS NULL"
+        "the negation does not match events without `x y`; to include them, write (`x y` <> 1 OR `x y` IS NULL)"
     );
 }
 

@@ -22,7 +22,8 @@ const MOST_TESTED: usize = 32;
 const LOOKED_AT: usize = 8;
 
 impl Enindex {
-    /// Asks the processor for what inserting some subscriptions will need. It pays for some dozens that are inserted next.
+    /// Prefetches the memory that inserting these subscriptions will touch. This is worthwhile for the next few dozen
+    /// insertions.
     pub fn expect<'a>(&self, coming: impl IntoIterator<Item = (SubscriptionId, &'a Filter)>) {
         if cfg!(enroute_small) || self.row_count < FEWEST {
             return;
@@ -38,13 +39,15 @@ impl Enindex {
         self.lists.expect(&words.into_iter().filter_map(key).collect::<Vec<_>>());
     }
 
-    /// Whether it pays to [expect events](Enindex::expect_events): there are very many entries, and the last events concerned few.
+    /// Returns whether [`Enindex::expect_events`] is worthwhile: the index is very large and recent events touched few
+    /// entries.
     #[inline]
     pub fn expects_events(&self, scratch: &Scratch) -> bool {
         !cfg!(enroute_small) && self.row_count >= FEWEST_FOR_EVENTS && scratch.tested() <= MOST_TESTED
     }
 
-    /// Asks the processor for what matching some events will need. It pays for a dozen or two that are matched next.
+    /// Prefetches the memory that matching these events will touch. This is worthwhile for the next one or two dozen
+    /// events.
     pub fn expect_events(&self, events: &[&Event], scratch: &mut Scratch) {
         if !self.expects_events(scratch) {
             return;

@@ -98,10 +98,11 @@ const FAR_ROWS: usize = if cfg!(test) { 1_024 } else { 262_144 };
 /// How many rows ahead the processor is told what will be needed.
 const AHEAD: usize = 12;
 
-/// The production engine: entries under keys that events seldom have, laid out for the processor, exact whatever it has seen.
+/// The matching index that brokers use. It files each subscription under a predicate that few events satisfy, in a
+/// cache-friendly layout. Statistics about events affect its speed but never its results.
 ///
-/// Inserting and removing cost about the predicates of the subscription, and a bounded share of following the statistics;
-/// nothing is ever rebuilt.
+/// Insertion and removal take time roughly proportional to the subscription's predicates, plus a bounded amount of work
+/// to adapt to the statistics. The index is never rebuilt.
 #[derive(Debug)]
 pub struct Enindex {
     slots: Slots,
@@ -161,12 +162,12 @@ impl Default for Enindex {
 }
 
 impl Enindex {
-    /// An engine without subscriptions.
+    /// Creates an empty index.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Adds a subscription; false, and nothing changes, if the id is there already.
+    /// Adds a subscription. Returns `false` and changes nothing if the id is already in use.
     pub fn insert(&mut self, id: SubscriptionId, owner: Owner, filter: &Filter) -> bool {
         if self.contains(id) {
             return false;
@@ -275,7 +276,7 @@ impl Enindex {
         self.subscribers.change_group(number, |group| group.add(subscription, only, owner));
     }
 
-    /// Removes a subscription; false if there is none of this id.
+    /// Removes a subscription. Returns `false` if the id is unknown.
     pub fn remove(&mut self, id: SubscriptionId) -> bool {
         let number = match self.subscribers.find(id, &self.rows) {
             None => return false,
@@ -340,7 +341,7 @@ impl Enindex {
         self.row_count -= 1;
     }
 
-    /// The subscriptions that the event matches, each once, in no order of meaning, in place of what `out` held.
+    /// Replaces the contents of `out` with the subscriptions that match the event, each once and in arbitrary order.
     pub fn matches(&self, event: &Event, scratch: &mut Scratch, out: &mut Vec<SubscriptionId>) {
         out.clear();
         let Scratch { marks, reading, counts, room } = scratch;
@@ -400,9 +401,9 @@ impl Enindex {
         rows().filter_map(|row| self.variants(row)).for_each(Variants::prefetch);
     }
 
-    /// The owners of at least one subscription that the event matches, sorted, in place of what `out` held.
+    /// Replaces the contents of `out` with the sorted owners that have a matching subscription.
     ///
-    /// No subscription of an owner is tested after the first that matches.
+    /// After an owner's first match, its other subscriptions are not tested.
     pub fn interested(&self, event: &Event, scratch: &mut Scratch, out: &mut Vec<Owner>) {
         out.clear();
         let Scratch { marks, reading, counts, room } = scratch;
@@ -525,22 +526,22 @@ impl Enindex {
         }
     }
 
-    /// How many subscriptions there are.
+    /// Returns the number of subscriptions.
     pub fn len(&self) -> usize {
         self.subscribers.len()
     }
 
-    /// Whether there is no subscription.
+    /// Returns whether there are no subscriptions.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// Whether there is a subscription of this id.
+    /// Returns whether a subscription has this id.
     pub fn contains(&self, id: SubscriptionId) -> bool {
         self.subscribers.find(id, &self.rows).is_some()
     }
 
-    /// An estimate of the bytes in use. Linear in the subscriptions.
+    /// Estimates the memory in use, in bytes. The cost is linear in the number of subscriptions.
     pub fn memory_usage(&self) -> usize {
         let observations = self.observations.lock().unwrap_or_else(PoisonError::into_inner).memory_usage();
         self.slots.memory_usage()

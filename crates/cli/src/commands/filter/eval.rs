@@ -2,7 +2,7 @@
 
 use super::EvalOptions;
 use super::answer::{Refusal, each_line};
-use crate::event_text::warn;
+use crate::event_text::{warn, warn_of_timestamp_arithmetic};
 use crate::failure::Failure;
 use enroute_filter::Filter;
 use serde::{Deserialize, Serialize};
@@ -25,7 +25,7 @@ struct Answer {
 
 pub(super) fn run(options: &EvalOptions) -> Result<(), Failure> {
     let mut reader = options.reading.reader();
-    let mut has_read_event = false;
+    let (mut has_read_event, mut has_warned_of_arithmetic) = (false, false);
     // Questions about one filter often follow one another.
     let mut latest: Option<(String, Filter)> = None;
     each_line(|line| {
@@ -38,6 +38,7 @@ pub(super) fn run(options: &EvalOptions) -> Result<(), Failure> {
         has_read_event |= event.is_ok();
         let answer = event.map(|read| {
             warn(&read.warnings);
+            has_warned_of_arithmetic = has_warned_of_arithmetic || warn_of_timestamp_arithmetic(&filter, &read.event);
             Answer { r#match: filter.matches(&read.event) }
         });
         latest = Some((question.filter.into_owned(), filter));

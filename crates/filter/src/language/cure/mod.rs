@@ -4,6 +4,7 @@
 //! those of this one. What comes of it is shown only if it is a filter, so that every cure works.
 
 mod colons;
+mod doubts;
 mod pieces;
 mod spellings;
 
@@ -14,7 +15,7 @@ use super::error::{ParseError, ParseErrorKind};
 use super::lexer::is_bare_name;
 use super::parameters::Parameters;
 use super::parser;
-use crate::Limits;
+use crate::{Explanation, Limits, WarningKind};
 use pieces::{Dates, Piece};
 use spellings::{begins_condition, ends_condition};
 
@@ -23,26 +24,40 @@ const LONGEST: usize = 1_000;
 
 /// The error with the cure in its words, if there is one.
 pub(super) fn add(mut error: ParseError, source: &str, parameters: Parameters<'_>, limits: &Limits) -> ParseError {
-    if source.len() > LONGEST || matches!(error.kind, ParseErrorKind::Limit(_)) {
+    if source.len() > LONGEST
+        || matches!(error.kind, ParseErrorKind::Limit(_))
+        || doubts::has_unsupported_syntax(&pieces::cut(source, Dates::Times))
+    {
         return error;
     }
     let pieces = meant(source, Dates::Times);
     let text = pieces::join(&pieces);
-    if parser::parse(&text, parameters, limits).is_ok() && !swallows_condition(&pieces, source) {
+    if parser::parse(&text, parameters, limits).is_ok()
+        && !swallows_condition(&pieces, source)
+        && !misleads(&text, parameters, limits)
+    {
         let is_odd = |piece: &Piece| matches!(piece, Piece::Name(name) if !is_bare_name(name));
         if pieces.iter().any(is_odd) {
-            error.expected.push_str(" (a name of other characters stands in brackets or backticks)");
+            error.expected.push_str(" (put a name with special characters in brackets or backticks)");
         }
         let with_strings = pieces::join(&meant(source, Dates::Strings));
         if with_strings != text && parser::parse(&with_strings, parameters, limits).is_ok() {
-            error.expected.push_str(". For dates that are strings, as `enroute pub` sends them without --time, write ");
+            error.expected.push_str(". If the date is a string, as `enroute pub` sends it without --time, write ");
             error.expected.push_str(&with_strings);
-            error.expected.push_str(". Times need TIMESTAMP");
+            error.expected.push_str(". A timestamp needs the TIMESTAMP keyword");
         }
         error.expected.push_str(". Try: ");
         error.expected.push_str(&text);
     }
     error
+}
+
+/// Whether a suggestion that parses exceeds a limit, or would itself draw a warning that it cannot match.
+fn misleads(suggestion: &str, parameters: Parameters<'_>, limits: &Limits) -> bool {
+    match Explanation::of_bound(suggestion, parameters.iter().cloned(), limits) {
+        Ok(explanation) => explanation.warnings.iter().any(|warning| warning.kind == WarningKind::NeverTrue),
+        Err(_) => true,
+    }
 }
 
 fn meant(source: &str, dates: Dates) -> Vec<Piece> {

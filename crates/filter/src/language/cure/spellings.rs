@@ -6,7 +6,7 @@ use super::pieces::Piece;
 
 /// What people type, and what it is here. `name`, `value` and `cmp` stand for any attribute, literal and comparison; `$1` is the first
 /// piece of what was typed, `'$1'` the same as a string. Longer spellings stand before those that they begin with.
-const SPELLINGS: [(&str, &str); 61] = [
+const SPELLINGS: [(&str, &str); 63] = [
     // Other keyboards and word processors.
     ("≥", ">="),
     ("≤", "<="),
@@ -41,6 +41,9 @@ const SPELLINGS: [(&str, &str); 61] = [
     ("{", "("),
     ("}", ")"),
     // NULL and booleans.
+    // In SQL these two are also true if the value is absent.
+    ("name IS NOT TRUE", "( $1 <> $4 OR $1 IS NULL )"),
+    ("name IS NOT FALSE", "( $1 <> $4 OR $1 IS NULL )"),
     ("IS NOT value", "<> $3"),
     ("IS value", "= $2"),
     ("IS NOT NONE", "IS NOT NULL"),
@@ -114,7 +117,7 @@ pub(super) fn is(piece: &Piece, word: &str) -> bool {
     match (word, piece) {
         ("name", Piece::Name(_)) | ("value", Piece::Value(_) | Piece::DoubleQuoted(_)) => true,
         ("cmp", Piece::Symbol(symbol)) => ["=", "==", "<>", "!=", "<", "<=", ">", ">="].contains(&symbol.as_str()),
-        (_, Piece::Symbol(text) | Piece::Name(text)) => text.eq_ignore_ascii_case(word),
+        (_, Piece::Symbol(text) | Piece::Name(text) | Piece::Value(text)) => text.eq_ignore_ascii_case(word),
         _ => false,
     }
 }

@@ -182,7 +182,8 @@ impl Parser<'_> {
         let text = &self.source[operand.span()];
         let expected = match (class, text.starts_with('"')) {
             (Some(Class::String), _) => "a string",
-            (_, true) => "a number (a name stands bare or in [brackets])",
+            _ if operand.class() == Some(Class::Time) => "a number (arithmetic on timestamps is not supported)",
+            (_, true) => "a number (write an attribute name without quotes, or in [brackets])",
             (_, false) => "a number",
         };
         Err(ParseError::new(ParseErrorKind::UnexpectedToken(quote(text)), operand.span(), expected))
@@ -227,11 +228,11 @@ impl Parser<'_> {
             TokenKind::Keyword(Keyword::False) => Value::Bool(false),
             TokenKind::Keyword(Keyword::Timestamp) => return self.timestamp().map(Node::Operand),
             TokenKind::Keyword(Keyword::Null) => {
-                let expected = "a literal (`attribute IS NULL` asks for absence)";
+                let expected = "a literal (to test for absence, write `attribute IS NULL`)";
                 return Err(ParseError::new(ParseErrorKind::NullLiteral, span, expected));
             }
             TokenKind::Keyword(_) => {
-                return Err(self.unexpected("an attribute (one called like a keyword stands in brackets: [like])"));
+                return Err(self.unexpected("an attribute (put a name that is a keyword in brackets: [like])"));
             }
             _ => return Err(self.unexpected("an attribute, a literal, NOT or `(`")),
         };
@@ -254,7 +255,7 @@ impl Parser<'_> {
         self.open()?;
         let mut operands = vec![self.operand()?];
         while operands.len() < function.arity() {
-            self.require(&TokenKind::Comma, &format!("`,`: {name} takes {} values", function.arity()))?;
+            self.require(&TokenKind::Comma, &format!("`,`: {name} takes {} arguments", function.arity()))?;
             operands.push(self.operand()?);
         }
         span.end = self.token.span.end;
@@ -265,7 +266,7 @@ impl Parser<'_> {
     }
 
     fn timestamp(&mut self) -> Result<Operand, ParseError> {
-        const EXPECTED: &str = "a time with its zone, such as '2013-01-01T06:00:00Z'";
+        const EXPECTED: &str = "a timestamp with a time zone, such as '2013-01-01T06:00:00Z'";
         let start = self.advance()?.span.start;
         let (text, span) = self.string(EXPECTED)?;
         match text.parse::<Timestamp>() {
