@@ -5,7 +5,8 @@ use crate::source::{Past, Source};
 use crate::topics;
 use data_encoding::BASE64;
 use enroute_filter::Event;
-use enroute_session::{ConnectionStatus, Delivery};
+use enroute_protocol::Gap;
+use enroute_session::Delivery;
 use futures::stream::{Stream, unfold};
 use serde::Serialize;
 use serde_json::json;
@@ -39,8 +40,6 @@ pub(crate) struct Deliveries {
     written: Vec<u8>,
     losses: watch::Receiver<u64>,
     lost: u64,
-    connection: watch::Receiver<ConnectionStatus>,
-    gaps: u64,
     stopping: CancellationToken,
     revoked: CancellationToken,
     /// Whether the reader selects by topic, and so relies on the `topic` attribute.
@@ -108,7 +107,7 @@ impl Deliveries {
         stopping: CancellationToken,
         place: OwnedSemaphorePermit,
     ) -> Deliveries {
-        let (losses, connection, mut written) = (source.client().lost(), source.client().connection(), Vec::new());
+        let (losses, mut written) = (source.client().lost(), Vec::new());
         if !missing.is_empty() {
             form.write(Some("missing"), &json!({ "missing": missing }), &mut written);
         }
@@ -119,8 +118,6 @@ impl Deliveries {
             written,
             losses,
             lost: 0,
-            connection,
-            gaps: 0,
             stopping,
             revoked: caller.revoked().clone(),
             checks_topics: false,
@@ -148,7 +145,7 @@ impl Deliveries {
         // This also covers what was reported while the subscriptions were placed, or after the last event.
         if !self.is_over {
             self.tell_losses();
-            self.tell_gap();
+            self.tell_gaps();
         }
         while self.written.is_empty() {
             if self.is_over || self.remaining == Some(0) {
@@ -160,7 +157,7 @@ impl Deliveries {
                 () = self.revoked.cancelled() => self.end(REVOKED),
                 error = ended_by_rules(Some(client.clone())) => self.end(&error.to_string()),
                 Ok(()) = self.losses.changed() => self.tell_losses(),
-                Ok(()) = self.connection.changed() => self.tell_gap(),
+                Some(gap) = client.next_gap() => self.tell_gap(gap),
                 delivery = self.source.next() => match delivery {
                     Some(delivery) => self.write_all(delivery),
                     None => {
@@ -211,25 +208,21 @@ impl Deliveries {
         }
     }
 
-    fn tell_gap(&mut self) {
-        let status = self.connection.borrow_and_update().clone();
-        if status.gaps() > self.gaps
-            && let Some(gap) = status.last_gap()
-        {
-            let gap = json!({ "gap": {
-                "after": gap.after.to_string(),
-                "until": gap.until.to_string(),
-                "unreachable": gap.is_unreachable(),
-                "total": status.gaps(),
-            } });
-            self.form.write(Some("gap"), &gap, &mut self.written);
+    fn tell_gaps(&mut self) {
+        while let Some(gap) = self.source.client().try_next_gap() {
+            self.tell_gap(gap);
         }
-        self.gaps = status.gaps();
+    }
+
+    fn tell_gap(&mut self, gap: Gap) {
+        let (after, until) = (gap.after.to_string(), gap.until.to_string());
+        let gap = json!({ "gap": { "after": after, "until": until, "unreachable": gap.is_unreachable() } });
+        self.form.write(Some("gap"), &gap, &mut self.written);
     }
 
     fn end(&mut self, reason: &str) {
         self.tell_losses();
-        self.tell_gap();
+        self.tell_gaps();
         self.is_over = true;
         self.form.write(Some("ended"), &json!({ "ended": reason }), &mut self.written);
     }

@@ -23,8 +23,6 @@ use tokio_util::sync::CancellationToken;
 const PAST: Duration = Duration::from_secs(7 * 86_400);
 /// How long the first clients wait for them.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// How often an idle replay is checked for its end.
-const CATCH_UP_CHECK: Duration = Duration::from_millis(10);
 /// Connections over WebSocket.
 const SOCKETS: usize = 2_000;
 /// Events that wait in a client's session. The broker keeps the others, within its own bounds.
@@ -142,8 +140,11 @@ async fn keep_retained(
     let (sender, caught_up) = oneshot::channel();
     tokio::spawn(async move {
         let collect = async {
-            if let Some(past) = &mut past {
-                catch_up(past, &retained).await;
+            // Taking only the newest event of each `topic` would let an invalid one hide a valid one.
+            while let Some(past) = &mut past
+                && let Some(delivery) = past.next_past().await
+            {
+                retained.put(&delivery.event);
             }
             // Nobody may wait any more.
             let _ = sender.send(());
@@ -155,20 +156,6 @@ async fn keep_retained(
     });
     let _ = timeout(PATIENCE, caught_up).await;
     Ok(())
-}
-
-/// Reads the whole history. Taking only the newest event of each `topic` would let an invalid one hide a valid one.
-async fn catch_up(past: &mut Replay, retained: &Retained) {
-    while !past.is_caught_up() {
-        match timeout(CATCH_UP_CHECK, past.next()).await {
-            Ok(Some(delivery)) => retained.put(&delivery.event),
-            Ok(None) => return,
-            Err(_) => {}
-        }
-    }
-    while let Some(delivery) = past.try_next() {
-        retained.put(&delivery.event);
-    }
 }
 
 async fn next(past: &mut Option<Replay>, client: &Client) -> Option<Delivery> {

@@ -10,8 +10,8 @@ use super::session::{assured, unassured};
 use super::stored::{Place, Stored, Taking};
 use super::subscription::{Refused, SHARED, Subscription, Wanted, filters};
 use enroute_filter::Filter;
-use enroute_protocol::Refusal;
-use enroute_session::{Client, ClientError, Sharing};
+use enroute_protocol::{Refusal, RejectionKind};
+use enroute_session::{Client, ClientError, DurableSubscription, Sharing};
 use futures::future::{join, join_all};
 use futures::{FutureExt, StreamExt};
 use std::num::NonZeroU16;
@@ -190,9 +190,26 @@ pub(super) async fn place(
         None => return subscribe_live(&client, &name, filter.clone()).await.map(|()| None),
     };
     let present = subscribe_live(&client, &name, unassured(filter));
-    let (present, stored) = join(present, client.durable(&stored, assured(filter))).await;
+    let (present, stored) = join(present, attach(&client, &stored, assured(filter))).await;
     present?;
     stored.map(|durable| Some(Taking::Durable(durable)))
+}
+
+/// Attaches to a session's durable subscription. In MQTT a subscription replaces the earlier one, and the client has
+/// no other way to ask for that, so a narrower filter is accepted even if stored messages no longer match it.
+async fn attach(client: &Client, name: &str, filter: Filter) -> Result<DurableSubscription, ClientError> {
+    let is_filter_change =
+        |refusal: &Refusal| refusal.rejection().is_some_and(|it| it.kind == RejectionKind::FilterChange);
+    match client.durable(name, filter.clone()).await {
+        Err(ClientError::Refused(refusal)) if is_filter_change(&refusal) => {
+            tracing::warn!(
+                subscription = name,
+                "an MQTT subscription is narrower now; discarding messages that no longer match"
+            );
+            client.durable_handle_here(name).await?.force(true).consume(Some(filter)).await
+        }
+        other => other,
+    }
 }
 
 /// Subscribes, and waits until the broker has approved the filter. Other brokers that are slow follow by themselves.

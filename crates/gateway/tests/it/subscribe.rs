@@ -138,3 +138,13 @@ async fn a_broker_that_stores_nothing_says_so_and_streams_go_on_all_the_same() {
     site.call("POST /v1/events", "", "{}").await;
     assert_eq!(stream.json().await["attributes"], json!({}));
 }
+
+#[tokio::test]
+async fn a_replay_from_an_unreachable_broker_reports_the_gap() {
+    let site =
+        Site::of(Node::builder().data_dir(std::path::Path::new(env!("CARGO_TARGET_TMPDIR")).join("gap")), "").await;
+    let event = "eb24c97cd14991e5-1797912809028-1";
+    let mut stream = Stream::open(&site, &format!("/v1/events?filter=TRUE&since={event}"), "").await;
+    let notice = stream.json().await;
+    assert_eq!((&notice["gap"]["after"], &notice["gap"]["unreachable"]), (&json!(event), &json!(true)), "{notice}");
+}
