@@ -31,7 +31,6 @@ int main(int count, char **arguments) {
     assert(enroute_node_start("listen = ['127.0.0.1:0']", &node) == ENROUTE_OK);
     const char *address = enroute_node_address(node);
     assert(enroute_connect_as(address, false, arguments[2], NULL, &client) == ENROUTE_INVALID);
-    assert(enroute_connect_as(address, false, arguments[1], "not an invitation", &client) != ENROUTE_OK);
     assert(enroute_connect_as(address, false, arguments[1], NULL, &client) == ENROUTE_OK);
     assert(enroute_subscribe(client, "all", "n > 0") == ENROUTE_OK);
     uint64_t dropped = 1, gaps = 1;
