@@ -19,8 +19,8 @@ async fn methods_and_parameters_are_as_described() {
                 parameters.filter(|it| it["in"] == "query").map(|it| it["name"].as_str().unwrap()).collect();
             if !described.is_empty() {
                 assert_eq!(answer.problem(), "unknown_parameter", "{method} {path}");
-                let cure = answer.json()["cure"].as_str().unwrap().to_owned();
-                let known = cure.strip_prefix("the parameters here are ").unwrap();
+                let hint = answer.json()["hint"].as_str().unwrap().to_owned();
+                let known = hint.strip_prefix("this endpoint accepts ").unwrap();
                 assert_eq!(known.split(", ").collect::<BTreeSet<_>>(), described, "{method} {path}");
             }
         }

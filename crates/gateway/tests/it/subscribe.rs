@@ -135,6 +135,7 @@ async fn a_broker_that_stores_nothing_says_so_and_streams_go_on_all_the_same() {
     assert_eq!(site.call("POST /v1/events?durable", "", "{}").await.problem(), "nothing_stored");
     let last = "last-event-id: eb24c97cd14991e5-1797912809028-1@1797912809028";
     let mut stream = Stream::open(&site, "/v1/events?filter=TRUE", last).await;
+    assert!(stream.json().await["gap"].is_object(), "the broker of that event is unknown here");
     site.call("POST /v1/events", "", "{}").await;
     assert_eq!(stream.json().await["attributes"], json!({}));
 }
