@@ -10,9 +10,9 @@ const SEPARATORS: [char; 7] = [',', '.', ' ', '\u{a0}', '\u{202f}', '\'', '’']
 /// What stands before the decimals of numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Decimal {
-    /// As in 1,234.5
+    /// For example 1,234.5
     Point,
-    /// As in 1.234,5
+    /// For example 1.234,5
     Comma,
 }
 

@@ -54,7 +54,9 @@ impl Producer {
             };
         };
         if let Some((index, failure)) = unknown.filter(|_| last == 0 && !self.allow_failover) {
-            return Err(self.unreachable(&addresses[index]).showing(failure.text().replacen("error:", "  cause:", 1)));
+            let text = failure.text();
+            let causes: Vec<&str> = text.lines().filter(|line| line.starts_with("  cause:")).collect();
+            return Err(self.unreachable(&addresses[index]).showing(causes.join("\n")));
         }
         let mut ordered = addresses.to_vec();
         ordered[..=index].rotate_right(1);
