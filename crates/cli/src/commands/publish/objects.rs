@@ -366,6 +366,6 @@ mod tests {
         let found = read("[\n {\n  \"a\": \"x\n  y\"\n },\n {\"b\":\n 1}\n]\n");
         assert_eq!((found.len(), &found[2].1[..]), (3, "{\"b\":\n 1}"), "{found:?}");
         let found = read("[{\"a\":1},");
-        assert!(found.len() == 2 && found[1].1.contains("no end"), "{found:?}");
+        assert!(found.len() == 2 && found[1].1.contains("not closed"), "{found:?}");
     }
 }
