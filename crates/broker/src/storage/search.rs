@@ -96,7 +96,7 @@ impl Broker {
         let Some(Search { name, .. }) = self.storage.searches.open.get(&number) else { return };
         let is_here = self.uplink.is_some()
             || self.storage.ledger.subscriptions.contains_key(name)
-            || self.storage.searches.expects(name, self.now);
+            || self.storage.searches.expects(name, self.now) && self.storage.homes.of(name).next().is_none();
         let others = self.mesh.topology().reachable().filter(|broker| !is_here && self.knows_streams(*broker));
         let others: BTreeSet<BrokerId> = others.collect();
         self.ask_where(number, others);
