@@ -6,7 +6,8 @@
 
 use super::{Then, What};
 use crate::broker::Broker;
-use crate::{ClientId, EventId, Output, Position, RequestId, Time};
+use crate::streams::Stream;
+use crate::{BrokerId, ClientId, EventId, Output, Position, RequestId, Time};
 use enroute_filter::{Event, Filter};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,6 +31,8 @@ struct Backfill {
     name: Arc<str>,
     /// The last position of the replay, if it has not been acknowledged because the disk is busy.
     unacknowledged: Option<Position>,
+    /// The position of each source when the backfill was requested. A restart forgets it.
+    requested_at: BTreeMap<BrokerId, Position>,
 }
 
 fn client_of(output: &Output) -> Option<ClientId> {
@@ -53,7 +56,7 @@ impl Broker {
     }
 
     /// Starts the replay that a subscription's ledger asks for, if it asks for one and none runs.
-    pub(super) fn resume_backfill(&mut self, name: &Arc<str>) {
+    pub(super) fn resume_backfill(&mut self, name: &Arc<str>, is_new: bool) {
         let Some(subscription) = self.storage.ledger.subscriptions.get(name) else { return };
         let Some(reach) = &subscription.details.backfill else { return };
         if self.storage.backfills.running.values().any(|backfill| backfill.name == *name) {
@@ -68,7 +71,10 @@ impl Broker {
         let filter = Filter::clone(&subscription.filter);
         let client = ClientId(u64::MAX - self.storage.backfills.started);
         self.storage.backfills.started += 1;
-        self.storage.backfills.running.insert(client, Backfill { name: name.clone(), unacknowledged: None });
+        let sources = self.reached().filter(|((_, stream), _)| is_new && *stream == Stream::Durable);
+        let requested_at = sources.map(|((source, _), at)| (source, at)).collect();
+        let backfill = Backfill { name: name.clone(), unacknowledged: None, requested_at };
+        self.storage.backfills.running.insert(client, backfill);
         self.on_replay((client, name.clone()), RequestId(0), filter, (since, after));
     }
 
@@ -104,11 +110,13 @@ impl Broker {
                     }
                 }
                 Output::Gap { gap, .. } => {
+                    let requested_at = backfill.requested_at.get(&gap.until.origin);
+                    let is_old = requested_at.is_some_and(|at| Position::from(gap.until) <= *at);
                     let details = self.storage.ledger.subscriptions.get(&name).map(|it| &it.details);
                     let is_from_start =
                         details.and_then(|it| it.backfill.as_ref()).is_some_and(|it| it.since.is_none());
-                    // "The start" is the oldest event that is retained, so nothing before that is missing.
-                    let is_before_start = is_from_start && gap.after.incarnation == 0 && !gap.is_unreachable();
+                    // "The start" is the oldest event that was retained at the request. Nothing before it is missing.
+                    let is_before_start = is_from_start && gap.after.incarnation == 0 && is_old;
                     if gap.until.origin != self.identity.id && !is_before_start {
                         self.record_gap(&name, gap);
                     }

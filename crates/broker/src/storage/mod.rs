@@ -274,7 +274,7 @@ impl Broker {
 
     /// Whether what comes for durable subscriptions can be kept; what of it can be asked for again is not taken before.
     pub(crate) fn may_store(&self) -> bool {
-        self.storage.unstored_bytes <= self.config.stream_bytes && !self.storage.retention.is_full
+        self.storage.unstored_bytes <= self.config.stream_bytes && !self.storage.retention.holds_back_sources()
             || self.storage.failed.is_some()
     }
 
@@ -287,7 +287,7 @@ impl Broker {
 
     /// Whether much waits for the disk.
     pub(crate) fn is_storing_much(&self) -> bool {
-        4 * self.storage.unstored_bytes > self.config.stream_bytes || self.storage.retention.is_full
+        4 * self.storage.unstored_bytes > self.config.stream_bytes || self.storage.retention.holds_back_sources()
     }
 
     /// All up to a position is stored. `is_full` asks for a checkpoint.
@@ -486,7 +486,8 @@ impl Broker {
             return 0;
         }
         // A durable event is fetched from its source again after a restart, and is not accepted before there is room.
-        let has_room = self.check_storage(event.as_bytes().len()).is_ok() && !self.storage.retention.is_full;
+        let has_room =
+            self.check_storage(event.as_bytes().len()).is_ok() && !self.storage.retention.holds_back_sources();
         if !has_room && stream != Some(Stream::Durable) {
             self.counters.lost_overflow += 1;
             let after = EventId { sequence: id.sequence.saturating_sub(1), ..id };

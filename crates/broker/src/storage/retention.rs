@@ -40,6 +40,12 @@ impl Retention {
         self.sweeping.filter(|_| self.is_counting).unwrap_or_default()
     }
 
+    /// Whether events from other brokers have to wait. They do only for local subscriptions: two full brokers that keep
+    /// events for each other would otherwise never read them.
+    pub(super) fn holds_back_sources(&self) -> bool {
+        self.is_full && self.keepers.as_ref().is_some_and(|(keepers, _)| !keepers.is_empty())
+    }
+
     /// The cause of a full log, for a message.
     pub(super) fn describe_keeper(&self) -> String {
         match self.keepers.as_ref().and_then(|(keepers, _)| keepers.first()) {
@@ -107,6 +113,7 @@ impl Broker {
     }
 
     pub(crate) fn on_retention_due(&mut self, upto: Position, is_over_size: bool) {
+        let is_needed_elsewhere = self.is_needed_elsewhere(upto);
         let retention = &mut self.storage.retention;
         retention.is_over_size = is_over_size;
         if retention.sweeping.is_some() || upto > self.storage.stored {
@@ -117,17 +124,11 @@ impl Broker {
             |(name, last): &(Arc<str>, Position)| subscriptions.get(name).is_some_and(|it| it.cursor() < *last);
         if let Some((keepers, swept)) = &mut retention.keepers {
             keepers.retain(still_keeps);
-            if !keepers.is_empty() && self.now < *swept + SWEEP_INTERVAL {
+            if (is_needed_elsewhere || !keepers.is_empty()) && self.now < *swept + SWEEP_INTERVAL {
                 return self.set_log_full(is_over_size);
             }
         }
-        retention.keepers = None;
         let is_evicting = self.config_ext.retention == RetentionPolicy::Evict;
-        self.update_remote_homes();
-        let is_needed_elsewhere = self.storage.ledger.remote_homes.values().any(|needs_after| *needs_after < upto);
-        if !is_evicting && self.storage.ledger.publishes && (is_needed_elsewhere || self.has_reader_before(upto)) {
-            return self.set_log_full(is_over_size);
-        }
         let last_missing = self.storage.ledger.last_missing;
         let may_lose = |it: &Subscription| {
             let has_backlog = it.waiting > 0 || it.details.needs_count || it.cursor() < last_missing;
@@ -186,7 +187,8 @@ impl Broker {
             let keepers =
                 losses.iter().filter(|(loss, _)| loss.events > 0).map(|(loss, last)| (loss.name.clone(), *last));
             let keepers: Vec<_> = keepers.collect();
-            if self.config_ext.retention == RetentionPolicy::Refuse && !keepers.is_empty() {
+            let is_needed_elsewhere = self.is_needed_elsewhere(sweep.upto);
+            if self.config_ext.retention == RetentionPolicy::Refuse && (!keepers.is_empty() || is_needed_elsewhere) {
                 self.storage.retention.keepers = Some((keepers, self.now));
                 self.set_log_full(self.storage.retention.is_over_size);
             } else {
@@ -196,6 +198,14 @@ impl Broker {
         for name in self.storage.consumers.keys().cloned().collect::<Vec<_>>() {
             self.read_on(&name);
         }
+    }
+
+    /// Whether another broker may still need own events up to a position.
+    fn is_needed_elsewhere(&mut self, upto: Position) -> bool {
+        self.update_remote_homes();
+        let ledger = &self.storage.ledger;
+        let has_absent_home = ledger.remote_homes.values().any(|needs_after| *needs_after < upto);
+        ledger.publishes && (has_absent_home || self.has_reader_before(upto))
     }
 
     /// Whether a subscription that reaches into the segment was changed or moved during the sweep.
@@ -247,6 +257,7 @@ impl Broker {
             self.append(&What::Evicted { upto, losses }, None, Then::Nothing);
         }
         self.emit(OutputExt::Release { upto });
+        self.storage.retention.keepers = None;
         self.set_log_full(false);
     }
 
@@ -255,7 +266,7 @@ impl Broker {
         if is_full && !was_full {
             let keeper = self.storage.retention.describe_keeper();
             self.emit(OutputExt::Warning(format!("the log is full and refuses durable events: {keeper}")));
-        } else if was_full && !is_full {
+        } else if was_full && !self.storage.retention.holds_back_sources() {
             self.acknowledge_feed(1);
             self.acknowledge_backfills();
             self.report_dropped();

@@ -223,7 +223,7 @@ impl Broker {
         }
         if restarts_backfill {
             self.stop_backfill(name);
-            self.resume_backfill(name);
+            self.resume_backfill(name, is_moved);
             self.recount(name, is_moved);
         }
         self.read_on(name);

@@ -87,7 +87,7 @@ impl Broker {
                 (Due::Again(at), Some(consumer)) => consumer.try_again(at),
                 (Due::Handover, Some(consumer)) => consumer.hand_over_keys(self.now),
                 (Due::Watch(client), _) => self.watch_consumer(client, &name),
-                (Due::Backfill, _) => self.resume_backfill(&name),
+                (Due::Backfill, _) => self.resume_backfill(&name, false),
                 (Due::Count, _) => self.count_backlogs(),
                 (Due::Announce, _) => self.announce_some_homes(),
                 (Due::Again(_) | Due::Handover | Due::Read, _) => {}

@@ -383,6 +383,25 @@ fn the_refuse_policy_keeps_events_for_a_subscription_whose_broker_is_down() {
 }
 
 #[test]
+fn two_full_brokers_that_keep_events_for_each_other_drain() {
+    let mut home = Home::with_policy(RetentionPolicy::Refuse);
+    let other = home.neighbour();
+    let subscribe = Command::SubscribeDurably { name: "remote".into(), filter: filter("n < 0"), shared: None };
+    home.world.command(other, 1, subscribe);
+    home.create("n > 0");
+    home.world.advance(SECOND);
+    home.world.cut(other, home.id);
+    home.publish([-1]);
+    home.publish_at(other, [order(1)]);
+    let (upto, other_upto) = (home.end(), home.world.disks[&other].end());
+    home.world.input_ext(other, InputExt::RetentionDue { upto: other_upto, is_over_size: true });
+    assert!(!home.retain(upto));
+    home.world.link(other, home.id);
+    home.world.advance(20 * SECOND);
+    assert_eq!((home.peek(), home.retain(upto)), (vec![1], true));
+}
+
+#[test]
 fn a_lost_range_of_the_log_is_reported_once() {
     let mut home = Home::new();
     home.create("n > 0");
