@@ -202,7 +202,8 @@ impl Broker {
     }
 
     fn on_bad_event(&mut self, link: LinkId) {
-        let what = "an event that cannot be read, is for another broker, or claims to come from the core";
+        let what =
+            "an event is malformed, is addressed to another broker, or falsely names a core broker as its origin";
         self.close(link, CloseReason::Violation(what.into()));
     }
 

@@ -140,7 +140,7 @@ impl Broker {
             None | Some(Taken::Part) => return,
             Some(Taken::Step) => self.check_digest(from, version, scope_version, whole),
             Some(Taken::TooMany) => {
-                let what = format!("an interest of more than {limit} filters");
+                let what = format!("the announced subscriptions exceed the limit of {limit} filters");
                 self.out.push(Output::Notice(Notice::Unreadable { broker: from, what }));
                 self.take_for_everything(from, scope_version);
             }

@@ -21,7 +21,7 @@ impl Broker {
         let reason = if neighbour.broker == self.identity.id {
             CloseReason::Oneself
         } else if BrokerId::of_peer(&neighbour.peer_id) != neighbour.broker {
-            CloseReason::Violation("a broker id that is not the hash of its peer id".into())
+            CloseReason::Violation("the broker id is not the hash of the peer id".into())
         } else if !self.accepts_authenticated(neighbour.incarnation) {
             CloseReason::Violation(not_begun(neighbour.incarnation))
         } else if self.leaves.by_link.len() >= limit {
@@ -53,7 +53,7 @@ impl Broker {
         let Some(leaf) = self.leaves.by_link.get_mut(&link) else { return };
         leaf.counts.control_received += 1;
         if leaf.epoch.is_some() == matches!(message, LeafMessage::Attach(_)) {
-            let what = "a leaf that does not attach first, or does so twice";
+            let what = "the leaf sent a message before it attached, or attached twice";
             return self.close(link, CloseReason::Violation(what.into()));
         }
         match message {
@@ -64,7 +64,7 @@ impl Broker {
             LeafMessage::Renew { number } => self.on_renew(link, number),
             LeafMessage::Detach(detach) if detach.path.len() <= MAX_PATH => self.on_detach(detach, true),
             LeafMessage::Detach(_) | LeafMessage::Path(_) | LeafMessage::Lease { .. } | LeafMessage::Revoke => {
-                let what = "a leaf that says what only a parent may say, or too much";
+                let what = "the leaf sent a message that only a parent may send, or a path that is too long";
                 self.close(link, CloseReason::Violation(what.into()));
             }
         }
@@ -75,7 +75,7 @@ impl Broker {
         let Some(leaf) = self.leaves.by_link.get_mut(&link) else { return };
         let (id, incarnation, epoch) = (leaf.id, leaf.incarnation, attach.epoch);
         let refusal = if attach.previous.len() > MAX_PATH {
-            Some(CloseReason::Violation(format!("a path of more than {MAX_PATH} brokers")))
+            Some(CloseReason::Violation(format!("the leaf's path is longer than {MAX_PATH} brokers")))
         } else if path.is_empty() {
             Some(CloseReason::NoPath)
         } else if path.contains(&id) {

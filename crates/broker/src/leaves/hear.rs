@@ -36,11 +36,12 @@ impl Broker {
         self.note_members_of_leaf(link, &changes.added, true);
         self.note_members_of_leaf(link, &changes.removed, false);
         if taken == Taken::TooMany {
-            let what = format!("an interest of more than {limit} filters");
+            let what = format!("the announced subscriptions exceed the limit of {limit} filters");
             return self.close(link, CloseReason::Violation(what));
         }
         if !good {
-            let what = "an interest that cannot be read, does not come out right, or is told without waiting";
+            let what =
+                "the leaf's subscription update is malformed, fails its digest, or did not wait for an acknowledgement";
             return self.close(link, CloseReason::Violation(what.into()));
         }
         if taken == Taken::Step {
@@ -63,7 +64,8 @@ impl Broker {
         let number = *self.clients.last_id();
         let Some(leaf) = self.leaves.by_link.get_mut(&link) else { return };
         if version <= leaf.scope_version {
-            return self.close(link, CloseReason::Violation("a scope that is not newer".into()));
+            return self
+                .close(link, CloseReason::Violation("the leaf's advertised filters have an outdated version".into()));
         }
         leaf.scope_version = version;
         let scope = ScopeView::read(scope);

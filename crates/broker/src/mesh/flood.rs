@@ -74,7 +74,10 @@ impl Broker {
         match self.mesh.topology.accept_link_state(record.clone()) {
             Accepted::Old => {}
             Accepted::Full => {
-                let what = format!("a record, with {} brokers known already", self.config.brokers);
+                let what = format!(
+                    "a link state record, because the limit of {} known brokers is reached",
+                    self.config.brokers
+                );
                 self.out.push(Output::Notice(Notice::Unreadable { broker: origin, what }));
             }
             Accepted::Clash { held_by } => {
@@ -160,19 +163,19 @@ fn tellable(addresses: &[String]) -> Vec<String> {
 /// Whether a link state from elsewhere keeps within what it may say.
 fn check_link_state(record: &LinkState, max_links: usize) -> Result<(), &'static str> {
     if BrokerId::of_peer(&record.peer_id) != record.origin {
-        return Err("a link state whose origin is not the hash of its peer id");
+        return Err("the broker id in a link state is not the hash of its peer id");
     }
     if record.links.len() > max_links {
-        return Err("a link state with too many links");
+        return Err("a link state has too many links");
     }
     if !record.links.is_sorted_by(|a, b| a.neighbour < b.neighbour) {
-        return Err("a link state whose links are not sorted");
+        return Err("the links of a link state are not sorted");
     }
     if record.links.iter().any(|link| link.cost == 0 || link.neighbour == record.origin) {
-        return Err("a link state with a link that costs nothing or leads nowhere");
+        return Err("a link state has a link with cost 0 or a link to its own broker");
     }
     if record.addresses.len() > MAX_ADDRESSES || record.addresses.iter().any(|address| address.len() > MAX_ADDRESS) {
-        return Err("a link state with too many or too long addresses");
+        return Err("a link state has too many addresses, or an address that is too long");
     }
     Ok(())
 }

@@ -252,7 +252,9 @@ impl Broker {
 
     fn admit(&self, neighbour: &Neighbour) -> Result<(), CloseReason> {
         if self.uplink.is_some() {
-            return Err(CloseReason::Violation("a leaf broker is linked by its uplink only".into()));
+            return Err(CloseReason::Violation(
+                "a leaf broker accepts no links from core brokers, and connects only to its parent".into(),
+            ));
         }
         if neighbour.broker == self.identity.id && neighbour.peer_id == self.identity.peer_id {
             return Err(CloseReason::Oneself);
@@ -261,13 +263,16 @@ impl Broker {
             return Err(clash(self.identity.peer_id.clone(), neighbour));
         }
         if BrokerId::of_peer(&neighbour.peer_id) != neighbour.broker {
-            return Err(CloseReason::Violation("a broker id that is not the hash of its peer id".into()));
+            return Err(CloseReason::Violation("the broker id is not the hash of the peer id".into()));
         }
         if !self.accepts_authenticated(neighbour.incarnation) {
             return Err(CloseReason::Violation(not_begun(neighbour.incarnation)));
         }
         if self.mesh.links.links.len() >= self.config.links {
-            return Err(CloseReason::Violation(format!("this broker holds its limit of {} links", self.config.links)));
+            return Err(CloseReason::Violation(format!(
+                "this broker has reached its limit of {} links",
+                self.config.links
+            )));
         }
         match self.mesh.topology.link_state(neighbour.broker) {
             Some(held) if held.peer_id != neighbour.peer_id => Err(clash(held.peer_id.clone(), neighbour)),
@@ -291,7 +296,7 @@ impl Broker {
         let Some(link) = self.mesh.links.get_mut(id) else { return };
         link.offered.extend(held.into_iter().map(|held| (held.origin, (held.links, held.scope))));
         if link.offered.len() > capacity {
-            self.close(id, CloseReason::Violation(format!("an offer of more than {capacity} brokers")));
+            self.close(id, CloseReason::Violation(format!("the peer offered records of more than {capacity} brokers")));
             return;
         }
         if !last {

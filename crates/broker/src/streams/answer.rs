@@ -200,8 +200,9 @@ impl Broker {
         let end = last.min(start + ANSWER_EVENTS);
         let mut next = start;
         while next < end && !answer.is_long() {
-            let Kept { at, published, event } = self.streams.sources[answer.origin].events[next].clone();
-            self.answer_with(&mut answer, at, &event, Age::running(self.running().since(published)));
+            let Kept { at, published, delay, event } = self.streams.sources[answer.origin].events[next].clone();
+            let age = Age { running: self.running().since(published), downtime: delay };
+            self.answer_with(&mut answer, at, &event, age);
             next += 1;
         }
         let is_all = next >= last;

@@ -13,10 +13,11 @@
 use super::answer::Page;
 use super::parcel::{Age, Parcel, Step, Then};
 use super::relay::{Relayed, is_relay};
-use super::source::{Kept, Source};
+use super::source::{Kept, Reader, Source};
 use super::{AGAIN, Answer, Origin, Stream};
 use crate::broker::Broker;
 use crate::events::MAX_UP;
+use crate::takers::is_over;
 use crate::timers::Timer;
 use crate::{BrokerId, ClientId, EventFrame, EventId, LinkId, Output, Position, Time};
 use bytes::Bytes;
@@ -94,10 +95,20 @@ impl Broker {
             self.offer_stream(stream, previous);
         }
         let count = usize::from(!unsent.is_empty());
-        for Kept { at, event, .. } in unsent {
+        let (running, mut announced) = (self.running(), Position::default());
+        let waited = |kept: &Kept| Duration::from_secs(running.since(kept.published).as_secs());
+        for (index, kept) in unsent.iter().enumerate() {
+            let (at, event, delay) = (kept.at, &kept.event, waited(kept));
+            if at > announced && !delay.is_zero() {
+                let same_delay = unsent[index..].iter().take_while(|next| waited(next) == delay);
+                announced = same_delay.last().map_or(at, |last| last.at);
+                let step = Step { at: announced, ..Step::of_downtime(Position::default(), delay) };
+                let id = self.frame_id();
+                self.send_parcel_up(id, Parcel::Step(step).to_bytes(stream, None));
+            }
             let id = EventId { origin: self.identity.id, incarnation: at.incarnation, sequence: at.number };
             if is_old {
-                self.send_event_up(id, MAX_UP, &event);
+                self.send_event_up(id, MAX_UP, event);
             } else {
                 let parcel = Parcel::Live { previous, event: event.as_bytes().clone() };
                 self.send_parcel_up(id, parcel.to_bytes(stream, None));
@@ -177,6 +188,7 @@ impl Broker {
         match parcel {
             Parcel::Offer { invitation, head } => self.begin_speaking(origin, invitation, head),
             Parcel::Live { previous, event } => self.speak(origin, frame.id, previous, event),
+            Parcel::Step(step) => self.streams.sources[origin].delay = (step.at, step.age),
             Parcel::Replayed(step) if named == Some(self.identity.id) => self.on_answer_of_leaf(leaf, step),
             Parcel::Feed(request) => self.feed_leaf(leaf, request),
             Parcel::Relay(request) => self.relay_to_leaf(leaf, request),
@@ -213,14 +225,21 @@ impl Broker {
         let (running, source) = (self.running(), &mut self.streams.sources[origin]);
         let event = Event::from_bytes(event, &self.config.limits).ok();
         let Some(event) = event.filter(|_| source.gone.is_some()) else { return self.counters.strays += 1 };
-        if previous != source.head() {
+        let (delay, is_missing) = (source.delay_of(id.into()), previous != source.head());
+        if is_missing {
             source.miss(previous, running);
+        }
+        // A live event has no age, so readers must ask for a delayed one that can expire.
+        if is_missing || (!delay.is_zero() && is_over(&event, Duration::MAX)) {
+            source.readers.values_mut().for_each(Reader::leave_behind);
             let readers: Vec<BrokerId> = source.readers.keys().copied().collect();
             readers.into_iter().for_each(|it| _ = self.streams.reminders.start((it, origin), self.now + AGAIN));
         }
         self.keep(origin, id, &event);
         self.send_live(origin, id, &event);
-        self.share_out(id, &event);
+        if !is_over(&event, delay) || delay.is_zero() {
+            self.share_out(id, &event);
+        }
     }
 
     /// Asks a leaf broker for what follows in an answer; at first contact for what was published since so long.

@@ -242,7 +242,7 @@ impl Broker {
     }
 
     fn tell_unknown(&mut self, broker: BrokerId) {
-        let what = "a word about its events that is not known here: it may be of a newer version".into();
+        let what = "an unknown stream message, which a newer release may have sent".into();
         self.out.push(Output::Notice(Notice::Unreadable { broker, what }));
     }
 

@@ -26,6 +26,8 @@
 //! These are about the stream of reliable events; 16 is added to the kind for that of durable ones. If 32 is added, a broker's id follows in
 //! eight bytes: that of the leaf broker whose stream this is about, or of whom a leaf broker speaks to.
 //!
+//! A step that a leaf sends up says for how long its next events, up to the step's position, have waited there.
+//!
 //! Position 0.0 names no event. Messages at that position carry information that release 0.1.1 ignores:
 //!
 //! | message at 0.0 | meaning |
@@ -96,6 +98,7 @@ pub(super) struct Age {
     /// The part during which its source was running. A monotonic clock measures it, so it is never too long.
     pub(super) running: Duration,
     /// The part during which its source was down. The wall clock measures it, so it can be wrong either way.
+    /// The time that an event waited at an offline leaf counts here too.
     pub(super) downtime: Duration,
 }
 

@@ -40,11 +40,31 @@ impl Broker {
         if at.incarnation > current || (is_durable && self.is_unknown_position(at)) {
             let later = self.log_history().incarnations.range((Excluded(at.incarnation), Unbounded)).next();
             let incarnation = later.map_or(current, |(incarnation, _)| *incarnation);
+            if is_durable && let Some(end) = self.end_of_run_beside(at.incarnation, incarnation) {
+                // The reader has followed a clone, and may lack any event that this broker published meanwhile.
+                self.answer_lost(answer, end, Age::default());
+            }
             self.answer_lost(answer, Position { incarnation, number: 0 }, Age::default());
         }
         while is_durable && let Some(until) = self.end_of_log_gap_at(answer.at) {
             self.answer_lost(answer, until, self.age_of_log_gaps());
         }
+    }
+
+    /// The last position of an own incarnation that was still writing when an unknown one started. Incarnations are
+    /// start times in milliseconds, and `next` is the first own one after the unknown one.
+    fn end_of_run_beside(&self, unknown: u64, next: u64) -> Option<Position> {
+        let incarnations = &self.log_history().incarnations;
+        let (&incarnation, run) = incarnations.range(..=unknown).next_back()?;
+        let end = Position { incarnation, number: run.last };
+        let downtime = match incarnations.get(&next) {
+            Some(next) => next.downtime.saturating_sub(run.downtime),
+            None => self.age_with_downtime(end, self.running()),
+        };
+        let ended_at = u128::from(next).saturating_sub(downtime.as_millis());
+        // Without downtime, the broker has jumped above the unknown incarnation while it ran.
+        let overlaps = downtime.is_zero() || u128::from(unknown) < ended_at;
+        (incarnation < unknown.min(next) && overlaps).then_some(end)
     }
 
     fn is_unknown_position(&self, at: Position) -> bool {

@@ -1,6 +1,6 @@
 //! A reader: how far the streams of others have been read, and the questions that follow from doubt.
 
-use super::parcel::{Parcel, Step, Then};
+use super::parcel::{Age, Parcel, Step, Then};
 use super::{AGAIN, AGAIN_MAX, FOREVER, Stream, gap_between};
 use crate::broker::Broker;
 use crate::timers::Timer;
@@ -282,7 +282,7 @@ impl Broker {
             reading.reached = at;
             reading.bytes += event.len();
             let much = reading.bytes >= TAKEN_BYTES;
-            self.take_event(id, stream, event, Time(u64::MAX), Duration::ZERO);
+            self.take_event(id, stream, event, Time(u64::MAX), Age::default());
             if much {
                 self.say_taken(origin);
             } else {
@@ -309,7 +309,7 @@ impl Broker {
             reading.reached = step.at;
             reading.again = AGAIN;
             let downtime = if reading.downtime.0 == step.question { reading.downtime.1 } else { Duration::ZERO };
-            let (latest, age) = (self.published_by(step.age), step.age.saturating_add(downtime));
+            let (latest, age) = (self.published_by(step.age), Age { running: step.age, downtime });
             if step.then == Then::Lost {
                 self.tell_gap(origin, [before, step.at], latest);
                 if stream == Stream::Durable {
@@ -379,15 +379,15 @@ impl Broker {
 
     /// Delivers an event to the subscriptions here that are as old as it is. What is older than this life of the broker is for
     /// durable ones only, but for what has just been missed: leaf brokers may have had it before, and do not remember for long.
-    fn take_event(&mut self, id: EventId, stream: Stream, event: Bytes, latest: Time, age: Duration) {
+    fn take_event(&mut self, id: EventId, stream: Stream, event: Bytes, latest: Time, age: Age) {
         let is_old = latest < self.streams.began() && self.now.since(latest) >= self.config.seen;
         match Event::from_bytes(event, &self.config.limits) {
             // It counts as read, so that it is not asked for again.
             Ok(event) if !self.lets_in(self.speaker_for((id.origin, stream)), &event) => {}
             Ok(event) => {
                 let reached = (!is_old).then(|| self.deliver_late((id, Some(stream)), &event, None, latest));
-                let mut durable = self.keep_late_for_durable(id, Some(stream), &event, latest, age);
-                durable += self.hand_to_replays(id, Some(stream), &event);
+                let mut durable = self.keep_late_for_durable(id, Some(stream), &event, latest, age.total());
+                durable += self.hand_late_to_replays(id, Some(stream), &event, age);
                 if let Some(mut reached) = reached {
                     reached.durable = durable;
                     self.count_arrival(reached);

@@ -53,6 +53,8 @@ pub(super) struct Relay {
     /// Whether the relay has caught up, or the client has been told that it cannot.
     pub(super) is_done: bool,
     reached: BTreeMap<BrokerId, Position>,
+    /// The sources whose events have reached the replay's time window, or that it reads from a position.
+    in_window: BTreeSet<BrokerId>,
     /// New events that are delivered if the request gets no answer.
     held: Held,
     delivered_early: BTreeSet<EventId>,
@@ -87,7 +89,7 @@ pub(super) enum Relayed {
 impl Relay {
     /// A relay that continues after these positions.
     pub(super) fn after(reached: BTreeMap<BrokerId, Position>) -> Relay {
-        Relay { reached, ..Relay::default() }
+        Relay { in_window: reached.keys().copied().collect(), reached, ..Relay::default() }
     }
 
     fn unreachable(&self, source: BrokerId) -> Gap {
@@ -131,7 +133,9 @@ impl Broker {
     /// Requests the relay for a replay, in place of the previous one.
     pub(super) fn request_relay(&mut self, key: &Key) {
         let Some(replay) = self.streams.replays.replays.get_mut(key) else { return };
-        let (since, filter) = (replay.reaches_back(self.now), Filter::clone(&replay.filter));
+        // The margin covers the request's way to the core. Events that it adds are skipped here.
+        let since = replay.reaches_back(self.now) + self.config.publish_wait;
+        let filter = Filter::clone(&replay.filter);
         let Some(relay) = &mut replay.relay else { return };
         let number = FIRST_NUMBER + self.streams.relays.requests;
         self.streams.relays.requests += 1;
@@ -166,6 +170,9 @@ impl Broker {
     pub(super) fn on_relayed(&mut self, feed: Position, number: u64, message: Relayed) {
         let Some(key) = self.streams.relays.keys.get(&feed.number).cloned() else { return };
         let (now, is_own) = (self.now, feed.incarnation == self.identity.incarnation);
+        let Some(window) = self.streams.replays.replays.get(&key).map(|replay| replay.reaches_back(now)) else {
+            return;
+        };
         let Some(relay) = self.relay(&key).filter(|_| is_own) else { return };
         if number != relay.received + 1 {
             return self.request_relay(&key);
@@ -177,7 +184,11 @@ impl Broker {
             Relayed::Fed { id, age, event } => {
                 relay.reached.insert(id.origin, id.into());
                 let age = Age { running: age, downtime: relay.downtime };
+                if relay.is_done || (!event.is_empty() && age.total() <= window) {
+                    relay.in_window.insert(id.origin);
+                }
                 if !relay.delivered_early.remove(&id)
+                    && relay.in_window.contains(&id.origin)
                     && let Ok(event) = Event::from_bytes(event, &self.config.limits)
                 {
                     self.hand_back(&key, id, &event, (true, age));

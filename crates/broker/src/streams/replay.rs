@@ -112,7 +112,7 @@ struct Progress {
     passed: Position,
     /// The source's downtime for the following events of the open question.
     downtime: Duration,
-    /// Whether the answers may still be before the window. The source finds its start by running time alone.
+    /// Whether the answers may still be before the window. The source starts early, and ignores its downtime.
     is_before_window: bool,
     /// Whether the source has been reported as unreachable since it was last live.
     is_reported: bool,
@@ -246,7 +246,7 @@ impl Broker {
         let Some(replay) = replays.replays.get_mut(key).filter(|replay| may_ask && replay.window.has_room()) else {
             return;
         };
-        let since = replay.reaches_back(self.now);
+        let (window, is_feed) = (replay.reaches_back(self.now), replay.target.is_feed());
         let filter = replay.filter.clone();
         let idle = |it: &&mut Progress| !it.is_live && it.question.is_none();
         let Some(progress) = replay.sources.get_mut(&source).filter(idle) else { return };
@@ -256,6 +256,9 @@ impl Broker {
         let (number, after, again) = (replays.asked, progress.reached, progress.again);
         progress.again = (again * 2).min(AGAIN_MAX);
         self.timers.set(Timer::Replay(number), Some(self.now + again));
+        // The source measures the window from the question's arrival, which is within `again` if the answer counts.
+        // Events that the margin adds are skipped here.
+        let since = if is_feed || source == self.identity.id { window } else { window + again };
         let question = Position { incarnation: self.identity.incarnation, number };
         match speaker == self.identity.id {
             true => self.answer_replay((speaker, origin), question, (after, since), filter),
@@ -308,10 +311,10 @@ impl Broker {
         if step.follows(before) {
             (progress.reached, progress.again) = (step.at, AGAIN);
             let (id, age) = (event_id(source, step.at), Age { running: step.age, downtime: progress.downtime });
-            let is_too_old = progress.is_before_window && !age.downtime.is_zero() && age.total() > window;
+            let is_too_old = progress.is_before_window && age.total() > window;
             progress.is_before_window &= is_too_old || step.event.is_empty();
             if is_too_old {
-                // The event or the loss precedes the window, which the source's downtime has hidden.
+                // The event or the loss precedes the window.
             } else if step.then == Then::Lost {
                 self.tell_gap_back(&key, before, id);
             } else if step.event.is_empty() {
@@ -441,6 +444,17 @@ impl Broker {
 
     /// A new event has come, or is published here: those get it that are so far. Says how many want it.
     pub(crate) fn hand_to_replays(&mut self, id: EventId, stream: Option<Stream>, event: &Event) -> usize {
+        self.hand_late_to_replays(id, stream, event, Age::default())
+    }
+
+    /// As [`Broker::hand_to_replays`], for an event that was delayed on its way here.
+    pub(super) fn hand_late_to_replays(
+        &mut self,
+        id: EventId,
+        stream: Option<Stream>,
+        event: &Event,
+        age: Age,
+    ) -> usize {
         let mut keys = self.streams.replays.wanted.that_want(event);
         let replays = &self.streams.replays.replays;
         let feeds_other = |(leaf, _)| stream == Some(Stream::Durable) && leaf != id.origin;
@@ -466,7 +480,7 @@ impl Broker {
                 self.count_dropped(key, 1);
             }
             if has_room {
-                self.hand_back(key, id, event, (stream == Some(Stream::Durable), Age::default()));
+                self.hand_back(key, id, event, (stream == Some(Stream::Durable), age));
             }
         }
         late.into_iter().for_each(|key| self.ask_back(key, id.origin));

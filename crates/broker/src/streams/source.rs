@@ -29,6 +29,8 @@ pub(super) struct Kept {
     pub(super) at: Position,
     /// In the broker's [running time](Broker::running).
     pub(super) published: Time,
+    /// The time that the event waited at its leaf broker before `published`.
+    pub(super) delay: Duration,
     pub(super) event: Event,
 }
 
@@ -125,6 +127,8 @@ pub(super) struct Source {
     invited: u64,
     /// If this is a leaf broker, the last event that has gone up.
     pub(super) sent_up: Position,
+    /// The delay that a leaf broker has announced for its events up to a position.
+    pub(super) delay: (Position, Duration),
     /// At a leaf broker: the lowest position that readers have recently needed, and when that assumption expires.
     backlog: (Position, Time),
     /// All live readers have been told whether something up to here is for them.
@@ -185,6 +189,10 @@ impl Source {
     /// Up to here readers may know it.
     pub(super) fn shown(&self, is_on_leaf: bool) -> Position {
         if is_on_leaf { self.sent_up } else { self.head() }
+    }
+
+    pub(super) fn delay_of(&self, at: Position) -> Duration {
+        if at <= self.delay.0 { self.delay.1 } else { Duration::ZERO }
     }
 
     /// Removes the events up to a position from memory, so that readers before it are answered from the log.
@@ -306,7 +314,8 @@ impl Broker {
         // A durable event has had its own memory since it was to be stored.
         let has_own = origin == (self.identity.id, Stream::Durable);
         let event = if has_own { event.clone() } else { event.unshared() };
-        source.events.push_back(Kept { at: id.into(), published, event });
+        let delay = source.delay_of(id.into());
+        source.events.push_back(Kept { at: id.into(), published, delay, event });
         self.timers.start(Timer::Keep(origin), self.now + self.config.stream_age / 2);
     }
 

@@ -18,7 +18,7 @@ impl Broker {
             None => Some(CloseReason::Violation("a core broker has no uplink".into())),
             Some(_) if neighbour.broker == self.identity.id => Some(CloseReason::Oneself),
             Some(_) if BrokerId::of_peer(&neighbour.peer_id) != neighbour.broker => {
-                Some(CloseReason::Violation("a broker id that is not the hash of its peer id".into()))
+                Some(CloseReason::Violation("the broker id is not the hash of the peer id".into()))
             }
             Some(uplink) if uplink.parent.is_some() => Some(CloseReason::Duplicate),
             Some(_) => None,
@@ -43,7 +43,7 @@ impl Broker {
         match message {
             LeafMessage::Path(path) => self.on_path(link, path),
             _ if !parent.attached => {
-                let what = "a parent that speaks before it takes the leaf in";
+                let what = "the parent sent a message before it accepted the leaf";
                 self.close(link, CloseReason::Violation(what.into()));
             }
             LeafMessage::Interest(interest) => self.on_interest_from_parent(link, interest),
@@ -52,7 +52,7 @@ impl Broker {
             LeafMessage::Revoke => self.end_lease(),
             LeafMessage::Detach(detach) if detach.path.len() <= MAX_PATH => self.on_detach(detach, false),
             LeafMessage::Detach(_) | LeafMessage::Attach(_) | LeafMessage::Scope { .. } | LeafMessage::Renew { .. } => {
-                let what = "a parent that says what only a leaf may say, or too much";
+                let what = "the parent sent a message that only a leaf may send, or a path that is too long";
                 self.close(link, CloseReason::Violation(what.into()));
             }
         }
@@ -63,7 +63,7 @@ impl Broker {
         let Some(uplink) = &mut self.uplink else { return };
         let Some(parent) = &mut uplink.parent else { return };
         let refusal = if path.len() > MAX_PATH || path.first().is_some_and(|&first| first != parent.id) {
-            Some(CloseReason::Violation("a path that is too long or does not begin with its broker".into()))
+            Some(CloseReason::Violation("the parent's path is too long, or does not start with the parent".into()))
         } else if path.contains(&own) {
             Some(CloseReason::Cycle)
         } else if path.is_empty() && !parent.attached {

@@ -39,7 +39,7 @@ impl Broker {
             // Else the next parent could not tell anything new.
             Some(Taken::TooMany) => self.forget_all_interest(),
         }
-        let what = "an interest that does not come out right, or is more than this leaf can hold";
+        let what = "the parent's subscription update fails its digest, or exceeds this leaf's filter limit";
         self.close(link, CloseReason::Violation(what.into()));
     }
 

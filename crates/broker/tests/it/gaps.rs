@@ -3,7 +3,7 @@
 
 use crate::durable::{gathered, publish};
 use crate::world::{Disk, World, event};
-use enroute_broker::{BrokerId, ClientId, Command, InputExt, Mode, Position, Purpose};
+use enroute_broker::{BrokerId, ClientId, Command, InputExt, Mode, Position, Purpose, Reply};
 use enroute_filter::{Event, Filter};
 use std::time::Duration;
 
@@ -175,6 +175,24 @@ fn a_reader_ahead_of_a_restored_copy_gets_one_gap_and_the_new_events() {
 }
 
 #[test]
+fn the_gap_after_a_clone_covers_what_the_original_published_meanwhile() {
+    let mut site = Site::new(LAYOUTS[0]);
+    site.consume();
+    site.publish([1]);
+    let clone = site.backup();
+    site.world.cut(site.source, site.hub);
+    let Reply::Published(skipped) = publish(&mut site.world, site.source, 2) else { panic!("refused") };
+    let mut original = site.backup();
+    site.restore(clone);
+    site.publish([3]);
+    original.measured_downtime = Some(Duration::ZERO);
+    site.restore(original);
+    site.publish([4]);
+    assert_eq!(site.consumed().0, [1, 3, 4]);
+    assert!(site.world.gaps(site.reader, CONSUMER).iter().any(|gap| gap.after < skipped.id && skipped.id <= gap.until));
+}
+
+#[test]
 fn an_emptied_data_directory_is_a_gap() {
     in_each_layout(|site, layout| {
         site.restore(Disk::default());
@@ -309,6 +327,23 @@ fn the_downtime_of_the_source_counts_towards_ttl_and_age() {
         assert_eq!(site.consumed(), (vec![1, 3], 0), "{layout:?}");
         let age = site.world.inboxes[&(site.reader, ClientId(CONSUMER))].ages[1];
         assert!((300..400).contains(&age.as_secs()), "{age:?} {layout:?}");
+    });
+}
+
+#[test]
+fn the_time_at_an_offline_source_counts_towards_ttl_and_age() {
+    in_each_layout(|site, layout| {
+        site.world.cut(site.source, site.hub);
+        for (value, ttl) in [(2, 20), (3, 3_600)] {
+            let event = Event::builder().attribute("x", value).attribute("enroute.ttl", ttl).build().expect("an event");
+            site.world.publish_as(site.source, 1, Purpose::Event(Mode::Durable), event);
+        }
+        site.world.advance(Duration::from_secs(30));
+        site.connect(site.source);
+        site.publish([4]);
+        assert_eq!(site.consumed(), (vec![1, 3, 4], 0), "{layout:?}");
+        let ages = &site.world.inboxes[&(site.reader, ClientId(CONSUMER))].ages;
+        assert!(ages[1].as_secs() >= 29 && ages[2].as_secs() == 0, "{ages:?} {layout:?}");
     });
 }
 

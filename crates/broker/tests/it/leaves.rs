@@ -204,7 +204,7 @@ fn who_cannot_be_a_parent_is_left_and_who_cannot_be_a_leaf_refused() {
     let cycle = ["parent", "leaf", "core"].map(BrokerId::of_peer).to_vec();
     assert!(says(&mut world, leaf, LeafMessage::Path(cycle)).contains("leads back through the leaf"));
     for (role, name, reason) in [
-        (Role::Core, "core", "linked by its uplink only"),
+        (Role::Core, "core", "connects only to its parent"),
         (Role::Parent, "leaf", "a connection to oneself"),
         (Role::Leaf, "leaf", "a connection to oneself"),
     ] {

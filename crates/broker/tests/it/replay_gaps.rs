@@ -3,7 +3,7 @@
 use crate::durable::{acknowledge_all, gathered, publish};
 use crate::gaps::{HOUR, LATER, LAYOUTS, Site};
 use crate::world::{Inbox, event};
-use enroute_broker::{ClientId, Command, EventId};
+use enroute_broker::{ClientId, Command, EventId, Mode, Purpose};
 use enroute_filter::Filter;
 use std::time::Duration;
 
@@ -160,6 +160,17 @@ fn best_effort_events_that_do_not_fit_the_window_are_reported_together() {
     }
     site.world.advance(LATER);
     assert_eq!(inbox(&site).dropped, [5_000 - inbox(&site).durable.len() as u64]);
+}
+
+#[test]
+fn a_time_window_does_not_shrink_while_its_request_travels() {
+    for layout in LAYOUTS {
+        let mut site = Site::new(layout);
+        site.publish([1]);
+        site.world.publish_as(site.source, 1, Purpose::Event(Mode::Durable), event("x", 2));
+        replay(&mut site, Duration::ZERO, vec![]);
+        assert_eq!(replayed(&site), (vec![2], vec![0]), "{layout:?}");
+    }
 }
 
 #[test]
