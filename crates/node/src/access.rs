@@ -6,16 +6,18 @@
 mod audit;
 mod door;
 mod gate;
+mod names;
 mod pace;
+mod permit;
 mod placed;
 mod rules;
-mod size;
 
-pub(crate) use door::Door;
+pub(crate) use door::{Authorized, Door};
 pub(crate) use gate::Gate;
+pub use permit::Permit;
 use rules::INVITATION;
 pub(crate) use rules::Whose;
-pub use rules::{AccessRules, Permit, parse_who};
+pub use rules::{AccessRules, parse_who};
 
 use audit::Audit;
 use enroute_broker::Bound;
@@ -66,18 +68,20 @@ impl Access {
     pub(crate) fn reload(&self) -> Result<usize, String> {
         let _reading = self.reading.lock().unwrap_or_else(PoisonError::into_inner);
         let Some(read) = &self.source.0 else {
-            return Err("this broker was started without a configuration file, in which rules could stand".into());
+            return Err("this broker was started without a configuration file, so it has no rules to reload".into());
         };
         let rules = read()?;
         let count = rules.count();
         let rules = within(rules, self.bound.as_deref())?;
         // A file may be read while somebody writes it.
         if count == 0 && *self.rules.borrow() != rules {
-            return Err("there are none any more, which would let everybody do everything: if that is meant, start the broker again".into());
+            return Err(
+                "the file has no rules, which would allow all clients everything: restart the broker to confirm".into(),
+            );
         }
         self.is_closed.store(rules.count() > 0, Ordering::Release);
         self.rules.send_replace(rules);
-        tracing::info!(rules = count, "the access rules are read again, and hold");
+        tracing::info!(rules = count, "reloaded the access rules");
         Ok(count)
     }
 

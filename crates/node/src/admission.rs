@@ -1,231 +1,188 @@
-//! Who may be a member of a closed network: those whom its key has invited, and has not put out since.
+//! Admission control: which brokers and clients may connect.
 //!
-//! An invitation is a piece of JSON with a signature behind it, and so is a revocation. The network's public key is written as a peer id.
+//! A revocation is checked first, so it also applies to peers that the configuration lists.
 
+use crate::invitation::{Invitation, Invited, Revocation, read_invitation};
 use bytes::Bytes;
-use data_encoding::BASE64URL_NOPAD;
-use enroute_broker::{Bound, BrokerId, Role};
-use enroute_filter::Filter;
+use enroute_broker::{Bound, BrokerId, RevocationInfo, Role};
 use libp2p::PeerId;
-use libp2p::identity::{Keypair, PublicKey};
-use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::ops::Bound::{Excluded, Unbounded};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use tokio::sync::Notify;
 
-/// What is signed begins with this, so that nothing can be taken for something else.
-const INVITATION: &[u8] = b"enroute-invitation-1\n";
-const REVOCATION: &[u8] = b"enroute-revocation-1\n";
-/// Bytes of a signature.
-const SIGNATURE: usize = 64;
-/// Bytes of an invitation: a hello has room for it.
-const MAX_INVITATION: usize = 2 << 10;
-/// Invitations that are known to be right; beyond, all are forgotten, and checked again when they come again.
+/// The size of the cache of verified invitations, which is cleared when it is full.
 const KNOWN: usize = 1 << 17;
-const DAY: u64 = 86_400;
 
-/// As what somebody is invited.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Invited {
-    /// As a broker of any kind.
-    #[default]
-    Core,
-    /// As a leaf broker.
-    Leaf,
-    /// As a client, which links to no broker.
-    Client,
-}
-
-/// The word of a network's key that a peer may join. Times are seconds since 1970.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Invitation {
-    /// The network, by its public key.
-    pub network: PeerId,
-    /// Who is invited.
-    pub peer: PeerId,
-    /// As what.
-    pub role: Invited,
-    /// How access rules may call it, besides by its peer id.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub team: Option<String>,
-    /// Since when.
-    pub since: u64,
-    /// Until when.
-    pub until: u64,
-    /// What it may publish if it is a broker, with its clients and the leaf brokers below it; everything if nothing is said. The other brokers
-    /// hold it to that.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub publish: Option<Filter>,
-    /// What it may get, likewise.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub subscribe: Option<Filter>,
-}
-
-/// The word of a network's key that invitations of a peer hold no more, if they are older than this.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Revocation {
-    network: PeerId,
-    peer: PeerId,
-    at: u64,
-}
-
-impl Invitation {
-    /// Invites a peer for so many days from `now` on. `key` is the network's.
-    pub fn new(key: &Keypair, peer: PeerId, role: Invited, now: u64, days: u32) -> Invitation {
-        let network = key.public().to_peer_id();
-        let until = now + u64::from(days) * DAY;
-        Invitation { network, peer, role, team: None, since: now, until, publish: None, subscribe: None }
-    }
-
-    /// What it lets a broker publish and get; none if that is everything.
-    pub(crate) fn bound(&self) -> Option<Arc<Bound>> {
-        let [publish, subscribe] =
-            [&self.publish, &self.subscribe].map(|filter| filter.clone().unwrap_or_else(Filter::always));
-        let is_bound = self.publish.is_some() || self.subscribe.is_some();
-        is_bound.then(|| Arc::new(Bound { publish, subscribe }))
-    }
-
-    /// Signs it; a line of text for whoever is invited.
-    ///
-    /// # Errors
-    /// The key cannot sign, or the invitation is too long.
-    pub fn sign(&self, key: &Keypair) -> Result<String, String> {
-        let signed = seal(key, INVITATION, self)?;
-        match signed.len() {
-            length if length > MAX_INVITATION => {
-                Err(format!("the invitation has {length} bytes, more than {MAX_INVITATION}"))
-            }
-            _ => Ok(BASE64URL_NOPAD.encode(&signed)),
-        }
-    }
-}
-
-/// Signs that invitations of a peer hold no more; a line of text for the brokers of the network.
-///
-/// # Errors
-/// The key cannot sign.
-pub fn revoke(key: &Keypair, peer: PeerId, now: u64) -> Result<String, String> {
-    let revocation = Revocation { network: key.public().to_peer_id(), peer, at: now };
-    seal(key, REVOCATION, &revocation).map(|signed| BASE64URL_NOPAD.encode(&signed))
-}
-
-/// Reads an invitation as people hand it on, and checks its signature.
-///
-/// # Errors
-/// In words, with what would do.
-pub fn read_invitation(text: &str) -> Result<(Invitation, Bytes), String> {
-    let bytes = BASE64URL_NOPAD.decode(text.trim().as_bytes()).ok().filter(|bytes| bytes.len() <= MAX_INVITATION);
-    let invitation = bytes.as_ref().and_then(|bytes| open::<Invitation>(INVITATION, bytes, |it| it.network));
-    match invitation.zip(bytes) {
-        Some((invitation, bytes)) => Ok((invitation, bytes.into())),
-        None => {
-            Err("this is no invitation, or not all of it: `enroute invite` prints one, which is a single line".into())
-        }
-    }
-}
-
-fn seal(key: &Keypair, purpose: &[u8], words: &impl Serialize) -> Result<Vec<u8>, String> {
-    let mut words = serde_json::to_vec(words).map_err(|error| error.to_string())?;
-    let signature = key.sign(&[purpose, &words].concat()).map_err(|error| error.to_string())?;
-    words.extend(signature);
-    Ok(words)
-}
-
-/// What is written, if the key that it names has signed it.
-fn open<T: DeserializeOwned>(purpose: &[u8], bytes: &[u8], network: impl Fn(&T) -> PeerId) -> Option<T> {
-    let (words, signature) = bytes.split_at_checked(bytes.len().checked_sub(SIGNATURE)?)?;
-    let read: T = serde_json::from_slice(words).ok()?;
-    let network = network(&read);
-    // The only form of a peer id that has the key in it.
-    let key =
-        PublicKey::try_decode_protobuf(network.as_ref().digest()).ok().filter(|key| key.to_peer_id() == network)?;
-    key.verify(&[purpose, words].concat(), signature).then_some(read)
-}
-
-/// Judges who may be a member.
+/// Decides who may connect.
 #[derive(Debug, Default)]
 pub(crate) struct Admission {
-    /// The network, if it is one that invites.
+    /// The network, if it admits by invitation.
     network: Option<PeerId>,
-    /// Members that need no invitation. Without any, and without a network, everybody may be one.
+    /// Further network keys that are accepted, during a key rotation.
+    trusted: Vec<PeerId>,
+    /// Brokers that need no invitation. Without any, and without a network, every broker is admitted.
     allowed: BTreeSet<PeerId>,
-    /// Since when the invitations of these hold no more, and the word for it.
-    revoked: Mutex<BTreeMap<PeerId, (u64, String)>>,
-    /// By who has shown them.
+    /// The latest revocation of each peer by each network.
+    revoked: Mutex<BTreeMap<PeerId, BTreeMap<PeerId, Revoked>>>,
+    /// The verified invitations, by the peer that presented them.
     known: Mutex<BTreeMap<PeerId, (Bytes, Invitation)>>,
-    /// Of each the latest invitation by which the core holds it: since when, and whether the core was ever told of a bound.
+    admitted: Mutex<BTreeMap<PeerId, Admitted>>,
+    /// For each broker, the issue time of the invitation that the core enforces, and whether it ever had filters.
     bound: Mutex<BTreeMap<PeerId, (u64, bool)>>,
+    /// Neighbours with which revocations are still to be exchanged.
+    neighbours: Mutex<BTreeSet<PeerId>>,
+    has_neighbours: Notify,
+}
+
+#[derive(Debug)]
+struct Revoked {
+    at: u64,
+    /// The signed revocation.
+    line: String,
+}
+
+/// The invitations with which a peer has been admitted.
+#[derive(Debug)]
+struct Admitted {
+    /// The issue time of the oldest, or 0 if the peer was admitted without one.
+    oldest: u64,
+    /// The issue time and the expiry of the newest, if the peer is a broker that needs an invitation.
+    newest: Option<(u64, u64)>,
 }
 
 /// What a broker may publish and get from now on, as the core is told.
 pub(crate) type NewBound = (BrokerId, Option<Arc<Bound>>);
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn revoked(peer: &PeerId) -> String {
+    format!("the invitation of peer {peer} is revoked")
+}
 
 impl Admission {
     pub(crate) fn new(network: Option<PeerId>, allowed: BTreeSet<PeerId>) -> Admission {
         Admission { network, allowed, ..Admission::default() }
     }
 
+    /// Also accepts the invitations and revocations of these networks.
+    pub(crate) fn trusting(self, trusted: Vec<PeerId>) -> Admission {
+        Admission { trusted, ..self }
+    }
+
     pub(crate) fn network(&self) -> Option<PeerId> {
         self.network
     }
 
-    /// Whether a broker may be a member in this role, with the invitation that it shows.
+    pub(crate) fn trusts(&self, network: PeerId) -> bool {
+        self.network == Some(network) || self.trusted.contains(&network)
+    }
+
+    /// Checks whether a broker may take a role, given the invitation that it presents.
     ///
     /// # Errors
-    /// Why not, and what would help.
+    /// The reason, with a hint.
     pub(crate) fn admit(&self, peer: &PeerId, shown: Option<&Bytes>, role: Role, now: u64) -> Result<(), String> {
-        if self.allowed.contains(peer) || (self.network.is_none() && self.allowed.is_empty()) {
+        if self.network.is_none() {
+            let is_allowed = self.allowed.is_empty() || self.allowed.contains(peer);
+            return if is_allowed { Ok(()) } else { Err(format!("peer {peer} is not on the allow-list")) };
+        }
+        let is_revoked = self.revoked_at(peer).is_some();
+        let invitation = self.invitation(peer, shown, now);
+        if self.allowed.contains(peer) && !is_revoked {
+            self.note_admitted(peer, invitation.ok().flatten().map_or(0, |it| it.since), None);
             return Ok(());
         }
-        if self.network.is_none() {
-            return Err(format!("peer {peer} is not on the allow-list"));
-        }
-        let invitation = self.invitation(peer, shown, now)?.ok_or_else(|| {
-            format!("peer {peer} has no invitation to this network: `enroute invite --peer {peer}` makes one for `enroute run --invitation`")
+        let invitation = invitation?.ok_or_else(|| match is_revoked {
+            true => revoked(peer),
+            false => format!(
+                "peer {peer} has no invitation to this network: create one with `enroute invite --peer {peer}` and \
+                 pass it to `enroute run --invitation`"
+            ),
         })?;
         match (invitation.role, role) {
-            (Invited::Core, _) | (Invited::Leaf, Role::Leaf | Role::Parent) => Ok(()),
-            (Invited::Leaf, Role::Core) => {
-                Err(format!("peer {peer} is invited as a leaf broker: start it with --leaf in place of --peer"))
+            (Invited::Core, _) | (Invited::Leaf, Role::Leaf | Role::Parent) => {
+                self.note_admitted(peer, invitation.since, Some(invitation.until));
+                Ok(())
             }
-            (Invited::Client, _) => Err(format!("peer {peer} is invited as a client, and not as a broker")),
+            (Invited::Leaf, Role::Core) => {
+                Err(format!("peer {peer} is invited as a leaf broker: start it with --leaf instead of --peer"))
+            }
+            (Invited::Client, _) => Err(format!("peer {peer} is invited as a client, not as a broker")),
         }
     }
 
-    /// The invitation that a peer shows, if it shows one; here it holds.
-    pub(crate) fn invitation(
+    /// Checks whether a client may connect, and returns its invitation. `shown` is the invitation's text form.
+    ///
+    /// # Errors
+    /// The invitation is invalid, or it is missing although it is required or the client's last one was revoked.
+    pub(crate) fn admit_client(
         &self,
-        peer: &PeerId,
+        peer_id: &str,
         shown: Option<&Bytes>,
+        is_required: bool,
         now: u64,
     ) -> Result<Option<Invitation>, String> {
+        let (Some(_), Ok(peer)) = (self.network, peer_id.parse()) else { return Ok(None) };
+        let Some(shown) = shown else {
+            return match (self.revoked_at(&peer), is_required) {
+                (Some(_), _) => Err(revoked(&peer)),
+                (None, true) => Err("this broker requires an invitation from clients: create one with `enroute \
+                                     invite --role client`, and connect with --identity and --invitation"
+                    .into()),
+                (None, false) => Ok(None),
+            };
+        };
+        let (_, shown) = read_invitation(&String::from_utf8_lossy(shown))?;
+        let invitation = self.invitation(&peer, Some(&shown), now)?;
+        Ok(invitation.inspect(|invitation| self.note_admitted(&peer, invitation.since, None)))
+    }
+
+    /// Validates the invitation that a peer presents, if it presents one.
+    fn invitation(&self, peer: &PeerId, shown: Option<&Bytes>, now: u64) -> Result<Option<Invitation>, String> {
         let (Some(network), Some(shown)) = (self.network, shown) else { return Ok(None) };
         let invitation = self
             .read(peer, shown)
             .ok_or_else(|| format!("the invitation of peer {peer} is not signed by the network that it names"))?;
-        let again = format!("`enroute invite --peer {peer}` makes a new one");
-        let revoked = self.revoked.lock().unwrap_or_else(PoisonError::into_inner).get(peer).map(|(at, _)| *at);
-        if invitation.network != network {
-            return Err(format!(
-                "peer {peer} is invited to another network, {}, and not to {network}",
-                invitation.network
-            ));
+        let hint = || format!("create a new one with `enroute invite --peer {peer}`");
+        if !self.trusts(invitation.network) {
+            return Err(format!("peer {peer} is invited to another network, {}, not to {network}", invitation.network));
         }
         if invitation.peer != *peer {
-            return Err(format!("peer {peer} shows the invitation of another one, {}: {again}", invitation.peer));
-        }
-        if revoked.is_some_and(|at| invitation.since <= at) {
-            return Err(format!("the invitation of peer {peer} is revoked"));
-        }
-        if invitation.until < now {
             return Err(format!(
-                "the invitation of peer {peer} was for {} days, which are over: {again}",
-                (invitation.until - invitation.since) / DAY
+                "peer {peer} presents the invitation of another peer, {}: {}",
+                invitation.peer,
+                hint()
             ));
         }
+        if self.is_revoked(&invitation) {
+            return Err(revoked(peer));
+        }
+        if invitation.until < now {
+            return Err(format!("the invitation of peer {peer} has expired: {}", hint()));
+        }
         Ok(Some(invitation))
+    }
+
+    fn note_admitted(&self, peer: &PeerId, since: u64, until: Option<u64>) {
+        let mut all = lock(&self.admitted);
+        let admitted = all.entry(*peer).or_insert(Admitted { oldest: since, newest: None });
+        admitted.oldest = admitted.oldest.min(since);
+        admitted.newest = admitted.newest.max(until.map(|until| (since, until)));
+    }
+
+    /// The admitted brokers whose invitations have expired since the last call.
+    pub(crate) fn take_expired(&self, now: u64) -> Vec<PeerId> {
+        let mut all = lock(&self.admitted);
+        all.iter_mut().filter_map(|(peer, it)| it.newest.take_if(|(_, until)| *until < now).map(|_| *peer)).collect()
+    }
+
+    /// Whether a revoked peer may still be connected with an invitation that is no longer valid.
+    pub(crate) fn must_disconnect(&self, peer: &PeerId) -> bool {
+        let at = self.revoked_at(peer);
+        lock(&self.admitted).get(peer).is_none_or(|admitted| Some(admitted.oldest) <= at)
     }
 
     /// What a broker may publish and get by the invitation that it shows, which has been judged; none if that is everything.
@@ -249,32 +206,16 @@ impl Admission {
 
     fn of_this_network(&self, peer: &PeerId, shown: Option<&Bytes>) -> Option<Invitation> {
         let invitation = self.read(peer, shown?)?;
-        (self.network == Some(invitation.network) && invitation.peer == *peer).then_some(invitation)
+        (self.trusts(invitation.network) && invitation.peer == *peer).then_some(invitation)
     }
 
-    /// The team of a client, by the invitation that it shows as people write it. One whose invitation is revoked has to show a new one.
-    ///
-    /// # Errors
-    /// The invitation does not hold, or it is revoked.
-    pub(crate) fn team(&self, peer_id: &str, shown: Option<&Bytes>, now: u64) -> Result<Option<String>, String> {
-        let (Some(_), Ok(peer)) = (self.network, peer_id.parse()) else { return Ok(None) };
-        let Some(shown) = shown else {
-            let revoked = self.revoked.lock().unwrap_or_else(PoisonError::into_inner).contains_key(&peer);
-            return if revoked { Err(format!("the invitation of peer {peer} is revoked")) } else { Ok(None) };
-        };
-        let (_, shown) = read_invitation(&String::from_utf8_lossy(shown))?;
-        Ok(self.invitation(&peer, Some(&shown), now)?.and_then(|invitation| invitation.team))
-    }
-
-    /// An invitation whose signature is right. That is checked once.
+    /// Verifies an invitation's signature, or finds it in the cache.
     fn read(&self, peer: &PeerId, shown: &Bytes) -> Option<Invitation> {
-        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some((_, invitation)) = known.get(peer).filter(|(bytes, _)| bytes == shown) {
+        if let Some((_, invitation)) = lock(&self.known).get(peer).filter(|(bytes, _)| bytes == shown) {
             return Some(invitation.clone());
         }
-        drop(known);
-        let invitation = open::<Invitation>(INVITATION, shown, |it| it.network)?;
-        known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let invitation = Invitation::verify(shown)?;
+        let mut known = lock(&self.known);
         if known.len() >= KNOWN {
             known.clear();
         }
@@ -282,28 +223,63 @@ impl Admission {
         Some(invitation)
     }
 
-    /// Puts a peer out. None if this is no word of the network's, or no news.
+    fn revoked_at(&self, peer: &PeerId) -> Option<u64> {
+        lock(&self.revoked).get(peer)?.values().map(|revoked| revoked.at).max()
+    }
+
+    pub(crate) fn is_revoked(&self, invitation: &Invitation) -> bool {
+        Some(invitation.since) <= self.revoked_at(&invitation.peer)
+    }
+
+    /// Records a revocation and returns its peer. `None` if it is invalid, of another network, or already known.
     pub(crate) fn revoke(&self, line: &str) -> Option<PeerId> {
-        let bytes = BASE64URL_NOPAD.decode(line.trim().as_bytes()).ok()?;
-        let Revocation { network, peer, at } = open(REVOCATION, &bytes, |it: &Revocation| it.network)?;
-        let mut revoked = self.revoked.lock().unwrap_or_else(PoisonError::into_inner);
-        if self.network != Some(network) || revoked.get(&peer).is_some_and(|(known, _)| *known >= at) {
+        let Revocation { network, peer, at } = Revocation::verify(line).filter(|it| self.trusts(it.network))?;
+        let mut all = lock(&self.revoked);
+        let by_network = all.entry(peer).or_default();
+        if by_network.get(&network).is_some_and(|known| known.at >= at) {
             return None;
         }
-        revoked.insert(peer, (at, line.trim().to_owned()));
+        by_network.insert(network, Revoked { at, line: line.trim().to_owned() });
         Some(peer)
     }
 
-    /// All that is revoked, one a line.
-    pub(crate) fn revocations(&self) -> String {
-        let revoked = self.revoked.lock().unwrap_or_else(PoisonError::into_inner);
-        revoked.values().map(|(_, line)| format!("{line}\n")).collect()
+    /// All signed revocations, in an order that is the same at every broker.
+    pub(crate) fn revocations(&self) -> Vec<String> {
+        lock(&self.revoked).values().flat_map(BTreeMap::values).map(|revoked| revoked.line.clone()).collect()
+    }
+
+    /// The latest revocation of each peer that follows `after`, up to a limit.
+    pub(crate) fn list_revocations(&self, after: Option<PeerId>, limit: usize) -> Vec<RevocationInfo> {
+        let all = lock(&self.revoked);
+        let latest = all.range((after.map_or(Unbounded, Excluded), Unbounded)).filter_map(|(peer, by_network)| {
+            let (network, revoked) = by_network.iter().max_by_key(|(_, revoked)| revoked.at)?;
+            let mut info = RevocationInfo::default();
+            (info.peer, info.network, info.revoked_at) = (peer.to_string(), network.to_string(), revoked.at);
+            Some(info)
+        });
+        latest.take(limit).collect()
+    }
+
+    /// Schedules an exchange of revocations with the neighbour on a new link.
+    pub(crate) fn note_neighbour(&self, peer: PeerId) {
+        if self.network.is_some() {
+            lock(&self.neighbours).insert(peer);
+            self.has_neighbours.notify_one();
+        }
+    }
+
+    /// Waits for new neighbours. Cancelling the wait loses none.
+    pub(crate) async fn new_neighbours(&self) -> BTreeSet<PeerId> {
+        self.has_neighbours.notified().await;
+        std::mem::take(&mut *lock(&self.neighbours))
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::{Keypair, revoke};
+    use enroute_filter::Filter;
 
     const NOW: u64 = 1_800_000_000;
 
@@ -327,11 +303,11 @@ mod tests {
         forged[20] ^= 1;
         for (peer, shown, words) in [
             (peer, None, "enroute invite --peer"),
-            (other, Some(core.clone()), "of another one"),
+            (other, Some(core.clone()), "of another peer"),
             (peer, Some(invite(&other_key, peer, Invited::Core, 1)), "another network"),
             (peer, Some(invite(&key, peer, Invited::Client, 1)), "as a client"),
             (peer, Some(leaf), "--leaf"),
-            (peer, Some(invite(&key, peer, Invited::Core, 0)), "0 days"),
+            (peer, Some(invite(&key, peer, Invited::Core, 0)), "has expired"),
             (peer, Some(forged.into()), "not signed"),
             (peer, Some(Bytes::new()), "not signed"),
         ] {
@@ -349,7 +325,7 @@ mod tests {
         let revocation = |key: &Keypair| revoke(key, peer, NOW).unwrap();
         assert_eq!(admission.revoke(&revocation(&Keypair::generate_ed25519())), None, "of another network");
         assert_eq!((admission.revoke(&revocation(&key)), admission.revoke(&revocation(&key))), (Some(peer), None));
-        assert_eq!(admission.revocations(), revocation(&key) + "\n");
+        assert_eq!(admission.revocations(), [revocation(&key)]);
         assert!(admission.admit(&peer, Some(&core), Role::Core, NOW).unwrap_err().contains("revoked"));
         let mut later = Invitation::new(&key, peer, Invited::Core, NOW + 1, 30);
         later.team = Some("sensors".into());
@@ -358,6 +334,51 @@ mod tests {
         // What is signed as one thing is not taken for another.
         let line = Invitation::new(&key, peer, Invited::Core, NOW, 1).sign(&key).unwrap();
         assert_eq!(admission.revoke(&line), None);
+    }
+
+    #[test]
+    fn a_revocation_applies_to_listed_peers() {
+        let (key, peer) = (Keypair::generate_ed25519(), PeerId::random());
+        let admission = Admission::new(Some(key.public().to_peer_id()), [peer].into());
+        assert_eq!(admission.admit(&peer, None, Role::Core, NOW), Ok(()));
+        admission.revoke(&revoke(&key, peer, NOW).unwrap());
+        assert!(admission.must_disconnect(&peer));
+        for shown in [None, Some(invite(&key, peer, Invited::Core, 1))] {
+            assert!(admission.admit(&peer, shown.as_ref(), Role::Core, NOW).unwrap_err().contains("revoked"));
+        }
+    }
+
+    #[test]
+    fn a_late_revocation_spares_a_peer_with_a_newer_invitation() {
+        let (key, peer) = (Keypair::generate_ed25519(), PeerId::random());
+        let admission = Admission::new(Some(key.public().to_peer_id()), BTreeSet::new());
+        admission.admit(&peer, Some(&invite(&key, peer, Invited::Core, 1)), Role::Core, NOW).unwrap();
+        for (at, must_disconnect) in [(NOW - 1, false), (NOW, true)] {
+            admission.revoke(&revoke(&key, peer, at).unwrap());
+            assert_eq!(admission.must_disconnect(&peer), must_disconnect);
+        }
+    }
+
+    #[test]
+    fn a_broker_expires_once_with_its_newest_invitation() {
+        let (key, peer) = (Keypair::generate_ed25519(), PeerId::random());
+        let admission = Admission::new(Some(key.public().to_peer_id()), BTreeSet::new());
+        for days in [1, 3, 1] {
+            admission.admit(&peer, Some(&invite(&key, peer, Invited::Core, days)), Role::Core, NOW).unwrap();
+        }
+        let end = NOW + 3 * crate::invitation::DAY;
+        assert_eq!([end, end + 1, end + 2].map(|now| admission.take_expired(now)), [vec![], vec![peer], vec![]]);
+    }
+
+    #[test]
+    fn during_a_key_rotation_both_keys_invite_and_revoke() {
+        let ([old, new], peer) = ([(); 2].map(|()| Keypair::generate_ed25519()), PeerId::random());
+        let admission = Admission::new(Some(new.public().to_peer_id()), BTreeSet::new());
+        let admission = admission.trusting(vec![old.public().to_peer_id()]);
+        let admit = |key| admission.admit(&peer, Some(&invite(key, peer, Invited::Core, 1)), Role::Core, NOW);
+        assert_eq!([admit(&old), admit(&new)], [Ok(()), Ok(())]);
+        admission.revoke(&revoke(&new, peer, NOW).unwrap());
+        assert!(admit(&old).is_err() && admit(&new).is_err());
     }
 
     #[test]

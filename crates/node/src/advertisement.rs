@@ -9,8 +9,8 @@ use tokio::sync::{oneshot, watch};
 /// The name of the advertisement in its session, where it is the only one.
 const NAME: &str = "advertisement";
 
-/// An advertisement of its own session with the node, made by [`Node::advertise`]: it says what will be published, publishes it, and
-/// tells whether anybody wants it. Withdrawn when it is dropped.
+/// A publisher that declares its events in advance and learns whether they have subscribers. [`Node::advertise`] creates
+/// it, with a session of its own. Dropping it withdraws the advertisement.
 #[derive(Debug)]
 pub struct Advertisement {
     client: Client,
@@ -18,9 +18,9 @@ pub struct Advertisement {
 }
 
 impl Advertisement {
-    /// Whether anybody wants what is advertised, or some of it: follow it to be woken when that changes. While it is
-    /// [`Interested::No`] there is no need to make an event; [`Interested::Unknown`] is no reason not to. It ends when the
-    /// node stops.
+    /// Watches whether any subscription overlaps the advertisement. While the value is [`Interested::No`], the program
+    /// can skip producing events. It should publish while the value is [`Interested::Unknown`]. The channel closes when
+    /// the node stops.
     ///
     /// ```no_run
     /// # async fn example(node: enroute_node::Node) -> Result<(), Box<dyn std::error::Error>> {
@@ -28,7 +28,7 @@ impl Advertisement {
     /// # async fn measure() -> enroute_filter::Event { enroute_filter::Event::builder().build().expect("an event") }
     /// let readings = node.advertise("device = 'd1' AND celsius IS NOT NULL".parse()?).await?;
     /// let mut interest = readings.interest();
-    /// // Sleeps as long as nobody wants to know.
+    /// // Waits while there is no subscriber.
     /// while interest.wait_for(|interest| *interest != Interested::No).await.is_ok() {
     ///     readings.publish(measure().await).await?;
     /// }
@@ -42,7 +42,7 @@ impl Advertisement {
     /// As [`Client::publish`].
     ///
     /// # Errors
-    /// [`ClientError::Refused`] if the event is not what is advertised, else as [`Client::publish`].
+    /// [`ClientError::Refused`] if the event does not match the advertisement, otherwise as [`Client::publish`].
     pub async fn publish(&self, event: Event) -> Result<Receipt, ClientError> {
         self.client.publish(event).await
     }
@@ -55,15 +55,15 @@ impl Advertisement {
         self.client.publish_nowait(event).await
     }
 
-    /// Withdraws it when what was handed over is published, and waits for that. Dropping it does the same without the wait.
+    /// Publishes the pending events and withdraws the advertisement. Dropping it does the same without waiting.
     pub async fn close(self) {
         self.client.close().await;
     }
 }
 
 impl Node {
-    /// Says what will be published, and follows whether anybody wants it. Returns when the network is ready for it, or when the
-    /// wait for others (10 s) has run out.
+    /// Advertises the events that the program will publish, and tracks whether they have subscribers. Returns when the
+    /// other brokers have sent their matching subscriptions, or after 10 s.
     ///
     /// # Errors
     /// As [`Node::client`] and [`Client::advertise`].
@@ -76,8 +76,9 @@ impl Node {
         Ok(Advertisement { client, interest })
     }
 
-    /// As [`Node::advertise`], without waiting until the network is ready: so a program advertises much at once. What is published before
-    /// that waits by itself, and the interest is [`Interested::Unknown`] until then. The interest ends if the broker refuses the filter.
+    /// As [`Node::advertise`], but returns immediately, so that a program can make many advertisements concurrently.
+    /// Until the network is ready, published events are queued and the interest is [`Interested::Unknown`]. The
+    /// interest channel closes if the broker refuses the filter.
     ///
     /// # Errors
     /// As [`Node::client`].
@@ -94,14 +95,14 @@ impl Node {
             match answer {
                 // If the node has stopped, the interest ends with it.
                 Ok(_) => drop(context.control.send(ControlInput::Watch { filter, interest: sender }).await),
-                Err(error) => tracing::warn!(%error, "an advertisement has come to nothing"),
+                Err(error) => tracing::warn!(%error, "an advertisement failed"),
             }
         });
         Ok(Advertisement { client, interest })
     }
 
-    /// Whether anybody wants an event, should it be published here now: a client of this broker, or anybody beyond. It is known
-    /// only of what is advertised; and a leaf broker without an uplink does not know. Costs what matching the event costs.
+    /// Whether the event would reach any subscriber in the network if it were published here now. The answer is known
+    /// only for advertised events, and not at a leaf broker without a parent. It costs as much as matching the event.
     pub async fn interested(&self, event: &Event) -> Interested {
         let (answer, interested) = oneshot::channel();
         let question = ControlInput::Interested { event: event.clone(), answer };

@@ -10,10 +10,11 @@ use crate::event_loop::{self, EventLoop};
 use crate::files::Room;
 use crate::identity::{self, DataDir, stored_incarnation};
 use crate::letters::public_key;
+use crate::membership::Membership;
 use crate::node::StopReason;
 use crate::swarm::{SwarmTask, add_address};
 use crate::transport::{self, Behaviour};
-use crate::{AccessRules, Node, NodeConfig, NodeError, Settings, mesh, peers, revocations, storage};
+use crate::{AccessRules, Node, NodeConfig, NodeError, Settings, expiry, mesh, peers, revocations, storage};
 use bytes::Bytes;
 use enroute_broker::{Broker, Config, Identity, Time};
 use enroute_transport::Bundle;
@@ -39,7 +40,7 @@ const SHUTDOWN: Duration = Duration::from_secs(5);
 /// Commands to the swarm's task that may wait.
 const COMMANDS: usize = 256;
 
-/// Describes a node; see [`Node::builder`].
+/// Configures and starts a node; see [`Node::builder`].
 #[derive(Clone, Debug, Default)]
 pub struct NodeBuilder {
     config: NodeConfig,
@@ -50,89 +51,87 @@ pub struct NodeBuilder {
 }
 
 impl NodeBuilder {
-    /// Replaces all that was said so far but key and core.
+    /// Replaces the [`NodeConfig`], including the effect of earlier calls such as [`NodeBuilder::listen`].
     #[must_use]
     pub fn config(mut self, config: NodeConfig) -> NodeBuilder {
         self.config = config;
         self
     }
 
-    /// Replaces all that was said of what is in no [`NodeConfig`].
+    /// Replaces the [`Settings`], including the effect of an earlier [`NodeBuilder::name`].
     #[must_use]
     pub fn settings(mut self, settings: Settings) -> NodeBuilder {
         self.settings = settings;
         self
     }
 
-    /// Gives the broker a name for people, in place of its host's: 64 characters at most.
+    /// Sets the broker's display name, of at most 64 characters. The default is the host name.
     #[must_use]
     pub fn name(mut self, name: impl Into<String>) -> NodeBuilder {
         self.settings.name = Some(name.into());
         self
     }
 
-    /// Listens at one more address.
+    /// Adds an address to listen on.
     #[must_use]
     pub fn listen(mut self, address: Multiaddr) -> NodeBuilder {
         self.config.listen.push(address);
         self
     }
 
-    /// Keeps a link to one more broker.
+    /// Adds a broker to keep a link to.
     #[must_use]
     pub fn peer(mut self, address: Multiaddr) -> NodeBuilder {
         self.config.peers.push(address);
         self
     }
 
-    /// Whether a core broker chooses further neighbours by itself among the members of the network that it has joined; with
-    /// `false` it keeps links to the peers that were named and dials no others.
+    /// Sets whether a core broker opens further links to brokers of its network. With `false`, it dials only its peers.
     #[must_use]
     pub fn mesh(mut self, mesh: bool) -> NodeBuilder {
         self.config.mesh = mesh;
         self
     }
 
-    /// Makes this a leaf broker, and adds uplinks that it may hang off, in order of preference: one at a time, the next one when
-    /// that is lost.
+    /// Makes this a leaf broker, and adds possible parents in order of preference. It connects to one at a time, and
+    /// fails over to the next.
     #[must_use]
     pub fn leaf(mut self, uplinks: impl IntoIterator<Item = Multiaddr>) -> NodeBuilder {
         self.config.leaf.extend(uplinks);
         self
     }
 
-    /// Keeps the identity, and whatever else must outlive a restart, in a directory.
+    /// Sets the directory for the broker's key and all other persistent state.
     #[must_use]
     pub fn data_dir(mut self, path: impl Into<PathBuf>) -> NodeBuilder {
         self.config.data_dir = Some(path.into());
         self
     }
 
-    /// Uses a key instead of one from the data directory, or instead of a new one. With a data directory that has no key yet,
-    /// it is stored there.
+    /// Sets the broker's key. It is stored in the data directory if that has no key yet.
     #[must_use]
     pub fn keypair(mut self, keypair: Keypair) -> NodeBuilder {
         self.keypair = Some(keypair);
         self
     }
 
-    /// Allows one more peer to be a broker of this network; the first one shuts out all others.
+    /// Adds a broker to the allow-list. Once the list has an entry, unlisted brokers are refused.
     #[must_use]
     pub fn allow(mut self, peer: PeerId) -> NodeBuilder {
         self.config.allow.push(peer);
         self
     }
 
-    /// Sets times and bounds of the protocol core: for tests, and networks unlike others. Whether the broker is a leaf, and what it
-    /// keeps then, and how it merges what it announces, follows from the [`NodeConfig`].
+    /// Sets the timeouts and limits of the protocol core, for tests and unusual networks. The leaf role, the offline
+    /// buffer and filter merging still come from the [`NodeConfig`].
     #[must_use]
     pub fn core(mut self, core: Config) -> NodeBuilder {
         self.core = core;
         self
     }
 
-    /// Holds clients to access rules. `read` gives them: once at the start, and again for each [`Node::reload_access`]. They hold neither
-    /// for clients that [`Node::client`] gives nor for other brokers.
+    /// Enforces access rules. The node calls `read` at the start and for each [`Node::reload_access`]. The rules do not
+    /// apply to clients from [`Node::client`] or to other core brokers.
     ///
     /// ```
     /// # #[tokio::main] async fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -150,24 +149,26 @@ impl NodeBuilder {
         self
     }
 
-    /// Starts the node on the current tokio runtime, of whatever flavour. It listens when this returns; its peers are
-    /// dialled from then on. Its tasks log within the tracing span in which it is started. The process's limit of open files is raised as far as the system lets it, as each connection takes one.
+    /// Starts the node on the current tokio runtime, which may be single-threaded. When this returns, the node is
+    /// listening and begins to dial its peers.
+    ///
+    /// Its tasks log in the caller's tracing span. It raises the process's limit of open files as far as the system
+    /// allows, because each connection needs one.
     ///
     /// # Errors
-    /// Any [`NodeError`] but `Stopped`; nothing is left running then.
+    /// Any [`NodeError`] except `Stopped`. No task is left running after an error.
     pub async fn start(self) -> Result<Node, NodeError> {
         self.start_boxed().await
     }
 
-    /// Starts a leaf broker that listens nowhere and has no data directory, and is like any other leaf otherwise. A program that never
-    /// calls [`NodeBuilder::start`] leaves out the code for listening and storage.
+    /// Starts a leaf broker without a listener or a data directory. A program that never calls [`NodeBuilder::start`]
+    /// is smaller, because the linker omits the code for listening and storage.
     ///
     /// # Errors
-    /// As [`NodeBuilder::start`]. [`NodeError::Config`] without an uplink, or with an address to listen at or a data directory.
+    /// As [`NodeBuilder::start`]. [`NodeError::Config`] without a parent, or with a listener or a data directory.
     pub async fn start_small(self) -> Result<Node, NodeError> {
         if self.config.leaf.is_empty() || !self.config.listen.is_empty() || self.config.data_dir.is_some() {
-            let reason =
-                "a small node needs `leaf`, and has neither `listen` nor `data_dir`: call `start` for any other";
+            let reason = "a small node needs `leaf`, and cannot have `listen` or `data_dir`: call `start` instead";
             return Err(NodeError::Config(reason.into()));
         }
         self.start_small_boxed().await
@@ -184,18 +185,20 @@ impl NodeBuilder {
 
     /// `WHOLE` is a constant, so that the linker leaves out what a small node never calls.
     async fn start_here<const WHOLE: bool>(self) -> Result<Node, NodeError> {
-        let NodeBuilder { config, settings, mut core, keypair, access } = self;
+        let NodeBuilder { mut config, mut settings, mut core, keypair, access } = self;
         config.check()?;
-        let bound = settings.membership()?.1.and_then(|(invitation, _)| invitation.bound());
-        let access = Access::begin(access, bound).map_err(NodeError::Config)?;
         core.leaf = !config.leaf.is_empty();
         core.merging = config.merging();
         (core.kept_events, core.kept_bytes) = (config.kept_events, config.kept_bytes);
         let data_dir = if WHOLE { config.data_dir.as_ref().map(DataDir::open).transpose()? } else { None };
         let keypair = choose_keypair(data_dir.as_ref(), keypair)?;
+        restore_membership::<WHOLE>(&mut config, &mut settings, keypair.public().to_peer_id())?;
+        let bound = settings.membership()?.1.and_then(|(invitation, _)| invitation.filters()).map(Arc::new);
+        let access = Access::begin(access, bound).map_err(NodeError::Config)?;
         let storage = data_dir.as_ref().map(|dir| storage::Storage::open(dir, &settings)).transpose()?;
         let incarnation = storage.as_ref().map_or_else(unix_milliseconds, storage::Storage::incarnation);
         let (admission, invitation) = admission_of(&config, &settings, keypair.public().to_peer_id())?;
+        let membership = Membership::of(&config, &settings)?;
         let (room, bundle) = (Room::make(), Bundle::new());
         let mut swarm = transport::build::<WHOLE>(&keypair, room, bundle.clone())?;
         let mut streams = swarm.behaviour().streams.new_control();
@@ -222,7 +225,9 @@ impl NodeBuilder {
             swarm: commands,
         }));
         if WHOLE {
-            revocations::recall(&context);
+            if let Some(data_dir) = data_dir.as_ref().filter(|_| context.admission.network().is_some()) {
+                revocations::load(data_dir.path(), &context.admission)?;
+            }
             listen(&mut swarm, &context).await?;
         }
 
@@ -233,6 +238,9 @@ impl NodeBuilder {
             log = storage.map(|storage| storage.start(&context, started));
             disk = Some(Disk::start(&context, data_dir, stored_incarnation(incarnation)));
         }
+        if WHOLE && let (Some(dir), Some(disk)) = (&context.config.data_dir, &disk) {
+            membership.store(dir, disk);
+        }
         let event_loop = EventLoop::new(context.clone(), broker, started, disk.clone(), log);
         context.spawn_vital("the core's task", context.bundled(event_loop.run(control_inputs, traffic_items)));
         if WHOLE {
@@ -242,6 +250,12 @@ impl NodeBuilder {
         let swarm_task = SwarmTask::<WHOLE>::new(context.clone(), swarm, streams);
         if context.admission.network().is_some() {
             context.spawn(revocations::follow(context.clone(), disk.clone()));
+            expiry::watch(&context);
+        } else if WHOLE
+            && !context.access.is_open()
+            && let Some(warning) = context.settings.bypass_warning(&context.config)
+        {
+            tracing::warn!("{warning}");
         }
         if WHOLE && context.mesh().is_some() {
             context.spawn_vital("the task that chooses neighbours", mesh::watch(context.clone(), disk));
@@ -249,9 +263,33 @@ impl NodeBuilder {
         let swarm_task = tokio::spawn(swarm_task.run(swarm_commands, over.clone()).in_current_span());
         let (finished_sender, finished) = watch::channel(None);
         tokio::spawn(finish(context.clone(), swarm_task, over, finished_sender).in_current_span());
-        tracing::info!(id = %context.broker, name = context.settings.told_name(), peer = %context.peer, incarnation, "node started");
+        tracing::info!(id = %context.broker, name = context.settings.told_name(), peer = %context.peer, incarnation, "broker node started");
         Ok(Node { context, finished, handed_over: Mutex::default() })
     }
+}
+
+/// Completes the settings from the data directory, which a small node does not have.
+fn restore_membership<const WHOLE: bool>(
+    config: &mut NodeConfig,
+    settings: &mut Settings,
+    own: PeerId,
+) -> Result<(), NodeError> {
+    if !WHOLE {
+        return settings.check_membership(config);
+    }
+    let restored = settings.restore_membership(config, Some(own))?.join(", ");
+    if !restored.is_empty() {
+        tracing::info!(
+            restored,
+            "the broker stays closed, with settings from its data directory; --open-network opens it"
+        );
+    }
+    if settings.network.is_some() && settings.invitation.is_none() && restored.contains("network") {
+        tracing::warn!(
+            "this broker has no invitation to its network, so only brokers that list it in `allow` accept it"
+        );
+    }
+    Ok(())
 }
 
 /// Who may be a member, and what this broker shows to be one.
@@ -271,10 +309,11 @@ fn admission_of(
     if let Some((invitation, _)) = invitation.as_ref().filter(|(invitation, _)| invitation.peer != own) {
         let invited = invitation.peer;
         return Err(NodeError::Config(format!(
-            "invitation: it is for {invited}, and this broker is {own}: `enroute invite --peer {own}` makes one for it"
+            "the invitation is for {invited}, but this broker is {own}: create one with `enroute invite --peer {own}`"
         )));
     }
-    Ok((Admission::new(network, allowed), invitation.map(|(_, shown)| shown)))
+    let admission = Admission::new(network, allowed).trusting(settings.trusted_networks.clone());
+    Ok((admission, invitation.map(|(_, shown)| shown)))
 }
 
 fn choose_keypair(data_dir: Option<&DataDir>, given: Option<Keypair>) -> Result<Keypair, NodeError> {
@@ -372,10 +411,10 @@ async fn finish(
             true
         }
     };
-    tracing::info!("node stopping");
+    tracing::info!("broker node stopping");
     context.tasks.close();
     if tokio::time::timeout(SHUTDOWN, context.tasks.wait()).await.is_err() {
-        tracing::warn!("some links or clients did not let themselves be drained in time");
+        tracing::warn!("some links or clients could not be drained before the shutdown timeout");
         context.halt.cancel();
         context.tasks.wait().await;
     }
@@ -385,8 +424,8 @@ async fn finish(
     }
     let reason = StopReason::Shutdown;
     match context.failure.get() {
-        Some(failure) => tracing::error!(failure, "node stopped"),
-        None => tracing::info!(%reason, "node stopped"),
+        Some(failure) => tracing::error!(failure, "broker node stopped"),
+        None => tracing::info!(%reason, "broker node stopped"),
     }
     // Nobody may be waiting.
     finished.send_replace(Some(reason));

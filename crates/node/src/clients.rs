@@ -1,12 +1,14 @@
 //! A client's connection: the hello, its requests one way, answers and deliveries the other.
 
-use crate::access::{Door, Whose};
+use crate::access::{Authorized, Door, Whose};
 use crate::batches::{BATCHES, BatchLength, batch_for};
 use crate::clock::unix_milliseconds;
 use crate::context::Shared;
-use crate::event_loop::{ClientRequest, ControlInput, Traffic};
+use crate::event_loop::{ClientRequest, ControlInput, ExtensionRequest, Traffic};
+use crate::expiry;
 use crate::frames::{Frames, FramesError, write};
 use crate::handshake::send_last;
+use crate::invitation::Invitation;
 use crate::long_filters::LONG;
 use crate::outbox::{Batch, Outbox};
 use crate::questions;
@@ -114,7 +116,7 @@ impl ClientEntry {
 pub(crate) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(context: Shared, mut whose: Whose, stream: S) {
     let peer_id = whose.peer_id().to_owned();
     let mut frames = Frames::new(stream, enroute_wire::Traffic::FromClient);
-    let hello = match tokio::time::timeout(STEP, read_hello(&context, &mut whose, &mut frames)).await {
+    let (hello, invitation) = match tokio::time::timeout(STEP, read_hello(&context, &mut whose, &mut frames)).await {
         Ok(Ok(hello)) => hello,
         Ok(Err(Some(refused))) => {
             // Where there is no room for one there is none for a crowd.
@@ -128,8 +130,8 @@ pub(crate) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(context: Shared, mu
             }
             return;
         }
-        Ok(Err(None)) => return tracing::debug!(%peer_id, "a client went without a hello"),
-        Err(_) => return tracing::debug!(%peer_id, "a client did not say hello in time"),
+        Ok(Err(None)) => return tracing::debug!(%peer_id, "a client disconnected before the handshake"),
+        Err(_) => return tracing::debug!(%peer_id, "the handshake of a client timed out"),
     };
     // It has been compared when the hello was read.
     let version = CLIENT_VERSIONS.highest_common(hello.versions).unwrap_or(CLIENT_VERSIONS.min);
@@ -149,9 +151,10 @@ pub(crate) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(context: Shared, mu
     let entry = Arc::new(ClientEntry::new(context.next_client(), outbox, peer_id, hello.software.to_string()));
     let _tracked = context.health.track_client(&entry);
     let span = tracing::info_span!("client", id = entry.id.0);
-    let door = Door::new(&context, &entry, version, whose, rules);
+    let (bound, expires) = invitation.map(|invitation| (invitation.filters(), invitation.until)).unzip();
+    let door = Door::new(&context, &entry, version, whose, bound.flatten(), rules);
     // In a box, as these futures stand in the task several times otherwise, and there may be ten thousand.
-    Box::pin(run(&context, &entry, door, frames)).instrument(span).await;
+    Box::pin(run(&context, &entry, door, frames, expires)).instrument(span).await;
     context.clients.fetch_sub(1, Ordering::AcqRel);
 }
 
@@ -160,7 +163,7 @@ async fn read_hello<S: AsyncRead + Unpin>(
     context: &Shared,
     whose: &mut Whose,
     frames: &mut Frames<S>,
-) -> Result<ClientHello, Option<HelloRefused>> {
+) -> Result<(ClientHello, Option<Invitation>), Option<HelloRefused>> {
     let frame = match frames.hello().await {
         Ok(Some(frame)) => frame,
         Err(FramesError::Wire(error)) => return Err(Some((&error).into())),
@@ -178,14 +181,17 @@ async fn read_hello<S: AsyncRead + Unpin>(
     if context.stopping.is_cancelled() {
         return Err(Some(HelloRefused::new(RefusalCode::ShuttingDown, "the broker is shutting down")));
     }
+    let mut invitation = None;
     if let Whose::Peer(peer_id, team) = &mut *whose {
-        *team = context
+        let is_required = context.settings.require_client_invitation == Some(true);
+        invitation = context
             .admission
-            .team(peer_id, hello.invitation.as_ref(), unix_milliseconds() / 1_000)
+            .admit_client(peer_id, hello.invitation.as_ref(), is_required, unix_milliseconds() / 1_000)
             .map_err(|error| Some(HelloRefused::new(RefusalCode::NotAllowed, error)))?;
+        *team = invitation.as_ref().and_then(|invitation| invitation.team.clone());
     }
     if !whose.peer_id().is_empty() && context.is_crowded() {
-        let text = "this broker has as many connections as its limit of open files lets it have with clients";
+        let text = "this broker accepts no more clients, because it has reached its limit of open files";
         return Err(Some(HelloRefused::new(RefusalCode::Busy, text)));
     }
     let limit = context.max_clients;
@@ -193,10 +199,10 @@ async fn read_hello<S: AsyncRead + Unpin>(
     if context.clients.fetch_update(Ordering::AcqRel, Ordering::Acquire, place).is_err() {
         return Err(Some(HelloRefused::new(
             RefusalCode::Busy,
-            format!("this broker has its limit of {limit} clients"),
+            format!("this broker has reached its limit of {limit} clients"),
         )));
     }
-    Ok(hello)
+    Ok((hello, invitation))
 }
 
 /// Serves a client that has been let in, in a version that both sides speak.
@@ -205,6 +211,7 @@ async fn run<S: AsyncRead + AsyncWrite + Unpin>(
     entry: &Arc<ClientEntry>,
     door: Door,
     frames: Frames<S>,
+    expires: Option<u64>,
 ) {
     let version = door.version;
     let (frames, mut writer) = frames.split();
@@ -232,20 +239,21 @@ async fn run<S: AsyncRead + AsyncWrite + Unpin>(
     let mut input = Box::pin(read(context, entry, door, frames, silence, (&window, &permits)));
     let end = tokio::select! {
         end = &mut input => end,
+        never = end_at_expiry(entry, expires) => match never {},
         told = &mut output => match told {
             Ok(()) => {
                 // Its last words are lost if the connection goes before the client has them, and then it closes the stream.
                 let _ = tokio::time::timeout(STEP, &mut input).await;
-                End::Gone("it was told to go".into())
+                End::Gone("the broker closed the connection".into())
             }
             Err(reason) => End::Gone(reason),
         },
     };
     drop(input);
     match end {
-        End::Gone(reason) => tracing::info!(reason, "client gone"),
+        End::Gone(reason) => tracing::info!(reason, "client disconnected"),
         End::Unreadable(reason) => {
-            tracing::warn!(reason, "the client sent what cannot be read");
+            tracing::warn!(reason, "the client sent an invalid frame");
             context.note_refusal(entry.peer_id.clone(), reason.clone());
             entry.outbox.finish(Goodbye::Unreadable(ShortText::clip(reason)));
             // Whether the client still listens makes no difference any more.
@@ -256,6 +264,16 @@ async fn run<S: AsyncRead + AsyncWrite + Unpin>(
     let _ = context.traffic.send(Traffic::ClientEnded(entry.id)).await;
     // It keeps its place until the core is through with its requests.
     let _ = permits.acquire_many(BATCHES as u32).await;
+}
+
+/// Says goodbye to the client when its invitation expires, which ends the writer and with it the connection.
+async fn end_at_expiry(entry: &ClientEntry, expires: Option<u64>) -> std::convert::Infallible {
+    if let Some(until) = expires {
+        expiry::passed(until).await;
+        tracing::warn!(peer_id = %entry.peer_id, "disconnecting a client whose invitation has expired");
+        entry.outbox.finish(Goodbye::Other(ShortText::clip("the client's invitation has expired")));
+    }
+    std::future::pending().await
 }
 
 /// Takes in requests until the client ends.
@@ -278,11 +296,11 @@ async fn read<R: AsyncRead + Unpin>(
             biased;
             next = frames.next() => next,
             () = door.changed() => continue,
-            () = silence.is_too_long(&reads) => return End::Gone("nothing was heard from it for too long".into()),
+            () = silence.is_too_long(&reads) => return End::Gone("heartbeat timeout".into()),
         };
         let mut next = match next {
             Ok(Some(frame)) => Some(frame),
-            Ok(None) => return End::Gone("it has closed its stream".into()),
+            Ok(None) => return End::Gone("the client closed the connection".into()),
             Err(error) => return failed(error),
         };
         let (most, most_bytes) = entry.batch_length.get(&context.config);
@@ -304,19 +322,28 @@ async fn read<R: AsyncRead + Unpin>(
             bytes += frame.size() * if frame.kind == Kind::Request { COMMAND_WEIGHT } else { 1 };
             let taken = match ClientFrameExt::decode(&frame) {
                 Ok(Some(frame)) if supports_extensions(door.version) => {
-                    // Earlier requests go first.
-                    if let Some(end) = hand_over(context, entry, permits, std::mem::take(&mut batch)).await {
-                        return end;
-                    }
-                    take_in_extension(context, entry, &mut door, frame, &mut window, permits).await.map(|()| None)
+                    take_in_extension(&mut door, frame, &mut window).await
                 }
                 Ok(_) => take_in(context, entry, &mut door, frame, &mut window).await,
                 Err(error) => Err(End::Unreadable(error.to_string())),
             };
-            let taken = taken.and_then(|request| {
-                batch.extend(request);
-                take_in_flood(context, &mut door, frames.at_hand(), &mut window, &mut batch, most)
-            });
+            let taken = match taken {
+                Ok(Some(Authorized::Extension(request))) => {
+                    // Earlier requests go first.
+                    if let Some(end) = hand_over(context, entry, permits, std::mem::take(&mut batch)).await {
+                        return end;
+                    }
+                    hand_over_extension(context, entry, permits, request).await
+                }
+                Ok(Some(Authorized::Request(request))) => {
+                    batch.push(request);
+                    Ok(())
+                }
+                Ok(None) => Ok(()),
+                Err(end) => Err(end),
+            };
+            let taken =
+                taken.and_then(|()| take_in_flood(context, &mut door, frames.at_hand(), &mut window, &mut batch, most));
             match taken {
                 Ok(more) => bytes += more,
                 Err(reason) => end = Some(reason),
@@ -419,7 +446,7 @@ async fn take_in(
     door: &mut Door,
     frame: Frame,
     window: &mut Window<'_>,
-) -> Result<Option<ClientRequest>, End> {
+) -> Result<Option<Authorized>, End> {
     let frame = ClientFrame::decode(frame).map_err(|error| End::Unreadable(error.to_string()))?;
     match frame {
         ClientFrame::Request { .. }
@@ -433,8 +460,12 @@ async fn take_in(
     }
     match frame {
         ClientFrame::Request { request, command } => Ok(door.command(request, command)),
-        ClientFrame::Publish { request, event } => read_publication(context, door, request, Purpose::default(), event),
-        ClientFrame::PublishAs { request, purpose, event } => read_publication(context, door, request, purpose, event),
+        ClientFrame::Publish { request, event } => {
+            read_publication(context, door, request, Purpose::default(), event).map(|it| it.map(Authorized::Request))
+        }
+        ClientFrame::PublishAs { request, purpose, event } => {
+            read_publication(context, door, request, purpose, event).map(|it| it.map(Authorized::Request))
+        }
         ClientFrame::StatusRequest { request } | ClientFrame::Trace { request, .. } if !door.status(request) => {
             Ok(None)
         }
@@ -448,31 +479,36 @@ async fn take_in(
             Ok(None)
         }
         ClientFrame::KeepAlive => Ok(None),
-        ClientFrame::Goodbye(goodbye) => Err(End::Gone(format!("it says: {goodbye}"))),
+        ClientFrame::Goodbye(goodbye) => Err(End::Gone(format!("the client said goodbye: {goodbye}"))),
         ClientFrame::Hello(_) => Err(End::Unreadable("a second hello".into())),
     }
 }
 
-/// Passes an extension command to the event loop, or refuses it.
+/// Authorizes an extension frame, and returns the request for the core if there is one.
 async fn take_in_extension(
-    context: &Shared,
-    entry: &ClientEntry,
     door: &mut Door,
     frame: ClientFrameExt,
     window: &mut Window<'_>,
-    permits: &Arc<Semaphore>,
-) -> Result<(), End> {
+) -> Result<Option<Authorized>, End> {
     window.take().await?;
-    let request = match frame {
-        ClientFrameExt::Command { request, command } => door.command_ext(request, command),
+    match frame {
+        ClientFrameExt::Command { request, command } => Ok(door.command_ext(request, command)),
         ClientFrameExt::Unsupported { request, reason } => {
             let message = format!("this broker does not support the request, and may need an upgrade: {reason}");
             door.refuse(request, RejectionKind::Unsupported.refusal(message));
-            None
+            Ok(None)
         }
-        _ => return Err(End::Unreadable("an unknown extension frame".into())),
-    };
-    let Some(request) = request.map(Box::new) else { return Ok(()) };
+        _ => Err(End::Unreadable("an unknown extension frame".into())),
+    }
+}
+
+/// Passes an extension command to the event loop.
+async fn hand_over_extension(
+    context: &Shared,
+    entry: &ClientEntry,
+    permits: &Arc<Semaphore>,
+    request: Box<ExtensionRequest>,
+) -> Result<(), End> {
     let stopped = || End::Gone("the broker has stopped".into());
     let permit = Arc::clone(permits).acquire_owned().await.map_err(|_| stopped())?;
     context.traffic.send(Traffic::Extension { client: entry.id, request, permit }).await.map_err(|_| stopped())
@@ -484,7 +520,7 @@ async fn say(
     entry: &Arc<ClientEntry>,
     request: RequestId,
     event: Option<Event>,
-) -> Result<Option<ClientRequest>, End> {
+) -> Result<Option<Authorized>, End> {
     // A client that asks and does not read has one answer waiting here, not one for each request.
     let one = Arc::clone(&entry.status).acquire_owned().await.map_err(|_| End::Gone("over".into()))?;
     context.spawn(questions::answer(Arc::clone(context), Arc::clone(entry), request, event, one));
@@ -510,7 +546,7 @@ async fn write_all<S: AsyncWrite>(
             Ok(Some(batch)) => batch,
             Ok(None) => break,
             Err(error) => {
-                tracing::error!(%error, "something for this client cannot be encoded");
+                tracing::error!(%error, "cannot encode a frame for this client");
                 return Err(error.to_string());
             }
         };

@@ -1,6 +1,6 @@
-//! What a node can be told.
+//! The configuration of a node.
 
-use crate::{NodeError, Settings, typed};
+use crate::{NodeError, Settings, typed, units};
 use enroute_broker::{Budget, MergingConfig};
 use enroute_session::SlowSubscriber;
 use enroute_transport::{AddressError, check_address, parse_address};
@@ -15,79 +15,89 @@ use std::time::Duration;
 /// What [`NodeConfig::keep_alive_ms`] may be.
 const KEEP_ALIVE_MS: RangeInclusive<u64> = 50..=60_000;
 
-/// What becomes of events for a neighbour that takes them more slowly than they come.
+/// The policy for a link whose event queue is full.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum FullLink {
-    /// Later ones are dropped and counted: a slow link costs nobody else anything.
+    /// Drop and count new events, so that a slow link does not affect other links and clients.
     Drop,
-    /// Whoever brings them, publishers here and other neighbours, is held up, which also slows what they send elsewhere.
+    /// Apply backpressure to the publishers and neighbours that send the events, which also slows their other traffic.
+    /// A file calls it `block`.
+    #[serde(alias = "block")]
     PushBack,
 }
 
-/// A node's configuration; as a TOML file, every field may be left out.
+/// The configuration of a node. Further settings are in [`Settings`].
+///
+/// In a TOML file every field is optional, and sizes may have a unit, as in `"64 MiB"`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct NodeConfig {
-    /// Addresses at which brokers and clients are accepted, such as `0.0.0.0:7440` or `/ip4/0.0.0.0/tcp/7440`. Default: none, a
-    /// node that only dials.
+    /// The addresses on which brokers and clients are accepted, such as `0.0.0.0:7440` or `/ip4/0.0.0.0/tcp/7440`.
+    /// Default: none, so the node only dials.
     #[serde(deserialize_with = "typed::listen")]
     pub listen: Vec<Multiaddr>,
-    /// Addresses to tell others beside those at which it listens: what a forwarded port or a name makes of them. Default: none.
+    /// Further addresses to announce to other brokers, such as a forwarded port or a DNS name. Default: none.
     #[serde(deserialize_with = "typed::addresses")]
     pub announce: Vec<Multiaddr>,
-    /// Brokers to keep a link to, with or without `/p2p/ID` at the end; with it, nobody else is accepted there. One member of a
-    /// network is enough to join it. Default: none.
+    /// The brokers to keep a link to. One is enough to join its network. An address that ends in `/p2p/ID` accepts
+    /// only that peer. Default: none.
     #[serde(deserialize_with = "typed::addresses")]
     pub peers: Vec<Multiaddr>,
-    /// Whether the broker, once it knows members of the network, chooses further neighbours among them by itself, gives some up
-    /// that it has not been told of, and refuses links when it has enough. Otherwise it has links to `peers`, and to whoever
-    /// dials it. A leaf broker never chooses. Default: true.
+    /// Whether the broker manages its links itself: it opens links to other brokers of the network, closes spare ones
+    /// that are not configured, and refuses new ones at `max_links`. Otherwise it has links only to `peers` and to
+    /// brokers that dial it. A leaf broker ignores this. Default: true.
     pub mesh: bool,
-    /// The links to other core brokers that it looks for at least. Default: 3.
+    /// The number of links to core brokers that the broker tries to reach. Default: 3.
     pub min_links: usize,
-    /// The most such links that it keeps, but for configured ones and those without which there is no path. Default: 8.
+    /// The limit of links to core brokers. Configured links and links that are the only path may exceed it. Default: 8.
     pub max_links: usize,
-    /// Makes this a leaf broker, which hangs off one of these brokers at a time, be it a core broker or a leaf broker itself:
-    /// the first that takes it in, then the next one when that is lost. With or without `/p2p/ID` at the end. Default: none, a core
-    /// broker.
+    /// Makes this a leaf broker, and lists its possible parents, which are core or leaf brokers. It connects to the
+    /// first that accepts it, and fails over to the next. Default: none, which makes a core broker.
     #[serde(deserialize_with = "typed::addresses")]
     pub leaf: Vec<Multiaddr>,
-    /// Where the identity and whatever else must outlive a restart is kept. Default: nowhere, each start has a new identity.
+    /// The directory for the broker's key and all other persistent state. Default: none, so each start has a new key.
     pub data_dir: Option<PathBuf>,
-    /// The peer ids that may be brokers of this network, core or leaf, besides those that `peers` or `leaf` names. Default: none listed, which lets anybody in.
+    /// The allow-list: the peer ids of the brokers that may join, in addition to those that `peers` or `leaf` names.
+    /// Default: empty, which admits any broker unless [`Settings::restore_membership`] finds a stored list.
     #[serde(deserialize_with = "typed::peer_ids")]
     pub allow: Vec<PeerId>,
-    /// Milliseconds between signs of life on a quiet link; a link silent for three of them is dead. Default: 1000.
+    /// The heartbeat interval of an idle link, in milliseconds. A link that is silent for three intervals is closed.
+    /// A file calls it `keep_alive`, with a unit. Default: 1000.
+    #[serde(alias = "keep_alive", deserialize_with = "units::milliseconds")]
     pub keep_alive_ms: u64,
-    /// Bytes of control that may wait for a neighbour; beyond it the link is closed and built anew. Default: 64 MiB.
+    /// The size limit of a link's queue of control messages. An overflow resets the link. Default: 64 MiB.
+    #[serde(deserialize_with = "units::size")]
     pub link_control_bytes: usize,
-    /// Events that may wait for a neighbour. Default: 65,536.
+    /// The most events in a link's queue. Default: 65,536.
     pub link_queue_events: usize,
-    /// Bytes of events that may wait for a neighbour. Default: 64 MiB.
+    /// The size limit of a link's event queue. Default: 64 MiB.
+    #[serde(deserialize_with = "units::size")]
     pub link_queue_bytes: usize,
-    /// What happens when more waits for a neighbour: `drop` (later events are dropped and counted) or `push_back` (slows down
-    /// those who publish, for at most a second at a time). Default: `drop`.
+    /// The policy for a full link queue: `drop`, or `block` for at most a second at a time. Default: `drop`.
     pub full_link: FullLink,
-    /// Events that a leaf broker keeps while it has no uplink; beyond, the oldest go. Default: 65,536.
+    /// The most events in the offline buffer of a leaf broker, which drops the oldest when it is full. Default: 65,536.
     pub kept_events: usize,
-    /// Bytes of these events. Default: 16 MiB.
+    /// The size limit of the offline buffer. Default: 16 MiB.
+    #[serde(deserialize_with = "units::size")]
     pub kept_bytes: usize,
-    /// Whether filters that differ in one attribute are announced to other brokers as one, which asks for the same events.
-    /// Default: false.
+    /// Whether filters that differ in one attribute are announced to other brokers as one equivalent filter. Default:
+    /// false.
     pub merge: bool,
-    /// Merges filters that differ in more, too, as soon as there are more than so many to announce: more events come then than
-    /// anybody here wants. Default: not at all.
+    /// The number of announced filters above which the broker also merges filters inexactly. It then receives some
+    /// events that no subscriber wants. Default: no inexact merging.
     pub merge_filters: Option<usize>,
-    /// How many more: the share, from 0 to 1, of the events seen here that may match what is announced though nobody wants them.
-    /// Where there would be more, more filters are announced. Default: 0.01.
+    /// The highest false-positive rate of inexact merging, from 0 to 1, as a share of the events that this broker sees.
+    /// The broker announces more filters rather than exceed it. Default: 0.01.
     pub merge_false_interest: f64,
-    /// Events that may wait for a client. Default: 65,536.
+    /// The most events in a client's queue. Default: 65,536.
     pub client_queue_events: usize,
-    /// Bytes of events that may wait for a client. Default: 64 MiB.
+    /// The size limit of a client's queue. Default: 64 MiB.
+    #[serde(deserialize_with = "units::size")]
     pub client_queue_bytes: usize,
-    /// What happens when more waits for a client that asks for nothing special: `drop_oldest`, `drop_newest`, `disconnect`
-    /// or `push_back` (slows down those who publish). Default: `drop_oldest`.
+    /// The policy for a full client queue, unless the client chooses another: `drop_oldest`, `drop_newest`,
+    /// `disconnect` or `block`. Default: `drop_oldest`.
+    #[serde(deserialize_with = "typed::slow_subscriber")]
     pub slow_subscriber: SlowSubscriber,
 }
 
@@ -121,15 +131,15 @@ impl Default for NodeConfig {
 }
 
 impl NodeConfig {
-    /// Reads a configuration from TOML. What else a file may hold [`Settings::from_toml`] gives too.
+    /// Parses a configuration file. Use [`Settings::from_toml`] to get its other settings too.
     ///
     /// # Errors
-    /// [`NodeError::Config`] with the place and what was expected: unknown fields, wrong types, values out of range.
+    /// [`NodeError::Config`] with the location of an unknown field, a wrong type or a value out of range.
     pub fn from_toml(text: &str) -> Result<NodeConfig, NodeError> {
         Settings::from_toml(text).map(|(config, _)| config)
     }
 
-    /// Reads an address for [`NodeConfig::listen`]. `localhost` stands for the loopback address there.
+    /// Parses an address for [`NodeConfig::listen`], where `localhost` means the loopback address.
     ///
     /// # Errors
     /// As [`parse_address`].
@@ -144,31 +154,34 @@ impl NodeConfig {
         Ok(parts.collect())
     }
 
-    /// Whether a node can be run with it: all values are in range, and all addresses of use.
+    /// Checks that all values are in range and all addresses are usable.
     ///
     /// # Errors
-    /// [`NodeError::Config`], with what would do.
+    /// [`NodeError::Config`] with a hint.
     pub fn check(&self) -> Result<(), NodeError> {
         self.check_addresses()?;
         self.data_dir.as_deref().map_or(Ok(()), check_data_dir)?;
         // Less would take a busy moment for a death; more would outlast the core's own waits.
         if !KEEP_ALIVE_MS.contains(&self.keep_alive_ms) {
-            return Err(NodeError::Config(format!("keep_alive_ms is {}, not from 50 to 60000", self.keep_alive_ms)));
+            return Err(NodeError::Config(format!(
+                "keep_alive (keep_alive_ms) is {}ms, but must be from 50ms to 60s",
+                self.keep_alive_ms
+            )));
         }
         if !self.leaf.is_empty() && !self.peers.is_empty() {
-            let text = "a leaf broker (`leaf`) has no peers: it hangs off one uplink, and is linked to nobody else";
+            let text = "`leaf` and `peers` are both set, but a leaf broker has no peers: remove one of them";
             return Err(NodeError::Config(text.into()));
         }
         // The core takes no more links than the upper end.
         if self.min_links < 1 || self.min_links > self.max_links || self.max_links > 1_000 {
             let (min, max) = (self.min_links, self.max_links);
             return Err(NodeError::Config(format!(
-                "min_links is {min} and max_links {max}, not 1 <= min <= max <= 1000"
+                "min_links is {min} and max_links is {max}, but 1 <= min_links <= max_links <= 1000 must hold"
             )));
         }
         if !(0.0..=1.0).contains(&self.merge_false_interest) {
             let share = self.merge_false_interest;
-            return Err(NodeError::Config(format!("merge_false_interest is {share}, not from 0 to 1")));
+            return Err(NodeError::Config(format!("merge_false_interest is {share}, but must be from 0 to 1")));
         }
         let bounds = [
             ("merge_filters", self.merge_filters.unwrap_or(1), 1),
@@ -180,7 +193,7 @@ impl NodeConfig {
         ];
         for (name, value, least) in bounds {
             if value < least {
-                return Err(NodeError::Config(format!("{name} is {value}, less than {least}")));
+                return Err(NodeError::Config(format!("{name} is {value}, but must be at least {least}")));
             }
         }
         Ok(())
@@ -203,13 +216,13 @@ impl NodeConfig {
                     let port = port.unwrap_or_default();
                     return refuse(
                         name,
-                        format!("nobody can listen at a name: {own}:{port} would do instead of '{address}'"),
+                        format!("cannot listen on a host name: write {own}:{port} instead of '{address}'"),
                     );
                 }
                 _ if port == Some(0) && name != "listen" => {
                     return refuse(
                         name,
-                        format!("'{address}': nobody can be reached at port 0; brokers listen at 7440 by default"),
+                        format!("'{address}' has port 0, which cannot be dialled; the default port is 7440"),
                     );
                 }
                 _ => {}
@@ -247,7 +260,7 @@ fn check_data_dir(path: &Path) -> Result<(), NodeError> {
             .to_owned(),
         Some(first) if first.starts_with(['~', '$', '%']) => {
             format!(
-                "begins with '{first}', which only a shell understands: write the whole path (or ./{first} if it is called so)"
+                "begins with '{first}', which only a shell expands: write the whole path, or ./{first} if that is the directory's name"
             )
         }
         Some(_) => match path.ancestors().find(|part| part.is_file()) {

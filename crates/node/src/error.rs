@@ -4,21 +4,22 @@ use libp2p::Multiaddr;
 use std::io;
 use std::path::PathBuf;
 
-/// Why a node does not start, or what is wrong with what it was told.
+/// An error in starting, configuring or using a node.
 #[derive(Debug, thiserror::Error)]
 pub enum NodeError {
-    /// An address cannot be listened at.
+    /// The node cannot listen on an address.
     #[error(
-        "cannot listen at {address}: {reason} (does another program use the address, is it not one of this machine's, or is it without /tcp/PORT?)"
+        "cannot listen on {address}: {reason} (check that no other program uses the address, that it belongs to this \
+         machine, and that it has a port)"
     )]
     Listen {
         /// The address.
         address: Multiaddr,
-        /// What the system or the transport says.
+        /// The error of the operating system or the transport.
         reason: String,
     },
-    /// Another process has the data directory.
-    #[error("the data directory {} is in use by another process: stop that one, or choose another directory", .path.display())]
+    /// Another process has locked the data directory.
+    #[error("the data directory {} is in use by another process: stop that process, or choose another directory", .path.display())]
     DataDirInUse {
         /// The directory.
         path: PathBuf,
@@ -26,23 +27,23 @@ pub enum NodeError {
     /// A file of the data directory cannot be read or written.
     #[error("cannot {action} {}: {source}", .path.display())]
     DataDir {
-        /// What was tried.
+        /// The operation that failed.
         action: &'static str,
         /// The file.
         path: PathBuf,
-        /// What the system says.
+        /// The error of the operating system.
         source: io::Error,
     },
-    /// A file of the data directory does not hold what it should.
+    /// A file of the data directory is damaged.
     #[error("{} is damaged: {reason}", .path.display())]
     Damaged {
         /// The file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// A description of the damage.
         reason: String,
     },
     /// Both a key and a data directory with another key were given.
-    #[error("the key given is that of {given}, but the one in {} is that of {stored}: give only one of them", .path.display())]
+    #[error("the given key belongs to {given}, but the key in {} belongs to {stored}: use only one of them", .path.display())]
     TwoKeys {
         /// The directory.
         path: PathBuf,
@@ -51,7 +52,7 @@ pub enum NodeError {
         /// The peer id of the stored key.
         stored: String,
     },
-    /// A configuration cannot be read.
+    /// The configuration is invalid.
     #[error("invalid configuration: {0}")]
     Config(String),
     /// The transports cannot be set up.

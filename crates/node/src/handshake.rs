@@ -67,17 +67,17 @@ pub(crate) enum HandshakeError {
     #[error("{}", .0.text)]
     RefusedThem(HelloRefused),
     /// The other side is no broker.
-    #[error("whoever answers there is no broker: it does not speak {0}")]
+    #[error("the remote peer is not an Enroute broker: it does not support {0}")]
     NoBroker(String),
     #[error("{0}")]
     Open(String),
-    #[error("the other side broke the protocol: {0}")]
+    #[error("protocol violation by the remote peer: {0}")]
     Protocol(String),
     #[error("{0}")]
     Frames(#[from] FramesError),
-    #[error("the stream ended before the hello was answered")]
+    #[error("the connection closed during the handshake")]
     Ended,
-    #[error("the hello was not answered in time")]
+    #[error("the handshake timed out")]
     Timeout,
 }
 
@@ -126,27 +126,29 @@ pub(crate) async fn dial(
         }
     };
     if (answer.dialled_by, answer.dial) != (dialled_by, dial) {
-        return Err(HandshakeError::Protocol("its hello answers another one".into()));
+        return Err(HandshakeError::Protocol("its reply belongs to another handshake".into()));
     }
     check_id(peer, &answer)?;
     context.admit(&peer, answer.invitation.as_ref(), answer.role).map_err(HandshakeError::RefusedThem)?;
     check_signs(context, &answer)?;
     if answer.role != expected {
-        return Err(HandshakeError::Protocol(format!("it answers a {role:?} as a {:?}", answer.role)));
+        return Err(HandshakeError::Protocol(format!(
+            "expected a reply to the role {role:?}, but it has the role {:?}",
+            answer.role
+        )));
     }
     let hello = DataHello { dialled_by, dial };
     let mut first = BytesMut::new();
     in_protocol(DataFrame::Hello(hello).encode(&mut first))?;
     let (data, frame, second) = open(streams, peer, EVENT_PROTOCOL, Traffic::Data, &first).await?;
     if in_protocol(DataFrame::decode(frame))? != DataFrame::Hello(hello) {
-        return Err(HandshakeError::Protocol(
-            "its data stream begins with something else than this link's name".into(),
-        ));
+        return Err(HandshakeError::Protocol("its data stream does not begin with this link's id".into()));
     }
     let neighbour = neighbour(peer, &answer, told);
     let software = answer.software.to_string();
     let round_trip = Some(round_trip.min(second));
     let keep_alive_ms = answer.keep_alive_ms;
+    context.admission.note_neighbour(peer);
     Ok(Established {
         peer,
         version,
@@ -225,6 +227,7 @@ pub(crate) async fn accept(
     let neighbour = neighbour(peer, &hello, told);
     let software = hello.software.to_string();
     let keep_alive_ms = hello.keep_alive_ms;
+    context.admission.note_neighbour(peer);
     Ok(Established {
         peer,
         version,
@@ -271,11 +274,11 @@ async fn read_hello(context: &Shared, peer: PeerId, control: &mut StreamFrames) 
         Err(error) => return Err(HandshakeError::RefusedThem((&error).into())),
     };
     if hello.broker == context.broker && peer == context.peer {
-        return refuse(RefusalCode::Oneself, "a connection to oneself".into());
+        return refuse(RefusalCode::Oneself, "the broker has dialled itself".into());
     }
     context.admit(&peer, hello.invitation.as_ref(), hello.role).map_err(HandshakeError::RefusedThem)?;
     if hello.dialled_by != hello.broker {
-        return refuse(RefusalCode::Unreadable, "it says that another broker dialled".into());
+        return refuse(RefusalCode::Unreadable, "the handshake names another broker as the dialler".into());
     }
     if let Err(error) = check_id(peer, &hello) {
         return refuse(RefusalCode::Unreadable, error.to_string());
@@ -283,20 +286,23 @@ async fn read_hello(context: &Shared, peer: PeerId, control: &mut StreamFrames) 
     check_signs(context, &hello)?;
     match hello.role {
         Role::Core if context.is_leaf() => {
-            let text = "a leaf broker is linked to no core broker but its uplink; with `leaf` in place of `peers`, or --leaf in place of --peer, others may hang off it";
+            let text = "a leaf broker accepts only other leaf brokers: use --leaf instead of --peer, or `leaf` instead of \
+                        `peers`";
             return refuse(RefusalCode::NotAllowed, text.into());
         }
-        Role::Parent => return refuse(RefusalCode::Unreadable, "nobody dials its leaves".into()),
+        Role::Parent => {
+            return refuse(RefusalCode::Unreadable, "a parent broker must not dial its leaf brokers".into());
+        }
         Role::Core | Role::Leaf => {}
     }
     if hello.role == Role::Core && hello.spare && context.is_full() {
         return refuse(
             RefusalCode::Busy,
-            format!("it has its {} links, and there are other paths", context.config.max_links),
+            format!("the broker has reached its limit of {} links, and other paths exist", context.config.max_links),
         );
     }
     if context.stopping.is_cancelled() {
-        return refuse(RefusalCode::ShuttingDown, "it is shutting down".into());
+        return refuse(RefusalCode::ShuttingDown, "the broker is shutting down".into());
     }
     Ok(hello)
 }
@@ -307,7 +313,10 @@ fn check_id(peer: PeerId, hello: &Hello) -> Result<(), HandshakeError> {
     if hello.broker == expected {
         return Ok(());
     }
-    Err(HandshakeError::Protocol(format!("peer {peer} calls itself broker {}, but is {expected}", hello.broker)))
+    Err(HandshakeError::Protocol(format!(
+        "peer {peer} claims the broker id {}, but its key gives {expected}",
+        hello.broker
+    )))
 }
 
 /// Whoever passes on no signatures is of no use as a neighbour where everything must be signed.
@@ -316,7 +325,7 @@ fn check_signs(context: &Shared, hello: &Hello) -> Result<(), HandshakeError> {
     if signs || hello.role != Role::Core || context.settings.signatures == Signatures::Check {
         return Ok(());
     }
-    let text = "it signs nothing, and here everything must be signed: a newer version does";
+    let text = "this network requires signatures, but the broker's release signs nothing: upgrade it";
     Err(HandshakeError::RefusedThem(HelloRefused::new(RefusalCode::Version, text)))
 }
 

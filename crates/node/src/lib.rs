@@ -1,4 +1,4 @@
-//! A broker on libp2p and tokio, to run or to embed.
+//! An Enroute broker on libp2p and tokio, to run on its own or to embed in a program.
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
@@ -14,31 +14,35 @@
 //! # }
 //! ```
 //!
-//! A node keeps no global state, handles no signals, installs no tracing subscriber, and runs on whatever tokio runtime it is
-//! started on.
+//! A [`Node`] is a running broker. It keeps no global state, handles no signals and installs no tracing subscriber. It
+//! runs on the tokio runtime on which it is started.
 //!
 //! # Features
 //!
-//! All but `tls` are off. `chrono` and `jiff` make values of the times of these crates. `quic` makes addresses such as
-//! `/ip4/127.0.0.1/udp/7440/quic-v1` possible beside TCP; `mdns` dials whatever brokers are found in the local network, in addition to the
-//! configured ones.
+//! | feature | default | effect |
+//! | --- | --- | --- |
+//! | `tls` | on | offers TLS 1.3 beside Noise |
+//! | `quic` | off | accepts addresses such as `/ip4/127.0.0.1/udp/7440/quic-v1` beside TCP |
+//! | `mdns` | off | dials brokers that are discovered in the local network, in addition to the configured ones |
+//! | `chrono`, `jiff` | off | converts the time types of these crates to attribute values |
 //!
-//! # The tasks
+//! # Tasks
 //!
-//! | task | what it does |
+//! | task | responsibility |
 //! | --- | --- |
-//! | swarm (`swarm.rs`) | listens, dials with backoff, tells whom it has reached |
-//! | mesh (`mesh/mod.rs`) | has the swarm's task decide, now and then, which links to make and to give up |
-//! | disk (`disk.rs`) | writes what must outlive a restart |
-//! | three acceptors (`acceptors.rs`) | take streams and give each a task; nothing else, as streams that come meanwhile are lost |
-//! | one for each handshake, then link (`handshake.rs`, `link.rs`) | hellos, then four tasks: read and write, control and events |
-//! | one for each client (`clients.rs`) | hello, then read requests as far as its [rule](AccessRules) lets it, write answers and deliveries |
-//! | event loop (`event_loop.rs`) | owns the core; inputs come by bounded channels, outputs go into bounded queues |
+//! | swarm (`swarm.rs`) | listens, and dials with backoff |
+//! | mesh (`mesh/mod.rs`) | periodically decides which links to open and to close |
+//! | disk (`disk.rs`) | writes the small files of the data directory |
+//! | three acceptors (`acceptors.rs`) | spawn a task per incoming stream, and nothing else, or streams would be lost |
+//! | one per link (`handshake.rs`, `link.rs`) | the handshake, then a reader and a writer each for control and events |
+//! | one per client (`clients.rs`) | the handshake, [authorization](AccessRules) of requests, replies and deliveries |
+//! | event loop (`event_loop.rs`) | owns the core, with bounded channels for inputs and bounded queues for outputs |
 //!
-//! The event loop awaits nobody. What a neighbour does not take stays in its two queues: control (`control_queue.rs`), where
-//! too much closes the link, and events (`event_queue.rs`), where too much is dropped and counted, or holds up its sources.
-//! What a client does not take stays in its outbox (`outbox.rs`), where its policy decides. Bounds and policies are the same for both
-//! (`backlog.rs`), and events wait as the bytes that will be written (`encoded.rs`).
+//! The event loop never waits for a link or a client. Output for a slow neighbour stays in two queues. An overflow of
+//! the control queue (`control_queue.rs`) closes the link. An overflow of the event queue (`event_queue.rs`) drops and
+//! counts events, or applies backpressure. Output for a slow client stays in its outbox (`outbox.rs`), where the
+//! client's policy decides. Both share their limits and policies (`backlog.rs`), and hold events already encoded
+//! (`encoded.rs`).
 
 #![warn(missing_debug_implementations)]
 
@@ -59,14 +63,17 @@ mod encoded;
 mod error;
 mod event_loop;
 mod event_queue;
+mod expiry;
 mod files;
 mod frames;
 mod handshake;
 mod health;
 mod identity;
+mod invitation;
 mod letters;
 mod link;
 mod long_filters;
+mod membership;
 mod mesh;
 mod node;
 mod outbox;
@@ -82,12 +89,13 @@ mod storage;
 mod swarm;
 mod transport;
 mod typed;
+mod units;
 
 pub use access::{AccessRules, Permit, parse_who};
-pub use admission::{Invitation, Invited, read_invitation, revoke};
 pub use advertisement::Advertisement;
 pub use builder::NodeBuilder;
 pub use config::{FullLink, NodeConfig};
+pub use enroute_broker::RevocationInfo;
 pub use enroute_broker::{
     BrokerId, Denial, EventId, Gap, Interested, Mode, Problem, Receipt, Refusal, Rejection, RejectionKind,
     RetentionPolicy, Right, StatusExt,
@@ -112,6 +120,7 @@ pub use enroute_session::{ProducerInfo, chain_digest};
 pub use enroute_transport::{AddressError, parse_address, parse_peer_id};
 pub use error::NodeError;
 pub use identity::{DataDir, read_keypair};
+pub use invitation::{Invitation, Invited, read_invitation, revoke};
 pub use libp2p::identity::Keypair;
 pub use libp2p::{Multiaddr, PeerId};
 pub use node::{Node, StopReason};

@@ -5,7 +5,7 @@ use crate::context::Shared;
 use crate::event_loop::ControlInput;
 use crate::swarm::SwarmCommand;
 use crate::{NodeBuilder, NodeError, clients};
-use enroute_broker::{BrokerId, StatusExt};
+use enroute_broker::{BrokerId, RevocationInfo, StatusExt};
 use enroute_session::{Client, ClientError, HandedOver, NodeStatus, Options};
 use enroute_transport::check_address;
 use futures::future::{BoxFuture, join_all};
@@ -21,7 +21,7 @@ const PIPE: usize = 64 << 10;
 /// How long a node that is to shut down waits for what clients in the same process have handed over.
 const HANDED_OVER: Duration = Duration::from_secs(5);
 
-/// A running broker. Dropping it begins to shut it down; [`Node::shutdown`] also waits for that.
+/// A running broker. Dropping it starts a shutdown; [`Node::shutdown`] also waits for the shutdown to finish.
 pub struct Node {
     pub(crate) context: Shared,
     pub(crate) finished: watch::Receiver<Option<StopReason>>,
@@ -29,10 +29,10 @@ pub struct Node {
     pub(crate) handed_over: Mutex<Vec<HandedOver>>,
 }
 
-/// Why a node has stopped.
+/// The reason why a node has stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StopReason {
-    /// It was told to, or has failed: see [`Node::failure`].
+    /// It was shut down, or it has failed: see [`Node::failure`].
     #[error("it was shut down")]
     Shutdown,
     /// Another broker runs with the same key.
@@ -41,7 +41,7 @@ pub enum StopReason {
 }
 
 impl Node {
-    /// Starts to describe a node.
+    /// Returns a builder with the default configuration.
     pub fn builder() -> NodeBuilder {
         NodeBuilder::default()
     }
@@ -56,12 +56,12 @@ impl Node {
         self.context.peer
     }
 
-    /// The addresses at which it listens, with the peer id at their ends.
+    /// The addresses on which the node listens, each ending in `/p2p/PEER_ID`.
     pub fn addresses(&self) -> Vec<Multiaddr> {
         self.context.addresses()
     }
 
-    /// How the node is.
+    /// The broker's status.
     ///
     /// # Errors
     /// [`NodeError::Stopped`].
@@ -77,15 +77,15 @@ impl Node {
         self.context.status_ext().await.ok_or(NodeError::Stopped)
     }
 
-    /// How many filters of clients and of other brokers an event is matched against; `None` if the node has stopped. Takes far less
-    /// time than the status.
+    /// The number of filters, from clients and other brokers, that an event is matched against. `None` if the node has
+    /// stopped. This is much cheaper than [`Node::status`].
     pub async fn filter_count(&self) -> Option<u64> {
         let (sender, answer) = oneshot::channel();
         self.context.control.send(ControlInput::FilterCount(sender)).await.ok()?;
         answer.await.ok()
     }
 
-    /// What the broker counts, as plain numbers by name; see [`NodeStatus::metrics`].
+    /// The broker's counters and gauges by name; see [`NodeStatus::metrics`].
     ///
     /// # Errors
     /// [`NodeError::Stopped`].
@@ -93,7 +93,7 @@ impl Node {
         Ok(self.status_report().await?.metrics())
     }
 
-    /// A client of this broker, in the same process.
+    /// Connects an in-process client, to which no access rule applies.
     ///
     /// # Errors
     /// As [`Node::client_with`].
@@ -101,7 +101,7 @@ impl Node {
         self.client_with(Options::default()).await
     }
 
-    /// A client of this broker, in the same process, with options of its own.
+    /// As [`Node::client`], with options.
     ///
     /// # Errors
     /// [`ClientError::HelloRefused`] if there are too many clients, [`ClientError::Disconnected`] if the node has stopped.
@@ -109,8 +109,8 @@ impl Node {
         self.client_of(Whose::Own, options).await
     }
 
-    /// A client in the same process for somebody else, to whom the [access rules](NodeBuilder::access) apply: for the user of that name,
-    /// whom rules call `user:NAME`, or for somebody unknown, whom only `*` means.
+    /// Connects an in-process client on behalf of a user, subject to the [access rules](NodeBuilder::access). Rules
+    /// match the user as `user:NAME`. `None` is an anonymous user, whom only `*` matches.
     ///
     /// # Errors
     /// As [`Node::client_with`].
@@ -118,13 +118,18 @@ impl Node {
         self.client_of(Whose::User(user.map(str::to_owned)), options).await
     }
 
-    /// Reads the access rules again. They hold at once and all together: what clients have subscribed to and may not any more ends, and
-    /// they are told. Gives how many rules there are.
+    /// Reloads the access rules atomically, and returns their number. Subscriptions that are no longer permitted end or
+    /// are narrowed, and their clients are notified.
     ///
     /// # Errors
-    /// [`NodeError::Config`] if they are wrong, or gone: then nothing changes.
+    /// [`NodeError::Config`] if the rules are invalid or none is left. The old rules then stay in effect.
     pub fn reload_access(&self) -> Result<usize, NodeError> {
         self.context.access.reload().map_err(NodeError::Config)
+    }
+
+    /// The revocations that this broker enforces, with the latest one for each peer.
+    pub fn revocations(&self) -> Vec<RevocationInfo> {
+        self.context.admission.list_revocations(None, usize::MAX)
     }
 
     /// In a box as a [node's start](NodeBuilder::start).
@@ -147,19 +152,19 @@ impl Node {
         Ok(client)
     }
 
-    /// Keeps a link to whoever is at an address, with or without `/p2p/ID` at its end; to a leaf broker it is one more uplink that it
-    /// may hang off. Returns before there is one.
+    /// Adds a peer to keep a link to, or a possible parent if this is a leaf broker. The address may end in `/p2p/ID`.
+    /// Returns without waiting for the link.
     ///
     /// # Errors
-    /// [`NodeError::Stopped`], [`NodeError::Config`] if nobody can be reached at such an address.
+    /// [`NodeError::Stopped`], [`NodeError::Config`] if the address cannot be dialled.
     pub async fn connect(&self, address: Multiaddr) -> Result<(), NodeError> {
         check_address(&address).map_err(|error| NodeError::Config(error.to_string()))?;
         let command = SwarmCommand::Connect(address);
         self.context.swarm.send(command).await.map_err(|_| NodeError::Stopped)
     }
 
-    /// Waits until so many other brokers are in reach. What is subscribed to and published then concerns them too. A leaf broker counts
-    /// those on its way up, its parent first.
+    /// Waits until this many other brokers are reachable, so that later subscriptions and events reach them. A leaf
+    /// broker counts the brokers on its path to the core, starting with its parent.
     ///
     /// ```
     /// # #[tokio::main] async fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -182,8 +187,8 @@ impl Node {
         has_joined.await.map_err(|_| NodeError::Stopped)
     }
 
-    /// Takes in what clients in this process have handed over, says goodbye to neighbours and clients, lets what is queued go out, and
-    /// returns when every task has ended: at the latest after some seconds.
+    /// Shuts down gracefully: handles the pending requests of in-process clients, drains the queues, and closes links
+    /// and connections. Returns when every task has ended, which takes at most about ten seconds.
     pub async fn shutdown(&self) {
         let handed_over = std::mem::take(&mut *self.handed_over.lock().unwrap_or_else(PoisonError::into_inner));
         // Whoever goes on publishing is cut off then.
@@ -192,14 +197,14 @@ impl Node {
         self.stopped().await;
     }
 
-    /// Waits until the node has stopped, by [`Node::shutdown`] or by itself; why. If it was a failure, [`Node::failure`] says which.
+    /// Waits until the node has stopped, and returns the reason. [`Node::failure`] describes a failure.
     pub async fn stopped(&self) -> StopReason {
         let mut finished = self.finished.clone();
         let reason = finished.wait_for(Option::is_some).await.ok().and_then(|reason| *reason);
         reason.unwrap_or(StopReason::Shutdown)
     }
 
-    /// What has ended the node if nobody has told it to stop and it has found no fault with others: a bug, in words for a report.
+    /// The internal error that stopped the node, if one did. It is a bug, and the text is meant for a bug report.
     pub fn failure(&self) -> Option<&str> {
         self.context.failure.get().map(String::as_str)
     }

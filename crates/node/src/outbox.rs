@@ -7,10 +7,11 @@ use crate::backlog::{Backlog, Put, Queued, Wakes};
 use answers::Answers;
 pub(crate) use answers::Receipts;
 use bytes::{Bytes, BytesMut};
-use enroute_broker::{Delivery, EventId, Gap, Reply, RequestId};
+use enroute_broker::{Delivery, EventId, Gap, Reply, ReplyExt, RequestId};
 use enroute_session::SlowSubscriber;
 use enroute_wire::{
-    Goodbye, ServerFrame, ShortText, WireError, carries, encode_delivery, promises, refusal_for, tells_losses,
+    Goodbye, ServerFrame, ServerFrameExt, ShortText, WireError, carries, decode_reply_ext, encode_delivery, promises,
+    refusal_for, tells_losses,
 };
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -60,7 +61,7 @@ struct State {
     /// Since when those who publish are held up.
     pushing_back: Option<Instant>,
     goodbye: Option<Goodbye>,
-    /// Of a client that shares a durable subscription: others give that another filter, and the client gets nothing beyond its rule.
+    /// The permissions of a restricted client that reads a durable subscription, whose filter other clients can change.
     permit: Option<Permit>,
 }
 
@@ -127,14 +128,21 @@ impl Outbox {
     }
 
     /// Appends what is no answer and must not be dropped. Says whether the client's writer is to be woken.
-    pub(crate) fn send(&self, frame: ServerFrame) -> bool {
+    pub(crate) fn send(&self, mut frame: ServerFrame) -> bool {
         let mut state = self.lock();
+        // The filter of a peeked subscription is covered by the rule, but can still match forbidden dead letters.
+        if let (Some(permit), ServerFrame::Status { request, json }) = (&state.permit, &frame)
+            && permit.hides_dead_letters()
+            && let Ok(ReplyExt::Events(mut events)) = decode_reply_ext(json)
+        {
+            events.retain(|peeked| permit.sees(&peeked.event));
+            frame = ServerFrameExt::Reply { request: *request, reply: ReplyExt::Events(events) }.into();
+        }
         if let (Some(permit), ServerFrame::DurableDelivery { delivery, .. }) = (&state.permit, &frame)
             && !permit.sees(&delivery.event)
         {
             drop(state);
-            let reason =
-                "others share a durable subscription of this client, and want what its access rule does not permit";
+            let reason = "a subscription of this client holds an event that its access rule does not permit";
             self.finish(Goodbye::Other(ShortText::clip(reason)));
             return false;
         }
@@ -142,8 +150,8 @@ impl Outbox {
     }
 
     /// From now on the client gets no durable event that this does not permit.
-    pub(crate) fn hold_to(&self, permit: Permit) {
-        self.lock().permit = Some(permit);
+    pub(crate) fn hold_to(&self, permit: &Permit) {
+        self.lock().permit = permit.readable().map(|_| permit.clone());
     }
 
     /// Tells a client of reliable events that cannot be had any more. Says whether its writer is to be woken.

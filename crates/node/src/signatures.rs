@@ -14,14 +14,14 @@ use std::sync::{Arc, Mutex, PoisonError};
 /// Records that are known to be right; beyond, all are forgotten, and checked again when they come again.
 const VOUCHED: usize = 1 << 17;
 
-/// What is asked of the records that other brokers pass on.
+/// The policy for signatures on the routing records that other brokers forward.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Signatures {
-    /// Signatures must be right; what nobody has signed is believed, as old brokers sign nothing.
+    /// Reject invalid signatures, but accept unsigned records, which brokers of release 0.1.0 send.
     #[default]
     Check,
-    /// Everything must be signed.
+    /// Reject unsigned records too.
     Require,
 }
 
@@ -62,7 +62,7 @@ impl Signer {
 }
 
 fn unless_failed<T>(sealed: Result<T, WireError>) -> Option<Arc<T>> {
-    sealed.inspect_err(|error| tracing::error!(%error, "a record that cannot be signed")).ok().map(Arc::new)
+    sealed.inspect_err(|error| tracing::error!(%error, "cannot sign a routing record")).ok().map(Arc::new)
 }
 
 /// What is to be done with a message that a neighbour passes on.
@@ -110,9 +110,9 @@ impl Context {
         let is_known = seal.as_ref().is_some_and(|seal| self.vouched.holds(about, seal));
         match check_record(message, all_signed, |claim| is_known || is_signed(claim)) {
             Ok(()) => {}
-            Err(Doubt::Unsigned) => return Verdict::Doubted("passes on records that nobody has signed"),
+            Err(Doubt::Unsigned) => return Verdict::Doubted("forwards unsigned records"),
             Err(Doubt::Forged) => {
-                return Verdict::Forged(format!("a record of broker {} that this has not signed", about.0));
+                return Verdict::Forged(format!("a record of broker {} with an invalid signature", about.0));
             }
         }
         if let Some(seal) = seal.as_ref().filter(|_| !is_known) {
@@ -126,12 +126,12 @@ impl Context {
 
     fn judge_origin(&self, record: &LinkState) -> Verdict {
         let Ok(peer) = record.peer_id.parse::<PeerId>() else {
-            return Verdict::Doubted("passes on records of brokers that have no peer id");
+            return Verdict::Doubted("forwards records of brokers without a valid peer id");
         };
         if peer == self.peer || self.may_be_member(&peer, record.invitation.as_ref()) {
             return Verdict::Believed;
         }
-        self.note_refusal(peer.to_string(), "it may not be a broker of this network".into());
+        self.note_refusal(peer.to_string(), "the broker is not admitted to this network".into());
         Verdict::Outsider(BrokerId::of_peer(&record.peer_id))
     }
 

@@ -1,6 +1,7 @@
 //! Addresses and peer ids in a configuration, as people type them.
 
 use crate::NodeConfig;
+use enroute_session::SlowSubscriber;
 use enroute_transport::{AddressError, parse_address, parse_peer_id};
 use libp2p::{Multiaddr, PeerId};
 use serde::{Deserialize, Deserializer, de::Error};
@@ -15,6 +16,25 @@ pub(crate) fn listen<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<Multiaddr
 
 pub(crate) fn peer_ids<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<PeerId>, D::Error> {
     Ok(Vec::<Typed<PeerId>>::deserialize(from)?.into_iter().map(|typed| typed.0).collect())
+}
+
+/// Reads the policy for slow subscribers, under the old and the new name of backpressure.
+pub(crate) fn slow_subscriber<'de, D: Deserializer<'de>>(from: D) -> Result<SlowSubscriber, D::Error> {
+    #[derive(Deserialize)]
+    #[serde(rename_all = "snake_case")]
+    enum Policy {
+        DropOldest,
+        DropNewest,
+        Disconnect,
+        #[serde(alias = "push_back")]
+        Block,
+    }
+    Ok(match Policy::deserialize(from)? {
+        Policy::DropOldest => SlowSubscriber::DropOldest,
+        Policy::DropNewest => SlowSubscriber::DropNewest,
+        Policy::Disconnect => SlowSubscriber::Disconnect,
+        Policy::Block => SlowSubscriber::PushBack,
+    })
 }
 
 /// One of a list, so that an error is shown at its place.

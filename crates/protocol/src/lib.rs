@@ -3,6 +3,7 @@
 //! There are no bytes here, which are `enroute-wire`'s, and no behaviour, which is `enroute-broker`'s: that crate hands on all these names.
 
 mod close_reason;
+mod dead_letter;
 mod denial;
 mod extension;
 mod leaf_message;
@@ -14,7 +15,9 @@ mod trace;
 mod types;
 
 pub use close_reason::CloseReason;
+pub use dead_letter::{guard_dead_letters, is_dead_letter, may_match_dead_letter};
 pub use denial::{Denial, Right};
+pub use extension::RevocationInfo;
 pub use extension::{
     Attachment, CommandExt, CountersExt, DurableCommand, DurableInfo, DurableOptions, DurablePage, FilterChange,
     PeekedEvent, Problem, ProducerInfo, Rejection, RejectionKind, ReplyExt, StartPosition, StatusExt, chain_digest,

@@ -40,6 +40,7 @@ mod replay;
 mod report;
 mod requests;
 mod resume;
+mod revocations;
 mod run;
 mod shared;
 mod signs;

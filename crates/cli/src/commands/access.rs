@@ -1,22 +1,22 @@
-//! `enroute access`: what access rules let a client do.
+//! `enroute access`: test and reload access rules.
 
 use super::config;
 use crate::connection::{BrokerOption, say_goodbye};
+use crate::event_text::EventOptions;
 use crate::failure::Failure;
 use crate::filter_text;
 use crate::output::Output;
 use crate::runtime::{Interrupts, this_thread};
 use clap::{Args, Subcommand};
-use enroute_filter::{Event, JsonReader};
-use enroute_node::{Denial, Permit, Right, parse_who};
+use enroute_node::{Permit, Right, parse_who};
 use std::path::PathBuf;
 
 /// The commands.
 #[derive(Subcommand)]
 pub(crate) enum AccessCommand {
-    /// Say what the rules of a configuration let a client do; no broker needed
+    /// Test what a configuration's access rules allow a client to do, without a broker
     Check(Question),
-    /// Have a running broker read its rules again, as SIGHUP does: clients stay, and what they may not have any more ends
+    /// Reload a running broker's access rules, gateway users and certificate, as SIGHUP does
     Reload {
         #[command(flatten)]
         broker: BrokerOption,
@@ -26,18 +26,23 @@ pub(crate) enum AccessCommand {
 /// See [`AccessCommand::Check`].
 #[derive(Args)]
 pub(crate) struct Question {
-    /// The configuration of the broker
+    /// The broker's configuration file
     #[arg(long, value_name = "FILE")]
     config: PathBuf,
-    /// The client: its peer id, team:NAME or user:NAME; repeatable, as one may have several names. Without it somebody unknown
+    /// The client's peer id, team:NAME or user:NAME; repeatable [default: an anonymous client]
     #[arg(long, value_name = "NAME", value_parser = parse_who)]
     who: Vec<String>,
-    /// Whether it may publish this event, a JSON object; repeatable
+    /// Test publishing this event, a JSON object; repeatable
     #[arg(long, value_name = "EVENT")]
     publish: Vec<String>,
-    /// Whether it may subscribe to this filter; repeatable
+    /// Test subscribing with this filter; repeatable
     #[arg(long, value_name = "FILTER", allow_hyphen_values = true)]
     subscribe: Vec<String>,
+    /// Test using this name of a durable subscription, group or producer; repeatable
+    #[arg(long = "name", value_name = "NAME")]
+    names: Vec<String>,
+    #[command(flatten)]
+    reading: EventOptions,
 }
 
 pub(crate) fn run(command: AccessCommand) -> Result<(), Failure> {
@@ -48,9 +53,11 @@ pub(crate) fn run(command: AccessCommand) -> Result<(), Failure> {
             let client = interrupts.cut_short(broker.connect()).await?;
             let reloaded = interrupts.cut_short(async { Ok(client.reload_access().await) }).await?;
             say_goodbye(&client).await;
-            let rules = reloaded.map_err(|error| Failure::new("the access rules are as before").because(&error))?;
+            let rules = reloaded.map_err(|error| {
+                Failure::new("the reload failed, and the broker keeps its previous rules").because(&error)
+            })?;
             let mut output = Output::new();
-            output.line(format_args!("{rules} access rules hold"))?;
+            output.line(format_args!("reloaded: {rules} access rules"))?;
             output.flush()
         }),
     }
@@ -61,16 +68,16 @@ fn check(question: &Question) -> Result<(), Failure> {
     let configuration = config::load(&question.config)?;
     configuration.tell_doubts();
     let permit = configuration.access.permit(&question.who);
-    let events = question.publish.iter().map(|text| event(text)).collect::<Result<Vec<_>, _>>()?;
+    let events = question.publish.iter().map(|text| question.reading.read(text)).collect::<Result<Vec<_>, _>>()?;
     let filters = question.subscribe.iter().map(|text| filter_text::parse(text)).collect::<Result<Vec<_>, _>>()?;
     let mut output = Output::new();
     output.line(format_args!("rule: {}", permit.rule().unwrap_or("none")))?;
-    if events.is_empty() && filters.is_empty() {
+    if events.is_empty() && filters.is_empty() && question.names.is_empty() {
         show(&permit, &mut output)?;
         return output.flush();
     }
     let mut is_refused = false;
-    let mut answer = |answer: Result<String, Denial>| {
+    let mut answer = |answer: Result<String, String>| {
         is_refused |= answer.is_err();
         match answer {
             Ok(yes) => output.line(yes),
@@ -78,13 +85,18 @@ fn check(question: &Question) -> Result<(), Failure> {
         }
     };
     for (event, text) in events.iter().zip(&question.publish) {
-        answer(permit.publish(event).map(|()| format!("yes: it may publish {text}")))?;
+        answer(
+            permit.publish(event).map(|()| format!("yes: it may publish {text}")).map_err(|denial| denial.to_string()),
+        )?;
     }
     for filter in &filters {
-        answer(permit.subscribe(filter).map(|has| match has == *filter {
+        answer(permit.subscribe(filter).map_err(|denial| denial.to_string()).map(|has| match has == *filter {
             true => format!("yes: it may subscribe to {filter}"),
             false => format!("yes, but narrowed to: {has}"),
         }))?;
+    }
+    for name in &question.names {
+        answer(permit.use_name(name).map(|()| format!("yes: it may use the name {name:?}")))?;
     }
     output.flush()?;
     if is_refused { Err(Failure::Reported) } else { Ok(()) }
@@ -93,13 +105,10 @@ fn check(question: &Question) -> Result<(), Failure> {
 fn show(permit: &Permit, output: &mut Output) -> Result<(), Failure> {
     output.line(format_args!("publish: {}", permit.may(Right::Publish)))?;
     output.line(format_args!("subscribe: {}", permit.may(Right::Subscribe)))?;
-    output.line(format_args!("operate: {}", permit.may(Right::Operate)))
-}
-
-fn event(text: &str) -> Result<Event, Failure> {
-    let reader = JsonReader { strict: true, ..JsonReader::default() };
-    let event = reader.read(text).map(|(event, _)| event);
-    event.map_err(|error| {
-        Failure::usage(format!("{text} is no event")).because(&error).hint(r#"one looks like '{"n":1}'"#)
-    })
+    let owned: Vec<&str> = permit.owned_names().collect();
+    if !owned.is_empty() {
+        output.line(format_args!("owns: {owned:?}"))?;
+    }
+    // Scripts may look for the right under its old name.
+    output.line(format_args!("admin: {0}\noperate: {0}", permit.may(Right::Operate)))
 }

@@ -1,15 +1,16 @@
 //! `enroute config`: check a configuration file, or print one to start from.
 
+mod secrets;
 mod table;
 
-use super::gateway;
 use super::run::DEFAULT_LISTEN;
+use super::{gateway, network};
 use crate::failure::Failure;
 use crate::filter_text;
 use crate::input::Source;
 use crate::output::{Output, tell};
 use clap::Subcommand;
-use enroute_node::{AccessRules, NodeConfig, Settings, read_invitation, read_keypair};
+use enroute_node::{AccessRules, NodeConfig, NodeError, PeerId, Settings, read_invitation, read_keypair};
 use serde::Deserialize;
 use std::io::{ErrorKind, Read};
 use std::net::SocketAddr;
@@ -21,13 +22,13 @@ const EXAMPLE: &str = include_str!("config-example.toml");
 /// The commands.
 #[derive(Subcommand)]
 pub(crate) enum ConfigCommand {
-    /// Check a configuration file of `run`, and the certificate that it names
+    /// Check a configuration file, including its certificate and invitation
     Check {
-        /// The file
+        /// The configuration file
         #[arg(value_name = "FILE")]
         file: PathBuf,
     },
-    /// Print a configuration with every field, its meaning and its default
+    /// Print an example configuration with every setting and its default
     Example,
 }
 
@@ -35,12 +36,12 @@ pub(crate) fn run(command: ConfigCommand) -> Result<(), Failure> {
     let mut output = Output::new();
     match command {
         ConfigCommand::Check { file } => {
-            let configuration = load(&file)?;
+            let mut configuration = load(&file)?;
             configuration.tell_doubts();
             configuration.check_ports().map_err(|error| wrong(&file, error))?;
             configuration.gateway.check()?;
             configuration.tell_data_dir();
-            configuration.check_identity()?;
+            configuration.check_membership()?;
             output.line(format_args!("{}: ok", file.display()))?;
         }
         ConfigCommand::Example => output.line(EXAMPLE.trim_end())?,
@@ -71,35 +72,57 @@ impl Configuration {
             && let Ok(whole) = std::path::absolute(relative)
         {
             tell(format_args!(
-                "warning: data_dir begins at the working directory of `enroute run`, and is {} from here; \
-                 an absolute path is the same from everywhere",
+                "warning: data_dir is relative to the working directory of `enroute run`, and is {} from here; \
+                 use an absolute path",
                 whole.display()
             ));
         }
     }
 
-    /// Whether the key in the data directory is whole, and is the one that is invited.
-    fn check_identity(&self) -> Result<(), Failure> {
-        let keypair = match &self.node.data_dir {
+    /// Checks the settings that decide who may connect, including those that the data directory holds.
+    fn check_membership(&mut self) -> Result<(), Failure> {
+        let invalid = |error: NodeError| Failure::new("the broker would not start").because(&error);
+        match &self.node.data_dir {
             // The directory of a service belongs to another user.
-            Some(directory) if is_forbidden(&directory.join("identity.key")) => {
-                tell(format_args!(
-                    "warning: the identity in {} is not checked: this user may not read it",
-                    directory.display()
-                ));
-                return Ok(());
+            Some(directory) if is_forbidden(&directory.join("identity.key")) => tell(format_args!(
+                "warning: the key and the stored settings in {} are not checked: permission denied",
+                directory.display()
+            )),
+            directory => {
+                let keypair = directory.as_deref().map(read_keypair).transpose().map_err(invalid)?.flatten();
+                let own = keypair.map(|keypair| keypair.public().to_peer_id());
+                let restored = self.settings.restore_membership(&mut self.node, own).map_err(invalid)?;
+                if !restored.is_empty() {
+                    tell(format_args!(
+                        "note: stored in the data directory and still in effect: {}",
+                        restored.join(", ")
+                    ));
+                }
+                self.check_invited(own)?;
             }
-            Some(directory) => read_keypair(directory).map_err(|error| Failure::new("no identity").because(&error))?,
-            None => None,
-        };
+        }
+        let invitation = self.settings.invitation.as_deref().and_then(|line| read_invitation(line).ok());
+        if let Some((invitation, _)) = invitation
+            && let Some(warning) = invitation.expiry_warning(network::now())
+        {
+            tell(format_args!("warning: {warning}: create a new one with `enroute invite --peer {}`", invitation.peer));
+        }
+        if let Some(warning) = self.settings.bypass_warning(&self.node).filter(|_| self.access.count() > 0) {
+            tell(format_args!("warning: {warning}"));
+        }
+        Ok(())
+    }
+
+    /// Checks that the invitation is for the key in the data directory.
+    fn check_invited(&self, own: Option<PeerId>) -> Result<(), Failure> {
         let Some(line) = &self.settings.invitation else { return Ok(()) };
         let invited = read_invitation(line).map_err(Failure::new)?.0.peer;
-        match keypair.map(|keypair| keypair.public().to_peer_id()) {
+        match own {
             Some(own) if own == invited => Ok(()),
-            Some(own) => Err(Failure::new(format!("the invitation is for {invited}, and this broker is {own}"))
-                .hint(format!("`enroute invite --peer {own}` makes one for it"))),
+            Some(own) => Err(Failure::new(format!("the invitation is for {invited}, but this broker is {own}"))
+                .hint(format!("create one with `enroute invite --peer {own}`"))),
             None => {
-                Err(Failure::new(format!("the invitation is for {invited}, and this broker would get a new identity"))
+                Err(Failure::new(format!("the invitation is for {invited}, but this broker would get a new identity"))
                     .hint("set data_dir to the directory for which `enroute key --data-dir DIR` prints that peer id"))
             }
         }
@@ -121,9 +144,7 @@ impl Configuration {
             if let Some((other, _)) = taken.iter().find(clashes).filter(|_| address.port() != 0) {
                 let port = address.port();
                 let whose = if default.is_some() && *other == "listen" { "the default of " } else { "" };
-                return Err(format!(
-                    "{whose}`{other}` and `{name}` both name port {port}: give each a port of its own"
-                ));
+                return Err(format!("{whose}`{other}` and `{name}` both use port {port}: give each its own port"));
             }
             taken.push((name, address));
         }
@@ -150,14 +171,15 @@ struct Elsewhere {
 
 /// Reads a configuration file, in whichever form of Unicode an editor has saved it.
 pub(crate) fn load(file: &Path) -> Result<Configuration, Failure> {
-    let (mut configuration, elsewhere) = parse(&read(file)?).map_err(|error| wrong(file, error))?;
+    let text = read(file)?;
+    let (mut configuration, elsewhere) = parse(&text).map_err(|error| wrong(file, secrets::hide(error, &text)))?;
     // Other files stand beside the configuration, unless it says otherwise.
     let directory = file.parent().unwrap_or(Path::new(""));
     configuration.gateway.beside(directory);
     if let Some(other) = elsewhere.access_file {
         let other = directory.join(other);
         let text = read(&other)?;
-        configuration.access = rules(&text).map_err(|error| wrong(&other, error))?;
+        configuration.access = rules(&text).map_err(|error| wrong(&other, secrets::hide(error, &text)))?;
         configuration.doubts = doubts(&text);
     }
     Ok(configuration)
@@ -173,13 +195,13 @@ fn read(file: &Path) -> Result<String, Failure> {
 /// The message shows the line and a caret under the place. The hint names what copying may have brought into that line.
 fn wrong(file: &Path, error: String) -> Failure {
     let hint = if error.contains(['\u{a0}', '\u{202f}', '\u{200b}', '\u{3000}']) {
-        "the line has a no-break space or another invisible character, as copied text often does: type it anew"
+        "the line has a no-break space or another invisible character, as copied text often does: retype it"
     } else if error.contains(['“', '”', '„', '‘', '’']) {
-        "the line has curly quotes: a string stands between plain ones, \" or '"
+        "the line has curly quotes: write strings between plain quotes, \" or '"
     } else if error.contains("```") {
-        "the lines with ``` are Markdown: leave them out"
+        "the lines with ``` are Markdown: remove them"
     } else {
-        "`enroute config example` prints a configuration with every field explained"
+        "`enroute config example` prints every setting with an explanation"
     };
     Failure::new(format!("in {}", file.display())).showing(error).hint(hint)
 }
@@ -193,7 +215,7 @@ fn parse(text: &str) -> Result<(Configuration, Elsewhere), String> {
     let access = AccessRules::from_toml(&access).map_err(|error| error.to_string())?;
     let elsewhere: Elsewhere = toml::from_str(&elsewhere).map_err(|error| error.to_string())?;
     if access.count() > 0 && elsewhere.access_file.is_some() {
-        return Err("there are access rules here and in access_file: write all of them in one place".into());
+        return Err("the file has both access rules and an access_file: put all rules in one place".into());
     }
     Ok((Configuration { node, settings, gateway: gateway::Config::read(&gateway)?, access, doubts }, elsewhere))
 }
@@ -218,7 +240,7 @@ fn doubts(text: &str) -> Vec<String> {
 fn rules(text: &str) -> Result<AccessRules, String> {
     let rules = AccessRules::from_toml(text).map_err(|error| error.to_string())?;
     if rules.count() == 0 {
-        Err("this file has no access rule: one begins with [[access.rule]]".into())
+        Err("this file has no access rule: each rule begins with [[access.rule]]".into())
     } else {
         Ok(rules)
     }
@@ -265,11 +287,20 @@ mod tests {
     fn the_example_is_the_default_and_names_every_field() {
         let (Configuration { node: example, settings, .. }, _) = parse(EXAMPLE).unwrap();
         assert_eq!(example, NodeConfig { listen: vec![DEFAULT_LISTEN.parse().unwrap()], ..NodeConfig::default() });
-        assert_eq!(settings, Settings::default());
+        let mut default = Settings::default();
+        default.retention_age = Some(default.max_age());
+        assert_eq!(settings, default);
         let every_field = NodeConfig { data_dir: Some("x".into()), merge_filters: Some(1), ..NodeConfig::default() };
         let fields: toml::Table = toml::from_str(&toml::to_string(&every_field).unwrap()).unwrap();
         let settings: toml::Table = toml::from_str(&toml::to_string(&settings).unwrap()).unwrap();
         for field in fields.keys().chain(settings.keys()).chain([&"name".to_owned()]) {
+            let field = match field.as_str() {
+                "keep_alive_ms" => "keep_alive",
+                "allow_push_back" => "allow_block",
+                "log_bytes" => "retention_size",
+                "log_days" => "retention_age",
+                field => field,
+            };
             assert!(EXAMPLE.contains(&format!("{field} = ")), "{field} is missing");
         }
     }

@@ -1,66 +1,97 @@
-//! `enroute network` and `enroute invite`: closed networks, whose members are invited.
+//! `enroute network` and `enroute invite`: closed networks, which admit brokers by invitation.
 
 use crate::arguments;
+use crate::connection::{BrokerOption, say_goodbye};
 use crate::failure::Failure;
 use crate::filter_text;
 use crate::output::{Output, tell};
+use crate::runtime::{Interrupts, this_thread};
+use crate::table::printable;
 use clap::{Args, Subcommand, ValueEnum};
-use enroute_node::{DataDir, Invitation, Invited, Keypair, PeerId, REVOCATION, read_keypair, revoke};
+use enroute_node::{
+    DataDir, Invitation, Invited, Keypair, PeerId, REVOCATION, Settings, Timestamp, read_keypair, revoke,
+};
 use serde_json::json;
 use std::path::{Path, PathBuf};
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// Where the network's key is if nothing is said.
+/// The default directory of the network key.
 const KEY: &str = "enroute-network";
 
 /// The commands.
 #[derive(Subcommand)]
 pub(crate) enum NetworkCommand {
-    /// Make the key of a new network, which lets brokers in. Keep it offline
+    /// Create the key of a closed network. It signs invitations and revocations, so keep it offline
     Init {
         #[command(flatten)]
         key: NetworkKey,
     },
-    /// Put a peer out of the network: prints an event that tells all brokers, for `enroute pub`
+    /// Revoke the invitations of a broker or client. Prints an event, which takes effect when you pipe it to `enroute pub`
     Revoke {
-        /// Whose invitations no longer hold
+        /// The peer id to revoke
         #[arg(long, value_name = "PEER_ID", value_parser = arguments::peer_id)]
         peer: PeerId,
         #[command(flatten)]
         key: NetworkKey,
     },
+    /// List the revocations that a running broker enforces
+    Revocations {
+        /// Print one JSON object per revocation
+        #[arg(long)]
+        json: bool,
+        #[command(flatten)]
+        broker: BrokerOption,
+    },
 }
 
-/// Where the network's key is.
+/// The location of the network key.
 #[derive(Args)]
 pub(crate) struct NetworkKey {
-    /// The directory with the network's key
+    /// The directory that holds the network key
     #[arg(long = "network-key", value_name = "DIR", default_value = KEY)]
     dir: PathBuf,
+}
+
+/// The options of `enroute run` that change the membership settings stored in the data directory.
+#[derive(Args)]
+pub(crate) struct MembershipOptions {
+    /// Discard the invitation and allow-list stored in the data directory, so that any broker can join
+    #[arg(long, conflicts_with_all = ["invitation", "allow"])]
+    open_network: bool,
+    /// Refuse clients without an invitation. Stored in the data directory; --require-client-invitation=false ends it
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    require_client_invitation: Option<bool>,
+}
+
+impl MembershipOptions {
+    pub(crate) fn apply(&self, settings: &mut Settings) {
+        settings.open_network |= self.open_network;
+        settings.require_client_invitation = self.require_client_invitation.or(settings.require_client_invitation);
+    }
 }
 
 /// The options of `enroute invite`.
 #[derive(Args)]
 pub(crate) struct InviteOptions {
-    /// Who is invited, as `enroute key` shows it
+    /// The peer id to invite, as `enroute key` prints it
     #[arg(long, value_name = "PEER_ID", value_parser = arguments::peer_id, required_unless_present = "data_dir")]
     peer: Option<PeerId>,
-    /// Invite whoever uses this data directory, which is created if need be
+    /// Invite the key in this data directory, creating the directory and the key if needed
     #[arg(long, value_name = "DIR", conflicts_with = "peer")]
     data_dir: Option<PathBuf>,
-    /// As what
+    /// The role to grant
     #[arg(long, value_name = "ROLE", default_value = "core")]
     role: Role,
-    /// The name of a team, which access rules call team:NAME
+    /// A client's team, which access rules match as team:NAME
     #[arg(long, value_name = "NAME", value_parser = arguments::name)]
     team: Option<String>,
-    /// For how many days
+    /// Days until the invitation expires
     #[arg(long, value_name = "N", default_value_t = 365, value_parser = clap::value_parser!(u32).range(1..=36_500))]
     days: u32,
-    /// What a broker may publish, with its clients and the leaf brokers below it; the default is everything
+    /// Let the holder publish only matching events. For a broker, this includes its clients and leaf brokers
     #[arg(long, value_name = "FILTER")]
     publish: Option<String>,
-    /// What it may get, likewise
+    /// Let the holder receive only matching events. For a broker, this includes its clients and leaf brokers
     #[arg(long, value_name = "FILTER")]
     subscribe: Option<String>,
     #[command(flatten)]
@@ -70,9 +101,9 @@ pub(crate) struct InviteOptions {
 /// See [`Invited`].
 #[derive(Clone, Copy, ValueEnum)]
 enum Role {
-    /// A broker of any kind
+    /// A core broker or a leaf broker
     Core,
-    /// A leaf broker
+    /// A leaf broker only
     Leaf,
     /// A client
     Client,
@@ -87,19 +118,52 @@ pub(crate) fn run(command: NetworkCommand) -> Result<(), Failure> {
             let dir = key.dir.display();
             if is_new {
                 tell(format_args!(
-                    "The key is in {dir}. Whoever has it lets brokers in: keep it offline, and a copy of it"
+                    "created the network key in {dir}. It admits brokers: back it up and keep it offline"
                 ));
             } else {
-                tell(format_args!("{dir} has a key already"));
+                tell(format_args!("{dir} already exists; using the key in it"));
             }
             output.line(format_args!("network {network}"))?;
         }
         NetworkCommand::Revoke { peer, key } => {
-            let line = revoke(&key.read()?, peer, now()).map_err(Failure::new)?;
+            let (key, time) = (key.read()?, since_epoch());
+            let line = revoke(&key, peer, time.as_secs()).map_err(Failure::new)?;
+            // The revocation covers the whole current second, and must not cover an invitation that is issued next.
+            std::thread::sleep(Duration::from_millis(1_001 - u64::from(time.subsec_millis()))); // sleep: see above
             output.json(&json!({ REVOCATION: line }))?;
+            if output.is_terminal() {
+                tell("this revocation has no effect until it is published: pipe it to `enroute pub`");
+            }
         }
+        NetworkCommand::Revocations { json, broker } => list_revocations(&broker, json, &mut output)?,
     }
     output.flush()
+}
+
+fn list_revocations(broker: &BrokerOption, as_json: bool, output: &mut Output) -> Result<(), Failure> {
+    let mut revocations = Vec::new();
+    this_thread(async {
+        let mut interrupts = Interrupts::new()?;
+        let client = interrupts.cut_short(broker.connect()).await?;
+        let listed = interrupts.cut_short(async { Ok(client.revocations().await) }).await?;
+        say_goodbye(&client).await;
+        revocations = listed.map_err(|error| Failure::new("cannot list the revocations").because(&error))?;
+        Ok(())
+    })?;
+    if revocations.is_empty() && !as_json {
+        tell("no revocations");
+    }
+    revocations.sort_by_key(|revocation| revocation.revoked_at);
+    for revocation in revocations {
+        if as_json {
+            output.json(&revocation)?;
+        } else {
+            let time =
+                Timestamp(i64::try_from(revocation.revoked_at).unwrap_or(i64::MAX).saturating_mul(1_000_000_000));
+            output.line(format_args!("{}  revoked {time}", printable(&revocation.peer)))?;
+        }
+    }
+    Ok(())
 }
 
 pub(crate) fn invite(options: &InviteOptions) -> Result<(), Failure> {
@@ -107,7 +171,7 @@ pub(crate) fn invite(options: &InviteOptions) -> Result<(), Failure> {
     let peer = match (&options.peer, &options.data_dir) {
         (Some(peer), _) => *peer,
         (None, Some(dir)) => own_key(dir)?.public().to_peer_id(),
-        (None, None) => return Err(Failure::usage("nobody is invited: name a --peer or a --data-dir")),
+        (None, None) => return Err(Failure::usage("--peer or --data-dir is required")),
     };
     let role = match options.role {
         Role::Core => Invited::Core,
@@ -117,9 +181,6 @@ pub(crate) fn invite(options: &InviteOptions) -> Result<(), Failure> {
     let [publish, subscribe] =
         [&options.publish, &options.subscribe].map(|text| text.as_deref().map(filter_text::parse).transpose());
     let (publish, subscribe) = (publish?, subscribe?);
-    if role == Invited::Client && (publish.is_some() || subscribe.is_some()) {
-        return Err(Failure::usage("--publish and --subscribe are for brokers: access rules say what a client may do"));
-    }
     let mut invitation = Invitation::new(&key, peer, role, now(), options.days);
     (invitation.team, invitation.publish, invitation.subscribe) = (options.team.clone(), publish, subscribe);
     let mut output = Output::new();
@@ -129,23 +190,29 @@ pub(crate) fn invite(options: &InviteOptions) -> Result<(), Failure> {
 
 impl NetworkKey {
     fn read(&self) -> Result<Keypair, Failure> {
-        let key = read_keypair(&self.dir).map_err(|error| Failure::new("no key of a network").because(&error))?;
+        let key =
+            read_keypair(&self.dir).map_err(|error| Failure::new("cannot read the network key").because(&error))?;
         key.ok_or_else(|| {
-            Failure::new(format!("there is no key of a network in {}", self.dir.display()))
-                .hint("`enroute network init` makes one; --network-key names the directory of another")
+            Failure::new(format!("there is no network key in {}", self.dir.display()))
+                .hint("create one with `enroute network init`, or pass its directory to --network-key")
         })
     }
 }
 
 /// The key in a directory, created if there is none. Looking needs no lock, so that a broker may run there.
 fn own_key(dir: &Path) -> Result<Keypair, Failure> {
-    let failed = |error| Failure::new("no key").because(&error);
+    let failed = |error| Failure::new("cannot read or create the key").because(&error);
     match read_keypair(dir).map_err(failed)? {
         Some(key) => Ok(key),
         None => DataDir::open(dir).and_then(|dir| dir.keypair()).map_err(failed),
     }
 }
 
-fn now() -> u64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs()
+fn since_epoch() -> Duration {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
+}
+
+/// The time as invitations state it.
+pub(crate) fn now() -> u64 {
+    since_epoch().as_secs()
 }

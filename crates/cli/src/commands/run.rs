@@ -55,6 +55,8 @@ pub(crate) struct Options {
     #[arg(long, value_name = "LINE")]
     invitation: Option<String>,
     #[command(flatten)]
+    membership: super::network::MembershipOptions,
+    #[command(flatten)]
     gateway: gateway::GatewayOptions,
 }
 
@@ -124,6 +126,7 @@ fn configuration(options: Options, from_file: Configuration) -> Result<Configura
     config.data_dir = options.data_dir.or(config.data_dir);
     settings.name = options.name.or(settings.name);
     settings.invitation = options.invitation.or(settings.invitation);
+    options.membership.apply(&mut settings);
     Ok(Configuration { node: config, settings, gateway: gateway.with(&options.gateway), access, doubts })
 }
 

@@ -107,7 +107,7 @@ fn an_invitation_is_for_one_broker_and_one_network() {
     let other = run(&["run", "--listen", "127.0.0.1:0", "--invitation", line.trim()], "");
     assert!(other.code == Some(1) && other.stderr.contains("enroute invite --peer"), "{other:?}");
     let cut = run(&["run", "--listen", "127.0.0.1:0", "--invitation", &line[..100]], "");
-    assert!(cut.code == Some(1) && cut.stderr.contains("not all of it"), "{cut:?}");
+    assert!(cut.code == Some(1) && cut.stderr.contains("incomplete"), "{cut:?}");
 }
 
 #[test]
@@ -116,7 +116,6 @@ fn an_invitation_may_be_for_a_part_of_all_events() {
     closed.run("enroute network init");
     for (options, words) in [
         ("--publish 'site ='", "site ="),
-        ("--role client --subscribe TRUE", "access rules"),
         (&*format!("--publish \"site = '{}'\"", "x".repeat(3_000)), "more than 2048"),
     ] {
         let refused = closed.run(&format!("enroute invite --data-dir a {options}"));

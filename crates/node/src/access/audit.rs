@@ -52,6 +52,14 @@ impl Audit {
         );
     }
 
+    /// Records that a client was refused a name that it does not own.
+    pub(crate) fn denied_name(&self, denial: &Denial, client: u64, name: &str) {
+        self.others.fetch_add(1, Ordering::Relaxed);
+        let Some(times) = self.times(denial) else { return };
+        let (peer, rule) = (&*denial.client, denial.rule.as_deref());
+        tracing::warn!(target: "enroute::audit", peer, client, rule, right = "owns", name, times, "refused");
+    }
+
     /// How often this client has been refused such a thing, if that is to be written down now.
     fn times(&self, denial: &Denial) -> Option<u64> {
         let now = Instant::now();

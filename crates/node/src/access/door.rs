@@ -3,14 +3,17 @@
 //! One task reads all that a client asks for, and it alone has the client's door. So other rules hold between two requests: what is no
 //! longer permitted is withdrawn by the same way on which it was placed.
 
+mod durable;
+
 use super::pace::Pace;
-use super::placed::{Kind, Placed};
+use super::placed::{Kind, One, Placed};
 use super::{AccessRules, Permit, Whose};
 use crate::clients::ClientEntry;
 use crate::context::Shared;
 use crate::event_loop::{ClientRequest, ExtensionRequest};
 use crate::outbox::UNANSWERED;
-use enroute_broker::{Command, CommandExt, Denial, Purpose, Refusal, Reply, RequestId, Right};
+use crate::revocations;
+use enroute_broker::{Bound, Command, Denial, Purpose, Refusal, RejectionKind, Reply, RequestId, Right};
 use enroute_filter::{Event, Filter};
 use enroute_session::{NodeStatus, RefusedStatus};
 use enroute_wire::{Goodbye, ServerFrame, ShortText, refusal_for, tells_judgements};
@@ -21,6 +24,12 @@ use tokio::sync::watch;
 /// How long subscriptions are judged anew at a time.
 const JUDGING: Duration = Duration::from_millis(1);
 
+/// A request that the client is permitted to make.
+pub(crate) enum Authorized {
+    Request(ClientRequest),
+    Extension(Box<ExtensionRequest>),
+}
+
 /// Between one client and the core.
 pub(crate) struct Door {
     context: Shared,
@@ -28,14 +37,20 @@ pub(crate) struct Door {
     /// Of the protocol that the client speaks.
     pub(crate) version: u16,
     whose: Whose,
+    /// The filters of the invitation that the client has presented.
+    bound: Option<Bound>,
     rules: watch::Receiver<AccessRules>,
     permit: Permit,
     placed: Placed,
     /// So many of these may still stand by earlier rules, from the number `next` on and round to the beginning.
     unjudged: u32,
     next: u32,
-    /// Whether it has ever shared a durable subscription.
-    shares: bool,
+    /// Whether the client has ever read a durable subscription, whose filter other clients can change.
+    reads_durable: bool,
+    /// The producer id that the client has asked for last.
+    producer: Option<Arc<str>>,
+    /// The refusal for numbered events, if a reload has given that id to another rule.
+    lost_producer: Option<Refusal>,
     pub(crate) pace: Pace,
 }
 
@@ -46,9 +61,10 @@ impl Door {
         entry: &Arc<ClientEntry>,
         version: u16,
         whose: Whose,
+        bound: Option<Bound>,
         mut rules: watch::Receiver<AccessRules>,
     ) -> Door {
-        let permit = rules.borrow_and_update().permit_of(&whose);
+        let permit = current_permit(&mut rules, &whose, bound.as_ref());
         let pace = Pace::new(permit.bounds().events_per_second);
         let (context, entry) = (context.clone(), entry.clone());
         Door {
@@ -56,12 +72,15 @@ impl Door {
             entry,
             version,
             whose,
+            bound,
             rules,
             permit,
             placed: Placed::default(),
             unjudged: 0,
             next: 0,
-            shares: false,
+            reads_durable: false,
+            producer: None,
+            lost_producer: None,
             pace,
         }
     }
@@ -69,13 +88,25 @@ impl Door {
     /// Gives an event on, if the client may publish it.
     #[inline(always)]
     pub(crate) fn publish(&mut self, request: RequestId, purpose: Purpose, event: Event) -> Option<ClientRequest> {
-        self.may_publish(request, &event).then_some(ClientRequest::Publish { request, purpose, event })
+        self.may_publish(request, purpose, &event).then_some(ClientRequest::Publish { request, purpose, event })
     }
 
-    fn may_publish(&mut self, request: RequestId, event: &Event) -> bool {
+    fn may_publish(&mut self, request: RequestId, purpose: Purpose, event: &Event) -> bool {
         if let Err(denial) = self.permit.publish(event) {
             self.context.access.audit.denied(&denial, self.entry.id.0, Some(event), None);
             self.refuse(request, Refusal::NotPermitted(denial.into()));
+            return false;
+        }
+        if let Some(refusal) = &self.lost_producer
+            && matches!(purpose, Purpose::Numbered(_))
+        {
+            self.refuse(request, refusal.clone());
+            return false;
+        }
+        if event.attribute_count() == 1
+            && let Err(reason) = revocations::check_published(&self.context.admission, event)
+        {
+            self.refuse(request, RejectionKind::InvalidArgument.refusal(reason));
             return false;
         }
         self.pace.published += 1;
@@ -83,25 +114,21 @@ impl Door {
     }
 
     /// Gives a command on, if the client may have that done: perhaps with a narrower filter, of which it is told.
-    pub(crate) fn command(&mut self, request: RequestId, command: Command) -> Option<ClientRequest> {
+    pub(crate) fn command(&mut self, request: RequestId, command: Command) -> Option<Authorized> {
         if matches!(command, Command::ReloadAccess) {
-            let reply = self.reload();
-            return self.answer(request, reply);
-        }
-        match self.judge(command) {
-            Ok(command) => Some(ClientRequest::Command { request, command }),
-            Err(refusal) => self.refuse(request, refusal),
-        }
-    }
-
-    /// Authorizes an extension command, or refuses it.
-    pub(crate) fn command_ext(&mut self, request: RequestId, command: CommandExt) -> Option<ExtensionRequest> {
-        if let Err(refusal) = self.permitted(self.permit.operate(), None) {
-            self.refuse(request, refusal);
+            self.answer(request, self.reload());
             return None;
         }
-        let readable = self.context.access.may_have_rules().then(|| self.permit.may(Right::Subscribe));
-        Some(ExtensionRequest { request, command, readable })
+        if !self.is_guarded() {
+            return Some(Authorized::Request(ClientRequest::Command { request, command }));
+        }
+        let judged = self.judge(command).map_err(|refusal| self.refuse(request, refusal));
+        judged.ok().map(|command| self.with_readable(request, command))
+    }
+
+    /// Whether the client is restricted, or could become so through a reload.
+    fn is_guarded(&self) -> bool {
+        self.context.access.may_have_rules() || self.bound.is_some()
     }
 
     /// Whether the client may see how the broker is; if not, it is told so.
@@ -139,11 +166,12 @@ impl Door {
     /// Holds the client to the rules as they are now, some subscriptions at a time; what follows for the core.
     pub(crate) fn follow(&mut self) -> Vec<ClientRequest> {
         if self.rules.has_changed().unwrap_or(false) {
-            self.permit = self.rules.borrow_and_update().permit_of(&self.whose);
+            self.permit = current_permit(&mut self.rules, &self.whose, self.bound.as_ref());
             self.pace.per_second = self.permit.bounds().events_per_second;
-            if self.shares {
-                self.entry.outbox.hold_to(self.permit.clone());
+            if self.reads_durable {
+                self.entry.outbox.hold_to(&self.permit);
             }
+            self.lost_producer = self.producer.as_ref().and_then(|name| self.check_name(name).err());
             self.unjudged = self.placed.bound();
         }
         let (mut commands, mut begun) = (Vec::new(), None);
@@ -161,81 +189,122 @@ impl Door {
     /// A subscription that stands is left as it is, narrowed or widened, or ended.
     fn judge_again(&mut self, name: &Arc<str>, commands: &mut Vec<Command>) {
         let all = self.placed.of(name);
-        let judged: Vec<_> = all.iter().map(|one| self.filter_for(&one.wanted)).collect();
-        let left = match &judged[..] {
-            [Ok(filter)] if *filter != all[0].has && all[0].kind == Kind::Plain => Ok(filter.clone()),
-            judged => match judged.iter().zip(&all).find_map(|(judged, one)| ended(judged, &one.has, &self.permit)) {
-                Some(denial) => Err(denial),
+        let left = match &all[..] {
+            [one] if one.kind == Kind::Plain => match self.grant(&one.wanted) {
+                Ok((_, has)) if has == one.has => return,
+                Ok((granted, has)) => {
+                    self.placed.narrow(name, &has);
+                    commands.push(Command::Subscribe { name: name.clone(), filter: has });
+                    Ok(granted)
+                }
+                Err(refusal) => Err(refusal),
+            },
+            _ => match all.iter().find_map(|one| self.check_standing(name, one).err()) {
+                Some(refusal) => Err(refusal),
                 None => return,
             },
         };
-        match &left {
-            Ok(filter) => {
-                self.placed.narrow(name, filter);
-                commands.push(Command::Subscribe { name: name.clone(), filter: filter.clone() });
-            }
-            Err(denial) => {
-                self.context.access.audit.denied(denial, self.entry.id.0, None, Some(&all[0].wanted));
-                // The core ends one of them at a time.
-                commands.extend(all.iter().map(|_| Command::Unsubscribe { name: name.clone() }));
-                self.placed.remove_all(name);
-            }
+        if left.is_err() {
+            // The core ends one of them at a time.
+            commands.extend(all.iter().map(|_| Command::Unsubscribe { name: name.clone() }));
+            self.placed.remove_all(name);
         }
         self.tell_judged(name, left, true);
     }
 
-    fn judge(&mut self, command: Command) -> Result<Command, Refusal> {
-        if !self.context.access.may_have_rules() {
-            return Ok(command);
+    /// Checks that a subscription may continue unchanged. With another filter it would lose its position.
+    fn check_standing(&self, name: &str, one: &One) -> Result<(), Refusal> {
+        if matches!(one.kind, Kind::Member | Kind::Durable) {
+            self.require(Right::Subscribe)?;
+            self.check_name(name)?;
         }
-        let (kind, name, filter) = match &command {
-            Command::Subscribe { name, filter } => (Kind::Plain, name, filter),
-            Command::Replay { name, filter, .. } => (Kind::Replay, name, filter),
-            Command::Join { name, filter, .. } => (Kind::Member, name, filter),
-            Command::SubscribeDurably { name, filter, .. } => (Kind::Durable, name, filter),
-            Command::Advertise { filter, .. } => {
-                let judged = self.permit.advertise(filter).map(drop);
-                return self.permitted(judged, Some(filter)).map(|()| command);
+        if self.grant(&one.wanted)?.1 == one.has {
+            return Ok(());
+        }
+        let guarded = self.permit.subscribe_whole(&one.has).and_then(|has| self.permit.guard(&has));
+        let judged = guarded.and_then(|guarded| match guarded == one.has {
+            true => Ok(()),
+            false => Err(self.permit.denial(Right::Subscribe).but(guarded, None)),
+        });
+        self.permitted(judged, Some(&one.wanted))
+    }
+
+    fn judge(&mut self, mut command: Command) -> Result<Command, Refusal> {
+        match &mut command {
+            Command::Subscribe { name, filter } => *filter = self.place(Kind::Plain, name, filter)?,
+            Command::Replay { name, filter, .. } => *filter = self.place(Kind::Replay, name, filter)?,
+            Command::Join { name, filter, .. } => *filter = self.place(Kind::Member, name, filter)?,
+            Command::SubscribeDurably { name, filter, .. } => *filter = self.place(Kind::Durable, name, filter)?,
+            Command::Advertise { filter, .. } => _ = self.permitted(self.permit.advertise(filter), Some(filter))?,
+            Command::Publisher { name } => {
+                self.require(Right::Publish)?;
+                self.check_name(name)?;
+                (self.producer, self.lost_producer) = (Some(name.clone()), None);
             }
-            Command::Publisher { .. } => {
-                return self.permitted(self.permit.has(Right::Publish), None).map(|()| command);
-            }
-            Command::FindDurable { .. } => {
-                return self.permitted(self.permit.has(Right::Subscribe), None).map(|()| command);
-            }
-            Command::Forget { name } if !self.placed.has(name, Kind::Durable) => {
-                return self.permitted(self.permit.operate(), None).map(|()| command);
-            }
-            Command::Forget { name } | Command::Unsubscribe { name } => {
-                self.placed.remove(name);
-                return Ok(command);
-            }
+            Command::FindDurable { .. } => self.require_or_admin(Right::Subscribe)?,
+            Command::Forget { name } => self.delete(name)?,
+            Command::Unsubscribe { name } => self.placed.remove(name),
             Command::Unadvertise { .. }
             | Command::Acknowledge { .. }
             | Command::Refuse { .. }
-            | Command::ReloadAccess => return Ok(command),
-        };
-        let (name, wanted) = (name.clone(), filter.clone());
-        let has = self.permitted(self.filter_for(&wanted), Some(&wanted))?;
+            | Command::ReloadAccess => {}
+        }
+        Ok(command)
+    }
+
+    /// Authorizes and records a subscription, and returns the filter for the core.
+    fn place(&mut self, kind: Kind, name: &Arc<str>, wanted: &Filter) -> Result<Filter, Refusal> {
+        let (granted, has) = self.grant(wanted)?;
+        if matches!(kind, Kind::Member | Kind::Durable) {
+            self.check_name(name)?;
+        }
         if let Some(limit) = self.permit.bounds().subscriptions
-            && !self.placed.has(&name, kind)
+            && !self.placed.has(name, kind)
             && self.placed.count() >= limit
         {
-            let what = format!(
-                "subscriptions that the access rule '{}' lets a client have",
-                self.permit.rule().unwrap_or_default()
-            );
+            let what =
+                format!("subscriptions per client of the access rule '{}'", self.permit.rule().unwrap_or_default());
             return Err(Refusal::Limit { what, limit: limit as u64 });
         }
-        if matches!(command, Command::SubscribeDurably { shared: Some(_), .. }) {
-            self.shares = true;
-            self.entry.outbox.hold_to(self.permit.clone());
+        if kind == Kind::Durable {
+            self.check_deliveries();
         }
-        if has != wanted {
-            self.tell_judged(&name, Ok(has.clone()), false);
+        if granted != *wanted {
+            self.tell_judged(name, Ok(granted), false);
         }
-        self.placed.put(&name, kind, wanted, has.clone());
-        Ok(with_filter(command, has))
+        self.placed.put(name, kind, wanted.clone(), has.clone());
+        Ok(has)
+    }
+
+    /// Makes the outbox check each stored event against the client's permissions.
+    fn check_deliveries(&mut self) {
+        if !std::mem::replace(&mut self.reads_durable, true) {
+            self.entry.outbox.hold_to(&self.permit);
+        }
+    }
+
+    /// The filter that the rule grants, and the same without forbidden dead letters. Only the first counts as
+    /// narrowing, since the client's rule is not about dead letters.
+    fn grant(&self, wanted: &Filter) -> Result<(Filter, Filter), Refusal> {
+        let granted = self.permitted(self.filter_for(wanted), Some(wanted))?;
+        let has = self.permitted(self.permit.guard(&granted), Some(wanted))?;
+        Ok((granted, has))
+    }
+
+    fn require(&self, right: Right) -> Result<(), Refusal> {
+        self.permitted(self.permit.has(right), None)
+    }
+
+    fn require_or_admin(&self, right: Right) -> Result<(), Refusal> {
+        self.permit.admin().or_else(|_| self.require(right))
+    }
+
+    /// Refuses a name that belongs to another rule or user.
+    fn check_name(&self, name: &str) -> Result<(), Refusal> {
+        self.permit.use_name(name).map_err(|message| {
+            self.context.access.audit.denied_name(&self.permit.denial(Right::Operate), self.entry.id.0, name);
+            RejectionKind::NotOwner.refusal(message)
+        })
     }
 
     /// What the client gets of a filter. One that could not be told of a narrower one gets all or nothing.
@@ -260,24 +329,22 @@ impl Door {
         }
     }
 
-    pub(crate) fn refuse(&self, request: RequestId, refusal: Refusal) -> Option<ClientRequest> {
-        self.answer(request, Reply::Refused(refusal))
+    pub(crate) fn refuse(&self, request: RequestId, refusal: Refusal) {
+        self.answer(request, Reply::Refused(refusal));
     }
 
-    fn answer(&self, request: RequestId, reply: Reply) -> Option<ClientRequest> {
+    fn answer(&self, request: RequestId, reply: Reply) {
         if self.entry.outbox.reply(request, reply) {
             self.entry.outbox.wake();
         }
-        None
     }
 
     /// A client that would not understand it is cut off: when it comes back and asks again, it is told why not.
-    fn tell_judged(&self, name: &Arc<str>, left: Result<Filter, Denial>, again: bool) {
+    fn tell_judged(&self, name: &Arc<str>, left: Result<Filter, Refusal>, again: bool) {
         if tells_judgements(self.version) {
-            let left = left.map_err(|denial| Refusal::NotPermitted(denial.into()));
             self.tell(ServerFrame::Judged { name: name.clone(), left, again });
-        } else if let Err(denial) = left {
-            self.entry.outbox.finish(Goodbye::Other(ShortText::clip(denial.to_string())));
+        } else if let Err(refusal) = left {
+            self.entry.outbox.finish(Goodbye::Other(ShortText::clip(refusal.to_string())));
         }
     }
 
@@ -288,21 +355,10 @@ impl Door {
     }
 }
 
-/// Why a subscription cannot go on as it is, if that is so. What is not a plain one would begin anew with another filter.
-fn ended(judged: &Result<Filter, Denial>, has: &Filter, permit: &Permit) -> Option<Denial> {
-    match judged {
-        Ok(filter) if filter == has => None,
-        Ok(_) => permit.subscribe_whole(has).err(),
-        Err(denial) => Some(denial.clone()),
-    }
-}
-
-fn with_filter(command: Command, filter: Filter) -> Command {
-    match command {
-        Command::Subscribe { name, .. } => Command::Subscribe { name, filter },
-        Command::Replay { name, since, after, .. } => Command::Replay { name, filter, since, after },
-        Command::Join { name, sharing, .. } => Command::Join { name, filter, sharing },
-        Command::SubscribeDurably { name, shared, .. } => Command::SubscribeDurably { name, filter, shared },
-        other => other,
+fn current_permit(rules: &mut watch::Receiver<AccessRules>, whose: &Whose, bound: Option<&Bound>) -> Permit {
+    let permit = rules.borrow_and_update().permit_of(whose);
+    match bound {
+        Some(bound) => permit.within(bound),
+        None => permit,
     }
 }

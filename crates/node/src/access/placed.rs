@@ -70,6 +70,10 @@ impl Placed {
         self.change(name, |all| drop(all.drain(..all.len().min(1))));
     }
 
+    pub(super) fn remove_kind(&mut self, name: &Arc<str>, kind: Kind) {
+        self.change(name, |all| all.retain(|one| one.kind != kind));
+    }
+
     pub(super) fn remove_all(&mut self, name: &Arc<str>) {
         self.change(name, Vec::clear);
     }

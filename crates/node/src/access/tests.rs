@@ -96,15 +96,17 @@ fn what_is_wrong_with_rules_is_said_with_its_place() {
     for (rules, words) in [
         ("name = 'a'\nwho = ['961c9ac201fbaf8b']", "enroute key"),
         ("name = 'a'\nwho = ['team:']", "team:NAME"),
-        ("name = 'a'\nwho = []", "names nobody"),
-        ("name = ' '\nwho = ['*']", "no name"),
+        ("name = 'a'\nwho = []", "lists no clients"),
+        ("name = ' '\nwho = ['*']", "not a valid rule name"),
         ("name = 'a'", "who"),
+        ("name = 'a'\nwho = ['*']\nowns = ['a*b']", "one * at the end"),
+        ("name = 'a'\nwho = ['*']\nadmin = true\noperate = false", "duplicate field `admin`"),
         ("name = 'a'\nwho = ['*']\npublish = 'kind ='", "line 4"),
         ("name = 'a'\nwho = ['*']\npubish = 'kind = 1'", "pubish"),
         ("name = 'a'\nwho = ['*']\nlimits = { bytes = '1 parsec' }", "1 MiB"),
         ("name = 'a'\nwho = ['*']\nlimits = { events_per_second = 0 }", "leave out `publish`"),
         ("name = 'a'\nwho = ['user:a']\n[[access.rule]]\nname = 'a'\nwho = ['user:b']", "two access rules"),
-        ("name = 'a'\nwho = ['*']\n[[access.rule]]\nname = 'b'\nwho = ['user:b']", "never counts"),
+        ("name = 'a'\nwho = ['*']\n[[access.rule]]\nname = 'b'\nwho = ['user:b']", "never applies"),
     ] {
         let error = AccessRules::from_toml(&format!("[[access.rule]]\n{rules}")).unwrap_err().to_string();
         assert!(error.contains(words), "{rules}: {error}");
@@ -118,7 +120,7 @@ fn rules_are_read_again_whole_or_not_at_all() {
     let read = move || AccessRules::from_toml(&source.lock().unwrap()).map_err(|error| error.to_string());
     let access = Access::begin(Source(Some(Arc::new(read))), None).unwrap();
     let mut rules = access.follow();
-    for (wrong, words) in [("[[access.rule]]", "name"), ("", "everybody do everything")] {
+    for (wrong, words) in [("[[access.rule]]", "name"), ("", "allow all clients everything")] {
         *text.lock().unwrap() = wrong.to_owned();
         assert!(access.reload().unwrap_err().contains(words));
     }

@@ -172,7 +172,7 @@ async fn a_broker_cannot_call_itself_by_another_name() {
     let mut stream = peer.open(BROKER_PROTOCOL, &encode_control(&ControlFrame::Hello(hello))).await;
     let frames = frames_to_the_end(&mut stream, Traffic::Control).await;
     let ControlFrame::HelloRefused(refused) = ControlFrame::decode(&frames[0]).unwrap() else { panic!("{frames:?}") };
-    assert!(refused.text.as_str().contains("calls itself broker"), "{}", refused.text);
+    assert!(refused.text.as_str().contains("claims the broker id"), "{}", refused.text);
 }
 
 #[tokio::test]

@@ -19,6 +19,7 @@
 mod durable;
 mod producer;
 mod rejection;
+mod revocation;
 mod status;
 
 pub use durable::{
@@ -27,6 +28,7 @@ pub use durable::{
 pub use producer::{ProducerInfo, chain_digest};
 pub(crate) use rejection::describe_limit;
 pub use rejection::{Rejection, RejectionKind};
+pub use revocation::RevocationInfo;
 pub use status::{CountersExt, Problem, StatusExt};
 
 use serde::{Deserialize, Serialize};
@@ -63,6 +65,11 @@ pub enum CommandExt {
     },
     /// Lets this connection's producer skip sequence numbers. The reply is `Stored`.
     AllowSequenceGaps,
+    /// Lists the broker's revocations, a page at a time. The reply is [`ReplyExt::Revocations`].
+    ListRevocations {
+        /// The last peer id of the previous page, or `None` for the first page.
+        after: Option<Arc<str>>,
+    },
 }
 
 impl CommandExt {
@@ -72,7 +79,9 @@ impl CommandExt {
             CommandExt::Durable { name, .. }
             | CommandExt::DescribeProducer { name }
             | CommandExt::DeleteProducer { name } => name,
-            CommandExt::ListDurable { after } => after.as_deref().unwrap_or_default(),
+            CommandExt::ListDurable { after } | CommandExt::ListRevocations { after } => {
+                after.as_deref().unwrap_or_default()
+            }
             CommandExt::AllowSequenceGaps => "",
         }
     }
@@ -93,4 +102,6 @@ pub enum ReplyExt {
     Count(u64),
     /// The state of a producer id, or `None` if this broker has never stored an event of it.
     Producer(Option<ProducerInfo>),
+    /// One page of revocations. The page after the last one is empty.
+    Revocations(Vec<RevocationInfo>),
 }

@@ -1,0 +1,219 @@
+//! The permissions of one client.
+
+use super::names;
+use super::rules::{AccessRules, Bounds, Rule};
+use bytes::Bytes;
+use enroute_broker::{Bound, Denial, Right, is_dead_letter, is_revocation, may_match_dead_letter};
+use enroute_covering::filter_covers;
+use enroute_filter::{Event, Filter, Limits};
+use std::sync::Arc;
+
+/// The permissions that the [`AccessRules`] give to one client.
+#[derive(Clone, Debug)]
+pub struct Permit {
+    /// Whether no rule applies to the client.
+    pub(super) is_free: bool,
+    pub(super) client: Arc<str>,
+    pub(super) rule: Option<Arc<Rule>>,
+    /// All rules, for the names that they claim.
+    pub(super) rules: AccessRules,
+    /// The prefix of a gateway user's persistent MQTT sessions.
+    pub(super) sessions: Option<Arc<str>>,
+    /// Whether the client's own invitation has filters.
+    pub(super) is_bounded: bool,
+}
+
+impl Permit {
+    /// The name of the client's rule, if it has one.
+    pub fn rule(&self) -> Option<&str> {
+        self.rule.as_ref().map(|rule| &*rule.name)
+    }
+
+    /// Checks whether the client may publish an event.
+    ///
+    /// # Errors
+    /// A denial with the filter that the client's events must match.
+    pub fn publish(&self, event: &Event) -> Result<(), Denial> {
+        // An admin may publish revocations whatever its filter says.
+        let permits = |rule: &Arc<Rule>| rule.publish.matches(event) || rule.admin && is_revocation(event);
+        if self.is_free || self.rule.as_ref().is_some_and(permits) {
+            return Ok(());
+        }
+        Err(self.denial(Right::Publish).but(self.may(Right::Publish), None))
+    }
+
+    /// Checks whether the client may receive an event.
+    pub(crate) fn get(&self, event: &Event) -> Result<(), Denial> {
+        let permits = |rule: &Arc<Rule>| match &rule.guarded {
+            Some(guarded) if is_dead_letter(event) => guarded.matches(event),
+            _ => rule.subscribe.matches(event),
+        };
+        if self.is_free || self.rule.as_ref().is_some_and(permits) {
+            return Ok(());
+        }
+        Err(self.denial(Right::Subscribe).but(self.may(Right::Subscribe), None))
+    }
+
+    /// The events that the client may publish or subscribe to. For any other right, the result is `TRUE` or `FALSE`.
+    pub fn may(&self, right: Right) -> Filter {
+        match (&self.rule, right) {
+            _ if self.is_free => Filter::always(),
+            (Some(rule), Right::Publish) => rule.publish.clone(),
+            (Some(rule), Right::Subscribe) => rule.subscribe.clone(),
+            (Some(rule), _) if rule.admin => Filter::always(),
+            (Some(_) | None, _) => Filter::never(),
+        }
+    }
+
+    /// The events that the client may read, or `None` for all.
+    pub(crate) fn readable(&self) -> Option<Filter> {
+        Some(self.may(Right::Subscribe)).filter(|may| *may != Filter::always())
+    }
+
+    /// Whether the client may receive an encoded event.
+    pub(crate) fn sees(&self, event: &Bytes) -> bool {
+        self.is_free || Event::from_bytes(event.clone(), &Limits::default()).is_ok_and(|event| self.get(&event).is_ok())
+    }
+
+    /// Checks whether the client has a right for any event at all.
+    pub(crate) fn has(&self, right: Right) -> Result<(), Denial> {
+        if self.may(right) != Filter::never() { Ok(()) } else { Err(self.denial(right)) }
+    }
+
+    /// Checks whether the client may advertise a filter.
+    pub(crate) fn advertise(&self, filter: &Filter) -> Result<Filter, Denial> {
+        self.judge(Right::Publish, filter)
+    }
+
+    /// The filter that the client is granted when it subscribes. It is narrower than `filter` only if the rule has
+    /// `narrow = true`.
+    ///
+    /// # Errors
+    /// A denial with the permitted filter, and the part of `filter` that would be accepted.
+    pub fn subscribe(&self, filter: &Filter) -> Result<Filter, Denial> {
+        let narrows = self.rule.as_ref().is_some_and(|rule| rule.narrow);
+        self.subscribe_whole(filter).or_else(|mut denial| denial.instead.take_if(|_| narrows).ok_or(denial))
+    }
+
+    /// As [`Permit::subscribe`], but never narrows.
+    pub(crate) fn subscribe_whole(&self, filter: &Filter) -> Result<Filter, Denial> {
+        self.judge(Right::Subscribe, filter)
+    }
+
+    /// Whether the rule's filter matches dead letters that the client must not receive.
+    pub(crate) fn hides_dead_letters(&self) -> bool {
+        self.guarded().is_some()
+    }
+
+    fn guarded(&self) -> Option<&Filter> {
+        self.rule.as_ref().filter(|_| !self.is_free)?.guarded.as_ref()
+    }
+
+    /// Removes from a granted filter the dead letters of events that the client may not read.
+    pub(crate) fn guard(&self, granted: &Filter) -> Result<Filter, Denial> {
+        let Some(guarded) = self.guarded() else { return Ok(granted.clone()) };
+        let (exposed, safe): (Vec<_>, Vec<_>) = granted.conjunctions().iter().cloned().partition(|conjunction| {
+            may_match_dead_letter(conjunction) && !filter_covers(guarded, &conjunction.clone().into())
+        });
+        if exposed.is_empty() {
+            return Ok(granted.clone());
+        }
+        let limits = Limits::default();
+        Filter::any_of(exposed, &limits)
+            .and_then(|exposed| exposed.and(guarded, &limits))
+            .and_then(|part| Filter::any_of(part.conjunctions().iter().cloned().chain(safe), &limits))
+            .map_err(|_| self.denial(Right::Subscribe).but(guarded.clone(), None))
+    }
+
+    /// Checks whether the client may read the broker's status, reload its rules, and manage all durable subscriptions
+    /// and producer ids.
+    ///
+    /// # Errors
+    /// The client's rule lacks `admin = true`.
+    pub fn admin(&self) -> Result<(), Denial> {
+        self.has(Right::Operate)
+    }
+
+    /// Old name of [`Permit::admin`].
+    ///
+    /// # Errors
+    /// As [`Permit::admin`].
+    pub fn operate(&self) -> Result<(), Denial> {
+        self.admin()
+    }
+
+    /// Whether the client may manage durable subscriptions that hold events which it may not read.
+    pub(crate) fn manages_everything(&self) -> bool {
+        self.admin().is_ok() && !self.is_bounded
+    }
+
+    /// The name patterns that the client's rule claims with `owns`.
+    pub fn owned_names(&self) -> impl Iterator<Item = &str> {
+        self.rule.iter().flat_map(|rule| rule.owns.iter().map(|pattern| pattern.as_str()))
+    }
+
+    /// Whether the name is that of one of this gateway user's persistent MQTT sessions.
+    pub(crate) fn is_own_session(&self, name: &str) -> bool {
+        self.sessions.as_ref().is_some_and(|prefix| name.starts_with(&**prefix) || names::is_hashed_session(name))
+    }
+
+    /// Whether the client owns the name of a durable subscription, group or producer.
+    pub(crate) fn owns(&self, name: &str) -> bool {
+        match names::is_session(name) {
+            true => self.is_own_session(name),
+            false => self.rule.as_ref().is_some_and(|rule| rule.claims(name)),
+        }
+    }
+
+    /// Checks whether the client may use the name of a durable subscription, group or producer.
+    ///
+    /// # Errors
+    /// A message that says who owns the name.
+    pub fn use_name(&self, name: &str) -> Result<(), String> {
+        if self.owns(name) || self.admin().is_ok() {
+            return Ok(());
+        }
+        if names::is_session(name) {
+            return Err(format!("the name {name:?} belongs to an MQTT session of another user: choose another name"));
+        }
+        match self.rules.owner(name) {
+            Some(owner) => Err(format!(
+                "the name {name:?} belongs to the access rule '{owner}': choose another name, or add it to `owns` in \
+                 this client's rule"
+            )),
+            None => Ok(()),
+        }
+    }
+
+    /// Restricts the permissions to the filters of the invitation that the client has presented.
+    pub(crate) fn within(self, bound: &Bound) -> Permit {
+        let rule = match self.is_free {
+            true => Some(Rule::of_invitation(bound)),
+            false => self.rule.as_ref().map(|rule| rule.within(bound).unwrap_or_else(|_| rule.without_events())),
+        };
+        Permit { is_free: false, is_bounded: true, rule: rule.map(Arc::new), ..self }
+    }
+
+    pub(crate) fn bounds(&self) -> Bounds {
+        self.rule.as_ref().filter(|_| !self.is_free).map(|rule| rule.limits).unwrap_or_default()
+    }
+
+    /// Refuses a filter unless it is known to be covered, so that an undecided case never grants access.
+    fn judge(&self, right: Right, filter: &Filter) -> Result<Filter, Denial> {
+        if self.is_free {
+            return Ok(filter.clone());
+        }
+        let Some(rule) = &self.rule else { return Err(self.denial(right)) };
+        let may = self.may(right);
+        if filter_covers(&may, filter) {
+            return Ok(filter.clone());
+        }
+        let part = may.and(filter, &Limits::default()).ok().filter(|part| *part != Filter::never());
+        let part = part.filter(|part| rule.narrow || filter_covers(&may, part));
+        Err(self.denial(right).but(may, part))
+    }
+
+    pub(super) fn denial(&self, right: Right) -> Denial {
+        Denial::new(self.client.clone(), self.rule.as_ref().map(|rule| rule.name.clone()), right)
+    }
+}

@@ -1,0 +1,146 @@
+//! The one syntax for sizes and durations in all settings.
+
+use serde::de::{Error, Visitor};
+use serde::{Deserialize, Deserializer, Serializer};
+use std::fmt;
+use std::time::Duration;
+
+const SIZES: [(&str, u64); 10] = [
+    ("", 1),
+    ("b", 1),
+    ("kb", 1_000),
+    ("mb", 1_000_000),
+    ("gb", 1_000_000_000),
+    ("tb", 1_000_000_000_000),
+    ("kib", 1 << 10),
+    ("mib", 1 << 20),
+    ("gib", 1 << 30),
+    ("tib", 1 << 40),
+];
+
+/// The units of the command line, in milliseconds.
+const DURATIONS: [(&str, u64); 6] =
+    [("ms", 1), ("s", 1_000), ("m", 60_000), ("min", 60_000), ("h", 3_600_000), ("d", 86_400_000)];
+
+const SIZE_HINT: &str = "a size such as \"1 MiB\", or a number of bytes";
+const DURATION_HINT: &str = "a duration with a unit (ms, s, m, h or d), such as \"500ms\" or \"7d\"";
+
+/// A plain number, or a text that `parse` reads.
+struct Quantity {
+    hint: &'static str,
+    parse: fn(&str) -> Option<u64>,
+    accepts_numbers: bool,
+}
+
+impl Visitor<'_> for Quantity {
+    type Value = u64;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.hint)
+    }
+
+    fn visit_i64<E: Error>(self, number: i64) -> Result<u64, E> {
+        let number =
+            u64::try_from(number).map_err(|_| E::custom(format!("{number} is negative: write {}", self.hint)))?;
+        self.visit_u64(number)
+    }
+
+    fn visit_u64<E: Error>(self, number: u64) -> Result<u64, E> {
+        match self.accepts_numbers {
+            true => Ok(number),
+            false => Err(E::custom(format!("{number} has no unit: write {}", self.hint))),
+        }
+    }
+
+    fn visit_str<E: Error>(self, text: &str) -> Result<u64, E> {
+        (self.parse)(text).ok_or_else(|| E::custom(format!("{text:?} is not valid: write {}", self.hint)))
+    }
+}
+
+impl Quantity {
+    /// Binary formats cannot tell a number from a text, and hold the number that serialization wrote.
+    fn read<'de, D: Deserializer<'de>>(self, from: D) -> Result<u64, D::Error> {
+        if from.is_human_readable() { from.deserialize_any(self) } else { u64::deserialize(from) }
+    }
+}
+
+/// Reads a number of bytes, or a text such as `1 MiB`.
+pub(crate) fn size<'de, D: Deserializer<'de>, T: TryFrom<u64>>(from: D) -> Result<T, D::Error> {
+    let bytes = Quantity { hint: SIZE_HINT, parse: parse_size, accepts_numbers: true }.read(from)?;
+    T::try_from(bytes).map_err(|_| D::Error::custom(format!("{bytes} bytes is too large for this machine")))
+}
+
+pub(crate) fn optional_size<'de, D: Deserializer<'de>>(from: D) -> Result<Option<usize>, D::Error> {
+    size(from).map(Some)
+}
+
+/// Reads a number of milliseconds, or a text such as `2s`.
+pub(crate) fn milliseconds<'de, D: Deserializer<'de>>(from: D) -> Result<u64, D::Error> {
+    Quantity { hint: DURATION_HINT, parse: parse_duration, accepts_numbers: true }.read(from)
+}
+
+/// A duration that must have a unit. A plain `7` could mean days to its author and seconds to the broker.
+struct WithUnit(Duration);
+
+impl<'de> Deserialize<'de> for WithUnit {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<WithUnit, D::Error> {
+        let quantity = Quantity { hint: DURATION_HINT, parse: parse_duration, accepts_numbers: false };
+        from.deserialize_str(quantity).map(|milliseconds| WithUnit(Duration::from_millis(milliseconds)))
+    }
+}
+
+pub(crate) fn optional_duration<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Duration>, D::Error> {
+    Ok(Option::<WithUnit>::deserialize(from)?.map(|duration| duration.0))
+}
+
+pub(crate) fn write_optional_duration<S: Serializer>(duration: &Option<Duration>, to: S) -> Result<S::Ok, S::Error> {
+    match duration {
+        Some(duration) => to.serialize_some(&format!("{}ms", duration.as_millis())),
+        None => to.serialize_none(),
+    }
+}
+
+fn parse_size(text: &str) -> Option<u64> {
+    parse(&text.to_ascii_lowercase(), &SIZES)
+}
+
+/// Case matters here, because `1M` is as likely a month as a minute.
+fn parse_duration(text: &str) -> Option<u64> {
+    parse(text, &DURATIONS)
+}
+
+/// Reads a decimal number and a unit, and rounds down to the smallest unit.
+fn parse(text: &str, units: &[(&str, u64)]) -> Option<u64> {
+    let text = text.trim();
+    let (number, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len()));
+    let (_, factor) = units.iter().find(|(name, _)| *name == unit.trim_start())?;
+    let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
+    let digits: u128 = format!("{whole}{fraction}").parse().ok()?;
+    let scale = 10_u128.checked_pow(u32::try_from(fraction.len()).ok()?)?;
+    u64::try_from(digits.checked_mul(u128::from(*factor))? / scale).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sizes_have_an_optional_unit() {
+        for (text, bytes) in [("17", 17), ("1.5 MiB", 3 << 19), ("64kib", 64 << 10), (" 2 GB ", 2_000_000_000)] {
+            assert_eq!(parse_size(text), Some(bytes), "{text}");
+        }
+        for bad in ["", "MiB", "-1", ".", "1.2.3", "1 parsec", "99999999999999999999", "99999999999 GiB", "1é"] {
+            assert_eq!(parse_size(bad), None, "{bad}");
+        }
+    }
+
+    #[test]
+    fn durations_need_a_unit() {
+        for (text, milliseconds) in [("500ms", 500), ("1.5 m", 90_000), ("7d", 604_800_000)] {
+            assert_eq!(parse_duration(text), Some(milliseconds), "{text}");
+        }
+        for bad in ["", "7", "s", "-1s", "1M", "1e3s"] {
+            assert_eq!(parse_duration(bad), None, "{bad}");
+        }
+    }
+}

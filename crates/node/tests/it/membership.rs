@@ -1,0 +1,166 @@
+//! Closed networks: restarts, revocations, expiry, and the invitations of clients.
+
+use crate::support::{address, client, directory, event, filter, knows, loopback, take, until, within};
+use enroute_client::{Builder, Client, ClientError};
+use enroute_node::{
+    Event, Invitation, Invited, Keypair, Node, NodeBuilder, NodeError, PeerId, REVOCATION, Settings, revoke,
+};
+use std::path::Path;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+fn now() -> u64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs()
+}
+
+fn id(key: &Keypair) -> PeerId {
+    key.public().to_peer_id()
+}
+
+fn keys<const N: usize>() -> [Keypair; N] {
+    [(); N].map(|()| Keypair::generate_ed25519())
+}
+
+fn invite(network: &Keypair, key: &Keypair, days: u32) -> Invitation {
+    Invitation::new(network, id(key), Invited::Core, now(), days)
+}
+
+fn invited(network: &Keypair, invitation: &Invitation) -> Settings {
+    let mut settings = Settings::default();
+    settings.invitation = Some(invitation.sign(network).unwrap());
+    settings
+}
+
+fn plain() -> NodeBuilder {
+    Node::builder().listen(loopback()).mesh(false)
+}
+
+fn member(network: &Keypair, key: &Keypair) -> NodeBuilder {
+    plain().keypair(key.clone()).settings(invited(network, &invite(network, key, 365)))
+}
+
+async fn start(builder: NodeBuilder) -> Node {
+    within("start", builder.start()).await.unwrap()
+}
+
+async fn publish_revocation(node: &Node, network: &Keypair, peer: PeerId) -> Result<(), ClientError> {
+    let event = Event::builder().attribute(REVOCATION, revoke(network, peer, now()).unwrap()).build().unwrap();
+    within("publish", client(node).await.publish(event)).await.map(drop)
+}
+
+async fn refuses(node: &Node, reason: &str) {
+    until(node, reason, |status| status.refused.iter().any(|refused| refused.reason.contains(reason))).await;
+}
+
+async fn has_revocations(node: &Node, count: usize) {
+    until(node, "revocations", |_| node.revocations().len() == count).await;
+}
+
+async fn connect(node: &Node, key: &Keypair, invitation: Option<&str>) -> Result<Client, ClientError> {
+    let builder = Builder::new(address(node)).keypair(key.clone());
+    within("connect", invitation.into_iter().fold(builder, Builder::invitation).connect()).await
+}
+
+async fn stays_closed_until_opened(closed: NodeBuilder, dir: &Path, reason: &str) {
+    start(closed.data_dir(dir)).await.shutdown().await;
+    let node = start(plain().data_dir(dir)).await;
+    let outsider = start(plain().peer(address(&node))).await;
+    refuses(&node, reason).await;
+    node.shutdown().await;
+
+    let mut open = Settings::default();
+    open.open_network = true;
+    start(plain().data_dir(dir).settings(open)).await.shutdown().await;
+    let node = start(plain().data_dir(dir).peer(address(&outsider))).await;
+    knows(&node, &[&outsider]).await;
+}
+
+#[tokio::test]
+async fn a_closed_broker_stays_closed_until_it_is_opened() {
+    let [network, key] = keys();
+    stays_closed_until_opened(member(&network, &key), &directory("stays-invited"), "no invitation").await;
+    stays_closed_until_opened(plain().allow(PeerId::random()), &directory("stays-listed"), "allow-list").await;
+}
+
+#[tokio::test]
+async fn a_damaged_file_neither_opens_a_broker_nor_lifts_a_revocation() {
+    let [network, key] = keys();
+    for file in ["membership", "revocations"] {
+        let dir = directory(&format!("damaged-{file}"));
+        start(member(&network, &key).data_dir(&dir)).await.shutdown().await;
+        std::fs::write(dir.join(file), "eyJuZXR3").unwrap();
+        let error = within("start", plain().data_dir(&dir).start()).await.unwrap_err();
+        assert!(matches!(&error, NodeError::Damaged { path, .. } if path.ends_with(file)), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn a_revocation_cuts_off_a_configured_peer() {
+    let [network, a, b] = keys();
+    let a = start(member(&network, &a)).await;
+    let b = start(member(&network, &b).peer(address(&a))).await;
+    knows(&b, &[&a]).await;
+    publish_revocation(&b, &network, a.peer_id()).await.unwrap();
+    refuses(&b, "is revoked").await;
+    until(&b, "no link", |status| status.broker.links.is_empty()).await;
+    let listed = within("list", client(&b).await.revocations()).await.unwrap();
+    assert_eq!(listed.iter().map(|it| it.peer.clone()).collect::<Vec<_>>(), [a.peer_id().to_string()]);
+}
+
+#[tokio::test]
+async fn a_new_link_spreads_revocations_through_both_sides() {
+    let [network, a, b, c, d] = keys();
+    let (a, c) = (start(member(&network, &a)).await, start(member(&network, &c)).await);
+    let b = start(member(&network, &b).peer(address(&a))).await;
+    let leaf = start(member(&network, &d).leaf([address(&c)])).await;
+    knows(&a, &[&b]).await;
+    within("attached", leaf.joined(1)).await.unwrap();
+    // More than fit one event of the exchange.
+    for _ in 0..101 {
+        publish_revocation(&a, &network, PeerId::random()).await.unwrap();
+    }
+    publish_revocation(&leaf, &network, PeerId::random()).await.unwrap();
+    has_revocations(&b, 101).await;
+    has_revocations(&c, 1).await;
+    b.connect(address(&c)).await.unwrap();
+    for node in [&a, &b, &c, &leaf] {
+        has_revocations(node, 102).await;
+    }
+}
+
+#[tokio::test]
+async fn a_revocation_that_would_have_no_effect_is_refused() {
+    let [network, other, key] = keys();
+    for (builder, reason) in [(member(&network, &key), "belongs to network"), (plain(), "not in a closed network")] {
+        let refused = publish_revocation(&start(builder).await, &other, PeerId::random()).await.unwrap_err();
+        assert!(refused.to_string().contains(reason), "{refused}");
+    }
+}
+
+#[tokio::test]
+async fn an_invitation_that_expires_soon_degrades_the_broker() {
+    let [network, key] = keys();
+    for (days, is_degraded) in [(13, true), (15, false)] {
+        let node = start(plain().keypair(key.clone()).settings(invited(&network, &invite(&network, &key, days)))).await;
+        let problems = node.status_ext().await.unwrap().problems;
+        assert_eq!(problems.iter().any(|problem| problem.kind == "invitation_expiring"), is_degraded, "{days} days");
+    }
+}
+
+#[tokio::test]
+async fn clients_need_an_invitation_if_required_and_keep_to_its_filters() {
+    let [network, hub, key] = keys();
+    let mut settings = invited(&network, &invite(&network, &hub, 365));
+    settings.require_client_invitation = Some(true);
+    let hub = start(plain().keypair(hub).settings(settings)).await;
+    let refused = connect(&hub, &key, None).await.unwrap_err();
+    assert!(refused.to_string().contains("requires an invitation"), "{refused}");
+
+    let mut invitation = invite(&network, &key, 365);
+    (invitation.publish, invitation.subscribe) = (Some(filter("n > 0")), Some(filter("n < 10")));
+    let north = connect(&hub, &key, Some(&invitation.sign(&network).unwrap())).await.unwrap();
+    assert!(within("subscribe", north.subscribe("all", filter("TRUE"))).await.is_err());
+    assert!(within("publish", north.publish(event(0))).await.is_err());
+    within("subscribe", north.subscribe("some", filter("n < 10"))).await.unwrap();
+    within("publish", north.publish(event(1))).await.unwrap();
+    assert_eq!(take(&north, 1).await, [1]);
+}

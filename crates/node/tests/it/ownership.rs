@@ -1,0 +1,146 @@
+//! Durable subscriptions under access rules: owned names, restricted consumers and dead letters.
+
+use crate::support::{client, directory, event, filter, number, take, within};
+use enroute_broker::{Attachment, CommandExt, DurableCommand, FilterChange, ReplyExt};
+use enroute_node::{AccessRules, Client, ClientError, Event, Mode, Node, Options, Portion, RejectionKind, Sharing};
+use enroute_session::Response;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+const RULES: &str = r#"
+[[access.rule]]
+name = "billing"
+who = ["user:billing"]
+publish = "TRUE"
+subscribe = "TRUE"
+owns = ["billing-*"]
+
+[[access.rule]]
+name = "positive"
+who = ["user:positive"]
+subscribe = "n > 0"
+narrow = true
+owns = ["orders"]
+
+[[access.rule]]
+name = "screens"
+who = ["user:screen"]
+subscribe = "secret IS NULL"
+
+[[access.rule]]
+name = "admins"
+who = ["user:admin"]
+admin = true
+
+[[access.rule]]
+name = "others"
+who = ["*"]
+publish = "TRUE"
+subscribe = "TRUE"
+"#;
+
+async fn start(name: &str) -> (Node, Arc<Mutex<String>>) {
+    let text = Arc::new(Mutex::new(RULES.to_owned()));
+    let source = text.clone();
+    let read = move || AccessRules::from_toml(&source.lock().unwrap()).map_err(|error| error.to_string());
+    (within("start", Node::builder().data_dir(directory(name)).access(read).start()).await.unwrap(), text)
+}
+
+async fn user(node: &Node, name: &str) -> Client {
+    within("connect", node.client_for(Some(name), Options::default())).await.unwrap()
+}
+
+async fn call(client: &Client, name: &str, command: DurableCommand) -> Result<Response, ClientError> {
+    within("a command", client.command_ext(CommandExt::Durable { name: name.into(), command })).await
+}
+
+async fn create(client: &Client, name: &str, wanted: &str) {
+    let (start, options) = Default::default();
+    call(client, name, DurableCommand::Create { filter: filter(wanted), start, options }).await.unwrap();
+}
+
+async fn peek(client: &Client, name: &str) -> usize {
+    match call(client, name, DurableCommand::Peek { limit: 10 }).await {
+        Ok(Response::Data(ReplyExt::Events(events))) => events.len(),
+        other => panic!("{other:?}"),
+    }
+}
+
+#[track_caller]
+fn assert_not_owner<T>(result: Result<T, ClientError>) {
+    let Err(ClientError::Refused(refusal)) = result else { panic!("not refused") };
+    assert_eq!(refusal.rejection().map(|it| it.kind), Some(RejectionKind::NotOwner), "{refusal}");
+}
+
+#[tokio::test]
+async fn a_claimed_name_is_for_its_owner_and_for_admins() {
+    let (node, _) = start("owned-names").await;
+    let (billing, other, admin) = (user(&node, "billing").await, user(&node, "bob").await, user(&node, "admin").await);
+    create(&billing, "billing-1", "TRUE").await;
+    assert_not_owner(within("attach", other.durable("billing-1", filter("TRUE"))).await);
+    assert_not_owner(within("join", other.group("billing-2", filter("TRUE"), Sharing::default())).await);
+    assert_not_owner(within("produce", other.publisher("billing-3")).await);
+    for command in [DurableCommand::Show, DurableCommand::Purge, DurableCommand::Delete] {
+        assert_not_owner(call(&other, "billing-1", command).await);
+    }
+    for manager in [&billing, &admin] {
+        call(manager, "billing-1", DurableCommand::Show).await.unwrap();
+        call(manager, "billing-1", DurableCommand::Purge).await.unwrap();
+    }
+    create(&other, "unclaimed", "TRUE").await;
+    assert!(call(&billing, "unclaimed", DurableCommand::Purge).await.is_err());
+
+    let session = r#"mqtt "bob" "phone""#;
+    create(&other, session, "TRUE").await;
+    assert_not_owner(within("attach", billing.durable(session, filter("TRUE"))).await);
+    call(&user(&node, "bob").await, session, DurableCommand::Delete).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_reload_takes_a_name_from_its_previous_users() {
+    let (node, rules) = start("claimed-later").await;
+    let other = user(&node, "bob").await;
+    let mut consumer = within("attach", other.durable("ledger", filter("TRUE"))).await.unwrap();
+    *rules.lock().unwrap() = RULES.replace("billing-*", "ledger");
+    node.reload_access().unwrap();
+    assert!(within("the end", consumer.next()).await.is_none());
+    assert!(consumer.ended().unwrap().to_string().contains("'billing'"));
+}
+
+#[tokio::test]
+async fn a_restricted_client_takes_nothing_from_a_wider_subscription() {
+    let (node, _) = start("restricted").await;
+    let (own, restricted) = (client(&node).await, user(&node, "positive").await);
+    create(&own, "orders", "n < 10").await;
+    within("publish", own.publish_as(Mode::Durable, event(-1))).await.unwrap();
+    assert!(within("attach", restricted.durable_shared("orders", filter("n < 10"), Portion::default())).await.is_err());
+    // A refused attachment must not count as one that permits the deletion.
+    assert!(within("delete", restricted.forget_durable("orders")).await.is_err());
+    let mut forced = Attachment::default();
+    (forced.filter, forced.change) = (Some(filter("n = 1")), FilterChange::Force);
+    let attachments = [forced, Attachment::default()].map(DurableCommand::Attach);
+    for command in attachments.into_iter().chain([DurableCommand::Peek { limit: 1 }, DurableCommand::Purge]) {
+        assert!(call(&restricted, "orders", command.clone()).await.is_err(), "{command:?}");
+    }
+    assert_eq!(peek(&own, "orders").await, 1);
+}
+
+#[tokio::test]
+async fn a_dead_letter_of_a_forbidden_event_is_withheld_everywhere() {
+    let (node, _) = start("dead-letters").await;
+    let (own, screen) = (client(&node).await, user(&node, "screen").await);
+    let public = || filter("secret IS NULL");
+    within("subscribe", screen.subscribe("plain", public())).await.unwrap();
+    assert_eq!(screen.narrowed("plain"), None);
+    let mut durable = within("attach", screen.durable("durable", public())).await.unwrap();
+    create(&own, "peeked", "secret IS NULL").await;
+    let dead_letter = Event::builder().attribute("enroute.failed", "pay").attribute("failed.secret", true);
+    for event in [dead_letter.build().unwrap(), event(1)] {
+        within("publish", own.publish_as(Mode::Durable, event)).await.unwrap();
+    }
+    assert_eq!(take(&screen, 1).await, [1]);
+    assert_eq!(number(&within("an event", durable.next()).await.unwrap().event), 1);
+    let mut replay = within("replay", screen.replay("past", public(), Duration::from_secs(600), None)).await.unwrap();
+    assert_eq!(number(&within("an event", replay.next()).await.unwrap().event), 1);
+    assert_eq!((peek(&own, "peeked").await, peek(&screen, "peeked").await), (2, 1));
+}

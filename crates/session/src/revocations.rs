@@ -1,0 +1,22 @@
+//! Listing a broker's revocations.
+
+use crate::{Client, ClientError, Response};
+use enroute_protocol::{CommandExt, ReplyExt, RevocationInfo};
+
+impl Client {
+    /// Lists the revocations that the broker enforces, with the latest one for each peer. Needs the admin right.
+    ///
+    /// # Errors
+    /// [`ClientError::Refused`] without that right, or if the broker's release cannot list revocations.
+    pub async fn revocations(&self) -> Result<Vec<RevocationInfo>, ClientError> {
+        let mut all: Vec<RevocationInfo> = Vec::new();
+        loop {
+            let after = all.last().map(|last| last.peer.as_str().into());
+            match self.command_ext(CommandExt::ListRevocations { after }).await? {
+                Response::Data(ReplyExt::Revocations(page)) if page.is_empty() => return Ok(all),
+                Response::Data(ReplyExt::Revocations(page)) => all.extend(page),
+                _ => return Err(ClientError::protocol("the reply is not a list of revocations")),
+            }
+        }
+    }
+}
