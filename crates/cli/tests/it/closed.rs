@@ -132,3 +132,39 @@ fn an_invitation_may_be_for_a_part_of_all_events() {
     let refused = run(&["sub", "--broker", &broker.address, "site = 'north'"], "");
     assert!(refused.stderr.contains("kind = 'command' AND site = 'north'"), "{refused:?}");
 }
+
+#[cfg(unix)]
+#[test]
+fn a_rotated_key_gets_a_new_invitation_and_the_old_one_is_revoked() {
+    const START: &str = "enroute run --data-dir a --listen 127.0.0.1:0 --invitation \"$(enroute invite --data-dir a)\"";
+    let closed = Closed(Scratch::new("rotated"));
+    let peer = |options: &str| {
+        let printed = closed.run(&format!("enroute key --json --data-dir a {options}")).stdout;
+        serde_json::from_str::<Value>(&printed).unwrap()["peer"].as_str().unwrap().to_owned()
+    };
+    closed.run("enroute network init");
+    assert_eq!(closed.run("enroute key --data-dir a --rotate").code, Some(1), "there is no key yet");
+    let (old, new) = (peer(""), peer("--rotate"));
+    assert!(old != new && new == peer(""));
+
+    let broker = closed.broker(START);
+    assert_eq!(closed.run("enroute key --data-dir a --rotate").code, Some(1), "the broker is running");
+    let revocation = closed.run(&format!("enroute network revoke --peer {old}")).stdout;
+    assert_eq!(run(&["pub", "--broker", &broker.address], &revocation).code, Some(0));
+    let list = || {
+        let listed = run(&["network", "revocations", "--json", "--broker", &broker.address], "").stdout;
+        serde_json::from_str::<Value>(&listed).unwrap_or_default()
+    };
+    until("the revocation", list, |listed| listed["peer"] == old.as_str());
+}
+
+#[test]
+fn config_check_warns_if_any_broker_can_bypass_the_rules() {
+    let scratch = Scratch::new("bypass");
+    let allow = "allow = ['12D3KooWQYhTNQdmr3ArTeUHRYzFg94BKyTkoWBDWez9kSCVe2Xo']";
+    for (settings, warns) in [("", true), (allow, false), ("leaf = ['127.0.0.1:1']", false)] {
+        let text = format!("listen = ['0.0.0.0:7440']\n{settings}\n[[access.rule]]\nname = 'a'\nwho = ['*']");
+        let check = run(&["config", "check", &scratch.write("enroute.toml", &text)], "");
+        assert_eq!((check.code, check.stderr.contains("bypass")), (Some(0), warns), "{check:?}");
+    }
+}

@@ -164,3 +164,26 @@ async fn clients_need_an_invitation_if_required_and_keep_to_its_filters() {
     within("publish", north.publish(event(1))).await.unwrap();
     assert_eq!(take(&north, 1).await, [1]);
 }
+
+#[tokio::test]
+async fn brokers_link_at_every_step_of_a_network_key_rotation() {
+    let [old, new, a, b] = keys();
+    let steps = [(&old, None), (&old, Some(&new)), (&new, Some(&old)), (&new, None)];
+    let at_step = |step: usize, key: &Keypair, dir: &Path| {
+        let (network, trusted) = steps[step];
+        let mut settings = invited(network, &invite(network, key, 365));
+        settings.trusted_networks = trusted.into_iter().map(id).collect();
+        plain().keypair(key.clone()).data_dir(dir).settings(settings)
+    };
+    let dirs = ["rotation-a", "rotation-b"].map(directory);
+    for step in 1..steps.len() {
+        let ahead = start(at_step(step, &a, &dirs[0])).await;
+        // Without the peer id in the address, the peer needs an invitation.
+        let mut address = address(&ahead);
+        address.pop();
+        let behind = start(at_step(step - 1, &b, &dirs[1]).peer(address)).await;
+        knows(&behind, &[&ahead]).await;
+        ahead.shutdown().await;
+        behind.shutdown().await;
+    }
+}
