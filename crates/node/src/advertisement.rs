@@ -9,8 +9,8 @@ use tokio::sync::{oneshot, watch};
 /// The name of the advertisement in its session, where it is the only one.
 const NAME: &str = "advertisement";
 
-/// A publisher that declares its events in advance and learns whether they have subscribers. [`Node::advertise`] creates
-/// it, with a session of its own. Dropping it withdraws the advertisement.
+/// A publisher that declares its events in advance and learns whether they have subscribers. [`Node::advertise`]
+/// creates it, with a session of its own. Dropping it withdraws the advertisement.
 #[derive(Debug)]
 pub struct Advertisement {
     client: Client,

@@ -260,7 +260,8 @@ fn check_data_dir(path: &Path) -> Result<(), NodeError> {
             .to_owned(),
         Some(first) if first.starts_with(['~', '$', '%']) => {
             format!(
-                "begins with '{first}', which only a shell expands: write the whole path, or ./{first} if that is the directory's name"
+                "begins with '{first}', which only a shell expands: write the whole path, or ./{first} if that \
+                 is the directory's name"
             )
         }
         Some(_) => match path.ancestors().find(|part| part.is_file()) {

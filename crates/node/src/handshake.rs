@@ -286,8 +286,8 @@ async fn read_hello(context: &Shared, peer: PeerId, control: &mut StreamFrames) 
     check_signs(context, &hello)?;
     match hello.role {
         Role::Core if context.is_leaf() => {
-            let text = "a leaf broker accepts only other leaf brokers: use --leaf instead of --peer, or `leaf` instead of \
-                        `peers`";
+            let text = "a leaf broker accepts only other leaf brokers: use --leaf instead of --peer, or `leaf` \
+                        instead of `peers`";
             return refuse(RefusalCode::NotAllowed, text.into());
         }
         Role::Parent => {

@@ -260,7 +260,7 @@ impl Follower<'_> {
                 tracing::warn!(%peer, "the network has revoked the invitation of a peer");
                 let _ = self.context.control.send(ControlInput::PutOut(peer)).await;
             } else {
-                tracing::warn!(%peer, "a revoked peer stays connected, because its invitation is newer than the revocation");
+                tracing::warn!(%peer, "a revoked peer stays connected, because it has a newer invitation");
             }
         }
         for chunk in lines.chunks(LINES_PER_EVENT).filter(|_| pass_on) {

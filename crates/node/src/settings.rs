@@ -24,8 +24,8 @@ const NAME: usize = 64;
 pub struct Settings {
     /// The broker's display name for its neighbours and clients, of at most 64 characters. Default: the host name.
     pub name: Option<String>,
-    /// Whether a slow subscriber may choose backpressure, which blocks publishers for some seconds. Otherwise its oldest
-    /// events are dropped. A file calls it `allow_block`. Default: true.
+    /// Whether a slow subscriber may choose backpressure, which blocks publishers for some seconds. Otherwise its
+    /// oldest events are dropped. A file calls it `allow_block`. Default: true.
     #[serde(alias = "allow_block")]
     pub allow_push_back: bool,
     /// The size limit of the log of durable events, in bytes. A file calls it `retention_size`. Default: 4 GiB.

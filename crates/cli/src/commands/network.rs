@@ -26,7 +26,7 @@ pub(crate) enum NetworkCommand {
         #[command(flatten)]
         key: NetworkKey,
     },
-    /// Revoke the invitations of a broker or client. Prints an event, which takes effect when you pipe it to `enroute pub`
+    /// Revoke the invitations of a broker or client. Prints an event to pipe to `enroute pub`
     Revoke {
         /// The peer id to revoke
         #[arg(long, value_name = "PEER_ID", value_parser = arguments::peer_id)]
