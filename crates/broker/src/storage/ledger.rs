@@ -295,6 +295,8 @@ impl Ledger {
             What::Began { away } => self.away = *away,
             What::Lost { after, until } => {
                 self.history.note_gap(*after, *until);
+                // A lost tail may have held the first durable events.
+                self.publishes |= until.number == 0;
                 for subscription in self.subscriptions.values_mut().filter(|it| it.waiting > 0) {
                     subscription.details.needs_count = true;
                 }

@@ -278,6 +278,11 @@ impl Broker {
             || self.storage.failed.is_some()
     }
 
+    /// The position of the last stored entry.
+    pub(crate) fn last_stored(&self) -> Position {
+        self.storage.stored
+    }
+
     /// What all durable subscriptions want together.
     pub(crate) fn wanted_durably(&self) -> Filter {
         let subscriptions = self.storage.ledger.subscriptions.values();

@@ -281,6 +281,9 @@ impl Broker {
             // The gap comes first: after a crash between the two entries, the driver reports the loss again.
             self.keep_gap(Gap { after: self.own_id(after), until: self.own_id(until) });
             self.append(&What::Lost { after, until }, None, Then::Nothing);
+            if self.storage.ledger.publishes {
+                self.resume_own_stream();
+            }
             self.recount_all();
         }
     }

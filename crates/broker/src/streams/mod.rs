@@ -204,6 +204,17 @@ impl Broker {
         self.streams.sources[own].gone = Some((stored, running));
     }
 
+    /// Offers the own durable stream although the log has no event of it, so that its readers learn of a loss.
+    pub(crate) fn resume_own_stream(&mut self) {
+        let own = self.own(Stream::Durable);
+        if self.streams.sources[own].gone.is_none() {
+            self.go_on_behind(self.last_stored());
+            self.move_past_log_gaps();
+            self.widen_scope_to_anything();
+            self.invite_all(own);
+        }
+    }
+
     /// Something about a stream has come from another broker. If that is a leaf broker's, it is named.
     pub(crate) fn on_parcel(&mut self, frame: &EventFrame) {
         let from = frame.id.origin;
@@ -216,6 +227,10 @@ impl Broker {
                 self.send_parcel(from, asked, &Parcel::Away { invitation });
             }
             return;
+        }
+        if matches!(parcel, Parcel::Ask { .. }) && asked == self.own(Stream::Durable) {
+            // The reader knows a stream that this log does not: it was restored from before the stream's first event.
+            self.resume_own_stream();
         }
         match parcel {
             Parcel::Invite { invitation } => self.on_invitation(theirs, from, invitation),
