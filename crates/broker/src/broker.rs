@@ -269,7 +269,7 @@ impl Broker {
         } else if self.leaves.has_link(link) {
             self.on_message_from_leaf(link, message);
         } else if self.mesh.has_link(link) {
-            self.close(link, CloseReason::Violation("words between leaf and parent, between core brokers".into()));
+            self.close(link, CloseReason::Violation("a leaf message on a link between core brokers".into()));
         }
     }
 
@@ -277,7 +277,7 @@ impl Broker {
     /// sync of the next link brings what it said.
     fn on_misplaced(&mut self, link: LinkId) {
         if self.is_uplink(link) || self.leaves.has_link(link) {
-            self.close(link, CloseReason::Violation("words between core brokers, between leaf and parent".into()));
+            self.close(link, CloseReason::Violation("a core message on a link between leaf and parent".into()));
         }
     }
 
