@@ -55,8 +55,9 @@ impl Broker {
         u64::MAX - client.0 < self.storage.backfills.started
     }
 
-    /// Starts the replay that a subscription's ledger asks for, if it asks for one and none runs.
-    pub(super) fn resume_backfill(&mut self, name: &Arc<str>, is_new: bool) {
+    /// Starts the replay that a subscription's ledger asks for, if it asks for one and none runs. With
+    /// `is_harmless`, it replaces no unacknowledged events, so those that a source has deleted already are no loss.
+    pub(super) fn resume_backfill(&mut self, name: &Arc<str>, is_harmless: bool) {
         let Some(subscription) = self.storage.ledger.subscriptions.get(name) else { return };
         let Some(reach) = &subscription.details.backfill else { return };
         if self.storage.backfills.running.values().any(|backfill| backfill.name == *name) {
@@ -71,7 +72,7 @@ impl Broker {
         let filter = Filter::clone(&subscription.filter);
         let client = ClientId(u64::MAX - self.storage.backfills.started);
         self.storage.backfills.started += 1;
-        let sources = self.reached().filter(|((_, stream), _)| is_new && *stream == Stream::Durable);
+        let sources = self.reached().filter(|((_, stream), _)| is_harmless && *stream == Stream::Durable);
         let requested_at = sources.map(|((source, _), at)| (source, at)).collect();
         let backfill = Backfill { name: name.clone(), unacknowledged: None, requested_at };
         self.storage.backfills.running.insert(client, backfill);

@@ -6,8 +6,9 @@
 
 use super::done::before;
 use super::entry::{Entry, Settings};
+use super::ledger::MAX_PENDING_GAPS;
 use crate::takers::Window;
-use crate::{ClientId, EventId, Portion, Position, Time};
+use crate::{ClientId, EventId, Gap, Portion, Position, Time};
 use enroute_filter::Event;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -40,6 +41,8 @@ pub(super) struct Consumer {
     pub(super) read_ahead: VecDeque<Entry>,
     /// Whether a timer will look for keys to hand over.
     pub(super) is_handover_due: bool,
+    /// The gaps in the log that have been reported, until a later event is acknowledged. New members get them too.
+    pub(super) gaps: Vec<(Position, Gap)>,
     open: BTreeMap<Position, Open>,
     cached_bytes: usize,
     /// Ready events that any member may get.
@@ -288,6 +291,13 @@ impl Consumer {
         }
     }
 
+    /// Remembers a gap for members that join later.
+    pub(super) fn note_gap(&mut self, at: Position, gap: Gap) {
+        if self.is_shared && self.gaps.len() < MAX_PENDING_GAPS {
+            self.gaps.push((at, gap));
+        }
+    }
+
     pub(super) fn get(&self, at: Position) -> Option<&Open> {
         self.open.get(&at)
     }
@@ -332,6 +342,7 @@ impl Consumer {
     pub(super) fn finish(&mut self, client: Option<ClientId>, at: Position, now: Time) -> bool {
         if let Some(client) = client {
             self.note_answer(client, now);
+            self.gaps.retain(|(position, _)| *position > at);
         }
         let Some(open) = self.open.remove(&at) else { return false };
         self.postpone(at);
@@ -363,6 +374,7 @@ impl Consumer {
             self.finish(None, at, now);
         }
         self.reached = self.reached.max(upto);
+        self.gaps.retain(|(at, _)| *at > upto);
     }
 
     pub(super) fn open_upto(&self, upto: Position) -> Vec<Position> {

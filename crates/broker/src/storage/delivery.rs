@@ -106,6 +106,7 @@ impl Broker {
             return true;
         }
         if let What::Missing(gap) = entry.what {
+            consumer.note_gap(entry.at, gap);
             self.tell_consumers(name, gap);
         } else if let Some((id, age)) = subscription.offer(name, self.identity.id, &entry)
             && let Some(event) = entry.event.filter(|event| subscription.filter.matches(event))
@@ -276,8 +277,8 @@ impl Broker {
             if at <= consumer.reached {
                 piece = consumer.done_around(at);
             } else if at <= stored && !subscription.done.has(at) && subscription.done.pieces() < MAX_EARLY_RANGES {
-                // An earlier incarnation delivered it.
-                (piece, events) = ((before(at), at), 1);
+                // An earlier incarnation delivered it, if it is an event at all. The backlog is corrected later.
+                piece = (before(at), at);
             }
         }
         What::Done { name: name.clone(), piece, events, next }
@@ -303,6 +304,7 @@ impl Broker {
     pub(super) fn hand_gap_over(&mut self, at: Position, gap: Gap) {
         for consumer in self.storage.consumers.values_mut().filter(|consumer| consumer.is_live) {
             consumer.reached = consumer.reached.max(at);
+            consumer.note_gap(at, gap);
             self.out.extend(consumer.clients().map(|client| Output::Gap { client, gap }));
         }
     }

@@ -18,7 +18,7 @@ use std::time::Duration;
 const EXTENSION_FORMAT: u8 = 1;
 
 /// The most gaps that wait for a subscription's next consumer. Further ones are only counted.
-const MAX_PENDING_GAPS: usize = 64;
+pub(super) const MAX_PENDING_GAPS: usize = 64;
 
 /// A durable subscription.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -105,9 +105,8 @@ impl Subscription {
             }
             What::Received { id, stream, too_new } => is_for_us(stream, too_new).then_some((*id, Duration::ZERO)),
             What::ReceivedLate { id, stream, too_new, age } => is_for_us(stream, too_new).then_some((*id, *age)),
-            What::Backfilled { name, id, age } | What::Redelivered { name, id, age, .. } => {
-                (is_current && **name == *own_name).then_some((*id, *age))
-            }
+            What::Backfilled { name, id, age } => (is_current && **name == *own_name).then_some((*id, *age)),
+            What::Redelivered { name, id, age, .. } => (**name == *own_name).then_some((*id, *age)),
             _ => None,
         }
     }
@@ -297,7 +296,7 @@ impl Ledger {
                 self.history.note_gap(*after, *until);
                 // A lost tail may have held the first durable events.
                 self.publishes |= until.number == 0;
-                for subscription in self.subscriptions.values_mut().filter(|it| it.waiting > 0) {
+                for subscription in self.subscriptions.values_mut() {
                     subscription.details.needs_count = true;
                 }
             }

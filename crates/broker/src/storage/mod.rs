@@ -300,9 +300,6 @@ impl Broker {
         self.follow_stored(upto);
         self.acknowledge_feed(1);
         self.acknowledge_backfills();
-        if !self.is_storing_much() {
-            self.report_dropped();
-        }
         if is_full {
             let reached: Vec<_> = self.reached().collect();
             self.storage.ledger.reached.extend(reached);
@@ -363,7 +360,8 @@ impl Broker {
                     self.refuse(client, request, Refusal::StorageFailed { reason: reason.clone() });
                 }
                 Then::Gap(gap) => self.keep_gap(gap),
-                Then::DeadLetter(..) | Then::HandOver(..) | Then::Scan(_) | Then::Nothing => {}
+                Then::HandOver((id, _), ..) => self.note_dropped(id),
+                Then::DeadLetter(..) | Then::Scan(_) | Then::Nothing => {}
             }
         }
     }
@@ -495,8 +493,7 @@ impl Broker {
             self.check_storage(event.as_bytes().len()).is_ok() && !self.storage.retention.holds_back_sources();
         if !has_room && stream != Some(Stream::Durable) {
             self.counters.lost_overflow += 1;
-            let after = EventId { sequence: id.sequence.saturating_sub(1), ..id };
-            self.storage.dropped.entry(id.origin).or_insert(Gap { after, until: id }).until = id;
+            self.note_dropped(id);
             return 0;
         }
         if self.storage.failed.is_some() {
@@ -518,9 +515,21 @@ impl Broker {
         self.append(what, Some(event), Then::HandOver((id, age), event.unshared(), names));
     }
 
-    /// Stores a gap for the events that were dropped while the log had no room.
+    /// Reports the first event of an origin that is dropped for lack of room. Later ones are reported together.
+    fn note_dropped(&mut self, id: EventId) {
+        if let Some(gap) = self.storage.dropped.get_mut(&id.origin) {
+            gap.until = id;
+            return;
+        }
+        self.storage.dropped.insert(id.origin, Gap { after: id, until: id });
+        self.counters.gaps += 1;
+        self.keep_gap(Gap { after: EventId { sequence: id.sequence.saturating_sub(1), ..id }, until: id });
+        self.do_later(self.now + tries::DISK_RETRY_DELAY, &"".into(), Due::Dropped);
+    }
+
+    /// Stores a gap for the events that were dropped after the first one.
     fn report_dropped(&mut self) {
-        while let Some((_, gap)) = self.storage.dropped.pop_first() {
+        for gap in std::mem::take(&mut self.storage.dropped).into_values().filter(|gap| gap.after != gap.until) {
             self.counters.gaps += 1;
             self.keep_gap(gap);
         }

@@ -190,6 +190,7 @@ impl Broker {
     pub(super) fn define(&mut self, name: &Arc<str>, filter: &Arc<Filter>, settings: Settings, seek: Option<Seek>) {
         let existing = self.storage.ledger.subscriptions.get(name);
         let (is_new, has_new_filter) = (existing.is_none(), existing.is_none_or(|it| it.filter != *filter));
+        let had_no_backlog = existing.is_none_or(|it| it.waiting == 0 && !it.details.needs_count);
         let has_new_key = existing.is_some_and(|it| it.details.settings.key != settings.key);
         if has_new_key || seek.as_ref().is_some_and(|seek| *seek != Seek::End) {
             self.end_consumers(name, None);
@@ -223,7 +224,7 @@ impl Broker {
         }
         if restarts_backfill {
             self.stop_backfill(name);
-            self.resume_backfill(name, is_moved);
+            self.resume_backfill(name, is_moved && had_no_backlog);
             self.recount(name, is_moved);
         }
         self.read_on(name);
@@ -241,7 +242,8 @@ impl Broker {
         let new = || Consumer::new(shared.is_some(), subscription.cursor());
         let consumer = self.storage.consumers.entry(name.clone()).or_insert_with(new);
         consumer.add(client, shared.unwrap_or(Portion { at_once: u16::MAX, within: None }), self.now);
-        self.out.extend(subscription.details.pending_gaps.iter().map(|&gap| Output::Gap { client, gap }));
+        let gaps = subscription.details.pending_gaps.iter().chain(consumer.gaps.iter().map(|(_, gap)| gap));
+        self.out.extend(gaps.map(|&gap| Output::Gap { client, gap }));
         self.watch_consumer(client, name);
         self.read_on(name);
     }

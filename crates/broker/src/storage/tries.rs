@@ -44,6 +44,8 @@ pub(super) enum Due {
     Count,
     /// The next subscription names are announced. It belongs to no subscription.
     Announce,
+    /// Events that were dropped for lack of room are reported. It belongs to no subscription.
+    Dropped,
 }
 
 impl Broker {
@@ -88,6 +90,7 @@ impl Broker {
                 (Due::Handover, Some(consumer)) => consumer.hand_over_keys(self.now),
                 (Due::Watch(client), _) => self.watch_consumer(client, &name),
                 (Due::Backfill, _) => self.resume_backfill(&name, false),
+                (Due::Dropped, _) => self.report_dropped(),
                 (Due::Count, _) => self.count_backlogs(),
                 (Due::Announce, _) => self.announce_some_homes(),
                 (Due::Again(_) | Due::Handover | Due::Read, _) => {}

@@ -402,6 +402,36 @@ fn two_full_brokers_that_keep_events_for_each_other_drain() {
 }
 
 #[test]
+fn a_gap_goes_to_each_new_member_until_a_later_event_is_acknowledged() {
+    let mut home = Home::new();
+    home.create("n > 0");
+    let after = home.end();
+    home.restart();
+    home.world.input_ext(home.id, InputExt::LogGap { after, until: Position { incarnation: 2, number: 0 } });
+    home.world.advance(SOON);
+    home.share(1, 8, None);
+    home.detach(1);
+    home.share(2, 8, None);
+    home.publish([1]);
+    home.ack(2, 1);
+    home.share(3, 8, None);
+    assert_eq!([1, 2, 3].map(|client| home.gaps(client)), [1, 1, 0]);
+}
+
+#[test]
+fn the_gap_for_an_event_that_a_full_log_dropped_survives_a_restart() {
+    let mut home = Home::with_policy(RetentionPolicy::Refuse);
+    home.create("n > 0");
+    home.publish([1]);
+    assert!(!home.retain(home.end()));
+    home.publish_as(home.id, Purpose::Event(Mode::Reliable), order(2));
+    home.world.advance(SOON);
+    home.restart();
+    home.attach(1);
+    assert_eq!((home.got(1), home.gaps(1)), (vec![1], 1));
+}
+
+#[test]
 fn a_lost_range_of_the_log_is_reported_once() {
     let mut home = Home::new();
     home.create("n > 0");
