@@ -88,6 +88,11 @@ impl BrokerOption {
             builder = builder.keypair(read_identity(dir)?);
         }
         if let Some(line) = &self.invitation {
+            if let Ok((invitation, _)) = enroute_node::read_invitation(line)
+                && let Some(warning) = invitation.expiry_warning(crate::commands::network::now())
+            {
+                tell(format_args!("warning: {warning}"));
+            }
             builder = builder.invitation(line);
         }
         builder.connect().await.map_err(|error| no_broker(&error))

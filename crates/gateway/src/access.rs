@@ -61,7 +61,11 @@ pub(crate) struct Peer(pub(crate) IpAddr);
 
 impl Access {
     pub(crate) fn of(config: &GatewayConfig) -> Access {
-        let caller = |user: &User| Caller { user: Some(Arc::new(user.clone())), ..Caller::default() };
+        let caller = |user: &User| {
+            let mut user = user.clone();
+            user.subscribe = user.subscribe.as_ref().map(enroute_protocol::guard_dead_letters);
+            Caller { user: Some(Arc::new(user)), ..Caller::default() }
+        };
         let users = config.users.iter().map(|user| (user.token, caller(user))).collect();
         Access { users, anonymous: (config.anonymous || config.users.is_empty()).then(Caller::default) }
     }
