@@ -184,7 +184,7 @@ impl Broker {
             self.on_timers();
         }
         // Most events leave nothing to do.
-        if !(self.mesh.is_settled() && self.interests.is_settled() && !self.has_loopback() && !self.has_backfills()) {
+        if !self.mesh.is_settled() || !self.interests.is_settled() || self.has_loopback() || self.has_backfills() {
             self.settle_all();
         }
     }

@@ -302,7 +302,7 @@ pub enum Refusal {
     #[error("{0}")]
     NotPermitted(Box<Denial>),
     /// The access rules that were to be read again are wrong, and the broker keeps those that it has.
-    #[error("the new access rules are invalid, so the broker keeps the current ones: {reason}")]
+    #[error("the new configuration is invalid, so the broker keeps its access rules and gateway settings: {reason}")]
     WrongRules {
         /// What is wrong.
         reason: String,

@@ -19,14 +19,17 @@ use std::time::Duration;
 /// A kept segment is swept again after this time, because its events may have expired.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
 
+/// Subscriptions, each with its last unacknowledged event in a segment.
+type Keepers = Vec<(Arc<str>, Position)>;
+
 #[derive(Debug, Default)]
 pub(super) struct Retention {
     /// The end of the segment that is being swept.
     sweeping: Option<Position>,
     /// Whether that sweep counts events for eviction, so that consumers must not open any of them.
     is_counting: bool,
-    /// The subscriptions that keep the oldest segment, each with its last event there, and the time of that sweep.
-    keepers: Option<(Vec<(Arc<str>, Position)>, Time)>,
+    /// The subscriptions that keep the oldest segment, and the time of that sweep.
+    keepers: Option<(Keepers, Time)>,
     is_over_size: bool,
     /// Whether the log exceeds its size limit and nothing may be deleted.
     pub(super) is_full: bool,
