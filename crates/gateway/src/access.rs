@@ -44,6 +44,8 @@ pub(crate) struct Access {
     users: HashMap<TokenHash, Caller>,
     /// Set if requests without a token are served.
     anonymous: Option<Caller>,
+    /// Whether the configuration has `anonymous = true`.
+    is_explicitly_open: bool,
 }
 
 /// Who has sent a request, and what that one may do.
@@ -67,14 +69,15 @@ impl Access {
             Caller { user: Some(Arc::new(user)), ..Caller::default() }
         };
         let users = config.users.iter().map(|user| (user.token, caller(user))).collect();
-        Access { users, anonymous: (config.anonymous || config.users.is_empty()).then(Caller::default) }
+        let anonymous = (config.anonymous || config.users.is_empty()).then(Caller::default);
+        Access { users, anonymous, is_explicitly_open: config.anonymous }
     }
 
     /// The access after a reload. Callers whose entries are unchanged stay connected, and all others are revoked.
     pub(crate) fn succeed(&self, config: &GatewayConfig) -> Access {
         let mut next = Access::of(config);
-        // Removing the last user must lock that user out, and not let everybody in.
-        if !config.anonymous && (self.anonymous.is_none() || !self.users.is_empty()) {
+        // Removing the last user, or `anonymous = true`, must close the gateway and not let everybody in.
+        if !config.anonymous && (self.is_explicitly_open || self.anonymous.is_none() || !self.users.is_empty()) {
             next.anonymous = None;
         }
         for (token, old) in &self.users {

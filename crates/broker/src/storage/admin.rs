@@ -6,9 +6,10 @@ use super::inspect::{Caller, Located};
 use super::subscriptions::check_readable;
 use crate::broker::Broker;
 use crate::{
-    ClientId, CommandExt, DurableCommand, DurableOptions, Output, OutputExt, Refusal, RejectionKind, Reply, ReplyExt,
-    RequestId, StartPosition,
+    Attachment, ClientId, CommandExt, DurableCommand, DurableOptions, FilterChange, Output, OutputExt, Refusal,
+    RejectionKind, Reply, ReplyExt, RequestId, StartPosition, guard_dead_letters,
 };
+use enroute_covering::filter_covers;
 use enroute_filter::Filter;
 use std::sync::Arc;
 use std::time::Duration;
@@ -79,7 +80,12 @@ impl Broker {
             check_readable(&name, &subscription.filter, readable)?;
         }
         match command {
-            DurableCommand::Attach(attachment) => self.attach((client, request), &name, attachment)?,
+            DurableCommand::Attach(mut attachment) => {
+                if readable.is_some_and(|readable| self.only_guards_dead_letters(&name, &attachment, readable)) {
+                    attachment.change = FilterChange::Force;
+                }
+                self.attach((client, request), &name, attachment)?;
+            }
             DurableCommand::Create { filter, start, options } => {
                 self.create(caller, Arc::new(filter), start, options)?
             }
@@ -115,6 +121,18 @@ impl Broker {
             _ => return Err(unsupported()),
         }
         Ok(())
+    }
+
+    /// Whether an attachment drops nothing from a subscription but the dead letters that its client may not read. Filters
+    /// that release 0.1.1 stored lack that guard, and their consumers must still be able to resume.
+    fn only_guards_dead_letters(&self, name: &str, attachment: &Attachment, readable: &Filter) -> bool {
+        let Some((new, old)) = attachment.filter.as_ref().zip(self.storage.ledger.subscriptions.get(name)) else {
+            return false;
+        };
+        let is_plain = attachment.key.is_none() && attachment.change == FilterChange::Safe;
+        let is_idle = self.storage.consumers.get(name).is_none_or(|consumer| !consumer.has_members());
+        let kept = || old.filter.and(&guard_dead_letters(readable), &self.config.limits);
+        is_plain && is_idle && *new != *old.filter && kept().is_ok_and(|kept| filter_covers(new, &kept))
     }
 
     fn create(

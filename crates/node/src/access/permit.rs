@@ -34,8 +34,13 @@ impl Permit {
     /// # Errors
     /// A denial with the filter that the client's events must match.
     pub fn publish(&self, event: &Event) -> Result<(), Denial> {
-        // An admin may publish revocations whatever its filter says.
-        let permits = |rule: &Arc<Rule>| rule.publish.matches(event) || rule.admin && is_revocation(event);
+        // An admin may publish revocations whatever its filter says. With a filtered invitation, that is only the
+        // form whose signature the broker verifies.
+        let is_verified =
+            || event.attribute_count() == 1 && event.get(crate::REVOCATION).is_some() && event.payload().is_empty();
+        let permits = |rule: &Arc<Rule>| {
+            rule.publish.matches(event) || rule.admin && is_revocation(event) && (!self.is_bounded || is_verified())
+        };
         if self.is_free || self.rule.as_ref().is_some_and(permits) {
             return Ok(());
         }

@@ -59,7 +59,14 @@ impl Door {
                 self.require_or_admin(Right::Publish)?;
                 self.check_name(name)?;
             }
-            CommandExt::DeleteProducer { name } => self.require_owner(name)?,
+            CommandExt::DeleteProducer { name } => {
+                self.require_owner(name)?;
+                if !self.permit.owns(name) && !self.permit.manages_everything() {
+                    let message =
+                        "a client whose invitation has filters may delete only producer ids that its rule owns";
+                    return Err(enroute_broker::RejectionKind::NotOwner.refusal(message));
+                }
+            }
             CommandExt::AllowSequenceGaps => self.require(Right::Publish)?,
             // Lists, and any command that is added later, need the admin right.
             _ => self.require(Right::Operate)?,
