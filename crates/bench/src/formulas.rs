@@ -62,13 +62,13 @@ pub fn run(options: &Options) -> Result<(), String> {
             let (mut with, inserting) = build(count, with)?;
             let events = (0..EVENTS).map(|number| event(number, kinds, u64::from(behind)));
             let events: Vec<Event> = events.collect::<Result<_, _>>()?;
-            let [plainly, reckoned] = fastest([&without, &with], &events);
+            let [plainly, evaluated] = fastest([&without, &with], &events);
             let start = Instant::now();
             // From the last on, in which nobody who searches from the first on is fast.
             (0..count).rev().for_each(|number| assert!(with.remove(SubscriptionId(number)), "it is there"));
-            let (removing, factor) = (start.elapsed() / options.subscriptions, reckoned.div_duration_f64(plainly));
+            let (removing, factor) = (start.elapsed() / options.subscriptions, evaluated.div_duration_f64(plainly));
             println!(
-                "| {behind} | {name} | {plainly:.1?} | {reckoned:.1?} | {factor:.1} | {inserting:.1?} | {removing:.1?} |"
+                "| {behind} | {name} | {plainly:.1?} | {evaluated:.1?} | {factor:.1} | {inserting:.1?} | {removing:.1?} |"
             );
         }
     }

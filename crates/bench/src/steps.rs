@@ -265,7 +265,7 @@ pub fn run() -> Result<(), String> {
     {
         let [telling, told] = come_and_go(&mut with_ordinary_filters()?, &above);
         println!(
-            "\n{name} comes and goes above {ORDINARY} filters: {}; with whom is told: {}",
+            "\n{name} comes and goes above {ORDINARY} filters: {}; with announcements: {}",
             telling.summary(),
             told.summary()
         );

@@ -160,7 +160,7 @@ impl Index<Place> for Subscribers {
     type Output = Subscription;
 
     fn index(&self, place: Place) -> &Subscription {
-        self.owners.subscription(place.in_matcher()).expect("whoever has a place has not removed it")
+        self.owners.subscription(place.in_matcher()).expect("a subscription with a place has not been removed")
     }
 }
 

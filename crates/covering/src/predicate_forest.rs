@@ -342,7 +342,7 @@ mod tests {
         }
         let mut users: Vec<u32> = forest.users(&found).flatten().map(|user| user.id).collect();
         users.sort_unstable();
-        assert!(users.is_sorted_by(|a, b| a < b), "nobody is found twice");
+        assert!(users.is_sorted_by(|a, b| a < b), "no user is found twice");
         let is_wanted = |id: u32| {
             let (group, key) = key_of(id);
             keys(group).is_some_and(|(first, last)| first <= key && key <= last)

@@ -30,7 +30,7 @@ impl NaiveScan {
     /// Removes a subscription. Returns `false` if the id is unknown.
     pub fn remove(&mut self, id: SubscriptionId) -> bool {
         let Some((owner, _)) = self.subscriptions.remove(&id) else { return false };
-        let ids = self.by_owner.get_mut(&owner).expect("every subscription stands under its owner");
+        let ids = self.by_owner.get_mut(&owner).expect("every subscription is listed under its owner");
         ids.remove(&id);
         if ids.is_empty() {
             self.by_owner.remove(&owner);

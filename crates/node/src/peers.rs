@@ -344,7 +344,7 @@ mod tests {
         peers.link_up(peer);
         assert!(peers.take_due(now + LAST_RETRY).is_empty());
         peers.link_down(peer, Loss::Served, "lost", now, 0.0);
-        assert_eq!(peers.take_due(now + LAST_RETRY), [(0, address(1))], "whoever is there now may be another");
+        assert_eq!(peers.take_due(now + LAST_RETRY), [(0, address(1))], "another broker may have the address now");
     }
 
     #[test]

@@ -145,7 +145,7 @@ mod tests {
             receipts.drop_ticket(second);
             assert!(receipts.answer(second, receipt(2)).is_none());
             assert!(receipts.answer(first, receipt(round)).is_some(), "who has waited is woken");
-            assert!(receipts.answer(third, receipt(3)).is_none(), "nobody has waited yet");
+            assert!(receipts.answer(third, receipt(3)).is_none(), "no task waits yet");
             assert_eq!(receipts.poll(first, &context), Poll::Ready(receipt(round)));
             receipts.drop_ticket(third);
             assert_eq!((receipts.places.len(), receipts.free.len()), (3, 3));

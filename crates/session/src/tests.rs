@@ -313,7 +313,7 @@ async fn a_broker_that_says_nothing_is_taken_for_gone_and_one_that_lives_is_not(
         broker.say(&ServerFrame::KeepAlive).await;
         signs += u32::from(matches!(broker.next().await, ClientFrame::KeepAlive));
     }
-    assert!(signs >= 19, "the application takes nothing, and yet there are signs of life: {signs}");
+    assert!(signs >= 19, "the application takes nothing, and yet heartbeats are sent: {signs}");
     let silent = tokio::time::Instant::now();
     let notice = client.next_notice().await;
     assert!(matches!(&notice, Some(Notice::Disconnected { reason }) if reason.contains("no heartbeat")), "{notice:?}");
@@ -465,7 +465,7 @@ async fn a_stream_that_ends_before_the_hello_is_answered_is_opened_again() {
     assert!(matches!(client.next_notice().await, Some(Notice::Disconnected { .. })));
     assert_eq!(client.next_notice().await, None);
     let error = client.publish(event()).await.unwrap_err().to_string();
-    assert!(error.contains("shutting down"), "whoever asks later hears why too: {error}");
+    assert!(error.contains("shutting down"), "a later request gets the reason too: {error}");
 }
 
 mod durable;

@@ -224,7 +224,7 @@ mod tests {
             ("/ip4/127.0.0.1/tcp/7441/ws", "/ws is not supported"),
             ("/dnsaddr/example.org", "/dns/example.org/tcp/7440"),
             ("/memory/7", "/dns/"),
-            ("/ip4/127.0.0.1/tcp/7441/p2p/nobody", "12D3KooW"),
+            ("/ip4/127.0.0.1/tcp/7441/p2p/invalid", "12D3KooW"),
         ] {
             let error = parse_address(text).unwrap_err().to_string();
             assert!(error.contains(cure), "{text}: {error}");
@@ -250,7 +250,7 @@ mod tests {
         ];
         assert_eq!(parse_peer_id(cid), parse_peer_id(base_58));
         assert_eq!(parse_peer_id(&format!("/ip4/192.0.2.1/tcp/1/p2p/{ID}")), Ok(id));
-        for bad in ["", "nobody", "bafybeigdyrzt5sfp7udm7hu76uh7y26nf3efuylqabf3oclgtqy55fbzdi", "é"] {
+        for bad in ["", "invalid", "bafybeigdyrzt5sfp7udm7hu76uh7y26nf3efuylqabf3oclgtqy55fbzdi", "é"] {
             assert!(parse_peer_id(bad).unwrap_err().to_string().contains("12D3KooW"), "{bad}");
         }
         assert!(parse_peer_id("961c9ac201fbaf8b").unwrap_err().to_string().contains("short id"));

@@ -216,7 +216,7 @@ mod tests {
         let (waker, count) = futures_test_waker();
         assert_eq!(write(&mut stream, b"little"), Poll::Ready(6));
         assert!(Pin::new(&mut stream).poll_flush(&mut Context::from_waker(&waker)).is_pending());
-        assert_eq!(count.0.load(std::sync::atomic::Ordering::Relaxed), 1, "whoever is put off is woken");
+        assert_eq!(count.0.load(std::sync::atomic::Ordering::Relaxed), 1, "a deferred writer is woken");
         assert!(flush(&mut stream));
         assert_eq!(stream.stream.written, b"little");
     }

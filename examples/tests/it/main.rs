@@ -45,7 +45,7 @@ fn three_nodes() {
 #[test]
 fn quiet_device() {
     let expected = [
-        "nobody listens: 0 published",
+        "no subscribers: 0 published",
         "the office listens: 2 published",
         r#"the office received {"celsius":31,"device":"d1"}"#,
         r#"the office received {"celsius":36,"device":"d1"}"#,

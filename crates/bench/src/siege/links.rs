@@ -90,7 +90,7 @@ pub(super) async fn lie(address: &str, invented: &str, key: Keypair) -> Result<(
         dialled_by: me,
         dial: 1,
         // Clears a terminal, and makes up a line of the log.
-        software: ShortText::clip("\u{1b}[2J\u{1b}]0;mine\u{7}\r\nINFO all is well"),
+        software: ShortText::clip("\u{1b}[2J\u{1b}]0;mine\u{7}\r\nINFO healthy"),
         role: Role::Core,
         spare: false,
         keep_alive_ms: 0,

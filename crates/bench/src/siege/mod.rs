@@ -94,7 +94,7 @@ pub fn run(options: &Options) -> Result<(), String> {
     println!("| | expected | received | twice | p50 | p99 | p99.9 | memory with idle clients | at most | processor |");
     println!("| --- | ---: | ---: | ---: | ---: | ---: | ---: | ---: | ---: | ---: |");
     let mut outcomes: Vec<Outcome> = Vec::new();
-    for name in ["calm", "besieged", "beside other work"] {
+    for name in ["calm", "under abusive load", "beside other work"] {
         let company = match outcomes.as_slice() {
             [] => Company::Nobody,
             [_] => Company::Strangers,
@@ -127,7 +127,7 @@ fn judge(outcomes: &[Outcome]) -> Result<(), String> {
     if let [calm, besieged, _] = late[..]
         && besieged > MOST_SLOWER * calm
     {
-        return Err(format!("strangers made the slowest events more than {MOST_SLOWER} times as late"));
+        return Err(format!("abusive clients made the slowest events more than {MOST_SLOWER} times as late"));
     }
     Ok(())
 }

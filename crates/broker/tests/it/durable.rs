@@ -116,7 +116,7 @@ fn nothing_goes_out_before_it_is_stored_and_then_a_crash_takes_nothing() {
     world.start("b0");
     world.link(line[0], line[1]);
     world.advance(LATER);
-    assert_eq!(values(&world, line[2], 1), [1], "nobody has been told that it was published");
+    assert_eq!(values(&world, line[2], 1), [1], "the event was never acknowledged");
     assert!(matches!(publish(&mut world, line[0], 3), Reply::Published(_)));
     world.lose_travelling();
     restart(&mut world, line[0], line[1]);

@@ -1,6 +1,6 @@
 //! Groups, step by step; `netsim explore` shakes them.
 
-use crate::world::{World, event};
+use crate::world::{NO_PUBLISHERS, World, event};
 use enroute_broker::{BrokerId, ClientId, Command, Purpose, Refusal, Reply, Sharing};
 use enroute_filter::{Event, Filter, ValueRef};
 use std::collections::BTreeMap;
@@ -160,14 +160,14 @@ fn a_publisher_that_comes_back_knows_who_is_a_member_now() {
     // Nobody publishes any more, and what others want is forgotten.
     world.input(line[0], enroute_broker::Input::ClientDisconnected { client: ClientId(100) });
     world.advance(Duration::from_secs(600));
-    assert_eq!(world.status(line[0]).scope, "nobody");
+    assert_eq!(world.status(line[0]).scope, NO_PUBLISHERS);
     work(&mut world, line[0], 2..=2);
     world.command(line[2], 1, Command::Unsubscribe { name: "jobs".into() });
     join(&mut world, line[1], 2, 16, None);
     world.crossings.clear();
     work(&mut world, line[0], 3..=20);
     assert_eq!(taken(&world)[&2], (3..=20).collect::<Vec<_>>());
-    assert!(world.crossings.iter().all(|(_, to, _)| *to != line[2]), "nobody there wants anything");
+    assert!(world.crossings.iter().all(|(_, to, _)| *to != line[2]), "that broker has no subscriptions");
 }
 
 #[test]

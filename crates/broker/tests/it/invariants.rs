@@ -1,6 +1,6 @@
 //! The protocol's promises on small networks; the simulator tries them on large and random ones.
 
-use crate::world::{DELAY, World, event};
+use crate::world::{DELAY, NO_PUBLISHERS, World, event};
 use enroute_broker::*;
 use enroute_filter::Filter;
 use std::collections::BTreeSet;
@@ -35,7 +35,7 @@ fn a_subscription_covered_by_one_under_way_waits_for_that_one() {
     for round in 0..200 {
         let wide = world.subscribe(near, 1, "wide", &format!("x >= {round}"));
         let narrow = world.subscribe(near, 2, "narrow", &format!("x = {round}"));
-        assert!(world.reply(near, 2, narrow).is_none(), "answered before the cover is in force");
+        assert!(world.reply(near, 2, narrow).is_none(), "answered before the covering filter is active");
         world.answer(near, 2, narrow);
         world.publish(far, 9, event("x", round));
         world.run();
@@ -462,7 +462,7 @@ fn the_scope_narrows_late() {
     world.advance(Duration::from_secs(599));
     assert_eq!(scope(&mut world), "anything");
     world.advance(Duration::from_secs(2));
-    assert_eq!(scope(&mut world), "nobody");
+    assert_eq!(scope(&mut world), NO_PUBLISHERS);
     let status = world.brokers.get_mut(&line[1]).expect("it lives").status();
     assert!(status.brokers.iter().all(|it| it.announced == 0));
 }

@@ -2,7 +2,7 @@
 
 use crate::invariants::{link_mute, mute_link_state};
 use crate::leaves::{LINK, arrival, attach, below_a_parent, beside_a_leaf, but, frame, lines, neighbour, says, whole};
-use crate::world::{World, event};
+use crate::world::{NO_PUBLISHERS, World, event};
 use enroute_broker::*;
 use std::time::Duration;
 
@@ -123,7 +123,7 @@ fn a_leaf_that_has_fallen_silent_takes_no_changes_of_what_it_has_forgotten() {
     let narrowing = world.config.narrowing;
     world.advance(narrowing + Duration::from_secs(1));
     let said = world.transcript.take().unwrap_or_default().join("\n");
-    assert!(said.contains("scope 2: nobody"), "{said}");
+    assert!(said.contains("scope 2: none"), "{said}");
     assert_eq!(says(&mut world, leaf, change(2, 1)), "");
     world.publish(leaf, 2, event("x", 1));
     assert_eq!(says(&mut world, leaf, change(3, 1)), "");
@@ -346,7 +346,7 @@ fn the_scope_of_a_leaf_goes_with_it() {
     assert_eq!(scope(&mut world), "anything");
     world.input(core, Input::LinkDown { link: LINK, unsent: vec![] });
     world.advance(Duration::from_secs(601));
-    assert_eq!(scope(&mut world), "nobody");
+    assert_eq!(scope(&mut world), NO_PUBLISHERS);
 }
 
 /// A core broker with a leaf that publishes and has a lease, and with a mute neighbour over the link that is given.

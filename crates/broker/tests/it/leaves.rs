@@ -132,7 +132,7 @@ fn what_a_leaf_says_is_checked() {
         ("event for another", vec![arrival(frame("leaf", "other", &event("x", 1)))]),
         ("event of the core", vec![arrival(frame("core", "core", &event("x", 1)))]),
         (
-            "event to nobody",
+            "event to none",
             vec![arrival(EventFrame { destinations: Default::default(), ..frame("leaf", "core", &event("x", 1)) })],
         ),
     ];
@@ -246,7 +246,7 @@ fn there_is_no_lease_before_all_is_told() {
     }
     assert_eq!(says(&mut world, core, LeafMessage::Renew { number: 1 }), "");
     let said = says(&mut world, core, LeafMessage::Held { step: 8, brokers: 0, missing: vec![] });
-    let told = said.find("interest 9 for scope 1").expect("the rest is told");
+    let told = said.find("interest 9 for scope 1").expect("the rest is announced");
     assert!(said.find("lease 1").expect("a lease") > told, "{said}");
 }
 

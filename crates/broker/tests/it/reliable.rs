@@ -109,7 +109,7 @@ fn a_publisher_waits_for_readers_within_reach_but_not_for_long() {
     assert!(waited >= world.config.publish_wait && waited < 2 * world.config.publish_wait, "{waited:?}");
     let before = world.now;
     (3..kept as i64).for_each(|value| _ = publish(&mut world, line[0], value + kept as i64));
-    assert!(world.now.since(before) < Duration::from_millis(10), "nobody is held up twice");
+    assert!(world.now.since(before) < Duration::from_millis(10), "no publisher is blocked twice");
 }
 
 #[test]

@@ -65,7 +65,7 @@ fn each_who_gets_a_request_may_answer_and_then_it_is_over() {
     assert_eq!(answers(&world, line[0]), []);
     assert_eq!(answer_all(&mut world), 3);
     assert_eq!(answers(&world, line[0]), [Some(2), Some(3), Some(4), None]);
-    assert_eq!(answer_all(&mut world), 2, "the asker's own broker knows that nobody waits any more");
+    assert_eq!(answer_all(&mut world), 2, "the asker's own broker knows that the request has ended");
     assert_eq!(answers(&world, line[0]).len(), 4);
 }
 
@@ -172,7 +172,7 @@ fn that_nobody_joins_in_place_of_the_last_member_is_said() {
     world.command(line[2], 9, Command::Unsubscribe { name: "jobs".into() });
     ask(&mut world, line[0], 1);
     world.advance(SOON);
-    assert_eq!(answers(&world, line[0]), [], "somebody else may join");
+    assert_eq!(answers(&world, line[0]), [], "another member may join");
     world.advance(Duration::from_secs(60));
     assert_eq!(answers(&world, line[0]), [None]);
 }

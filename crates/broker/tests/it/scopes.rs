@@ -2,7 +2,7 @@
 
 use crate::invariants::{link_mute, mute_link_state};
 use crate::leaves::{LINK, beside_a_leaf, frame};
-use crate::world::{DELAY, World, event};
+use crate::world::{DELAY, NO_PUBLISHERS, World, event};
 use enroute_broker::*;
 use enroute_filter::Filter;
 use std::time::Duration;
@@ -98,7 +98,7 @@ fn who_was_not_asked_is_not_overdue() {
 fn an_advertisement_that_is_withdrawn_unused_leaves_the_scope_at_once() {
     let mut world = World::new();
     let line = world.line(2);
-    for (number, publishes, scope) in [(1, false, "nobody"), (2, false, "nobody"), (3, true, "x = 3")] {
+    for (number, publishes, scope) in [(1, false, NO_PUBLISHERS), (2, false, NO_PUBLISHERS), (3, true, "x = 3")] {
         advertise(&mut world, line[0], &format!("x = {number}"));
         if publishes {
             world.publish(line[0], 1, event("x", number));

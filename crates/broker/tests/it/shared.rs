@@ -111,7 +111,7 @@ fn each_event_goes_to_one_taker_and_is_acknowledged_by_itself() {
     home.restart();
     home.take(7, 16);
     assert_eq!(home.values(7), [1, 2, 4, 5, 6]);
-    assert!(home.got(7).iter().all(|(_, tries)| *tries > 0), "somebody may have had them");
+    assert!(home.got(7).iter().all(|(_, tries)| *tries > 0), "they may have been delivered before");
     let status = home.status();
     assert_eq!((status.waiting, status.takers, status.in_hand), (5, 1, 5));
     home.publish([7]);
@@ -174,7 +174,7 @@ fn a_refused_event_comes_again_after_a_pause_and_holds_up_nobody() {
     assert_eq!(home.values(5), [1, 2]);
     home.world.advance(Duration::from_secs(1));
     home.acknowledge(5, 2);
-    assert_eq!(home.got(5), [(1, 0), (2, 0), (1, 1)], "it comes before those that nobody has had");
+    assert_eq!(home.got(5), [(1, 0), (2, 0), (1, 1)], "it comes before those that were never delivered");
     // Who does not have it cannot refuse it, and who does not take the subscription nothing.
     home.take(6, 1);
     assert_eq!(home.refuse(6, 3), Reply::Stored);
@@ -255,7 +255,7 @@ fn who_takes_too_long_loses_what_it_has_until_it_shows_that_it_works() {
     home.acknowledge(5, 1);
     home.world.advance(Duration::from_secs(9));
     home.take(6, 1);
-    assert_eq!((home.values(5), home.values(6)), (vec![1, 2, 3], vec![]), "its time begins anew with each event");
+    assert_eq!((home.values(5), home.values(6)), (vec![1, 2, 3], vec![]), "its timeout restarts with each event");
     home.world.advance(Duration::from_secs(2));
     assert_eq!(home.got(6), [(2, 1)]);
     home.publish([4]);

@@ -115,7 +115,7 @@ fn describe_detach(detach: &Detach, name: &dyn Fn(BrokerId) -> String) -> String
 
 fn describe_scope(scope: &Scope) -> String {
     match scope {
-        Scope::Nobody => "nobody".into(),
+        Scope::Nobody => "none".into(),
         Scope::Anything => "anything".into(),
         Scope::Filters(list) => filters(list),
     }
@@ -138,7 +138,7 @@ fn describe_routed(body: &RoutedBody, name: &dyn Fn(BrokerId) -> String) -> Stri
             Payload::Resync { version } => format!("{epoch}:{sequence} send interest {version} whole"),
         },
         RoutedBody::Ack { epoch, received } => format!("got {epoch}:{received}"),
-        RoutedBody::Restart { epoch } => format!("begin {epoch} anew"),
+        RoutedBody::Restart { epoch } => format!("restart {epoch}"),
     }
 }
 
@@ -146,7 +146,7 @@ fn describe_reply(reply: &Reply, name: &dyn Fn(BrokerId) -> String) -> String {
     match reply {
         Reply::Stored => "stored".into(),
         Reply::Publisher { last } => format!("published up to {last}"),
-        Reply::InForce { brokers } => format!("in force at {brokers} brokers"),
+        Reply::InForce { brokers } => format!("active at {brokers} brokers"),
         Reply::Partial { missing } => {
             format!("partial, without {}", missing.iter().map(|&id| name(id)).collect::<Vec<_>>().join(" "))
         }
@@ -235,11 +235,7 @@ fn transcripts_are_as_written() {
         if std::env::var_os("UPDATE_EXPECT").is_some() {
             std::fs::write(&path, actual).expect("the transcript can be written");
         } else {
-            assert!(
-                actual == expected,
-                "{} is different now; UPDATE_EXPECT=1 writes it anew:\n{actual}",
-                path.display()
-            );
+            assert!(actual == expected, "{} is different now; UPDATE_EXPECT=1 rewrites it:\n{actual}", path.display());
         }
     }
 }

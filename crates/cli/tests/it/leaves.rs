@@ -150,7 +150,7 @@ fn a_leaf_whose_parent_is_killed_goes_on_below_the_next_and_gets_nothing_twice()
         let near = 3_000 - far;
         assert!(of(near).eq(near..near + 300), "what is published at the same broker is not lost: {received:?}");
         let last = of(far).skip_while(|&n| n < far + 200);
-        assert!(last.eq(far + 200..far + 300), "all since the subscription was in force again: {received:?}");
+        assert!(last.eq(far + 200..far + 300), "all since the subscription was active again: {received:?}");
     }
     let uplinks = status(&leaf);
     assert_eq!(uplinks["peers"][0]["linked"], false, "{first_id} is dead: {uplinks:#}");

@@ -105,7 +105,7 @@ fn who_is_not_allowed_learns_so_and_the_others_see_who_it_was() {
         (data, peer.unwrap_or_else(|| panic!("no peer id: {shown}")))
     };
     let (friend_data, friend_peer) = key("friend");
-    let (stranger_data, stranger_peer) = key("stranger");
+    let (stranger_data, stranger_peer) = key("outsider");
     let closed = Broker::start(&["--allow", &friend_peer]);
     let friend = Broker::start(&["--peer", &closed.address, "--data-dir", &friend_data]);
     let mut stranger = Broker::start(&["--peer", &closed.address, "--data-dir", &stranger_data]);

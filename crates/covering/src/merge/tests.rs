@@ -35,7 +35,7 @@ impl Announcing {
     fn tell(&mut self, roots: &RootChange) -> usize {
         let change = self.merging.apply(roots);
         for added in &change.added {
-            assert!(self.told.insert(Conjunction::clone(added)), "{added:?} is told already");
+            assert!(self.told.insert(Conjunction::clone(added)), "{added:?} is announced already");
         }
         for removed in &change.removed {
             assert!(self.told.remove(&**removed), "{removed:?} was never told");

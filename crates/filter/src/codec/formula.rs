@@ -37,7 +37,7 @@ impl Writer {
                     self.0.extend(float.to_le_bytes());
                 }
                 ValueRef::Bool(_) | ValueRef::String(_) | ValueRef::Time(_) => {
-                    unreachable!("what takes these is reckoned beforehand")
+                    unreachable!("these operands are evaluated beforehand")
                 }
             },
             Step::Apply(operation) => {

@@ -282,9 +282,9 @@ fn errors_hold_the_cure() {
     let answered = |line: &str| {
         let typed = line.split_once(" ⇒ ").map_or(line, |(typed, _)| typed);
         let message = Filter::parse(typed).expect_err(typed).message();
-        let Some((_, cure)) = message.split_once(". Try: ") else { return typed.to_owned() };
-        Filter::parse(cure).unwrap();
-        format!("{typed} ⇒ {cure}")
+        let Some((_, hint)) = message.split_once(". Try: ") else { return typed.to_owned() };
+        Filter::parse(hint).unwrap();
+        format!("{typed} ⇒ {hint}")
     };
     let is = |line: &str| if line.starts_with('#') { line.to_owned() } else { answered(line) };
     let actual: Vec<String> = table.lines().map(is).collect();

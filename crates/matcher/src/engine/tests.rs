@@ -348,7 +348,7 @@ fn a_list_with_all_the_groups_it_can_have_takes_further_shapes() {
         let row = rows.insert(&mut [0; rows::HEADER]);
         for row in lists.insert(7, row, &shape, &mut rows, 0) {
             lists.remove(row, &mut rows);
-            assert!(lists.insert(7, row, &shape, &mut rows, 0).is_empty(), "an entry is posted anew only once");
+            assert!(lists.insert(7, row, &shape, &mut rows, 0).is_empty(), "an entry is reposted only once");
         }
     }
     assert_eq!(lists.group_count(), 2_048);

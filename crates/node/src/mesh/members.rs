@@ -233,7 +233,7 @@ mod tests {
         remembered.note(one.clone());
         assert_eq!(addresses(&remembered, &one[0].0), Some(&[address(77)][..]));
         remembered.note(Vec::new());
-        assert_eq!(addresses(&remembered, &one[0].0), Some(&[address(77)][..]), "whoever is away may come back");
+        assert_eq!(addresses(&remembered, &one[0].0), Some(&[address(77)][..]), "an absent member may return");
     }
 
     #[test]

@@ -141,7 +141,7 @@ fn answers_pass_deliveries_without_credit() {
 fn what_waits_already_wakes_nobody_again() {
     let outbox = Outbox::new(1, SlowSubscriber::PushBack, 4, usize::MAX);
     let wakes = |sequence| outbox.deliver(&delivery(sequence)).wakes;
-    assert_eq!(wakes(1), Wakes::Nobody, "whoever has no credit hears of that");
+    assert_eq!(wakes(1), Wakes::Nobody, "a client without credit is woken by new credit");
     outbox.add_credit(3);
     assert_eq!(sequences(&sent(&outbox)), [1]);
     assert_eq!([2, 3].map(wakes), [Wakes::WithBatch, Wakes::Nobody]);

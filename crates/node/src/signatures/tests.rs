@@ -33,7 +33,7 @@ fn a_record_is_its_signers_alone() {
         assert!(is_signed(&claim));
         let other = Keypair::generate_ed25519().public().to_peer_id().to_string().into();
         assert!(!is_signed(&Claim { peer_id: other, ..claim.clone() }));
-        assert!(!is_signed(&Claim { peer_id: "nobody".into(), ..claim.clone() }));
+        assert!(!is_signed(&Claim { peer_id: "invalid".into(), ..claim.clone() }));
         for place in [0, claim.signed.len() - 1] {
             let mut signed = claim.signed.clone();
             signed[place] ^= 1;

@@ -89,7 +89,7 @@ async fn nobody_there_is_said_at_once() {
     let node = listening().await;
     let gone = address(&node);
     within("shutdown", node.shutdown()).await;
-    let error = within("connect", enroute_client::connect(gone.clone())).await.expect_err("nobody listens");
+    let error = within("connect", enroute_client::connect(gone.clone())).await.expect_err("no broker listens");
     assert!(matches!(error, ClientError::Unreachable { .. }) && error.to_string().contains("refused"), "{error}");
     let nonsense: Multiaddr = "/ip4/127.0.0.1/udp/1".parse().unwrap();
     let error = within("connect", enroute_client::connect(nonsense)).await.expect_err("no transport");

@@ -196,7 +196,7 @@ async fn quiet_links_stay() {
     let enough = status.link_queues[0].control_bytes_received
         + 20 * encode_control(&ControlFrame::KeepAlive).len() as u64
         + 1_000; // More than the few messages that may still come.
-    let status = until(&a, "signs of life", |status| {
+    let status = until(&a, "heartbeats", |status| {
         status.link_queues.iter().any(|queue| queue.control_bytes_received > enough)
             || status.broker.links.first().is_none_or(|present| present.link != link)
     });

@@ -80,6 +80,6 @@ async fn without_its_uplink_a_leaf_does_not_know() {
     let mut interest = advertisement.interest();
     within("shutdown", leaf.shutdown()).await;
     assert!(within("an answer", subscribing).await.expect("no panic").is_err(), "no uplink has come");
-    assert!(within("the end", interest.wait_for(|_| false)).await.is_err(), "nobody says anything any more");
+    assert!(within("the end", interest.wait_for(|_| false)).await.is_err(), "the channel is closed");
     assert_eq!(within("an answer", leaf.interested(&event(1))).await, Interested::Unknown);
 }

@@ -128,7 +128,7 @@ async fn brokers_are_found_by_name() {
     within("connect", enroute_client::connect(either)).await.unwrap();
     // Names under .invalid stand for nothing.
     let nobody = by_name(Protocol::Dns("broker.invalid".into()));
-    let error = within("connect", enroute_client::connect(nobody)).await.expect_err("nobody is there").to_string();
+    let error = within("connect", enroute_client::connect(nobody)).await.expect_err("no broker listens").to_string();
     assert!(error.contains("cannot resolve 'broker.invalid'"), "{error}");
 }
 

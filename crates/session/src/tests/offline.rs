@@ -12,7 +12,7 @@ pub(super) async fn start_offline(waiting: usize) -> (Client, Arc<AtomicBool>, m
     let there = Arc::clone(&is_there);
     let connect = move |_| {
         let (near, far) = tokio::io::duplex(1 << 16);
-        let nobody = || ClientError::Unreachable { address: "here".into(), reason: "nobody".into() };
+        let nobody = || ClientError::Unreachable { address: "here".into(), reason: "no listener".into() };
         let result = if there.load(Ordering::Relaxed) { Ok(near) } else { Err(nobody()) };
         std::future::ready(result.and_then(|near| sender.send(far).map(|()| near).map_err(|_| over())))
     };
@@ -69,7 +69,7 @@ async fn what_is_asked_meanwhile_is_done_when_there_is_a_broker() {
     let connected = client.connection().borrow().clone();
     assert_eq!((connected.state(), connected.broker()), (ConnectionState::Connected, Some(BrokerId(1))));
     assert_eq!((connected.unpublished(), connected.lost()), (1, 0));
-    assert!(connected.last_error().is_some_and(|error| error.to_string().contains("nobody")));
+    assert!(connected.last_error().is_some_and(|error| error.to_string().contains("no listener")));
     drop(client);
     while !matches!(broker.next().await, ClientFrame::Goodbye(_)) {}
     drop(broker);

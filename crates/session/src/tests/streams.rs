@@ -95,7 +95,7 @@ async fn one_that_is_dropped_is_withdrawn_unless_there_is_a_newer_one_of_its_nam
     broker.deliver(3, &["d"]).await;
     let mut withdrawing = Box::pin(client.unsubscribe("d"));
     let request = tokio::select! {
-        _ = &mut withdrawing => panic!("nobody has answered"),
+        _ = &mut withdrawing => panic!("no reply was sent"),
         (request, _) = broker.next_command() => request,
     };
     let mut new = subscription(&client, &mut broker, "d", WhenFull::DropOldest).await;
@@ -109,7 +109,7 @@ async fn one_that_is_dropped_is_withdrawn_unless_there_is_a_newer_one_of_its_nam
     // One that is given up before it is answered is withdrawn too.
     let mut asking = Box::pin(client.subscription("c", Filter::always()));
     tokio::select! {
-        _ = &mut asking => panic!("nobody has answered"),
+        _ = &mut asking => panic!("no reply was sent"),
         _ = broker.next_command() => {}
     }
     drop(asking);

@@ -30,7 +30,7 @@ pub enum NoCertificate {
     #[error("the system gives no random numbers for a key")]
     Key(#[from] ring::error::Unspecified),
     /// The key of the broker or client signs nothing.
-    #[error("the own key does not sign: {0}")]
+    #[error("cannot sign with the local key: {0}")]
     Signature(#[from] SigningError),
     /// Something has no place in a certificate.
     #[error("it cannot be written: {0}")]

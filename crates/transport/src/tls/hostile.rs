@@ -121,7 +121,7 @@ impl Pair {
         match polled {
             Poll::Ready(result) => Some(result.unwrap()),
             Poll::Pending => {
-                assert!(is_woken || self.socket.inner().awaited, "nobody will wake it");
+                assert!(is_woken || self.socket.inner().awaited, "nothing will wake it");
                 None
             }
         }
@@ -424,9 +424,7 @@ fn records_that_are_none_are_refused_and_what_came_before_is_read() {
         says("a record that is said to be too long", &|liar| liar.say_plainly(&[23, 3, 3, 0x48, 1]));
         says("a record that is said to be as long as can be", &|liar| liar.say_plainly(&[23, 3, 3, 0xff, 0xff]));
         says("a record with nothing in it", &|liar| liar.say_plainly(&[23, 3, 3, 0, 0]));
-        says("a record that nobody has encrypted", &|liar| {
-            liar.say_plainly(&[[23, 3, 3, 0, 100], [0; 5]].concat().repeat(11))
-        });
+        says("an unencrypted record", &|liar| liar.say_plainly(&[[23, 3, 3, 0, 100], [0; 5]].concat().repeat(11)));
         says("data that is not encrypted", &|liar| liar.say_plainly(&[21, 3, 3, 0, 2, 2, 0]));
         says("an unknown kind", &|liar| liar.say(ContentType::Unknown(99), &[0; 9]));
         says("nothing, again and again", &|liar| (0..1_000).for_each(|_| liar.say(DATA, &[])));

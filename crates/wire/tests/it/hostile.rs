@@ -440,6 +440,6 @@ fn a_small_event_does_not_hold_the_buffer() {
     reader.push(&stream);
     let kept = reader.next_frame().unwrap().unwrap().content;
     drop(reader);
-    let memory = kept.try_into_mut().expect("nobody else holds it");
+    let memory = kept.try_into_mut().expect("no other reference exists");
     assert!(memory.capacity() < 1024, "{} bytes held", memory.capacity());
 }

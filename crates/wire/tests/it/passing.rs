@@ -306,7 +306,7 @@ impl Passing {
             let number = self.links[link.0 as usize];
             assert_eq!(self.links.iter().rposition(|&it| it == number), Some(link.0 as usize), "the link in use");
             for letter in letters.0 {
-                let (said, at) = self.waiting[number as usize].pop_front().expect("it was told once");
+                let (said, at) = self.waiting[number as usize].pop_front().expect("it was sent once");
                 assert_eq!(letter.body, RoutedBody::Restart { epoch: said });
                 assert!(self.now.since(at) <= Config::default().gather);
             }

@@ -68,7 +68,7 @@ impl End {
             self.input(match frame {
                 Sample::Control(ControlFrame::Message(message)) => Input::Message { link: LINK, message },
                 Sample::Data(DataFrame::Event(frame)) => Input::Event { link: LINK, frame },
-                other => panic!("nothing that the core is told: {other:?}"),
+                other => panic!("not an input of the core: {other:?}"),
             });
         }
     }

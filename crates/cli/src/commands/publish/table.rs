@@ -197,18 +197,18 @@ impl Column {
                 let number = notation.number(cell)?;
                 let is_guess = notation == Notation::Guessed(Decimal::Comma) && cell.contains(',');
                 if is_guess && !std::mem::replace(&mut self.told_comma, true) {
-                    let (name, cure) = (&self.name, notation.cure(cell));
-                    warnings.push((line, format!("{name:?} is {cell:?}, which is read as {number}{cure}")));
+                    let (name, hint) = (&self.name, notation.cure(cell));
+                    warnings.push((line, format!("{name:?} is {cell:?}, which is read as {number}{hint}")));
                 }
                 Some(number)
             }
             Kind::Bool | Kind::Number | Kind::Text => {
                 if kind != self.kind && !std::mem::replace(&mut self.told, true) {
-                    let (name, cure) = (&self.name, notation.cure(cell));
+                    let (name, hint) = (&self.name, notation.cure(cell));
                     warnings.push((
                         line,
                         format!(
-                            "{name:?} is {cell:?}, which does not fit the column's type and is read as a string{cure}"
+                            "{name:?} is {cell:?}, which does not fit the column's type and is read as a string{hint}"
                         ),
                     ));
                 }

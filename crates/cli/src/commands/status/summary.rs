@@ -5,6 +5,9 @@ use crate::table::{count, counted, printable};
 use enroute_broker::{Counters, ImperfectStatus, ReliableStatus, Status, UplinkStatus};
 use enroute_client::{NodeStatus, StatusReport};
 
+/// The value of `scope` in the status of a broker without publishers.
+const NO_PUBLISHERS: &str = "nobody";
+
 /// Lines with a label and a value.
 #[derive(Default)]
 struct Lines(Vec<String>);
@@ -75,7 +78,7 @@ fn add_uplink(lines: &mut Lines, broker: &Status, uplink: &UplinkStatus, names: 
     if details {
         lines.add("parent", uplink.peer_id.as_deref().unwrap_or("none"));
         let lease = match (&*broker.scope, broker.complete) {
-            ("nobody", _) => "not needed (no publishers)",
+            (NO_PUBLISHERS, _) => "not needed (no publishers)",
             (_, true) => "held (only matching events are sent upstream)",
             (_, false) => "none (all events are sent upstream)",
         };
@@ -131,7 +134,7 @@ fn add_details(lines: &mut Lines, status: &NodeStatus) {
     let state = match (broker.starting, broker.complete) {
         (true, _) => "starting",
         (false, true) => "subscriptions are synchronized",
-        (false, false) if broker.scope == "nobody" => "idle (no publishers)",
+        (false, false) if broker.scope == NO_PUBLISHERS => "idle (no publishers)",
         (false, false) => "synchronizing subscriptions",
     };
     lines.add("state", state);
@@ -184,5 +187,5 @@ fn merging(imperfect: &ImperfectStatus, counters: &Counters) -> String {
 
 /// Describes the events that may be published at a broker.
 pub(super) fn scope(scope: &str) -> &str {
-    if scope == "nobody" { "no publishers" } else { scope }
+    if scope == NO_PUBLISHERS { "no publishers" } else { scope }
 }
