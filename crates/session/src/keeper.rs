@@ -440,16 +440,16 @@ where
                 ends.requests.producer.admit(connection.broker()).map(|()| connection)
             };
             let error = tokio::select! {
-                           result = attempt => match result {
-                               Ok(connection) => {
-                                   ends.end_stranded_consumers(connection.broker(), connection.has_extensions());
-            ends.connected_to(&connection);
-                                   return Some(connection);
-                               }
-                               Err(error) => error,
-                           },
-                           () = &mut alone => return None,
-                       };
+                result = attempt => match result {
+                    Ok(connection) => {
+                        ends.end_stranded_consumers(connection.broker(), connection.has_extensions());
+                        ends.connected_to(&connection);
+                        return Some(connection);
+                    }
+                    Err(error) => error,
+                },
+                () = &mut alone => return None,
+            };
             tracing::debug!(%error, "no connection yet");
             ends.status.send_modify(|status| status.last_error = Some(error.clone()));
             if is_news(&error) && told.as_ref() != Some(&error) {

@@ -261,7 +261,11 @@ impl CurrentProducer {
 
     /// The request that lets the sequence continue after a failover to this broker.
     pub(crate) fn failover_request(&self, broker: BrokerId) -> Option<Request> {
-        let command = self.home_elsewhere(broker).map(|_| Box::new(CommandExt::AllowSequenceGaps))?;
+        let progress = self.lock().upgrade()?;
+        let mut state = progress.lock();
+        // After a failover no broker has the whole sequence, not even the first one.
+        state.home = state.home.filter(|home| *home == broker);
+        let command = state.home.is_none().then(|| Box::new(CommandExt::AllowSequenceGaps))?;
         Some(Request::Extension { command, answer: oneshot::channel().0 })
     }
 

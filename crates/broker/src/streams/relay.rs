@@ -179,6 +179,7 @@ impl Broker {
         }
         (relay.state, relay.received, relay.active_at) = (State::Running, number, now);
         relay.held = Held::default();
+        let mut batch = ACK_BATCH;
         match message {
             Relayed::Fed { id, age, .. } if Position::from(id) == Position::default() => relay.downtime = age,
             Relayed::Fed { id, age, event } => {
@@ -192,6 +193,9 @@ impl Broker {
                     && let Ok(event) = Event::from_bytes(event, &self.config.limits)
                 {
                     self.hand_back(&key, id, &event, (true, age));
+                } else {
+                    // The client never acknowledges a skipped event, so large ones would fill the window.
+                    batch = 1;
                 }
             }
             Relayed::Missing { until, .. } if Position::from(until) == Position::default() => {
@@ -208,7 +212,7 @@ impl Broker {
                 self.check_caught_up(&key);
             }
         }
-        self.acknowledge_relay(&key, ACK_BATCH);
+        self.acknowledge_relay(&key, batch);
     }
 
     /// Lets the core broker send more, if the client has room and at least this many messages are unacknowledged.

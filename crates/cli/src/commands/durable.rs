@@ -59,7 +59,7 @@ pub(crate) enum DurableCommand {
     Peek {
         #[command(flatten)]
         target: Target,
-        /// The most events to print, up to 1000
+        /// Maximum number of events to print, up to 1000
         #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=1000))]
         count: u32,
         /// Print ids and payloads too, as `sub --full` does

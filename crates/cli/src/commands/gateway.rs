@@ -13,10 +13,10 @@ use std::sync::Arc;
 /// The options.
 #[derive(Args)]
 pub(crate) struct GatewayOptions {
-    /// Also serve HTTP and the dashboard on this address [default: 127.0.0.1:7480]
+    /// Also serve HTTP and the dashboard, on 127.0.0.1:7480 if no address is given
     #[arg(long, value_name = "ADDRESS", num_args = 0..=1, default_missing_value = DEFAULT, value_parser = parse_address)]
     http: Option<SocketAddr>,
-    /// Also serve MQTT on this address [default: 127.0.0.1:1883]
+    /// Also serve MQTT, on 127.0.0.1:1883 if no address is given
     #[arg(long, value_name = "ADDRESS", num_args = 0..=1, default_missing_value = DEFAULT_MQTT, value_parser = parse_mqtt_address)]
     mqtt: Option<SocketAddr>,
 }

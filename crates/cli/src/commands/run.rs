@@ -30,19 +30,19 @@ pub(crate) struct Options {
     #[arg(long)]
     name: Option<String>,
     /// Listen for brokers and clients on this address; repeatable [default: /ip4/127.0.0.1/tcp/7440]
-    #[arg(long, value_name = "MULTIADDR", value_parser = NodeConfig::parse_listen)]
+    #[arg(long, value_name = "ADDRESS", value_parser = NodeConfig::parse_listen)]
     listen: Vec<Multiaddr>,
     /// Stay connected to this broker (/p2p/ID is optional); repeatable. One peer is enough to join a network
-    #[arg(long, value_name = "MULTIADDR", value_parser = arguments::address)]
+    #[arg(long, value_name = "ADDRESS", value_parser = arguments::address)]
     peer: Vec<Multiaddr>,
-    /// Also advertise this address to other brokers, for example behind NAT; repeatable
-    #[arg(long, value_name = "MULTIADDR", value_parser = arguments::address)]
+    /// Also announce this address to other brokers, for example behind NAT; repeatable
+    #[arg(long, value_name = "ADDRESS", value_parser = arguments::address)]
     announce: Vec<Multiaddr>,
     /// Connect only to the configured peers, and not to other brokers of the network
     #[arg(long)]
     no_mesh: bool,
     /// Run as a leaf broker, attached to the first of these brokers that is reachable
-    #[arg(long, value_name = "MULTIADDR", num_args = 1.., value_parser = arguments::address, conflicts_with = "peer")]
+    #[arg(long, value_name = "ADDRESS", num_args = 1.., value_parser = arguments::address, conflicts_with = "peer")]
     leaf: Vec<Multiaddr>,
     /// Store the identity, durable events and durable subscriptions in this directory, creating it if needed
     #[arg(long, value_name = "DIR")]

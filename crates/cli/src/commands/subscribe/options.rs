@@ -67,7 +67,8 @@ pub(crate) struct Options {
     /// Run this program for each event, with the event on standard input. If it fails, the event is redelivered
     ///
     /// Up to --max-in-flight programs run concurrently. The last line of a failed program's standard error is recorded
-    /// as the reason. Each run counts towards --count, and the exit code is 1 if an event's last run has failed.
+    /// as the reason. Each run counts towards --count. With --count, --timeout or --exit-when-caught-up, the exit
+    /// code is 1 if an event's last run has failed.
     #[arg(long, alias = "handle", value_name = "PROGRAM", help_heading = WORKERS)]
     pub(super) exec: Option<String>,
 
