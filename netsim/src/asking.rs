@@ -67,11 +67,13 @@ impl Questions {
 
     fn hear(&mut self, number: usize, hearer: ClientId, book: &mut Book) {
         let Some(question) = self.asked.get_mut(&number) else {
-            return book.complain(format!("publication {number} can be answered, and was no question"));
+            return book.complain(format!("publication {number} accepts replies, but it is not a request"));
         };
         question.hearers.entry(hearer.0).or_default().got += 1;
         if question.is_over {
-            book.complain(format!("question {number} came to somebody when its asker knew that nobody was left"));
+            book.complain(format!(
+                "request {number} was delivered after its sender was notified that no responder remains"
+            ));
         }
     }
 
@@ -82,18 +84,25 @@ impl Questions {
 
     /// An answer has come to a client, or none if there will be no more. The error says what is wrong with that.
     fn answered(&mut self, number: usize, asker: ClientId, from: Option<u64>) -> Result<(), &'static str> {
-        let question =
-            self.asked.get_mut(&number).filter(|question| question.asker == asker).ok_or("was not its question")?;
+        let question = self
+            .asked
+            .get_mut(&number)
+            .filter(|question| question.asker == asker)
+            .ok_or("received a reply to another client's request")?;
         if question.is_over {
-            return Err("was told before that nobody is left");
+            return Err("received a reply after the end of the replies");
         }
         let Some(from) = from else {
             question.is_over = true;
-            return question.is_answered().then_some(()).ok_or("was told that nobody is left, which is not so");
+            return question
+                .is_answered()
+                .then_some(())
+                .ok_or("received the end of the replies while a responder remained");
         };
-        let hearer = question.hearers.get_mut(&from).ok_or("got an answer from somebody who was not asked")?;
+        let hearer =
+            question.hearers.get_mut(&from).ok_or("received a reply from a client that did not get the request")?;
         hearer.came += 1;
-        (hearer.came <= hearer.answered).then_some(()).ok_or("got an answer twice")
+        (hearer.came <= hearer.answered).then_some(()).ok_or("received a reply twice")
     }
 
     /// A publication of a network at rest is over: if it is a question that all have answered, its asker must know.
@@ -102,7 +111,7 @@ impl Questions {
             && question.is_answered()
             && !question.is_over
         {
-            book.complain(format!("question {number} has all its answers, and its asker does not know"));
+            book.complain(format!("request {number} has all its replies, but its sender was not notified"));
         }
     }
 }
@@ -136,7 +145,7 @@ impl World {
     pub(crate) fn on_answers(&mut self, session: ClientId, to: EventId, number: usize) {
         let Some(&client) = self.sessions.get(&session) else { return };
         let answer = Event::builder().payload(format!("{ANSWER}{}", session.0)).build();
-        let Ok(event) = answer else { return self.complain("an answer is no event".into()) };
+        let Ok(event) = answer else { return self.complain("a reply is not a valid event".into()) };
         self.oracle.questions.answer(number, session);
         self.answer_question(client, to, event);
     }
@@ -147,12 +156,12 @@ impl World {
         let event = Event::from_bytes(answer.clone(), &Limits::default()).ok();
         let from = event.and_then(|event| read_answer(&event));
         if from.is_none() && !answer.is_empty() {
-            return self.complain(format!("client {client} got an answer that nobody gave"));
+            return self.complain(format!("client {client} received a reply that no client sent"));
         }
         let number = self.oracle.questions.numbers.get(&to).copied();
         let result = number.map_or(Ok(()), |number| self.oracle.questions.answered(number, session, from));
         if let Err(what) = result {
-            self.complain(format!("client {client} {what}, for question {number:?}"));
+            self.complain(format!("client {client} {what} (request {number:?})"));
         }
     }
 }

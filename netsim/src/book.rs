@@ -66,7 +66,7 @@ impl Verdict {
     pub fn differs(&self, expected: u64) -> Option<String> {
         let (came, duplicates) = (self.received + self.optional, self.duplicates);
         let wrong = came != expected || duplicates > 0;
-        wrong.then(|| format!("got {came} events ({duplicates} twice) instead of {expected}"))
+        wrong.then(|| format!("received {came} events ({duplicates} duplicates) instead of {expected}"))
     }
 }
 
@@ -294,7 +294,7 @@ impl Book {
         let (must, may) = (audience.must.contains(&client), audience.may.contains(&client));
         let copies = copies.most(client);
         if copies > 1 {
-            self.complain(format!("client {client} got publication {number} {copies} times"));
+            self.complain(format!("client {client} received publication {number} {copies} times"));
         }
         let verdict = &mut self.verdicts[client];
         verdict.duplicates += copies.saturating_sub(1);
@@ -304,7 +304,7 @@ impl Book {
             (false, true, true) => verdict.optional += 1,
             (false, false, true) => {
                 verdict.wrong += 1;
-                self.complain(format!("client {client} got publication {number} and must not"));
+                self.complain(format!("client {client} received publication {number} without a matching subscription"));
             }
             (true, _, false) => {
                 self.missing.push(number);

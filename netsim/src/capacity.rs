@@ -39,7 +39,7 @@ impl Capacity {
         let times = [self.event_ns, self.byte_ns, self.copy_ns, self.slower];
         match times.iter().chain(self.brokers.values()).all(|number| (0.0..=1e12).contains(number)) {
             true => Ok(()),
-            false => Err(ScenarioError::value("capacity: all values must be from 0 to 1e12")),
+            false => Err(ScenarioError::value("capacity: all values must be between 0 and 1e12")),
         }
     }
 

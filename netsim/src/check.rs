@@ -26,17 +26,18 @@ impl World {
             let (reaches_core, name) = (self.reaches_core(host), self.hosts[host].name.clone());
             let incomplete = !status.complete && status.scope != NOBODY && reaches_core;
             if status.complete && status.scope != NOBODY && !reaches_core {
-                self.complain(format!("{name} says that its view is complete, and has no path to the core"));
+                self.complain(format!("{name} reports synchronised subscriptions, but has no path to the core"));
             }
             if status.reliable.behind + status.reliable.asking > 0 {
                 self.complain(format!(
-                    "settled, but reliable events of or for {name} are missing: {:?}",
+                    "the network converged, but reliable events from or for {name} are outstanding: {:?}",
                     status.reliable
                 ));
             }
             if status.starting || incomplete || status.waiting_publications > 0 || status.parked_events > 0 {
                 self.complain(format!(
-                    "settled, but broker {name} is starting ({}), not complete ({}), holds publications ({}) or events ({})",
+                    "the network converged, but {name} is busy (starting: {}, unsynchronised: {}, \
+                     held publications: {}, held events: {})",
                     status.starting, incomplete, status.waiting_publications, status.parked_events
                 ));
             }
@@ -70,7 +71,7 @@ impl World {
             let said = core.route_to(id).map(|(_, cost)| cost);
             if distances[to] != said {
                 let (truth, other) = (distances[to], &self.hosts[to].name);
-                complaints.push(format!("{name} says {other} is {said:?} away instead of {truth:?}"));
+                complaints.push(format!("{name} has a route to {other} with cost {said:?} instead of {truth:?}"));
             }
         }
         let others = self.places.values().copied().filter(|&to| to != host);
@@ -119,8 +120,8 @@ impl World {
                 let useless: Vec<_> = once.difference(&expected).collect();
                 let (number, from, count) = (event.number, event.host, event.crossings.len());
                 self.complain(format!(
-                    "publication {number} of broker {from} crossed links {count} times, {} of them different; \
-                     missing {missing:?}, useless {useless:?}",
+                    "publication {number} of broker {from} crossed {count} links ({} distinct); \
+                     missing {missing:?}, unnecessary {useless:?}",
                     once.len()
                 ));
             }
@@ -149,7 +150,7 @@ impl World {
     pub(crate) fn expect_in_use(&mut self, brokers: u64) {
         let found = std::mem::take(&mut self.in_use);
         if found != brokers {
-            self.complain(format!("{found} brokers have gone down because their identity is in use, not {brokers}"));
+            self.complain(format!("{found} brokers stopped because their identity is in use, instead of {brokers}"));
         }
     }
 
@@ -160,19 +161,19 @@ impl World {
             let name = self.hosts[host].name.clone();
             let own = status.subscriptions + status.forest_nodes + status.forest_roots + status.announced;
             if own > 0 {
-                self.complain(format!("nobody subscribes, but the forest of {name} is not empty"));
+                self.complain(format!("no subscriptions remain, but the filter index of {name} is not empty"));
             }
             for broker in status.brokers.iter().filter(|broker| broker.interest + broker.announced > 0) {
                 let (other, interest, announced) = (&broker.peer_id, broker.interest, broker.announced);
                 self.complain(format!(
-                    "nobody subscribes, but {name} holds {interest} filters of {other} and has told it {announced}"
+                    "no subscriptions remain, but {name} holds {interest} filters of {other} and announces {announced}"
                 ));
             }
             let of_leaves: u64 = status.leaves.iter().map(|leaf| leaf.interest + leaf.told).sum();
             let of_uplink = status.uplink.map_or(0, |uplink| uplink.announced + uplink.interest);
             if of_leaves + of_uplink > 0 {
                 self.complain(format!(
-                    "nobody subscribes, but {name} holds {of_leaves} filters of leaves and {of_uplink} of its uplink"
+                    "no subscriptions remain, but {name} holds {of_leaves} leaf filters and {of_uplink} upstream filters"
                 ));
             }
         }
@@ -217,13 +218,15 @@ fn asymmetries(
         let there = path(brokers, from, to, &next_hop);
         let cost: Option<u64> = there.iter().map(|[a, b]| graph.neighbours[*a].get(b)).sum();
         if there.last().map(|link| link[1]) != Some(to) || cost != distances[to] {
-            complaints.push(format!("the path from {from} to {to} is {there:?} at {cost:?}"));
+            complaints.push(format!(
+                "the path from {from} to {to} is {there:?} with cost {cost:?}, which is not the shortest"
+            ));
         }
         let mut back = path(brokers, to, from, &next_hop);
         back.reverse();
         back.iter_mut().for_each(|link| link.reverse());
         if there != back {
-            complaints.push(format!("the path from {from} to {to} is {there:?}, but back it is {back:?}"));
+            complaints.push(format!("the path from {from} to {to} is {there:?}, but the return path is {back:?}"));
         }
     }
     complaints

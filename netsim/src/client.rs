@@ -6,10 +6,14 @@
 use crate::book::Verdict;
 use crate::durable::{About, Taking};
 use crate::members::Memberships;
+use crate::producers::Producer;
 use crate::sharing::Member;
 use crate::workload::Asked;
 use crate::world::{Happening, World};
-use enroute_broker::{ClientId, Command, Delivery, EventId, Input, Mode, Purpose, Refusal, Reply, RequestId, Time};
+use enroute_broker::{
+    ClientId, Command, CommandExt, Delivery, EventId, Input, InputExt, Mode, Purpose, Refusal, RejectionKind, Reply,
+    ReplyExt, RequestId, Time,
+};
 use enroute_filter::{Event, Filter};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -30,6 +34,7 @@ pub(crate) struct Client {
     pub(crate) advertisements: BTreeMap<Arc<str>, Filter>,
     pub(crate) taking: Taking,
     pub(crate) memberships: Memberships,
+    pub(crate) producer: Producer,
     /// Deliveries that it has not read, and how many there may be, while it reads nothing.
     unread: Option<(VecDeque<Delivery>, usize)>,
     /// Counts the times that it has stopped reading.
@@ -88,6 +93,15 @@ pub(crate) enum Answer {
     },
     /// A client is a member of a group.
     Member(Member),
+    /// A client claims its producer id.
+    Producer {
+        client: usize,
+    },
+    /// A replay is active.
+    Replay {
+        client: usize,
+        placed: Time,
+    },
     /// Something about a group is done, or a question answered.
     Done,
 }
@@ -106,6 +120,7 @@ impl World {
             advertisements: BTreeMap::new(),
             taking: Taking::default(),
             memberships: Memberships::default(),
+            producer: Producer::default(),
             unread: None,
             stalls: 0,
             dropped: 0,
@@ -168,6 +183,8 @@ impl World {
         }
         self.take_again(client);
         self.join_again(client);
+        self.resume_replay(client);
+        self.resume_producer(client);
     }
 
     /// The clients of a crashed broker are cut off.
@@ -175,6 +192,7 @@ impl World {
         for client in 0..self.clients.len() {
             if self.clients[client].host == host {
                 self.end_session(client);
+                self.clients[client].producer.abandon();
             }
         }
         // What they asked, nobody answers any more.
@@ -187,6 +205,8 @@ impl World {
             | Answer::Advertisement { .. }
             | Answer::Home { .. }
             | Answer::Member(_)
+            | Answer::Producer { .. }
+            | Answer::Replay { .. }
             | Answer::Done => sessions.contains_key(&ticket.client),
         });
     }
@@ -206,12 +226,16 @@ impl World {
             | Answer::Advertisement { .. }
             | Answer::Home { .. }
             | Answer::Member(_)
+            | Answer::Producer { .. }
+            | Answer::Replay { .. }
             | Answer::Done => false,
         };
         self.open.retain(|ticket, answer| ticket.client != session || stands(answer));
         self.oracle.book.session_ends(client);
         self.stop_taking(client, session);
         self.stop_sharing(client);
+        self.oracle.replays.disconnect(client);
+        self.clients[client].producer.disconnect();
         self.clients[client].unread = None;
         Some(session)
     }
@@ -320,8 +344,9 @@ impl World {
         let calm = self.calm && self.reaches_core(host);
         let (number, event) = match purpose {
             Purpose::Event(mode @ (Mode::Reliable | Mode::Durable)) => {
-                self.oracle.publish_with_promise((client, host, mode), event)
+                self.oracle.publish_with_promise((client, host, mode), self.now, event)
             }
+            Purpose::Numbered(_) => self.oracle.publish_with_promise((client, host, Mode::Durable), self.now, event),
             _ => self.oracle.publish(client, host, self.now, (calm, self.tops()), event),
         };
         if matches!(purpose, Purpose::Request(_)) {
@@ -372,11 +397,39 @@ impl World {
         Some(ticket)
     }
 
+    /// As [`World::ask`], for an extension command.
+    pub(crate) fn ask_ext(&mut self, client: usize, answer: Answer, command: CommandExt) -> Option<Ticket> {
+        let session = self.clients[client].session?;
+        let ticket = self.ticket(client, session);
+        self.open.insert(ticket, answer);
+        let input = InputExt::Command { client: session, request: ticket.request, command, readable: None };
+        self.give_ext(self.clients[client].host, input);
+        Some(ticket)
+    }
+
+    /// Handles an extension reply. A purge is the only request that has one.
+    pub(crate) fn on_reply_ext(&mut self, client: ClientId, request: RequestId, reply: &ReplyExt) {
+        match reply {
+            ReplyExt::Count(_) => self.on_reply(client, request, Reply::Stored),
+            _ => self.complain(format!("an unexpected reply: {reply:?}")),
+        }
+    }
+
     pub(crate) fn on_reply(&mut self, client: ClientId, request: RequestId, reply: Reply) {
         let ticket = Ticket { client, request };
         let Some(answer) = self.open.remove(&ticket) else {
-            return self.complain(format!("an answer that nobody waits for: {client:?}, {request:?}, {reply:?}"));
+            // A reply that waits for the disk is sent even if the client has disconnected meanwhile.
+            let may_be_late = matches!(reply, Reply::Publisher { .. } | Reply::Refused(_));
+            if may_be_late && !self.sessions.contains_key(&client) {
+                return;
+            }
+            return self.complain(format!("a reply without a request: {client:?}, {request:?}, {reply:?}"));
         };
+        if let Answer::Publication { number, host, .. } = answer
+            && self.on_produced(host, number, &reply)
+        {
+            return;
+        }
         match (&answer, &reply) {
             (&Answer::Subscription { number, asked }, Reply::InForce { .. }) => {
                 self.check_promptness("a subscription", asked, self.settings.config.subscribe_wait);
@@ -400,6 +453,16 @@ impl World {
             | (Answer::Publication { number, .. }, Reply::Refused(Refusal::Leaf)) => {
                 self.oracle.refused(*number, self.now);
             }
+            (&Answer::Publication { number, host, .. }, Reply::Refused(refusal))
+                if refusal.rejection().is_some_and(|rejection| rejection.kind == RejectionKind::LogFull)
+                    && self.refuses_when_full(host) =>
+            {
+                self.oracle.refused(number, self.now);
+            }
+            (&Answer::Producer { client }, reply) => self.on_producer_claimed(client, reply),
+            (&Answer::Replay { client, placed }, Reply::InForce { .. } | Reply::Partial { .. }) => {
+                self.oracle.replays.confirm(client, placed, self.oracle.book.moment());
+            }
             // The log may have it, and then it comes when the broker has started again.
             (&Answer::Publication { host, .. }, Reply::Refused(Refusal::StorageFailed { .. }))
                 if self.hosts[host].disk.has_failed() => {}
@@ -416,7 +479,7 @@ impl World {
             (Answer::Done, Reply::Withdrawn | Reply::Stored | Reply::Published(_) | Reply::Refused(_)) => {}
             (Answer::Home { client, name, calm_at }, reply) => self.on_home(*client, name, *calm_at, reply),
             (Answer::Durable(about), reply) => self.on_durable_reply(client, about, reply),
-            _ => self.complain(format!("an answer that does not fit: {answer:?}, {reply:?}")),
+            _ => self.complain(format!("an unexpected reply: {answer:?}, {reply:?}")),
         }
         if !matches!(answer, Answer::Publication { .. }) {
             self.replies.insert(ticket, reply);

@@ -120,9 +120,9 @@ impl fmt::Display for Comparison {
             "scheme",
             "deliveries",
             "crossings",
-            "an event",
+            "links per event",
             "event bytes",
-            "useless bytes",
+            "wasted bytes",
             "stretch",
             "control bytes",
             "busiest link",
@@ -143,7 +143,7 @@ impl fmt::Display for Comparison {
         let lines: Vec<Vec<String>> = self.schemes.iter().map(cells).collect();
         table(f, &head, &lines)?;
         self.write_losses(f)?;
-        self.complaints.iter().try_for_each(|complaint| writeln!(f, "  wrong: {complaint}"))
+        self.complaints.iter().try_for_each(|complaint| writeln!(f, "  violation: {complaint}"))
     }
 }
 

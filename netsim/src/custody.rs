@@ -36,7 +36,7 @@ impl Custody {
     pub(crate) fn forwarded(&mut self, from: BrokerId, frame: &EventFrame) -> Result<(), String> {
         let mut result = Ok(());
         if frame.destinations.is_empty() || !frame.destinations.is_sorted_by(|a, b| a < b) {
-            result = Err(format!("event {} with destinations {:?}", frame.id, frame.destinations));
+            result = Err(format!("event {} has the invalid destination list {:?}", frame.id, frame.destinations));
         }
         for &destination in &frame.destinations {
             let place = self.places.insert((frame.id, destination), Place::OnLink);
@@ -47,7 +47,8 @@ impl Custody {
             };
             if !has {
                 let id = frame.id;
-                result = Err(format!("broker {from} sends event {id} for {destination}, whose copy is {place:?}"));
+                result =
+                    Err(format!("broker {from} forwarded event {id} for {destination}, but that copy is at {place:?}"));
             }
         }
         result
@@ -96,7 +97,7 @@ impl Custody {
         if self.gone_down.insert((frame.id, hop)) {
             return Ok(());
         }
-        Err(format!("event {} goes down from {} to {} twice", frame.id, hop[0], hop[1]))
+        Err(format!("event {} was sent twice from broker {} to leaf {}", frame.id, hop[0], hop[1]))
     }
 
     /// An event has come up or down to a broker.

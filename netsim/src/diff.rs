@@ -107,9 +107,9 @@ impl fmt::Display for Difference {
             table(f, &["", "first", "second", "change"], &lines)?;
         }
         if left_out > 0 {
-            writeln!(f, "  and {left_out} more of single clients, links and brokers, which --json lists")?;
+            writeln!(f, "  and {left_out} more differences for clients, links and brokers (use --json to list them)")?;
         }
-        writeln!(f, "{} differ, {} are the same", self.changes.len(), self.same)
+        writeln!(f, "{} values differ, {} are equal", self.changes.len(), self.same)
     }
 }
 

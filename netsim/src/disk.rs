@@ -1,71 +1,79 @@
-//! A broker's disk, with its log: what is appended is stored a while later, and a crash leaves what was stored and perhaps some
-//! of what was being written.
+//! A broker's disk. An append is stored after a delay, and a crash leaves the stored entries and a prefix of the write
+//! that was in progress.
 //!
-//! The disk does one thing after the other. What is asked of it meanwhile waits, and is done together next.
+//! The disk runs one batch at a time. Requests that arrive meanwhile form the next batch.
 
 use crate::link::draw;
+use crate::loss::Losses;
+use crate::retention::Retention;
+use crate::segments::Segments;
 use crate::world::{Happening, World};
 use crate::{Random, seeded};
 use bytes::Bytes;
-use enroute_broker::{After, Fetched, Input, LogEntry, Position, Recovered, Time};
+use enroute_broker::{After, Input, InputExt, LogEntry, Position, Recovered, Time};
+use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
 use std::time::Duration;
 
-/// How many microseconds the disk takes for what was asked together.
+/// The range of a batch's duration, in microseconds.
 const PACE_US: [u64; 2] = [100, 6_000];
 
-/// A part of the log that has so many entries is full.
-const FULL: usize = 10;
-
-/// What a broker asks of its disk.
+/// A broker's request to its disk.
 #[derive(Clone, Debug)]
 pub(crate) enum Work {
-    Append { at: Position, entry: Bytes },
+    /// `moment` is the oracle's moment of the request.
+    Append {
+        at: Position,
+        entry: Bytes,
+        moment: u64,
+    },
     Checkpoint(Bytes),
-    Fetch { read: u64, after: After, bytes: usize },
+    Fetch {
+        read: u64,
+        after: After,
+        bytes: usize,
+    },
 }
 
-/// A part of the log.
-#[derive(Clone, Debug, Default)]
-struct Part {
-    /// What all before it comes to.
-    checkpoint: Bytes,
-    /// The last entry before it, and for how long the broker had run when that was stored.
-    before: (Position, Duration),
-    entries: Vec<LogEntry>,
+/// The circumstances in which an entry was written.
+#[derive(Clone, Copy, Debug)]
+struct Written {
+    moment: u64,
+    /// The broker's wall clock, in microseconds since the start of the simulation.
+    wall_us: i64,
 }
 
 /// See the module's page.
 #[derive(Debug)]
 pub(crate) struct Disk {
     random: Random,
-    parts: Vec<Part>,
-    /// So many parts are kept, the oldest go.
-    most_parts: usize,
-    /// The last entry that is stored.
-    stored: Position,
-    /// When it was written, and for how long the broker had run then, in all its lives.
-    written: Option<(Time, Duration)>,
-    /// When the broker began, and for how long it had run before.
+    pub(crate) log: Segments,
+    pub(crate) losses: Losses,
+    pub(crate) retention: Retention,
+    /// The error of the machine's wall clock, in microseconds.
+    pub(crate) clock_offset_us: i64,
+    written: BTreeMap<Position, Written>,
+    /// The broker's start, and its running time before that.
     began: (Time, Duration),
-    /// What is being done, and since when.
+    /// The batch in progress, and its start.
     busy: Option<(Vec<Work>, Time)>,
     waiting: Vec<Work>,
-    /// It does nothing before.
+    /// No batch finishes before this time.
     full_until: Time,
-    /// It stores nothing more while the broker lives.
+    /// Whether the disk refuses writes until the broker restarts.
     has_failed: bool,
 }
 
 impl Disk {
-    /// An empty one. Each has its own chance, so that what one does changes nothing for the others.
-    pub(crate) fn new(seed: u64, host: usize, most_parts: Option<NonZeroUsize>) -> Disk {
+    /// An empty disk. Each has its own generator, so that its activity does not change the delays of the others.
+    pub(crate) fn new(seed: u64, host: usize, max_segments: Option<NonZeroUsize>) -> Disk {
         Disk {
             random: seeded(seed, &format!("disk {host}")),
-            parts: vec![Part::default()],
-            most_parts: most_parts.map_or(usize::MAX, NonZeroUsize::get),
-            stored: Position::default(),
-            written: None,
+            log: Segments::default(),
+            losses: Losses::default(),
+            retention: Retention::of_size(max_segments),
+            clock_offset_us: 0,
+            written: BTreeMap::new(),
             began: (Time(0), Duration::ZERO),
             busy: None,
             waiting: Vec::new(),
@@ -74,22 +82,32 @@ impl Disk {
         }
     }
 
-    /// What a broker finds that starts now.
-    fn recover(&mut self, now: Time) -> Recovered {
-        let (written, ran) = self.written.unwrap_or((now, Duration::ZERO));
-        self.began = (now, ran);
-        self.has_failed = false;
-        let last = self.last();
-        Recovered {
-            checkpoint: last.checkpoint.clone(),
-            entries: last.entries.clone(),
-            stored: self.stored,
-            ran,
-            away: now.since(written),
-        }
+    /// The machine's wall clock, in microseconds since the start of the simulation.
+    pub(crate) fn wall_us(&self, now: Time) -> i64 {
+        (now.0 as i64).saturating_add(self.clock_offset_us)
     }
 
-    /// The broker is gone: of what was being written a part is stored, of what had to wait nothing.
+    /// The broker's total running time.
+    pub(crate) fn ran(&self, now: Time) -> Duration {
+        self.began.1 + now.since(self.began.0)
+    }
+
+    /// The oracle's moment at which the broker appended a stored entry.
+    pub(crate) fn moment_of(&self, at: Position) -> u64 {
+        self.written.get(&at).map_or(0, |written| written.moment)
+    }
+
+    /// The state that a starting broker finds.
+    fn recover(&mut self, now: Time) -> Recovered {
+        let (stored, ran) = (self.log.stored(), self.log.ran());
+        self.began = (now, ran);
+        self.has_failed = false;
+        let away_us = self.written.get(&stored).map_or(0, |written| self.wall_us(now) - written.wall_us);
+        let (checkpoint, entries) = self.log.recovery();
+        Recovered { checkpoint, entries, stored, ran, away: Duration::from_micros(away_us.max(0) as u64) }
+    }
+
+    /// Stores a random prefix of the batch in progress, and drops all other requests.
     pub(crate) fn crash(&mut self) {
         self.waiting.clear();
         if let Some((mut works, since)) = self.busy.take() {
@@ -98,7 +116,7 @@ impl Disk {
         }
     }
 
-    /// It stores nothing more. What had to be read still is.
+    /// Stops storing. Pending reads still complete.
     fn fail(&mut self) {
         let begun = self.busy.iter().flat_map(|(works, _)| works);
         let reads = begun.chain(&self.waiting).filter(|work| matches!(work, Work::Fetch { .. })).cloned().collect();
@@ -106,11 +124,7 @@ impl Disk {
         (self.waiting, self.has_failed) = (reads, true);
     }
 
-    fn last(&mut self) -> &mut Part {
-        self.parts.last_mut().expect("a log has a part")
-    }
-
-    /// Begins with what waits, if there is anything to do, and says how long that takes.
+    /// Starts the next batch, if there is one, and returns its duration.
     fn begin(&mut self, now: Time) -> Option<Duration> {
         if self.busy.is_some() || self.waiting.is_empty() {
             return None;
@@ -119,109 +133,73 @@ impl Disk {
         Some(self.full_until.since(now) + Duration::from_micros(draw(&mut self.random, PACE_US)))
     }
 
-    /// What was begun is done. Gives what the broker is told.
+    /// Completes a batch, and returns the inputs for the broker.
     fn finish(&mut self, works: Vec<Work>, since: Time) -> Vec<Input> {
-        let (mut told, mut reads) = (Vec::new(), Vec::new());
-        let before = self.stored;
+        let (mut inputs, mut reads) = (Vec::new(), Vec::new());
+        let mut has_appended = false;
         for work in works {
             match work {
-                Work::Append { at, entry } => self.append(at, entry, since),
-                Work::Checkpoint(checkpoint) if self.is_full() => self.begin_part(checkpoint),
+                Work::Append { at, entry, moment } => {
+                    // The real log stores times in milliseconds.
+                    let ran = Duration::from_millis(self.ran(since).as_millis() as u64);
+                    self.written.insert(at, Written { moment, wall_us: self.wall_us(since) });
+                    self.log.append(LogEntry { at, ran, bytes: entry });
+                    has_appended = true;
+                }
+                Work::Checkpoint(checkpoint) if self.log.is_full() => self.log.begin_segment(checkpoint),
                 Work::Checkpoint(_) => {}
                 Work::Fetch { read, after, bytes } => reads.push((read, after, bytes)),
             }
         }
-        if self.stored > before {
-            told.push(Input::Stored { upto: self.stored, is_full: self.is_full() });
+        if has_appended {
+            inputs.push(Input::Stored { upto: self.log.stored(), is_full: self.log.is_full() });
         }
-        let read = |(read, after, bytes)| Input::Fetched { read, fetched: self.read(after, bytes) };
-        told.extend(reads.into_iter().map(read));
-        told
-    }
-
-    fn begin_part(&mut self, checkpoint: Bytes) {
-        let before = (self.stored, self.written.unwrap_or_default().1);
-        self.parts.push(Part { checkpoint, before, entries: Vec::new() });
-        if self.parts.len() > self.most_parts {
-            self.parts.remove(0);
-        }
+        let read = |(read, after, bytes)| Input::Fetched { read, fetched: self.log.read(after, bytes) };
+        inputs.extend(reads.into_iter().map(read));
+        inputs
     }
 
     pub(crate) fn has_failed(&self) -> bool {
         self.has_failed
     }
-
-    /// All up to here has been forgotten.
-    pub(crate) fn forgotten(&self) -> Position {
-        self.parts[0].before.0
-    }
-
-    fn append(&mut self, at: Position, bytes: Bytes, now: Time) {
-        let ran = self.began.1 + now.since(self.began.0);
-        // Times are stored in milliseconds.
-        let ran = Duration::from_millis(ran.as_millis() as u64);
-        (self.stored, self.written) = (at, Some((now, ran)));
-        self.last().entries.push(LogEntry { at, ran, bytes });
-    }
-
-    fn is_full(&mut self) -> bool {
-        self.last().entries.len() >= FULL
-    }
-
-    /// Reads no further than to the end of a part.
-    fn read(&self, after: After, most: usize) -> Fetched {
-        let is_asked_for = |entry: &&LogEntry| match after {
-            After::Position(position) => entry.at > position,
-            After::Ran(ran) => entry.ran.as_millis() >= ran.since(Time(0)).as_millis(),
-        };
-        let (mut entries, mut bytes) = (Vec::new(), 0);
-        for part in self.parts.iter().skip_while(|part| !part.entries.iter().any(|entry| is_asked_for(&entry))).take(1)
-        {
-            let wanted = part.entries.iter().filter(is_asked_for).take_while(|entry| {
-                let has_room = bytes < most;
-                bytes += entry.bytes.len();
-                has_room
-            });
-            entries.extend(wanted.cloned());
-        }
-        let end = entries.last().is_none_or(|entry| entry.at == self.stored);
-        let (forgotten, ran) = self.parts[0].before;
-        let is_there = match after {
-            After::Position(position) => forgotten <= position,
-            After::Ran(since) => ran.as_millis() < since.since(Time(0)).as_millis(),
-        };
-        let lost = (forgotten > Position::default() && !is_there).then_some(forgotten);
-        Fetched { entries, end, lost }
-    }
 }
 
 impl World {
-    /// A broker's data directory is copied to another one.
+    /// Copies a broker's log to another machine.
     pub(crate) fn copy_disk(&mut self, [from, to]: [usize; 2]) {
-        let Disk { parts, stored, written, .. } = &self.hosts[from].disk;
-        let (parts, stored, written) = (parts.clone(), *stored, *written);
+        let Disk { log, written, .. } = &self.hosts[from].disk;
+        let copy = (log.clone(), written.clone());
         let disk = &mut self.hosts[to].disk;
-        (disk.parts, disk.stored, disk.written) = (parts, stored, written);
+        (disk.log, disk.written) = copy;
     }
 
-    /// A broker that has just started reads its log.
+    /// Gives a starting broker its log, and then the gaps that are recorded in it.
     pub(crate) fn recover(&mut self, host: usize) {
-        let recovered = self.hosts[host].disk.recover(self.now);
+        let machine = &mut self.hosts[host];
+        let (recovered, gaps) = (machine.disk.recover(self.now), machine.disk.log.gaps(machine.incarnation));
         let mut outputs = Vec::new();
-        if let Some(core) = &mut self.hosts[host].core {
+        if let Some(core) = &mut machine.core {
             core.handle(Input::Recovered(recovered), self.now, &mut outputs);
+            for [after, until] in gaps {
+                core.handle_ext(InputExt::LogGap { after, until }, self.now, &mut outputs);
+            }
         }
-        outputs.into_iter().for_each(|output| self.perform(host, output));
+        for output in outputs {
+            self.trace(host, &output);
+            self.perform(host, output);
+        }
+        self.adopt_restored_subscriptions(host);
+        self.begin_retention(host);
     }
 
-    /// A broker's disk is full, or hangs, for a while: what is asked of it is done after that.
+    /// Makes a broker's disk hang for a while, as a full one does. It completes its requests afterwards.
     pub fn fill_disk(&mut self, host: usize, span: Duration) {
         self.disturb();
         let disk = &mut self.hosts[host].disk;
         disk.full_until = disk.full_until.max(self.now + span);
     }
 
-    /// A broker's disk fails, and its broker is told so. It works again when the broker has started again.
+    /// Makes a broker's disk fail until the broker restarts, and notifies the broker.
     pub fn fail_disk(&mut self, host: usize) {
         if self.hosts[host].core.is_some() {
             self.disturb();
@@ -231,7 +209,7 @@ impl World {
         }
     }
 
-    /// A broker asks something of its disk.
+    /// Queues a broker's request.
     pub(crate) fn ask_disk(&mut self, host: usize, work: Work) {
         let disk = &mut self.hosts[host].disk;
         if !disk.has_failed || matches!(work, Work::Fetch { .. }) {
@@ -247,16 +225,19 @@ impl World {
         }
     }
 
-    /// A disk has done what it had begun.
+    /// Completes the batch in progress.
     pub(crate) fn on_disk(&mut self, host: usize, life: u64) {
         if self.hosts[host].life != life {
             return;
         }
         let disk = &mut self.hosts[host].disk;
         let Some((works, since)) = disk.busy.take() else { return };
-        let told = disk.finish(works, since);
+        let inputs = disk.finish(works, since);
         self.go_on_with_disk(host);
-        told.into_iter().for_each(|input| self.give(host, input));
+        for input in inputs {
+            self.give(host, input);
+        }
+        self.watch_retention(host, Duration::ZERO);
     }
 }
 
@@ -270,12 +251,13 @@ mod tests {
     }
 
     fn append(numbers: std::ops::Range<u64>) -> Vec<Work> {
-        numbers.map(|number| Work::Append { at: position(number), entry: Bytes::from_static(b"entry") }).collect()
+        let entry = Bytes::from_static(b"entry");
+        numbers.map(|number| Work::Append { at: position(number), entry: entry.clone(), moment: 0 }).collect()
     }
 
-    /// A disk on which the first hundred entries are stored, and the checkpoint behind half of them.
+    /// A disk with 100 stored entries, and a checkpoint after the first 50.
     fn disk(seed: u64) -> Disk {
-        let mut disk = Disk::new(seed, 0, NonZeroUsize::new(2));
+        let mut disk = Disk::new(seed, 0, None);
         disk.finish(append(1..51), Time(0));
         disk.finish(vec![Work::Checkpoint(Bytes::from_static(b"50"))], Time(0));
         let told = disk.finish(append(51..101), Time(7_900));
@@ -301,27 +283,8 @@ mod tests {
     }
 
     #[test]
-    fn what_is_read_ends_with_a_part_of_the_log() {
-        let disk = disk(1);
-        let read = |after| {
-            let Fetched { entries, end, .. } = disk.read(after, 1 << 20);
-            (entries.first().map_or(0, |entry| entry.at.number), entries.len(), end)
-        };
-        assert_eq!(read(After::Position(position(10))), (11, 40, false));
-        assert_eq!(read(After::Position(position(50))), (51, 50, true));
-        assert_eq!(read(After::Position(position(100))), (0, 0, true));
-        assert_eq!(read(After::Ran(Time(7_000))), (51, 50, true));
-        assert_eq!(disk.read(After::Position(position(50)), 12).entries.len(), 3);
-        assert_eq!(disk.read(After::Position(position(0)), 12).lost, None);
-    }
-
-    #[test]
-    fn who_reads_what_is_forgotten_is_told() {
-        let mut disk = disk(1);
-        disk.finish(vec![Work::Checkpoint(Bytes::from_static(b"100"))], Time(9_000));
-        let lost = |after| disk.read(after, 1 << 20).lost;
-        assert_eq!(lost(After::Position(position(49))), Some(position(50)));
-        assert_eq!(lost(After::Position(position(50))), None);
-        assert_eq!([0, 1_000].map(|ran| lost(After::Ran(Time(ran)))), [Some(position(50)), None]);
+    fn the_measured_downtime_follows_the_wall_clock() {
+        let away_us = |clock_offset_us| Disk { clock_offset_us, ..disk(1) }.recover(Time(10_000)).away.as_micros();
+        assert_eq!([0, 5_000, -5_000].map(away_us), [2_100, 7_100, 0]);
     }
 }

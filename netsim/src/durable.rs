@@ -6,7 +6,10 @@ use crate::client::{Answer, Ticket};
 use crate::gathered::Place;
 use crate::tasks::InHand;
 use crate::world::World;
-use enroute_broker::{ClientId, Command, Delivery, Portion, Position, Refusal, Reply, Time};
+use enroute_broker::{
+    Attachment, ClientId, Command, CommandExt, Delivery, DurableCommand, FilterChange, Portion, Position, Refusal,
+    RejectionKind, Reply, Time,
+};
 use enroute_filter::Filter;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,6 +23,8 @@ const AT_ONCE: u16 = 3;
 pub(crate) struct Taking {
     /// What it wants to take, by name, and whether it shares that; nothing if it is to end.
     pub(crate) wishes: BTreeMap<Arc<str>, Option<(Filter, bool)>>,
+    /// The ordering keys that it asks for, by subscription name.
+    pub(crate) keys: BTreeMap<Arc<str>, Arc<str>>,
     /// Positions of what has come over the present connection.
     came: BTreeMap<Arc<str>, Vec<Position>>,
     /// What it has over that of shared ones.
@@ -31,6 +36,10 @@ pub(crate) struct Taking {
 pub(crate) enum About {
     /// A durable subscription with this filter is in force.
     Force(Place, Filter),
+    /// A new filter is active. The number counts the changes of the filter, including this one.
+    Changed(Place, Filter, usize),
+    /// A subscription that starts with the oldest event is active. Its broker knew these sources at the request.
+    Created { place: Place, filter: Filter, client: usize, sources: BTreeSet<usize> },
     /// All up to a position is acknowledged.
     Acknowledged(Place, Position),
     /// It has ended.
@@ -44,21 +53,30 @@ pub(crate) enum About {
 impl About {
     /// Whether a client is answered that has gone meanwhile.
     pub(crate) fn is_answered_anyway(&self) -> bool {
-        !matches!(self, About::Force(..))
+        !matches!(self, About::Force(..) | About::Changed(..) | About::Created { .. })
+    }
+
+    /// The subscription in question.
+    pub(crate) fn place(&self) -> &Place {
+        match self {
+            About::Force(place, _)
+            | About::Changed(place, ..)
+            | About::Created { place, .. }
+            | About::Acknowledged(place, _)
+            | About::End(place)
+            | About::Done(place, _)
+            | About::Refused(place) => place,
+        }
     }
 
     /// The broker that was asked.
     pub(crate) fn host(&self) -> usize {
-        let (About::Force(place, _) | About::Acknowledged(place, _) | About::End(place)) = self else {
-            let (About::Done(place, _) | About::Refused(place)) = self else { unreachable!("there are no others") };
-            return place.0;
-        };
-        place.0
+        self.place().0
     }
 }
 
 impl World {
-    fn place_of(&self, client: usize, name: &str) -> Place {
+    pub(crate) fn place_of(&self, client: usize, name: &str) -> Place {
         (self.clients[client].host, name.into())
     }
 
@@ -70,10 +88,18 @@ impl World {
         self.clients[client].taking.wishes.insert(place.1.clone(), Some((filter.clone(), shares)));
         let session = self.clients[client].session?;
         self.clients[client].taking.came.remove(name);
+        let is_unchanged = self.oracle.gathered.confirmed_filter(&place) == Some(&filter);
         self.oracle.gathered.take((&place, self.is_leaf(place.0)), (client, session.0), &filter, shares);
         let shared = shares.then_some(Portion { at_once: AT_ONCE, within: None });
-        let command = Command::SubscribeDurably { name: place.1.clone(), filter: filter.clone(), shared };
-        self.ask(client, Answer::Durable(About::Force(place, filter)), command)
+        let (name, answer) = (place.1.clone(), Answer::Durable(About::Force(place, filter.clone())));
+        let key = self.clients[client].taking.keys.get(&name).filter(|_| shares).cloned();
+        if is_unchanged && key.is_none() {
+            return self.ask(client, answer, Command::SubscribeDurably { name, filter, shared });
+        }
+        let mut attachment = Attachment::default();
+        attachment.key = key;
+        (attachment.filter, attachment.shared, attachment.change) = (Some(filter), shared, FilterChange::Force);
+        self.ask_ext(client, answer, CommandExt::Durable { name, command: DurableCommand::Attach(attachment) })
     }
 
     /// Acknowledges what a durable subscription has brought over the present connection, but for the last few.
@@ -130,7 +156,7 @@ impl World {
         let said = match reply {
             Reply::Home(home) => home.iter().map(|home| &*home.peer_id).collect(),
             Reply::Refused(Refusal::SeveralHomes { brokers, .. }) => brokers.iter().map(|broker| &**broker).collect(),
-            _ => vec!["something else"],
+            _ => vec!["an unexpected reply"],
         };
         let said: BTreeSet<&str> = said.into_iter().collect();
         // Where there is none, clients that ask at the same time are sent to one broker, to place it there.
@@ -140,7 +166,7 @@ impl World {
         let is_part = is_late && !said.is_empty() && said.is_subset(&others);
         if calm_at.is_some() && self.calm && !is_first && !is_part && said != others {
             let complaint =
-                format!("client {client} is told that {said:?} have the durable subscription {name}, not {others:?}");
+                format!("the lookup of {name} returned the homes {said:?} to client {client} instead of {others:?}");
             self.complain(complaint);
         }
     }
@@ -165,7 +191,7 @@ impl World {
     /// A durable subscription brings a client an event.
     pub(crate) fn on_durable_delivery(&mut self, session: ClientId, (at, tries): (Position, u8), delivery: &Delivery) {
         let Some(&client) = self.sessions.get(&session) else {
-            return self.complain(format!("a durable delivery to client {session:?}, who is not there"));
+            return self.complain(format!("a durable event was delivered to the closed connection {session:?}"));
         };
         for name in delivery.subscriptions.iter() {
             let place = self.place_of(client, name);
@@ -175,6 +201,7 @@ impl World {
             }
             self.oracle.gathered_for(&place, session, (at, tries), delivery);
             if self.oracle.gathered.tasks(&place).is_some() {
+                self.check_key_order(client, &place, at, delivery);
                 self.on_task(client, session, &place, (at, tries));
             } else {
                 self.clients[client].taking.came.entry(name.clone()).or_default().push(at);
@@ -186,7 +213,9 @@ impl World {
     pub(crate) fn on_taken_over(&mut self, session: ClientId, name: &Arc<str>) {
         let place = self.sessions.get(&session).map(|&client| self.place_of(client, name));
         if place.is_none_or(|place| self.oracle.gathered.is_taken_by(&place, session.0)) {
-            self.complain(format!("client {session:?} is told that somebody else takes {name}, which is not so"));
+            self.complain(format!(
+                "connection {session:?} was detached from {name} although no other consumer took over"
+            ));
         }
     }
 
@@ -196,10 +225,25 @@ impl World {
             (About::Force(place, filter), Reply::InForce { .. } | Reply::Partial { .. }) => {
                 self.oracle.gathered.answered(place, (session.0, filter), moment);
             }
+            (About::Changed(place, filter, changes), Reply::InForce { .. } | Reply::Partial { .. }) => {
+                self.oracle.gathered.filter_is_active(place, (filter, *changes), moment);
+            }
+            (About::Created { place, filter, client, sources }, Reply::InForce { .. } | Reply::Partial { .. }) => {
+                self.oracle.gathered.starts_with_oldest(place, filter, sources, moment);
+                let (client, place) = (*client, place.clone());
+                self.later(Duration::ZERO, Box::new(move |world| world.attach_creator(client, &place)));
+            }
+            // Another client has created it while the broker searched its log.
+            (About::Created { .. }, Reply::Refused(refusal))
+                if refusal.rejection().is_some_and(|rejection| rejection.kind == RejectionKind::AlreadyExists) => {}
+            (About::Changed(..), Reply::Refused(refusal))
+                if refusal.rejection().is_some_and(|rejection| rejection.kind == RejectionKind::FilterChange) => {}
             (About::Done(place, at), Reply::Stored) => self.on_task_stored(place, *at),
             (About::Refused(_), Reply::Stored) => {}
             (about, Reply::Refused(Refusal::StorageFailed { .. })) if self.hosts[about.host()].disk.has_failed() => {}
-            (About::Acknowledged(place, upto), Reply::Stored) => self.oracle.gathered.acknowledged(place, *upto),
+            (About::Acknowledged(place, upto), Reply::Stored) => {
+                self.oracle.gathered.acknowledged(place, *upto, moment)
+            }
             (
                 About::Acknowledged(place, _) | About::Done(place, _) | About::Refused(place),
                 Reply::Refused(Refusal::TakenOver { .. } | Refusal::UnknownName { .. }),
@@ -212,7 +256,7 @@ impl World {
                     }
                 }
             }
-            _ => self.complain(format!("an answer that does not fit: {about:?}, {reply:?}")),
+            _ => self.complain(format!("an unexpected reply: {about:?}, {reply:?}")),
         }
     }
 }

@@ -12,7 +12,7 @@ pub enum ScenarioError {
     #[error("{0}")]
     Syntax(#[from] toml::de::Error),
     /// No brokers, or too many.
-    #[error("there must be 1 to {limit} brokers, not {brokers}")]
+    #[error("the number of brokers must be between 1 and {limit}, but is {brokers}")]
     Brokers {
         /// How many were asked for.
         brokers: usize,
@@ -20,7 +20,7 @@ pub enum ScenarioError {
         limit: usize,
     },
     /// Numbers that do not fit.
-    #[error("{names} names for {brokers} brokers")]
+    #[error("the topology lists {names} names for {brokers} brokers")]
     Names {
         /// How many names.
         names: usize,
@@ -28,7 +28,7 @@ pub enum ScenarioError {
         brokers: usize,
     },
     /// A name occurs twice.
-    #[error("'{name}' occurs twice")]
+    #[error("the name '{name}' is used twice")]
     NameTwice {
         /// The name.
         name: String,
@@ -57,13 +57,13 @@ pub enum ScenarioError {
         to: String,
     },
     /// A link to itself; `links.self_dials` makes brokers dial themselves.
-    #[error("a link from '{name}' to itself")]
+    #[error("a link cannot connect '{name}' to itself")]
     LinkToItself {
         /// The broker.
         name: String,
     },
     /// A link has two descriptions that differ.
-    #[error("the link between '{from}' and '{to}' is described twice, and differently")]
+    #[error("the link between '{from}' and '{to}' is defined twice with different properties")]
     LinkTwice {
         /// One end.
         from: String,

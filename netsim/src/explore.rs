@@ -2,6 +2,7 @@
 
 mod ask;
 mod gather;
+mod operate;
 mod rhythm;
 mod schedule;
 mod share;
@@ -190,13 +191,13 @@ fn run(scenario: &Scenario) -> Result<Report, String> {
     match result {
         Ok(Ok(report)) => Ok(report),
         Ok(Err(error)) => Err(format!("the scenario cannot be run: {error}")),
-        Err(panic) => Err(format!("a panic: {}", words(&*panic))),
+        Err(panic) => Err(format!("panic: {}", words(&*panic))),
     }
 }
 
 fn words(panic: &(dyn Any + Send)) -> String {
     let text = panic.downcast_ref::<String>().cloned();
-    text.or_else(|| panic.downcast_ref::<&str>().map(|&text| text.to_owned())).unwrap_or_else(|| "without words".into())
+    text.or_else(|| panic.downcast_ref::<&str>().map(|&text| text.to_owned())).unwrap_or_else(|| "no message".into())
 }
 
 fn complaints(scenario: &Scenario) -> Vec<String> {
@@ -245,14 +246,18 @@ impl fmt::Display for Explored {
         writeln!(f, "{:.0} s of virtual time, {publications} publications", self.virtual_time_us as f64 / 1e6)?;
         writeln!(
             f,
-            "deliveries: {expected} had to come, {received} came, {lost} were lost to faults; {optional} more came"
+            "deliveries: {expected} expected, {received} received, {lost} lost to faults, {optional} optional"
         )?;
         let Verdict { duplicates, missed, wrong, .. } = self.total;
-        writeln!(f, "twice {duplicates}, missed {missed}, wrong {wrong}; {} seeds failed", self.failures.len())?;
+        writeln!(
+            f,
+            "{duplicates} duplicates, {missed} missed, {wrong} unexpected; {} seeds failed",
+            self.failures.len()
+        )?;
         for Failed { seed, complaint, steps, shrunk, shrunk_complaint } in &self.failures {
             writeln!(f, "seed {seed}, {steps} steps: {complaint}")?;
             let brokers = shrunk.topology.names.len() + shrunk.leaf_plans.len();
-            writeln!(f, "  cut down to {} steps on {brokers} brokers: {shrunk_complaint}", shrunk.steps.len())?;
+            writeln!(f, "  shrunk to {} steps on {brokers} brokers: {shrunk_complaint}", shrunk.steps.len())?;
         }
         Ok(())
     }

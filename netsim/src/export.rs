@@ -30,12 +30,19 @@ impl Table {
     }
 
     fn row<const N: usize>(&mut self, cells: [&dyn ToString; N]) -> io::Result<()> {
-        self.0.write_record(cells.map(ToString::to_string)).map_err(io::Error::other)
+        self.0.write_record(cells.map(|cell| as_text(cell.to_string()))).map_err(io::Error::other)
     }
 
     fn end(mut self) -> io::Result<()> {
         self.0.flush()
     }
+}
+
+/// Prefixes an apostrophe to a cell that a spreadsheet would evaluate as a formula. Names come from scenarios and imported
+/// files. No number in a report is negative, so numbers are unaffected.
+fn as_text(cell: String) -> String {
+    let is_formula = cell.starts_with(['\t', '\r']) || cell.trim_start().starts_with(['=', '+', '-', '@']);
+    if is_formula { format!("'{cell}") } else { cell }
 }
 
 fn run(report: &Report, mut table: Table) -> io::Result<()> {
@@ -211,4 +218,20 @@ fn times(report: &Report, folder: &Path) -> io::Result<()> {
     table.row([&"delay_us", &"deliveries"])?;
     report.delay_counts.iter().try_for_each(|(delay, count)| table.row([delay, count]))?;
     table.end()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_that_look_like_formulas_stay_text() {
+        let folder = std::env::temp_dir().join(format!("netsim-export-{}", std::process::id()));
+        let client = ClientLine { client: " @SUM(A1)".into(), broker: "b-1".into(), ..ClientLine::default() };
+        write(&Report { name: "=1+1".into(), clients: vec![client], ..Report::default() }, &folder).unwrap();
+        let [run, clients] = ["run.csv", "clients.csv"].map(|name| std::fs::read_to_string(folder.join(name)).unwrap());
+        std::fs::remove_dir_all(&folder).unwrap();
+        assert!(run.contains("\nname,'=1+1\nseed,0\n"), "{run}");
+        assert!(clients.contains("\n' @SUM(A1),b-1,0,"), "{clients}");
+    }
 }

@@ -64,7 +64,8 @@ pub fn fail_each(
     let settled = scenario.steps.iter().position(|step| matches!(step, Step::Settle { .. })).unwrap_or(0);
     let publishes = |step: &Step| matches!(step, Step::Publish { .. } | Step::Traffic(_) | Step::Replay { .. });
     let place = scenario.steps.iter().skip(settled).position(publishes).map(|place| place + settled);
-    let place = place.ok_or_else(|| ScenarioError::value("no step publishes after the first `settle`"))?;
+    let place =
+        place.ok_or_else(|| ScenarioError::value("the scenario must publish events after its first `settle` step"))?;
     let after_ms = quarter_ms(&scenario.steps[place]);
     let world = Run::new(scenario.clone(), seed)?.world;
     let names: Vec<String> = world.hosts.iter().map(|host| host.name.to_string()).collect();
@@ -182,7 +183,7 @@ impl Failure {
 
     fn cells(&self) -> Vec<String> {
         let Delays { p50_us, p99_us, max_us, .. } = self.delays;
-        let name = if self.what.is_empty() { "nothing".to_owned() } else { self.name() };
+        let name = if self.what.is_empty() { "none".to_owned() } else { self.name() };
         let off = match &self.cut_off[..] {
             [] => "-".to_owned(),
             [one] => one.clone(),
@@ -205,18 +206,18 @@ impl fmt::Display for Failures {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (brokers, runs) = (self.whole.brokers, self.failures.len());
         writeln!(f, "{}: {brokers} brokers, seed {}; {runs} runs with one failure each\n", self.name, self.seed)?;
-        let head = ["failed", "cuts off", "lost", "lost, %", "outage, ms", "delay: half, ms", "99 %, ms", "all, ms"];
+        let head = ["failure", "isolates", "lost", "lost (%)", "outage (ms)", "p50 (ms)", "p99 (ms)", "max (ms)"];
         let whole = Failure::of(Vec::new(), Vec::new(), &self.whole);
         let lines: Vec<Vec<String>> = [&whole].into_iter().chain(&self.failures).map(Failure::cells).collect();
         table(f, &head, &lines)?;
         let parting = self.failures.iter().filter(|failure| !failure.cut_off.is_empty()).count();
-        writeln!(f, "\n{parting} of {runs} part the network; after the others all that lasts is longer ways")?;
+        writeln!(f, "\n{parting} of {runs} failures partition the network")?;
         let wrong: Vec<String> = [&whole]
             .into_iter()
             .chain(&self.failures)
             .flat_map(|failure| failure.complaints.iter().map(|complaint| format!("{}: {complaint}", failure.name())))
             .collect();
-        writeln!(f, "\nwrong: {}", if wrong.is_empty() { "nothing".to_owned() } else { wrong.len().to_string() })?;
+        writeln!(f, "\nviolations: {}", wrong.len())?;
         wrong.iter().take(40).try_for_each(|line| writeln!(f, "  {line}"))
     }
 }

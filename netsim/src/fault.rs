@@ -2,9 +2,10 @@
 
 use crate::asking::is_of_request;
 use crate::link::{Connection, End, Standing};
+use crate::loss::Cause;
 use crate::proofs::LETTER_KEY;
 use crate::world::{Happening, World};
-use enroute_broker::{Broker, Config, EventFrame, Identity, Input, Neighbour, Role, Time, is_parcel};
+use enroute_broker::{Broker, Config, EventFrame, Identity, Input, Neighbour, Position, Role, Time, is_parcel};
 use rand::Rng;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -44,7 +45,7 @@ impl World {
     /// Makes a broker out of what its machine has stored.
     pub(crate) fn create(&mut self, host: usize) {
         self.trace(host, &"starts");
-        let milliseconds = FIRST_DAY + self.now.0 / 1_000;
+        let milliseconds = FIRST_DAY.saturating_add_signed(self.hosts[host].disk.wall_us(self.now) / 1_000);
         self.links_change();
         let start_nonce = enroute_broker::start_nonce(self.random.next_u64() as u32);
         if let Some(&original) = self.settings.clones.get(&host) {
@@ -59,6 +60,15 @@ impl World {
         broker.written_off = 0;
         self.down.remove(&broker.id);
         broker.incarnation = milliseconds.max(broker.incarnation + 1);
+        while !broker.used_incarnations.insert(broker.incarnation) {
+            broker.incarnation += 1;
+        }
+        if broker.used_incarnations.last() != Some(&broker.incarnation) {
+            broker.has_regressed = true;
+            // The gap of a lost tail ends at this start, so it does not cover the higher incarnations.
+            let start = Position { incarnation: broker.incarnation, number: 0 };
+            broker.disk.losses.reassign_after(start, Cause::PlainRestore(self.oracle.book.moment()));
+        }
         broker.start_nonce = start_nonce;
         let identity = Identity {
             id: broker.id,
@@ -74,6 +84,7 @@ impl World {
             Some(shared) => Broker::with_filters(identity, config, self.now, Box::new(shared.place())),
             None => Broker::new(identity, config, self.now),
         };
+        core.configure(broker.disk.retention.config());
         core.set_latest_incarnation(milliseconds + CLOCKS_DIFFER, self.now);
         broker.core = Some(core);
         self.recover(host);

@@ -23,7 +23,7 @@ impl World {
         let sources = self.keep_scopes(&mut fresh);
         self.ask_for_the_same(&mut fresh);
         if let Err(unsettled) = fresh.settle(Duration::from_secs(6), Duration::from_secs(600)) {
-            return self.complain(format!("the fresh build does not settle: {unsettled}"));
+            return self.complain(format!("the freshly built network does not converge: {unsettled}"));
         }
         for host in 0..self.hosts.len() {
             if self.hosts[host].core.is_none() {
@@ -51,13 +51,17 @@ impl World {
     /// A broker that has durable events gives up nothing of its scope, whatever its clients say now: one client more says the
     /// same in the fresh build. Gives these brokers.
     fn keep_scopes(&mut self, fresh: &mut World) -> BTreeSet<usize> {
-        let sources = self.oracle.promises.durable_sources();
+        let mut sources = self.oracle.promises.durable_sources();
+        // A broker that has lost the tail of its log cannot know whether it had durable events.
+        sources.extend((0..self.hosts.len()).filter(|&host| self.hosts[host].disk.log.has_lost_tail()));
         for &host in &sources {
             let Some(scope) = self.hosts[host].core.as_mut().map(|core| core.brief_status().scope) else { continue };
             let client = fresh.add_client("scope", host);
             if scope == ANYTHING {
                 fresh.publish(client, &Event::builder().build().expect("nothing is within all limits"));
-            } else if let Ok(filter) = read_filter(&scope) {
+            } else if scope != NOBODY
+                && let Ok(filter) = read_filter(&scope)
+            {
                 fresh.advertise(client, "scope", filter);
             }
         }
@@ -112,6 +116,9 @@ impl World {
             for (name, (filter, by)) in &client.memberships.wishes {
                 fresh.join(number, name, filter.clone(), by.as_deref());
             }
+        }
+        for (client, filter) in self.oracle.replays.active() {
+            fresh.subscribe_since(client, filter.clone(), Duration::ZERO);
         }
         for ((_, name), client, filter) in self.oracle.gathered.standing() {
             fresh.subscribe_durably(client, name, filter.clone(), false);

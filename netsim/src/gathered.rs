@@ -6,10 +6,12 @@
 //! what a publisher has published with one promise in the order in which it was published. What had come to its broker before the
 //! network last settled without it must not come.
 //!
-//! What the log of the publisher's broker has forgotten, or that of its own broker, need not come if a gap was told.
+//! A change of the filter releases only the events that the new filter does not match. The module [`loss`](crate::loss) has
+//! the rule for events that a log has lost.
 
 use crate::book::Book;
-use crate::promises::{Log, Promised, Promises};
+use crate::loss::{Cause, Log};
+use crate::promises::{Promised, Promises};
 use crate::tasks::Tasks;
 use enroute_broker::{Gap, Position, Time};
 use enroute_filter::{Event, Filter};
@@ -28,9 +30,14 @@ struct Gathering {
     client: usize,
     /// The moment since when it must gather.
     answered: Option<u64>,
+    /// Its previous filters, oldest first, each with the moment at which it became active.
+    earlier_filters: Vec<(Filter, Option<u64>)>,
     /// By the numbers of the publications that have come: their places in the log.
     came: BTreeMap<usize, Position>,
-    acknowledged: Position,
+    /// The stored acknowledgements, each with the moment of its reply.
+    acknowledged: Vec<(Position, u64)>,
+    /// The publications that are no longer owed: they were purged, or acknowledged before the log lost its tail.
+    finished: BTreeSet<usize>,
     /// The last acknowledgement that was asked for: if its broker crashed before the answer, it may stand or not.
     perhaps: Position,
     /// Publications that count in the client's verdict.
@@ -39,8 +46,12 @@ struct Gathering {
     takers: BTreeMap<u64, Taken>,
     /// What those who share it have done.
     tasks: Option<Tasks>,
-    /// What those who took it have been told that it may lack, and when.
-    gaps: Vec<(Gap, u64)>,
+    /// What those who took it have been told that it may lack.
+    gaps: Vec<Gap>,
+    /// If it starts with the oldest event: the moment of its creation, and the sources that its broker knew.
+    backfill: Option<Settled>,
+    /// Whether the oracle may not know all of its earlier deliveries, because a restore has brought it back.
+    is_adopted: bool,
     /// Whether it has been answered, with this filter or another one.
     is_placed: bool,
     is_on_leaf: bool,
@@ -88,23 +99,14 @@ impl Gathered {
         shares: bool,
     ) {
         let before = self.settled.get(&place.0).filter(|_| !self.ending.contains(place));
-        let gathering = self.places.entry(place.clone()).or_insert_with(|| Gathering {
-            is_placed: false,
-            is_on_leaf,
-            before: before.cloned().unwrap_or_default(),
-            filter: filter.clone(),
-            client,
-            answered: None,
-            came: BTreeMap::new(),
-            acknowledged: Position::default(),
-            perhaps: Position::default(),
-            judged: BTreeSet::new(),
-            takers: BTreeMap::new(),
-            tasks: shares.then(Tasks::default),
-            gaps: Vec::new(),
-        });
-        if gathering.filter != *filter {
-            (gathering.filter, gathering.answered) = (filter.clone(), None);
+        let new = || Gathering::new(filter, client, is_on_leaf, before.cloned().unwrap_or_default());
+        let gathering = self.places.entry(place.clone()).or_insert_with(new);
+        gathering.set_filter(filter);
+        if shares && gathering.tasks.is_none() {
+            gathering.tasks = Some(Tasks::default());
+            if let Some(tasks) = gathering.tasks.as_mut().filter(|_| gathering.is_adopted) {
+                tasks.crash();
+            }
         }
         gathering.client = client;
         if !shares {
@@ -140,9 +142,9 @@ impl Gathered {
     }
 
     /// A client is told of a gap, for whichever durable subscription that it takes.
-    pub(crate) fn gap(&mut self, connection: u64, gap: Gap, moment: u64) {
+    pub(crate) fn gap(&mut self, connection: u64, gap: Gap) {
         let taken = self.places.values_mut().filter(|it| it.is_taken_by(connection));
-        taken.for_each(|it| it.gaps.push((gap, moment)));
+        taken.for_each(|it| it.gaps.push(gap));
     }
 
     /// A broker has crashed. What it had read and published before may come again to durable subscriptions that are placed from now
@@ -158,6 +160,100 @@ impl Gathered {
         here.filter_map(|(_, it)| it.tasks.as_mut()).for_each(Tasks::crash);
     }
 
+    /// Notes that a broker has lost everything that it stored from a moment on. `stored` is the new end of its log.
+    pub(crate) fn roll_back(&mut self, host: usize, moment: u64, stored: Position) {
+        self.places.retain(|(home, _), it| *home != host || it.answered.is_some_and(|answered| answered < moment));
+        for (_, gathering) in self.places.iter_mut().filter(|((home, _), _)| *home == host) {
+            gathering.roll_back(moment, stored);
+        }
+    }
+
+    /// Registers a subscription that a restored broker has, unless it is known.
+    pub(crate) fn adopt(&mut self, (place, is_on_leaf): (&Place, bool), client: usize, filter: &Filter) {
+        let new = || Gathering { is_adopted: true, ..Gathering::new(filter, client, is_on_leaf, Settled::default()) };
+        self.places.entry(place.clone()).or_insert_with(new);
+    }
+
+    /// Notes that a subscription which starts with the oldest event has been created.
+    pub(crate) fn starts_with_oldest(
+        &mut self,
+        place: &Place,
+        filter: &Filter,
+        sources: &BTreeSet<usize>,
+        moment: u64,
+    ) {
+        let is_unchanged = |it: &&mut Gathering| it.filter == *filter && it.earlier_filters.is_empty();
+        if let Some(gathering) = self.places.get_mut(place).filter(is_unchanged) {
+            gathering.answered.get_or_insert(moment);
+            gathering.backfill = Some(Settled { moment, sources: sources.clone() });
+        }
+    }
+
+    /// Releases a subscription from all events that have been published so far.
+    pub(crate) fn purge(&mut self, place: &Place, promises: &Promises) {
+        if let Some(gathering) = self.places.get_mut(place) {
+            gathering.finished.extend(promises.numbers());
+            if let Some(tasks) = &mut gathering.tasks {
+                tasks.release_keys();
+            }
+        }
+    }
+
+    /// Notes that retention may have discarded events that are in flight at a broker.
+    pub(crate) fn release_keys(&mut self, host: usize) {
+        let local = self.places.iter_mut().filter(|((home, _), _)| *home == host);
+        for tasks in local.filter_map(|(_, gathering)| gathering.tasks.as_mut()) {
+            tasks.release_keys();
+        }
+    }
+
+    /// The filter of a subscription, if its broker has confirmed it.
+    pub(crate) fn confirmed_filter(&self, place: &Place) -> Option<&Filter> {
+        self.places.get(place).filter(|it| it.answered.is_some()).map(|it| &it.filter)
+    }
+
+    /// A waiting event that a new filter would discard: it is in the broker's log, and no consumer has acknowledged it.
+    pub(crate) fn discarded_by(
+        &self,
+        place: &Place,
+        filter: &Filter,
+        promises: &Promises,
+        log: Log<'_>,
+    ) -> Option<usize> {
+        let gathering = self.places.get(place)?;
+        let is_acknowledged = |number| match (&gathering.tasks, gathering.came.get(&number)) {
+            _ if gathering.finished.contains(&number) => true,
+            (Some(tasks), Some(at)) => tasks.is_done(*at),
+            (None, Some(at)) => *at <= gathering.perhaps,
+            (_, None) => false,
+        };
+        let is_discarded = |(number, event): &(usize, &Promised)| {
+            let is_waiting = gathering.is_owed(event) && !is_acknowledged(*number) && log.has(event.event());
+            is_waiting && !filter.matches(event.event()) && !log.reports(event, false, &gathering.gaps)
+        };
+        promises.acknowledged().find(is_discarded).map(|(number, _)| number)
+    }
+
+    /// Notes that a broker has accepted a new filter.
+    pub(crate) fn change_filter(&mut self, place: &Place, filter: &Filter) {
+        if let Some(gathering) = self.places.get_mut(place) {
+            gathering.set_filter(filter);
+        }
+    }
+
+    /// Notes that a changed filter is active, unless a later change has replaced it.
+    pub(crate) fn filter_is_active(&mut self, place: &Place, (filter, changes): (&Filter, usize), moment: u64) {
+        let is_current = |it: &&mut Gathering| it.filter == *filter && it.earlier_filters.len() == changes;
+        if let Some(gathering) = self.places.get_mut(place).filter(is_current) {
+            gathering.answered.get_or_insert(moment);
+        }
+    }
+
+    /// The number of times that a subscription's filter has changed.
+    pub(crate) fn filter_changes(&self, place: &Place) -> usize {
+        self.places.get(place).map_or(0, |it| it.earlier_filters.len())
+    }
+
     /// A leaf broker has crashed. It knows only of events that it wanted that they came before.
     pub(crate) fn crash_of_leaf(&mut self, host: usize) {
         let here = self.places.iter_mut().filter(|((home, _), _)| *home == host);
@@ -170,8 +266,10 @@ impl Gathered {
     }
 
     /// All up to a position is acknowledged.
-    pub(crate) fn acknowledged(&mut self, place: &Place, upto: Position) {
-        self.places.get_mut(place).into_iter().for_each(|it| it.acknowledged = it.acknowledged.max(upto));
+    pub(crate) fn acknowledged(&mut self, place: &Place, upto: Position, moment: u64) {
+        if let Some(gathering) = self.places.get_mut(place).filter(|it| it.acknowledged_upto() < upto) {
+            gathering.acknowledged.push((upto, moment));
+        }
     }
 
     /// A durable subscription is to end.
@@ -205,12 +303,12 @@ impl Gathered {
     ) {
         let (host, name) = place;
         let mut complain =
-            |what: &str| book.complain(format!("publication {number} {what} for {name} of broker {host}"));
+            |what: &str| book.complain(format!("publication {number} {what} for {name} at broker {host}"));
         let Some(gathering) = self.places.get_mut(place).filter(|it| it.is_taken_by(connection)) else {
-            return complain("came to somebody else");
+            return complain("was delivered to a detached consumer");
         };
-        if at <= gathering.acknowledged {
-            complain("came again, though it was acknowledged,");
+        if at <= gathering.acknowledged_upto() {
+            complain("was redelivered after its acknowledgement");
         }
         let before = gathering.came.insert(number, at).filter(|before| *before != at);
         // Leaf brokers promise nothing of reliable events that are not durable. One that starts again does not know which ordinary events came
@@ -218,23 +316,25 @@ impl Gathered {
         let in_one_life = before.is_none_or(|before| before.incarnation == at.incarnation);
         let is_promised = !gathering.is_on_leaf || promised.map_or(in_one_life, Promised::is_durable);
         if before.is_some() && is_promised {
-            complain("came twice");
+            complain("was stored twice");
         }
         let Some(taken) = gathering.takers.get_mut(&connection) else { return };
         match &mut gathering.tasks {
             Some(tasks) => tasks.give(at, connection, tries).unwrap_or_else(&mut complain),
-            None if !taken.came.insert(number) && is_promised || at <= taken.last => complain("came out of order"),
+            None if !taken.came.insert(number) && is_promised || at <= taken.last => {
+                complain("was delivered out of log order")
+            }
             None => {}
         }
         taken.last = at;
         if let Some(promised) = promised {
             let is_old = promised.is_durable() && promised.is_older(gathering.before.moment);
             if is_old && gathering.before.sources.contains(&promised.host()) {
-                complain("had come long before, but came");
+                complain("predates the subscription but was delivered");
             }
             let last = taken.last_of.insert(promised.order(), number);
             if last.is_some_and(|last| last > number) && is_promised && gathering.tasks.is_none() {
-                complain("came after a later one of its publisher");
+                complain("was delivered out of its publisher's order");
             }
         }
     }
@@ -244,7 +344,7 @@ impl Gathered {
         &mut self,
         promises: &Promises,
         joins: impl Fn(usize, usize) -> bool,
-        logs: &[Log],
+        logs: &[Log<'_>],
         (now, told_within): (Time, Duration),
         book: &mut Book,
     ) {
@@ -262,21 +362,22 @@ impl Gathered {
                 continue;
             }
             let client = gathering.client;
-            let must = promises.durable_since(gathering.answered, &gathering.filter);
-            let must = must.filter(|(_, it)| joins(it.host(), *host));
+            let must = promises.acknowledged().filter(|(_, it)| gathering.is_owed(it) && joins(it.host(), *host));
             let must: BTreeMap<usize, &Promised> = must.collect();
             for (&number, promised) in &must {
                 if gathering.has_done(number) {
                     continue;
                 }
                 let verdict = book.verdict_mut(client);
-                if gathering.lacks(promised, &logs[*host], logs) {
+                if gathering.is_excused(promised, *host, logs, promises) {
                     let is_new = gathering.judged.insert(number);
                     verdict.expected += u64::from(is_new);
                     verdict.lost_and_told += u64::from(is_new);
                 } else {
                     verdict.missed += 1;
-                    book.complain(format!("durable publication {number} did not come for {name} of broker {host}"));
+                    book.complain(format!(
+                        "durable publication {number} was not delivered or reported for {name} at broker {host}"
+                    ));
                 }
             }
             for &number in gathering.came.keys().filter(|&&number| gathering.judged.insert(number)) {
@@ -290,6 +391,51 @@ impl Gathered {
 }
 
 impl Gathering {
+    fn new(filter: &Filter, client: usize, is_on_leaf: bool, before: Settled) -> Gathering {
+        Gathering {
+            filter: filter.clone(),
+            client,
+            answered: None,
+            earlier_filters: Vec::new(),
+            came: BTreeMap::new(),
+            acknowledged: Vec::new(),
+            finished: BTreeSet::new(),
+            perhaps: Position::default(),
+            judged: BTreeSet::new(),
+            takers: BTreeMap::new(),
+            tasks: None,
+            gaps: Vec::new(),
+            backfill: None,
+            is_adopted: false,
+            is_placed: false,
+            is_on_leaf,
+            before,
+        }
+    }
+
+    fn set_filter(&mut self, filter: &Filter) {
+        if self.filter != *filter {
+            self.earlier_filters.push((std::mem::replace(&mut self.filter, filter.clone()), self.answered.take()));
+        }
+    }
+
+    fn acknowledged_upto(&self) -> Position {
+        self.acknowledged.last().map_or(Position::default(), |(upto, _)| *upto)
+    }
+
+    /// Forgets what its broker stored from a moment on. `stored` is the new end of the log.
+    fn roll_back(&mut self, moment: u64, stored: Position) {
+        let finished: Vec<usize> = self.came.keys().copied().filter(|&number| self.has_done(number)).collect();
+        self.finished.extend(finished);
+        self.came.retain(|_, at| *at <= stored);
+        self.acknowledged.retain(|(_, replied)| *replied < moment);
+        self.perhaps = self.acknowledged_upto();
+        self.before = Settled::default();
+        if let Some(tasks) = &mut self.tasks {
+            tasks.roll_back(moment);
+        }
+    }
+
     fn is_taken_by(&self, connection: u64) -> bool {
         self.takers.contains_key(&connection)
     }
@@ -303,6 +449,7 @@ impl Gathering {
     fn has_done(&self, number: usize) -> bool {
         let at = self.came.get(&number);
         match &self.tasks {
+            _ if self.finished.contains(&number) => true,
             Some(tasks) => at.is_some_and(|at| tasks.is_done(*at)),
             None => {
                 self.takers.values().any(|taken| taken.came.contains(&number))
@@ -311,12 +458,35 @@ impl Gathering {
         }
     }
 
-    /// Whether a log has forgotten an event, and somebody was told.
-    fn lacks(&self, promised: &Promised, own: &Log, logs: &[Log]) -> bool {
-        self.gaps.iter().any(|(gap, told)| {
-            let by_source = promised.is_in(gap) && logs[promised.host()].has_forgotten(promised);
-            let by_own = gap.until.origin == own.broker && Position::from(gap.until) <= own.forgotten;
-            by_source || by_own && promised.is_older(*told)
-        })
+    /// Whether an event must be delivered: it was published while the subscription was active, and it has matched every
+    /// filter since then.
+    fn is_owed(&self, event: &Promised) -> bool {
+        let earlier = self.earlier_filters.iter().rev().map(|(filter, answered)| (filter, *answered));
+        let filters = std::iter::once((&self.filter, self.answered)).chain(earlier);
+        for (filter, answered) in filters {
+            if !filter.matches(event.event()) {
+                return false;
+            }
+            if answered.is_some_and(|moment| !event.is_older(moment)) {
+                return true;
+            }
+        }
+        self.backfill.as_ref().is_some_and(|backfill| backfill.sources.contains(&event.host()))
+    }
+
+    /// Whether the loss of an event by its source or by the subscription's own broker is reported, or undetectable.
+    fn is_excused(&self, event: &Promised, home: usize, logs: &[Log<'_>], promises: &Promises) -> bool {
+        let source = &logs[event.host()];
+        // A backfill starts with the oldest event that is retained, and does not wait for an unreachable source.
+        let is_backfilled = self.backfill.as_ref().is_some_and(|backfill| event.is_older(backfill.moment));
+        if is_backfilled && (source.lost(event).is_some() || self.gaps.iter().any(|gap| event.is_in(gap))) {
+            return true;
+        }
+        if event.host() == home {
+            return source.lost(event) != Some(Cause::Released)
+                && source.excuse(event, &self.gaps, promises, |_| false).is_some();
+        }
+        source.excuse(event, &self.gaps, promises, |number| self.came.contains_key(&number)).is_some()
+            || logs[home].reports(event, source.lost(event).is_some(), &self.gaps)
     }
 }

@@ -36,11 +36,14 @@ impl World {
             let known = status.brokers.iter().fold([0, 0], |sum, it| [sum[0] + it.interest, sum[1] + it.announced]);
             let name = self.hosts[host].name.clone();
             for broker in status.brokers.iter().filter(|broker| gone.contains(&broker.id)) {
-                self.complain(format!("{name} still knows {}, which has been down for long", broker.peer_id));
+                self.complain(format!(
+                    "{name} still knows {}, which has been down for longer than the grace period",
+                    broker.peer_id
+                ));
             }
             if [held, told] != known {
                 self.complain(format!(
-                    "{name} holds {held} filters and has told {told}, but of brokers that it knows it is {known:?}"
+                    "{name} holds {held} filters and announces {told}, but its known brokers account for {known:?}"
                 ));
             }
         }
@@ -58,7 +61,9 @@ impl World {
             let held = held.get(&machine.id).copied().unwrap_or(0);
             if held > given_up && self.settings.clones.is_empty() {
                 let name = machine.name.clone();
-                self.complain(format!("{held} copies of events have not left {name}, which has given up {given_up}"));
+                self.complain(format!(
+                    "{held} copies of events have not left {name}, which counts {given_up} as dropped"
+                ));
             }
         }
     }
@@ -66,7 +71,7 @@ impl World {
     /// Whoever waits for nobody any more is answered at once, not when the time is up.
     pub(crate) fn check_promptness(&mut self, what: &str, asked: Time, wait: Duration) {
         if self.now.since(asked) >= wait {
-            self.complain(format!("{what} waited for nobody, and was answered only after {wait:?}"));
+            self.complain(format!("{what} was confirmed only after the timeout of {wait:?}, with no broker pending"));
         }
     }
 
@@ -77,9 +82,11 @@ impl World {
         let mut whole = self.connections.values().filter(|it| it.edge == edge && it.broken.is_none());
         let is_kept = whole.any(|connection| connection.ends[1 - side].standing == Standing::Up);
         let link = self.hosts[host].core.as_ref().and_then(|core| core.link_nonce(self.hosts[other].id));
-        if is_kept && link.is_none() && !self.edges[edge].uplink {
+        // A neighbour may refuse the new connection of a broker that has gone back to an earlier incarnation.
+        let has_regressed = [host, other].iter().any(|&end| self.hosts[end].has_regressed);
+        if is_kept && link.is_none() && !self.edges[edge].uplink && !has_regressed {
             let [name, other] = [host, other].map(|host| self.hosts[host].name.clone());
-            self.complain(format!("{name} has no link to {other} any more, since both dialled"));
+            self.complain(format!("{name} lost its link to {other} when both dialled at once"));
         }
     }
 }

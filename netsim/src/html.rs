@@ -1,5 +1,6 @@
 //! Reports as HTML pages for a talk: each is one file that needs nothing else, drawn in SVG.
 
+mod axes;
 mod drawing;
 mod failures;
 mod plots;
@@ -16,9 +17,8 @@ const STYLE: &str = include_str!("html/style.css");
 
 /// The page of a report.
 pub fn page(report: &Report) -> String {
-    let verdict = if report.is_good() { "nothing is wrong" } else { "something is wrong" };
+    let verdict = if report.is_good() { "all checks passed" } else { "checks failed" };
     let mut page = begin(&report.name, verdict);
-    let total = &report.total;
     let time = if report.real { "real time" } else { "virtual time" };
     let _ = writeln!(
         page,
@@ -29,54 +29,50 @@ pub fn page(report: &Report) -> String {
         report.virtual_time_us as f64 / 1e6,
         report.publications
     );
-    let share = 100.0 * (total.received + total.optional) as f64 / (total.expected + total.optional).max(1) as f64;
-    tiles(
-        &mut page,
-        &[
-            ("delivered", format!("{share:.2} %"), format!("{} of {}", total.received, total.expected)),
-            (
-                "lost to faults",
-                total.lost().to_string(),
-                format!("missed {}, twice {}, wrong {}", total.missed, total.duplicates, total.wrong),
-            ),
-            (
-                "half of them within",
-                format!("{} ms", milliseconds(report.delays.p50_us)),
-                "from publisher to client".into(),
-            ),
-            (
-                "99 % within",
-                format!("{} ms", milliseconds(report.delays.p99_us)),
-                format!("all within {} ms", milliseconds(report.delays.max_us)),
-            ),
-        ],
-    );
+    tiles(&mut page, &summary(report));
     list(&mut page, "wrong", &report.complaints);
     list(&mut page, "overloaded", &report.overloaded());
     let bytes = |line: &LinkLine| line.tally.event_bytes;
     heading(
         &mut page,
-        "The network",
-        "the wider and redder a link, the more bytes of events it carried; hold the pointer over a link or broker for its numbers",
+        "Network",
+        "Wider and redder links carried more event traffic. Hover over a link or broker for its figures.",
     );
-    drawing(&mut page, report, &|line| (bytes(line) as f64, format!("{} bytes of events", bytes(line))));
+    drawing(&mut page, report, &|line| (bytes(line) as f64, format!("{} event bytes", bytes(line))));
     busiest(&mut page, report);
     heading(
         &mut page,
-        "Over time",
-        "bytes a second over all links; below, the steps; red, for how long events were lost after a fault",
+        "Traffic over time",
+        "Total traffic on all links. Red areas are outages after faults. The scenario's steps are below the axis.",
     );
     over_time(&mut page, report);
-    heading(&mut page, "How long deliveries took", "from the moment of publication");
+    heading(&mut page, "Latency", "The time from publication to delivery.");
     delays(&mut page, report);
     faults(&mut page, report);
     settles(&mut page, report);
-    if !report.real {
+    if !report.stretch.is_empty() {
         stretch(&mut page, report);
     }
     control(&mut page, report);
     tables(&mut page, report);
     page + "</body></html>\n"
+}
+
+/// The headline figures. A figure that the run did not measure is omitted rather than shown as 0.
+fn summary(report: &Report) -> Vec<(&'static str, String, String)> {
+    let (total, delays, mut tiles) = (&report.total, &report.delays, Vec::new());
+    if total.expected > 0 {
+        let share = 100.0 * total.received as f64 / total.expected as f64;
+        tiles.push(("delivered", format!("{share:.2} %"), format!("{} of {}", total.received, total.expected)));
+    }
+    let violations = format!("{} missed, {} duplicates, {} unexpected", total.missed, total.duplicates, total.wrong);
+    tiles.push(("lost to faults", total.lost().to_string(), violations));
+    if delays.deliveries > 0 {
+        let [p50, p99, max] = [delays.p50_us, delays.p99_us, delays.max_us].map(milliseconds);
+        tiles.push(("p50 latency", format!("{p50} ms"), "from publisher to client".into()));
+        tiles.push(("p99 latency", format!("{p99} ms"), format!("max {max} ms")));
+    }
+    tiles
 }
 
 fn begin(name: &str, verdict: &str) -> String {
@@ -115,62 +111,63 @@ fn key(page: &mut String, series: &[&str]) {
 }
 
 fn busiest(page: &mut String, report: &Report) {
-    heading(page, "Busiest links", "events, the busiest link first");
-    key(page, &["there", "back", "of these for nobody"]);
+    heading(page, "Busiest links", "Events per link, in order of event bytes.");
+    key(page, &["forward", "reverse", "wasted (included in the other two)"]);
     let mut links: Vec<&LinkLine> = report.links.iter().collect();
     links.sort_by_key(|line| std::cmp::Reverse((line.tally.event_bytes, line.tally.control.bytes)));
     let row = |line: &LinkLine| {
         let [there, back] = line.tally.events;
         Row::new(line.ends.join(" - "), vec![there, back, line.tally.useless])
     };
-    bars(page, links.into_iter().map(row).collect(), 30);
+    bars(page, links.into_iter().map(row).collect(), 30, "events");
 }
 
 fn faults(page: &mut String, report: &Report) {
     let lost = report.incidents.iter().filter(|incident| incident.lost > 0);
     let row = |it: &crate::Incident| {
         let at = it.at_us as f64 / 1e6;
-        Row::new(format!("{} at {at:.1} s", it.what), vec![it.outage_us / 1_000])
-            .note(format!("ms, {} events", it.lost))
+        Row::new(format!("{} at {at:.1} s", it.what), vec![it.outage_us / 1_000]).note(format!("ms, {} lost", it.lost))
     };
     let rows: Vec<Row> = lost.map(row).collect();
     if !rows.is_empty() {
-        heading(page, "Outages", "for how long after a fault events were published that did not reach everybody");
-        bars(page, rows, 30);
+        heading(page, "Outages", "The time after each fault during which published events missed a subscriber.");
+        bars(page, rows, 30, "outage (ms)");
     }
 }
 
 fn settles(page: &mut String, report: &Report) {
-    heading(page, "Time to come to rest", "milliseconds until the last thing happened, at each step that settles");
+    heading(page, "Convergence time", "The time until the last activity, for each settle step.");
     let row = |settle: &crate::Settle| Row::new(format!("step {}", settle.step), vec![settle.took_us / 1_000]);
-    bars(page, report.settles.iter().map(row).collect(), 30);
+    bars(page, report.settles.iter().map(row).collect(), 30, "time (ms)");
 }
 
 fn stretch(page: &mut String, report: &Report) {
-    let (crossed, shortest, tree) = (report.calm_crossings, report.calm_shortest, report.calm_shared_tree);
-    let note = format!(
-        "paths of events of settled times, each to each broker that wanted it, by their cost; links crossed {crossed}, in the \
-         shortest paths {shortest}, in one shared tree {tree}"
-    );
-    heading(page, "Length of paths", &note);
+    let comparison = report.path_comparison().unwrap_or_default();
+    let note = format!("The cost of each event's path to each interested broker. {comparison}.");
+    heading(page, "Path stretch", &note);
     let label = |percent: u64| format!("{}.{:02} times the shortest", percent / 100, percent % 100);
-    bars(page, report.stretch.iter().map(|(&percent, &paths)| Row::new(label(percent), vec![paths])).collect(), 30);
+    bars(
+        page,
+        report.stretch.iter().map(|(&percent, &paths)| Row::new(label(percent), vec![paths])).collect(),
+        30,
+        "paths",
+    );
 }
 
 fn control(page: &mut String, report: &Report) {
-    heading(page, "What brokers tell each other", "bytes by kind of message, with the number of messages");
+    heading(page, "Control traffic", "Bytes per message type. The number of messages is in parentheses.");
     let row =
         |(kind, count): (&&str, &crate::Count)| Row::new(format!("{kind} ({})", count.messages), vec![count.bytes]);
-    bars(page, report.control.iter().map(row).collect(), 30);
+    bars(page, report.control.iter().map(row).collect(), 30, "bytes");
 }
 
 fn tables(page: &mut String, report: &Report) {
-    heading(page, "Tables", "filters, broker by broker");
-    key(page, &["subscriptions", "roots", "interest held", "announced"]);
+    heading(page, "Routing tables", "Filters per broker.");
+    key(page, &["subscriptions", "top-level filters", "remote filters", "announced"]);
     let row = |line: &crate::TableLine| {
         Row::new(line.broker.clone(), vec![line.subscriptions, line.forest_roots, line.interest, line.announced])
     };
-    bars(page, report.tables.iter().map(row).collect(), 40);
+    bars(page, report.tables.iter().map(row).collect(), 40, "filters");
 }
 
 /// Text of users stays text.
@@ -194,6 +191,17 @@ mod tests {
     }
 
     #[test]
+    fn a_run_without_events_shows_no_figures_about_them() {
+        let scenario = Scenario::parse("topology = { shape = 'ring', brokers = 3 }\nstep = []").expect("a scenario");
+        let report = Run::new(scenario, 1).and_then(Run::run).expect("a good scenario");
+        for text in [page(&report), report.to_string()] {
+            for figure in ["shortest", "flooding", "p50", "delivered"] {
+                assert!(!text.contains(figure), "{figure} in {text}");
+            }
+        }
+    }
+
+    #[test]
     fn pages_stand_alone_and_are_well_formed() {
         let text = "
             name = 'a <b> & c'
@@ -214,6 +222,9 @@ mod tests {
         check(&page);
         assert!(page.matches("<rect").count() > 30 && page.contains("1.00 times the shortest"), "{page}");
         assert!(!page.contains("<i>&lt;") && page.contains("&lt;i&gt;"), "{page}");
+        for title in ["time (s)", "latency (ms, logarithmic)", "deliveries", "events", "filters"] {
+            assert!(page.contains(&format!(">{title}</text>")), "no axis is titled {title}");
+        }
         let failures = fail_each(scenario, 1, false, |_, _| {}).expect("a good scenario");
         check(&failures_page(&failures));
     }

@@ -64,16 +64,16 @@ fn parse(text: &str) -> Result<Found, String> {
     let first = text.lines().find(|line| !line.trim().is_empty() && !line.starts_with('#')).unwrap_or_default().trim();
     match first.chars().next() {
         None => Err("the file is empty".into()),
-        Some(_) if text.contains('\0') => Err("this is no text; a compressed file must be unpacked first".into()),
-        Some(_) if text.contains("[[step]]") => Err("this is a scenario already: `netsim run` runs it".into()),
+        Some(_) if text.contains('\0') => Err("the file is not text; unpack it first if it is compressed".into()),
+        Some(_) if text.contains("[[step]]") => Err("the file is already a scenario; run it with `netsim run`".into()),
         Some('<') => graphml::read(text),
         Some('{' | '[') => json::read(text),
         Some(_) if sndlib::is_one(text) => sndlib::read(text),
         Some(_) if first == "graph" || first.starts_with("graph [") || first.starts_with("Creator") => {
-            Err("this is GML: save the network as GraphML, which the Topology Zoo and NetworkX offer too".into())
+            Err("GML is not supported; export the network as GraphML instead".into())
         }
         Some(_) if first.starts_with("graph ") || first.starts_with("digraph") || first.starts_with("strict ") => {
-            Err("this is Graphviz's DOT: save the network as GraphML, or as a list of links in CSV".into())
+            Err("Graphviz DOT is not supported; export the network as GraphML or as a CSV edge list".into())
         }
         Some(_) if rocketfuel::is_routers(text) => Ok(rocketfuel::routers(text)),
         Some(_) => edges::read(text),

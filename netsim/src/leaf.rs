@@ -218,7 +218,7 @@ impl World {
         gone.retain(|id| !id.is_request());
         if !gone.is_empty() && self.is_cut_off(host) {
             let name = self.hosts[host].name.clone();
-            self.complain(format!("{name} has no uplink, and does not keep {gone:?} any more"));
+            self.complain(format!("{name} is offline and has dropped {gone:?} from its buffer"));
         }
     }
 
@@ -236,7 +236,7 @@ impl World {
         let Some(core) = &self.hosts[host].core else { return };
         if self.is_cut_off(host) && !id.is_request() && !core.waiting_to_go_up().any(|kept| kept == id) {
             let name = self.hosts[host].name.clone();
-            self.complain(format!("{name} has no uplink, and does not keep {id}, which was published there"));
+            self.complain(format!("{name} is offline and did not buffer its own event {id}"));
         }
     }
 
@@ -246,7 +246,7 @@ impl World {
         let kept: Vec<EventId> = core.waiting_to_go_up().filter(|id| unsent.contains(id)).collect();
         if kept != unsent {
             let name = self.hosts[host].name.clone();
-            self.complain(format!("{name} keeps {kept:?} of the events {unsent:?} that it had not begun to send up"));
+            self.complain(format!("{name} buffered only {kept:?} of its unsent events {unsent:?}"));
         }
     }
 
@@ -259,10 +259,10 @@ impl World {
             let uplink = status.uplink.unwrap_or_default();
             let name = self.hosts[host].name.clone();
             if uplink.path != truth {
-                self.complain(format!("{name} says its path is {:?} instead of {truth:?}", uplink.path));
+                self.complain(format!("{name} reports the path {:?} instead of {truth:?}", uplink.path));
             }
             if !truth.is_empty() && uplink.kept_events > 0 {
-                self.complain(format!("{name} keeps {} events though it has an uplink", uplink.kept_events));
+                self.complain(format!("{name} still buffers {} events although it is online", uplink.kept_events));
             }
         }
     }

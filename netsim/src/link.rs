@@ -84,11 +84,11 @@ impl LinkSettings {
     /// Whether the values can be simulated; those of single links are checked with the topology.
     pub(crate) fn check(&self) -> Result<(), ScenarioError> {
         if self.delay_us.iter().any(|&delay| delay >= LONGEST_DELAY) {
-            return Err(ScenarioError::value("links.delay_us must be below 60000000, a minute"));
+            return Err(ScenarioError::value("links.delay_us must be below 60000000 (one minute)"));
         }
         match (0.0..=0.5).contains(&self.loss) {
             true => Ok(()),
-            false => Err(ScenarioError::value("links.loss must be from 0 to 0.5")),
+            false => Err(ScenarioError::value("links.loss must be between 0 and 0.5")),
         }
     }
 }

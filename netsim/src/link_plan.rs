@@ -52,9 +52,9 @@ impl LinkPlan {
         let [from, to] = &self.ends;
         let wrong = |what: &str| Err(ScenarioError::Value { what: format!("link {from} - {to}: {what}") });
         match self {
-            LinkPlan { delay_us: Some(LONGEST_DELAY..), .. } => wrong("delay_us must be below 60000000, a minute"),
-            LinkPlan { bandwidth: Some(0), .. } => wrong("bandwidth must be above 0; leave it out for no bound"),
-            LinkPlan { loss: Some(loss), .. } if !(0.0..=0.5).contains(loss) => wrong("loss must be from 0 to 0.5"),
+            LinkPlan { delay_us: Some(LONGEST_DELAY..), .. } => wrong("delay_us must be below 60000000 (one minute)"),
+            LinkPlan { bandwidth: Some(0), .. } => wrong("bandwidth must be above 0; omit it for an unlimited link"),
+            LinkPlan { loss: Some(loss), .. } if !(0.0..=0.5).contains(loss) => wrong("loss must be between 0 and 0.5"),
             _ => Ok(()),
         }
     }
@@ -121,7 +121,7 @@ pub(crate) fn settings<'de, D: Deserializer<'de>>(deserializer: D) -> Result<cra
         type Value = crate::LinkSettings;
 
         fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-            f.write_str("a table with what all links have, or a list of links")
+            f.write_str("a table of defaults for all links, or a list of links")
         }
 
         fn visit_seq<A: SeqAccess<'de>>(self, list: A) -> Result<crate::LinkSettings, A::Error> {

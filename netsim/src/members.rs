@@ -75,7 +75,7 @@ impl World {
     /// An event falls to a member, which is done with it some milliseconds later.
     pub(crate) fn on_share(&mut self, session: ClientId, group: &Arc<str>, at: Position, delivery: &Delivery) {
         let Some(&client) = self.sessions.get(&session) else {
-            return self.complain(format!("an event for member {session:?} of a group, who is not there"));
+            return self.complain(format!("a group event was delivered to the closed connection {session:?}"));
         };
         let event = Event::from_bytes(delivery.event.clone(), &Limits::default());
         let number = event.ok().and_then(|event| self.oracle.shared_with(&(client, group.clone()), delivery, &event));

@@ -23,8 +23,10 @@ use crate::book::{Audience, Book, Copies, number_of, numbered};
 use crate::bounds::{Bounds, may_go};
 use crate::custody::{Custody, Place};
 use crate::gathered::{Gathered, Place as Gathering};
+use crate::history::Replays;
+use crate::loss::Log;
 use crate::paths::Paths;
-use crate::promises::{Home, Log, Promises};
+use crate::promises::{Home, Promises};
 use crate::sharing::{Member, Sharing};
 use enroute_broker::{
     BrokerId, ClientId, Delivery, EventFrame, EventId, Mode, Position, Receipt, Time, invites_to, is_about_request,
@@ -121,6 +123,7 @@ pub(crate) struct Oracle {
     custody: Custody,
     pub(crate) promises: Promises,
     pub(crate) gathered: Gathered,
+    pub(crate) replays: Replays,
     pub(crate) sharing: Sharing,
     pub(crate) questions: Questions,
     pub(crate) refused: u64,
@@ -178,9 +181,14 @@ impl Oracle {
     }
 
     /// As [`Oracle::publish`], for a reliable or durable event.
-    pub(crate) fn publish_with_promise(&mut self, of: (usize, usize, Mode), event: &Event) -> (usize, Event) {
+    pub(crate) fn publish_with_promise(
+        &mut self,
+        of: (usize, usize, Mode),
+        now: Time,
+        event: &Event,
+    ) -> (usize, Event) {
         let (number, event) = self.number_next(event);
-        self.promises.publish(number, of, self.book.moment(), event.clone());
+        self.promises.publish(number, of, (self.book.moment(), now), event.clone());
         (number, event)
     }
 
@@ -194,9 +202,9 @@ impl Oracle {
     pub(crate) fn answered(&mut self, number: usize, receipt: Receipt, now: Time) {
         let known = self.numbers.insert(receipt.id, number);
         if known.is_some_and(|known| known != number) {
-            self.book.complain(format!("the id {} was given to two publications", receipt.id));
+            self.book.complain(format!("the id {} was assigned to two publications", receipt.id));
         }
-        self.promises.answered(number, receipt.id);
+        self.promises.answered(number, receipt.id, self.book.moment());
         self.questions.name(receipt.id, number);
         if let Some(publication) = self.moved(number, now) {
             publication.outcome = Outcome::Published(receipt);
@@ -242,7 +250,7 @@ impl Oracle {
             return;
         }
         let Some(number) = self.number(frame.id, &frame.event) else {
-            return self.book.complain(format!("a copy of event {} that nobody published", frame.id));
+            return self.book.complain(format!("a broker forwarded event {}, which was never published", frame.id));
         };
         if let Some(publication) = self.moved(number, now) {
             publication.crossings.push([from.0, to]);
@@ -281,6 +289,7 @@ impl Oracle {
     pub(crate) fn crashed(&mut self, (host, broker): (usize, BrokerId), waiting: &BTreeSet<EventId>, now: Time) {
         self.promises.crash(broker);
         self.gathered.crash(host);
+        self.replays.crash(host);
         for id in self.custody.crashed((host, broker)) {
             self.touch(id, now);
         }
@@ -301,8 +310,9 @@ impl Oracle {
     }
 
     /// Judges the reliable and durable publications.
-    pub(crate) fn judge_promises(&mut self, homes: &[Home], joins: impl Fn(usize, usize) -> bool, logs: &[Log]) {
-        self.promises.judge((homes, &self.bounds), joins, logs, &mut self.book);
+    pub(crate) fn judge_promises(&mut self, homes: &[Home], joins: impl Fn(usize, usize) -> bool, logs: &[Log<'_>]) {
+        self.promises.judge((homes, &self.bounds), &joins, logs, &mut self.book);
+        self.replays.judge(&self.promises, &joins, logs, &mut self.book);
     }
 
     /// A client gets an event.
@@ -313,7 +323,9 @@ impl Oracle {
         now: Time,
     ) {
         let Some(number) = self.number(delivery.id, &delivery.event) else {
-            return self.book.complain(format!("client {client} got event {}, which nobody published", delivery.id));
+            return self
+                .book
+                .complain(format!("client {client} received event {}, which was never published", delivery.id));
         };
         if self.promises.get(number).is_some() {
             let names = &delivery.subscriptions;
@@ -321,11 +333,13 @@ impl Oracle {
         }
         let Some(publication) = self.moved(number, now) else {
             self.book.verdict_mut(client).wrong += 1;
-            return self.book.complain(format!("client {client} got publication {number} long after it was over"));
+            return self
+                .book
+                .complain(format!("client {client} received publication {number} after the network converged"));
         };
         publication.copies.add(client, session.0);
         if publication.event.as_bytes() != &delivery.event {
-            self.book.complain(format!("client {client} got publication {number} in other bytes than were published"));
+            self.book.complain(format!("client {client} received publication {number} with changed content"));
         }
         self.check_names(client, number, &delivery.subscriptions);
     }
@@ -339,7 +353,7 @@ impl Oracle {
         delivery: &Delivery,
     ) {
         let Some(number) = self.number(delivery.id, &delivery.event) else {
-            return self.book.complain(format!("event {} was gathered, which nobody published", delivery.id));
+            return self.book.complain(format!("a consumer received event {}, which was never published", delivery.id));
         };
         let what = (number, self.promises.get(number), at);
         self.gathered.delivered(place, client.0, what, &mut self.book);
@@ -350,7 +364,7 @@ impl Oracle {
         let number = self.number(delivery.id, &delivery.event);
         match number {
             Some(number) => self.sharing.delivered(member, number, event, &mut self.book),
-            None => self.book.complain(format!("a group got event {}, which nobody published", delivery.id)),
+            None => self.book.complain(format!("a group received event {}, which was never published", delivery.id)),
         }
         number
     }
@@ -370,7 +384,7 @@ impl Oracle {
         }
         let names: BTreeSet<_> = given.iter().collect();
         if !names.is_superset(&must) || !names.is_subset(&may) || !given.is_sorted() {
-            let complaint = format!("client {client} got publication {number} for {names:?} instead of {must:?}");
+            let complaint = format!("client {client} received publication {number} for {names:?} instead of {must:?}");
             self.book.complain(complaint);
         }
     }
@@ -401,7 +415,7 @@ impl Oracle {
                 if matches!(publication.outcome, Outcome::Published(_)) {
                     self.sharing.judge(of, joined, &mut self.book);
                     // What a durable subscription gathers may be answered much later, and whoever is out of reach has not said a word.
-                    let is_gathered = self.gathered.homes(&publication.event).next().is_some();
+                    let is_gathered = self.storing_homes(&publication.event).next().is_some();
                     if !is_gathered && (0..truth.homes.len()).all(joined) {
                         self.questions.judge(publication.number, &mut self.book);
                     }
@@ -419,12 +433,17 @@ impl Oracle {
         crossed
     }
 
+    /// The brokers at which a durable subscription or a replay wants an event.
+    fn storing_homes(&self, event: &Event) -> impl Iterator<Item = usize> {
+        self.gathered.homes(event).chain(self.replays.homes(event))
+    }
+
     fn crossed(&mut self, publication: Publication, must: &BTreeSet<usize>, truth: Truth<'_>) -> Crossed {
         let Publication { number, host, outcome, crossings, event, tops, .. } = publication;
         if matches!(outcome, Outcome::Published(Receipt { complete: false, .. })) {
-            self.book.complain(format!("publication {number} of a settled network has an incomplete receipt"));
+            self.book.complain(format!("publication {number} has an incomplete receipt in a converged network"));
         }
-        let gathered = matches!(outcome, Outcome::Published(_)).then(|| self.gathered.homes(&event));
+        let gathered = matches!(outcome, Outcome::Published(_)).then(|| self.storing_homes(&event));
         // For a group it goes up into the core, which shares it out.
         let goes_up = matches!(outcome, Outcome::Published(_)) && truth.leaves.contains(&host);
         let top = tops.get(&host).filter(|_| goes_up && self.sharing.wants(&event));
@@ -482,7 +501,7 @@ impl Oracle {
             let (number, from) = (publication.number, publication.client);
             let (asked, last, id) = (publication.asked_at.0, publication.last_at.0, receipt.id);
             self.book.complain(format!(
-                "client {client} missed publication {number} of client {from}, event {id}: asked at {asked} us, last seen \
+                "client {client} missed publication {number} of client {from}, event {id}: sent at {asked} us, last seen \
                  at {last} us, {} destinations; the copy for broker {broker} is {place:?}",
                 receipt.destinations
             ));

@@ -32,6 +32,9 @@ impl World {
                 self.unsubscribe_all();
                 self.forget_all();
                 self.leave_all();
+                for client in 0..self.clients.len() {
+                    self.end_replay(client);
+                }
             }
             Action::Advertise { client, name, filter } => _ = self.advertise(client, &name, filter),
             Action::Unadvertise { client, name } => {

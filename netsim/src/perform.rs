@@ -2,10 +2,13 @@
 
 use crate::Random;
 use crate::disk::Work;
+use crate::history::REPLAY;
 use crate::link::{Channel, Connection, End, Passage, Standing, draw};
 use crate::tally::kind;
 use crate::world::{Happening, World};
-use enroute_broker::{CloseReason, EventFrame, LeafMessage, LinkId, Message, Notice, Output, Time};
+use enroute_broker::{
+    ClientId, CloseReason, EventFrame, LeafMessage, LinkId, Message, Notice, Output, OutputExt, Time,
+};
 use rand::RngExt;
 
 /// Whether a message only keeps up what is.
@@ -71,8 +74,11 @@ impl World {
                     self.hear_question(client, &delivery);
                     self.clients[number].read(delivery);
                 }
-                None => self.complain(format!("a delivery to client {client:?}, who is not there")),
+                None => self.complain(format!("an event was delivered to the closed connection {client:?}")),
             },
+            Output::DeliverDurably { client, at, delivery, .. } if delivery.subscriptions[..] == [REPLAY.into()] => {
+                self.on_replayed(client, at, &delivery);
+            }
             Output::DeliverDurably { client, at, delivery, tries, .. } => {
                 match delivery.subscriptions.first().filter(|name| self.oracle.sharing.is_group(name)) {
                     Some(group) => self.on_share(client, &group.clone(), at, &delivery),
@@ -81,34 +87,65 @@ impl World {
             }
             Output::Answer { client, to, event } => self.on_answer(client, to, event),
             Output::TakenOver { client, name } => self.on_taken_over(client, &name),
-            Output::Append { at, entry } => self.ask_disk(host, Work::Append { at, entry }),
+            Output::Append { at, entry } => {
+                self.note_append(host, at, &entry);
+                self.ask_disk(host, Work::Append { at, entry, moment: self.oracle.book.moment() });
+            }
             Output::Checkpoint(checkpoint) => self.ask_disk(host, Work::Checkpoint(checkpoint)),
             Output::Fetch { read, after, bytes } => self.ask_disk(host, Work::Fetch { read, after, bytes }),
-            Output::CaughtUp { .. } => {
-                self.complain(format!("broker {} replays what nobody asked for", self.hosts[host].name));
-            }
+            Output::CaughtUp { client, .. } => self.on_caught_up(client),
             Output::Gap { client, gap } => {
                 self.oracle.promises.gap(client.0, gap);
-                self.oracle.gathered.gap(client.0, gap, self.oracle.book.moment());
+                self.oracle.gathered.gap(client.0, gap);
+                let replaying = self.sessions.get(&client).copied().filter(|&it| self.oracle.replays.has(it));
+                if let Some(replaying) = replaying {
+                    self.oracle.replays.gap(replaying, gap);
+                }
+                // A replay that reaches back beyond the log, or finds a source offline, is not a loss for the operator.
+                if replaying.is_none() || gap.after.incarnation != 0 && !gap.is_unreachable() {
+                    self.check_gap_is_counted(host, client);
+                }
             }
             Output::Reply { client, request, reply } => self.on_reply(client, request, reply),
             Output::CloseLink { link, reason } => self.close(host, link, reason),
             Output::StoreIncarnation(incarnation) => {
+                self.hosts[host].used_incarnations.insert(incarnation);
                 self.hosts[host].incarnation = self.hosts[host].incarnation.max(incarnation);
             }
             Output::IdentityInUse if self.is_double(host) => {
                 self.in_use += 1;
                 self.crash(host);
             }
-            Output::Notice(Notice::Impersonated { .. }) if self.is_double(host) => {}
+            Output::Notice(Notice::Impersonated { .. }) if self.is_double(host) || self.hosts[host].has_regressed => {}
             Output::IdentityInUse | Output::Notice(Notice::Impersonated { .. } | Notice::Unreadable { .. })
                 if self.forged => {}
             Output::IdentityInUse => {
-                self.complain(format!("broker {} says that its identity is in use", self.hosts[host].name));
+                self.complain(format!("broker {} reports that its identity is in use", self.hosts[host].name));
             }
             Output::Notice(notice) => {
-                self.complain(format!("broker {} gives notice: {notice}", self.hosts[host].name));
+                self.complain(format!("broker {} logged a warning: {notice}", self.hosts[host].name));
             }
+        }
+    }
+
+    /// Dispatches an extension output. Warnings and counts of dropped events appear only in the trace.
+    pub(crate) fn perform_ext(&mut self, host: usize, output: &OutputExt) {
+        match output {
+            OutputExt::Release { upto } => self.release(host, *upto),
+            OutputExt::Reply { client, request, reply } => self.on_reply_ext(*client, *request, reply),
+            _ => {}
+        }
+    }
+
+    /// Checks that a broker which reports a gap also counts it. The counters start at 0 after a restart, but a durable
+    /// subscription keeps its own counts.
+    fn check_gap_is_counted(&mut self, host: usize, session: ClientId) {
+        let Some(core) = &mut self.hosts[host].core else { return };
+        let is_taken = |name: &str| self.oracle.gathered.is_taken_by(&(host, name.into()), session.0);
+        let is_counted = core.brief_status().counters.gaps > 0
+            || core.status_ext().durable.iter().any(|it| it.gaps > 0 && is_taken(&it.name));
+        if !is_counted {
+            self.complain(format!("broker {} reports a gap without counting it", self.hosts[host].name));
         }
     }
 
@@ -212,7 +249,7 @@ impl World {
         let Some((number, side)) = self.usable(host, link) else { return };
         *self.tally.closes.entry(reason.to_string()).or_default() += 1;
         if let CloseReason::Violation(what) = &reason {
-            self.complain(format!("broker {} sees a violation: {what}", self.hosts[host].name));
+            self.complain(format!("broker {} reports a protocol violation: {what}", self.hosts[host].name));
         }
         let again = match reason {
             CloseReason::Duplicate | CloseReason::Oneself => false,

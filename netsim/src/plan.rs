@@ -68,7 +68,7 @@ pub(crate) fn network(scenario: &Scenario, seed: u64) -> Result<Settings, Scenar
         }
     }
     if scenario.settled && !scenario.bounds.is_empty() {
-        return Err(ScenarioError::value("a network with a [[bound]] cannot begin settled"));
+        return Err(ScenarioError::value("a network with a [[bound]] cannot use settled = true"));
     }
     let mut bounds = Bounds::new();
     for (number, plan) in scenario.bounds.iter().enumerate() {
@@ -104,7 +104,7 @@ pub(crate) fn people(scenario: &Scenario, settings: &Settings) -> Result<Vec<Per
     let random = automatic.saturating_mul(scenario.subscriptions_per_client.max(1));
     if random > 100 * MOST_CLIENTS || automatic > MOST_CLIENTS {
         return Err(ScenarioError::value(format!(
-            "there must be at most {MOST_CLIENTS} clients with {} subscriptions, not {automatic} with {random}",
+            "the limit is {MOST_CLIENTS} clients with {} subscriptions, but the scenario has {automatic} with {random}",
             100 * MOST_CLIENTS
         )));
     }

@@ -100,10 +100,10 @@ impl Topics {
     fn check(&self) -> Result<(), ScenarioError> {
         let wrong = |what: &str| Err(ScenarioError::value(format!("topics.{what}")));
         if !(1..=MOST_TOPICS).contains(&self.count) {
-            return wrong("count must be from 1 to 10000000");
+            return wrong("count must be between 1 and 10000000");
         }
         if !(0.0..=10.0).contains(&self.exponent) {
-            return wrong("exponent must be from 0 to 10");
+            return wrong("exponent must be between 0 and 10");
         }
         if self.wanted > self.count.min(1_000) {
             return wrong("wanted must be at most `count`, and at most 1000");
@@ -131,7 +131,7 @@ pub(crate) fn people(scenario: &Scenario, settings: &Settings) -> Result<Vec<Per
         let wanted = population.subscribe.as_deref().map(read_filter).transpose().map_err(at("subscribe"))?;
         let clients = if population.clients == 0 { lines.len() } else { population.clients };
         if clients == 0 {
-            return Err(at("clients")(ScenarioError::value("a population needs at least 1 of `clients`")));
+            return Err(at("clients")(ScenarioError::value("clients must be at least 1")));
         }
         if clients > crate::plan::MOST_CLIENTS {
             return Err(at("clients")(ScenarioError::value("clients must be at most 2000000")));
@@ -198,7 +198,9 @@ impl Population {
             return Ok(everywhere.to_vec());
         }
         if !self.at.values().all(|share| (0.0..=1e12).contains(share)) || self.at.values().all(|&share| share == 0.0) {
-            return Err(ScenarioError::value("shares of sites must be numbers from 0 on, and not all 0"));
+            return Err(ScenarioError::value(
+                "the weights in `at` must not be negative, and at least one must be positive",
+            ));
         }
         let site = |(name, &share): (&String, &f64)| {
             let place = places.get(name.as_str()).copied();
@@ -231,7 +233,7 @@ impl Population {
             filters.push((host, read_filter(filter).map_err(|error| failed(number + 1, error.to_string()))?));
         }
         match filters.is_empty() {
-            true => Err(failed(0, "no line has a filter".into())),
+            true => Err(failed(0, "the file contains no filters".into())),
             false => Ok(filters),
         }
     }

@@ -20,8 +20,8 @@ impl fmt::Display for Report {
             let Settle { step, took_us, control, expected, lost } = settle;
             let at = self.steps.iter().find(|moment| moment.step == *step).filter(|moment| moment.what == "end");
             let at = at.map_or_else(|| format!("step {step}"), |_| "the end".to_owned());
-            write!(f, "  {at} settled after {:.3} s", *took_us as f64 / 1e6)?;
-            writeln!(f, "; {} bytes of control; {lost} of {expected} lost", control.bytes)?;
+            write!(f, "  converged at {at} after {:.3} s", *took_us as f64 / 1e6)?;
+            writeln!(f, "; {} control bytes; {lost} of {expected} deliveries lost", control.bytes)?;
         }
         self.write_clients(f)?;
         self.write_incidents(f)?;
@@ -33,23 +33,32 @@ impl fmt::Display for Report {
             writeln!(f, "\noverloaded: {}", overloaded.len())?;
             overloaded.iter().take(MOST_LINES).try_for_each(|line| writeln!(f, "  {line}"))?;
         }
-        writeln!(
-            f,
-            "\nwrong: {}",
-            if self.is_good() { "nothing".to_owned() } else { self.complaints.len().to_string() }
-        )?;
+        // Duplicates and misses are violations even if no complaint describes them.
+        writeln!(f, "\nviolations: {}", self.complaints.len().max(usize::from(!self.is_good())))?;
         self.complaints.iter().try_for_each(|complaint| writeln!(f, "  {complaint}"))
     }
 }
 
 impl Report {
+    /// The comparison with the shortest paths. It is `None` if no event crossed a link of a converged network.
+    pub(crate) fn path_comparison(&self) -> Option<String> {
+        let Report { calm_publications, calm_crossings, calm_shortest, calm_shared_tree, .. } = self;
+        (calm_crossings + calm_shortest > 0).then(|| {
+            format!(
+                "{calm_publications} events in the converged network crossed {calm_crossings} links \
+                 (shortest paths: {calm_shortest}, one shared tree: {calm_shared_tree})"
+            )
+        })
+    }
+
     fn write_clients(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (asked, refused, unanswered) = (self.publications, self.refused, self.unanswered);
-        writeln!(f, "\n{asked} publications ({refused} refused, {unanswered} unanswered)")?;
+        writeln!(f, "\n{asked} publications ({refused} refused, {unanswered} unacknowledged)")?;
         if self.unjudged > 0 {
-            writeln!(f, "  {} are still under way, and the table does not count them", self.unjudged)?;
+            writeln!(f, "  {} are still in flight and are not counted in the table", self.unjudged)?;
         }
-        let head = ["client", "broker", "expected", "received", "also", "twice", "lost", "missed", "wrong"];
+        let head =
+            ["client", "broker", "expected", "received", "optional", "duplicates", "lost", "missed", "unexpected"];
         let cells = |name: &str, broker: &str, verdict: &Verdict| {
             let numbers = [
                 verdict.expected,
@@ -65,12 +74,12 @@ impl Report {
         let mut lines: Vec<Vec<String>> =
             self.clients.iter().map(|line| cells(&line.client, &line.broker, &line.verdict)).collect();
         shorten(&mut lines, head.len());
-        lines.push(cells("all", "", &self.total));
+        lines.push(cells("total", "", &self.total));
         table(f, &head, &lines)?;
         let Delays { deliveries, p50_us, p90_us, p99_us, max_us, .. } = self.delays;
         if deliveries > 0 {
-            let [half, nine, most, all] = [p50_us, p90_us, p99_us, max_us].map(milliseconds);
-            writeln!(f, "  {deliveries} deliveries took: half up to {half}, 90 % {nine}, 99 % {most}, all {all} ms")?;
+            let [p50, p90, p99, max] = [p50_us, p90_us, p99_us, max_us].map(milliseconds);
+            writeln!(f, "  latency of {deliveries} deliveries: p50 {p50}, p90 {p90}, p99 {p99}, max {max} ms")?;
         }
         Ok(())
     }
@@ -85,7 +94,7 @@ impl Report {
         if lines.is_empty() {
             return Ok(());
         }
-        let head = ["events were lost after", "at, ms", "lost", "for, ms", "slowest delivery, ms"];
+        let head = ["fault", "time (ms)", "lost", "outage (ms)", "max latency (ms)"];
         shorten(&mut lines, head.len());
         writeln!(f)?;
         table(f, &head, &lines)
@@ -93,16 +102,13 @@ impl Report {
 
     fn write_links(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "\nevents crossed links {} times ({} bytes)", self.events.messages, self.events.bytes)?;
-        let [events, crossed] = [self.calm_publications, self.calm_crossings];
-        let [shortest, tree] = [self.calm_shortest, self.calm_shared_tree];
-        if !self.real {
-            writeln!(
-                f,
-                "  {events} of settled times: {crossed}; the shortest paths have {shortest}, one shared tree {tree}"
-            )?;
-            writeln!(f, "  flooding would have crossed {} times", self.flooding)?;
+        if let Some(comparison) = self.path_comparison() {
+            writeln!(f, "  {comparison}")?;
         }
-        let head = ["link", "there", "back", "useless", "event bytes", "control", "control bytes"];
+        if let Some(flooding) = Some(self.flooding).filter(|&flooding| flooding > 0) {
+            writeln!(f, "  flooding the best-effort events would have crossed links {flooding} times")?;
+        }
+        let head = ["link", "forward", "reverse", "wasted", "event bytes", "control messages", "control bytes"];
         let cells = |line: &LinkLine| {
             let LinkTally { events, useless, event_bytes, control, .. } = line.tally;
             let numbers = [events[0], events[1], useless, event_bytes, control.messages, control.bytes];
@@ -114,7 +120,7 @@ impl Report {
         let mut links: Vec<&LinkLine> = self.links.iter().collect();
         if links.len() > MOST_LINES {
             links.sort_by_key(|line| std::cmp::Reverse((line.tally.event_bytes, line.tally.control.bytes)));
-            writeln!(f, "  the {MOST_LINES} links with the most bytes of events:")?;
+            writeln!(f, "  the {MOST_LINES} links with the most event traffic:")?;
         }
         let mut lines: Vec<Vec<String>> = links.into_iter().map(cells).collect();
         shorten(&mut lines, head.len());
@@ -129,14 +135,14 @@ impl Report {
             total.bytes += count.bytes;
             lines.push(vec![(*kind).to_owned(), count.messages.to_string(), count.bytes.to_string()]);
         }
-        lines.push(vec!["all".to_owned(), total.messages.to_string(), total.bytes.to_string()]);
+        lines.push(vec!["total".to_owned(), total.messages.to_string(), total.bytes.to_string()]);
         writeln!(f)?;
-        table(f, &["control", "messages", "bytes"], &lines)?;
+        table(f, &["control message", "count", "bytes"], &lines)?;
         self.closes.iter().try_for_each(|(reason, count)| writeln!(f, "  closed {count} times: {reason}"))
     }
 
     fn write_tables(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let head = ["broker", "subscriptions", "distinct", "roots", "interest held", "announced"];
+        let head = ["broker", "subscriptions", "distinct filters", "top-level", "remote filters", "announced"];
         let cells = |line: &TableLine| {
             let numbers = [line.subscriptions, line.forest_nodes, line.forest_roots, line.interest, line.announced];
             [line.broker.clone()].into_iter().chain(numbers.map(|number| number.to_string())).collect()

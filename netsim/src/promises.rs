@@ -6,15 +6,16 @@
 //! if the publisher's broker has ended, or has forgotten the event, before a word of its stream came to the client's,
 //! nobody can know of the loss; the same if that broker was a leaf. Clients of leaf brokers may get less.
 //!
-//! Of durable events nothing explains the loss, not even that, once there is a receipt; but if the log has forgotten one, a gap
-//! that was told does. One without a receipt may come or not.
+//! Of durable events nothing explains the loss, not even that, once there is a receipt; unless the log has lost it: the module
+//! [`loss`](crate::loss) has the rule for that. One without a receipt may come or not.
 //!
 //! While there is no path between the two brokers, nothing is missed yet: it may come any time later.
 
 use crate::book::Book;
 use crate::bounds::{Bounds, may_go};
-use enroute_broker::{BrokerId, EventId, Gap, Mode, Position, Time};
-use enroute_filter::{Event, Filter};
+use crate::loss::{Log, covers};
+use enroute_broker::{BrokerId, EventId, Gap, Mode, Time};
+use enroute_filter::Event;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,6 +32,9 @@ pub(crate) struct Promised {
     is_durable: bool,
     event: Event,
     asked: u64,
+    time: Time,
+    /// The moment of the receipt.
+    answered: u64,
     /// None while it is not answered; for ever so if the broker crashed.
     id: Option<EventId>,
 }
@@ -38,6 +42,23 @@ pub(crate) struct Promised {
 impl Promised {
     pub(crate) fn is_durable(&self) -> bool {
         self.is_durable
+    }
+
+    pub(crate) fn id(&self) -> Option<EventId> {
+        self.id
+    }
+
+    pub(crate) fn event(&self) -> &Event {
+        &self.event
+    }
+
+    /// The time at which the client published it.
+    pub(crate) fn time(&self) -> Time {
+        self.time
+    }
+
+    pub(crate) fn was_acknowledged_by(&self, moment: u64) -> bool {
+        self.answered < moment
     }
 
     /// The broker at which it was published.
@@ -52,10 +73,7 @@ impl Promised {
 
     /// Whether it has a receipt and lies in a gap.
     pub(crate) fn is_in(&self, gap: &Gap) -> bool {
-        self.id.is_some_and(|id| {
-            let [after, at, until] = [gap.after, id, gap.until].map(Position::from);
-            gap.until.origin == id.origin && after < at && at <= until
-        })
+        self.id.is_some_and(|id| covers(gap, id.origin, id.into()))
     }
 
     /// What is published with the same client and promise comes in order.
@@ -84,28 +102,6 @@ pub(crate) struct Promises {
     judged: BTreeSet<(usize, usize)>,
 }
 
-/// What is known of a broker's log.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Log {
-    pub(crate) broker: BrokerId,
-    /// All up to here has been forgotten.
-    pub(crate) forgotten: Position,
-    /// If it is a leaf broker, its present life.
-    pub(crate) life_of_leaf: Option<u64>,
-}
-
-impl Log {
-    /// Whether it does not have any more what was published durably at its broker.
-    pub(crate) fn has_forgotten(&self, promised: &Promised) -> bool {
-        promised.is_durable && promised.id.is_some_and(|id| Position::from(id) <= self.forgotten)
-    }
-
-    /// Whether it was a leaf broker's, in an earlier life. Nobody hears that such a life is over before the next reliable event there.
-    fn has_ended(&self, id: EventId) -> bool {
-        self.life_of_leaf.is_some_and(|life| life != id.incarnation)
-    }
-}
-
 /// Where a client is when the network has settled.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Home {
@@ -126,30 +122,38 @@ enum Fate {
 }
 
 impl Promises {
-    pub(crate) fn publish(&mut self, number: usize, of: (usize, usize, Mode), asked: u64, event: Event) {
+    pub(crate) fn publish(
+        &mut self,
+        number: usize,
+        of: (usize, usize, Mode),
+        (asked, time): (u64, Time),
+        event: Event,
+    ) {
         let (client, host, mode) = of;
         let is_durable = mode == Mode::Durable;
-        self.publications.insert(number, Promised { client, host, is_durable, event, asked, id: None });
+        self.publications
+            .insert(number, Promised { client, host, is_durable, event, asked, time, answered: u64::MAX, id: None });
     }
 
     pub(crate) fn get(&self, number: usize) -> Option<&Promised> {
         self.publications.get(&number)
     }
 
-    /// The durable publications after a moment that have a receipt and match a filter.
-    pub(crate) fn durable_since(
-        &self,
-        moment: Option<u64>,
-        filter: &Filter,
-    ) -> impl Iterator<Item = (usize, &Promised)> {
-        let is_due =
-            move |it: &Promised| moment.is_some_and(|moment| !it.is_older(moment)) && filter.matches(&it.event);
-        let published = self.publications.iter().filter(|(_, it)| it.is_durable && it.id.is_some());
-        published.filter(move |(_, it)| is_due(it)).map(|(&number, it)| (number, it))
+    /// The numbers of all reliable and durable publications.
+    pub(crate) fn numbers(&self) -> impl Iterator<Item = usize> {
+        self.publications.keys().copied()
     }
 
-    pub(crate) fn answered(&mut self, number: usize, id: EventId) {
-        self.publications.get_mut(&number).into_iter().for_each(|publication| publication.id = Some(id));
+    /// The durable publications that have a receipt.
+    pub(crate) fn acknowledged(&self) -> impl Iterator<Item = (usize, &Promised)> {
+        let acknowledged = self.publications.iter().filter(|(_, it)| it.is_durable && it.id.is_some());
+        acknowledged.map(|(&number, it)| (number, it))
+    }
+
+    pub(crate) fn answered(&mut self, number: usize, id: EventId, moment: u64) {
+        if let Some(publication) = self.publications.get_mut(&number) {
+            (publication.id, publication.answered) = (Some(id), moment);
+        }
     }
 
     pub(crate) fn refused(&mut self, number: usize) {
@@ -195,16 +199,18 @@ impl Promises {
         let is_forgotten = on_leaf && publication.is_durable && now.since(first) > REMEMBERED_BY_LEAVES;
         if !is_new && !is_forgotten {
             book.verdict_mut(client).duplicates += 1;
-            book.complain(format!("client {client} got {kind} publication {number} twice"));
+            book.complain(format!("client {client} received {kind} publication {number} twice"));
         }
         let last = self.last.insert((connection, publication.client, publication.is_durable), number);
         if let Some(last) = last.filter(|&last| last > number && !on_leaf) {
-            book.complain(format!("client {client} got {kind} publication {number} after {last}"));
+            book.complain(format!("client {client} received {kind} publication {number} after {last}"));
         }
         let standing = book.matching(client, &publication.event).filter(|it| it.withdrawn.is_none());
         let standing: BTreeSet<Arc<str>> = standing.map(|subscription| subscription.name.clone()).collect();
         if names.is_empty() || !names.iter().all(|name| standing.contains(name)) {
-            book.complain(format!("client {client} got {kind} publication {number} for {names:?}, not {standing:?}"));
+            book.complain(format!(
+                "client {client} received {kind} publication {number} for {names:?}, not {standing:?}"
+            ));
         }
     }
 
@@ -213,7 +219,7 @@ impl Promises {
         &mut self,
         (homes, bounds): (&[Home], &Bounds),
         joins: impl Fn(usize, usize) -> bool,
-        logs: &[Log],
+        logs: &[Log<'_>],
         book: &mut Book,
     ) {
         for (&number, publication) in &self.publications {
@@ -250,17 +256,16 @@ impl Promises {
         }
     }
 
-    fn fate(&self, home: &Home, (number, publication): (usize, &Promised), id: EventId, logs: &[Log]) -> Fate {
-        let in_gap = |gap: &Gap| publication.is_in(gap);
-        if self.came.contains_key(&(home.connection, number)) {
+    fn fate(&self, home: &Home, (number, publication): (usize, &Promised), id: EventId, logs: &[Log<'_>]) -> Fate {
+        let gaps = self.gaps.get(&home.connection).map_or(&[][..], Vec::as_slice);
+        let (log, received) = (&logs[publication.host], |number| self.came.contains_key(&(home.connection, number)));
+        if received(number) {
             Fate::Came
-        } else if publication.is_durable && !logs[publication.host].has_forgotten(publication) {
-            Fate::Missing
-        } else if self.gaps.get(&home.connection).is_some_and(|gaps| gaps.iter().any(in_gap)) {
+        } else if publication.is_durable {
+            log.excuse(publication, gaps, self, received).map_or(Fate::Missing, |_| Fate::Told)
+        } else if gaps.iter().any(|gap| publication.is_in(gap)) {
             Fate::Told
-        } else if !publication.is_durable
-            && (logs[publication.host].has_ended(id) || !self.heard.contains(&(id.origin, id.incarnation, home.broker)))
-        {
+        } else if log.has_ended(id) || !self.heard.contains(&(id.origin, id.incarnation, home.broker)) {
             Fate::Unknowable
         } else {
             Fate::Missing

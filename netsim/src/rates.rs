@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 /// Events a second: one number, or points `[second, events a second]` with straight lines between them. Two points at one
 /// second make a step.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(untagged, expecting = "events a second, or a list of [second, events a second]")]
+#[serde(untagged, expecting = "events per second, or a list of [second, events per second]")]
 pub enum Rate {
     /// The same all the time.
     Constant(f64),
@@ -28,12 +28,14 @@ impl Rate {
         let in_order = points.windows(2).all(|pair| pair[0][0] <= pair[1][0]);
         let all = points.iter().flatten().all(|number| (0.0..=MOST_EVENTS).contains(number));
         if !in_order || !all || !(0.0..=MOST_EVENTS).contains(&seconds) {
-            return Err(ScenarioError::value("rate: seconds must grow from 0 on, and no number may be below 0"));
+            return Err(ScenarioError::value("rate: the times must increase, and no number may be below 0"));
         }
         let events: f64 = points.windows(2).map(|pair| area(pair[0], pair[1])).sum();
         match events <= MOST_EVENTS {
             true => Ok(()),
-            false => Err(ScenarioError::value(format!("{events:.0} events are too many; {MOST_EVENTS:.0} may be"))),
+            false => Err(ScenarioError::value(format!(
+                "the step publishes {events:.0} events, but the limit is {MOST_EVENTS:.0}"
+            ))),
         }
     }
 

@@ -38,7 +38,7 @@ impl Replay {
             let missing = || ScenarioError::Events {
                 path: self.file.clone(),
                 line: place + 1,
-                reason: format!("'{attribute}' is no time"),
+                reason: format!("'{attribute}' is missing or is not a valid time"),
             };
             Ok((moment(event.get(attribute)).ok_or_else(missing)?, event))
         };

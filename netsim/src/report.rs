@@ -188,14 +188,10 @@ impl Report {
         let links = self.links.iter().filter(|line| line.tally.dropped > 0 || line.tally.longest_wait_us > LONG_US);
         let links = links.map(|LinkLine { ends: [from, to], tally, .. }| {
             let (wait, dropped) = (seconds(tally.longest_wait_us), tally.dropped);
-            format!("link {from} - {to}: events waited up to {wait:.3} s until they left; {dropped} were dropped")
+            format!("link {from} - {to}: events were queued for up to {wait:.3} s; {dropped} were dropped")
         });
         let brokers = self.tables.iter().filter(|line| line.longest_wait_us > LONG_US).map(|line| {
-            format!(
-                "broker {}: events waited up to {:.3} s for its processor",
-                line.broker,
-                seconds(line.longest_wait_us)
-            )
+            format!("broker {}: events waited up to {:.3} s for the CPU", line.broker, seconds(line.longest_wait_us))
         });
         links.chain(brokers).collect()
     }

@@ -88,7 +88,7 @@ pub struct Scenario {
     #[serde(default)]
     pub publish_on_answers: bool,
     /// What to do, in order. All brokers are started before the first step.
-    #[serde(rename = "step")]
+    #[serde(rename = "step", with = "crate::step_ext")]
     pub steps: Vec<Step>,
     /// Where the file is: other files are found from there.
     #[serde(skip)]

@@ -1,12 +1,15 @@
 //! Reads what a scenario has clients and brokers do, for simulated and for real ones alike.
 
 use crate::action::{Action, Order};
+use crate::directory::MAX_CLOCK_OFFSET_S;
 use crate::names::Names;
 use crate::plan::{Person, network, people};
 use crate::population::Zipf;
 use crate::replay::Replay;
+use crate::retention::Retention;
 use crate::scenario::Scenario;
 use crate::step::Step;
+use crate::step_ext::StepExt;
 use crate::traffic::{Traffic, read_event, read_filter};
 use crate::world::{Settings, World};
 use crate::{ScenarioError, seeded};
@@ -17,6 +20,9 @@ use std::time::Duration;
 
 /// How long a settling may take, if nothing else is said.
 pub(crate) const SETTLING: Duration = Duration::from_secs(60);
+
+/// Longer than any simulation, and short enough to add to a virtual time.
+const MAX_REPLAY_AGE: Duration = Duration::from_secs(100 * 365 * 86_400);
 
 /// The steps that can come later, by their names.
 const LATER: &str = "cut, heal, heal-all, slow, stall, flap, partition, crash, restart, restart-all, fill-disk, fail-disk, \
@@ -100,6 +106,9 @@ impl Script {
     /// # Errors
     /// What is wrong with it. [`Script::new`] has looked through those of the scenario.
     pub fn read(&mut self, number: usize, step: Step) -> Result<Actions<'_>, ScenarioError> {
+        if let Some(step) = step.extension() {
+            return Ok(Box::new(std::iter::once(self.read_extension(step)?)));
+        }
         let names = &self.names;
         // Most steps are about a client, a link or a broker. To the others these numbers mean nothing.
         let client = step.client().map_or(Ok(0), |name| names.client(name))?;
@@ -151,7 +160,7 @@ impl Script {
             Step::Traffic(stream) => return self.stream(number, stream),
             Step::Later { after_ms, step } => {
                 if !LATER.split(", ").any(|name| name == step.name()) {
-                    return Err(ScenarioError::value(format!("only faults and their ends can come later: {LATER}")));
+                    return Err(ScenarioError::value(format!("`later` accepts only faults and repairs: {LATER}")));
                 }
                 let actions: Vec<Action> = self.read(number, *step)?.collect();
                 let order: Order = Box::new(move |world| actions.into_iter().for_each(|it| world.play(number, it)));
@@ -189,6 +198,47 @@ impl Script {
             Step::CheckEmpty => only_virtual(World::check_empty),
         };
         Ok(Box::new(std::iter::once(action)))
+    }
+
+    fn read_extension(&mut self, step: StepExt) -> Result<Action, ScenarioError> {
+        let client = step.client().map_or(Ok(0), |name| self.names.client(name))?;
+        let broker = step.broker().map_or(Ok(0), |name| self.names.broker(name))?;
+        Ok(match step {
+            StepExt::Produce { event, count, .. } => {
+                let event = event.map_or_else(|| Ok(self.traffic.event()), |line| read_event(&line))?;
+                only_virtual(move |world| world.produce(client, event, count))
+            }
+            StepExt::SubscribeSince { filter, since_ms, .. } => {
+                let (filter, since) = (self.filter(filter)?, Duration::from_millis(since_ms).min(MAX_REPLAY_AGE));
+                only_virtual(move |world| world.subscribe_since(client, filter, since))
+            }
+            StepExt::ChangeFilter { name, filter, .. } => {
+                let filter = self.filter(filter)?;
+                only_virtual(move |world| world.change_filter(client, &name, filter))
+            }
+            StepExt::Purge { name, .. } => only_virtual(move |world| world.purge(client, &name)),
+            StepExt::CreateFromStart { name, filter, .. } => {
+                let filter = self.filter(filter)?;
+                only_virtual(move |world| world.create_from_start(client, &name, filter))
+            }
+            StepExt::ConsumeByKey { name, filter, key, .. } => {
+                let filter = self.filter(filter)?;
+                only_virtual(move |world| world.consume_by_key(client, &name, filter, &key))
+            }
+            StepExt::SetRetention { segments, age_ms, policy, .. } => {
+                let retention =
+                    Retention { max_segments: segments, max_age: age_ms.map(Duration::from_millis), policy };
+                only_virtual(move |world| world.set_retention(broker, retention))
+            }
+            StepExt::Backup { name, plain, .. } => only_virtual(move |world| world.backup(broker, name, plain)),
+            StepExt::Restore { name, .. } => only_virtual(move |world| world.restore(broker, &name)),
+            StepExt::DamageLog { damage, .. } => only_virtual(move |world| world.damage_log(broker, damage)),
+            StepExt::SetClock { offset_s, .. } if offset_s.unsigned_abs() > MAX_CLOCK_OFFSET_S => {
+                let limit = MAX_CLOCK_OFFSET_S;
+                return Err(ScenarioError::value(format!("offset_s must be between -{limit} and {limit}")));
+            }
+            StepExt::SetClock { offset_s, .. } => only_virtual(move |world| world.set_clock(broker, offset_s)),
+        })
     }
 
     /// A filter, or a random one.

@@ -1,9 +1,10 @@
 //! Letting time pass: until a moment, until an answer, until the network has come to rest and can be judged.
 
 use crate::client::Ticket;
+use crate::loss::Log;
 use crate::oracle::Truth;
 use crate::paths::Graph;
-use crate::promises::{Home, Log};
+use crate::promises::Home;
 use crate::report::Settle;
 use crate::tally::Count;
 use crate::world::{Host, World};
@@ -24,13 +25,13 @@ const PATIENCE: Duration = Duration::from_secs(10 * 60 * 60);
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unsettled {
     /// Requests are open and nothing is going to happen any more.
-    #[error("{open} requests have no answer and nothing is going to happen any more")]
+    #[error("the network is idle, but {open} requests have no reply")]
     Stuck {
         /// How many.
         open: usize,
     },
     /// It takes too long.
-    #[error("still at work after {} s of virtual time{}", .waited.as_secs_f64(), why(.congested))]
+    #[error("not converged after {} s of virtual time{}", .waited.as_secs_f64(), why(.congested))]
     Busy {
         /// How long was waited.
         waited: Duration,
@@ -41,11 +42,23 @@ pub enum Unsettled {
 
 fn why(congested: &Option<([String; 2], Duration)>) -> String {
     congested.as_ref().map_or_else(String::new, |([from, to], wait)| {
-        format!(": what waits at {from} for the link to {to} needs {} s to leave", wait.as_secs_f64())
+        format!(": the queue at {from} for the link to {to} needs {} s to drain", wait.as_secs_f64())
     })
 }
 
+impl Host {
+    fn log(&self, is_leaf: bool) -> Log<'_> {
+        let leaf_incarnation = is_leaf.then_some(self.incarnation);
+        Log { broker: self.id, segments: &self.disk.log, losses: &self.disk.losses, leaf_incarnation }
+    }
+}
+
 impl World {
+    /// The oracle's view of a broker's log.
+    pub(crate) fn log(&self, host: usize) -> Log<'_> {
+        self.hosts[host].log(self.is_leaf(host))
+    }
+
     /// Runs until a moment.
     pub fn run_until(&mut self, moment: Time) {
         while self.queue.first_key_value().is_some_and(|((at, _), _)| *at <= moment) {
@@ -113,6 +126,9 @@ impl World {
 
     /// Settles as a step of a scenario, and notes down what that found. It is wrong if it takes too long.
     pub(crate) fn settle_at(&mut self, step: usize, within: Duration) {
+        if let Some(timeout) = self.restore_detection_time() {
+            self.run_for(timeout);
+        }
         let begin = self.now;
         let settled = self.settle(QUIET, within).or_else(|unsettled| {
             self.complain(format!("step {step}: {unsettled}"));
@@ -156,6 +172,7 @@ impl World {
         let brokers: Vec<BrokerId> = self.hosts.iter().map(|host| host.id).collect();
         self.check_copies();
         self.judge_promises();
+        self.check_producers();
         let park = self.settings.config.park;
         let leaves: BTreeSet<usize> = self.settings.uplinks.keys().copied().collect();
         let truth = Truth { paths: &self.paths, homes: &homes, brokers: &brokers, leaves: &leaves, park };
@@ -183,12 +200,8 @@ impl World {
             .collect();
         let parts = self.whole_graph().parts();
         let joins = |source: usize, home: usize| parts[source] == parts[home];
-        let log = |(number, host): (usize, &Host)| Log {
-            broker: host.id,
-            forgotten: host.disk.forgotten(),
-            life_of_leaf: self.is_leaf(number).then_some(host.incarnation),
-        };
-        let logs: Vec<Log> = self.hosts.iter().enumerate().map(log).collect();
+        let logs: Vec<Log<'_>> =
+            self.hosts.iter().enumerate().map(|(number, host)| host.log(self.is_leaf(number))).collect();
         self.oracle.judge_promises(&homes, joins, &logs);
         let times = (self.now, self.settings.config.stream_age / 2);
         self.oracle.gathered.judge(&self.oracle.promises, joins, &logs, times, &mut self.oracle.book);

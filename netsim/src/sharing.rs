@@ -51,13 +51,15 @@ impl Sharing {
         if let Some(other) = self.came.insert((number, group.clone()), *client) {
             book.verdict_mut(*client).duplicates += 1;
             book.complain(format!(
-                "group {group} got publication {number} twice: client {other}, then client {client}"
+                "group {group} received publication {number} twice: client {other}, then client {client}"
             ));
         }
         let is_wanted = self.wanted.get(member).is_some_and(|all| all.iter().any(|filter| filter.matches(event)));
         if !is_wanted {
             book.verdict_mut(*client).wrong += 1;
-            book.complain(format!("client {client} of group {group} got publication {number}, which it never wanted"));
+            book.complain(format!(
+                "client {client} of group {group} received publication {number} without a matching filter"
+            ));
         }
     }
 
@@ -82,7 +84,7 @@ impl Sharing {
             let must = answered.is_some_and(|answered| answered < moment) && filter.matches(event);
             if must && is_in_reach(*client) && !self.came.contains_key(&(number, group.clone())) {
                 book.verdict_mut(*client).missed += 1;
-                book.complain(format!("group {group} missed publication {number}, which its client {client} wants"));
+                book.complain(format!("group {group} missed publication {number}, which matches its member {client}"));
             }
         }
     }

@@ -328,7 +328,7 @@ pub enum Step {
 impl Step {
     /// Its name, as a file has it.
     pub fn name(&self) -> String {
-        let step = serde_json::to_value(self).ok();
+        let step = self.extension().map_or_else(|| serde_json::to_value(self), serde_json::to_value).ok();
         step.and_then(|step| Some(step.get("do")?.as_str()?.to_owned())).unwrap_or_default()
     }
 

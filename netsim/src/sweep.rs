@@ -70,6 +70,18 @@ fn measures(report: &Report) -> [(&'static str, f64); 8] {
     ]
 }
 
+/// The table heading of a measure. The JSON report keeps the released names, because scripts select by them.
+fn column_title(measure: &str) -> &str {
+    match measure {
+        "lost, %" => "lost (%)",
+        "delay, half, ms" => "p50 (ms)",
+        "delay, 99 %, ms" => "p99 (ms)",
+        "links an event" => "links per event",
+        "busiest link, MB" => "busiest link (MB)",
+        other => other,
+    }
+}
+
 fn busiest(report: &Report) -> u64 {
     report.links.iter().map(|line| line.tally.event_bytes + line.tally.control.bytes).max().unwrap_or(0)
 }
@@ -94,7 +106,7 @@ impl Sweep {
         let combinations: usize = fields.iter().map(|(_, values)| values.len()).product();
         let seeds = usize::try_from(self.seeds.max(1)).unwrap_or(usize::MAX);
         if combinations.saturating_mul(seeds) > MOST_RUNS {
-            return Err(ScenarioError::value(format!("these are more than {MOST_RUNS} runs")));
+            return Err(ScenarioError::value(format!("the sweep exceeds the limit of {MOST_RUNS} runs")));
         }
         let mut scenarios = Vec::new();
         for number in 0..combinations {
@@ -139,7 +151,7 @@ impl Sweep {
 fn field(text: &str) -> Result<Field, ScenarioError> {
     let (name, values) = text.split_once('=').filter(|(name, _)| !name.trim().is_empty()).ok_or_else(|| {
         ScenarioError::value(format!(
-            "'{text}' sets nothing: expected a field and values, such as topology.brokers=50,100"
+            "invalid --set '{text}': expected a field and values, such as topology.brokers=50,100"
         ))
     })?;
     let value = |text: &str| {
@@ -182,7 +194,8 @@ fn chosen(fields: &[Field], mut number: usize) -> Vec<(String, toml::Value)> {
 
 /// Puts a value where a name such as `step.1.rate` leads.
 fn put(table: &mut toml::Table, name: &str, value: &toml::Value) -> Result<(), ScenarioError> {
-    let nowhere = || ScenarioError::value(format!("'{name}' leads nowhere: entries of lists have numbers, from 0"));
+    let nowhere =
+        || ScenarioError::value(format!("the scenario has no field '{name}'; list entries are numbered from 0"));
     let (first, rest) = name.split_once('.').map_or((name, None), |(first, rest)| (first, Some(rest)));
     let Some(rest) = rest else {
         table.insert(first.to_owned(), value.clone());
@@ -235,17 +248,17 @@ impl Swept {
 
 impl fmt::Display for Swept {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "{}: means of {} seeds, ± what holds the true mean with 95 % confidence\n", self.name, self.seeds)?;
+        writeln!(f, "{}: means of {} seeds, with 95 % confidence intervals\n", self.name, self.seeds)?;
         let Some(first) = self.lines.first() else { return Ok(()) };
         let fields = first.set.iter().map(|(name, _)| name.as_str());
-        let head: Vec<&str> = fields.chain(first.means.iter().map(|mean| mean.what)).collect();
+        let head: Vec<&str> = fields.chain(first.means.iter().map(|mean| column_title(mean.what))).collect();
         let cells = |line: &SweptLine| {
             let values = line.set.iter().map(|(_, value)| value.clone());
             values.chain(line.means.iter().map(ToString::to_string)).collect::<Vec<String>>()
         };
         table(f, &head, &self.lines.iter().map(cells).collect::<Vec<_>>())?;
         let wrong: Vec<&String> = self.lines.iter().flat_map(|line| &line.wrong).collect();
-        writeln!(f, "\nwrong: {}", if wrong.is_empty() { "nothing".to_owned() } else { wrong.len().to_string() })?;
+        writeln!(f, "\nviolations: {}", wrong.len())?;
         wrong.into_iter().take(40).try_for_each(|wrong| writeln!(f, "  {wrong}"))
     }
 }

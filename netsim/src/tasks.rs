@@ -5,7 +5,8 @@ use crate::client::Answer;
 use crate::durable::About;
 use crate::gathered::Place;
 use crate::world::{Happening, World};
-use enroute_broker::{ClientId, Command, Position};
+use enroute_broker::{ClientId, Command, Delivery, Position};
+use enroute_filter::{Event, Limits};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
@@ -24,8 +25,8 @@ enum Standing {
     Free,
     /// It is dealt with, and the broker has been told.
     Told,
-    /// It is dealt with, and the broker has said that this is stored.
-    Done,
+    /// It is dealt with, and the broker has said at this moment that this is stored.
+    Done(u64),
     /// Its broker crashed before it said so.
     Perhaps,
 }
@@ -36,18 +37,36 @@ pub(crate) struct Tasks {
     events: BTreeMap<Position, Standing>,
     /// Whether the broker has crashed since the subscription was placed: then it does not know what had come before.
     has_crashed: bool,
+    /// The last delivered event of each value of the ordering key, since the broker started.
+    last_of_key: BTreeMap<String, Position>,
 }
 
 impl Tasks {
     /// A connection gets an event, which is said to have been handed over so often before. The error says what is wrong with that.
     pub(crate) fn give(&mut self, at: Position, connection: u64, tries: u8) -> Result<(), &'static str> {
         match self.events.insert(at, Standing::Held(connection)) {
-            Some(Standing::Held(_)) => Err("came while another one had it"),
-            Some(Standing::Told | Standing::Done) => Err("came again, though it was dealt with,"),
-            Some(Standing::Free | Standing::Perhaps) if tries == 0 => Err("came again, and did not say so,"),
-            None if tries > 0 && !self.has_crashed => Err("came for the first time, and said that it came again,"),
+            Some(Standing::Held(_)) => Err("was in flight at two consumers"),
+            Some(Standing::Told | Standing::Done(_)) => Err("was redelivered after its acknowledgement"),
+            Some(Standing::Free | Standing::Perhaps) if tries == 0 => Err("was redelivered without a redelivery count"),
+            None if tries > 0 && !self.has_crashed => Err("had a redelivery count on its first delivery"),
             Some(Standing::Free | Standing::Perhaps) | None => Ok(()),
         }
+    }
+
+    /// Checks that the events of one value of the ordering key are delivered in order, and one at a time.
+    fn give_in_order(&mut self, at: Position, value: String) -> Result<(), &'static str> {
+        match self.last_of_key.insert(value, at).filter(|last| *last != at) {
+            Some(last) if last > at => Err("after a later one"),
+            Some(last) if matches!(self.events.get(&last), Some(Standing::Held(_))) => {
+                Err("while another was in flight")
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Notes that the broker may discard events that are in flight, which frees their keys.
+    pub(crate) fn release_keys(&mut self) {
+        self.last_of_key.clear();
     }
 
     fn put(&mut self, at: Position, standing: Standing) {
@@ -63,15 +82,35 @@ impl Tasks {
     /// The broker has crashed.
     pub(crate) fn crash(&mut self) {
         self.has_crashed = true;
+        self.last_of_key.clear();
         self.events.values_mut().filter(|it| **it == Standing::Told).for_each(|it| *it = Standing::Perhaps);
     }
 
+    /// Notes that the broker has lost the acknowledgements that it stored from a moment on.
+    pub(crate) fn roll_back(&mut self, moment: u64) {
+        self.has_crashed = true;
+        for standing in self.events.values_mut().filter(|it| matches!(it, Standing::Done(stored) if *stored >= moment))
+        {
+            *standing = Standing::Perhaps;
+        }
+    }
+
     pub(crate) fn is_done(&self, at: Position) -> bool {
-        matches!(self.events.get(&at), Some(Standing::Told | Standing::Done | Standing::Perhaps))
+        matches!(self.events.get(&at), Some(Standing::Told | Standing::Done(_) | Standing::Perhaps))
     }
 }
 
 impl World {
+    /// Checks a delivery to a client that has asked for an ordering key.
+    pub(crate) fn check_key_order(&mut self, client: usize, place: &Place, at: Position, delivery: &Delivery) {
+        let Some(key) = self.clients[client].taking.keys.get(&place.1) else { return };
+        let Ok(event) = Event::from_bytes(delivery.event.clone(), &Limits::default()) else { return };
+        let Some(value) = event.get(key).map(|value| format!("{value:?}")) else { return };
+        if let Some(Err(fault)) = self.oracle.gathered.tasks(place).map(|tasks| tasks.give_in_order(at, value)) {
+            self.complain(format!("an ordering key's event was delivered {fault}: {} for {}", delivery.id, place.1));
+        }
+    }
+
     /// An event falls to one of several clients, which is done with it some milliseconds later.
     pub(crate) fn on_task(&mut self, client: usize, session: ClientId, place: &Place, (at, tries): (Position, u8)) {
         self.clients[client].taking.in_hand.push_back((place.clone(), at, tries));
@@ -98,7 +137,8 @@ impl World {
 
     /// The broker has stored that an event is dealt with.
     pub(crate) fn on_task_stored(&mut self, place: &Place, at: Position) {
+        let moment = self.oracle.book.moment();
         let tasks = self.oracle.gathered.tasks(place).filter(|tasks| tasks.is_done(at));
-        tasks.into_iter().for_each(|tasks| tasks.put(at, Standing::Done));
+        tasks.into_iter().for_each(|tasks| tasks.put(at, Standing::Done(moment)));
     }
 }

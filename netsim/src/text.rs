@@ -3,6 +3,7 @@
 use crate::ScenarioError;
 use crate::scenario::Scenario;
 use crate::step::Step;
+use crate::step_ext::{self, StepExt};
 use serde::Deserialize;
 use serde::de::IntoDeserializer;
 use std::collections::BTreeMap;
@@ -84,8 +85,22 @@ pub(crate) fn parse(text: &str) -> Result<Scenario, ScenarioError> {
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     match toml::from_str::<Scenario>(text) {
         Ok(scenario) => Ok(Scenario { lines: Lines::of(text), ..scenario }),
-        Err(error) => Err(wrong_step::<Step>(text, |_| true).unwrap_or(ScenarioError::Syntax(error))),
+        Err(error) => Err(invalid_step(text).unwrap_or(ScenarioError::Syntax(error))),
     }
+}
+
+/// The error of an invalid step, with its line.
+fn invalid_step(text: &str) -> Option<ScenarioError> {
+    let is_extension = |name: &str| step_ext::NAMES.contains(&name);
+    let mut error = wrong_step::<Step>(text, |name| !is_extension(name));
+    // Serde's list of the known steps ends with the last released one.
+    if let Some(ScenarioError::At { error, .. }) = &mut error
+        && let ScenarioError::Value { what } = &mut **error
+        && what.ends_with("`check-empty`")
+    {
+        what.extend(step_ext::NAMES.map(|name| format!(", `{name}`")));
+    }
+    error.or_else(|| wrong_step::<StepExt>(text, is_extension))
 }
 
 /// What is wrong with the first step that is none, with its line. `is_one` says which entries ought to be such steps.
@@ -138,9 +153,9 @@ pub(crate) fn decode(bytes: Vec<u8>) -> Result<String, ScenarioError> {
     let units: Vec<u16> = match bytes.get(..2) {
         Some([0xff, 0xfe]) => units(u16::from_le_bytes),
         Some([0xfe, 0xff]) => units(u16::from_be_bytes),
-        _ => return String::from_utf8(bytes).map_err(|_| not_text("UTF-8: save it as such")),
+        _ => return String::from_utf8(bytes).map_err(|_| not_text("UTF-8; save it in that encoding")),
     };
-    String::from_utf16(&units).map_err(|_| not_text("the UTF-16 that it begins as"))
+    String::from_utf16(&units).map_err(|_| not_text("valid UTF-16, although it has a UTF-16 byte-order mark"))
 }
 
 fn not_text(what: &str) -> ScenarioError {
@@ -163,7 +178,7 @@ mod tests {
         };
         let utf16: Vec<u8> = "\u{feff}name = 'Zürich'".encode_utf16().flat_map(u16::to_be_bytes).collect();
         assert_eq!(read(&utf16).as_deref(), Ok("name = 'Zürich'"));
-        assert!(read(b"name = 'Z\xfcrich'").unwrap_err().contains("not UTF-8: save it as such"));
+        assert!(read(b"name = 'Z\xfcrich'").unwrap_err().contains("not UTF-8; save it in that encoding"));
     }
 
     #[test]

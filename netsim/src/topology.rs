@@ -175,7 +175,7 @@ impl Topology {
             Shape::Line | Shape::Ring | Shape::Star | Shape::Tree | Shape::Links => 0,
         };
         match links > MOST_LINKS {
-            true => Err(ScenarioError::value(format!("there must be at most {MOST_LINKS} links, not {links}"))),
+            true => Err(ScenarioError::value(format!("the topology has {links} links, but the limit is {MOST_LINKS}"))),
             false => Ok(()),
         }
     }

@@ -45,7 +45,7 @@ pub(crate) fn from_zero<E: Error>(number: f64) -> Result<Option<u64>, E> {
     // As many as a float can tell apart.
     match number.round() {
         rounded @ 0.0..=9e15 => Ok(Some(rounded as u64)),
-        _ => Err(E::invalid_value(Unexpected::Float(number), &"a number from 0 on")),
+        _ => Err(E::invalid_value(Unexpected::Float(number), &"a non-negative number")),
     }
 }
 
@@ -63,9 +63,10 @@ pub(crate) fn rate<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<
         Written::Number(number) => from_zero(number),
         Written::Text(text) => match bytes_a_second(&text) {
             Some(rate) => Ok(Some(rate)),
-            None => {
-                Err(D::Error::invalid_value(Unexpected::Str(&text), &"bytes a second, or a text such as \"10 Gbit/s\""))
-            }
+            None => Err(D::Error::invalid_value(
+                Unexpected::Str(&text),
+                &"bytes per second, or a string such as \"10 Gbit/s\"",
+            )),
         },
     }
 }

@@ -8,6 +8,7 @@ use crate::bounds::Bounds;
 use crate::capacity::{Capacity, Processor};
 use crate::client::{Answer, Client, Ticket};
 use crate::delays::Clock;
+use crate::directory::Backup;
 use crate::disk::Disk;
 use crate::echo::Echoes;
 use crate::incidents::Incidents;
@@ -24,7 +25,9 @@ use crate::tally::{Count, LinkTally, Tally};
 use crate::traffic::Domain;
 use crate::workload::Workload;
 use crate::{LinkPlan, Random, seeded};
-use enroute_broker::{Broker, BrokerId, ClientId, Config, EventId, Input, LONG_WAY, Output, Status, Time};
+use enroute_broker::{
+    Broker, BrokerId, ClientId, Config, EventId, Input, InputExt, LONG_WAY, Output, OutputExt, Status, Time,
+};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 use std::io::Write;
@@ -74,12 +77,25 @@ pub(crate) struct Host {
     pub(crate) life: u64,
     /// The largest incarnation that was ever stored.
     pub(crate) incarnation: u64,
+    /// Every incarnation that it has had, including those that a restore has erased.
+    pub(crate) used_incarnations: BTreeSet<u64>,
+    /// Whether it has ever started below an earlier incarnation, so that it meets its own records.
+    pub(crate) has_regressed: bool,
     pub(crate) start_nonce: u64,
     /// Counts the dials of this life.
     pub(crate) dials: u64,
     /// Links that it dialled at its start and whose outcome it does not know yet.
     pub(crate) untried: BTreeSet<usize>,
     pub(crate) disk: Disk,
+    /// The copies of its data directory, by name.
+    pub(crate) backups: BTreeMap<String, Backup>,
+    /// Whether its log has lost its tail since the broker last started.
+    pub(crate) is_rolled_back: bool,
+    /// Whether it has ever been restored from a copy.
+    pub(crate) was_restored: bool,
+    pub(crate) is_retention_scheduled: bool,
+    /// Its clients that have a producer id.
+    pub(crate) producers: BTreeSet<usize>,
     /// Of a leaf's machine.
     pub(crate) uplinks: Uplinks,
     /// Events that wait in the broker on their way up.
@@ -132,6 +148,8 @@ pub(crate) enum Happening {
     Answers { session: ClientId, to: EventId, number: usize },
     /// A broker's disk has done what it had begun.
     Disk { host: usize, life: u64 },
+    /// The driver checks a broker's retention limits.
+    Retention { host: usize, life: u64 },
     /// Something is done that was put off.
     Order { number: u64 },
 }
@@ -140,7 +158,9 @@ impl Happening {
     /// Whether the network is at work while this is to come.
     fn is_work(self) -> bool {
         match self {
-            Happening::Wake { .. } | Happening::Probe { .. } | Happening::Counted => false,
+            Happening::Wake { .. } | Happening::Probe { .. } | Happening::Counted | Happening::Retention { .. } => {
+                false
+            }
             Happening::Arrival { idle, .. } => !idle,
             Happening::DialUplink { slow, .. } => !slow,
             Happening::Up { .. }
@@ -255,10 +275,17 @@ impl Host {
             core: None,
             life: 0,
             incarnation: 0,
+            used_incarnations: BTreeSet::new(),
+            has_regressed: false,
             start_nonce: 0,
             dials: 0,
             untried: BTreeSet::new(),
             disk: Disk::new(settings.seed, place, settings.log_parts),
+            backups: BTreeMap::new(),
+            is_rolled_back: false,
+            was_restored: false,
+            is_retention_scheduled: false,
+            producers: BTreeSet::new(),
             uplinks: Uplinks::default(),
             waiting: BTreeSet::new(),
             written_off: 0,
@@ -451,7 +478,10 @@ impl World {
     /// The next thing happens, if anything is to come.
     pub(crate) fn step(&mut self) -> bool {
         if self.scheduled > self.most_happenings {
-            self.complain(format!("more than {} things happen", self.most_happenings));
+            self.complain(format!(
+                "the simulation exceeded {} steps, which suggests a message loop",
+                self.most_happenings
+            ));
             self.most_happenings = u64::MAX;
             (self.overrun, self.work) = (true, 0);
             self.queue.clear();
@@ -485,6 +515,7 @@ impl World {
             Happening::ReadOn { client, stall } => self.on_read_on(client, stall),
             Happening::Answers { session, to, number } => self.on_answers(session, to, number),
             Happening::Disk { host, life } => self.on_disk(host, life),
+            Happening::Retention { host, life } => self.on_retention_check(host, life),
             Happening::Order { number } => self.on_order(number),
         }
         true
@@ -548,6 +579,16 @@ impl World {
             Input::Event { frame, .. } => self.take_in(host, frame.event.len()),
             _ => {}
         }
+        self.drive(host, timer, |core, now, outputs| core.handle(input, now, outputs));
+    }
+
+    /// As [`World::give`], for an extension input.
+    pub(crate) fn give_ext(&mut self, host: usize, input: InputExt) {
+        self.trace(host, &input);
+        self.drive(host, false, |core, now, outputs| core.handle_ext(input, now, outputs));
+    }
+
+    fn drive(&mut self, host: usize, timer: bool, handle: impl FnOnce(&mut Broker, Time, &mut Vec<Output>)) {
         let mut outputs = std::mem::take(&mut self.outputs);
         if let Some(core) = &mut self.hosts[host].core {
             // Another thread makes the matcher's insertions in time, or never.
@@ -557,7 +598,11 @@ impl World {
                 3 => drop(core.take_insertions()),
                 _ => {}
             }
-            core.handle(input, self.now, &mut outputs);
+            handle(core, self.now, &mut outputs);
+        }
+        let outputs_ext = self.hosts[host].core.as_mut().map(Broker::take_outputs_ext).unwrap_or_default();
+        if outputs_ext.iter().any(|output| matches!(output, OutputExt::Release { .. })) {
+            self.oracle.gathered.release_keys(host);
         }
         for output in outputs.drain(..) {
             self.trace(host, &output);
@@ -567,6 +612,11 @@ impl World {
             }
         }
         self.outputs = outputs;
+        let is_up = self.hosts[host].core.is_some();
+        for output in outputs_ext.iter().filter(|_| is_up) {
+            self.trace(host, output);
+            self.perform_ext(host, output);
+        }
         self.tell_at_once(MOST_WORDS);
         self.note_waiting(host);
         self.publish_echoes();

@@ -24,7 +24,8 @@ impl Clock {
         std::fs::create_dir_all(folder)?;
         let (source, library) = (folder.join("clock.c"), folder.join("clock.so"));
         std::fs::write(&source, SOURCE)?;
-        let failed = |why: String| io::Error::other(format!("clocks cannot be set here: cc: {why}"));
+        let failed =
+            |why: String| io::Error::other(format!("the `clock` step needs a C compiler, and cc failed: {why}"));
         let mut compiler = Command::new("cc");
         compiler.args(["-O1", "-shared", "-fPIC", "-o"]).args([&library, &source]).arg("-ldl");
         let output = compiler.output().map_err(|error| failed(error.to_string()))?;

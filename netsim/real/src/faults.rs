@@ -84,7 +84,7 @@ impl Run {
     /// dead, if their brokers are there.
     pub(crate) async fn revive(&mut self) -> Result<(), RealError> {
         for (broker, status) in self.network.ended()? {
-            self.books.complain(format!("{} has ended by itself: {status}", self.network.name(broker)));
+            self.books.complain(format!("{} exited unexpectedly: {status}", self.network.name(broker)));
             self.crash(broker).await?;
             self.restart(broker).await?;
         }
@@ -93,7 +93,7 @@ impl Run {
             let over = person.session.as_ref().is_some_and(|session| session.is_over());
             if over && self.network.serves(person.home) {
                 if self.books.with(|oracle| oracle.is_calm()) {
-                    self.books.complain(format!("{} was cut off, and nothing had happened", person.name));
+                    self.books.complain(format!("{} was disconnected without a fault", person.name));
                 }
                 self.lose(client);
                 self.connect(client).await;
@@ -110,7 +110,7 @@ impl Run {
             let sessions = || self.people.iter().filter(|it| it.home == home).filter_map(|it| it.session.as_ref());
             let connected: BTreeSet<&str> = sessions().map(|session| session.peer_id.as_str()).collect();
             let is_wrong = served != connected || sessions().any(|session| session.silenced);
-            is_wrong.then(|| format!("{} or a client of it holds a dead connection", self.network.name(home)))
+            is_wrong.then(|| format!("{} or one of its clients still holds a dead connection", self.network.name(home)))
         })
     }
 }

@@ -52,13 +52,13 @@ pub enum RealError {
     #[error(transparent)]
     Scenario(#[from] ScenarioError),
     /// It asks for what only the simulator can do; `netsim run` runs it.
-    #[error("only `netsim run` can do this: {what}")]
+    #[error("real brokers do not support {what}; use `netsim run`")]
     OnlyVirtual {
         /// The setting or step.
         what: String,
     },
     /// A broker does not start; the program may be the wrong one.
-    #[error("broker {broker} does not start: {reason}")]
+    #[error("broker {broker} failed to start: {reason}")]
     Start {
         /// Its name.
         broker: String,
@@ -66,7 +66,7 @@ pub enum RealError {
         reason: String,
     },
     /// The network does not come to rest.
-    #[error("not settled within {within:?}: {why}")]
+    #[error("not converged within {within:?}: {why}")]
     Unsettled {
         /// How long that might have taken.
         within: Duration,

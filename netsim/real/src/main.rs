@@ -8,26 +8,27 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use tokio::signal::unix::{SignalKind, signal};
 
-/// Run a scenario with real brokers, a process each, on loopback. Exit code 0: all is as it must be; 1: something is wrong; 2:
-/// the scenario cannot be run.
+/// Run a scenario with one real broker process per node, on loopback.
+///
+/// Exits with 0 if every check passed, 1 after a violation, and 2 if the scenario cannot be run.
 #[derive(Parser)]
 #[command(name = "netsim real", version)]
 struct Arguments {
-    /// The scenario, in TOML.
+    /// The scenario file (TOML).
     file: PathBuf,
-    /// The program that each broker runs; left out, the one beside this program.
+    /// The broker executable. Default: `enroute` in this program's directory.
     #[arg(long, value_name = "PATH")]
     enroute: Option<PathBuf>,
-    /// Draw everything random from this instead of the scenario's seed.
+    /// Override the scenario's random seed.
     #[arg(long)]
     seed: Option<u64>,
-    /// Report as JSON.
+    /// Print the report as JSON.
     #[arg(long)]
     json: bool,
-    /// Put each broker into a network namespace of its own, with proxies between them; for root.
+    /// Run each broker in its own network namespace. Needs root.
     #[arg(long)]
     namespaces: bool,
-    /// Keep the brokers' data directories, configurations and logs in this folder, which must not hold those of an earlier run.
+    /// Keep the brokers' data directories, configurations and logs in this directory. Use a new one for each run.
     #[arg(long, value_name = "FOLDER")]
     keep: Option<PathBuf>,
 }

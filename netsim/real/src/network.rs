@@ -270,7 +270,7 @@ impl Network {
     /// [`RealError::Io`] if it has none of its own.
     pub fn set_clock(&self, broker: usize, ahead_s: i64) -> Result<(), RealError> {
         let clock = self.brokers[broker].plan.clock.as_ref();
-        Ok(clock.ok_or_else(|| io::Error::other("no clocks of their own"))?.set(ahead_s)?)
+        Ok(clock.ok_or_else(|| io::Error::other("the brokers were started without adjustable clocks"))?.set(ahead_s)?)
     }
 
     /// Brokers that have ended by themselves, and how.
@@ -399,7 +399,7 @@ impl Network {
                 (_, Some(_)) => None,
             };
             if start.elapsed() > within {
-                let why = why.unwrap_or_else(|| "something is still going on".into());
+                let why = why.unwrap_or_else(|| "the network is still active".into());
                 return Err(RealError::Unsettled { within, why });
             }
         }

@@ -105,11 +105,15 @@ impl Oracle {
     /// A client gets an event.
     pub(crate) fn delivered(&mut self, client: usize, session: u64, event: &Event, given: &[Arc<str>]) {
         let Some(number) = number_of(event) else {
-            return self.book.complain(format!("client {client} got an event that nobody published: {event:?}"));
+            return self
+                .book
+                .complain(format!("client {client} received an event that was never published: {event:?}"));
         };
         let Some(publication) = self.publications.get_mut(&number) else {
             self.book.verdict_mut(client).wrong += 1;
-            return self.book.complain(format!("client {client} got publication {number} long after it was over"));
+            return self
+                .book
+                .complain(format!("client {client} received publication {number} after the network converged"));
         };
         publication.copies.add(client, session);
         let same = publication.event.as_bytes() == event.as_bytes();
@@ -117,11 +121,11 @@ impl Oracle {
         let names: BTreeSet<Arc<str>> = matching.map(|subscription| Arc::clone(&subscription.name)).collect();
         let fits = given.iter().all(|name| names.contains(name));
         if !fits || given.is_empty() || !given.is_sorted() {
-            let complaint = format!("client {client} got publication {number} for {given:?} instead of {names:?}");
+            let complaint = format!("client {client} received publication {number} for {given:?} instead of {names:?}");
             self.book.complain(complaint);
         }
         if !same {
-            self.book.complain(format!("client {client} got publication {number} in other bytes than were published"));
+            self.book.complain(format!("client {client} received publication {number} with changed content"));
         }
     }
 

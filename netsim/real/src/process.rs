@@ -84,7 +84,7 @@ impl Process {
         let Some((id, address)) = greeting else {
             // All it said is there once it is gone.
             let _ = child.kill().await;
-            return Err(failed(format!("it does not say where it listens; it logged:\n{}", log.end().await)));
+            return Err(failed(format!("it printed no listening address. Its log:\n{}", log.end().await)));
         };
         // A monitor outlives its connection: the broker may stand still for longer than that.
         let monitor = Builder::new(multiaddress(address)).software(MONITOR).reconnect(true).connect().await;
@@ -109,7 +109,7 @@ impl Process {
             Ok(())
         }
         #[cfg(not(target_os = "linux"))]
-        Err(io::Error::other(format!("a disk cannot be made full ({full}) here: that takes Linux")))
+        Err(io::Error::other(format!("the `disk` step (full = {full}) needs Linux")))
     }
 
     /// What reads its log from now on.
@@ -119,7 +119,7 @@ impl Process {
 
     fn pid(&self) -> io::Result<Pid> {
         let id = self.child.id().and_then(|id| i32::try_from(id).ok()).and_then(Pid::from_raw);
-        id.ok_or_else(|| io::Error::other("the broker has ended by itself"))
+        id.ok_or_else(|| io::Error::other("the broker exited unexpectedly"))
     }
 
     /// How it has ended, if it has done so by itself.

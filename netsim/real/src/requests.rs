@@ -86,7 +86,7 @@ impl Run {
                 Ok(receipt) if allowed => oracle.answered(number, receipt.complete),
                 Err(ClientError::Refused(_)) if !allowed => oracle.refused(number),
                 Err(ClientError::Disconnected { .. }) => {}
-                other => oracle.book.complain(format!("an answer that does not fit publication {number}: {other:?}")),
+                other => oracle.book.complain(format!("an unexpected reply to publication {number}: {other:?}")),
             });
         });
         // Those that are answered make room.

@@ -252,7 +252,7 @@ impl Run {
             }
         }
         let open = self.asked.len();
-        self.books.complain(format!("{open} requests are not answered in time"));
+        self.books.complain(format!("{open} requests timed out"));
         false
     }
 
@@ -265,7 +265,7 @@ impl Run {
                 let clients = &self.statuses.get(&person.home)?.clients;
                 let sent = clients.iter().find(|it| it.peer_id == session.peer_id)?.delivered;
                 let received = session.received();
-                (sent > received).then(|| format!("{} got {received} deliveries of {sent}", person.name))
+                (sent > received).then(|| format!("{} received {received} of {sent} deliveries", person.name))
             });
             let Some(late) = late else { return true };
             if Instant::now() > deadline {

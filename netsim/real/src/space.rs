@@ -68,10 +68,10 @@ impl Drop for Space {
 
 fn ip(arguments: &[&str]) -> io::Result<()> {
     let output = Command::new("ip").args(arguments).output();
-    let output = output.map_err(|error| io::Error::other(format!("`ip`, which makes namespaces: {error}")))?;
+    let output = output.map_err(|error| io::Error::other(format!("cannot run `ip` to create namespaces: {error}")))?;
     if output.status.success() {
         return Ok(());
     }
     let said = String::from_utf8_lossy(&output.stderr);
-    Err(io::Error::other(format!("ip {}: {} (namespaces are for root)", arguments.join(" "), said.trim())))
+    Err(io::Error::other(format!("ip {}: {} (--namespaces needs root)", arguments.join(" "), said.trim())))
 }

@@ -45,7 +45,7 @@ impl View<'_> {
         }
         // Nobody tells what it wants to a broker at which nobody publishes.
         if !broker.complete && broker.scope != "nobody" {
-            return Some("its view is not complete".into());
+            return Some("its subscriptions are not synchronised".into());
         }
         let waiting = [
             ("publications", broker.waiting_publications),
@@ -56,7 +56,7 @@ impl View<'_> {
             ("deliveries", status.clients.iter().map(|client| client.waiting).sum()),
         ];
         if let Some((what, count)) = waiting.into_iter().find(|&(_, count)| count > 0) {
-            return Some(format!("{count} {what} wait"));
+            return Some(format!("{count} {what} are pending"));
         }
         within_reach.iter().find_map(|&other| self.differs(place, other))
     }
@@ -84,7 +84,7 @@ impl View<'_> {
             .filter(|it| it.neighbour == here_id)
             .map(|it| it.control_received + it.events_received)
             .sum();
-        (sent != received).then(|| format!("{sent} messages sent to {there_name}, which has got {received}"))
+        (sent != received).then(|| format!("{sent} messages sent to {there_name}, which has received {received}"))
     }
 }
 
@@ -197,8 +197,10 @@ mod tests {
             changed(|it| it.entry(0).or_default().broker.links[0].in_sync = false).contains("first: 0 links in sync")
         );
         assert!(changed(|it| it.entry(0).or_default().broker.brokers[1].reachable = false).contains("reaches 1"));
-        assert!(changed(|it| it.entry(1).or_default().broker.complete = false).contains("second: its view"));
-        assert!(changed(|it| it.entry(1).or_default().broker.parked_events = 3).contains("3 parked events wait"));
+        assert!(changed(|it| it.entry(1).or_default().broker.complete = false).contains("second: its subscriptions"));
+        assert!(
+            changed(|it| it.entry(1).or_default().broker.parked_events = 3).contains("3 parked events are pending")
+        );
         assert!(changed(|it| it.entry(0).or_default().broker.brokers[1].interest = 1).contains("announced 2 filters"));
         assert!(
             changed(|it| it.entry(0).or_default().link_queues[0].events_sent = 1).contains("1 messages sent to second")

@@ -79,7 +79,9 @@ impl WideArea {
         let most = self.parties.iter().copied().max().unwrap_or(0);
         let events = self.events.saturating_mul(self.objects as u64);
         if !(1..=MOST).contains(&self.objects) || most > MOST || events > MOST as u64 {
-            return Err(ScenarioError::value(format!("there must be 1 to {MOST} objects, parties and events")));
+            return Err(ScenarioError::value(format!(
+                "the numbers of objects, parties and events must be between 1 and {MOST}"
+            )));
         }
         Topology::new(Shape::Random, self.sites).names()?;
         let all = self.parties.len();
@@ -229,7 +231,8 @@ impl fmt::Display for WideAreaReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let [sites, objects, events] = self.network;
         writeln!(f, "{sites} sites, {objects} objects of interest with {events} events each\n")?;
-        let head = ["parties", "scheme", "links an event", "event bytes", "control bytes", "all bytes", "busiest link"];
+        let head =
+            ["parties", "scheme", "links per event", "event bytes", "control bytes", "total bytes", "busiest link"];
         let published = (objects * events).max(1) as f64;
         let cells = |(point, scheme): (&Point, &Scheme)| {
             vec![
@@ -245,7 +248,7 @@ impl fmt::Display for WideAreaReport {
         let lines = self.points.iter().flat_map(|point| point.schemes.iter().map(move |scheme| (point, scheme)));
         table(f, &head, &lines.map(cells).collect::<Vec<_>>())?;
         let complaints = self.points.iter().flat_map(|point| &point.complaints);
-        complaints.take(40).try_for_each(|complaint| writeln!(f, "  wrong: {complaint}"))
+        complaints.take(40).try_for_each(|complaint| writeln!(f, "  violation: {complaint}"))
     }
 }
 

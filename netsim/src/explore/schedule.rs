@@ -3,6 +3,7 @@
 //! All is drawn beforehand, from the seed, so that a schedule can be cut down step by step. Steps need not apply: what heals a
 //! link that is whole does nothing.
 
+use super::operate::Operations;
 use crate::leaf::Leaves;
 use crate::link::{Dial, LinkSettings};
 use crate::scenario::{ClientPlan, LeafPlan, Scenario, Times};
@@ -140,6 +141,7 @@ pub(super) struct Draft {
     /// Whether everything must be signed, and some brokers lie.
     has_liars: bool,
     lies: Random,
+    pub(super) operations: Operations,
     /// The filters of the durable subscriptions that have been placed, by broker and name.
     pub(super) gathering: BTreeMap<(String, &'static str), String>,
 }
@@ -177,6 +179,7 @@ impl Draft {
             asked_about: Traffic::new(seeded(seed, "explored subjects")),
             has_liars: lies.random_bool(0.3),
             lies,
+            operations: Operations::new(seed),
             gathering: BTreeMap::new(),
             reliable: [0, 20, 100][modes.random_range(0..3)],
             modes,
@@ -291,6 +294,7 @@ impl Draft {
         self.share();
         self.ask();
         self.lie();
+        self.operate();
         if self.random.random_ratio(1, RHYTHMS) {
             return self.rhythm();
         }

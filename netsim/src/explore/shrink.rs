@@ -125,7 +125,10 @@ fn without_clients(scenario: &Scenario, names: &[String]) -> Scenario {
     let mut smaller = scenario.clone();
     let gone: BTreeSet<&String> = names.iter().collect();
     smaller.clients.retain(|client| !gone.contains(&client.name));
-    smaller.steps.retain(|step| step.client().is_none_or(|client| !gone.contains(client)));
+    smaller.steps.retain(|step| match step.extension() {
+        Some(step) => step.client().is_none_or(|client| !gone.contains(client)),
+        None => step.client().is_none_or(|client| !gone.contains(client)),
+    });
     merge_waits(&mut smaller.steps);
     smaller
 }
@@ -150,7 +153,10 @@ fn without_brokers(scenario: &Scenario, names: &[String]) -> Scenario {
     smaller.topology.names.retain(|name| !gone.contains(name));
     smaller.topology.brokers = smaller.topology.names.len();
     smaller.topology.links.retain(|link| !link.ends.iter().any(|end| gone.contains(end)));
-    smaller.steps.retain(|step| !step.brokers().iter().any(|broker| gone.contains(*broker)));
+    smaller.steps.retain(|step| match step.extension() {
+        Some(step) => step.broker().is_none_or(|broker| !gone.contains(broker)),
+        None => !step.brokers().iter().any(|broker| gone.contains(*broker)),
+    });
     for step in &mut smaller.steps {
         if let Step::Partition { groups } = step {
             groups.iter_mut().for_each(|group| group.retain(|name| !gone.contains(name)));

@@ -15,13 +15,13 @@ pub fn page(failures: &Failures) -> String {
     let (runs, whole) = (failures.failures.len(), &failures.whole);
     let parting = failures.failures.iter().filter(|failure| !failure.cut_off.is_empty()).count();
     let verdict = match parting {
-        0 => "it can lose any one".to_owned(),
-        some => format!("{some} of {runs} failures part it"),
+        0 => "no single failure partitions the network".to_owned(),
+        some => format!("{some} of {runs} failures partition the network"),
     };
     let mut page = begin(&failures.name, &verdict);
     let _ = writeln!(
         page,
-        "<p>{} brokers, {} links, seed {}. In each of {runs} runs one of them failed while events were published.</p>",
+        "<p>{} brokers, {} links, seed {}. Each of the {runs} runs has one failure under traffic.</p>",
         whole.brokers,
         whole.links.len(),
         failures.seed
@@ -32,19 +32,19 @@ pub fn page(failures: &Failures) -> String {
     tiles(
         &mut page,
         &[
-            ("failures that part the network", parting.to_string(), format!("of {runs}")),
+            ("failures that partition the network", parting.to_string(), format!("of {runs}")),
             (
-                "longest outage of the others",
+                "longest outage without a partition",
                 format!("{} ms", milliseconds(outage)),
-                "until all goes other ways".into(),
+                "until traffic is rerouted".into(),
             ),
             (
-                "99 % within, nothing failed",
+                "p99 latency without a failure",
                 format!("{} ms", milliseconds(whole.delays.p99_us)),
                 "from publisher to client".into(),
             ),
             (
-                "99 % within, at worst",
+                "worst p99 latency",
                 format!("{} ms", milliseconds(longest(|it| it.delays.p99_us))),
                 "with one failure".into(),
             ),
@@ -54,8 +54,8 @@ pub fn page(failures: &Failures) -> String {
     list(&mut page, "wrong", &wrong);
     heading(
         &mut page,
-        "Where it hurts",
-        "the wider and redder a link, the more events are lost when it, or a broker at its ends, fails",
+        "Critical links",
+        "Wider and redder links lose more events when the link or one of its brokers fails.",
     );
     let mut lost: BTreeMap<&[String], &Failure> = BTreeMap::new();
     lost.extend(failures.failures.iter().map(|failure| (&failure.what[..], failure)));
@@ -66,8 +66,8 @@ pub fn page(failures: &Failures) -> String {
     });
     heading(
         &mut page,
-        "Failure by failure",
-        "the worst first; an outage is how long events were published that did not reach everybody",
+        "All failures",
+        "The worst is first. An outage is the time during which published events missed a subscriber.",
     );
     table(&mut page, failures);
     page + "</body></html>\n"
@@ -75,10 +75,11 @@ pub fn page(failures: &Failures) -> String {
 
 fn table(page: &mut String, failures: &Failures) {
     page.push_str(
-        "<table><tr><th>failed</th><th>cuts off</th><th>lost</th><th>outage, ms</th><th>delay: half, ms</th><th>99 %, ms</th><th>all, ms</th></tr>\n",
+        "<table><tr><th>failure</th><th>isolates</th><th>lost</th><th>outage (ms)</th>\
+         <th>p50 (ms)</th><th>p99 (ms)</th><th>max (ms)</th></tr>\n",
     );
     let delays = failures.whole.delays;
-    let nothing = Failure { what: vec!["nothing".into()], delays, ..Failure::default() };
+    let nothing = Failure { what: vec!["none".into()], delays, ..Failure::default() };
     for failure in [&nothing].into_iter().chain(&failures.failures).take(MOST_LINES + 1) {
         let more = failure.cut_off.len().saturating_sub(3);
         let more = if more > 0 { format!(" and {more} more") } else { String::new() };
@@ -93,7 +94,7 @@ fn table(page: &mut String, failures: &Failures) {
     if failures.failures.len() > MOST_LINES {
         let _ = writeln!(
             page,
-            "<p class=\"note\">and {} more, which --json lists</p>",
+            "<p class=\"note\">and {} more (use --json to list them)</p>",
             failures.failures.len() - MOST_LINES
         );
     }

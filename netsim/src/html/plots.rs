@@ -1,5 +1,6 @@
 //! Bars and lines.
 
+use super::axes::{self, Tick, linear_ticks, round_numbers};
 use super::escape;
 use crate::print::milliseconds;
 use crate::report::Report;
@@ -8,6 +9,8 @@ use std::fmt::Write;
 /// Width of a plot and of the labels beside its bars, in pixels.
 const WIDTH: f64 = 1040.0;
 const LABELS: f64 = 260.0;
+/// The width of the longest bar, which leaves room for its figures.
+const BAR_WIDTH: f64 = WIDTH - LABELS - 190.0;
 
 /// A bar with its label; its values are drawn one behind the other.
 pub(super) struct Row {
@@ -30,8 +33,8 @@ impl Row {
 /// Letters that fit beside a bar.
 const LETTERS: usize = 38;
 
-/// Horizontal bars, at most so many.
-pub(super) fn bars(page: &mut String, mut rows: Vec<Row>, most: usize) {
+/// Draws at most `most` horizontal bars over an axis with a title.
+pub(super) fn bars(page: &mut String, mut rows: Vec<Row>, most: usize, title: &str) {
     let left_out = rows.len().saturating_sub(most);
     rows.truncate(most);
     if rows.is_empty() {
@@ -39,7 +42,10 @@ pub(super) fn bars(page: &mut String, mut rows: Vec<Row>, most: usize) {
         return;
     }
     let largest = rows.iter().map(|row| row.values.iter().sum::<u64>()).max().unwrap_or(0).max(1) as f64;
-    let _ = write!(page, "<svg viewBox=\"0 0 {WIDTH} {}\">", 20 * rows.len() + 4);
+    let bottom = 20.0 * rows.len() as f64 + 4.0;
+    let _ = write!(page, "<svg viewBox=\"0 0 {WIDTH} {}\">", bottom + axes::HEIGHT);
+    let ticks = whole_ticks(largest, |value| LABELS + value / largest * BAR_WIDTH);
+    axes::horizontal(page, [LABELS, LABELS + BAR_WIDTH], bottom, &ticks, title);
     for (number, row) in rows.iter().enumerate() {
         let (top, label) = (20 * number, short(&row.label));
         let _ = write!(
@@ -51,7 +57,7 @@ pub(super) fn bars(page: &mut String, mut rows: Vec<Row>, most: usize) {
         );
         let mut x = LABELS;
         for (series, &value) in row.values.iter().enumerate() {
-            let width = value as f64 / largest * (WIDTH - LABELS - 190.0);
+            let width = value as f64 / largest * BAR_WIDTH;
             let _ = write!(
                 page,
                 "<rect class=\"b{series}\" x=\"{x:.1}\" y=\"{}\" width=\"{width:.1}\" height=\"15\"/>",
@@ -65,8 +71,13 @@ pub(super) fn bars(page: &mut String, mut rows: Vec<Row>, most: usize) {
     }
     page.push_str("</svg>\n");
     if left_out > 0 {
-        let _ = writeln!(page, "<p class=\"note\">and {left_out} more, which --json and --csv list</p>");
+        let _ = writeln!(page, "<p class=\"note\">and {left_out} more (use --json or --csv to list them)</p>");
     }
+}
+
+/// The ticks of an axis of counts. `place` gives the coordinate of a value.
+fn whole_ticks(max: f64, place: impl Fn(f64) -> f64) -> Vec<Tick> {
+    linear_ticks(max).into_iter().map(|value| (place(value), grouped(value as u64))).collect()
 }
 
 fn short(label: &str) -> String {
@@ -98,10 +109,10 @@ const MOST_NAMES: usize = 24;
 
 /// Traffic in each second, with steps and faults.
 pub(super) fn over_time(page: &mut String, report: &Report) {
-    let (left, top, bottom) = (90.0, 12.0, 200.0);
-    let height = bottom + 10.0 + 16.0 * report.steps.len().clamp(1, 5) as f64;
+    let (left, top, bottom) = (90.0, 28.0, 216.0);
+    let height = bottom + axes::HEIGHT + 14.0 + 16.0 * report.steps.len().clamp(1, 5) as f64;
     let end = (report.virtual_time_us as f64 / 1e6).max(report.seconds.len() as f64).max(1.0);
-    let at = |seconds: f64| left + seconds / end * (WIDTH - left - 10.0);
+    let at = |seconds: f64| left + seconds / end * (WIDTH - left - 30.0);
     let most = report.seconds.iter().flatten().copied().max().unwrap_or(0).max(1) as f64;
     let _ = write!(
         page,
@@ -116,18 +127,10 @@ pub(super) fn over_time(page: &mut String, report: &Report) {
         let points: Vec<String> = report.seconds.iter().enumerate().map(point).collect();
         let _ = write!(page, "<polyline class=\"l{series}\" points=\"{}\"/>", points.join(" "));
     }
-    let _ = write!(
-        page,
-        "<line class=\"axis\" x1=\"{left}\" y1=\"{bottom}\" x2=\"{WIDTH}\" y2=\"{bottom}\"/>\
-         <text class=\"soft\" x=\"{}\" y=\"{}\" text-anchor=\"end\">{}</text>\
-         <text class=\"soft\" x=\"{}\" y=\"{}\" text-anchor=\"end\">{end:.0} s</text>",
-        left - 6.0,
-        top + 8.0,
-        rate(most),
-        WIDTH - 4.0,
-        bottom - 6.0
-    );
-    steps(page, report, &at, bottom);
+    axes::horizontal(page, [left, at(end)], bottom, &whole_ticks(end, at), "time (s)");
+    let tick = |bytes: f64| (bottom - bytes / most * (bottom - top), rate(bytes));
+    axes::vertical(page, left, [top, bottom], &linear_ticks(most).into_iter().map(tick).collect::<Vec<_>>(), "traffic");
+    steps(page, report, &at, bottom + axes::HEIGHT);
     page.push_str("</svg>\n");
 }
 
@@ -179,15 +182,24 @@ pub(super) fn delays(page: &mut String, report: &Report) {
     let mut columns = std::collections::BTreeMap::<i64, u64>::new();
     report.delay_counts.iter().for_each(|(&delay, &count)| *columns.entry(column(delay)).or_default() += count);
     let (Some((&first, _)), Some((&last, _))) = (columns.first_key_value(), columns.last_key_value()) else {
-        return page.push_str("<p>No client got an event.</p>\n");
+        return page.push_str("<p>No latencies were measured.</p>\n");
     };
-    let (left, bottom) = (20.0, 170.0);
-    let width = ((WIDTH - left) / (last - first + 1) as f64).min(60.0);
+    let (left, top, bottom) = (90.0, 28.0, 216.0);
+    let width = ((WIDTH - left - 30.0) / (last - first + 1) as f64).min(60.0);
     let most = columns.values().copied().max().unwrap_or(1) as f64;
     let at = |delay: u64| left + ((delay.max(1) as f64).ln() / 1.25_f64.ln() - first as f64) * width;
-    let _ = write!(page, "<svg viewBox=\"0 0 {WIDTH} 215\">");
+    let _ = write!(page, "<svg viewBox=\"0 0 {WIDTH} {}\">", bottom + axes::HEIGHT);
+    let right = left + (last - first + 1) as f64 * width;
+    let tick = |delay_us: f64| (at(delay_us as u64), (delay_us / 1e3).to_string());
+    let mut ticks: Vec<Tick> = round_numbers().map(tick).filter(|(x, _)| (left..=right).contains(x)).collect();
+    if ticks.is_empty() {
+        ticks.push(tick(report.delays.p50_us as f64));
+    }
+    axes::horizontal(page, [left, right], bottom, &ticks, "latency (ms, logarithmic)");
+    let ticks = whole_ticks(most, |count| bottom - count / most * (bottom - top));
+    axes::vertical(page, left, [top, bottom], &ticks, "deliveries");
     for (&column, &count) in &columns {
-        let (x, height) = (left + (column - first) as f64 * width, count as f64 / most * (bottom - 30.0));
+        let (x, height) = (left + (column - first) as f64 * width, count as f64 / most * (bottom - top));
         let from = milliseconds(1.25_f64.powi(column as i32) as u64);
         let _ = write!(
             page,
@@ -198,10 +210,10 @@ pub(super) fn delays(page: &mut String, report: &Report) {
         );
     }
     let marks = [
-        ("half", report.delays.p50_us),
-        ("90 %", report.delays.p90_us),
-        ("99 %", report.delays.p99_us),
-        ("all", report.delays.max_us),
+        ("p50", report.delays.p50_us),
+        ("p90", report.delays.p90_us),
+        ("p99", report.delays.p99_us),
+        ("max", report.delays.max_us),
     ];
     for (row, (name, delay)) in marks.into_iter().enumerate() {
         let (x, y) = (at(delay), 12.0 + 15.0 * row as f64);
@@ -209,10 +221,10 @@ pub(super) fn delays(page: &mut String, report: &Report) {
         let _ = write!(
             page,
             "<line class=\"faultline\" x1=\"{x:.1}\" y1=\"{y}\" x2=\"{x:.1}\" y2=\"{bottom}\"/>\
-             <text class=\"halo\" x=\"{x:.1}\" y=\"{y}\" dx=\"{}\" text-anchor=\"{anchor}\">{name} within {} ms</text>",
+             <text class=\"halo\" x=\"{x:.1}\" y=\"{y}\" dx=\"{}\" text-anchor=\"{anchor}\">{name} {} ms</text>",
             if anchor == "end" { -5 } else { 5 },
             milliseconds(delay)
         );
     }
-    let _ = writeln!(page, "<line class=\"axis\" x1=\"{left}\" y1=\"{bottom}\" x2=\"{WIDTH}\" y2=\"{bottom}\"/></svg>");
+    page.push_str("</svg>\n");
 }

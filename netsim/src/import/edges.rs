@@ -32,7 +32,7 @@ pub(super) fn read(text: &str) -> Result<Found, String> {
     let third = |row: &Vec<String>| row.get(2).is_some_and(|cell| number(cell).is_some());
     let headless = columns.is_none() && (third(&rows[0]) || !rows.iter().any(third));
     if headless && rows.iter().any(third) {
-        found.notes.push("there is no header: the third column is taken for the delay in milliseconds".into());
+        found.notes.push("the file has no header, so the third column is read as the delay in milliseconds".into());
     }
     for (line, row) in rows.iter().enumerate().skip(usize::from(!headless)) {
         let end = |column: usize| row.get(column).map(|name| name.trim()).filter(|name| !name.is_empty());
@@ -40,7 +40,7 @@ pub(super) fn read(text: &str) -> Result<Found, String> {
         let is_text = separator.is_none() && row.iter().skip(2).any(|word| number(word).is_none());
         let (Some(from), Some(to)) = (end(from), end(to).filter(|_| !is_text)) else {
             let row: String = row.join(" ").chars().take(60).collect();
-            return Err(format!("line {} of the links does not name two ends: {row:?}", line + 1));
+            return Err(format!("line {} of the edge list does not name two brokers: {row:?}", line + 1));
         };
         let attributes: BTreeMap<String, String> = match headless {
             true => row
@@ -58,9 +58,11 @@ pub(super) fn read(text: &str) -> Result<Found, String> {
 
 fn rocketfuel(lines: &[&str]) -> Result<Found, String> {
     let mut found = Found::default();
-    found.notes.push("the numbers are taken for latencies in milliseconds; Rocketfuel's weights are none".into());
+    found
+        .notes
+        .push("the numbers are read as latencies in milliseconds; do not import a file of Rocketfuel weights".into());
     for line in lines {
-        let ([from, to], delay) = rocketfuel::link(line).ok_or_else(|| format!("this is no link: {line}"))?;
+        let ([from, to], delay) = rocketfuel::link(line).ok_or_else(|| format!("invalid link: {line}"))?;
         found.link([&from, &to], BTreeMap::from([("delayms".to_owned(), delay)]));
     }
     Ok(found)

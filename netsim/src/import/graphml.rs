@@ -11,13 +11,12 @@ const MOST_NODES: u32 = 10_000_000;
 pub(super) fn read(text: &str) -> Result<Found, String> {
     // Files name their type; what that declares is bounded by the reader.
     let options = ParsingOptions { allow_dtd: true, nodes_limit: MOST_NODES, ..ParsingOptions::default() };
-    let document =
-        Document::parse_with_options(text, options).map_err(|error| format!("this is no good XML: {error}"))?;
+    let document = Document::parse_with_options(text, options).map_err(|error| format!("invalid XML: {error}"))?;
     let root = document.root_element();
     match root.tag_name().name() {
         "graphml" => Ok(graphml(root)),
         "network" => Ok(sndlib(root)),
-        other => Err(format!("the XML holds <{other}>; <graphml> and SNDlib's <network> can be read")),
+        other => Err(format!("the root element is <{other}>; expected <graphml> or SNDlib's <network>")),
     }
 }
 

@@ -6,11 +6,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Reads either.
 pub(super) fn read(text: &str) -> Result<Found, String> {
-    let value: Value =
-        serde_json::from_str(&without_nan(text)).map_err(|error| format!("this is no good JSON: {error}"))?;
+    let value: Value = serde_json::from_str(&without_nan(text)).map_err(|error| format!("invalid JSON: {error}"))?;
     let list = |name: &str| value.get(name).and_then(Value::as_array);
     let mut found = Found::default();
-    let nodes = list("nodes").ok_or("the JSON has no list \"nodes\", as NetworkX writes it")?;
+    let nodes = list("nodes").ok_or("expected NetworkX JSON with a \"nodes\" list")?;
     let ids: Vec<String> = nodes.iter().enumerate().map(|(place, node)| id(node, place)).collect();
     let known: BTreeSet<&String> = ids.iter().collect();
     for (id, node) in ids.iter().zip(nodes) {
@@ -39,7 +38,7 @@ pub(super) fn read(text: &str) -> Result<Found, String> {
             }
         }
     } else {
-        return Err("the JSON has neither \"links\" nor \"edges\" nor \"adjacency\", as NetworkX writes them".into());
+        return Err("expected NetworkX JSON with a \"links\", \"edges\" or \"adjacency\" list".into());
     }
     let graph = value.get("graph").and_then(Value::as_object).map(attributes).unwrap_or_default();
     found.name = graph.get("name").or(graph.get("network")).or(graph.get("label")).cloned().unwrap_or_default();

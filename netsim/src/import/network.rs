@@ -32,7 +32,7 @@ pub(super) fn scenario(mut found: Found, file: &str, import: &Import) -> Result<
     let linked: BTreeSet<&String> = links.keys().flatten().collect();
     let order: Vec<String> = found.order.iter().filter(|id| linked.contains(id)).cloned().collect();
     if order.is_empty() {
-        return Err(ScenarioError::value("no link joins two brokers in this file"));
+        return Err(ScenarioError::value("the file has no links between different brokers"));
     }
     if order.len() > topology::MOST_BROKERS {
         let (brokers, limit) = (order.len(), topology::MOST_BROKERS);
@@ -67,12 +67,12 @@ fn joined(found: &mut Found, places: &BTreeMap<String, Place>, import: &Import) 
         joined.links[back] += 1;
     }
     if said == 0 && links.values().any(|link| link.delay.is_some()) {
-        found.notes.push("delays are those of light in a straight fibre between the places of the brokers".into());
+        found.notes.push("delays are estimated from the brokers' coordinates, at the speed of light in fibre".into());
     }
     let doubled = links.values().filter(|link| link.links.iter().any(|&links| links > 1)).count();
     if doubled > 0 {
         found.notes.push(format!(
-            "{doubled} pairs of brokers have several links, of which the quickest counts, with the largest capacity"
+            "{doubled} pairs of brokers have parallel links, merged with the lowest delay and highest capacity"
         ));
     }
     links
@@ -87,7 +87,9 @@ fn fill_in(found: &mut Found, links: &mut BTreeMap<[String; 2], Joined>, import:
     let unknown: Vec<&mut Joined> = links.values_mut().filter(|link| link.delay.is_none()).collect();
     if !unknown.is_empty() && import.delay_us.is_none() {
         let count = unknown.len();
-        found.notes.push(format!("{count} links have no delay and get {some} us: --delay-us or --places says more"));
+        found
+            .notes
+            .push(format!("{count} links have no delay, so {some} us is assumed; set it with --delay-us or --places"));
     }
     unknown.into_iter().for_each(|link| link.delay = Some(some));
 }
@@ -128,7 +130,7 @@ fn broker(text: &str) -> String {
 fn say_alone(found: &mut Found, order: &[String]) {
     let alone = found.order.len() - order.len();
     if alone > 0 {
-        found.notes.push(format!("{alone} brokers without a link are left out"));
+        found.notes.push(format!("omitted {alone} brokers that have no links"));
     }
 }
 
@@ -150,9 +152,7 @@ fn say_parts(found: &mut Found, order: &[String], links: &BTreeMap<[String; 2], 
         }
     }
     if parts > 1 {
-        found
-            .notes
-            .push(format!("the network is in {parts} parts that no link joins: no event comes from one to another"));
+        found.notes.push(format!("the network has {parts} disconnected parts, and events cannot pass between them"));
     }
 }
 
@@ -196,14 +196,14 @@ clients_per_broker = 1
 subscriptions_per_client = 1
 
 [links]
-measured = true # Brokers measure round trips and take the quickest ways.
+measured = true # Brokers measure round trips and use the fastest paths.
 ";
 
 const STEPS: &str = "
 [[step]]
 do = \"settle\"
 
-# All clients take turns; an event is a random one.
+# Random clients publish random events.
 [[step]]
 do = \"traffic\"
 seconds = 20

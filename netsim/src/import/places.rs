@@ -50,13 +50,13 @@ pub(super) fn places(found: &mut Found, list: Option<&Path>) -> Result<BTreeMap<
             places = countries;
             found
                 .notes
-                .push("brokers have no coordinates but names of countries: they are put into the capitals".into());
+                .push("the brokers have country codes and no coordinates, so they are placed in the capitals".into());
         }
     }
     let without: Vec<String> = found.nodes.keys().filter(|id| !places.contains_key(*id)).map(label).collect();
     if !places.is_empty() && !without.is_empty() {
         let some = without.iter().take(5).map(String::as_str).collect::<Vec<_>>().join(", ");
-        found.notes.push(format!("{} brokers have no place ({some}): --places names more", without.len()));
+        found.notes.push(format!("{} brokers have no coordinates ({some}); supply them with --places", without.len()));
     }
     Ok(places)
 }
@@ -65,7 +65,7 @@ fn read(path: &Path) -> Result<BTreeMap<String, Place>, ScenarioError> {
     let failed = |line, reason| ScenarioError::Events { path: path.to_owned(), line, reason };
     let text = read_text(path).map_err(|error| failed(0, error.to_string()))?;
     table(text.trim_start_matches('\u{feff}'))
-        .map_err(|line| failed(line, "expected a name, degrees north and degrees east, such as Oslo,59.9,10.8".into()))
+        .map_err(|line| failed(line, "expected a name, a latitude and a longitude, such as Oslo,59.9,10.8".into()))
 }
 
 /// Places by name; or the line that is none. A first line with other words is a header.

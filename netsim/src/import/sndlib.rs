@@ -11,7 +11,7 @@ pub(super) fn is_one(text: &str) -> bool {
 /// Reads `NODES ( … )` and `LINKS ( … )`.
 pub(super) fn read(text: &str) -> Result<Found, String> {
     let mut found = Found::default();
-    for words in section(text, "NODES").ok_or("there is no section NODES")? {
+    for words in section(text, "NODES").ok_or("the NODES section is missing")? {
         let [name, rest @ ..] = &words[..] else { continue };
         let node = found.node(name);
         if let [longitude, latitude, ..] = rest {
@@ -19,7 +19,7 @@ pub(super) fn read(text: &str) -> Result<Found, String> {
             node.attributes = place.map(|(name, value)| (name.to_owned(), (*value).to_owned())).into();
         }
     }
-    for words in section(text, "LINKS").ok_or("there is no section LINKS")? {
+    for words in section(text, "LINKS").ok_or("the LINKS section is missing")? {
         if let [_, from, to, installed, ..] = &words[..] {
             found.link([from, to], BTreeMap::from([("capacity".to_owned(), (*installed).to_owned())]));
         }

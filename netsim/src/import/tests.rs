@@ -51,7 +51,7 @@ fn the_topology_zoo_gives_names_distances_and_capacities() {
     // 5,570 km.
     assert_eq!(links(&scenario), ["London & Co-New York (2) 27297", "New York (0)-London & Co 27297"]);
     assert_eq!(scenario.topology.links[0].bandwidth, Some(1_250_000_000));
-    for note in ["1 brokers without a link", "1 pairs of brokers have several", "have no delay", "have no place"] {
+    for note in ["omitted 1 brokers", "1 pairs of brokers have parallel", "have no delay", "have no coordinates"] {
         assert!(notes.contains(note), "{note} in {notes}");
     }
 }
@@ -132,14 +132,14 @@ fn what_is_no_network_is_refused_with_the_cure() {
     for (text, words) in [
         ("", "empty"),
         ("<html></html>", "<graphml>"),
-        ("<graphml", "no good XML"),
+        ("<graphml", "invalid XML"),
         ("{}", "nodes"),
         ("graph [\n node [\n", "GraphML"),
         ("digraph { a -> b }", "GraphML"),
-        ("source,target\nA,A\n", "no link joins"),
+        ("source,target\nA,A\n", "no links"),
         ("Networks as public sources ship them\nfor trying imports\n", "line 1"),
-        ("\u{7f}ELF\0\0", "no text"),
-        ("topology = { brokers = 3 }\n[[step]]\ndo = 'settle'\n", "a scenario already"),
+        ("\u{7f}ELF\0\0", "not text"),
+        ("topology = { brokers = 3 }\n[[step]]\ndo = 'settle'\n", "already a scenario"),
     ] {
         let error = import_with(text.as_bytes(), &Import::default()).expect_err(text);
         assert!(error.contains(words), "{text}: {error}");

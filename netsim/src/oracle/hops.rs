@@ -11,7 +11,7 @@ impl Oracle {
             return;
         }
         let Some(number) = self.number(frame.id, &frame.event) else {
-            return self.book.complain(format!("a copy of event {} that nobody published", frame.id));
+            return self.book.complain(format!("a broker forwarded event {}, which was never published", frame.id));
         };
         let is_durable = self.promises.get(number).is_some_and(Promised::is_durable);
         if !up

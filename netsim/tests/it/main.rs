@@ -7,6 +7,7 @@ mod faults;
 mod forged;
 mod leaves;
 mod numbers;
+mod operations;
 mod order;
 mod promised;
 mod random;

@@ -26,7 +26,7 @@ fn publish(count: u32, gap_us: u32) -> String {
 fn an_end_counts_like_a_settle() {
     let report = two(PAIR, &format!("{{ do = 'settle' }}, {}", publish(200, 1_000)));
     assert_eq!((report.total.expected, report.total.received, report.unjudged), (200, 200, 0));
-    assert!(report.is_good() && report.to_string().contains("the end settled"), "{report}");
+    assert!(report.is_good() && report.to_string().contains("converged at the end"), "{report}");
     let settled = two(PAIR, &format!("{{ do = 'settle' }}, {}, {{ do = 'settle' }}", publish(200, 1_000)));
     assert_eq!((settled.total, settled.settles.len()), (report.total, report.settles.len()));
 }
@@ -37,7 +37,7 @@ fn what_takes_longer_than_a_settle_may_is_counted_and_told() {
     let report = two(&slow, &format!("{{ do = 'settle' }}, {}, {{ do = 'settle' }}", publish(2_000, 100)));
     assert_eq!((report.total.expected, report.total.received), (2_000, 2_000), "{report}");
     let [complaint] = &report.complaints[..] else { panic!("{report}") };
-    assert!(complaint.contains("still at work after 60 s") && complaint.contains("the link to b"), "{complaint}");
+    assert!(complaint.contains("not converged after 60 s") && complaint.contains("the link to b"), "{complaint}");
     assert!(report.delays.max_us > 100_000_000 && report.overloaded().len() == 1, "{report}");
 }
 
@@ -96,7 +96,7 @@ fn a_busy_processor_delays_events() {
     let slow = format!("{PAIR}\ncapacity = {{ slower = 2_000 }}\nlinks = {{ delay_us = [1_000, 1_000] }}");
     let report = two(&slow, &format!("{{ do = 'settle' }}, {}", publish(2_000, 100)));
     assert!(report.delays.max_us > 1_000_000 && report.tables[0].busy_us > 1_000_000, "{report}");
-    assert!(report.is_good() && report.overloaded().iter().any(|line| line.contains("processor")), "{report}");
+    assert!(report.is_good() && report.overloaded().iter().any(|line| line.contains("CPU")), "{report}");
 }
 
 #[test]

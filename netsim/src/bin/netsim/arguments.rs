@@ -1,4 +1,4 @@
-//! What the program can be told.
+//! The command line.
 
 use clap::{Parser, Subcommand};
 use std::ffi::OsString;
@@ -14,147 +14,162 @@ pub(crate) struct Arguments {
 
 #[derive(Subcommand)]
 pub(crate) enum Command {
-    /// Run a scenario. Exit code 0: all is as it must be; 1: something is wrong; 2: the scenario cannot be run.
+    /// Run a scenario and print a report.
+    ///
+    /// Exits with 0 if every check passed, 1 after a violation, and 2 if the scenario cannot be run.
     Run {
-        /// The scenario, in TOML; ready ones are in netsim/scenarios.
+        /// The scenario file (TOML). See netsim/scenarios for examples.
         file: PathBuf,
-        /// Draw everything random from this instead of the scenario's seed.
+        /// Override the scenario's random seed.
         #[arg(long)]
         seed: Option<u64>,
-        /// Report as JSON.
+        /// Print the report as JSON.
         #[arg(long)]
         json: bool,
-        /// Write every output of every broker and every fault to a file, a line each.
+        /// Write a trace with one line for each broker output and each fault.
         #[arg(long, value_name = "FILE")]
         trace: Option<PathBuf>,
-        /// Write the report as one HTML page with plots, too.
+        /// Also write the report as a self-contained HTML page with charts.
         #[arg(long, value_name = "FILE")]
         html: Option<PathBuf>,
-        /// Write the report's tables as CSV files into a folder, too.
+        /// Also write the report's tables as CSV files in this directory.
         #[arg(long, value_name = "FOLDER")]
         csv: Option<PathBuf>,
     },
-    /// Make a scenario of a network that others have saved: GraphML (Topology Zoo, NetworkX, yEd), SNDlib, Rocketfuel, JSON of
-    /// NetworkX, or a list of links in CSV. It is written to standard output, and can be run as it is.
+    /// Convert a topology file to a runnable scenario on standard output.
+    ///
+    /// Reads GraphML (Topology Zoo, NetworkX, yEd), SNDlib, Rocketfuel, NetworkX JSON and CSV edge lists.
     Import {
-        /// The network.
+        /// The topology file.
         file: PathBuf,
-        /// Delay in microseconds of links for which the file says none; left out, the middle of those that have one.
+        /// The delay of links that have none in the file. Default: the median of the other links.
         #[arg(long, value_name = "MICROSECONDS")]
         delay_us: Option<u64>,
-        /// Where brokers are, as CSV: name, degrees north, degrees east. Delays follow from distances.
+        /// A CSV file with each broker's name, latitude and longitude, used to estimate delays.
         #[arg(long, value_name = "FILE")]
         places: Option<PathBuf>,
         /// The unit of capacities that have none, such as Gbit/s.
         #[arg(long)]
         unit: Option<String>,
     },
-    /// Run a scenario once for each of its links with that one cut, and say what each costs. Exit codes as of `run`.
+    /// Fail each link in turn, and report the losses and latencies.
+    ///
+    /// The exit codes are those of `run`.
     FailEach {
-        /// The scenario, in TOML.
+        /// The scenario file (TOML).
         file: PathBuf,
-        /// Crash each broker of the core instead.
+        /// Crash each core broker in turn instead.
         #[arg(long)]
         brokers: bool,
-        /// Draw everything random from this instead of the scenario's seed.
+        /// Override the scenario's random seed.
         #[arg(long)]
         seed: Option<u64>,
-        /// Report as JSON.
+        /// Print the report as JSON.
         #[arg(long)]
         json: bool,
-        /// Write the report as one HTML page with the network, too.
+        /// Also write the report as a self-contained HTML page with a map.
         #[arg(long, value_name = "FILE")]
         html: Option<PathBuf>,
     },
-    /// Run a scenario with many seeds, and with other values in its fields: means, with what holds the true one. Exit codes as of
-    /// `run`.
+    /// Run a scenario with many seeds and parameter values, and report means with confidence intervals.
+    ///
+    /// The exit codes are those of `run`.
     Sweep {
-        /// The scenario, in TOML.
+        /// The scenario file (TOML).
         file: PathBuf,
-        /// How many seeds, from the scenario's on.
+        /// The number of seeds, starting with the scenario's.
         #[arg(long, default_value_t = 10)]
         seeds: u64,
-        /// A field and its values, such as topology.brokers=50,100,200 or step.1.rate=10,20. Several: all with all.
+        /// A field and its values, such as topology.brokers=50,100,200 or step.1.rate=10,20. Repeat it to
+        /// run every combination.
         #[arg(long, value_name = "FIELD=VALUES")]
         set: Vec<String>,
-        /// Report as JSON.
+        /// Print the report as JSON.
         #[arg(long)]
         json: bool,
     },
-    /// Compare two reports in JSON. Exit code 0: they say the same; 1: they differ; 2: one cannot be read.
+    /// Compare two JSON reports.
+    ///
+    /// Exits with 0 if they are equal, 1 if they differ, and 2 if one cannot be read.
     Diff {
-        /// What `run --json` has written.
+        /// A report from `run --json`.
         first: PathBuf,
-        /// The same of another run.
+        /// The report to compare it with.
         second: PathBuf,
-        /// Report as JSON.
+        /// Print the report as JSON.
         #[arg(long)]
         json: bool,
     },
-    /// Run a scenario, and its workload with the same faults under flooding and on one shared tree with covering hop by hop
-    /// (SIENA's scheme) as well.
+    /// Compare Enroute's routing with flooding and with a shared spanning tree.
+    ///
+    /// All three get the same workload and faults. The tree uses hop-by-hop covering, as SIENA does.
     Compare {
-        /// The scenario, in TOML.
+        /// The scenario file (TOML).
         file: PathBuf,
-        /// Draw everything random from this instead of the scenario's seed.
+        /// Override the scenario's random seed.
         #[arg(long)]
         seed: Option<u64>,
-        /// Report as JSON.
+        /// Print the report as JSON.
         #[arg(long)]
         json: bool,
     },
-    /// Run an experiment after SIENA's evaluation (2001): centralised, hierarchical and peer-to-peer brokers beside these, with more
-    /// and more interested parties. Exit codes as of `run`.
+    /// Repeat the scalability experiment from the SIENA paper (2001).
+    ///
+    /// Compares centralised, hierarchical and peer-to-peer routing with Enroute as the number of subscribers grows.
+    /// The exit codes are those of `run`.
     Siena {
-        /// Sites, each with a broker.
+        /// The number of sites. Each has one broker.
         #[arg(long, default_value_t = 100)]
         sites: usize,
-        /// Objects of interest, which publish.
+        /// The number of publishers ("objects of interest" in the paper).
         #[arg(long, default_value_t = 10)]
         objects: usize,
-        /// Events of each object.
+        /// The number of events per publisher.
         #[arg(long, default_value_t = 10)]
         events: u64,
-        /// Interested parties, a run for each number.
+        /// The numbers of subscribers ("interested parties"), with one run for each.
         #[arg(long, value_delimiter = ',', default_values_t = [1, 10, 100, 1_000, 10_000])]
         parties: Vec<usize>,
-        /// Draw everything random from this.
+        /// The random seed.
         #[arg(long, default_value_t = 1)]
         seed: u64,
-        /// Report as JSON.
+        /// Print the report as JSON.
         #[arg(long)]
         json: bool,
     },
-    /// Run a scenario with real brokers, a process each: hands over to the program netsim-real beside this one, whose
-    /// options these are.
+    /// Run a scenario with real broker processes.
+    ///
+    /// Passes its arguments to `netsim-real`, which must be in the same directory as this program.
     #[command(disable_help_flag = true)]
     Real {
-        /// The scenario, in TOML, and options; --help lists them.
+        /// The scenario file and options. Use --help to list the options.
         #[arg(trailing_var_arg = true, allow_hyphen_values = true, required = true)]
         arguments: Vec<OsString>,
     },
-    /// Run random schedules with all kinds of faults, and check every invariant. What fails is cut down and written out as a
-    /// scenario. Exit code 0: nothing failed; 1: something did; 2: it cannot be run.
+    /// Run random fault schedules and check every invariant.
+    ///
+    /// A failing schedule is shrunk and saved as a scenario file. Exits with 0 if every schedule passed, 1 if one
+    /// failed, and 2 if the schedules cannot be run.
     Explore {
-        /// How many schedules.
+        /// The number of schedules.
         #[arg(long, default_value_t = 100)]
         seeds: u64,
-        /// The seed of the first; the others follow.
+        /// The first seed. The schedules use consecutive seeds.
         #[arg(long, default_value_t = 1)]
         first_seed: u64,
-        /// Brokers in each, leaves among them.
+        /// The number of brokers in each network, including leaves.
         #[arg(long, default_value_t = 30)]
         brokers: usize,
-        /// Stop after so many that fail.
+        /// Stop after this many failures.
         #[arg(long, default_value_t = 3)]
         failures: usize,
-        /// Runs that cutting one down may take.
+        /// The most runs to spend on shrinking one failure.
         #[arg(long, default_value_t = 600)]
         shrink_runs: usize,
-        /// Where what fails is written, as explore-SEED.toml.
+        /// The directory for failing scenarios, which are named explore-SEED.toml.
         #[arg(long, default_value = ".")]
         out: PathBuf,
-        /// Report as JSON.
+        /// Print the report as JSON.
         #[arg(long)]
         json: bool,
     },

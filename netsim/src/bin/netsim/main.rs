@@ -29,9 +29,9 @@ enum Failure {
     Write { path: PathBuf, error: std::io::Error },
     #[error("{0}")]
     Explore(ScenarioError),
-    #[error("{}: this is no report that `netsim run --json` has written: {error}", path.display())]
+    #[error("{}: not a report from `netsim run --json`: {error}", path.display())]
     Report { path: PathBuf, error: serde_json::Error },
-    #[error("{}: {error}; `cargo build -p enroute-real -p enroute-cli` makes it and the brokers' program", path.display())]
+    #[error("{}: {error}; build it with `cargo build -p enroute-real -p enroute-cli`", path.display())]
     Real { path: PathBuf, error: std::io::Error },
 }
 
