@@ -51,6 +51,7 @@ impl World {
         if let Some(&original) = self.settings.clones.get(&host) {
             self.hosts[host].incarnation = self.hosts[host].incarnation.max(self.hosts[original].incarnation);
             if self.hosts[host].life == 0 {
+                (self.hosts[host].has_clone, self.hosts[original].has_clone) = (true, true);
                 self.copy_disk([original, host]);
             }
         }

@@ -2,7 +2,8 @@
 //!
 //! An acknowledged durable event must reach each subscriber whose subscription was active before it was published. The
 //! oracle accepts its absence only if a log really lost it, through retention, damage or a restore, and the subscriber
-//! was notified of a gap that covers it. A gap never excuses an event that the logs have always had. Under the
+//! was notified of a gap that covers it. A gap never excuses an event that the logs have always had,
+//! unless a clone of its source has run at the same time. Under the
 //! retention policy `refuse`, retention excuses nothing for a durable subscription of the same broker.
 //!
 //! # What no broker can know
@@ -64,7 +65,7 @@ impl Losses {
     /// Changes the cause of the losses after a position, because a restore has replaced the log's record of them.
     pub(crate) fn reassign_after(&mut self, after: Position, cause: Cause) {
         for (entry, known) in self.0.values_mut() {
-            if entry.at > after {
+            if entry.at > after && !matches!(known, Cause::PlainRestore(_)) {
                 *known = cause;
             }
         }
@@ -90,6 +91,8 @@ pub(crate) struct Log<'a> {
     pub(crate) broker: BrokerId,
     pub(crate) segments: &'a Segments,
     pub(crate) losses: &'a Losses,
+    /// Whether a clone has run under the same identity, so that readers may have followed another log.
+    pub(crate) has_clone: bool,
     /// The current incarnation, if the broker is a leaf.
     pub(crate) leaf_incarnation: Option<u64>,
 }
@@ -124,7 +127,7 @@ impl Log<'_> {
         promises: &Promises,
         received: impl Fn(usize) -> bool,
     ) -> Option<Excuse> {
-        let cause = self.lost(event)?;
+        let cause = self.lost(event).or(self.has_clone.then_some(Cause::Detectable))?;
         if gaps.iter().any(|gap| event.is_in(gap)) {
             return Some(Excuse::Reported);
         }

@@ -37,6 +37,8 @@ enum State {
     Stopped,
     Claiming,
     Sending,
+    /// An event was refused. The next batch is sent before the producer reacts, so the broker must refuse that too.
+    Refused,
 }
 
 impl Producer {
@@ -61,6 +63,11 @@ impl World {
         let producer = &mut self.clients[client].producer;
         producer.event = Some(event);
         producer.total += u64::from(count);
+        if producer.state == State::Refused {
+            producer.state = State::Sending;
+            self.send_batch(client);
+            self.clients[client].producer.state = State::Stopped;
+        }
         self.resume_producer(client);
     }
 
@@ -137,7 +144,7 @@ impl World {
             }
             Reply::Refused(refusal) => {
                 if producer.state == State::Sending {
-                    producer.state = State::Stopped;
+                    producer.state = State::Refused;
                 }
                 let is_out_of_sequence = refusal.rejection().is_some_and(|it| it.kind == RejectionKind::OutOfSequence);
                 let is_next = sequence <= producer.acknowledged + 1 && !producer.is_rolled_back;

@@ -49,7 +49,13 @@ fn why(congested: &Option<([String; 2], Duration)>) -> String {
 impl Host {
     fn log(&self, is_leaf: bool) -> Log<'_> {
         let leaf_incarnation = is_leaf.then_some(self.incarnation);
-        Log { broker: self.id, segments: &self.disk.log, losses: &self.disk.losses, leaf_incarnation }
+        Log {
+            broker: self.id,
+            segments: &self.disk.log,
+            losses: &self.disk.losses,
+            has_clone: self.has_clone,
+            leaf_incarnation,
+        }
     }
 }
 

@@ -93,6 +93,8 @@ pub(crate) struct Host {
     pub(crate) is_rolled_back: bool,
     /// Whether it has ever been restored from a copy.
     pub(crate) was_restored: bool,
+    /// Whether another machine has run with its identity.
+    pub(crate) has_clone: bool,
     pub(crate) is_retention_scheduled: bool,
     /// Its clients that have a producer id.
     pub(crate) producers: BTreeSet<usize>,
@@ -284,6 +286,7 @@ impl Host {
             backups: BTreeMap::new(),
             is_rolled_back: false,
             was_restored: false,
+            has_clone: false,
             is_retention_scheduled: false,
             producers: BTreeSet::new(),
             uplinks: Uplinks::default(),

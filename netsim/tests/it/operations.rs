@@ -134,6 +134,32 @@ fn a_subscription_from_the_start_gets_earlier_events_and_a_purge_discards_them()
     assert_eq!(outcome(&run(&[away, &publish(5), SETTLE, purge].join(",")), "archive"), (26, 0));
 }
 
+#[test]
+fn events_that_a_clone_has_hidden_are_covered_by_a_gap() {
+    let text = r#"
+        topology = { shape = "ring", brokers = 4 }
+        clone = [{ name = "copy", of = "b00", links = ["b02"] }]
+        client = [
+            { name = "original", broker = "b00" },
+            { name = "cloned", broker = "copy" },
+            { name = "reader", broker = "b02", subscribe = { all = "n > 0" } },
+        ]
+        step = [
+            { do = "publish", client = "original", event = '{"n": 0}', mode = "durable" },
+            { do = "settle" },
+            { do = "partition", groups = [["b00"]] },
+            { do = "restart", broker = "copy" },
+            { do = "publish", client = "original", event = '{"n": 1}', mode = "durable", count = 3, gap_us = 500_000 },
+            { do = "publish", client = "cloned", event = '{"n": 2}', mode = "durable", count = 3, gap_us = 500_000 },
+            { do = "crash", broker = "copy" },
+            { do = "heal-all" },
+            { do = "settle" },
+            { do = "publish", client = "original", event = '{"n": 3}', mode = "durable", count = 2 },
+        ]"#;
+    let report = Run::new(Scenario::parse(text).expect("a scenario"), 1).and_then(Run::run).expect("valid");
+    assert!(report.is_good() && outcome(&report, "reader") == (2, 3), "{report}");
+}
+
 /// The fresh-build check once read the scope of a broker without publishers, `nobody`, as a filter.
 #[test]
 fn a_source_that_crashed_before_storing_its_only_event_equals_a_fresh_build() {
