@@ -160,6 +160,23 @@ fn events_that_a_clone_has_hidden_are_covered_by_a_gap() {
     assert!(report.is_good() && outcome(&report, "reader") == (2, 3), "{report}");
 }
 
+#[test]
+fn a_corrupt_segment_at_a_leaf_hides_no_earlier_events() {
+    let text = r#"
+        topology = { brokers = 1 }
+        leaf = [{ name = "shed", uplinks = ["b00"] }]
+        client = [{ name = "meter", broker = "shed" }, { name = "analyst", broker = "b00" }]
+        step = [
+            { do = "publish", client = "meter", event = '{"n": 1}', mode = "durable", count = 35, gap_us = 20_000 },
+            { do = "damage-log", broker = "shed", damage = "segment-corrupt" },
+            { do = "restart-all" },
+            { do = "settle" },
+            { do = "subscribe-since", client = "analyst", filter = "n > 0", since_ms = 3_600_000 },
+        ]"#;
+    let report = Run::new(Scenario::parse(text).expect("a scenario"), 0).and_then(Run::run).expect("valid");
+    assert!(report.is_good() && outcome(&report, "analyst") == (25, 10), "{report}");
+}
+
 /// The fresh-build check once read the scope of a broker without publishers, `nobody`, as a filter.
 #[test]
 fn a_source_that_crashed_before_storing_its_only_event_equals_a_fresh_build() {

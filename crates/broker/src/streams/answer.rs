@@ -257,6 +257,10 @@ impl Broker {
             return;
         }
         if let Some((until, age)) = page.lost {
+            // The broker that speaks for this leaf would put the loss before the events, and so skip them.
+            if self.answers_upwards(&answer) && answer.events > 0 {
+                return self.end_answer(&answer, Then::More);
+            }
             self.answer_lost(&mut answer, until, age);
         }
         // What else stands in the log is behind no event. Events of a leaf broker that have not gone up are not shown.
