@@ -277,8 +277,8 @@ impl Broker {
             if at <= consumer.reached {
                 piece = consumer.done_around(at);
             } else if at <= stored && !subscription.done.has(at) && subscription.done.pieces() < MAX_EARLY_RANGES {
-                // An earlier incarnation delivered it, if it is an event at all. The backlog is corrected later.
-                piece = (before(at), at);
+                // An earlier incarnation delivered it.
+                (piece, events) = ((before(at), at), 1);
             }
         }
         What::Done { name: name.clone(), piece, events, next }

@@ -199,7 +199,7 @@ fn who_will_not_take_a_leaf_in_says_so_and_the_next_is_tried() {
     attached(&leaf, &core);
 
     let mut peer = Broker::start(&["--peer", &leaf.address]);
-    peer.running.told("a leaf broker is linked to no core broker");
+    peer.running.told("a leaf broker accepts only other leaf brokers");
     assert_eq!(status(&leaf)["broker"]["leaves"].as_array().map(Vec::len), Some(0));
 }
 

@@ -24,7 +24,7 @@ pub(crate) fn blocks<'a>(page: &'a str, language: &str) -> Vec<&'a str> {
 /// The long options that help or a table's first column lists.
 fn options(text: &str) -> BTreeSet<&str> {
     let lines = text.lines().map(|line| line.trim_start_matches(['|', '`', ' '])).filter(|line| line.starts_with('-'));
-    let words = lines.flat_map(|line| line.split(" | ").next().unwrap().split([' ', ',', '.', '`']));
+    let words = lines.flat_map(|line| line.split(" | ").next().unwrap().split([' ', ',', '.', '`', '[']));
     words.filter(|word| word.starts_with("--") && *word != "---").collect()
 }
 
