@@ -8,7 +8,7 @@ use enroute_broker::{BrokerId, LinkId, LinkStatus};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The scope of a broker where nobody publishes, in its status.
-pub(crate) const NOBODY: &str = "nobody";
+pub(crate) const NOBODY: &str = enroute_broker::NO_PUBLISHERS;
 
 /// Paths of which so many are looked through, all if there are no more: of larger networks those from some brokers, evenly drawn.
 const PATHS: usize = 250_000;

@@ -142,13 +142,13 @@ impl Explore {
                 }
                 let outcome = explore(self.first_seed.wrapping_add(number), self.brokers);
                 failed.fetch_add(usize::from(outcome.complaint.is_some()), Ordering::Relaxed);
-                outcomes.lock().expect("nobody panics with it").push((number, outcome));
+                outcomes.lock().expect("no thread panics while it holds the lock").push((number, outcome));
                 progress(done.fetch_add(1, Ordering::Relaxed) + 1, failed.load(Ordering::Relaxed));
             }
         };
         let threads = std::thread::available_parallelism().map_or(1, NonZero::get);
         std::thread::scope(|scope| (0..threads).for_each(|_| drop(scope.spawn(work))));
-        let mut outcomes = outcomes.into_inner().expect("nobody panics with it");
+        let mut outcomes = outcomes.into_inner().expect("no thread panics while it holds the lock");
         outcomes.sort_by_key(|&(number, _)| number);
         outcomes.into_iter().map(|(_, outcome)| outcome).collect()
     }

@@ -19,13 +19,13 @@ pub(crate) fn in_parallel<T: Send>(
                 break;
             }
             let result = work(number);
-            results.lock().expect("nobody panics with it").push((number, result));
+            results.lock().expect("no thread panics while it holds the lock").push((number, result));
             progress(done.fetch_add(1, Ordering::Relaxed) + 1);
         }
     };
     let threads = std::thread::available_parallelism().map_or(1, NonZero::get).min(count);
     std::thread::scope(|scope| (0..threads).for_each(|_| drop(scope.spawn(worker))));
-    let mut results = results.into_inner().expect("nobody panics with it");
+    let mut results = results.into_inner().expect("no thread panics while it holds the lock");
     results.sort_by_key(|&(number, _)| number);
     results.into_iter().map(|(_, result)| result).collect()
 }

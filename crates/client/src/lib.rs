@@ -45,7 +45,7 @@ pub use enroute_filter::{
     self as filter, ConvertError, Event, EventBuilder, EventError, Filter, FilterBuilder, Limits, ParseError,
     Timestamp, Value, ValueRef,
 };
-pub use enroute_protocol::{BrokerId, EventId, Gap, Mode, Receipt, Refusal, Rejection, RejectionKind};
+pub use enroute_protocol::{BrokerId, EventId, Gap, Mode, NO_PUBLISHERS, Receipt, Refusal, Rejection, RejectionKind};
 pub use enroute_session::{
     Advertising, Answers, BrokerTrace, Client, ClientError, ClientStatus, ConnectionState, ConnectionStatus, Delivery,
     DurableSubscription, Job, LinkQueueStatus, LinkReason, Member, MemberStatus, NodeStatus, Notice, Options,

@@ -89,6 +89,10 @@ pub enum GatewayError {
     Client(#[from] ClientError),
 }
 
+// Released as unwind safe. The reloadable state is replaced as a whole, so a panic cannot leave it half updated.
+impl std::panic::UnwindSafe for Gateway {}
+impl std::panic::RefUnwindSafe for Gateway {}
+
 impl Gateway {
     /// Starts a gateway on the current tokio runtime. `connect` gives a client of the broker with such options, for somebody whose
     /// [rule](Behalf) applies; it is called now, and again for each stream. The gateway accepts requests when this returns.

@@ -24,7 +24,7 @@ pub enum Error {
         known: u32,
     },
     /// The disk has lost or changed what it had stored. Nothing was changed.
-    #[error("{} is damaged at byte {offset}: {cure}", .file.display())]
+    #[error("{} is damaged at byte {offset}: {}", .file.display(), .cure)]
     Damaged {
         /// The segment.
         file: PathBuf,

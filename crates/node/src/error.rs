@@ -67,8 +67,8 @@ pub enum NodeError {
 impl From<enroute_log::Error> for NodeError {
     fn from(error: enroute_log::Error) -> NodeError {
         match error {
-            enroute_log::Error::Damaged { file, offset, cure } => {
-                NodeError::Damaged { path: file, reason: format!("at byte {offset}: {cure}") }
+            enroute_log::Error::Damaged { file, offset, cure: hint } => {
+                NodeError::Damaged { path: file, reason: format!("at byte {offset}: {hint}") }
             }
             enroute_log::Error::Io { action, path, source } => NodeError::DataDir { action, path, source },
             enroute_log::Error::InUse { dir } => NodeError::DataDirInUse { path: dir },

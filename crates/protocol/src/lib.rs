@@ -31,7 +31,7 @@ pub use message::{
 pub use request::{Command, Delivery, Gap, Home, Mode, Portion, Purpose, Receipt, Refusal, Reply, Sharing};
 pub use status::{
     BrokerStatus, Counters, DurableStatus, DurableSubscriptionStatus, GroupStatus, ImperfectStatus, LeafStatus,
-    LinkStatus, MergingStatus, PredicateStatus, ReliableStatus, RootStatus, Status, UplinkStatus,
+    LinkStatus, MergingStatus, NO_PUBLISHERS, PredicateStatus, ReliableStatus, RootStatus, Status, UplinkStatus,
 };
 pub use trace::{BrokerTrace, SubscriptionTrace, Trace, Verdict};
 pub use types::{BrokerId, ClientId, EventId, LinkId, Position, RequestId, Role, Time, Version};

@@ -2,6 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
+/// The value of [`Status::scope`] for a broker without publishers.
+pub const NO_PUBLISHERS: &str = "nobody";
+
 /// A picture of a broker's state.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Status {

@@ -290,7 +290,7 @@ mod tests {
         near.write_all(b"x").await.expect("open");
         drop(near);
         let word = timeout(Duration::from_millis(50), far.read(&mut [0])).await;
-        assert!(word.is_err(), "the far end is told: {word:?}");
+        assert!(word.is_err(), "the far end is notified: {word:?}");
     }
 
     #[tokio::test]

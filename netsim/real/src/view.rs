@@ -44,7 +44,7 @@ impl View<'_> {
             return Some(format!("reaches {} brokers instead of {}", reached.len(), within_reach.len()));
         }
         // Nobody tells what it wants to a broker at which nobody publishes.
-        if !broker.complete && broker.scope != "nobody" {
+        if !broker.complete && broker.scope != enroute_client::NO_PUBLISHERS {
             return Some("its subscriptions are not synchronised".into());
         }
         let waiting = [

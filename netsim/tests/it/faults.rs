@@ -32,7 +32,7 @@ fn publish_everywhere(world: &mut World, seed: u64) {
     assert_eq!(after.lost(), before.lost(), "seed {seed}");
     for client in 0..world.client_count() {
         let anew = filter(&format!("a = {}", 100 + world.now().0));
-        let ticket = world.subscribe(client, "anew", anew).expect("the broker is up");
+        let ticket = world.subscribe(client, "again", anew).expect("the broker is up");
         let reply = world.await_answer(ticket, ANSWER).expect("an answer");
         assert_eq!(reply, Some(Reply::InForce { brokers: clients as u32 - 1 }), "seed {seed}, client {client}");
     }

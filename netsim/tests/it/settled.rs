@@ -50,7 +50,7 @@ fn a_settled_start_equals_a_start_from_nothing() {
         settle(&mut world, seed);
         world.check_fresh();
         assert_good(&world, seed);
-        assert!(world.total().received > 0, "somebody wants something");
+        assert!(world.total().received > 0, "some subscription matches");
     }
 }
 

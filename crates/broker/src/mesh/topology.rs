@@ -52,7 +52,7 @@ impl ScopeView {
     /// The scope in words.
     pub(crate) fn describe(&self) -> String {
         match self {
-            ScopeView::Nobody => "nobody".into(),
+            ScopeView::Nobody => crate::NO_PUBLISHERS.into(),
             ScopeView::Anything => "anything".into(),
             ScopeView::Filters(filters) => {
                 filters.iter().map(|filter| filter.to_string()).collect::<Vec<_>>().join(" OR ")

@@ -10,8 +10,7 @@ use std::time::Duration;
 /// How long a message is under way.
 pub(crate) const DELAY: Duration = Duration::from_millis(10);
 
-/// The scope in the status of a broker without publishers.
-pub(crate) const NO_PUBLISHERS: &str = "nobody";
+pub(crate) use enroute_broker::NO_PUBLISHERS;
 
 /// Something on its way to a broker.
 enum Travelling {

@@ -159,9 +159,9 @@ async fn an_unknown_version_is_refused_and_both_ranges_are_named() {
         panic!("{frames:?}")
     };
     assert_eq!(refused.code, RefusalCode::Version);
-    // The same peer was refused for the same reason: that is noted once.
-    let status = until(&node, "the refusal", |status| !status.refused.is_empty()).await;
-    assert!(status.refused.len() == 1 && status.refused[0].reason.contains("98 to 99"), "{:?}", status.refused);
+    // The two protocols have different versions, so the reasons differ.
+    let status = until(&node, "both refusals", |status| status.refused.len() == 2).await;
+    assert!(status.refused.iter().all(|refused| refused.reason.contains("98 to 99")), "{:?}", status.refused);
 }
 
 #[tokio::test]

@@ -146,7 +146,7 @@ fn messages() -> Vec<(&'static str, Message)> {
         ("synced", Message::Synced),
         ("synced-ack", Message::SyncedAck),
         ("link-state", Message::LinkState(link_state.into())),
-        ("scope-nobody", scope(Scope::Nobody)),
+        ("scope-none", scope(Scope::Nobody)),
         ("scope-anything", scope(Scope::Anything)),
         ("scope-filters", scope(Scope::Filters(vec![announced(b"one"), announced(b"two")]))),
         ("routed-interest", data(Payload::Interest(Interest::new(4, part)))),

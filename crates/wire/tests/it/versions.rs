@@ -184,6 +184,6 @@ fn formulas_are_kept_from_brokers_that_know_none() {
     let subscribe = |text: &str| Command::Subscribe { name: "s".into(), filter: Filter::parse(text).unwrap() };
     assert_eq!(check_command(1, &subscribe("kind = 'flight' AND a > 60 * 24")), Ok(()));
     let error = check_command(1, &subscribe("kind = 'flight' OR a > b")).unwrap_err().to_string();
-    assert!(error.starts_with("the broker is of an older version"), "{error}");
+    assert!(error.starts_with("the broker runs an older release"), "{error}");
     assert_eq!(check_command(2, &subscribe("a > b")), Ok(()));
 }

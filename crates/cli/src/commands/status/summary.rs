@@ -3,10 +3,8 @@
 use super::names::Names;
 use crate::table::{count, counted, printable};
 use enroute_broker::{Counters, ImperfectStatus, ReliableStatus, Status, UplinkStatus};
+use enroute_client::NO_PUBLISHERS;
 use enroute_client::{NodeStatus, StatusReport};
-
-/// The value of `scope` in the status of a broker without publishers.
-const NO_PUBLISHERS: &str = "nobody";
 
 /// Lines with a label and a value.
 #[derive(Default)]
