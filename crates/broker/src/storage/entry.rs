@@ -74,6 +74,8 @@ pub(crate) enum What {
     ProducerDeleted { name: Arc<str> },
     /// Another broker has durable subscriptions, so the retention policy `refuse` keeps later events for it.
     RemoteHome(BrokerId),
+    /// Another broker has durable events, and was in contact at this running time.
+    SourceSeen { source: BrokerId, at: Time },
 }
 
 /// The delivery options of a subscription. See [`DurableOptions`](crate::DurableOptions).

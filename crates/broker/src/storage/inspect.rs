@@ -5,6 +5,7 @@ use super::entry::{Reach, Seek, Settings};
 use super::scan::{Outcome, Scan, Task};
 use super::{Entry, Read, Then, What};
 use crate::broker::Broker;
+use crate::streams::Stream;
 use crate::takers::is_over;
 use crate::{
     After, ClientId, EventId, Gap, PeekedEvent, Position, Refusal, RejectionKind, Reply, ReplyExt, RequestId,
@@ -215,7 +216,11 @@ impl Broker {
             (StartPosition::Event(_), Some(_)) if is_local => Seek::Local(after),
             (StartPosition::Event(id), found) => {
                 let is_remote = id.origin != self.identity.id;
-                let is_known_source = self.reached().any(|((source, _), _)| source == id.origin);
+                // An existing subscription would have received the event by now, if it existed.
+                let is_new = !ledger.subscriptions.contains_key(&locate.caller.name);
+                let is_known_source = self.reached().any(|(origin, reached)| {
+                    origin == (id.origin, Stream::Durable) && (is_new || Position::from(id) <= reached)
+                });
                 if found.is_none() && !(is_remote && is_known_source) {
                     let message =
                         format!("no log that this broker knows of has the event {id}; retention may have deleted it");

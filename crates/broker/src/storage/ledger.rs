@@ -53,6 +53,8 @@ pub(super) struct Details {
     pub(super) complete_after: Option<Position>,
     /// Copies of other brokers' durable events up to here are ignored, because a backfill replaces them.
     refetched_upto: Position,
+    /// The highest cursor before any seek. Redelivered dead letters up to here are not delivered again.
+    finished_upto: Position,
     /// Set while a backfill runs.
     pub(super) backfill: Option<Reach>,
     /// The last event that the backfill has brought from each broker.
@@ -106,7 +108,9 @@ impl Subscription {
             What::Received { id, stream, too_new } => is_for_us(stream, too_new).then_some((*id, Duration::ZERO)),
             What::ReceivedLate { id, stream, too_new, age } => is_for_us(stream, too_new).then_some((*id, *age)),
             What::Backfilled { name, id, age } => (is_current && **name == *own_name).then_some((*id, *age)),
-            What::Redelivered { name, id, age, .. } => (**name == *own_name).then_some((*id, *age)),
+            What::Redelivered { name, id, age, .. } => {
+                (entry.at > self.details.finished_upto && **name == *own_name).then_some((*id, *age))
+            }
             _ => None,
         }
     }
@@ -130,6 +134,7 @@ impl Subscription {
     }
 
     fn seek(&mut self, seek: &Seek, at: Position) {
+        self.details.finished_upto = self.details.finished_upto.max(self.cursor());
         let details = &mut self.details;
         details.needs_count = *seek != Seek::End;
         match seek {
@@ -197,6 +202,9 @@ pub(crate) struct Ledger {
     /// The other brokers that have durable subscriptions, each with the position up to which it needs nothing.
     #[serde(skip)]
     pub(super) remote_homes: BTreeMap<BrokerId, Position>,
+    /// The other brokers that have durable events, each with the running time of the last contact.
+    #[serde(skip)]
+    pub(super) sources: BTreeMap<BrokerId, Time>,
 }
 
 impl Ledger {
@@ -209,7 +217,8 @@ impl Ledger {
         let Some((&EXTENSION_FORMAT, rest)) = rest.split_first() else { return rest.is_empty().then_some(ledger) };
         let (fields, rest) = decode(rest)?;
         (ledger.history, ledger.digests, ledger.last_missing, ledger.evicted_upto, ledger.remote_homes) = fields;
-        let (details, rest) = decode::<Vec<Details>>(rest)?;
+        let ((sources, details), rest) = decode::<(_, Vec<Details>)>(rest)?;
+        ledger.sources = sources;
         for (subscription, details) in ledger.subscriptions.values_mut().zip(details) {
             subscription.details = details;
         }
@@ -222,7 +231,7 @@ impl Ledger {
         bytes.push(EXTENSION_FORMAT);
         let details: Vec<&Details> = self.subscriptions.values().map(|it| &it.details).collect();
         encode(&(&self.history, &self.digests, self.last_missing, self.evicted_upto, &self.remote_homes), &mut bytes);
-        encode(&details, &mut bytes);
+        encode(&(&self.sources, details), &mut bytes);
         bytes.into()
     }
 
@@ -291,6 +300,7 @@ impl Ledger {
                 self.digests.remove(name);
             }
             What::RemoteHome(broker) => _ = self.remote_homes.insert(*broker, at),
+            What::SourceSeen { source, at } => _ = self.sources.insert(*source, *at),
             What::Began { away } => self.away = *away,
             What::Lost { after, until } => {
                 self.history.note_gap(*after, *until);

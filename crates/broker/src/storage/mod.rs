@@ -22,6 +22,7 @@ mod publishers;
 mod retention;
 mod scan;
 mod search;
+mod sources;
 mod status;
 mod subscriptions;
 mod tries;
@@ -94,6 +95,8 @@ pub(crate) struct Storage {
     /// The events of each origin that were dropped for lack of room, and whose gap is not stored yet.
     dropped: BTreeMap<BrokerId, Gap>,
     searches: Searches,
+    /// Sources that are recorded when the log has begun.
+    unrecorded_sources: BTreeSet<BrokerId>,
     homes: Homes,
     counting: Counting,
     retention: Retention,
@@ -300,10 +303,12 @@ impl Broker {
         self.follow_stored(upto);
         self.acknowledge_feed(1);
         self.acknowledge_backfills();
+        self.record_sources();
         if is_full {
             let reached: Vec<_> = self.reached().collect();
             self.storage.ledger.reached.extend(reached);
             self.update_remote_homes();
+            self.refresh_sources();
             self.out.push(Output::Checkpoint(self.storage.ledger.to_checkpoint()));
         }
     }

@@ -113,6 +113,9 @@ impl Broker {
         if !self.streams.readings.contains_key(&origin) && self.streams.readings.len() >= 2 * self.config.brokers {
             return;
         }
+        if origin.1 == Stream::Durable && origin.0 != self.identity.id {
+            self.note_source(origin.0);
+        }
         if origin.1 == Stream::Durable && !self.streams.readings.contains_key(&origin) {
             self.replay_new_source(origin.0);
         }

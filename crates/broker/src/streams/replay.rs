@@ -203,7 +203,9 @@ impl Broker {
     pub(super) fn durable_sources(&self) -> impl Iterator<Item = BrokerId> {
         let own = self.streams.sources[self.own(Stream::Durable)].gone.map(|_| self.identity.id);
         let others = self.streams.readings.keys().filter(|(_, stream)| *stream == Stream::Durable);
-        own.into_iter().chain(others.map(|(source, _)| *source).filter(|source| *source != self.identity.id))
+        let is_unmet = |source: &BrokerId| !self.streams.readings.contains_key(&(*source, Stream::Durable));
+        let others = others.map(|(source, _)| *source).chain(self.remembered_sources().filter(is_unmet));
+        own.into_iter().chain(others.filter(|source| *source != self.identity.id))
     }
 
     /// A source that was not known has durable events.

@@ -432,6 +432,32 @@ fn the_gap_for_an_event_that_a_full_log_dropped_survives_a_restart() {
 }
 
 #[test]
+fn a_source_that_is_down_is_reported_after_a_restart() {
+    let mut home = Home::new();
+    let other = home.neighbour();
+    home.publish_at(other, [order(1)]);
+    home.world.advance(3 * SECOND);
+    home.publish([2]);
+    home.world.kill(other);
+    home.restart();
+    home.create_with("n > 0", StartPosition::Start, DurableOptions::default());
+    home.world.advance(15 * SECOND);
+    assert_eq!((home.peek(), home.show().gaps), (vec![2], 1));
+}
+
+#[test]
+fn a_seek_to_an_event_that_another_broker_never_published_is_refused() {
+    let mut home = Home::new();
+    let other = home.neighbour();
+    home.create("n > 0");
+    let id = home.publish_at(other, [order(1)])[0];
+    home.world.advance(3 * SECOND);
+    let to = StartPosition::Event(EventId { sequence: 9_999, ..id });
+    let refused = home.call(DurableCommand::Seek { to, force: false }).unwrap_err();
+    assert_eq!((rejection(&refused), home.peek()), (Some(RejectionKind::InvalidArgument), vec![1]));
+}
+
+#[test]
 fn a_lost_range_of_the_log_is_reported_once() {
     let mut home = Home::new();
     home.create("n > 0");
@@ -529,6 +555,9 @@ fn attempts_and_backoff_are_settings_and_dead_letters_are_redelivered_once() {
         home.restart();
         assert_eq!((home.peek(), home.show().waiting, home.show().dead_letters), (vec![1], 1, 0));
     }
+    home.call(DurableCommand::Purge).unwrap();
+    home.seek(StartPosition::Start);
+    assert_eq!(home.peek(), [1], "a rewind does not bring back the purged redelivery");
     let update = DurableCommand::Update {
         filter: None,
         options: options(|it| it.max_attempts = Some(0)),

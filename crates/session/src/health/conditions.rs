@@ -68,7 +68,10 @@ fn unreachable_peers(status: &NodeStatus, full_peers: &[String]) -> Vec<Problem>
     for peer in peers.by_ref().take(MAX_NAMED) {
         let reason = peer.last_error.as_deref().unwrap_or("no response yet");
         let cause = format!("there is no link to {}: {reason}", peer.address);
-        problems.push(Problem::new("peer_unreachable", cause, REMEDY));
+        let is_unauthorized = ["invit", "revoked"].iter().any(|word| reason.contains(word));
+        let remedy =
+            if is_unauthorized { "give the refused broker a valid invitation (`enroute invite`)" } else { REMEDY };
+        problems.push(Problem::new("peer_unreachable", cause, remedy));
     }
     let more = peers.count() as u64;
     if more > 0 {

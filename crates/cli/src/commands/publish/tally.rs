@@ -53,10 +53,9 @@ impl Tally {
             return tell(format_args!("nothing to publish: {why}"));
         }
         let mut text = format!("published {} in {:.2} s", counted(published, "event", "events"), took.as_secs_f64());
-        if destinations > 0 {
-            // Others get them when they have said that they want them.
-            let so_far = if mode == Mode::BestEffort { "" } else { " so far" };
-            text += &format!(", sent to other brokers {}{so_far}", counted(destinations, "time", "times"));
+        // Other events may be fetched later, so their count would mislead.
+        if destinations > 0 && mode == Mode::BestEffort {
+            text += &format!(", sent to other brokers {}", counted(destinations, "time", "times"));
         }
         let unshown = odd.saturating_sub(WARNINGS);
         let rest = [
