@@ -186,7 +186,7 @@ impl Broker {
     }
 
     /// Who answers for a stream: its source, or who speaks for that.
-    pub(super) fn speaker_for(&self, origin: Origin) -> BrokerId {
+    pub(crate) fn speaker_for(&self, origin: Origin) -> BrokerId {
         self.streams.readings.get(&origin).and_then(Reading::speaker).unwrap_or(origin.0)
     }
 
