@@ -19,8 +19,8 @@ use tokio::sync::{Semaphore, oneshot};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-/// How far back retained messages are looked for at the start: as long as brokers keep events if nothing else is said.
-const PAST: Duration = Duration::from_secs(7 * 86_400);
+/// Retained messages are read from all that the logs retain. A shorter window would lose them after a long downtime.
+const PAST: Duration = Duration::from_secs(100 * 365 * 86_400);
 /// How long the first clients wait for them.
 const PATIENCE: Duration = Duration::from_secs(5);
 /// Connections over WebSocket.
