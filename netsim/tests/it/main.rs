@@ -5,6 +5,7 @@ mod durable;
 mod explore;
 mod faults;
 mod forged;
+mod groups;
 mod leaves;
 mod numbers;
 mod operations;

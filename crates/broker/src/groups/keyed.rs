@@ -9,6 +9,8 @@
 //! 3. A broker that returns a share also returns the key's later shares, including those still on their way to it,
 //!    until the sender starts a new [run](Run). A share that no member there wants is returned alone.
 //! 4. A sender stops waiting for a holder that is unreachable or confirms nothing for [`DRAIN_TIMEOUT`].
+//! 5. A share or its confirmation can be lost although the holder stays reachable. So while a key is held up, the
+//!    chooser [probes](Probe) the holder, and stops waiting for the shares that the holder does not have.
 //!
 //! Brokers of release 0.1.1 confirm nothing. They get ordinary shares, and never hold a key.
 
@@ -16,7 +18,7 @@ use super::Taker;
 use super::choice::TURNS;
 use super::members::{LAST_WAIT, TICK};
 use super::queues::{DRAIN_TIMEOUT, InFlight, KeyId, KeyQueues, Place};
-use super::share::{MAX_UNWANTED, Run, Share, Ticket, Word};
+use super::share::{MAX_UNWANTED, Probe, Run, Share, Ticket, Word};
 use crate::broker::Broker;
 use crate::timers::Timer;
 use crate::{BrokerId, Time};
@@ -113,6 +115,19 @@ impl Broker {
     pub(super) fn on_confirmation(&mut self, from: BrokerId, ticket: &Ticket) {
         if let Some(settled) = self.groups.keyed.outbound.settle(ticket.id, &ticket.group, from, self.now) {
             self.dispatch_key(&settled.key);
+        }
+    }
+
+    /// Handles a probe at the holder, or its answer at the chooser (rule 5).
+    pub(super) fn on_probe(&mut self, from: BrokerId, probe: Probe) {
+        let (key, id) = ((probe.ticket.group.clone(), probe.key), probe.ticket.id);
+        if probe.is_answer {
+            // The answer is stale if the share was returned and sent again in the meantime.
+            if self.groups.keyed.outbound.is_probed(&key, id) {
+                self.on_confirmation(from, &probe.ticket);
+            }
+        } else if !self.groups.keyed.inbound.contains(&key, id) {
+            self.send_to_broker(from, Probe { is_answer: true, ..probe }.to_bytes());
         }
     }
 
@@ -283,6 +298,11 @@ impl Broker {
         for key in self.groups.keyed.outbound.expired_keys(now) {
             while let Some(share) = self.groups.keyed.outbound.pop_expired(&key, now) {
                 self.lose(&share);
+            }
+        }
+        for (holder, probe) in self.groups.keyed.outbound.due_probes(now) {
+            if holder != own {
+                self.send_to_broker(holder, probe.to_bytes());
             }
         }
         for key in self.groups.keyed.outbound.idle_keys() {

@@ -2,7 +2,7 @@
 
 use super::mark::{MAX_NAMES, Mark, is_marked};
 use super::order::{highest, key_of, number_of};
-use super::share::{MAX_UNWANTED, Share, Ticket, Word};
+use super::share::{MAX_UNWANTED, Probe, Share, Ticket, Word};
 use super::{Key, Taker};
 use crate::broker::Broker;
 use crate::interest::Asker;
@@ -502,7 +502,10 @@ impl Broker {
             Some((word, share)) => self.choose_again(word, share),
             None => match Ticket::read(&frame.event) {
                 Some(ticket) => self.on_confirmation(frame.id.origin, &ticket),
-                None => self.counters.strays += 1,
+                None => match Probe::read(&frame.event) {
+                    Some(probe) => self.on_probe(frame.id.origin, probe),
+                    None => self.counters.strays += 1,
+                },
             },
         }
     }

@@ -1,6 +1,6 @@
 //! One queue for each value of a group's ordering key. See [`super::keyed`] for the rules that use them.
 
-use super::share::{Run, Share, Ticket};
+use super::share::{Probe, Run, Share, Ticket};
 use crate::{EventId, Time};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -8,6 +8,13 @@ use std::time::Duration;
 
 /// How long a holder that confirms nothing keeps a key. It is longer than it takes to detect a dead client.
 pub(super) const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// How long a share is in flight before its holder is probed, and the time between probes. The delay makes it unlikely
+/// that a probe overtakes the share on a new route.
+const PROBE_INTERVAL: Duration = Duration::from_secs(2);
+
+/// The most shares of one key that are probed at a time.
+const MAX_PROBES: usize = 256;
 
 /// A group, and the hash of one value of its ordering key.
 pub(super) type KeyId = (Arc<str>, u64);
@@ -58,6 +65,7 @@ pub(super) struct InFlight {
     /// Set if the broker that sent the share here waits for a confirmation too.
     pub(super) run: Option<Run>,
     sent: Time,
+    probed: Option<Time>,
 }
 
 impl<T> Default for KeyQueues<T> {
@@ -168,7 +176,7 @@ impl<T: Copy + Eq> KeyQueues<T> {
             queue.drain_deadline = now + DRAIN_TIMEOUT;
         }
         let (ticket, upstream) = (share.ticket(), share.run);
-        queue.in_flight.push_back(InFlight { key: key.clone(), place, ticket, run: upstream, sent: now });
+        queue.in_flight.push_back(InFlight { key: key.clone(), place, ticket, run: upstream, sent: now, probed: None });
         self.keys.insert((share.id, key.0.clone()), key.1);
         Some((share, run))
     }
@@ -186,6 +194,33 @@ impl<T: Copy + Eq> KeyQueues<T> {
         self.keys.remove(&(id, group.clone()));
         self.remove_if_empty(&key);
         settled
+    }
+
+    /// The probes that are due, each with its recipient. Only shares that hold up later ones are probed.
+    pub(super) fn due_probes(&mut self, now: Time) -> Vec<(T, Probe)> {
+        let mut probes = Vec::new();
+        for (key, queue) in &mut self.queues {
+            let Some(holder) = queue.holder.filter(|_| !queue.waiting.is_empty()) else { continue };
+            for in_flight in queue.in_flight.iter_mut().take(MAX_PROBES) {
+                if in_flight.probed.unwrap_or(in_flight.sent) + PROBE_INTERVAL <= now {
+                    in_flight.probed = Some(now);
+                    probes.push((holder, Probe { ticket: in_flight.ticket.clone(), key: key.1, is_answer: false }));
+                }
+            }
+        }
+        probes
+    }
+
+    /// Whether a share is in flight and has been probed since it was last sent.
+    pub(super) fn is_probed(&self, key: &KeyId, id: EventId) -> bool {
+        let is_match = |in_flight: &InFlight| in_flight.ticket.id == id && in_flight.probed.is_some();
+        self.queues.get(key).is_some_and(|queue| queue.in_flight.iter().any(is_match))
+    }
+
+    /// Whether a share is waiting or in flight.
+    pub(super) fn contains(&self, key: &KeyId, id: EventId) -> bool {
+        self.keys.contains_key(&(id, key.0.clone()))
+            || self.queues.get(key).is_some_and(|queue| queue.waiting.iter().any(|(_, share)| share.id == id))
     }
 
     /// Ends all pauses, and stops waiting for holders that are gone or stalled. Returns the shares that are no longer

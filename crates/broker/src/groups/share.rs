@@ -8,7 +8,8 @@
 //! one byte, and the name; how many brokers have said that nobody there wants it, one byte, and these, eight bytes each; then the event.
 //!
 //! A [keyed](super::keyed) share that is to be confirmed has its own two kinds, and eight bytes of the key's hash before
-//! the event. A confirmation has the id of the event, the chooser, and then the group's name.
+//! the event. A confirmation has the id of the event, the chooser, and then the group's name. A probe and
+//! its answer have the key's hash, and then the bytes of a confirmation.
 
 use crate::streams::PARCEL;
 use crate::{BrokerId, EventId, streams};
@@ -23,6 +24,8 @@ const UNWANTED: u8 = 67;
 const START_RUN: u8 = 68;
 const CONTINUE_RUN: u8 = 69;
 const CONFIRMATION: u8 = 70;
+const PROBE: u8 = 71;
+const ABSENT: u8 = 72;
 /// The most brokers that [`Share::unwanted_at`] has room for in a frame.
 pub(super) const MAX_UNWANTED: usize = 64;
 /// Bytes before the name.
@@ -76,6 +79,28 @@ impl Ticket {
         let [origin, incarnation, sequence, chooser] = numbers.map(u64::from_le_bytes);
         let id = EventId { origin: BrokerId(origin), incarnation, sequence };
         Some(Ticket { id, group: std::str::from_utf8(name).ok()?.into(), chooser: BrokerId(chooser) })
+    }
+}
+
+/// The chooser's question whether a broker still has a share, or that broker's answer that it does not.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Probe {
+    pub(super) ticket: Ticket,
+    /// The hash of the share's ordering key.
+    pub(super) key: u64,
+    pub(super) is_answer: bool,
+}
+
+impl Probe {
+    pub(super) fn to_bytes(&self) -> Bytes {
+        let kind = if self.is_answer { ABSENT } else { PROBE };
+        [PARCEL, kind].into_iter().chain(self.key.to_le_bytes()).chain(self.ticket.to_bytes()).collect()
+    }
+
+    pub(super) fn read(body: &[u8]) -> Option<Probe> {
+        let [PARCEL, kind @ (PROBE | ABSENT), rest @ ..] = body else { return None };
+        let (key, ticket) = rest.split_first_chunk()?;
+        Some(Probe { ticket: Ticket::read(ticket)?, key: u64::from_le_bytes(*key), is_answer: *kind == ABSENT })
     }
 }
 
@@ -171,9 +196,9 @@ pub fn group_event_of(body: &Bytes, limits: &Limits) -> Option<(EventId, Arc<str
     Share::read(body, limits).map(|(_, share)| (share.id, share.group, share.event))
 }
 
-/// Whether a frame bears a share, or the confirmation of one.
+/// Whether a frame bears a share, or a confirmation or probe for one.
 pub(crate) fn is_share(body: &[u8]) -> bool {
-    matches!(body, [PARCEL, GIVE..=CONFIRMATION, ..])
+    matches!(body, [PARCEL, GIVE..=ABSENT, ..])
 }
 
 #[cfg(test)]
