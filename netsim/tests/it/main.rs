@@ -12,6 +12,7 @@ mod operations;
 mod order;
 mod promised;
 mod random;
+mod replays;
 mod scenarios;
 mod settled;
 mod shared;

@@ -33,6 +33,16 @@ const QUESTIONS: usize = 4_096;
 /// link would carry it for each time that they ask.
 const LOST: Duration = Duration::from_secs(30);
 
+/// The position that turns a replay's question into a **barrier**, which a leaf broker answers only when all its events
+/// have gone up. Without it, the broker that speaks for the leaf would answer from memory and omit acknowledged events
+/// that are in transit or wait for a lease.
+///
+/// No stream has this position, so the question is passed to the leaf. Release 0.1.1 answers it at once, without events.
+/// The number keeps a barrier from sharing the answer to an earlier one.
+pub(super) fn barrier(number: u64) -> Position {
+    Position { incarnation: u64::MAX, number }
+}
+
 /// See the module's page.
 #[derive(Debug, Default)]
 pub(super) struct Below {
@@ -146,6 +156,15 @@ impl Broker {
                 self.on_fed(frame.id, (feed, number), age, event);
             }
             Some((_, _, Parcel::Missing { feed, number, after })) => self.on_missing((feed, number), after, frame.id),
+            Some((stream, _, Parcel::Replay { question, after, .. })) if after == barrier(after.number) => {
+                let own = self.own(stream);
+                // The replay repeats a barrier that gets no answer.
+                if self.streams.sources[own].sent_up >= self.streams.sources[own].head() {
+                    let (age, event) = (Duration::ZERO, Bytes::new());
+                    let step = Step { question, previous: after, at: after, age, then: Then::Live, event };
+                    self.send_parcel(from, own, &Parcel::Replayed(step));
+                }
+            }
             Some((stream, _, Parcel::Replay { question, after, since, filter })) => {
                 let own = self.own(stream);
                 self.streams.sources[own].note_backlog(after, self.now);

@@ -6,8 +6,9 @@
 //!
 //! A replay is complete or says what it lacks. It has caught up when every reachable source is live, and each known
 //! source that is unreachable at that moment is first reported as a gap. At a leaf broker, a [relay](super::relay)
-//! brings the events of other sources.
+//! brings the events of other sources. A source that is a leaf broker must first answer a [`barrier`].
 
+use super::below::barrier;
 use super::parcel::{Age, Parcel, Step, Then};
 use super::reader::Reading;
 use super::relay::Relay;
@@ -116,6 +117,16 @@ struct Progress {
     is_before_window: bool,
     /// Whether the source has been reported as unreachable since it was last live.
     is_reported: bool,
+    barrier: Barrier,
+}
+
+/// The state of the [`barrier`] that precedes the first question about a leaf broker's stream.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Barrier {
+    NotSent,
+    /// The first attempt was made at this time.
+    Sent(Time),
+    Done,
 }
 
 impl Progress {
@@ -129,6 +140,7 @@ impl Progress {
             downtime: Duration::ZERO,
             is_before_window: reached == Position::default(),
             is_reported: false,
+            barrier: Barrier::NotSent,
         }
     }
 }
@@ -250,12 +262,19 @@ impl Broker {
         };
         let (window, is_feed) = (replay.reaches_back(self.now), replay.target.is_feed());
         let filter = replay.filter.clone();
+        let needs_barrier = speaker != source && !is_feed && !replay.is_caught_up;
         let idle = |it: &&mut Progress| !it.is_live && it.question.is_none();
         let Some(progress) = replay.sources.get_mut(&source).filter(idle) else { return };
         replays.asked += 1;
         (progress.question, progress.downtime) = (Some(replays.asked), Duration::ZERO);
         replays.questions.insert(replays.asked, (key.clone(), source));
-        let (number, after, again) = (replays.asked, progress.reached, progress.again);
+        let (number, again) = (replays.asked, progress.again);
+        progress.barrier = match progress.barrier {
+            _ if !needs_barrier => Barrier::Done,
+            Barrier::NotSent => Barrier::Sent(self.now),
+            unchanged => unchanged,
+        };
+        let after = if progress.barrier == Barrier::Done { progress.reached } else { barrier(number) };
         progress.again = (again * 2).min(AGAIN_MAX);
         self.timers.set(Timer::Replay(number), Some(self.now + again));
         // The source measures the window from the question's arrival, which is within `again` if the answer counts.
@@ -276,8 +295,20 @@ impl Broker {
                 // A broker that no longer speaks for a leaf says so only to a reader of the stream.
                 self.confirm_speaker(origin);
             }
+            self.expire_barrier(&key, source);
             self.ask_back(&key, source);
             self.check_caught_up(&key);
+        }
+    }
+
+    /// Reports a leaf broker that does not answer its barrier, and continues with the events that have come up.
+    fn expire_barrier(&mut self, key: &Key, source: BrokerId) {
+        let progress = self.streams.replays.replays.get_mut(key).and_then(|replay| replay.sources.get_mut(&source));
+        if let Some(progress) = progress
+            && matches!(progress.barrier, Barrier::Sent(at) if self.now.since(at) >= self.config.subscribe_wait)
+        {
+            progress.barrier = Barrier::Done;
+            self.tell_unreachable(key, source);
         }
     }
 
@@ -302,6 +333,14 @@ impl Broker {
         // No wall clock decides what durable subscriptions get.
         let window = if replay.target.is_feed() { Duration::MAX } else { replay.reaches_back(self.now) };
         let Some(progress) = replay.sources.get_mut(&source) else { return };
+        if progress.barrier != Barrier::Done {
+            if matches!(step.then, Then::More | Then::Live) {
+                (progress.barrier, progress.again) = (Barrier::Done, AGAIN);
+                self.close_question(number);
+                self.ask_back(&key, source);
+            }
+            return;
+        }
         if let Some(downtime) = step.downtime() {
             progress.downtime = downtime;
             return;
@@ -533,6 +572,18 @@ impl Broker {
     /// Makes the live replays of a source ask it again, because this broker's reading of it has a gap. The source then
     /// tells each replay what it lacks.
     pub(super) fn resume_live_replays(&mut self, source: BrokerId, read: Position) {
+        let until = self.streams.readings.get(&(source, Stream::Durable)).map_or(read, Reading::reached);
+        let mut ahead = Vec::new();
+        for (key, replay) in self.streams.replays.replays.iter().filter(|_| until < read) {
+            let progress = replay.sources.get(&source).filter(|it| it.is_live && it.passed == read);
+            ahead.extend(progress.filter(|it| it.reached < read).map(|it| (key.clone(), it.reached)));
+        }
+        // The source has gone back to a lower position, and these replays already follow its new log. It cannot tell
+        // them of the loss, because it knows their positions.
+        for (key, reached) in ahead {
+            self.tell_gap_back(&key, read, event_id(source, until));
+            self.send_mark(&key, event_id(source, reached.max(until)), Duration::ZERO);
+        }
         self.suspend_live_replays(source, read);
         self.replay_source(source);
     }
@@ -541,7 +592,11 @@ impl Broker {
     fn suspend_live_replays(&mut self, source: BrokerId, read: Position) {
         for replay in self.streams.replays.replays.values_mut() {
             if let Some(progress) = replay.sources.get_mut(&source).filter(|progress| progress.is_live) {
-                (progress.is_live, progress.reached) = (false, progress.reached.max(read));
+                progress.is_live = false;
+                // A reading that has not moved since the source's last answer may be at a position that it has lost.
+                if read != progress.passed {
+                    progress.reached = progress.reached.max(read);
+                }
             }
         }
     }
