@@ -3,13 +3,16 @@
 //! A backfill is a replay whose client is the storage itself. Its outputs never reach the driver: each event is appended
 //! to the log for that one subscription. While it runs, the subscription takes other brokers' durable events only from the
 //! replay, which keeps each source in order. The ledger has the last event of each source, so a restart resumes there.
+//!
+//! An unreachable source is reported as a gap. If its stream has passed events that the subscription left to the replay,
+//! nothing else can bring them, so the backfill stays open until that source returns, and then catches up again.
 
 use super::{Then, What};
 use crate::broker::Broker;
-use crate::streams::Stream;
+use crate::streams::{Origin, Stream};
 use crate::{BrokerId, ClientId, EventId, Output, Position, RequestId, Time};
 use enroute_filter::{Event, Filter};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -33,6 +36,12 @@ struct Backfill {
     unacknowledged: Option<Position>,
     /// The position of each source when the backfill was requested. A restart forgets it.
     requested_at: BTreeMap<BrokerId, Position>,
+    /// The sources that the replay has reported as unreachable.
+    unreachable: BTreeSet<BrokerId>,
+    /// Whether one of those sources has answered since.
+    has_source_returned: bool,
+    /// Whether the replay has caught up with all other sources.
+    is_caught_up: bool,
 }
 
 fn client_of(output: &Output) -> Option<ClientId> {
@@ -58,6 +67,12 @@ impl Broker {
     /// Starts the replay that a subscription's ledger asks for, if it asks for one and none runs. With
     /// `is_harmless`, it replaces no unacknowledged events, so those that a source has deleted already are no loss.
     pub(super) fn resume_backfill(&mut self, name: &Arc<str>, is_harmless: bool) {
+        let sources = self.reached().filter(|((_, stream), _)| is_harmless && *stream == Stream::Durable);
+        let requested_at = sources.map(|((source, _), at)| (source, at)).collect();
+        self.start_backfill(name, requested_at);
+    }
+
+    fn start_backfill(&mut self, name: &Arc<str>, requested_at: BTreeMap<BrokerId, Position>) {
         let Some(subscription) = self.storage.ledger.subscriptions.get(name) else { return };
         let Some(reach) = &subscription.details.backfill else { return };
         if self.storage.backfills.running.values().any(|backfill| backfill.name == *name) {
@@ -72,9 +87,14 @@ impl Broker {
         let filter = Filter::clone(&subscription.filter);
         let client = ClientId(u64::MAX - self.storage.backfills.started);
         self.storage.backfills.started += 1;
-        let sources = self.reached().filter(|((_, stream), _)| is_harmless && *stream == Stream::Durable);
-        let requested_at = sources.map(|((source, _), at)| (source, at)).collect();
-        let backfill = Backfill { name: name.clone(), unacknowledged: None, requested_at };
+        let backfill = Backfill {
+            name: name.clone(),
+            unacknowledged: None,
+            requested_at,
+            unreachable: BTreeSet::new(),
+            has_source_returned: false,
+            is_caught_up: false,
+        };
         self.storage.backfills.running.insert(client, backfill);
         self.on_replay((client, name.clone()), RequestId(0), filter, (since, after));
     }
@@ -88,7 +108,7 @@ impl Broker {
         }
     }
 
-    /// Takes the outputs of the backfills' replays. Returns whether there were any.
+    /// Takes the outputs of the backfills' replays. Returns whether there were any, or a backfill has ended or restarted.
     pub(crate) fn take_backfill_outputs(&mut self) -> bool {
         let running = &self.storage.backfills.running;
         if running.is_empty() {
@@ -96,7 +116,7 @@ impl Broker {
         }
         let is_ours = |output: &mut Output| client_of(output).is_some_and(|client| running.contains_key(&client));
         let outputs: Vec<Output> = self.out.extract_if(.., is_ours).collect();
-        let (has_outputs, mut ended) = (!outputs.is_empty(), Vec::new());
+        let has_outputs = !outputs.is_empty();
         for output in outputs {
             let backfill = client_of(&output).and_then(|client| self.storage.backfills.running.get_mut(&client));
             let Some(backfill) = backfill else { continue };
@@ -104,6 +124,7 @@ impl Broker {
             match output {
                 Output::DeliverDurably { at, delivery, durable, age, .. } => {
                     backfill.unacknowledged = Some(at);
+                    backfill.has_source_returned |= durable && backfill.unreachable.contains(&delivery.id.origin);
                     let is_remote = durable && delivery.id.origin != self.identity.id;
                     if is_remote && let Ok(event) = Event::from_bytes(delivery.event, &self.config.limits) {
                         let what = What::Backfilled { name: name.clone(), id: delivery.id, age };
@@ -111,6 +132,11 @@ impl Broker {
                     }
                 }
                 Output::Gap { gap, .. } => {
+                    if gap.is_unreachable() {
+                        backfill.unreachable.insert(gap.until.origin);
+                    } else {
+                        backfill.has_source_returned |= backfill.unreachable.contains(&gap.until.origin);
+                    }
                     let requested_at = backfill.requested_at.get(&gap.until.origin);
                     let is_old = requested_at.is_some_and(|at| Position::from(gap.until) <= *at);
                     let details = self.storage.ledger.subscriptions.get(&name).map(|it| &it.details);
@@ -122,18 +148,51 @@ impl Broker {
                         self.record_gap(&name, gap);
                     }
                 }
-                Output::CaughtUp { .. } => ended.push(name),
+                Output::CaughtUp { .. } => backfill.is_caught_up = true,
                 _ => {}
             }
         }
-        for name in ended {
-            self.stop_backfill(&name);
-            self.append(&What::BackfillEnded { name }, None, Then::Nothing);
-        }
+        let has_changes = self.conclude_backfills();
         if has_outputs {
             self.acknowledge_backfills();
         }
-        has_outputs
+        has_outputs || has_changes
+    }
+
+    /// Ends the backfills that are complete, and restarts those whose missing source has returned. Returns whether there
+    /// were any.
+    fn conclude_backfills(&mut self) -> bool {
+        let mut concluded = Vec::new();
+        for backfill in self.storage.backfills.running.values().filter(|it| it.is_caught_up) {
+            let awaited = self.awaited_sources(backfill);
+            if backfill.has_source_returned || awaited.iter().any(|source| self.has_speaker_in_reach(*source)) {
+                concluded.push((backfill.name.clone(), Some(backfill.requested_at.clone())));
+            } else if awaited.is_empty() {
+                concluded.push((backfill.name.clone(), None));
+            }
+        }
+        let has_changes = !concluded.is_empty();
+        for (name, restart) in concluded {
+            self.stop_backfill(&name);
+            match restart {
+                // A replay announces only once that it has caught up.
+                Some(requested_at) => self.start_backfill(&name, requested_at),
+                None => _ = self.append(&What::BackfillEnded { name }, None, Then::Nothing),
+            }
+        }
+        has_changes
+    }
+
+    /// The unreachable sources whose streams may have passed events that the subscription has left to its backfill.
+    fn awaited_sources(&self, backfill: &Backfill) -> Vec<BrokerId> {
+        let Some(subscription) = self.storage.ledger.subscriptions.get(&backfill.name) else { return Vec::new() };
+        let is_awaited = |((source, stream), read): &(Origin, Position)| {
+            let covered = backfill.requested_at.get(source).max(subscription.details.backfilled.get(source));
+            *stream == Stream::Durable
+                && backfill.unreachable.contains(source)
+                && *read > covered.copied().unwrap_or_default()
+        };
+        self.reached().filter(is_awaited).map(|((source, _), _)| source).collect()
     }
 
     /// Lets the replays continue, if the disk keeps up.

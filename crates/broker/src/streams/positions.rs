@@ -9,7 +9,7 @@ use super::parcel::{Age, Then};
 use super::{Answer, Stream};
 use crate::broker::Broker;
 use crate::storage::{Found, Read};
-use crate::{After, Position};
+use crate::{After, BrokerId, Position};
 use std::ops::Bound::{Excluded, Unbounded};
 
 /// A check of whether a lost range directly precedes the first entry of a time window, and so may reach into it.
@@ -22,6 +22,16 @@ pub(super) struct Probe {
 }
 
 impl Broker {
+    /// Whether some broker has offered a source's durable events and can be asked for them now.
+    pub(crate) fn has_speaker_in_reach(&self, source: BrokerId) -> bool {
+        let origin = (source, Stream::Durable);
+        match self.streams.readings.get(&origin).and_then(|reading| reading.speaker()) {
+            Some(speaker) if speaker == self.identity.id => self.streams.sources[origin].gone.is_some(),
+            Some(speaker) => self.mesh.topology().route(speaker).is_some(),
+            None => false,
+        }
+    }
+
     /// Moves the start of the durable events in memory past all lost ranges. Every reader that crosses one is then
     /// answered from the log, where it is told. A broker that speaks for this leaf passes such readers on.
     pub(super) fn move_past_log_gaps(&mut self) {
