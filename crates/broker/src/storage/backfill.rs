@@ -99,6 +99,11 @@ impl Broker {
         self.on_replay((client, name.clone()), RequestId(0), filter, (since, after));
     }
 
+    /// Whether a backfill has all that is available, and only waits for an unreachable source.
+    pub(super) fn is_backfill_waiting(&self, name: &str) -> bool {
+        self.storage.backfills.running.values().any(|backfill| *backfill.name == *name && backfill.is_caught_up)
+    }
+
     pub(super) fn stop_backfill(&mut self, name: &Arc<str>) {
         let stopped = self.storage.backfills.running.extract_if(.., |_, backfill| backfill.name == *name).next();
         if let Some((client, _)) = stopped {

@@ -259,10 +259,15 @@ impl Ledger {
             }
             What::Subscribed { name, filter } => _ = self.define(name, filter, at),
             What::Defined { name, filter, settings, seek } => {
+                let last_missing = self.last_missing;
                 let subscription = self.define(name, filter, at);
                 subscription.details.settings = settings.clone();
                 if let Some(seek) = seek {
                     subscription.seek(seek, at);
+                }
+                // Its consumers will read a gap from the log that may be older than the subscription.
+                if subscription.cursor() < last_missing {
+                    subscription.details.gaps = subscription.details.gaps.max(1);
                 }
             }
             What::Forgotten { name } => drop(self.subscriptions.remove(name)),

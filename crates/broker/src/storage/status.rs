@@ -76,7 +76,7 @@ impl Broker {
         info.evicted = details.evicted;
         info.gaps = details.gaps;
         info.stalled_seconds = counts.stalled.map(|stalled| stalled.as_secs());
-        info.is_backfilling = details.backfill.is_some();
+        info.is_backfilling = details.backfill.is_some() && !self.is_backfill_waiting(name);
         info
     }
 
