@@ -182,7 +182,7 @@ impl Broker {
             match restart {
                 // A replay announces only once that it has caught up.
                 Some(requested_at) => self.start_backfill(&name, requested_at),
-                None => _ = self.append(&What::BackfillEnded { name }, None, Then::Nothing),
+                None => self.append(&What::BackfillEnded { name }, None, Then::Nothing),
             }
         }
         has_changes
