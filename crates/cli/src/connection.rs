@@ -46,7 +46,7 @@ pub(crate) struct BrokerOption {
     /// Present this invitation from `enroute invite`. It must have been issued for the key of --identity
     #[arg(long, value_name = "LINE", env = "ENROUTE_INVITATION")]
     invitation: Option<String>,
-    /// The name of this client in `status`, `top` and the dashboard [default: COMMAND[PID]]
+    /// The name of this client in `status`, `top` and the dashboard [default: the command and its process id]
     #[arg(long, value_name = "NAME", env = "ENROUTE_CLIENT_NAME", value_parser = arguments::name)]
     client_name: Option<String>,
 }
