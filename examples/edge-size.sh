@@ -34,7 +34,7 @@ pids+=($!)
 address=$(line "$said/broker" '^listening ' | cut -d ' ' -f 2)
 "$edge" "$address" > "$said/edge" &
 pids+=($!)
-line "$said/edge" '^nobody wants to know' > /dev/null
+line "$said/edge" '^no subscribers' > /dev/null
 # A while, in which it only renews its lease and shows signs of life.
 seconds=${IDLE_SECONDS:-60}
 woken() { awk '$1 == "voluntary_ctxt_switches:" {sum += $2} END {print sum}' "/proc/${pids[1]}"/task/*/status; }
