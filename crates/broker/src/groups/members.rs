@@ -124,7 +124,7 @@ impl Group {
         by.map(|by| key_of(event, by))
     }
 
-    /// Of those who want an event: all, or the one who gets all with its value of an attribute.
+    /// Returns the matching members that may receive an event: all of them, or the owner of its ordering key.
     fn entitled(&self, share: &Share, mut takers: Vec<Taker>) -> Vec<Taker> {
         if let Some(key) = share.key.or_else(|| self.key_for(&share.event, &takers)) {
             let number = |taker: &Taker| match taker {
@@ -321,7 +321,7 @@ impl Broker {
     /// The reason why no member here takes a share.
     pub(super) fn reason_to_return(&mut self, share: &Share) -> Word {
         let has_members = self.groups.here.get(&share.group).is_some_and(|group| !group.members.is_empty());
-        // Of those who want it, only leaf brokers that are gone may be left.
+        // The only matching members that remain may be disconnected leaf brokers.
         if has_members && self.interested_members(share).is_empty() { Word::Unwanted } else { Word::Gone }
     }
 

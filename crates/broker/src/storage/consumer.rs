@@ -338,7 +338,7 @@ impl Consumer {
         events
     }
 
-    /// Closes one event, and returns whether it was open. The first acknowledgement counts, whoever holds the event.
+    /// Closes one event, and returns whether it was open. The first acknowledgement from any consumer counts.
     pub(super) fn finish(&mut self, client: Option<ClientId>, at: Position, now: Time) -> bool {
         if let Some(client) = client {
             self.note_answer(client, now);

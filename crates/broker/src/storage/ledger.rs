@@ -59,7 +59,7 @@ pub(super) struct Details {
     pub(super) backfill: Option<Reach>,
     /// The last event that the backfill has brought from each broker.
     pub(super) backfilled: BTreeMap<BrokerId, Position>,
-    /// Gaps that each new consumer is told of, until one acknowledges an event.
+    /// Gaps that are reported to each new consumer, until one acknowledges an event.
     pub(super) pending_gaps: Vec<Gap>,
     pub(super) gaps: u64,
     pub(super) evicted: u64,

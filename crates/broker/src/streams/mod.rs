@@ -204,7 +204,7 @@ impl Broker {
         self.streams.sources[own].gone = Some((stored, running));
     }
 
-    /// Offers the own durable stream although the log has no event of it, so that its readers learn of a loss.
+    /// Offers this broker's durable stream even if the log has no event of it, so that its readers get a gap.
     pub(crate) fn resume_own_stream(&mut self) {
         let own = self.own(Stream::Durable);
         if self.streams.sources[own].gone.is_none() {

@@ -33,7 +33,7 @@ impl Broker {
     }
 
     /// Moves the start of the durable events in memory past all lost ranges. Every reader that crosses one is then
-    /// answered from the log, where it is told. A broker that speaks for this leaf passes such readers on.
+    /// answered from the log, which reports the gap. The core broker of a leaf forwards such requests to it.
     pub(super) fn move_past_log_gaps(&mut self) {
         let Some(&until) = self.log_history().gaps.values().max() else { return };
         // Number 0 would mean that the stream has no past. Entry 1 of an incarnation is never an event.
@@ -42,7 +42,7 @@ impl Broker {
         self.streams.sources[own].evict_up_to(end);
     }
 
-    /// Reports a gap if an answer about an own stream starts at an unknown position or in a lost range, and moves the
+    /// Reports a gap if an answer about a local stream starts at an unknown position or in a lost range, and moves the
     /// answer past it.
     pub(super) fn skip_lost_positions(&mut self, answer: &mut Answer) {
         let (at, current) = (answer.at, self.identity.incarnation);
@@ -61,8 +61,8 @@ impl Broker {
         }
     }
 
-    /// The last position of an own incarnation that was still writing when an unknown one started. Incarnations are
-    /// start times in milliseconds, and `next` is the first own one after the unknown one.
+    /// The last position of a local incarnation that was still writing when an unknown one started. Incarnations are
+    /// start times in milliseconds, and `next` is the first local one after the unknown one.
     fn end_of_run_beside(&self, unknown: u64, next: u64) -> Option<Position> {
         let incarnations = &self.log_history().incarnations;
         let (&incarnation, run) = incarnations.range(..=unknown).next_back()?;

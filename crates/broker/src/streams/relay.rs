@@ -4,7 +4,7 @@
 //! replay and **relay** the result, in numbered messages as for a [feed](super::feed). After a change of path or a
 //! missing message, the leaf requests a new relay that continues after the positions it has reached.
 //!
-//! If there is no path, or the core broker is too old to answer, the client is told that the sources are unreachable.
+//! If there is no path, or the core broker is too old to answer, the relay reports the sources as unreachable.
 //! It then gets new durable events as they pass, and a later relay skips those.
 
 use super::parcel::{Age, FeedRequest, Parcel};
@@ -50,7 +50,7 @@ pub(super) struct Relay {
     active_at: Time,
     /// The source's downtime for the following events.
     downtime: Duration,
-    /// Whether the relay has caught up, or the client has been told that it cannot.
+    /// Whether the relay has caught up, or has reported to the client that it cannot.
     pub(super) is_done: bool,
     reached: BTreeMap<BrokerId, Position>,
     /// The sources whose events have reached the replay's time window, or that it reads from a position.
