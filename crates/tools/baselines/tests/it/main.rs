@@ -2,7 +2,7 @@
 //! answer.
 
 mod cases;
-#[path = "../../../matcher/tests/it/inputs.rs"]
+#[path = "../../../../matcher/tests/it/inputs.rs"]
 mod inputs;
 mod large;
 mod random;

@@ -42,7 +42,7 @@ pub struct Options {
     #[arg(long, default_value_t = 1.0)]
     seconds: f64,
     /// The program for the peers
-    #[arg(long, value_name = "FILE", default_value = "crates/bench/peers/target/release/enroute-bench-peers")]
+    #[arg(long, value_name = "FILE", default_value = "crates/tools/bench/peers/target/release/enroute-bench-peers")]
     peers: PathBuf,
     /// Also write every turn as JSON
     #[arg(long, value_name = "FILE")]

@@ -13,7 +13,7 @@ struct Case {
 
 fn cases() -> Vec<Case> {
     let reader = JsonReader { times: vec!["t".into()], ..JsonReader::default() };
-    let lines = include_str!("../../../matcher/testdata/cases.txt").lines();
+    let lines = include_str!("../../../../matcher/testdata/cases.txt").lines();
     let case = |line: &'static str| {
         let (name, case) = line.split_once(": ").unwrap_or_else(|| panic!("no name: {line}"));
         let [filter, event, answer] = case.split(" => ").collect::<Vec<_>>()[..] else { panic!("three parts: {line}") };

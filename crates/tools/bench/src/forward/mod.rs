@@ -7,7 +7,7 @@
 //! - [`input`]: the events, and subscriptions of others.
 //! - [`role`]: what a process is told and answers, and the loops of publisher and subscriber that all systems share.
 //! - [`enroute`], [`stream`]: Enroute, and bare libp2p streams with relays that only copy, which is the ceiling. Zenoh, NATS
-//!   and Mosquitto are played by the program in `crates/bench/peers`, and by the programs that `servers` starts.
+//!   and Mosquitto are played by the program in `crates/tools/bench/peers`, and by the programs that `servers` starts.
 //! - [`process`], [`network`], [`mod@run`], [`report`]: the processes of one measurement, the measurements, the table.
 
 mod command;
