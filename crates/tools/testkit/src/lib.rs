@@ -1,0 +1,10 @@
+//! Support code shared by the tests and benchmarks of the workspace.
+
+pub mod allocation;
+mod cases;
+mod programs;
+mod random;
+
+pub use cases::{MatchCase, match_cases};
+pub use programs::find_program;
+pub use random::{Random, seed};
