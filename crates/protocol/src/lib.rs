@@ -2,19 +2,21 @@
 //!
 //! There are no bytes here, which are `enroute-wire`'s, and no behaviour, which is `enroute-broker`'s: that crate hands on all these names.
 
+mod client;
 mod close_reason;
+mod control_batch;
 mod dead_letter;
 mod denial;
 mod extension;
 mod leaf_message;
-mod letters;
 mod message;
-mod request;
 mod status;
 mod trace;
 mod types;
 
+pub use client::{Command, Delivery, Gap, Home, Mode, Portion, Purpose, Receipt, Refusal, Reply, Sharing};
 pub use close_reason::CloseReason;
+pub use control_batch::{Letters, MAX_LETTERS, MAX_LETTERS_BYTES};
 pub use dead_letter::{guard_dead_letters, is_dead_letter, may_match_dead_letter};
 pub use denial::{Denial, Right};
 pub use extension::RevocationInfo;
@@ -23,12 +25,10 @@ pub use extension::{
     PeekedEvent, Problem, ProducerInfo, Rejection, RejectionKind, ReplyExt, StartPosition, StatusExt, chain_digest,
 };
 pub use leaf_message::{Attach, Detach, LeafMessage, MAX_PATH};
-pub use letters::{Letters, MAX_LETTERS, MAX_LETTERS_BYTES};
 pub use message::{
     AnnouncedFilter, Digest, EventFrame, Held, Interest, InterestPart, Life, LinkEnd, LinkState, MAX_ADDRESSES,
     MAX_INVITATION, Message, Payload, Routed, RoutedBody, Scope, ScopeRecord, is_reliable, start_nonce,
 };
-pub use request::{Command, Delivery, Gap, Home, Mode, Portion, Purpose, Receipt, Refusal, Reply, Sharing};
 pub use status::{
     BrokerStatus, Counters, DurableStatus, DurableSubscriptionStatus, GroupStatus, ImperfectStatus, LeafStatus,
     LinkStatus, MergingStatus, NO_PUBLISHERS, PredicateStatus, ReliableStatus, RootStatus, Status, UplinkStatus,

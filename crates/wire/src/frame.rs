@@ -1,9 +1,7 @@
 //! Frames: their kinds, where each may stand, how long each may be, and how a stream of bytes falls into them.
 
 use crate::client::RECEIPTS;
-use crate::{
-    MAX_CONTROL, MAX_DELIVERY_NAMES, MAX_EVENT, MAX_HELLO, MAX_NAME_BYTES, MAX_STATUS, WireError, event, letters,
-};
+use crate::{MAX_CONTROL, MAX_DELIVERY_NAMES, MAX_EVENT, MAX_HELLO, MAX_NAME_BYTES, MAX_STATUS, WireError, event, mac};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use std::fmt;
 
@@ -170,7 +168,7 @@ impl Kind {
             Kind::DataHello | Kind::ClientHello | Kind::ServerHello => MAX_HELLO,
             Kind::KeepAlive => 0,
             Kind::Message | Kind::Request | Kind::Reply | Kind::Judged => MAX_CONTROL,
-            Kind::Signed => MAX_CONTROL + letters::MACS,
+            Kind::Signed => MAX_CONTROL + mac::MACS,
             Kind::Event => event::MAX_HEADER + MAX_EVENT,
             Kind::Publish | Kind::Trace => 8 + MAX_EVENT,
             Kind::PublishAs => 9 + event::EVENT_ID + MAX_EVENT,

@@ -1,4 +1,4 @@
-//! Link states and scopes as their origins have signed them, and [letters](crate::letters) with their codes.
+//! Link states and scopes as their origins have signed them, and [letters](crate::mac) with their codes.
 //!
 //! A record's seal is the origin's signature, and behind it the very words that it is of. Who passes the record on passes these on as they
 //! came, also if the origin says more than is known there. What is signed is [`DOMAIN`], a byte for the kind of record, and the words.
@@ -7,7 +7,7 @@
 //! room for the filters leaves them out, and what is left is still what the origin has said. Without them it means "anything".
 
 use crate::layout::{Reader, put_varint, varint_size};
-use crate::{Frame, Kind, MAX_CONTROL, WireError, codec, letters};
+use crate::{Frame, Kind, MAX_CONTROL, WireError, codec, mac};
 use bytes::{BufMut, Bytes, BytesMut};
 use enroute_protocol::{AnnouncedFilter, BrokerId, LinkState, Message, Scope, ScopeRecord, Version};
 use serde::{Deserialize, Serialize};
@@ -157,7 +157,7 @@ pub(crate) fn is_signed(message: &Message) -> bool {
     match message {
         Message::LinkState(record) => record.seal.is_some(),
         Message::Scope(record) => record.seal.is_some(),
-        Message::Routed(letters) => letters::have_codes(letters),
+        Message::Routed(letters) => mac::have_codes(letters),
         Message::Offer { .. } | Message::Synced | Message::SyncedAck | Message::Leaf(_) => false,
     }
 }
@@ -179,7 +179,7 @@ pub(crate) fn put(message: &Message, out: &mut BytesMut) -> Result<(), WireError
         }
         Message::Routed(letters) => {
             out.put_u8(LETTERS);
-            letters::put(letters, out)?;
+            mac::put(letters, out)?;
         }
         Message::Offer { .. } | Message::Synced | Message::SyncedAck | Message::Leaf(_) => {}
     }
@@ -195,7 +195,7 @@ pub(crate) fn size(message: &Message) -> usize {
             let filters = if let Scope::Filters(filters) = &record.scope { codec::size(filters) } else { 0 };
             1 + varint_size(seal as u64) + seal + filters
         }
-        Message::Routed(letters) => 1 + letters::size(letters),
+        Message::Routed(letters) => 1 + mac::size(letters),
         Message::Offer { .. } | Message::Synced | Message::SyncedAck | Message::Leaf(_) => 0,
     }
 }
@@ -211,7 +211,7 @@ pub(crate) fn read(frame: &Frame) -> Result<Message, WireError> {
             let seal = Bytes::copy_from_slice(&reader.bytes(length, "seal")?);
             read_scope(seal, &reader.rest())
         }
-        LETTERS => letters::read(&reader.rest()).map(Message::Routed),
+        LETTERS => mac::read(&reader.rest()).map(Message::Routed),
         kind => Err(reader.malformed(format!("unknown kind of signed message {kind}"))),
     }
 }

@@ -1,10 +1,10 @@
 //! Frames against the outside: their bytes as recorded, arbitrary values, hostile bytes.
 
 mod allocation;
+mod control_batch;
+mod forwarding;
 mod golden;
 mod hostile;
-mod letters;
-mod passing;
 mod properties;
 mod recorded;
 mod sample;
