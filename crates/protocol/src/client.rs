@@ -43,7 +43,7 @@ pub enum Command {
         /// What to gather.
         filter: Filter,
         /// How this client shares it with others, each of which gets other events. Without that it takes over from all others.
-        shared: Option<Portion>,
+        shared: Option<ConsumerLimits>,
     },
     /// All that a durable subscription has brought up to a position has been dealt with and need not come again. Answered
     /// when that is stored. Of a group, or of a durable subscription that is shared, it is the one event at that position.
@@ -72,7 +72,7 @@ pub enum Command {
         /// What this member wants.
         filter: Filter,
         /// How it shares.
-        sharing: Sharing,
+        sharing: MemberOptions,
     },
     /// Place a subscription to which also durable events belong that have been published before. What it brings is to be acknowledged,
     /// so that a slow client misses nothing; it ends with the client.
@@ -115,31 +115,31 @@ pub struct Home {
 
 /// How much a client takes of a [durable subscription](Command::SubscribeDurably) that it shares with others.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Portion {
+pub struct ConsumerLimits {
     /// Events that may come ahead of acknowledgements: 1 for long work, more for much of it.
     pub at_once: u16,
     /// How long it may take for one event. Then others get what it has, and it gets nothing until it acknowledges something.
     pub within: Option<Duration>,
 }
 
-impl Default for Portion {
-    fn default() -> Portion {
-        Portion { at_once: 16, within: None }
+impl Default for ConsumerLimits {
+    fn default() -> ConsumerLimits {
+        ConsumerLimits { at_once: 16, within: None }
     }
 }
 
 /// How a member of a [group](Command::Join) takes its part.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Sharing {
+pub struct MemberOptions {
     /// Events that may come ahead of acknowledgements: 1 for long work, more for much of it.
     pub at_once: u16,
     /// The attribute whose values each go to one member, as long as the members stay; all members name the same.
     pub by: Option<Arc<str>>,
 }
 
-impl Default for Sharing {
-    fn default() -> Sharing {
-        Sharing { at_once: 16, by: None }
+impl Default for MemberOptions {
+    fn default() -> MemberOptions {
+        MemberOptions { at_once: 16, by: None }
     }
 }
 

@@ -1,18 +1,18 @@
 //! Letters that go over a link together, and their bytes, in which what they have in common stands once: an interest
 //! that is told to many publishers, a publisher whom many answer, a broker that acknowledges what many have said.
 
-use crate::{BrokerId, Interest, InterestPart, Life, Payload, Routed, RoutedBody};
+use crate::{BrokerId, BrokerIncarnation, Interest, InterestPart, Payload, Routed, RoutedBody};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de, ser};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Letters that may go together.
-pub const MAX_LETTERS: usize = 1_024;
+pub const MAX_BATCH_MESSAGES: usize = 1_024;
 
 /// Bytes that letters which go together may have in all, at the most that each can take, with all that it says in it:
 /// what is written once, and named by many, must not make others write, and do, far more than has come. It is less than
 /// a control frame may have, so that what has been read can be written again.
-pub const MAX_LETTERS_BYTES: usize = (1 << 20) - 64;
+pub const MAX_BATCH_BYTES: usize = (1 << 20) - 64;
 
 /// The most that a letter takes besides what it says of an interest or a path, that a part takes besides its filters,
 /// and what the length of a filter or a broker takes.
@@ -21,10 +21,10 @@ const PART: usize = 40;
 const LENGTH: usize = 5;
 const BROKER: usize = 9;
 
-/// Letters that go over a link together, at most [`MAX_LETTERS`] with at most [`MAX_LETTERS_BYTES`]. Their bytes here are without
+/// Letters that go over a link together, at most [`MAX_BATCH_MESSAGES`] with at most [`MAX_BATCH_BYTES`]. Their bytes here are without
 /// [`Routed::mac`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Letters(pub Vec<Routed>);
+pub struct ControlBatch(pub Vec<Routed>);
 
 /// As it is written: letters name lives and parts by their places.
 #[derive(Debug, Serialize, Deserialize)]
@@ -144,7 +144,7 @@ impl Packed {
         };
         let letters = letters.iter().map(pack).collect();
         let mut before = 0;
-        let difference = |Life { broker, incarnation }: Life| {
+        let difference = |BrokerIncarnation { broker, incarnation }: BrokerIncarnation| {
             (broker, incarnation.wrapping_sub(std::mem::replace(&mut before, incarnation)).cast_signed())
         };
         Packed { lives: lives.list.into_iter().map(difference).collect(), parts: parts.list, letters }
@@ -153,10 +153,10 @@ impl Packed {
     /// None if a letter names what is not there.
     fn unpack(self) -> Option<Vec<Routed>> {
         let mut incarnation = 0_u64;
-        let lives: Vec<Life> = (self.lives.into_iter())
+        let lives: Vec<BrokerIncarnation> = (self.lives.into_iter())
             .map(|(broker, difference)| {
                 incarnation = incarnation.wrapping_add_signed(difference);
-                Life { broker, incarnation }
+                BrokerIncarnation { broker, incarnation }
             })
             .collect();
         let life = |place: u32| lives.get(place as usize).copied();
@@ -175,7 +175,11 @@ impl Packed {
 }
 
 fn check_count(count: usize) -> Result<(), String> {
-    if count <= MAX_LETTERS { Ok(()) } else { Err(format!("{count} letters at once, at most {MAX_LETTERS} may be")) }
+    if count <= MAX_BATCH_MESSAGES {
+        Ok(())
+    } else {
+        Err(format!("{count} letters at once, at most {MAX_BATCH_MESSAGES} may be"))
+    }
 }
 
 fn check_bytes(letters: &[Routed]) -> Result<(), String> {
@@ -187,27 +191,27 @@ fn check_bytes(letters: &[Routed]) -> Result<(), String> {
             bytes += size;
             last = Some((part, size));
         }
-        if bytes > MAX_LETTERS_BYTES {
-            return Err(format!("letters of more than {MAX_LETTERS_BYTES} bytes at once, each with all that it says"));
+        if bytes > MAX_BATCH_BYTES {
+            return Err(format!("letters of more than {MAX_BATCH_BYTES} bytes at once, each with all that it says"));
         }
     }
     Ok(())
 }
 
-impl Serialize for Letters {
+impl Serialize for ControlBatch {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         check_count(self.0.len()).and_then(|()| check_bytes(&self.0)).map_err(ser::Error::custom)?;
         Packed::of(&self.0).serialize(serializer)
     }
 }
 
-impl<'de> Deserialize<'de> for Letters {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Letters, D::Error> {
+impl<'de> Deserialize<'de> for ControlBatch {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<ControlBatch, D::Error> {
         let packed = Packed::deserialize(deserializer)?;
         check_count(packed.letters.len()).map_err(de::Error::custom)?;
         let missing = || de::Error::custom("a letter names a broker or an interest that is missing");
         let letters = packed.unpack().ok_or_else(missing)?;
         check_bytes(&letters).map_err(de::Error::custom)?;
-        Ok(Letters(letters))
+        Ok(ControlBatch(letters))
     }
 }

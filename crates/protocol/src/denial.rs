@@ -44,9 +44,15 @@ impl Denial {
 
     /// With what the client may publish or subscribe to, and what of its own filter that is.
     #[must_use]
-    pub fn but(mut self, may: Filter, instead: Option<Filter>) -> Denial {
+    pub fn with_permitted(mut self, may: Filter, instead: Option<Filter>) -> Denial {
         (self.may, self.instead) = (may, instead);
         self
+    }
+
+    /// Old name of [`Denial::with_permitted`].
+    #[must_use]
+    pub fn but(self, may: Filter, instead: Option<Filter>) -> Denial {
+        self.with_permitted(may, instead)
     }
 }
 
@@ -97,9 +103,11 @@ mod tests {
         assert!(denial(None, Right::Publish).to_string().contains("no access rule of this broker names 12D3KooW"));
         let nothing = denial(Some("sensors"), Right::Subscribe).to_string();
         assert_eq!(nothing, "the access rule 'sensors' lets this client subscribe to nothing");
-        let some = denial(Some("sensors"), Right::Subscribe).but(filter("a = 1"), Some(filter("a = 1 AND b = 2")));
+        let some =
+            denial(Some("sensors"), Right::Subscribe).with_permitted(filter("a = 1"), Some(filter("a = 1 AND b = 2")));
         assert!(some.to_string().ends_with("only to what matches: a = 1; this would pass: a = 1 AND b = 2"), "{some}");
-        let long = denial(Some("x"), Right::Publish).but(filter(&format!("a = '{}'", "é".repeat(2_000))), None);
+        let long =
+            denial(Some("x"), Right::Publish).with_permitted(filter(&format!("a = '{}'", "é".repeat(2_000))), None);
         assert!(long.to_string().chars().count() < 1_100 && long.to_string().ends_with('…'));
     }
 }

@@ -14,9 +14,9 @@ mod status;
 mod trace;
 mod types;
 
-pub use client::{Command, Delivery, Gap, Home, Mode, Portion, Purpose, Receipt, Refusal, Reply, Sharing};
+pub use client::{Command, ConsumerLimits, Delivery, Gap, Home, MemberOptions, Mode, Purpose, Receipt, Refusal, Reply};
 pub use close_reason::CloseReason;
-pub use control_batch::{Letters, MAX_LETTERS, MAX_LETTERS_BYTES};
+pub use control_batch::{ControlBatch, MAX_BATCH_BYTES, MAX_BATCH_MESSAGES};
 pub use dead_letter::{guard_dead_letters, is_dead_letter, may_match_dead_letter};
 pub use denial::{Denial, Right};
 pub use extension::RevocationInfo;
@@ -26,8 +26,8 @@ pub use extension::{
 };
 pub use leaf_message::{Attach, Detach, LeafMessage, MAX_PATH};
 pub use message::{
-    AnnouncedFilter, Digest, EventFrame, Held, Interest, InterestPart, Life, LinkEnd, LinkState, MAX_ADDRESSES,
-    MAX_INVITATION, Message, Payload, Routed, RoutedBody, Scope, ScopeRecord, is_reliable, start_nonce,
+    AnnouncedFilter, BrokerIncarnation, Digest, EventFrame, Interest, InterestPart, LinkEnd, LinkState, MAX_ADDRESSES,
+    MAX_INVITATION, Message, Payload, RecordVersions, Routed, RoutedBody, Scope, ScopeRecord, is_reliable, start_nonce,
 };
 pub use status::{
     BrokerStatus, Counters, DurableStatus, DurableSubscriptionStatus, GroupStatus, ImperfectStatus, LeafStatus,
@@ -35,3 +35,18 @@ pub use status::{
 };
 pub use trace::{BrokerTrace, SubscriptionTrace, Trace, Verdict};
 pub use types::{BrokerId, ClientId, EventId, LinkId, Position, RequestId, Role, Time, Version};
+
+/// Old name of [`ConsumerLimits`].
+pub use client::ConsumerLimits as Portion;
+/// Old name of [`MemberOptions`].
+pub use client::MemberOptions as Sharing;
+/// Old name of [`ControlBatch`].
+pub use control_batch::ControlBatch as Letters;
+/// Old name of [`MAX_BATCH_BYTES`].
+pub use control_batch::MAX_BATCH_BYTES as MAX_LETTERS_BYTES;
+/// Old name of [`MAX_BATCH_MESSAGES`].
+pub use control_batch::MAX_BATCH_MESSAGES as MAX_LETTERS;
+/// Old name of [`BrokerIncarnation`].
+pub use message::BrokerIncarnation as Life;
+/// Old name of [`RecordVersions`].
+pub use message::RecordVersions as Held;

@@ -1,6 +1,6 @@
 //! What brokers tell each other. The crate `enroute-wire` gives these their bytes.
 
-use crate::{BrokerId, Detach, EventId, LeafMessage, Letters, Version};
+use crate::{BrokerId, ControlBatch, Detach, EventId, LeafMessage, Version};
 use bytes::Bytes;
 use enroute_filter::{Conjunction, DecodeError};
 use serde::{Deserialize, Serialize};
@@ -13,7 +13,7 @@ pub enum Message {
     /// On a new link: the records that I hold of origins I can reach, in parts.
     Offer {
         /// One entry for each origin.
-        held: Vec<Held>,
+        held: Vec<RecordVersions>,
         /// Whether this part is the last.
         last: bool,
     },
@@ -26,14 +26,14 @@ pub enum Message {
     /// A broker's scope, flooded.
     Scope(Arc<ScopeRecord>),
     /// Control from brokers to others, perhaps far ones; see [`Routed`].
-    Routed(Letters),
+    Routed(ControlBatch),
     /// What a leaf broker and its parent say to each other; on their link nothing else is said.
     Leaf(LeafMessage),
 }
 
 /// What a broker holds of an origin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Held {
+pub struct RecordVersions {
     /// Whose records.
     pub origin: BrokerId,
     /// The version of its link state.
@@ -99,9 +99,14 @@ impl LinkState {
     }
 
     /// Whether another record says the same of the broker and its links, whoever has vouched for it on its way.
-    pub fn says_the_same(&self, other: &LinkState) -> bool {
+    pub fn has_same_content(&self, other: &LinkState) -> bool {
         let bare = |record: &LinkState| LinkState { invitation: None, letter_key: None, seal: None, ..record.clone() };
         bare(self) == bare(other)
+    }
+
+    /// Old name of [`LinkState::has_same_content`].
+    pub fn says_the_same(&self, other: &LinkState) -> bool {
+        self.has_same_content(other)
     }
 
     /// Whether the broker takes part in reliable delivery.
@@ -192,9 +197,9 @@ impl AnnouncedFilter {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Routed {
     /// The broker that speaks.
-    pub source: Life,
+    pub source: BrokerIncarnation,
     /// The broker that is spoken to, as the source knows it; another life of it drops the letter.
-    pub destination: Life,
+    pub destination: BrokerIncarnation,
     /// Brokers that it has passed.
     pub passed: u16,
     /// What is said.
@@ -205,7 +210,7 @@ pub struct Routed {
 
 /// A broker from one start to the next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Life {
+pub struct BrokerIncarnation {
     /// The broker.
     pub broker: BrokerId,
     /// Its incarnation.

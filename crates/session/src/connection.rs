@@ -11,9 +11,9 @@ use bytes::{Bytes, BytesMut};
 use enroute_filter::{Event, Limits};
 use enroute_protocol::{BrokerId, EventId, Purpose, Receipt, Refusal, Reply, RequestId};
 use enroute_wire::{
-    CLIENT_VERSIONS, ClientFrame, ClientHello, FEW_ATTRIBUTES, FrameReader, Goodbye, Kind, NOTIFICATION, Names,
-    ServerFrame, ServerHello, ShortText, Traffic, WireError, carries, check_command, encode_command_ext,
-    encode_publish, encode_publish_as, keeps_alive, promises, supports_extensions, traces,
+    CLIENT_VERSIONS, ClientFrame, ClientHello, FrameReader, Goodbye, Kind, MAX_V1_ATTRIBUTES, NOTIFICATION, Names,
+    ServerFrame, ServerHello, ShortText, Traffic, WireError, can_encode, check_command, encode_command_ext,
+    encode_publish, encode_publish_as, supports_extensions, supports_keepalive, supports_reliable, supports_traces,
 };
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -90,7 +90,7 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Connection<S> {
         inbox.reset_credit();
         let limits = self.hello.limits.clone();
         let (reader, writer) = tokio::io::split(self.stream);
-        let keeps_alive = keeps_alive(self.hello.version);
+        let keeps_alive = supports_keepalive(self.hello.version);
         let signs = SignsOfLife::new(keeps_alive);
         let version = self.hello.version;
         let mut output = Output { writer, version, buffer: BytesMut::new(), signs, closing: None };
@@ -433,7 +433,7 @@ impl<S: AsyncWrite> Output<S> {
                 Request::Status { event: None, .. } => {
                     ClientFrame::StatusRequest { request: number }.encode(&mut self.buffer)
                 }
-                Request::Status { event: Some(event), .. } if traces(self.version) => {
+                Request::Status { event: Some(event), .. } if supports_traces(self.version) => {
                     ClientFrame::Trace { request: number, event: event.as_bytes().clone() }.encode(&mut self.buffer)
                 }
                 Request::Status { event: Some(_), .. } => Err(WireError::Older { what: "traces" }),
@@ -482,14 +482,14 @@ impl<S: AsyncWrite> Output<S> {
 /// An event of many attributes, or with a promise, would end a session with an older broker.
 #[inline]
 fn check_publication(purpose: Purpose, event: &Event, version: u16) -> Result<(), WireError> {
-    if purpose != Purpose::default() && !promises(version) {
+    if purpose != Purpose::default() && !supports_reliable(version) {
         return Err(WireError::Older { what: "reliable events or requests" });
     }
-    if carries(version, event.as_bytes()) {
+    if can_encode(version, event.as_bytes()) {
         return Ok(());
     }
     let (kind, what) = (Kind::Publish, "attributes to a broker of an older version");
-    Err(WireError::TooMany { kind, what, found: event.attribute_count() as u64, limit: FEW_ATTRIBUTES.into() })
+    Err(WireError::TooMany { kind, what, found: event.attribute_count() as u64, limit: MAX_V1_ATTRIBUTES.into() })
 }
 
 fn lost(error: std::io::Error) -> ClientError {

@@ -4,11 +4,12 @@
 use bytes::BytesMut;
 use ed25519_dalek::{Signature, Signer, SigningKey, Verifier};
 use enroute_broker::{
-    AnnouncedFilter, BrokerId, Life, LinkEnd, LinkState, Message, Routed, RoutedBody, Scope, ScopeRecord, Version,
+    AnnouncedFilter, BrokerId, BrokerIncarnation, LinkEnd, LinkState, Message, Routed, RoutedBody, Scope, ScopeRecord,
+    Version,
 };
 use enroute_filter::Filter;
 use enroute_wire::{
-    Claim, ControlFrame, FrameReader, Traffic, encode_message_in, letter_words, seal_link_state, seal_scope,
+    Claim, ControlFrame, FrameReader, Traffic, encode_message_in, mac_input, seal_link_state, seal_scope,
 };
 use hmac::{Hmac, KeyInit, Mac};
 use rustix::time::{ClockId, clock_gettime};
@@ -101,7 +102,7 @@ fn read(bytes: &[u8], keys: &[SigningKey]) -> Result<(Duration, usize), Failure>
 
 /// Letters to one broker: the first needs a secret.
 fn write_letters() {
-    let life = |broker| Life { broker: BrokerId(broker), incarnation: 1_790_000_000_000 };
+    let life = |broker| BrokerIncarnation { broker: BrokerId(broker), incarnation: 1_790_000_000_000 };
     let letter = |received| {
         let body = RoutedBody::Ack { epoch: 1, received };
         Routed { source: life(1), destination: life(2), passed: 0, body, mac: None }
@@ -113,7 +114,7 @@ fn write_letters() {
     let begun = busy();
     for number in 0..100_000 {
         let mut code = Hmac::<Sha256>::new_from_slice(&secrets[0]).expect("a key may have any length");
-        code.update(&letter_words(&letter(number), |_| [0; 32]));
+        code.update(&mac_input(&letter(number), |_| [0; 32]));
         black_box(code.finalize());
     }
     println!("the code of a letter: {:.2?}", (busy() - begun) / 100_000);

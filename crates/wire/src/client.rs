@@ -189,7 +189,7 @@ pub enum ClientFrame {
         /// The event in its own layout, not yet checked.
         event: Bytes,
     },
-    /// As [`ClientFrame::Publish`], with a promise, or as part of a conversation; only to a broker that [knows both](crate::promises).
+    /// As [`ClientFrame::Publish`], with a promise, or as part of a conversation; only to a broker that [knows both](crate::supports_reliable).
     PublishAs {
         /// The number of the request.
         request: RequestId,
@@ -204,7 +204,7 @@ pub enum ClientFrame {
         request: RequestId,
     },
     /// Where would this event go? Answered with [`ServerFrame::Status`], which then has a [`Trace`](enroute_protocol::Trace); only to a
-    /// broker that [knows this frame](crate::traces).
+    /// broker that [knows this frame](crate::supports_traces).
     Trace {
         /// The number of the request.
         request: RequestId,
@@ -216,7 +216,7 @@ pub enum ClientFrame {
         /// How many more.
         deliveries: u32,
     },
-    /// A sign of life, to a broker that [knows them](crate::keeps_alive).
+    /// A sign of life, to a broker that [knows them](crate::supports_keepalive).
     KeepAlive,
     /// Last.
     Goodbye(Goodbye),
@@ -406,12 +406,12 @@ pub enum ServerFrame {
     },
     /// An event; it is not checked again by this crate.
     Delivery(Delivery),
-    /// Events that the client has not got because it was too slow; only to one that [knows this frame](crate::tells_losses).
+    /// Events that the client has not got because it was too slow; only to one that [knows this frame](crate::supports_loss_reports).
     Lost {
         /// How many more since the last of these.
         events: u64,
     },
-    /// Reliable events that the client may have missed; only to one that [knows this frame](crate::promises).
+    /// Reliable events that the client may have missed; only to one that [knows this frame](crate::supports_reliable).
     Gap(Gap),
     /// An event of a durable subscription; needs no credit.
     DurableDelivery {
@@ -446,7 +446,7 @@ pub enum ServerFrame {
         /// Whether it was placed before, and the rules are other ones now.
         again: bool,
     },
-    /// A sign of life, to a client that [knows them](crate::keeps_alive).
+    /// A sign of life, to a client that [knows them](crate::supports_keepalive).
     KeepAlive,
     /// Last.
     Goodbye(Goodbye),

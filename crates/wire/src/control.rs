@@ -3,10 +3,11 @@
 use crate::frame::{PREFIX, put_frame};
 use crate::layout::Reader;
 use crate::{
-    Frame, Hello, HelloAck, HelloRefused, Kind, MAX_TEXT, ShortText, Traffic, WireError, codec, signed, signs,
+    Frame, Hello, HelloAck, HelloRefused, Kind, MAX_TEXT, ShortText, Traffic, WireError, codec, signed,
+    supports_signatures,
 };
 use bytes::{Bytes, BytesMut};
-use enroute_protocol::{CloseReason, LinkState, MAX_ADDRESSES, MAX_INVITATION, MAX_LETTERS_BYTES, Message};
+use enroute_protocol::{CloseReason, LinkState, MAX_ADDRESSES, MAX_BATCH_BYTES, MAX_INVITATION, Message};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
@@ -14,7 +15,7 @@ use std::sync::Arc;
 pub const MAX_CONTROL: usize = 1024 * 1024;
 
 /// Besides letters a message has its kind, and how many lives, parts and letters there are.
-const _: () = assert!(MAX_LETTERS_BYTES + 1 + 3 * 9 <= MAX_CONTROL);
+const _: () = assert!(MAX_BATCH_BYTES + 1 + 3 * 9 <= MAX_CONTROL);
 
 /// A frame of the control stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -98,12 +99,12 @@ pub fn encode_message(message: &Message, out: &mut BytesMut) -> Result<(), WireE
 }
 
 /// As [`encode_message`], for a neighbour that speaks this version of the protocol between brokers: without the signature if that does not
-/// [know signatures](signs).
+/// [know signatures](supports_signatures).
 ///
 /// # Errors
 /// If the message is beyond the limits; `out` is then as it was.
 pub fn encode_message_in(version: u16, message: &Message, out: &mut BytesMut) -> Result<(), WireError> {
-    if signs(version) {
+    if supports_signatures(version) {
         return encode_message(message, out);
     }
     check_texts(message)?;

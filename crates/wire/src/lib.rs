@@ -62,14 +62,38 @@ pub use event::{
 pub use extension::{ClientFrameExt, NOTIFICATION, ServerFrameExt, decode_reply_ext, encode_command_ext};
 pub use frame::{Frame, FrameReader, Kind, Traffic, first_frame_size};
 pub use hello::{DataHello, Hello, HelloAck, HelloRefused, MAX_HELLO, RefusalCode, VersionRange};
-pub use mac::{hash_of_part, is_letter_believed, letter_words};
+pub use mac::{hash_of_part, mac_input, verify_mac};
 pub use names::Names;
-pub use signed::{Claim, Doubt, SIGNATURE, check_record, seal_link_state, seal_scope};
+pub use signed::{Claim, SIGNATURE, VerifyError, check_record, seal_link_state, seal_scope};
 pub use text::{MAX_TEXT, ShortText};
 pub use versions::{
-    BROKER_VERSIONS, CLIENT_VERSIONS, FEW_ATTRIBUTES, carries, check_command, keeps_alive, promises, refusal_for,
-    signs, supports_extensions, tells_judgements, tells_losses, traces,
+    BROKER_VERSIONS, CLIENT_VERSIONS, MAX_V1_ATTRIBUTES, can_encode, check_command, refusal_for, supports_extensions,
+    supports_keepalive, supports_loss_reports, supports_narrowing, supports_reliable, supports_signatures,
+    supports_traces,
 };
+
+/// Old name of [`mac_input`].
+pub use mac::mac_input as letter_words;
+/// Old name of [`verify_mac`].
+pub use mac::verify_mac as is_letter_believed;
+/// Old name of [`VerifyError`].
+pub use signed::VerifyError as Doubt;
+/// Old name of [`MAX_V1_ATTRIBUTES`].
+pub use versions::MAX_V1_ATTRIBUTES as FEW_ATTRIBUTES;
+/// Old name of [`can_encode`].
+pub use versions::can_encode as carries;
+/// Old name of [`supports_keepalive`].
+pub use versions::supports_keepalive as keeps_alive;
+/// Old name of [`supports_loss_reports`].
+pub use versions::supports_loss_reports as tells_losses;
+/// Old name of [`supports_narrowing`].
+pub use versions::supports_narrowing as tells_judgements;
+/// Old name of [`supports_reliable`].
+pub use versions::supports_reliable as promises;
+/// Old name of [`supports_signatures`].
+pub use versions::supports_signatures as signs;
+/// Old name of [`supports_traces`].
+pub use versions::supports_traces as traces;
 
 /// The name under which control streams between brokers are opened. The number is that of the framing, not of what is said:
 /// that is agreed upon in the hello.

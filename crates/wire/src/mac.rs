@@ -1,21 +1,23 @@
 //! Proofs that letters are from their sources, for their destinations alone: there are too many letters to sign them.
 //!
 //! Each broker tells a key in its link state, and with it two brokers have a secret. With that the source makes a code of
-//! [what it says](letter_words), which stands behind the letters of a frame, one for each.
+//! [what it says](mac_input), which stands behind the letters of a frame, one for each.
 
 use crate::{Kind, WireError, codec};
 use bytes::BytesMut;
-use enroute_protocol::{InterestPart, Letters, Life, LinkState, MAX_LETTERS, Routed, RoutedBody};
+use enroute_protocol::{
+    BrokerIncarnation, ControlBatch, InterestPart, LinkState, MAX_BATCH_MESSAGES, Routed, RoutedBody,
+};
 use sha2::{Digest, Sha256};
 
 /// What every code covers first.
 const DOMAIN: &[u8] = b"enroute-letter-2";
 /// The most that the codes take in a frame.
-pub(crate) const MACS: usize = 17 * MAX_LETTERS + 9;
+pub(crate) const MACS: usize = 17 * MAX_BATCH_MESSAGES + 9;
 
 /// What a letter's code covers: both lives, and all that is said, with a hash in place of what is said of an interest.
-pub fn letter_words(letter: &Routed, hash: impl FnOnce(&std::sync::Arc<InterestPart>) -> [u8; 32]) -> Vec<u8> {
-    let said: (Life, Life, RoutedBody<[u8; 32]>) =
+pub fn mac_input(letter: &Routed, hash: impl FnOnce(&std::sync::Arc<InterestPart>) -> [u8; 32]) -> Vec<u8> {
+    let said: (BrokerIncarnation, BrokerIncarnation, RoutedBody<[u8; 32]>) =
         (letter.source, letter.destination, letter.body.clone().map(|part| hash(&part)));
     let mut words = BytesMut::from(DOMAIN);
     codec::put(&mut words, Kind::Signed, &said).expect("numbers, and a path that has been read");
@@ -31,7 +33,7 @@ pub fn hash_of_part(part: &InterestPart) -> [u8; 32] {
 
 /// Whether a letter may be heard by its destination, which holds this link state of its source. Where everything must be signed, a letter
 /// must have a code; one that it has must be right.
-pub fn is_letter_believed(
+pub fn verify_mac(
     letter: &Routed,
     source: Option<&LinkState>,
     all_signed: bool,
@@ -48,25 +50,25 @@ pub fn is_letter_believed(
 }
 
 /// Whether some have a code.
-pub(crate) fn have_codes(letters: &Letters) -> bool {
+pub(crate) fn have_codes(letters: &ControlBatch) -> bool {
     letters.0.iter().any(|letter| letter.mac.is_some())
 }
 
-fn codes(letters: &Letters) -> Vec<Option<[u8; 16]>> {
+fn codes(letters: &ControlBatch) -> Vec<Option<[u8; 16]>> {
     letters.0.iter().map(|letter| letter.mac).collect()
 }
 
-pub(crate) fn put(letters: &Letters, out: &mut BytesMut) -> Result<(), WireError> {
+pub(crate) fn put(letters: &ControlBatch, out: &mut BytesMut) -> Result<(), WireError> {
     codec::put(out, Kind::Signed, letters)?;
     codec::put(out, Kind::Signed, &codes(letters))
 }
 
-pub(crate) fn size(letters: &Letters) -> usize {
+pub(crate) fn size(letters: &ControlBatch) -> usize {
     codec::size(letters) + codec::size(&codes(letters))
 }
 
-pub(crate) fn read(content: &[u8]) -> Result<Letters, WireError> {
-    let (mut letters, codes) = codec::read_first::<Letters>(Kind::Signed, content)?;
+pub(crate) fn read(content: &[u8]) -> Result<ControlBatch, WireError> {
+    let (mut letters, codes) = codec::read_first::<ControlBatch>(Kind::Signed, content)?;
     let codes: Vec<Option<[u8; 16]>> = codec::read(Kind::Signed, codes)?;
     if codes.len() != letters.0.len() {
         let what = "a code is missing, or is of no letter".into();

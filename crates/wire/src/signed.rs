@@ -70,7 +70,7 @@ impl Claim {
 
 /// What is wrong with a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Doubt {
+pub enum VerifyError {
     /// Nobody has signed it, and everything must be signed.
     Unsigned,
     /// Its origin has not signed it.
@@ -81,7 +81,11 @@ pub enum Doubt {
 ///
 /// # Errors
 /// If it is not to be believed.
-pub fn check_record(message: &Message, all_signed: bool, is_signed: impl FnOnce(&Claim) -> bool) -> Result<(), Doubt> {
+pub fn check_record(
+    message: &Message,
+    all_signed: bool,
+    is_signed: impl FnOnce(&Claim) -> bool,
+) -> Result<(), VerifyError> {
     let seal = match message {
         Message::LinkState(record) => &record.seal,
         Message::Scope(record) => &record.seal,
@@ -90,10 +94,10 @@ pub fn check_record(message: &Message, all_signed: bool, is_signed: impl FnOnce(
         }
     };
     match (seal, Claim::of(message)) {
-        (None, _) if all_signed => Err(Doubt::Unsigned),
+        (None, _) if all_signed => Err(VerifyError::Unsigned),
         (None, _) => Ok(()),
         (Some(_), Some(claim)) if is_signed(&claim) => Ok(()),
-        (Some(_), _) => Err(Doubt::Forged),
+        (Some(_), _) => Err(VerifyError::Forged),
     }
 }
 

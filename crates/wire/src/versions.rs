@@ -4,7 +4,7 @@
 //! | version | between brokers | between a client and its broker |
 //! | --- | --- | --- |
 //! | 1 | all that is not named below | all that is not named below |
-//! | 2 | events of [many attributes](carries); [signed records](signs) | the same; [signs of life](keeps_alive) from both sides; [how much a slow client has lost](tells_losses); [reliable and durable events, requests and their answers](promises); [traces](traces); [groups, durable subscriptions, and filters with formulas](check_command); [access rules](refusal_for) |
+//! | 2 | events of [many attributes](can_encode); [signed records](supports_signatures) | the same; [signs of life](supports_keepalive) from both sides; [how much a slow client has lost](supports_loss_reports); [reliable and durable events, requests and their answers](supports_reliable); [traces](supports_traces); [groups, durable subscriptions, and filters with formulas](check_command); [access rules](refusal_for) |
 //! | 3 | not used | [extension commands](supports_extensions) |
 //!
 //! Whoever adds a version adds a line here, and a function that says what the other side may be sent from then on.
@@ -19,32 +19,32 @@ pub const BROKER_VERSIONS: VersionRange = VersionRange { min: 1, max: 2 };
 pub const CLIENT_VERSIONS: VersionRange = VersionRange { min: 1, max: 3 };
 
 /// The most attributes that an event may have in version 1 of both protocols.
-pub const FEW_ATTRIBUTES: u16 = 256;
+pub const MAX_V1_ATTRIBUTES: u16 = 256;
 
 /// Whether an event, in its bytes, may be sent to whoever speaks this version of either protocol. In version 1 it ends the
 /// connection if it has more than 256 attributes, so that it must be withheld. Costs a comparison.
 #[inline]
-pub fn carries(version: u16, event: &[u8]) -> bool {
+pub fn can_encode(version: u16, event: &[u8]) -> bool {
     // The number of its attributes stands behind two other bytes.
     let attributes = || event.first_chunk().map_or(0, |&[_, _, low, high]| u16::from_le_bytes([low, high]));
     // What begins otherwise is no event but a word about one, which nobody on the way looks into.
-    version >= 2 || event.first() != Some(&1) || attributes() <= FEW_ATTRIBUTES
+    version >= 2 || event.first() != Some(&1) || attributes() <= MAX_V1_ATTRIBUTES
 }
 
 /// Whether brokers pass on in this version of the protocol between them what the [origins of records have signed](crate::Claim).
-pub const fn signs(version: u16) -> bool {
+pub const fn supports_signatures(version: u16) -> bool {
     version >= 2
 }
 
 /// Whether both sides of a client's connection send [signs of life](crate::Kind::KeepAlive) in this version of the client protocol, so that
 /// either may take the other's silence for its end.
-pub const fn keeps_alive(version: u16) -> bool {
+pub const fn supports_keepalive(version: u16) -> bool {
     version >= 2
 }
 
 /// Whether a client may ask in this version of the client protocol for [reliable and durable delivery](crate::ClientFrame::PublishAs),
 /// and hears of [gaps](crate::ServerFrame::Gap) in it. It may also publish requests and answer them.
-pub const fn promises(version: u16) -> bool {
+pub const fn supports_reliable(version: u16) -> bool {
     version >= 2
 }
 
@@ -54,7 +54,7 @@ pub const fn supports_extensions(version: u16) -> bool {
 }
 
 /// Whether a client may ask in this version of the client protocol [where an event would go](crate::ClientFrame::Trace).
-pub const fn traces(version: u16) -> bool {
+pub const fn supports_traces(version: u16) -> bool {
     version >= 2
 }
 
@@ -98,11 +98,11 @@ pub fn refusal_for(version: u16, refusal: Refusal) -> Refusal {
 }
 
 /// Whether a client hears in this version of the client protocol what [access rules leave](crate::Kind::Judged) of its subscriptions.
-pub const fn tells_judgements(version: u16) -> bool {
+pub const fn supports_narrowing(version: u16) -> bool {
     version >= 2
 }
 
 /// Whether a client hears in this version of the client protocol [how many events it has lost](crate::Kind::Lost).
-pub const fn tells_losses(version: u16) -> bool {
+pub const fn supports_loss_reports(version: u16) -> bool {
     version >= 2
 }

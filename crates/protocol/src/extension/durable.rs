@@ -1,6 +1,6 @@
 //! Administration of durable subscriptions.
 
-use crate::{EventId, Portion};
+use crate::{ConsumerLimits, EventId};
 use bytes::Bytes;
 use enroute_filter::Filter;
 use serde::{Deserialize, Serialize};
@@ -100,7 +100,7 @@ pub struct Attachment {
     /// The filter. With `None`, the subscription must exist and keeps its filter.
     pub filter: Option<Filter>,
     /// The limits of a consumer that shares the subscription. With `None`, this consumer replaces all others.
-    pub shared: Option<Portion>,
+    pub shared: Option<ConsumerLimits>,
     /// The ordering key to set. Changing an existing key needs [`FilterChange::Force`].
     pub key: Option<Arc<str>>,
     /// The filter changes to accept.

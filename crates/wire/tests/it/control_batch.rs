@@ -2,32 +2,32 @@
 
 use bytes::BytesMut;
 use enroute_broker::{
-    AnnouncedFilter, BrokerId, Digest, Interest, InterestPart, Letters, Life, MAX_LETTERS, Message, Payload, Routed,
-    RoutedBody,
+    AnnouncedFilter, BrokerId, BrokerIncarnation, ControlBatch, Digest, Interest, InterestPart, MAX_BATCH_MESSAGES,
+    Message, Payload, Routed, RoutedBody,
 };
 use enroute_wire::{ControlFrame, Frame, Kind, WireError, encode_message};
 use std::sync::Arc;
 
 /// A broker as they are: ids are hashes, and incarnations mostly the time of the start in milliseconds.
-fn life(number: u64) -> Life {
+fn life(number: u64) -> BrokerIncarnation {
     let broker = BrokerId(number.wrapping_add(1).wrapping_mul(0x9e37_79b9_7f4a_7c15));
-    Life { broker, incarnation: 1_790_000_000_000 + number * 997 % 100_000 }
+    BrokerIncarnation { broker, incarnation: 1_790_000_000_000 + number * 997 % 100_000 }
 }
 
 fn content(letters: Vec<Routed>) -> Vec<u8> {
     let mut bytes = BytesMut::new();
-    encode_message(&Message::Routed(Letters(letters)), &mut bytes).expect("within the limits");
+    encode_message(&Message::Routed(ControlBatch(letters)), &mut bytes).expect("within the limits");
     bytes.split_off(5).to_vec()
 }
 
 fn read(content: Vec<u8>) -> Result<Vec<Routed>, WireError> {
     match ControlFrame::decode(&Frame { kind: Kind::Message, content: content.into() })? {
-        ControlFrame::Message(Message::Routed(Letters(letters))) => Ok(letters),
+        ControlFrame::Message(Message::Routed(ControlBatch(letters))) => Ok(letters),
         other => panic!("{other:?}"),
     }
 }
 
-fn ack(source: Life, destination: Life) -> Routed {
+fn ack(source: BrokerIncarnation, destination: BrokerIncarnation) -> Routed {
     Routed { source, destination, passed: 3, body: RoutedBody::Ack { epoch: 4, received: 5 }, mac: None }
 }
 
@@ -36,7 +36,7 @@ fn part(bytes: usize) -> Arc<InterestPart> {
     Arc::new(InterestPart { version: 1, whole: true, added, removed, last: true, digest: Digest(u128::MAX) })
 }
 
-fn interest(destination: Life, scope_version: u64, part: Arc<InterestPart>) -> Routed {
+fn interest(destination: BrokerIncarnation, scope_version: u64, part: Arc<InterestPart>) -> Routed {
     let payload = Payload::Interest(Interest { scope_version, part });
     Routed {
         source: life(0),
@@ -79,7 +79,7 @@ fn what_is_told_to_many_is_written_once_and_read_as_one() {
 
 #[test]
 fn letters_that_name_what_is_missing_are_refused() {
-    let lives = [5, 7].map(|broker| Life { broker: BrokerId(broker), incarnation: 1 });
+    let lives = [5, 7].map(|broker| BrokerIncarnation { broker: BrokerId(broker), incarnation: 1 });
     let good = content(vec![ack(lives[0], lives[1])]);
     assert_eq!(good, [5, 2, 5, 2, 7, 0, 0, 1, 0, 1, 3, 1, 4, 5]);
     for place in [8, 9] {
@@ -97,13 +97,14 @@ fn letters_that_name_what_is_missing_are_refused() {
 #[test]
 fn too_many_letters_are_neither_written_nor_read() {
     let letters = |count: usize| vec![ack(life(1), life(2)); count];
-    let mut most = content(letters(MAX_LETTERS));
-    assert_eq!(read(most.clone()).map(|letters| letters.len()), Ok(MAX_LETTERS));
+    let mut most = content(letters(MAX_BATCH_MESSAGES));
+    assert_eq!(read(most.clone()).map(|letters| letters.len()), Ok(MAX_BATCH_MESSAGES));
     let mut out = BytesMut::new();
-    let error = encode_message(&Message::Routed(Letters(letters(MAX_LETTERS + 1))), &mut out).expect_err("too many");
+    let error = encode_message(&Message::Routed(ControlBatch(letters(MAX_BATCH_MESSAGES + 1))), &mut out)
+        .expect_err("too many");
     assert!(error.to_string().contains("1025 letters at once, at most 1024 may be"), "{error}");
     // The count, in three bytes, stands before the letters, of six bytes each.
-    let count = most.len() - 6 * MAX_LETTERS - 3;
+    let count = most.len() - 6 * MAX_BATCH_MESSAGES - 3;
     assert_eq!(most[count..count + 3], [251, 0, 4]);
     most[count + 1] += 1;
     most.extend_from_slice(&[0, 1, 3, 1, 4, 5]);

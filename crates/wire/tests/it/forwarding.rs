@@ -2,9 +2,9 @@
 
 use bytes::BytesMut;
 use enroute_broker::{
-    AnnouncedFilter, Broker, BrokerId, Config, Detach, Digest, Identity, Input, Interest, InterestPart, Letters, Life,
-    LinkEnd, LinkId, LinkState, MAX_LETTERS, Message, Neighbour, Output, Payload, Role, Routed, RoutedBody, Time,
-    Version,
+    AnnouncedFilter, Broker, BrokerId, BrokerIncarnation, Config, ControlBatch, Detach, Digest, Identity, Input,
+    Interest, InterestPart, LinkEnd, LinkId, LinkState, MAX_BATCH_MESSAGES, Message, Neighbour, Output, Payload, Role,
+    Routed, RoutedBody, Time, Version,
 };
 use enroute_wire::{ControlFrame, Frame, Kind, MAX_CONTROL, encode_message};
 use proptest::collection::vec;
@@ -93,7 +93,8 @@ fn part(filters: usize, bytes: usize, version: u64) -> Arc<InterestPart> {
 }
 
 fn letter(to: u64, passed: u16, payload: Payload) -> Routed {
-    let (source, destination) = (Life { broker: id(0), incarnation: 1 }, Life { broker: id(to), incarnation: 1 });
+    let (source, destination) =
+        (BrokerIncarnation { broker: id(0), incarnation: 1 }, BrokerIncarnation { broker: id(to), incarnation: 1 });
     Routed { source, destination, passed, body: RoutedBody::Data { epoch: 4, sequence: 5, payload }, mac: None }
 }
 
@@ -107,7 +108,7 @@ fn detach(to: u64, brokers: usize) -> Routed {
 
 fn content(letters: &[Routed]) -> Option<Vec<u8>> {
     let mut bytes = BytesMut::new();
-    encode_message(&Message::Routed(Letters(letters.to_vec())), &mut bytes).ok()?;
+    encode_message(&Message::Routed(ControlBatch(letters.to_vec())), &mut bytes).ok()?;
     Some(bytes.split_off(5).to_vec())
 }
 
@@ -158,7 +159,7 @@ fn pass_on(frames: Vec<Vec<u8>>) -> usize {
 fn a_large_part_for_many_does_not_become_many_large_parts() {
     for bytes in [10_000, 40_000, 63_000, 70_000, 130_000, 260_000, 700_000] {
         let two = [part(1, bytes, 1), part(1, bytes * 2 / 3, 2)];
-        for count in [1, 2, 3, 5, 15, 16, 40, MAX_LETTERS] {
+        for count in [1, 2, 3, 5, 15, 16, 40, MAX_BATCH_MESSAGES] {
             for links in 1..LINKS {
                 let same = (0..count as u64).map(|number| interest(1 + number % links, &two[0]));
                 pass_on(content(&same.collect::<Vec<_>>()).into_iter().collect());
@@ -172,14 +173,17 @@ fn a_large_part_for_many_does_not_become_many_large_parts() {
 /// What letters have at most is reckoned with the longest numbers: it never is the frame that is too long for what may be said.
 #[test]
 fn what_may_be_said_fits_in_a_frame() {
-    let life = |number: u64| Life { broker: BrokerId(u64::MAX - number), incarnation: number % 2 * (u64::MAX / 2) };
+    let life = |number: u64| BrokerIncarnation {
+        broker: BrokerId(u64::MAX - number),
+        incarnation: number % 2 * (u64::MAX / 2),
+    };
     let body = |payload| RoutedBody::Data { epoch: u64::MAX, sequence: u64::MAX, payload };
     let fits = |letters: Vec<Routed>| {
         let mut bytes = BytesMut::new();
-        let result = encode_message(&Message::Routed(Letters(letters)), &mut bytes);
+        let result = encode_message(&Message::Routed(ControlBatch(letters)), &mut bytes);
         result.inspect_err(|error| assert!(error.to_string().contains("at once"), "{error}")).is_ok()
     };
-    for count in [1, 2, 30, 300, MAX_LETTERS as u64] {
+    for count in [1, 2, 30, 300, MAX_BATCH_MESSAGES as u64] {
         let letters = |payload: &dyn Fn(usize) -> Payload, size: usize| {
             let letter = |number: u64| Routed {
                 source: life(2 * number),
@@ -203,7 +207,7 @@ fn what_may_be_said_fits_in_a_frame() {
                 let size = (most + too_many) / 2;
                 if fits(letters(payload, size)) { most = size } else { too_many = size }
             }
-            assert!(most > 0 || count as usize == MAX_LETTERS);
+            assert!(most > 0 || count as usize == MAX_BATCH_MESSAGES);
         }
     }
 }
@@ -335,7 +339,7 @@ impl Passing {
             self.waiting[to as usize].push_back((self.said, self.now));
             Routed { body: RoutedBody::Restart { epoch: self.said }, ..detach(to, 0) }
         });
-        let message = Message::Routed(Letters(letters.collect()));
+        let message = Message::Routed(ControlBatch(letters.collect()));
         self.input(Input::Message { link: LinkId(0), message });
     }
 }

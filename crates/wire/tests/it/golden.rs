@@ -3,10 +3,10 @@
 use crate::sample::{Sample, TRAFFIC};
 use bytes::Bytes;
 use enroute_broker::{
-    AnnouncedFilter, Attach, BrokerId, CloseReason, Command, Delivery, Denial, Detach, Digest, EventFrame, EventId,
-    Gap, Held, Home, Interest, InterestPart, LeafMessage, Letters, Life, LinkEnd, LinkState, Message, Mode, Payload,
-    Portion, Purpose, Receipt, Refusal, Reply, RequestId, Right, Role, Routed, RoutedBody, Scope, ScopeRecord, Sharing,
-    Version,
+    AnnouncedFilter, Attach, BrokerId, BrokerIncarnation, CloseReason, Command, ConsumerLimits, ControlBatch, Delivery,
+    Denial, Detach, Digest, EventFrame, EventId, Gap, Home, Interest, InterestPart, LeafMessage, LinkEnd, LinkState,
+    MemberOptions, Message, Mode, Payload, Purpose, Receipt, RecordVersions, Refusal, Reply, RequestId, Right, Role,
+    Routed, RoutedBody, Scope, ScopeRecord, Version,
 };
 use enroute_filter::{Event, Filter, Limit, Limits, Value};
 use enroute_wire::{
@@ -112,7 +112,7 @@ fn version(sequence: u64) -> Version {
 }
 
 fn messages() -> Vec<(&'static str, Message)> {
-    let held = |origin| Held { origin: BrokerId(origin), links: version(9), scope: Version::default() };
+    let held = |origin| RecordVersions { origin: BrokerId(origin), links: version(9), scope: Version::default() };
     let link_state = LinkState {
         origin: BrokerId(0x0102030405060708),
         peer_id: "12D3KooWpeer".into(),
@@ -128,9 +128,9 @@ fn messages() -> Vec<(&'static str, Message)> {
     let scope =
         |scope| Message::Scope(ScopeRecord { origin: BrokerId(5), version: version(2), scope, seal: None }.into());
     let routed = |body| {
-        let source = Life { broker: BrokerId(5), incarnation: 6 };
-        let destination = Life { broker: BrokerId(7), incarnation: 8 };
-        Message::Routed(Letters(vec![Routed { source, destination, passed: 1, body, mac: None }]))
+        let source = BrokerIncarnation { broker: BrokerId(5), incarnation: 6 };
+        let destination = BrokerIncarnation { broker: BrokerId(7), incarnation: 8 };
+        Message::Routed(ControlBatch(vec![Routed { source, destination, passed: 1, body, mac: None }]))
     };
     let data = |payload| routed(RoutedBody::Data { epoch: 1, sequence: 2, payload });
     let part = InterestPart {
@@ -175,8 +175,10 @@ fn signed() -> [(&'static str, Message); 4] {
         seal: None,
     };
     let letter = |mac| {
-        let (source, destination) =
-            (Life { broker: origin, incarnation: 6 }, Life { broker: BrokerId(7), incarnation: 8 });
+        let (source, destination) = (
+            BrokerIncarnation { broker: origin, incarnation: 6 },
+            BrokerIncarnation { broker: BrokerId(7), incarnation: 8 },
+        );
         Routed { source, destination, passed: 1, body: RoutedBody::Ack { epoch: 1, received: 2 }, mac }
     };
     let scope = |scope| {
@@ -184,7 +186,7 @@ fn signed() -> [(&'static str, Message); 4] {
         Message::Scope(seal_scope(&record, &peer_id, sign).unwrap().into())
     };
     [
-        ("letters", Message::Routed(Letters(vec![letter(Some([0x66; 16])), letter(None)]))),
+        ("letters", Message::Routed(ControlBatch(vec![letter(Some([0x66; 16])), letter(None)]))),
         ("link-state", Message::LinkState(seal_link_state(&links, sign).unwrap().into())),
         ("scope-anything", scope(Scope::Anything)),
         ("scope-filters", scope(Scope::Filters(vec![announced(b"one"), announced(b"two")]))),
@@ -277,7 +279,7 @@ fn client_frames() -> Vec<(&'static str, ClientFrame)> {
             request(Command::SubscribeDurably {
                 name: name.into(),
                 filter: Filter::always(),
-                shared: Some(Portion { at_once: 1, within: Some(Duration::from_secs(30)) }),
+                shared: Some(ConsumerLimits { at_once: 1, within: Some(Duration::from_secs(30)) }),
             }),
         ),
         (
@@ -285,7 +287,7 @@ fn client_frames() -> Vec<(&'static str, ClientFrame)> {
             request(Command::Join {
                 name: name.into(),
                 filter: Filter::always(),
-                sharing: Sharing { at_once: 1, by: Some("customer".into()) },
+                sharing: MemberOptions { at_once: 1, by: Some("customer".into()) },
             }),
         ),
         (
@@ -392,7 +394,7 @@ fn server_frames() -> Vec<(&'static str, ServerFrame)> {
 
 fn denial() -> Denial {
     let denial = Denial::new("12D3KooW".into(), Some("sensors".into()), Right::Subscribe);
-    denial.but(Filter::parse("a = 1").unwrap(), Some(Filter::parse("a = 1 AND b = 2").unwrap()))
+    denial.with_permitted(Filter::parse("a = 1").unwrap(), Some(Filter::parse("a = 1 AND b = 2").unwrap()))
 }
 
 fn hex(bytes: &[u8]) -> String {

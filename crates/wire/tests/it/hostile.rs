@@ -375,9 +375,9 @@ fn put_two_byte_varint(out: &mut BytesMut, value: usize) {
     out.put_slice(&[value as u8 & 0x7f | 0x80, u8::try_from(value >> 7).unwrap()]);
 }
 
-fn held() -> enroute_broker::Held {
+fn held() -> enroute_broker::RecordVersions {
     let version = Version { incarnation: u64::MAX, sequence: u64::MAX };
-    enroute_broker::Held { origin: BrokerId(u64::MAX), links: version, scope: version }
+    enroute_broker::RecordVersions { origin: BrokerId(u64::MAX), links: version, scope: version }
 }
 
 #[test]

@@ -2,12 +2,12 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 use enroute_broker::{
-    AnnouncedFilter, BrokerId, Digest, Interest, InterestPart, Life, LinkState, Message, Payload, Routed, RoutedBody,
-    Scope, ScopeRecord, Version,
+    AnnouncedFilter, BrokerId, BrokerIncarnation, Digest, Interest, InterestPart, LinkState, Message, Payload, Routed,
+    RoutedBody, Scope, ScopeRecord, Version,
 };
 use enroute_wire::{
     Claim, ControlFrame, FrameReader, Kind, SIGNATURE, Traffic, WireError, encode_message, encode_message_in,
-    hash_of_part, letter_words, seal_link_state, seal_scope,
+    hash_of_part, mac_input, seal_link_state, seal_scope,
 };
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -113,7 +113,7 @@ fn a_seal_that_breaks_off_is_not_read() {
 }
 
 fn letter(body: RoutedBody) -> Routed {
-    let life = |broker| Life { broker: BrokerId(broker), incarnation: 1 };
+    let life = |broker| BrokerIncarnation { broker: BrokerId(broker), incarnation: 1 };
     Routed { source: life(1), destination: life(2), passed: 0, body, mac: None }
 }
 
@@ -129,7 +129,7 @@ fn whatever_a_letter_says_is_in_its_words() {
         letter(RoutedBody::Data { epoch: 1, sequence: 1, payload })
     };
     let base = letter(RoutedBody::Ack { epoch: 1, received: 1 });
-    let later = |life: Life| Life { incarnation: 2, ..life };
+    let later = |life: BrokerIncarnation| BrokerIncarnation { incarnation: 2, ..life };
     let others = [
         letter(RoutedBody::Ack { epoch: 2, received: 1 }),
         letter(RoutedBody::Ack { epoch: 1, received: 2 }),
@@ -141,7 +141,7 @@ fn whatever_a_letter_says_is_in_its_words() {
         Routed { destination: later(base.destination), ..base.clone() },
         Routed { source: base.destination, destination: base.source, ..base.clone() },
     ];
-    let words = |letter: &Routed| letter_words(letter, |part| hash_of_part(part));
+    let words = |letter: &Routed| mac_input(letter, |part| hash_of_part(part));
     let all: BTreeSet<Vec<u8>> = others.iter().chain([&base]).map(words).collect();
     assert_eq!(all.len(), others.len() + 1);
     assert_eq!(words(&Routed { passed: 7, mac: Some([1; 16]), ..base.clone() }), words(&base));

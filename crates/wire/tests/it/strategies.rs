@@ -3,9 +3,9 @@
 use crate::sample::Sample;
 use bytes::Bytes;
 use enroute_broker::{
-    AnnouncedFilter, Attach, BrokerId, CloseReason, Command, Delivery, Detach, Digest, EventFrame, EventId, Gap, Held,
-    Interest, InterestPart, LeafMessage, Letters, Life, LinkEnd, LinkState, Message, Mode, Payload, Purpose, Receipt,
-    Refusal, Reply, RequestId, Role, Routed, RoutedBody, Scope, ScopeRecord, Version,
+    AnnouncedFilter, Attach, BrokerId, BrokerIncarnation, CloseReason, Command, ControlBatch, Delivery, Detach, Digest,
+    EventFrame, EventId, Gap, Interest, InterestPart, LeafMessage, LinkEnd, LinkState, Message, Mode, Payload, Purpose,
+    Receipt, RecordVersions, Refusal, Reply, RequestId, Role, Routed, RoutedBody, Scope, ScopeRecord, Version,
 };
 use enroute_filter::{Filter, Limit, Limits};
 use enroute_wire::{
@@ -113,7 +113,7 @@ fn routed_body() -> impl Strategy<Value = RoutedBody> {
 }
 
 fn routed() -> impl Strategy<Value = Routed> {
-    let life = || (broker(), number()).prop_map(|(broker, incarnation)| Life { broker, incarnation });
+    let life = || (broker(), number()).prop_map(|(broker, incarnation)| BrokerIncarnation { broker, incarnation });
     let mac = option::weighted(0.2, any::<[u8; 16]>());
     (life(), life(), any::<u16>(), routed_body(), mac).prop_map(|(source, destination, passed, body, mac)| Routed {
         source,
@@ -141,7 +141,8 @@ fn signed() -> impl Strategy<Value = Message> {
 }
 
 pub(crate) fn message() -> impl Strategy<Value = Message> {
-    let held = (broker(), version(), version()).prop_map(|(origin, links, scope)| Held { origin, links, scope });
+    let held =
+        (broker(), version(), version()).prop_map(|(origin, links, scope)| RecordVersions { origin, links, scope });
     prop_oneof![
         (vec(held, 0..6), any::<bool>()).prop_map(|(held, last)| Message::Offer { held, last }),
         Just(Message::Synced),
@@ -150,7 +151,7 @@ pub(crate) fn message() -> impl Strategy<Value = Message> {
         (broker(), version(), scope()).prop_map(|(origin, version, scope)| Message::Scope(
             ScopeRecord { origin, version, scope, seal: None }.into()
         )),
-        vec(routed(), 0..4).prop_map(|letters| Message::Routed(Letters(letters))),
+        vec(routed(), 0..4).prop_map(|letters| Message::Routed(ControlBatch(letters))),
         leaf_message().prop_map(Message::Leaf),
         signed(),
     ]

@@ -6,7 +6,7 @@ use enroute_broker::{BrokerId, Command, Role};
 use enroute_filter::{Event, Filter};
 use enroute_wire::{
     BROKER_VERSIONS, CLIENT_VERSIONS, ClientFrame, ControlFrame, DataFrame, Frame, Hello, HelloAck, HelloRefused, Kind,
-    MAX_TEXT, RefusalCode, ServerFrame, ShortText, Traffic, VersionRange, WireError, carries, check_command,
+    MAX_TEXT, RefusalCode, ServerFrame, ShortText, Traffic, VersionRange, WireError, can_encode, check_command,
 };
 
 fn hello(versions: VersionRange) -> Hello {
@@ -50,9 +50,9 @@ fn events_of_many_attributes_are_carried_from_version_2_on() {
         let names = (0..attributes).map(|number| format!("a{number}"));
         names.fold(Event::builder(), |event, name| event.attribute(name, 1)).build().unwrap().as_bytes().clone()
     };
-    let carried = [256, 257, 1_024].map(|attributes| [1, 2, 3].map(|version| carries(version, &event(attributes))));
+    let carried = [256, 257, 1_024].map(|attributes| [1, 2, 3].map(|version| can_encode(version, &event(attributes))));
     assert_eq!(carried, [[true; 3], [false, true, true], [false, true, true]]);
-    assert!(carries(1, &[]));
+    assert!(can_encode(1, &[]));
 }
 
 /// Nothing but the range may be looked at: whatever else a future hello contains.
