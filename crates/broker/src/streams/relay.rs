@@ -204,7 +204,7 @@ impl Broker {
             }
             Relayed::Missing { after, until } => {
                 relay.reached.insert(until.origin, until.into());
-                self.counters.gaps += 1;
+                self.counters.gaps += u64::from(after != Position::default());
                 self.out.push(Output::Gap { client: key.0, gap: gap_between(until.origin, after, until.into()) });
             }
             Relayed::Status { is_caught_up } => {
@@ -249,10 +249,9 @@ impl Broker {
     fn on_relay_unavailable(&mut self, key: &Key) {
         let own = self.identity.id;
         let path = self.uplink.as_ref().map_or(&[][..], |uplink| uplink.last_path());
-        // The core broker stands for the sources that are not known here. A leaf that has never had a path names itself.
-        let stand_in = path.last().copied().unwrap_or(own);
-        let mut sources: BTreeSet<BrokerId> = self.durable_sources().filter(|it| *it != own).collect();
-        sources.insert(stand_in);
+        // The core broker stands for the sources that are not known here.
+        let core = path.last().copied();
+        let mut sources: BTreeSet<BrokerId> = self.durable_sources().chain(core).filter(|it| *it != own).collect();
         let has_parent = self.has_way_up() || self.has_old_parent();
         let Some(relay) = self.relay(key) else { return };
         relay.state = State::Unavailable;
@@ -260,6 +259,9 @@ impl Broker {
         // An outage after the replay has caught up loses nothing, unless the next parent cannot relay.
         if !std::mem::replace(&mut relay.is_done, true) || has_parent {
             sources.extend(relay.reached.keys());
+            if sources.is_empty() {
+                sources.insert(own);
+            }
             let gaps: Vec<Gap> = sources.into_iter().map(|source| relay.unreachable(source)).collect();
             self.out.extend(gaps.into_iter().map(|gap| Output::Gap { client: key.0, gap }));
         }

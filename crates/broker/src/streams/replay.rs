@@ -411,9 +411,6 @@ impl Broker {
         let missing: Vec<BrokerId> = missing.filter(|source| !target.is_feed() || is_given_up(*source)).collect();
         for source in missing {
             self.tell_unreachable(key, source);
-            if !target.is_feed() {
-                self.count_outage((source, Stream::Durable));
-            }
         }
         if let Some(replay) = self.streams.replays.replays.get_mut(key) {
             replay.is_caught_up = true;
@@ -591,22 +588,6 @@ impl Broker {
         self.replay_source(source);
     }
 
-    /// Makes the replays that are ahead of this broker's position `read` ask a restarted source again. The source may have
-    /// lost the events in between, and it validates only the positions that it is asked for. Open questions are replaced
-    /// if the source `was_known` in an earlier incarnation, whose answers may still arrive.
-    pub(super) fn revalidate_replays(&mut self, source: BrokerId, read: Position, was_known: bool) {
-        let keys: Vec<Key> = self.streams.replays.replays.keys().cloned().collect();
-        for key in keys {
-            let replay = self.streams.replays.replays.get_mut(&key);
-            let Some(progress) = replay.and_then(|replay| replay.sources.get_mut(&source)) else { continue };
-            progress.is_live &= progress.reached <= read;
-            if let Some(question) = progress.question.filter(|_| was_known) {
-                self.close_question(question);
-            }
-            self.ask_back(&key, source);
-        }
-    }
-
     /// Ends the live phase of a source in all replays. Each has been offered the events that this broker has `read`.
     fn suspend_live_replays(&mut self, source: BrokerId, read: Position) {
         for replay in self.streams.replays.replays.values_mut() {
@@ -629,14 +610,12 @@ impl Broker {
         !clients.is_empty()
     }
 
-    /// Reports a source that is given up to all replays that do not know yet. Returns whether any replay lacks it.
+    /// Reports a source that is given up to all replays that do not know yet. Returns whether there are any.
     pub(super) fn tell_replays_of_unreachable(&mut self, source: BrokerId, read: Position) -> bool {
         // The source's next answer ends the outage.
         self.suspend_live_replays(source, read);
         let keys: Vec<Key> = self.streams.replays.replays.keys().cloned().collect();
-        let is_news = keys.iter().filter(|key| self.tell_unreachable(key, source)).count() > 0;
-        let lacks_source = |replay: &Replay| !replay.target.is_feed() && replay.sources.contains_key(&source);
-        is_news || self.streams.replays.replays.values().any(lacks_source)
+        keys.iter().filter(|key| self.tell_unreachable(key, source)).count() > 0
     }
 
     /// Reports an unreachable source to a replay, once per outage. Returns whether it did.
@@ -665,7 +644,8 @@ impl Broker {
         if replay.target != Target::Client {
             return self.send_to_feed(key, until, 0, |feed, number| Parcel::Missing { feed, number, after });
         }
-        self.counters.gaps += 1;
+        // A time window that merely starts before retention is not a loss for the operator.
+        self.counters.gaps += u64::from(after != Position::default());
         self.out.push(Output::Gap { client: key.0, gap: gap_between(until.origin, after, until.into()) });
     }
 

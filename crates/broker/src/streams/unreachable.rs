@@ -59,16 +59,7 @@ impl Broker {
         if !(is_from_log && self.log_history().was_unreachable(gap.after)) {
             is_reported |= self.keep_gap_and_positions(gap);
         }
-        if is_reported {
-            self.count_outage(origin);
-        }
-    }
-
-    /// Counts the gap of a source that is given up, once per outage. A shorter outage only delays events.
-    pub(super) fn count_outage(&mut self, origin: Origin) {
-        if let Some(reading) = self.streams.readings.get_mut(&origin).filter(|reading| reading.is_given_up) {
-            self.counters.gaps += u64::from(!std::mem::replace(&mut reading.is_outage_counted, true));
-        }
+        self.counters.gaps += u64::from(is_reported);
     }
 
     /// Stores a gap for the durable subscriptions, and the current positions so that a restart does not repeat it.
