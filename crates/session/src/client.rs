@@ -1,16 +1,16 @@
 //! The handle.
 
-use crate::brokers::{Brokers, Place};
-use crate::gaps::Gaps;
-use crate::home::{ConsumerSessions, HomeConnector};
-use crate::inbox::Inbox;
-use crate::keeper::{Ends, Keeper, Request, Settings};
-use crate::later::Later;
-use crate::notices::Notices;
-use crate::publisher::Publisher;
-use crate::queue::Queue;
-use crate::receipts::Ticket;
-use crate::requests::{HandedOver, Requests, over};
+use crate::connection::failover::{Brokers, Place};
+use crate::connection::notices::Notices;
+use crate::connection::request_queue::{HandedOver, Requests, over};
+use crate::connection::task::{Ends, Keeper, Request, Settings};
+use crate::consume::gaps::Gaps;
+use crate::consume::home::{ConsumerSessions, HomeConnector};
+use crate::consume::inbox::Inbox;
+use crate::consume::queue::Queue;
+use crate::publish::offline_buffer::Later;
+use crate::publish::producer::Publisher;
+use crate::publish::receipts::Ticket;
 use crate::{
     Advertising, ClientError, ConnectionState, ConnectionStatus, NodeStatus, Notice, Options, Response, Subscribe,
 };
@@ -99,7 +99,7 @@ pub struct Publication {
     requests: Arc<Requests>,
     /// None when the receipt has been had.
     ticket: Option<Ticket>,
-    pub(crate) sequenced: Option<Box<crate::publisher::Sequenced>>,
+    pub(crate) sequenced: Option<Box<crate::publish::producer::Sequenced>>,
 }
 
 impl Client {
@@ -385,7 +385,7 @@ impl Client {
         Ok(Publication { requests: Arc::clone(&self.shared.requests), ticket: Some(ticket), sequenced: None })
     }
 
-    pub(crate) fn current_producer(&self) -> &crate::publisher::CurrentProducer {
+    pub(crate) fn current_producer(&self) -> &crate::publish::producer::CurrentProducer {
         &self.shared.requests.producer
     }
 

@@ -12,76 +12,46 @@
 
 #![warn(missing_debug_implementations)]
 
-mod advertising;
-mod answers;
-mod brokers;
 mod client;
 mod connection;
-mod connection_status;
-mod durable;
+mod consume;
 mod error;
-mod extension;
-mod gaps;
-mod gathered;
-mod group;
-mod handle;
-mod health;
-mod home;
-mod inbox;
-mod keeper;
-mod later;
-mod listing;
-mod notices;
-mod pending;
-mod publisher;
-mod queue;
-mod receipts;
-mod replay;
-mod report;
-mod requests;
-mod resume;
-mod revocations;
-mod run;
-mod shared;
-mod signs;
-mod standing;
+mod publish;
 mod status;
-mod subscription;
-mod writing;
 
-pub use advertising::Advertising;
-pub use answers::{Answers, RequestError};
-pub use brokers::Place;
 pub use client::{Beginning, Client, Delivery, Elsewhere, Publication, Subscribed};
-pub use connection_status::{ConnectionState, ConnectionStatus};
-pub use durable::DurableSubscription;
+pub use connection::failover::Place;
+pub use connection::keepalive::{SignsOfLife, Silence};
+pub use connection::request::Response;
+pub use connection::request_queue::HandedOver;
+pub use connection::state::{ConnectionState, ConnectionStatus};
+pub use connection::task::{Notice, Options, Settings};
+pub use consume::durable::DurableSubscription;
+/// Old name of [`GroupMessage`].
+pub use consume::group::GroupMessage as Job;
+pub use consume::group::{GroupMessage, GroupOptions, Member};
+pub use consume::handle::{DurableHandle, WaitingEvent};
+pub use consume::home::{HomeConnector, HomeTarget};
+pub use consume::listing::DurableListing;
+pub use consume::replay::{IncompleteReplay, Replay};
+pub use consume::resume::{InvalidResumeToken, ResumeToken};
+/// Old name of [`Message`].
+pub use consume::shared::Message as Task;
+pub use consume::shared::{ConsumerOptions, Message, SharedSubscription};
+pub use consume::subscription::{Subscribe, Subscription, WhenFull};
 pub use enroute_protocol::{BrokerTrace, Gap, Mode, Portion, Sharing, SubscriptionTrace, Trace, Verdict};
 pub use enroute_protocol::{DurableInfo, DurableOptions, StartPosition};
 pub use enroute_protocol::{ProducerInfo, chain_digest};
 pub use enroute_wire::SlowSubscriber;
 pub use error::ClientError;
-pub use extension::Response;
-/// Old name of [`GroupMessage`].
-pub use group::GroupMessage as Job;
-pub use group::{GroupMessage, GroupOptions, Member};
-pub use handle::{DurableHandle, WaitingEvent};
-pub use health::{Health, HealthMonitor, HealthState, QueueKind};
-pub use home::{HomeConnector, HomeTarget};
-pub use keeper::{Notice, Options, Settings};
-pub use listing::DurableListing;
-pub use publisher::Publisher;
-pub use replay::{IncompleteReplay, Replay};
-pub use report::{DroppedEvents, StatusReport};
-pub use requests::HandedOver;
-pub use resume::{InvalidResumeToken, ResumeToken};
-/// Old name of [`Message`].
-pub use shared::Message as Task;
-pub use shared::{ConsumerOptions, Message, SharedSubscription};
-pub use signs::{SignsOfLife, Silence};
-pub use status::{
+pub use publish::advertising::Advertising;
+pub use publish::producer::Publisher;
+pub use publish::request_reply::{Answers, RequestError};
+pub use status::health::{Health, HealthMonitor, HealthState, QueueKind};
+pub use status::node::{
     AccessStatus, ClientStatus, LinkQueueStatus, LinkReason, MemberStatus, NodeStatus, PeerStatus, RefusedStatus,
 };
-pub use subscription::{Subscribe, Subscription, WhenFull};
+pub use status::report::{DroppedEvents, StatusReport};
 
 #[cfg(test)]
 mod tests;

@@ -1,6 +1,6 @@
 //! Members of queue groups.
 
-use crate::gathered::{Came, Opening, Taking};
+use crate::consume::consumer::{Came, Opening, Taking};
 use crate::{Client, ClientError, Delivery, Subscribed};
 use enroute_filter::Filter;
 use enroute_protocol::{Command, Position, Sharing};

@@ -1,6 +1,6 @@
 use super::monitor::{FLAP_WINDOW, LOSS_WINDOW};
 use super::*;
-use crate::report::counters_by_name;
+use crate::status::report::counters_by_name;
 use crate::{NodeStatus, PeerStatus};
 use enroute_protocol::{BrokerStatus, Counters, StatusExt, UplinkStatus};
 use std::time::Duration;

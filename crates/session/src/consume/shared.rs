@@ -1,6 +1,6 @@
 //! One of several consumers of a durable subscription.
 
-use crate::gathered::{Came, Opening, Taking};
+use crate::consume::consumer::{Came, Opening, Taking};
 use crate::{Client, ClientError, Delivery, DurableHandle, Subscribed};
 use enroute_filter::Filter;
 use enroute_protocol::{BrokerId, Command, Gap, Portion, Position};

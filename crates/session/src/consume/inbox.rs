@@ -1,8 +1,8 @@
 //! Deliveries on their way to the application, and the credit the broker has for more.
 
-use crate::answers::Asked;
-use crate::gathered::Gathered;
-use crate::queue::Queue;
+use crate::consume::consumer::Gathered;
+use crate::consume::queue::Queue;
+use crate::publish::request_reply::Asked;
 use crate::{ClientError, Delivery};
 use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -1,6 +1,6 @@
 //! Replays: subscriptions that start in the past.
 
-use crate::gathered::{Came, Opening, Past, Taking};
+use crate::consume::consumer::{Came, Opening, Past, Taking};
 use crate::{Client, ClientError, Delivery, ResumeToken, Subscribed};
 use enroute_filter::Filter;
 use enroute_protocol::{Command, EventId, Gap, RejectionKind};

@@ -3,8 +3,8 @@
 //! The application's thread copies each event here and frees it. The session's thread reads them in order. That costs far less than
 //! if it fetched and freed each event by itself.
 
-use crate::keeper::Outgoing;
-use crate::receipts::Ticket;
+use crate::connection::task::Outgoing;
+use crate::publish::receipts::Ticket;
 use bytes::Bytes;
 use enroute_filter::{Event, Limits};
 use enroute_protocol::Purpose;

@@ -1,8 +1,8 @@
 //! What has come for subscriptions that lose nothing: durable ones, and those that begin in the past.
 
 use crate::client::stored;
-use crate::gaps::GapList;
-use crate::handle::subscribed;
+use crate::consume::gaps::GapList;
+use crate::consume::handle::subscribed;
 use crate::{Client, ClientError, Delivery, Subscribed};
 use enroute_filter::Filter;
 use enroute_protocol::{BrokerId, Command, CommandExt, EventId, Gap, Position};

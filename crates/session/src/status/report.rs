@@ -1,6 +1,6 @@
 //! The complete status of a broker: the released [`NodeStatus`] and the members that were added beside it.
 
-use crate::health::{Health, HealthMonitor};
+use crate::status::health::{Health, HealthMonitor};
 use crate::{Client, ClientError, ClientStatus, NodeStatus};
 use enroute_filter::Event;
 use enroute_protocol::StatusExt;

@@ -1,17 +1,17 @@
 //! Keeps a session alive: connects, remembers what stands, and places it again after a loss.
 
-use crate::brokers::{Brokers, Place};
 use crate::client::receipt_of;
 use crate::connection::Connection;
-use crate::gaps::Gaps;
-use crate::inbox::Inbox;
-use crate::later::Later;
-use crate::notices::Notices;
-use crate::pending::{Abandoned, Pending};
-use crate::receipts::Ticket;
-use crate::requests::Requests;
-use crate::run::Run;
-use crate::standing::{notice_of, reply_without};
+use crate::connection::active::{notice_of, reply_without};
+use crate::connection::failover::{Brokers, Place};
+use crate::connection::in_flight::{Abandoned, Pending};
+use crate::connection::notices::Notices;
+use crate::connection::request_queue::Requests;
+use crate::consume::gaps::Gaps;
+use crate::consume::inbox::Inbox;
+use crate::publish::batch::Run;
+use crate::publish::offline_buffer::Later;
+use crate::publish::receipts::Ticket;
 use crate::{ClientError, ConnectionState, ConnectionStatus, Response, Subscribed};
 use enroute_filter::{Event, Filter};
 use enroute_protocol::{BrokerId, Command, CommandExt, Gap, Purpose, Refusal, RejectionKind, Reply};

@@ -1,7 +1,7 @@
 //! What is asked on a connection and not answered yet.
 
 use crate::ClientError;
-use crate::keeper::{Request, Waiter};
+use crate::connection::task::{Request, Waiter};
 use enroute_protocol::RequestId;
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};

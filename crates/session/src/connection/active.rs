@@ -1,7 +1,7 @@
 //! What a client wants to stand, by what it has asked for last: that is placed again on each new connection.
 
 use crate::Subscribed;
-use crate::keeper::{Notice, Request};
+use crate::connection::task::{Notice, Request};
 use enroute_filter::Filter;
 use enroute_protocol::{Attachment, BrokerId, Command, CommandExt, DurableCommand, Portion, Refusal, Reply};
 use std::collections::{BTreeMap, VecDeque};

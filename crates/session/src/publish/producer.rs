@@ -1,7 +1,7 @@
 //! Idempotent producers.
 
 use crate::client::{stored, unexpected};
-use crate::keeper::Request;
+use crate::connection::task::Request;
 use crate::{Client, ClientError, Publication, Response};
 use enroute_filter::Event;
 use enroute_protocol::{BrokerId, Command, CommandExt, ProducerInfo, Purpose, Receipt};

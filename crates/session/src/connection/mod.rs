@@ -1,11 +1,22 @@
 //! One connection of a session: the hellos, then requests one way, answers and deliveries the other.
 
-use crate::inbox::Inbox;
-use crate::keeper::{Ends, Outgoing, Request, Waiter};
-use crate::pending::{Pending, Sent};
-use crate::receipts::Ticket;
-use crate::requests::Requests;
-use crate::run::Run;
+pub(crate) mod active;
+pub(crate) mod direct_write;
+pub(crate) mod failover;
+pub(crate) mod in_flight;
+pub(crate) mod keepalive;
+pub(crate) mod notices;
+pub(crate) mod request;
+pub(crate) mod request_queue;
+pub(crate) mod state;
+pub(crate) mod task;
+
+use crate::connection::in_flight::{Pending, Sent};
+use crate::connection::request_queue::Requests;
+use crate::connection::task::{Ends, Outgoing, Request, Waiter};
+use crate::consume::inbox::Inbox;
+use crate::publish::batch::Run;
+use crate::publish::receipts::Ticket;
 use crate::{ClientError, Delivery, Options, SignsOfLife, Silence};
 use bytes::{Bytes, BytesMut};
 use enroute_filter::{Event, Limits};

@@ -1,7 +1,7 @@
 //! Publications that wait for a connection.
 
-use crate::keeper::{Outgoing, Request};
-use crate::receipts::Ticket;
+use crate::connection::task::{Outgoing, Request};
+use crate::publish::receipts::Ticket;
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::sync::oneshot;

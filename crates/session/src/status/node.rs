@@ -1,6 +1,6 @@
 //! The status of a broker, as `Client::status` returns it and as JSON on the wire.
 
-use crate::report::counters_by_name;
+use crate::status::report::counters_by_name;
 use enroute_protocol::Status;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;

@@ -2,11 +2,11 @@
 //! lock: a publication has no channel of its own, and the task takes and answers many at a time.
 
 use crate::ClientError;
-use crate::keeper::{Outgoing, Request};
-use crate::receipts::{Receipts, Ticket};
-use crate::run::Run;
-use crate::standing::Standing;
-use crate::writing::Writing;
+use crate::connection::active::Standing;
+use crate::connection::direct_write::Writing;
+use crate::connection::task::{Outgoing, Request};
+use crate::publish::batch::Run;
+use crate::publish::receipts::{Receipts, Ticket};
 use enroute_filter::Event;
 use enroute_protocol::{Purpose, Receipt};
 use std::collections::VecDeque;
@@ -29,7 +29,7 @@ pub(crate) struct Requests {
     state: Mutex<State>,
     /// What the requests taken so far have asked to stand.
     pub(crate) standing: Standing,
-    pub(crate) producer: crate::publisher::CurrentProducer,
+    pub(crate) producer: crate::publish::producer::CurrentProducer,
     /// What takes them while there is a connection.
     pub(crate) writing: Writing,
     /// Room for more, or the end.

@@ -1,6 +1,6 @@
 //! A session over pipes, at whose other end a broker does as the test says.
 
-use crate::requests::over;
+use crate::connection::request_queue::over;
 use crate::{Client, ClientError, Notice, Options, Place, Publication, Settings, Subscribed};
 use bytes::BytesMut;
 use enroute_filter::{Event, Filter, Limits};
@@ -468,9 +468,9 @@ async fn a_stream_that_ends_before_the_hello_is_answered_is_opened_again() {
     assert!(error.contains("shutting down"), "a later request gets the reason too: {error}");
 }
 
+mod batches;
 mod durable;
 mod groups;
 mod offline;
-mod runs;
 mod shared;
-mod streams;
+mod subscriptions;

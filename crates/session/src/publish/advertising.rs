@@ -1,6 +1,6 @@
 //! An advertisement under way.
 
-use crate::requests::Requests;
+use crate::connection::request_queue::Requests;
 use crate::{ClientError, Subscribed};
 use enroute_protocol::Reply;
 use std::fmt;

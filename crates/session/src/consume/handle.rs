@@ -1,8 +1,8 @@
 //! Operations on one durable subscription at its home.
 
 use crate::client::{Shared, stored, unexpected};
-use crate::gathered::Opening;
-use crate::listing::info_from_status;
+use crate::consume::consumer::Opening;
+use crate::consume::listing::info_from_status;
 use crate::{Client, ClientError, ConsumerOptions, DurableSubscription, Response, SharedSubscription, Subscribed};
 use enroute_filter::{Event, Filter};
 use enroute_protocol::{

@@ -1,6 +1,6 @@
 //! A subscription as a stream of its own.
 
-use crate::queue::Queue;
+use crate::consume::queue::Queue;
 use crate::{Client, ClientError, Delivery, Subscribed};
 use enroute_filter::Filter;
 use futures_core::Stream;
