@@ -1,4 +1,4 @@
-//! What clients ask of a broker, and what they get.
+//! The commands that clients send to a broker, and the replies and deliveries that they receive.
 
 use crate::{BrokerId, Denial, EventId, Position};
 use bytes::Bytes;
@@ -8,103 +8,109 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// What a client may ask, apart from publishing.
+/// A client's request other than a publication.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
-    /// Place a subscription, or replace the one of that name. Answered when it is in force.
+    /// Creates a subscription, or replaces the one of that name. The broker replies when it is active.
     Subscribe {
-        /// The client's own name for it.
+        /// The name, which is local to the client.
         name: Arc<str>,
-        /// What to deliver.
+        /// The events to deliver.
         filter: Filter,
     },
-    /// Withdraw a subscription.
+    /// Removes a subscription.
     Unsubscribe {
-        /// The name it was placed under.
+        /// The subscription's name.
         name: Arc<str>,
     },
-    /// Say what will be published, or replace what was said under that name. Answered when the network is ready for it.
+    /// Declares the events that the client will publish, replacing any advertisement of that name. The broker replies
+    /// when the advertisement has propagated.
     Advertise {
-        /// The client's own name for it.
+        /// The name, which is local to the client.
         name: Arc<str>,
-        /// What will be published.
+        /// The events that the client will publish.
         filter: Filter,
     },
-    /// Withdraw an advertisement.
+    /// Removes an advertisement.
     Unadvertise {
-        /// The name it was made under.
+        /// The advertisement's name.
         name: Arc<str>,
     },
-    /// Place a durable subscription, or go on with the one of that name, wherever it was placed: the broker gathers what
-    /// matches, also while no client takes it. Answered when it is stored and in force.
+    /// Attaches to a durable subscription, creating it if needed. The broker stores matching events even while no
+    /// consumer is attached. It replies when the subscription is stored and active.
     SubscribeDurably {
-        /// The broker's name for it: all clients share these names.
+        /// The name, which all clients of the broker share.
         name: Arc<str>,
-        /// What to gather.
+        /// The events to store.
         filter: Filter,
-        /// How this client shares it with others, each of which gets other events. Without that it takes over from all others.
+        /// The limits of a consumer that shares the subscription with others, each of which receives different events.
+        /// With `None`, this consumer replaces all others.
         shared: Option<ConsumerLimits>,
     },
-    /// All that a durable subscription has brought up to a position has been dealt with and need not come again. Answered
-    /// when that is stored. Of a group, or of a durable subscription that is shared, it is the one event at that position.
+    /// Acknowledges all events of a durable subscription up to a position, so that they are not redelivered. The broker
+    /// replies when the acknowledgement is stored. For a queue group or a shared durable subscription, it acknowledges
+    /// only the event at that position.
     Acknowledge {
-        /// The durable subscription, or the group.
+        /// The durable subscription or the group.
         name: Arc<str>,
-        /// Up to where.
+        /// The position of the last acknowledged event.
         upto: Position,
     },
-    /// End a durable subscription, whoever takes it, and forget what it has gathered.
+    /// Deletes a durable subscription and its backlog, and ends its consumers.
     Forget {
         /// The durable subscription.
         name: Arc<str>,
     },
-    /// Publish numbered durable events under this name from now on: each number is published once, whatever connections
-    /// fail. Answered with the last number that the broker has.
+    /// Claims a producer id for the numbered durable events that follow. Each number is published exactly once, even
+    /// across lost connections. The reply has the last number that the broker has stored.
     Publisher {
-        /// The publisher: one client has a name at a time.
+        /// The producer id. One client holds it at a time.
         name: Arc<str>,
     },
-    /// Become a member of a group, whose members are clients of any brokers: of the events that several of them want each goes to
-    /// one. What it brings is to be acknowledged; then there is more. Answered when it is in force.
+    /// Joins a queue group, whose members can be clients of any brokers. Each event goes to one of the members whose
+    /// filter matches it. A member acknowledges events to receive more. The broker replies when the membership is
+    /// active.
     Join {
         /// The group.
         name: Arc<str>,
-        /// What this member wants.
+        /// The events that this member accepts.
         filter: Filter,
-        /// How it shares.
+        /// The member's options.
         sharing: MemberOptions,
     },
-    /// Place a subscription to which also durable events belong that have been published before. What it brings is to be acknowledged,
-    /// so that a slow client misses nothing; it ends with the client.
+    /// Creates a subscription that also delivers durable events from the past. The client acknowledges events, so it
+    /// misses none even if it is slow. The subscription ends with the connection.
     Replay {
-        /// The client's own name for it.
+        /// The name, which is local to the client.
         name: Arc<str>,
-        /// What to deliver.
+        /// The events to deliver.
         filter: Filter,
-        /// How long ago the first of these events may have been published.
+        /// The maximum age of the first event.
         since: Duration,
-        /// Of the brokers that these events come from, only what followed them.
+        /// For each of these events, the replay of its origin starts just after it.
         after: Vec<EventId>,
     },
-    /// Read the access rules again. Answered when they hold, or with what is wrong with them.
+    /// Reloads the access rules. The broker replies when they apply, or with the reason why they are invalid.
     ReloadAccess,
-    /// An event of a shared durable subscription could not be dealt with: it comes again some time later, to whoever has room.
+    /// Rejects an event of a shared durable subscription. After a backoff, it is redelivered to a consumer with
+    /// capacity.
     Refuse {
         /// The durable subscription.
         name: Arc<str>,
         /// The event's position.
         at: Position,
-        /// Why, in a few words. Whoever looks at events that nobody could deal with reads the last of these.
+        /// A short reason. A dead letter carries the reason of its last rejection.
         reason: Arc<str>,
     },
-    /// Say which other broker has a durable subscription. Answered with none if this one has it, or nobody in reach.
+    /// Asks which other broker stores a durable subscription. The reply is `None` if this broker stores it, or if no
+    /// reachable broker does.
     FindDurable {
         /// The durable subscription.
         name: Arc<str>,
     },
 }
 
-/// The broker that has a durable subscription.
+/// The broker that stores a durable subscription.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Home {
     /// Its peer id.
@@ -113,12 +119,13 @@ pub struct Home {
     pub addresses: Vec<String>,
 }
 
-/// How much a client takes of a [durable subscription](Command::SubscribeDurably) that it shares with others.
+/// The flow control limits of one consumer of a shared [durable subscription](Command::SubscribeDurably).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConsumerLimits {
-    /// Events that may come ahead of acknowledgements: 1 for long work, more for much of it.
+    /// The maximum number of unacknowledged events. Use 1 for slow jobs, and more for high throughput.
     pub at_once: u16,
-    /// How long it may take for one event. Then others get what it has, and it gets nothing until it acknowledges something.
+    /// The ack timeout. When it expires, the consumer's events are redelivered to others, and it receives no more until
+    /// it acknowledges one.
     pub within: Option<Duration>,
 }
 
@@ -128,12 +135,13 @@ impl Default for ConsumerLimits {
     }
 }
 
-/// How a member of a [group](Command::Join) takes its part.
+/// The options of a member of a [queue group](Command::Join).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberOptions {
-    /// Events that may come ahead of acknowledgements: 1 for long work, more for much of it.
+    /// The maximum number of unacknowledged events. Use 1 for slow jobs, and more for high throughput.
     pub at_once: u16,
-    /// The attribute whose values each go to one member, as long as the members stay; all members name the same.
+    /// The partition key. Events with the same value of this attribute go to the same member while the membership is
+    /// stable. All members must use the same key.
     pub by: Option<Arc<str>>,
 }
 
@@ -143,30 +151,32 @@ impl Default for MemberOptions {
     }
 }
 
-/// What is promised of an event.
+/// The delivery guarantee of an event.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
 pub enum Mode {
-    /// It comes once or, if something on its way fails, not at all.
+    /// At most once: the event is lost if a link or broker on its route fails.
     #[default]
     BestEffort,
-    /// It comes exactly once, in its publisher's order, whatever links and brokers fail on its way; or a [`Gap`] is told.
+    /// Exactly once and in the publisher's order, even if links or brokers on the route fail. Any loss is reported as a
+    /// [`Gap`].
     Reliable,
-    /// As [`Mode::Reliable`], also if the publisher's broker fails: the receipt says that the event is stored there.
+    /// Like [`Mode::Reliable`], and the event also survives a crash of the publisher's broker. The receipt confirms
+    /// that it is stored there.
     Durable,
 }
 
-/// What somebody publishes.
+/// The kind of a publication.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Purpose {
-    /// An event for whoever wants it.
+    /// An ordinary event with its delivery guarantee.
     Event(Mode),
-    /// A durable event, and which of its publisher's it is, if that [has a name](Command::Publisher).
+    /// A durable event of an [idempotent producer](Command::Publisher), with its sequence number.
     Numbered(u64),
-    /// An event that whoever gets it may answer, with a token that is drawn at random.
+    /// A request that any recipient may reply to, with a random token.
     Request(u64),
-    /// The answer to a request.
+    /// The reply to the request with this id.
     Answer(EventId),
 }
 
@@ -176,12 +186,13 @@ impl Default for Purpose {
     }
 }
 
-/// Reliable events that could not be had any more: all of one broker between two that are named.
+/// A range of one broker's reliable events that is no longer available.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Gap {
-    /// The last that came, or that was for nobody here; all from the beginning if its incarnation is 0.
+    /// The last event before the gap, which was delivered or matched no subscription here. An incarnation of 0 means
+    /// that the gap starts at the broker's first event.
     pub after: EventId,
-    /// The last that may be missing.
+    /// The last event that may be missing.
     pub until: EventId,
 }
 
@@ -208,53 +219,54 @@ impl fmt::Display for Gap {
     }
 }
 
-/// The answer to a [`Command`] or a publication.
+/// The broker's reply to a [`Command`] or a publication.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Reply {
-    /// The subscription or advertisement is in force.
+    /// The subscription or advertisement is active.
     InForce {
-        /// At how many other brokers.
+        /// The number of other brokers at which it is active.
         brokers: u32,
     },
-    /// The subscription or advertisement stands, but the wait for others ran out; they will follow.
+    /// The subscription or advertisement exists, but some brokers did not confirm it in time. It keeps propagating.
     Partial {
         /// The brokers that have not acknowledged.
         missing: Vec<BrokerId>,
     },
-    /// Withdrawn.
+    /// The subscription or advertisement is removed.
     Withdrawn,
-    /// The event has been sent to all who want it.
+    /// The event has been sent to all subscribers.
     Published(Receipt),
-    /// Refused; nothing has changed.
+    /// The request was refused, and nothing has changed.
     Refused(Refusal),
-    /// What was asked is done, and stored.
+    /// The request has been carried out and stored.
     Stored,
-    /// Up to which number the broker has a publisher's events.
+    /// The state of a producer id.
     Publisher {
-        /// The last number; 0 if there is none.
+        /// The last sequence number that the broker has stored, or 0 if there is none.
         last: u64,
     },
-    /// The broker has read its access rules again.
+    /// The broker has reloaded its access rules.
     Reloaded {
-        /// How many there are; without any, everybody may do everything.
+        /// The number of rules. With none, every client has every right.
         rules: u32,
     },
-    /// Which other broker has a durable subscription.
+    /// The other broker that stores a durable subscription, if any.
     Home(Option<Home>),
 }
 
-/// What became of a publication.
+/// The broker's acknowledgement of a publication.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Receipt {
-    /// The id it was given.
+    /// The id assigned to the event.
     pub id: EventId,
-    /// To how many other brokers it was sent; it may go to more later if it is reliable, or waits for a path.
+    /// The number of other brokers to which it was sent. A reliable event, or one that waits for a route, may reach
+    /// more later.
     pub destinations: u32,
-    /// Whether all reachable brokers had said what they want, or the wait for that ran out.
+    /// Whether the subscriptions of all reachable brokers were known. It is false if the wait for them timed out.
     pub complete: bool,
 }
 
-/// Why a command is refused.
+/// The reason why a broker refuses a request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Refusal {
     /// The event is outside the client's advertisements.
@@ -269,45 +281,45 @@ pub enum Refusal {
     /// The broker is at a limit. With a limit of 0, this may carry a newer reason: see [`Refusal::rejection`].
     #[error("{}", crate::extension::describe_limit(.what, *.limit))]
     Limit {
-        /// Of what there are too many.
+        /// The resource that is exhausted.
         what: String,
-        /// How many may be.
+        /// Its limit.
         limit: u64,
     },
-    /// The broker is going down.
+    /// The broker is shutting down.
     #[error("the broker is shutting down")]
     ShuttingDown,
-    /// A leaf broker cannot promise what was asked for.
+    /// A leaf broker cannot provide the requested delivery guarantee.
     #[error("this leaf broker cannot publish reliable events: publish at its parent")]
     Leaf,
-    /// Durable things need a data directory.
+    /// Durable events and subscriptions need a data directory.
     #[error("this broker has no storage: start it with --data-dir")]
     NothingStored,
     /// The disk has failed.
     #[error("this broker's storage has failed, and it needs a restart: {reason}")]
     StorageFailed {
-        /// What the system said.
+        /// The operating system's error.
         reason: String,
     },
-    /// A later client has the name of a publisher, or takes a durable subscription, or has ended it.
+    /// Another client has taken over the producer id or the durable subscription, or has deleted the subscription.
     #[error("another client has taken over '{name}', or an operator has moved or deleted it")]
     TakenOver {
-        /// The publisher's name.
+        /// The producer id or the subscription's name.
         name: Arc<str>,
     },
-    /// Control characters begin what only brokers say to each other.
+    /// The name has a control character. Such names are reserved for use between brokers.
     #[error("a group name must not contain control characters, and an attribute name must not start with one")]
     Reserved,
-    /// The broker's access rules do not permit it.
+    /// The broker's access rules deny the request.
     #[error("{0}")]
     NotPermitted(Box<Denial>),
-    /// The access rules that were to be read again are wrong, and the broker keeps those that it has.
+    /// The access rules to be reloaded are invalid, so the broker keeps its current ones.
     #[error("the new configuration is invalid, so the broker keeps its access rules and gateway settings: {reason}")]
     WrongRules {
-        /// What is wrong.
+        /// The problem.
         reason: String,
     },
-    /// A durable subscription is looked for, and several brokers have one of that name.
+    /// A lookup found a durable subscription of this name at several brokers.
     #[error(
         "several brokers have a durable subscription '{name}': {}. Connect to the one to keep, and delete the others at their \
          brokers with `enroute durable delete NAME --here`",
@@ -316,7 +328,7 @@ pub enum Refusal {
     SeveralHomes {
         /// The durable subscription.
         name: Arc<str>,
-        /// Their peer ids.
+        /// The peer ids of those brokers.
         brokers: Vec<String>,
     },
 }
@@ -326,7 +338,7 @@ pub enum Refusal {
 pub struct Delivery {
     /// The event's id.
     pub id: EventId,
-    /// The event in its own layout, checked.
+    /// The encoded event, already validated.
     pub event: Bytes,
     /// Names of the client's subscriptions that match, sorted.
     pub subscriptions: Arc<[Arc<str>]>,

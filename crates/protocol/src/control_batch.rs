@@ -1,35 +1,40 @@
-//! Letters that go over a link together, and their bytes, in which what they have in common stands once: an interest
-//! that is told to many publishers, a publisher whom many answer, a broker that acknowledges what many have said.
+//! Batches of routed control messages, and their encoding.
+//!
+//! Messages in a batch have much in common: one interest goes to many publishers, many brokers respond to one
+//! publisher, or one broker acknowledges many others. The encoding stores each broker incarnation and each interest
+//! part once.
 
 use crate::{BrokerId, BrokerIncarnation, Interest, InterestPart, Payload, Routed, RoutedBody};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de, ser};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Letters that may go together.
+/// The maximum number of messages in a [`ControlBatch`].
 pub const MAX_BATCH_MESSAGES: usize = 1_024;
 
-/// Bytes that letters which go together may have in all, at the most that each can take, with all that it says in it:
-/// what is written once, and named by many, must not make others write, and do, far more than has come. It is less than
-/// a control frame may have, so that what has been read can be written again.
+/// The maximum size of a [`ControlBatch`], counting each message at its worst-case size with nothing shared.
+///
+/// Counting shared data once per message prevents amplification: a small frame cannot make other brokers send or
+/// process far more than they received. The limit is below that of a control frame, so a batch that was decoded can be
+/// encoded again.
 pub const MAX_BATCH_BYTES: usize = (1 << 20) - 64;
 
-/// The most that a letter takes besides what it says of an interest or a path, that a part takes besides its filters,
-/// and what the length of a filter or a broker takes.
+/// Worst-case encoded sizes of a message without its interest or path, of an interest part without its filters, of a
+/// filter's length prefix, and of a broker id.
 const LETTER: usize = 112;
 const PART: usize = 40;
 const LENGTH: usize = 5;
 const BROKER: usize = 9;
 
-/// Letters that go over a link together, at most [`MAX_BATCH_MESSAGES`] with at most [`MAX_BATCH_BYTES`]. Their bytes here are without
-/// [`Routed::mac`].
+/// Routed control messages that cross a link together, within [`MAX_BATCH_MESSAGES`] and [`MAX_BATCH_BYTES`]. The
+/// serialized form omits [`Routed::mac`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ControlBatch(pub Vec<Routed>);
 
-/// As it is written: letters name lives and parts by their places.
+/// The serialized form of a batch, in which messages refer to incarnations and interest parts by index.
 #[derive(Debug, Serialize, Deserialize)]
 struct Packed {
-    /// Each with how much its incarnation is larger than that of the one before.
+    /// Each broker with the difference between its incarnation and that of the previous entry.
     lives: Vec<(BrokerId, i64)>,
     parts: Vec<Arc<InterestPart>>,
     letters: Vec<PackedLetter>,
@@ -44,7 +49,7 @@ struct PackedLetter {
 }
 
 impl<P> RoutedBody<P> {
-    /// What it says of an interest, if it does.
+    /// The interest part in this message, if it has one.
     pub fn part(&self) -> Option<&P> {
         match self {
             RoutedBody::Data { payload: Payload::Interest(interest), .. } => Some(&interest.part),
@@ -54,12 +59,12 @@ impl<P> RoutedBody<P> {
         }
     }
 
-    /// The same with something else in place of a part of an interest.
+    /// Replaces the interest part, if there is one, with the result of `part`.
     pub fn map<Q>(self, part: impl FnOnce(P) -> Q) -> RoutedBody<Q> {
         self.try_map(|it| Some(part(it))).expect("there is something in place of each part")
     }
 
-    /// The same with something else in place of a part of an interest, or none if there is nothing.
+    /// Like [`RoutedBody::map`], but returns `None` if `part` does.
     fn try_map<Q>(self, part: impl FnOnce(P) -> Option<Q>) -> Option<RoutedBody<Q>> {
         Some(match self {
             RoutedBody::Data { epoch, sequence, payload } => {
@@ -79,13 +84,13 @@ impl<P> RoutedBody<P> {
 }
 
 impl Routed {
-    /// Whether a broker that is about to send this letter has written it. One that it passes on may bear its name, too, and be from
-    /// anywhere.
+    /// Whether `broker`, which is about to send this message, is its author. The source alone does not prove that,
+    /// because a message that the broker forwards can claim any source.
     pub fn is_written_by(&self, broker: BrokerId) -> bool {
         self.source.broker == broker && self.passed == 0
     }
 
-    /// The most that it takes, but for the part of an interest in it.
+    /// The worst-case encoded size, excluding the interest part.
     pub fn size_without_part(&self) -> usize {
         match &self.body {
             RoutedBody::Data { payload: Payload::Detach(detach), .. } => LETTER + BROKER * detach.path.len(),
@@ -97,13 +102,13 @@ impl Routed {
 }
 
 impl InterestPart {
-    /// The most that it takes.
+    /// The worst-case encoded size.
     pub fn size(&self) -> usize {
         PART + self.added.iter().chain(&self.removed).map(|filter| LENGTH + filter.0.len()).sum::<usize>()
     }
 }
 
-/// Distinct things in a list, and the place of each.
+/// Assigns consecutive indexes to distinct values.
 #[derive(Debug)]
 struct Places<T> {
     list: Vec<T>,
@@ -126,7 +131,7 @@ impl<T: Clone + Ord> Places<T> {
 impl Packed {
     fn of(letters: &[Routed]) -> Packed {
         let (mut lives, mut parts) = (Places::new(), Places::<Arc<InterestPart>>::new());
-        // What is told to many is shared, and need not be compared for each.
+        // Consecutive messages usually share one part, so a pointer comparison saves most lookups.
         let mut last: Option<(Arc<InterestPart>, u32)> = None;
         let mut place_of = |part: Arc<InterestPart>| {
             let place = match &last {
@@ -150,7 +155,7 @@ impl Packed {
         Packed { lives: lives.list.into_iter().map(difference).collect(), parts: parts.list, letters }
     }
 
-    /// None if a letter names what is not there.
+    /// Returns `None` if a message has an index that is out of range.
     fn unpack(self) -> Option<Vec<Routed>> {
         let mut incarnation = 0_u64;
         let lives: Vec<BrokerIncarnation> = (self.lives.into_iter())

@@ -40,7 +40,7 @@ pub fn guard_dead_letters(permission: &Filter) -> Filter {
         }
         Filter::any_of(parts, &Limits::default())
     };
-    // A result beyond the limits of a filter gives way to a smaller one that permits less.
+    // If the result exceeds the limits of a filter, fall back to a smaller one that permits less.
     guard(&originals)
         .or_else(|_| guard(&[]))
         .or_else(|_| permission.and(&ordinary.clone().map_or_else(Filter::never, Filter::from), &Limits::default()))

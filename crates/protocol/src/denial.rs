@@ -1,48 +1,48 @@
-//! What the access rules of a broker do not permit.
+//! Operations that a broker's access rules deny.
 
 use enroute_filter::Filter;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::sync::Arc;
 
-/// Characters of a filter that a message shows.
+/// The maximum number of characters of a filter in an error message.
 const SHOWN: usize = 1_000;
 
-/// Why the access rules of a broker do not let a client do something, and what they let it do.
+/// The reason why the access rules deny an operation, and what they would permit instead.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Denial {
-    /// The client, as rules name it: by its peer id, for instance.
+    /// The client as the rules identify it, for example by its peer id.
     pub client: Arc<str>,
-    /// The rule that names the client; none if no rule does.
+    /// The rule that applies to the client, if any.
     pub rule: Option<Arc<str>>,
-    /// What the client has tried.
+    /// The right that the operation needs.
     pub right: Right,
-    /// What it may do of that: nothing if no event matches.
+    /// The events for which the client has that right. A filter that never matches means none.
     pub may: Filter,
-    /// The part of the client's filter that would pass, if it has sent one and there is such a part.
+    /// The permitted part of the client's filter, if it sent a filter and part of it is permitted.
     pub instead: Option<Filter>,
 }
 
-/// What access rules give.
+/// A right that access rules grant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Right {
-    /// To publish events, and to advertise them.
+    /// The right to publish and advertise events.
     Publish,
-    /// To get events, in whatever way.
+    /// The right to receive events through any kind of subscription.
     Subscribe,
-    /// To see how the broker is, to have it read its rules again, and to end the durable subscriptions of others.
+    /// The admin right: to read the status, reload the rules and delete the durable subscriptions of other clients.
     Operate,
 }
 
 impl Denial {
-    /// Of this client, which has this rule. It may do nothing of the kind unless more is said.
+    /// Creates a denial that permits nothing. [`Denial::with_permitted`] adds what the client may do.
     pub fn new(client: Arc<str>, rule: Option<Arc<str>>, right: Right) -> Denial {
         Denial { client, rule, right, may: Filter::never(), instead: None }
     }
 
-    /// With what the client may publish or subscribe to, and what of its own filter that is.
+    /// Sets the events that the client may publish or subscribe to, and the permitted part of its own filter.
     #[must_use]
     pub fn with_permitted(mut self, may: Filter, instead: Option<Filter>) -> Denial {
         (self.may, self.instead) = (may, instead);
@@ -59,7 +59,7 @@ impl Denial {
 impl fmt::Display for Denial {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Some(rule) = &self.rule else {
-            // Users of the gateway have other names.
+            // Gateway users have names instead of peer ids, so the hint about keys does not apply to them.
             let hint = match self.client.contains([':', ' ']) {
                 true => "ask the broker's operator to add one",
                 false => "ask the broker's operator to add this peer id to one (the client needs a persistent key)",

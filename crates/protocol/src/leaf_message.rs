@@ -1,76 +1,79 @@
-//! What a leaf broker and its parent say to each other.
+//! Messages between a leaf broker and its parent.
 
 use crate::{BrokerId, Interest, Scope};
 use serde::{Deserialize, Serialize};
 
-/// Brokers on a path from a leaf broker to the core: leaves may hang off leaves so deep.
+/// The maximum number of brokers on the path from a leaf to the core, which limits how deeply leaves can nest.
 pub const MAX_PATH: usize = 16;
 
-/// A message on the link between a leaf broker and its parent, in order and without loss while the link lives.
+/// A message between a leaf broker and its parent. The link delivers these in order and without loss until it fails.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LeafMessage {
-    /// The leaf, first: take me in.
+    /// The leaf's first message, which asks the parent to accept it.
     Attach(Attach),
-    /// The parent: my path to the core, myself first and the core broker last, as an answer to [`LeafMessage::Attach`]
-    /// and whenever it changes; empty while I have none.
+    /// The parent's path to the core, from the parent itself to the core broker, or empty if it has none. The parent
+    /// sends it in response to [`LeafMessage::Attach`] and whenever it changes.
     Path(Vec<BrokerId>),
-    /// The leaf: what it and all below it want. The parent: what all others want of what the leaf may publish.
+    /// From the leaf: the interest of the leaf and of all leaves below it. From the parent: the interest of all other
+    /// brokers in the events that the leaf may publish.
     Interest(Interest),
-    /// The other end holds a step of the interest, and so do all beyond it that it concerns.
+    /// Acknowledges that the sender, and all affected brokers beyond it, have applied an interest update.
     Held {
-        /// The version of the step.
+        /// The version of the update.
         step: u64,
-        /// At how many brokers beyond it is in force; a leaf does not say.
+        /// The number of brokers beyond the sender at which the update is active. A leaf does not report this.
         brokers: u32,
-        /// Brokers beyond that have not acknowledged it in time.
+        /// The brokers beyond the sender that did not acknowledge the update in time.
         missing: Vec<BrokerId>,
     },
-    /// The leaf: what its clients and those below it may publish.
+    /// From the leaf: the events that its clients and the leaves below it may publish.
     Scope {
-        /// Counts the scopes of the leaf.
+        /// The version of the leaf's scope.
         version: u64,
         /// The scope.
         scope: Scope,
     },
-    /// The leaf, which holds what others want: may I rely on it?
+    /// From the leaf: a request for a lease on its copy of the other brokers' interest.
     Renew {
-        /// Counts these.
+        /// The sequence number of the request.
         number: u64,
     },
-    /// The parent: what you hold is all, and I shall tell nobody that a subscription is in force before you hold it,
-    /// until this has run out.
+    /// From the parent: the leaf's copy of the interest is complete. Until the lease expires, the parent confirms no
+    /// subscription before the leaf has it.
     Lease {
-        /// The number of the question that is answered.
+        /// The sequence number of the [`LeafMessage::Renew`] that this answers.
         number: u64,
-        /// How long it lasts from the time that the question was sent, in microseconds.
+        /// The duration in microseconds, measured from when the leaf sent its request.
         lasts_us: u64,
     },
-    /// The parent: do not rely on what you hold until the next lease.
+    /// From the parent: the leaf must not rely on its copy of the interest until the next lease.
     Revoke,
-    /// A leaf has moved: towards its old parent.
+    /// Notifies a leaf's old parent that the leaf has moved.
     Detach(Detach),
 }
 
-/// A leaf broker asks to be taken in.
+/// A leaf broker's request to attach to a parent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Attach {
-    /// Counts the attachments of this life of the leaf: a later one voids all before.
+    /// The number of this attachment within the leaf's incarnation. A later attachment supersedes all earlier ones.
     pub epoch: u64,
-    /// The path of the attachment before, the old parent first; empty if there was none.
+    /// The path of the previous attachment, starting with the old parent. Empty if there was none.
     pub previous: Vec<BrokerId>,
-    /// Filters that the leaf can hold of what others want; if there are more it is told "anything".
+    /// The maximum number of other brokers' filters that the leaf can hold. If there are more, the parent announces a
+    /// filter that matches everything instead.
     pub table: u32,
 }
 
-/// A leaf broker has a new parent: who still has it below drops it. Travels to the old parent along the old path.
+/// Announces that a leaf has a new parent. It travels along the old path to the old parent, and each broker that still
+/// lists the leaf below it removes the leaf.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Detach {
     /// The leaf.
     pub leaf: BrokerId,
-    /// Its incarnation.
+    /// The leaf's incarnation.
     pub incarnation: u64,
-    /// Its present attachment.
+    /// The number of its current attachment.
     pub epoch: u64,
-    /// The old path: the old parent first, its core broker last.
+    /// The old path, from the old parent to its core broker.
     pub path: Vec<BrokerId>,
 }

@@ -1,6 +1,6 @@
-//! What brokers and clients of Enroute say to each other: ids, requests and answers, messages, and the status.
+//! The types that Enroute's brokers and clients exchange: ids, commands, replies, control messages and status.
 //!
-//! There are no bytes here, which are `enroute-wire`'s, and no behaviour, which is `enroute-broker`'s: that crate hands on all these names.
+//! `enroute-wire` encodes these types. `enroute-broker` implements their behaviour and re-exports them.
 
 mod client;
 mod close_reason;

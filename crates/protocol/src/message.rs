@@ -1,4 +1,4 @@
-//! What brokers tell each other. The crate `enroute-wire` gives these their bytes.
+//! Messages between brokers. `enroute-wire` encodes them.
 
 use crate::{BrokerId, ControlBatch, Detach, EventId, LeafMessage, Version};
 use bytes::Bytes;
@@ -7,98 +7,101 @@ use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 use std::sync::Arc;
 
-/// A control message from a broker to its neighbour, in order and without loss while their link lives.
+/// A control message to a neighbour. The link delivers these in order and without loss until it fails.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Message {
-    /// On a new link: the records that I hold of origins I can reach, in parts.
+    /// Sent on a new link, in one or more parts: the versions of the sender's records of all reachable brokers.
     Offer {
         /// One entry for each origin.
         held: Vec<RecordVersions>,
         /// Whether this part is the last.
         last: bool,
     },
-    /// All that your offer lacked, or had in older versions, has been sent.
+    /// The sender has sent every record that the receiver's offer lacked or had in an older version.
     Synced,
-    /// I have taken in all that came before your `Synced`.
+    /// The sender has processed everything up to the receiver's `Synced`.
     SyncedAck,
     /// A broker's link state, flooded.
     LinkState(Arc<LinkState>),
     /// A broker's scope, flooded.
     Scope(Arc<ScopeRecord>),
-    /// Control from brokers to others, perhaps far ones; see [`Routed`].
+    /// End-to-end control messages, which may cross several brokers. See [`Routed`].
     Routed(ControlBatch),
-    /// What a leaf broker and its parent say to each other; on their link nothing else is said.
+    /// A message between a leaf broker and its parent. Their link carries no other kind.
     Leaf(LeafMessage),
 }
 
-/// What a broker holds of an origin.
+/// The versions of one origin's records that a broker holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecordVersions {
-    /// Whose records.
+    /// The broker that the records describe.
     pub origin: BrokerId,
     /// The version of its link state.
     pub links: Version,
-    /// The version of its scope; the default version if none is held.
+    /// The version of its scope, or the default version if no scope is held.
     pub scope: Version,
 }
 
-/// Addresses that a link state may name.
+/// The maximum number of addresses in a link state.
 pub const MAX_ADDRESSES: usize = 32;
 
-/// Bytes of an invitation: a hello has room for it.
+/// The maximum size of an invitation in bytes. It fits into a hello.
 pub const MAX_INVITATION: usize = 2 << 10;
 
-/// The upper half of the start nonce of a broker that takes part in reliable delivery: older ones draw all of it at random,
-/// and pass on a link state as it is.
+/// The upper half of the start nonce of a broker that supports reliable delivery. Older brokers choose the whole nonce
+/// at random and forward link states unchanged, so the marker passes through them.
 const RELIABLE: u64 = 0xe5c0_57a9;
 
-/// The start nonce of a broker that takes part in reliable delivery, for what it has drawn.
+/// Builds the start nonce of a broker that supports reliable delivery from a random number.
 pub fn start_nonce(drawn: u32) -> u64 {
     RELIABLE << 32 | u64::from(drawn)
 }
 
-/// Whether a broker that has drawn this takes part in reliable delivery, and in requests and their answers.
+/// Whether the broker with this start nonce supports reliable delivery and request-reply.
 pub fn is_reliable(start_nonce: u64) -> bool {
     start_nonce >> 32 == RELIABLE
 }
 
-/// What a broker says of itself and its links.
+/// A broker's description of itself and its links.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LinkState {
-    /// The broker that speaks.
+    /// The broker that created the record.
     pub origin: BrokerId,
     /// Its peer id in text form; `origin` is its hash.
     pub peer_id: Arc<str>,
-    /// Drawn at each start: tells two lives apart that claim one incarnation. See [`start_nonce`].
+    /// A random number chosen at each start. It distinguishes two runs that claim the same incarnation. See
+    /// [`start_nonce`].
     pub start_nonce: u64,
     /// Version of this record.
     pub version: Version,
-    /// Whether its configured peers have not all been tried yet.
+    /// Whether the broker has yet to try some of its configured peers.
     pub starting: bool,
-    /// Multiaddresses at which it can be dialled, at most [`MAX_ADDRESSES`].
+    /// The multiaddresses at which it can be dialled, at most [`MAX_ADDRESSES`].
     pub addresses: Vec<String>,
     /// Its links that are in sync in both directions, sorted by neighbour.
     pub links: Vec<LinkEnd>,
-    /// What it shows to be let in, opaque here; at most [`MAX_INVITATION`] bytes. Only sealed records carry it.
+    /// Its invitation to a closed network, of at most [`MAX_INVITATION`] bytes. It is opaque to this crate, and only
+    /// signed records carry it.
     #[serde(skip)]
     pub invitation: Option<Bytes>,
-    /// The public key with which others prove to it in this life that letters are theirs. Only sealed records carry it.
+    /// The public key from which other brokers derive the MAC key for control messages with this incarnation. Only
+    /// signed records carry it.
     #[serde(skip)]
     pub letter_key: Option<[u8; 32]>,
-    /// That its origin has said this; opaque here, and passed on as it came.
+    /// The origin's signature and the signed bytes. They are opaque to this crate and are forwarded unchanged.
     #[serde(skip)]
     pub seal: Option<Bytes>,
 }
 
 impl LinkState {
-    /// About how much memory it takes.
+    /// The approximate memory use in bytes.
     pub fn bytes(&self) -> usize {
         let addresses: usize = self.addresses.iter().map(|address| size_of::<String>() + address.len()).sum();
         let opaque = [&self.invitation, &self.seal].into_iter().flatten().map(Bytes::len).sum::<usize>();
         size_of::<LinkState>() + self.peer_id.len() + addresses + self.links.len() * size_of::<LinkEnd>() + opaque
     }
 
-    /// Whether another record says the same of the broker and its links, whoever has vouched for it on its way.
+    /// Whether two records are equal apart from the fields that only signed records carry.
     pub fn has_same_content(&self, other: &LinkState) -> bool {
         let bare = |record: &LinkState| LinkState { invitation: None, letter_key: None, seal: None, ..record.clone() };
         bare(self) == bare(other)
@@ -109,12 +112,12 @@ impl LinkState {
         self.has_same_content(other)
     }
 
-    /// Whether the broker takes part in reliable delivery.
+    /// Whether the broker supports reliable delivery.
     pub fn is_reliable(&self) -> bool {
         is_reliable(self.start_nonce)
     }
 
-    /// What it says of the link to a neighbour, if it lists one.
+    /// The entry for the link to a neighbour, if there is one.
     pub fn link_to(&self, neighbour: BrokerId) -> Option<&LinkEnd> {
         self.links.binary_search_by_key(&neighbour, |link| link.neighbour).ok().map(|place| &self.links[place])
     }
@@ -125,40 +128,41 @@ impl LinkState {
 pub struct LinkEnd {
     /// The broker at the other end.
     pub neighbour: BrokerId,
-    /// At least 1; the link costs the larger of what its two ends say.
+    /// The cost, at least 1. Routing uses the larger of the costs that the two ends report.
     pub cost: u32,
-    /// Equal at both ends if they speak of the same lives of the two brokers.
+    /// Equal at both ends if they refer to the same incarnations of the two brokers.
     pub nonce: u64,
 }
 
-/// What the clients of a broker may publish.
+/// A broker's announcement of the events that its clients may publish.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScopeRecord {
-    /// The broker that speaks.
+    /// The broker that created the record.
     pub origin: BrokerId,
-    /// Version of this record, on its own count.
+    /// The version of this record, counted separately from that of the link state.
     pub version: Version,
     /// The scope itself.
     pub scope: Scope,
-    /// That its origin has said this; opaque here, and passed on as it came. It holds for "anything" in place of filters, too.
+    /// The origin's signature and the signed bytes. They are opaque to this crate and are forwarded unchanged. The
+    /// signature stays valid if [`Scope::Anything`] replaces the filters.
     #[serde(skip)]
     pub seal: Option<Bytes>,
 }
 
-/// See [`ScopeRecord`].
+/// The events that a broker's clients may publish.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Scope {
-    /// Nobody publishes.
+    /// The broker has no publishers.
     #[default]
     Nobody,
-    /// Somebody publishes without having advertised, or there is too much to list.
+    /// A client publishes without an advertisement, or there are too many filters to list.
     Anything,
-    /// The roots of the forest over all advertisements.
+    /// The roots of the covering forest of all advertisements.
     Filters(Vec<AnnouncedFilter>),
 }
 
 impl Scope {
-    /// Bytes of its filters.
+    /// The total size of its filters in bytes.
     pub fn bytes(&self) -> usize {
         match self {
             Scope::Nobody | Scope::Anything => 0,
@@ -167,8 +171,8 @@ impl Scope {
     }
 }
 
-/// A conjunction in the bytes that its origin gave it: digests are taken over these, whatever a later version would
-/// write.
+/// A conjunction exactly as its origin encoded it. Digests cover these bytes, so they stay valid even if a later
+/// release encodes differently.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct AnnouncedFilter(pub Bytes);
 
@@ -178,37 +182,38 @@ impl AnnouncedFilter {
         AnnouncedFilter(conjunction.to_bytes().into())
     }
 
-    /// Decodes and checks it.
+    /// Decodes and validates the conjunction.
     ///
     /// # Errors
-    /// If the bytes are no conjunction in canonical form.
+    /// The bytes are not a conjunction in canonical form.
     pub fn conjunction(&self) -> Result<Conjunction, DecodeError> {
         Conjunction::from_bytes(&self.0)
     }
 
-    /// Decodes it for matching. What cannot be read may want anything: taking it for less would lose events.
+    /// Decodes the conjunction for matching. An unreadable one matches everything, because anything narrower could lose
+    /// events.
     pub fn or_always(&self) -> Conjunction {
         self.conjunction().unwrap_or_else(|_| Conjunction::always())
     }
 }
 
-/// A letter: control that travels end to end over any number of brokers, which hold it for a moment at most. It is
-/// ordered, acknowledged and sent again over new paths until its destination has it.
+/// A control message that travels end to end across any number of brokers, which hold it only briefly. Messages are
+/// ordered, acknowledged, and retransmitted over new routes until the destination has them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Routed {
-    /// The broker that speaks.
+    /// The sender.
     pub source: BrokerIncarnation,
-    /// The broker that is spoken to, as the source knows it; another life of it drops the letter.
+    /// The recipient as the sender knows it. Any other incarnation of that broker drops the message.
     pub destination: BrokerIncarnation,
-    /// Brokers that it has passed.
+    /// The number of brokers that have forwarded it.
     pub passed: u16,
-    /// What is said.
+    /// The content.
     pub body: RoutedBody,
-    /// That the source has said it to this destination; opaque here, and passed on as it came.
+    /// The MAC that authenticates the source to the destination. It is opaque to this crate and is forwarded unchanged.
     pub mac: Option<[u8; 16]>,
 }
 
-/// A broker from one start to the next.
+/// One run of a broker, from one start to the next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct BrokerIncarnation {
     /// The broker.
@@ -217,110 +222,112 @@ pub struct BrokerIncarnation {
     pub incarnation: u64,
 }
 
-/// See [`Routed`]. `P` stands for a part of an interest: the part, or its place in a list of parts.
+/// The content of a [`Routed`] message. `P` is an interest part, or its index in an encoded batch.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RoutedBody<P = Arc<InterestPart>> {
-    /// A numbered message of the source's channel to the destination.
+    /// A sequenced message on the channel from the source to the destination.
     Data {
-        /// Which channel: a source that begins anew takes a larger number.
+        /// Identifies the channel. A source that restarts the channel uses a larger epoch.
         epoch: u64,
-        /// Counts the messages of the channel, from 1.
+        /// The sequence number within the channel, starting at 1.
         sequence: u64,
         /// The message.
         payload: Payload<P>,
     },
-    /// All messages of the *destination's* channel up to this one have been taken in.
+    /// A cumulative acknowledgement for the channel in the opposite direction.
     Ack {
-        /// The channel.
+        /// The channel's epoch.
         epoch: u64,
-        /// The last message taken in, in order.
+        /// The sequence number of the last message that was received in order.
         received: u64,
     },
-    /// Messages of a channel have come whose beginning is not known here: begin anew.
+    /// Asks the destination to restart its channel, because the source has received messages without the channel's
+    /// start.
     Restart {
-        /// The channel that is of no use.
+        /// The epoch of the unusable channel.
         epoch: u64,
     },
 }
 
-/// What channels carry; see [`RoutedBody`] for `P`.
+/// The payload of a sequenced message. See [`RoutedBody`] for `P`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Payload<P = Arc<InterestPart>> {
-    /// What the source wants of what the destination's clients may publish.
+    /// The source's interest in the events that the destination's clients may publish.
     Interest(Interest<P>),
-    /// The source's copy of the destination's interest has another digest than was said: send it whole.
+    /// Requests a full sync, because the source's copy of the destination's interest has the wrong digest.
     Resync {
-        /// The interest version that did not come out right.
+        /// The interest version whose digest did not match.
         version: u64,
     },
-    /// A leaf below the source was below the destination before.
+    /// A leaf has moved from below the destination to below the source.
     Detach(Detach),
 }
 
-/// A step of the interest that a broker holds with one publishing broker, or that a leaf broker and its parent hold
-/// with each other; or a part of a step, if it is large. See [`RoutedBody`] for `P`.
+/// An update of a broker's interest at one publishing broker, or of the interest between a leaf and its parent. A large
+/// update is split into parts. See [`RoutedBody`] for `P`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Interest<P = Arc<InterestPart>> {
-    /// The sequence of the destination's scope that this answers; between a leaf and its parent, of the leaf's.
+    /// The sequence number of the destination's scope that this update responds to. Between a leaf and its parent, it
+    /// refers to the leaf's scope.
     pub scope_version: u64,
-    /// What is said, mostly the same to many.
+    /// The update itself, which is usually shared by many destinations.
     pub part: P,
 }
 
-/// See [`Interest`]. A part is applied when it comes; what a whole does not name goes with the last one.
+/// One part of an [`Interest`] update. Each part is applied on arrival. The last part of a full sync removes the
+/// filters that the sync did not list.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct InterestPart {
-    /// The source's interest version (within its incarnation); a leaf broker and its parent number the steps of an
+    /// The source's interest version within its incarnation. A leaf and its parent number the updates of each
     /// attachment instead.
     pub version: u64,
-    /// Whether this begins from nothing instead of from the step before.
+    /// Whether this is a full sync instead of a change to the previous version.
     pub whole: bool,
-    /// Applied first.
+    /// The filters to add. They are applied first.
     pub added: Vec<AnnouncedFilter>,
-    /// Applied second.
+    /// The filters to remove. They are applied second.
     pub removed: Vec<AnnouncedFilter>,
-    /// Whether the step ends here.
+    /// Whether this is the last part of the update.
     pub last: bool,
-    /// Of the whole set that the destination now holds (meaningful with `last`).
+    /// The digest of the complete set after the update. It is meaningful only if `last` is set.
     pub digest: Digest,
 }
 
 impl Interest {
-    /// What answers that version of a scope, and is nobody else's.
+    /// Creates an update for one scope version, with a part that is not shared.
     pub fn new(scope_version: u64, part: InterestPart) -> Interest {
         Interest { scope_version, part: Arc::new(part) }
     }
 }
 
-/// A digest of a set of filters: the wrapping sum of the 128-bit hashes of their bytes, so that it follows adds and
-/// removes.
+/// The digest of a set of filters. It is the wrapping sum of the 128-bit hashes of their bytes, so it can be updated
+/// incrementally.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Digest(pub u128);
 
 impl Digest {
-    /// The digest with one filter more.
+    /// Returns the digest after adding a filter.
     pub fn with(self, filter: &AnnouncedFilter) -> Digest {
         Digest(self.0.wrapping_add(xxhash_rust::xxh3::xxh3_128(&filter.0)))
     }
 
-    /// The digest with one filter less.
+    /// Returns the digest after removing a filter.
     pub fn without(self, filter: &AnnouncedFilter) -> Digest {
         Digest(self.0.wrapping_sub(xxhash_rust::xxh3::xxh3_128(&filter.0)))
     }
 }
 
-/// An event on its way between brokers: a header that changes at each broker, and a body that none on the way looks
-/// into.
+/// An event in transit between brokers. The header changes at each hop, and forwarding brokers do not inspect the body.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EventFrame {
-    /// Brokers it may still pass.
+    /// The number of brokers that it may still pass.
     pub hop_limit: u16,
-    /// Where this copy goes: sorted, none twice, never empty. Copies at one broker have disjoint destinations. On the
-    /// link between a leaf broker and its parent it is the broker at the other end. Mostly there are few, and then
-    /// nothing is allocated for them.
+    /// The destinations of this copy: sorted, unique and never empty. The copies that one broker sends have disjoint
+    /// destinations. Between a leaf and its parent, the destination is the broker at the other end. Up to two
+    /// destinations, the usual case, need no allocation.
     pub destinations: SmallVec<[BrokerId; 2]>,
     /// The event's id.
     pub id: EventId,
-    /// The event in its own layout ([`enroute_filter::Event`]), not yet checked.
+    /// The encoded [`enroute_filter::Event`], not yet validated.
     pub event: Bytes,
 }

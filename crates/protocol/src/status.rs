@@ -1,11 +1,11 @@
-//! What a broker says of itself when asked: plain numbers for people and programs.
+//! The status that a broker reports about itself.
 
 use serde::{Deserialize, Serialize};
 
 /// The value of [`Status::scope`] for a broker without publishers.
 pub const NO_PUBLISHERS: &str = "nobody";
 
-/// A picture of a broker's state.
+/// A snapshot of a broker's state.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Status {
     /// Its id in hexadecimal.
@@ -16,87 +16,87 @@ pub struct Status {
     pub incarnation: u64,
     /// Whether it still counts as starting.
     pub starting: bool,
-    /// Whether every reachable broker has said what it wants of what is published here.
+    /// Whether the subscriptions of all reachable brokers are synchronized with this one.
     pub complete: bool,
     /// One entry for each link.
     pub links: Vec<LinkStatus>,
     /// One entry for each known broker, itself included.
     pub brokers: Vec<BrokerStatus>,
-    /// Other brokers within reach of which this one holds a link state that nobody has signed.
+    /// The number of other reachable brokers whose link state is unsigned.
     #[serde(default)]
     pub unsigned: u64,
     /// Clients connected.
     pub clients: u64,
     /// One entry for each leaf broker below.
     pub leaves: Vec<LeafStatus>,
-    /// Of a leaf broker: how it stands with the world above; none for a core broker.
+    /// The state of a leaf broker's uplink, or `None` for a core broker.
     pub uplink: Option<UplinkStatus>,
     /// Subscriptions of all clients.
     pub subscriptions: u64,
     /// Distinct conjunctions in the covering forest of the clients' subscriptions.
     pub forest_nodes: u64,
-    /// Roots over these and what the leaves below want.
+    /// The roots of the forest over those conjunctions and the interest of the leaves below.
     pub forest_roots: u64,
     /// Filters that are announced: the roots, or fewer if they are merged.
     pub announced: u64,
-    /// How the roots are merged; none if they are announced as they are.
+    /// The merging settings, or `None` if the roots are announced unchanged.
     pub merging: Option<MergingStatus>,
-    /// What the roots say of their attributes, for those of which most roots speak, these first.
+    /// Statistics for the attributes that most roots constrain, most frequent first.
     pub predicates: Vec<PredicateStatus>,
-    /// The roots of the clients' subscriptions that stand for most of them, these first; none if there are too many to look
-    /// through.
+    /// The roots that cover the most subscriptions of this broker's clients, largest first. Empty if there are too many
+    /// subscriptions to scan.
     #[serde(default)]
     pub roots: Vec<RootStatus>,
     /// Advertisements of all clients.
     pub advertisements: u64,
-    /// The own scope: "nobody", "anything" or the filters.
+    /// This broker's scope: [`NO_PUBLISHERS`], "anything", or the filters.
     pub scope: String,
-    /// Publications waiting for a complete view.
+    /// Publications that wait until subscriptions are synchronized.
     pub waiting_publications: u64,
-    /// Events parked for want of a next hop.
+    /// Events that wait for a route.
     pub parked_events: u64,
-    /// How reliable events stand.
+    /// The state of reliable delivery.
     #[serde(default)]
     pub reliable: ReliableStatus,
-    /// What is stored.
+    /// The state of durable storage.
     #[serde(default)]
     pub durable: DurableStatus,
-    /// The groups that have members here, in order of their names.
+    /// The queue groups that have members here, in name order.
     #[serde(default)]
     pub groups: Vec<GroupStatus>,
-    /// What has been counted since the start.
+    /// Counts since the broker started.
     pub counters: Counters,
 }
 
-/// How reliable events stand: those published here, and what this broker reads of others.
+/// The state of reliable delivery, both for events published here and for those fetched from other brokers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ReliableStatus {
-    /// Events that are kept for other brokers.
+    /// Events that are retained for other brokers.
     pub kept: u64,
-    /// Their bytes.
+    /// Their size in bytes.
     pub kept_bytes: u64,
-    /// Brokers that have still to take some of them.
+    /// Brokers that have yet to acknowledge some of them.
     pub behind: u64,
-    /// Brokers within reach whose events this one is asking for.
+    /// Reachable brokers from which this one is fetching events.
     pub asking: u64,
 }
 
-/// What a broker stores, if it has a data directory.
+/// The state of the storage of a broker with a data directory.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct DurableStatus {
-    /// Why it stores nothing more.
+    /// The error that has stopped the storage, if any.
     pub failed: Option<String>,
-    /// Whether the disk is full, and durable events wait for room.
+    /// Whether the disk is full, so that durable events wait for space.
     pub is_disk_full: bool,
     /// Bytes of events that wait for the disk.
     pub unstored_bytes: u64,
-    /// The durable subscriptions, in order of their names; of very many the first thousand.
+    /// The durable subscriptions in name order, at most the first 1,000.
     pub subscriptions: Vec<DurableSubscriptionStatus>,
 }
 
-/// A group, as far as its members are at this broker.
+/// The part of a queue group that is at this broker.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct GroupStatus {
@@ -104,11 +104,11 @@ pub struct GroupStatus {
     pub name: String,
     /// Its members here and at the leaf brokers below.
     pub members: u64,
-    /// Events that members here have and have not acknowledged.
+    /// Events that are delivered to members here and not yet acknowledged.
     pub in_hand: u64,
-    /// Events that wait for a member to have room.
+    /// Events that wait for a member with capacity.
     pub waiting: u64,
-    /// Events that members here have acknowledged since the group began here: how much that grows is their pace.
+    /// Events that members here have acknowledged since the group was created here. Its growth is their throughput.
     pub done: u64,
 }
 
@@ -120,80 +120,80 @@ pub struct DurableSubscriptionStatus {
     pub name: String,
     /// Its filter.
     pub filter: String,
-    /// Events that no client has acknowledged.
+    /// The backlog: events that no consumer has acknowledged.
     pub waiting: u64,
-    /// For how long the first of them has waited, in seconds on which the broker ran.
+    /// The age of the oldest of them, in seconds of the broker's running time.
     pub oldest_seconds: Option<u64>,
-    /// Whether a client takes them.
+    /// Whether a consumer is attached.
     pub taken: bool,
-    /// How many clients do.
+    /// The number of attached consumers.
     pub takers: u64,
-    /// Events that they have and have not acknowledged.
+    /// Events that are delivered and not yet acknowledged.
     pub in_hand: u64,
-    /// Events that were refused, or whose taker has gone, and that wait for another try.
+    /// Events that wait for redelivery, because a consumer rejected them or disconnected.
     pub again: u64,
     /// Events that were acknowledged in the last full minute.
     pub per_minute: u64,
-    /// Events that nobody could deal with, and that were set aside since the broker started.
+    /// Events that have become dead letters since the broker started.
     pub given_up: u64,
 }
 
-/// How the roots are merged before they are announced. How much of what comes matches what is announced though nobody
-/// wants it is [`Counters::unwanted`] of [`Counters::arrived`].
+/// The settings for merging roots before they are announced. The resulting rate of false positives is
+/// [`Counters::unwanted`] divided by [`Counters::arrived`].
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct MergingStatus {
-    /// Whether those that differ in one attribute become one.
+    /// Whether roots that differ in only one attribute are merged.
     pub perfect: bool,
-    /// What may be announced beyond what is wanted; none if nothing may.
+    /// The budget for announcing more than subscribers want, or `None` if that is disabled.
     pub imperfect: Option<ImperfectStatus>,
 }
 
-/// The budget of imperfect merging, and what is used of it.
+/// The budget of imperfect merging, and its use.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct ImperfectStatus {
     /// The most filters to announce.
     pub filters: u64,
-    /// The greatest share of false interest, from 0 to 1.
+    /// The largest acceptable share of false positives, from 0 to 1.
     pub false_interest: f64,
-    /// The share of a sample of the events matched here that match what is announced though nobody wants them; none
-    /// before any came.
+    /// The share of sampled events that match an announced filter but no subscription, or `None` before any has
+    /// arrived.
     pub estimate: Option<f64>,
 }
 
-/// What the roots say of one attribute, as a forest of predicates ordered by covering.
+/// The predicates that the roots have on one attribute, as a forest ordered by covering.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PredicateStatus {
     /// The attribute.
     pub attribute: String,
-    /// Roots that speak of it.
+    /// The number of roots that constrain it.
     pub roots: u64,
-    /// Different things they say; none if that is too much to look through.
+    /// The number of distinct predicates, or `None` if there are too many to scan.
     pub predicates: Option<u64>,
-    /// Predicates that stand one below the other at most, likewise.
+    /// The depth of the forest, or `None` if there are too many predicates to scan.
     pub depth: Option<u64>,
 }
 
-/// A root of the covering forest, and what it stands for.
+/// A root of the covering forest, and the subscriptions that it covers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RootStatus {
-    /// What it matches; of a long one the beginning.
+    /// The root's filter, truncated if it is long.
     pub filter: String,
-    /// Subscriptions that say this or something narrower.
+    /// The number of subscriptions with this filter or a narrower one.
     pub subscriptions: u64,
-    /// Something narrower that is subscribed to, if there is any.
+    /// One of the narrower filters, if there is any.
     pub example: Option<String>,
 }
 
 /// A link as this end sees it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LinkStatus {
-    /// The driver's number of the link.
+    /// The link number, assigned by the driver.
     pub link: u64,
     /// The broker at the other end, in hexadecimal.
     pub neighbour: String,
     /// Its peer id.
     pub peer_id: String,
-    /// What this end says it costs.
+    /// The cost that this end reports.
     pub cost: u32,
     /// The shortest round trip of the last minute, in microseconds; none if none has been measured.
     pub round_trip_us: Option<u64>,
@@ -212,7 +212,7 @@ pub struct LinkStatus {
 /// A leaf broker below, as its parent sees it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeafStatus {
-    /// The driver's number of the link.
+    /// The link number, assigned by the driver.
     pub link: u64,
     /// Its id in hexadecimal.
     pub id: String,
@@ -222,7 +222,7 @@ pub struct LeafStatus {
     pub scope: String,
     /// Filters it has announced.
     pub interest: u64,
-    /// Filters of others that it has been told, to know what it need not send.
+    /// Filters of other brokers that were announced to the leaf, so that it can suppress unwanted events.
     pub told: u64,
     /// Control messages sent.
     pub control_sent: u64,
@@ -234,22 +234,23 @@ pub struct LeafStatus {
     pub events_received: u64,
 }
 
-/// How a leaf broker stands with the world above.
+/// The state of a leaf broker's uplink.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UplinkStatus {
-    /// The driver's number of the link to the parent; none without an uplink.
+    /// The number of the link to the parent, or `None` without an uplink.
     pub link: Option<u64>,
     /// The parent's peer id.
     pub peer_id: Option<String>,
-    /// The brokers on the way to the core, in hexadecimal, the parent first; empty while there is none.
+    /// The ids of the brokers on the path to the core in hexadecimal, starting with the parent. Empty if there is no
+    /// path.
     pub path: Vec<String>,
-    /// Filters that the parent has been told.
+    /// Filters announced to the parent.
     pub announced: u64,
-    /// Filters of others that the parent has told.
+    /// Filters of other brokers that the parent has announced.
     pub interest: u64,
     /// Events that wait for an uplink.
     pub kept_events: u64,
-    /// Control messages sent to the present parent.
+    /// Control messages sent to the current parent.
     pub control_sent: u64,
     /// Control messages received from it.
     pub control_received: u64,
@@ -259,7 +260,7 @@ pub struct UplinkStatus {
     pub events_received: u64,
 }
 
-/// What is known of a broker.
+/// A broker in this broker's view of the network.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BrokerStatus {
     /// Its id in hexadecimal.
@@ -268,9 +269,9 @@ pub struct BrokerStatus {
     pub peer_id: String,
     /// Whether there is a path to it.
     pub reachable: bool,
-    /// The neighbour on the path, in hexadecimal; none for oneself and the unreachable.
+    /// The first hop of the path, in hexadecimal. `None` for this broker itself and for unreachable ones.
     pub next_hop: Option<String>,
-    /// The last broker before it on the path, in hexadecimal; none likewise.
+    /// The last hop before it on the path, in hexadecimal. `None` for this broker itself and for unreachable ones.
     #[serde(default)]
     pub parent: Option<String>,
     /// Sum of the link costs on the path.
@@ -287,55 +288,55 @@ pub struct BrokerStatus {
     pub announced: u64,
 }
 
-/// What a broker counts.
+/// A broker's counters since its start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Counters {
-    /// Events published by own clients.
+    /// Events published by this broker's clients.
     pub published: u64,
-    /// Events handed to own clients (each client counts).
+    /// Events delivered to this broker's clients. An event counts once for each client.
     pub delivered: u64,
     /// Events that reached this broker as a destination.
     pub arrived: u64,
-    /// Of these, those that nobody wants: false interest of imperfect merging, or subscribers that are gone.
+    /// Arrived events that matched no subscription, because of imperfect merging or because the subscriber had left.
     pub unwanted: u64,
     /// Copies of events sent to neighbours.
     pub forwarded: u64,
-    /// Events dropped because no path was found in time (each destination counts, here and in the next two).
+    /// Events dropped because no route was found in time. This counter and the next two count each destination.
     pub lost_no_path: u64,
     /// Events dropped at their hop limit.
     pub lost_hop_limit: u64,
-    /// Events dropped because too much was waiting.
+    /// Events dropped because a buffer was full.
     pub lost_overflow: u64,
-    /// Publications that went out before all reachable brokers had said what they want.
+    /// Publications that were sent before the subscriptions of all reachable brokers were known.
     pub published_incomplete: u64,
-    /// Control messages sent again for want of an acknowledgement.
+    /// Control messages that were retransmitted because they were not acknowledged.
     pub resent: u64,
-    /// Events that a leaf broker did not send up, since nobody beyond wants them.
+    /// Events that a leaf broker did not send to its parent, because they had no subscriber beyond it.
     pub quenched: u64,
-    /// Events that came from a leaf or uplink once more and were dropped.
+    /// Duplicate events from a leaf or an uplink that were dropped.
     pub seen_again: u64,
-    /// Events that came over a link to a leaf or parent that is not attached, or under the name of a leaf that hangs
-    /// elsewhere, and were dropped.
+    /// Stale events that were dropped: from a leaf or parent that is not attached, or in the name of a leaf that is
+    /// attached elsewhere.
     pub strays: u64,
-    /// Events that were kept for an uplink and dropped since there were too many.
+    /// Events dropped from the offline buffer of an uplink because it was full.
     pub lost_kept: u64,
-    /// Events for a leaf that had not gone out when its link died.
+    /// Events for a leaf that were still queued when its link failed.
     pub lost_with_leaf: u64,
-    /// Interests sent whole because a digest did not come out right.
+    /// Full syncs of the interest that were sent because a digest did not match.
     pub resyncs: u64,
-    /// Times that reliable events of another broker could not be had any more.
+    /// Gaps: ranges of another broker's reliable events that were no longer available.
     #[serde(default)]
     pub gaps: u64,
-    /// Events that no member of a group took, though some wanted them.
+    /// Events that matched a queue group, but that no member accepted.
     #[serde(default)]
     pub lost_shares: u64,
-    /// Events that members of groups had in hand when their connections were lost.
+    /// Events that were in flight when a member of a queue group lost its connection.
     #[serde(default)]
     pub lost_with_member: u64,
-    /// Events of shared durable subscriptions that nobody could deal with, and that were set aside.
+    /// Events of shared durable subscriptions that became dead letters.
     #[serde(default)]
     pub given_up: u64,
-    /// Events of other brokers that these may not publish, and that were dropped.
+    /// Events that were dropped because their origin is not permitted to publish them.
     #[serde(default)]
     pub not_permitted: u64,
 }

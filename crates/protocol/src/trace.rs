@@ -1,24 +1,25 @@
-//! Where an event would go.
+//! Explanations of how a broker would route an event.
 
 use serde::{Deserialize, Serialize};
 
-/// Where an event would go if it were published at a broker now, and why not elsewhere. The event is not sent.
+/// The route that an event would take if it were published at a broker now, with the reasons. The event is not sent.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Trace {
-    /// Whether all brokers within reach have said what they want of such events. Else some that want it may be missing.
+    /// Whether the subscriptions of all reachable brokers are known for such events. If not, some subscribers may be
+    /// missing.
     pub complete: bool,
-    /// Subscriptions of the broker's clients: all that match, then some that come close.
+    /// The subscriptions of the broker's clients: all that match, followed by some near misses.
     pub subscriptions: Vec<SubscriptionTrace>,
-    /// Names of the durable subscriptions here that keep it.
+    /// The names of this broker's durable subscriptions that would store it.
     pub durable: Vec<String>,
-    /// Names of the groups of which one member gets it.
+    /// The names of the queue groups in which one member would receive it.
     pub groups: Vec<String>,
     /// The other core brokers.
     pub brokers: Vec<BrokerTrace>,
     /// The leaf brokers below.
     pub leaves: Vec<BrokerTrace>,
-    /// Of a leaf broker: the broker above, which sends it on to whoever wants it there.
+    /// For a leaf broker, its parent, which would forward the event to the subscribers beyond it.
     pub parent: Option<BrokerTrace>,
 }
 
@@ -41,21 +42,21 @@ pub struct SubscriptionTrace {
 pub struct BrokerTrace {
     /// Its id in hexadecimal.
     pub id: String,
-    /// The brokers on the way to it, in hexadecimal: from the first neighbour to itself. Empty if there is no way.
+    /// The route to it as hexadecimal broker ids, from the first hop to the broker itself. Empty if there is no route.
     pub path: Vec<String>,
     /// Whether it wants the event.
     #[serde(flatten)]
     pub verdict: Verdict,
 }
 
-/// Whether somebody wants an event, and why.
+/// Whether a subscription or broker wants an event, and why.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Verdict {
     /// Whether the event is wanted.
     pub wants: bool,
-    /// The filter that matches, or else the one that comes closest; none if none is known.
+    /// The filter that matches, or else the closest one. `None` if no filter is known.
     pub filter: Option<String>,
-    /// What of that filter does not hold.
+    /// The conditions of that filter that the event fails.
     pub fails: Vec<String>,
 }

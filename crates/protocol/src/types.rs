@@ -1,15 +1,15 @@
-//! Names of things: brokers, links, clients, events, versions, moments.
+//! Identifiers, versions and time.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::time::Duration;
 
-/// A broker: a 64-bit hash of its peer id.
+/// A broker's id, which is a 64-bit hash of its peer id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct BrokerId(pub u64);
 
 impl BrokerId {
-    /// The id that belongs to a peer id, given in its usual text form.
+    /// Computes the id from a peer id in its usual text form.
     pub fn of_peer(peer_id: &str) -> BrokerId {
         BrokerId(xxhash_rust::xxh3::xxh3_64(peer_id.as_bytes()))
     }
@@ -21,14 +21,14 @@ impl fmt::Display for BrokerId {
     }
 }
 
-/// What a broker is on a link.
+/// A broker's role on a link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Role {
-    /// A core broker, linked to another one: both are members of the mesh.
+    /// A core broker that is linked to another core broker in the mesh.
     Core,
-    /// A leaf broker, which hangs off the other end.
+    /// A leaf broker that is attached to the other end.
     Leaf,
-    /// The uplink of a leaf broker, which is at the other end: a core broker, or a leaf broker itself.
+    /// The parent of the leaf at the other end. A parent is a core broker or itself a leaf.
     Parent,
 }
 
@@ -44,22 +44,22 @@ pub struct ClientId(pub u64);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct RequestId(pub u64);
 
-/// An event, for ever: given where it is first published and never changed.
+/// The globally unique id of an event. The broker where it is published assigns it, and it never changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct EventId {
-    /// Where it was first published.
+    /// The broker where it was published.
     pub origin: BrokerId,
-    /// The origin's incarnation then.
+    /// The origin's incarnation at that time.
     pub incarnation: u64,
-    /// Counts the origin's events in that incarnation, from 1.
+    /// The sequence number within that incarnation, starting at 1.
     pub sequence: u64,
 }
 
-/// In place of the sequence of an event that may be answered. No broker publishes so many.
+/// The sequence number that marks a request. No broker publishes enough events to reach it.
 const REQUEST: u64 = 1 << 63;
 
 impl EventId {
-    /// The id of a request. Only who gets it can answer, since its `token` is drawn at random.
+    /// The id of a request. Only a recipient can reply, because `token` is random.
     pub fn of_request(origin: BrokerId, token: u64) -> EventId {
         EventId { origin, incarnation: token, sequence: REQUEST }
     }
@@ -76,7 +76,7 @@ impl fmt::Display for EventId {
     }
 }
 
-/// Reads what [`EventId`] shows.
+/// Parses the `Display` form.
 impl std::str::FromStr for EventId {
     type Err = String;
 
@@ -93,23 +93,23 @@ impl std::str::FromStr for EventId {
     }
 }
 
-/// A place in what a broker publishes or stores: in which of its lives, and the how many-th of that life.
+/// A position in the sequence of events that a broker publishes or stores.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Position {
-    /// The broker's incarnation then.
+    /// The broker's incarnation at that time.
     pub incarnation: u64,
-    /// Which of that incarnation, from 1.
+    /// The number within that incarnation, starting at 1.
     pub number: u64,
 }
 
 impl From<EventId> for Position {
-    /// The place of an event among those of its origin.
+    /// The position of an event among those of its origin.
     fn from(id: EventId) -> Position {
         Position { incarnation: id.incarnation, number: id.sequence }
     }
 }
 
-/// The version of what a broker says of itself: a later incarnation outdates all that an earlier one said.
+/// The version of a broker's record. Every version of a later incarnation supersedes all versions of an earlier one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Version {
     /// Grows with each start of the broker.
@@ -130,7 +130,7 @@ impl std::ops::Add<Duration> for Time {
 }
 
 impl Time {
-    /// How long after `earlier` this is; zero if it is not.
+    /// The time since `earlier`, or zero if that is later.
     pub fn since(self, earlier: Time) -> Duration {
         Duration::from_micros(self.0.saturating_sub(earlier.0))
     }

@@ -1,5 +1,5 @@
-//! What signatures cost a broker that joins a network of 1,000 others, and codes whoever writes letters:
-//! `cargo bench -p enroute-wire --bench signatures`.
+//! Measures the cost of signatures for a broker that joins a network of 1,000 others, and the cost of MACs on control
+//! messages: `cargo bench -p enroute-wire --bench signatures`.
 
 use bytes::BytesMut;
 use ed25519_dalek::{Signature, Signer, SigningKey, Verifier};
@@ -41,7 +41,7 @@ fn main() -> Result<(), Failure> {
     Ok(())
 }
 
-/// The processor time of this thread, so that other programs change little.
+/// The CPU time of this thread, which other programs barely affect.
 fn busy() -> Duration {
     let time = clock_gettime(ClockId::ThreadCPUTime);
     Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
@@ -53,9 +53,9 @@ fn key(number: u16) -> SigningKey {
     SigningKey::from_bytes(&secret)
 }
 
-/// What a broker says of itself.
+/// A broker's signed link state and scope.
 fn records(key: &SigningKey) -> Result<Vec<Message>, Failure> {
-    // As long as a peer id.
+    // This has the length of a real peer id.
     let public = key.verifying_key().to_bytes().map(|byte| format!("{byte:02x}")).concat();
     let peer_id: Arc<str> = format!("12D3Koo{}", &public[..45]).into();
     let (origin, version) = (BrokerId::of_peer(&peer_id), Version { incarnation: 1_790_000_000_000, sequence: 9 });
@@ -80,7 +80,7 @@ fn records(key: &SigningKey) -> Result<Vec<Message>, Failure> {
     Ok(vec![Message::LinkState(links.into()), Message::Scope(scope.into())])
 }
 
-/// Reads frames and checks what is signed; how long that takes, and how many bytes of seals are held then.
+/// Decodes frames and verifies their signatures. Returns the CPU time, and the bytes of seals that a broker would hold.
 fn read(bytes: &[u8], keys: &[SigningKey]) -> Result<(Duration, usize), Failure> {
     let (mut reader, mut held, mut count) = (FrameReader::new(Traffic::Control), 0, 0);
     let begun = busy();
@@ -89,7 +89,7 @@ fn read(bytes: &[u8], keys: &[SigningKey]) -> Result<(Duration, usize), Failure>
         while let Some(frame) = reader.next_frame()? {
             let ControlFrame::Message(message) = ControlFrame::decode(&frame)? else { continue };
             if let Some(Claim { signed, signature, .. }) = Claim::of(&message) {
-                // A peer id has the key in these bytes, which must be read each time.
+                // A peer id holds the key in this form, so it is parsed for each record.
                 let key = ed25519_dalek::VerifyingKey::from_bytes(keys[count / 2].verifying_key().as_bytes())?;
                 key.verify(&signed, &Signature::from_slice(&signature)?)?;
                 held += signed.len() + signature.len();
@@ -100,7 +100,7 @@ fn read(bytes: &[u8], keys: &[SigningKey]) -> Result<(Duration, usize), Failure>
     Ok((busy() - begun, held))
 }
 
-/// Letters to one broker: the first needs a secret.
+/// Measures the key agreement that the first message to a broker needs, and the MAC that each message needs.
 fn write_letters() {
     let life = |broker| BrokerIncarnation { broker: BrokerId(broker), incarnation: 1_790_000_000_000 };
     let letter = |received| {

@@ -1,26 +1,27 @@
-//! The client protocol: a client and its broker.
+//! The protocol between a client and its broker.
 //!
-//! The client sends requests, each with a number of its own choice; every request gets exactly one answer, in any order. The
-//! receipts of publications whose numbers follow each other, and whose events' sequences do, may come as one. Deliveries come in between, as many as the client has given credit for: answers never wait behind deliveries that
-//! the client does not take. The hellos are laid out by hand, as are all frames with an event:
+//! The client numbers its requests, and each request gets exactly one reply, in any order. Publications with
+//! consecutive request numbers and consecutive event sequences may share one frame of receipts. Deliveries are
+//! interleaved with replies and are limited by the client's credit, so a reply never waits for deliveries that the
+//! client does not read. The hellos and all frames with an event have a hand-written layout:
 //!
 //! | frame | layout |
 //! | --- | --- |
-//! | client hello | lowest and highest version, two bytes each; policy, one byte; software: length in two bytes, text; invitation, if there is one: length in two bytes, text |
-//! | server hello | version, two bytes; broker id, eight bytes; requests, four bytes; number of limits, one byte; each limit, eight bytes, in the order of [`Limit::ALL`]; software |
-//! | publish, trace | number of the request, eight bytes; the event |
-//! | status request | number of the request, eight bytes |
-//! | credit | further deliveries the client has room for, four bytes |
-//! | status | number of the request, eight bytes; the status as JSON text |
-//! | receipts | number of the first request, eight bytes; how many, four bytes, at least 1; destinations, four bytes; complete, one byte: 0 or 1; id of the first event, 24 bytes |
-//! | lost events | how many, eight bytes |
-//! | publish with a promise | number of the request, eight bytes; 1 for reliable, 2 for durable, 3 for durable and numbered, 4 for a request, 5 for an answer; then the number of the event or the token of the request, eight bytes, or the id of the request, 24 bytes; the event |
-//! | gap | the events before and at its end, 24 bytes each |
-//! | keep-alive | nothing |
-//! | delivery | event id, 24 bytes; varint: number of names; for each, varint: its length, and the name; the event |
-//! | durable delivery | the position to acknowledge, 16 bytes; whether the event is durable, one byte: 0 or 1; its age in microseconds, eight bytes; how often it was handed over before, one byte; the same as in a delivery |
-//! | answer | the id of the request, 24 bytes; the event, or nothing if no more answers will come |
-//! | taken-over subscription, caught-up subscription | its name |
+//! | client hello | lowest and highest version, two bytes each; policy, one byte; software: length in two bytes, text; optional invitation: length in two bytes, text |
+//! | server hello | version, two bytes; broker id, eight bytes; maximum outstanding requests, four bytes; number of limits, one byte; each limit, eight bytes, in the order of [`Limit::ALL`]; software |
+//! | publish, trace | request number, eight bytes; the event |
+//! | status request | request number, eight bytes |
+//! | credit | number of further deliveries that the client accepts, four bytes |
+//! | status | request number, eight bytes; the status as JSON |
+//! | receipts | first request number, eight bytes; count, four bytes, at least 1; destinations, four bytes; complete, one byte: 0 or 1; id of the first event, 24 bytes |
+//! | lost events | count, eight bytes |
+//! | publish as | request number, eight bytes; purpose, one byte: 1 reliable, 2 durable, 3 durable and numbered, 4 request, 5 reply; for 3 and 4 the sequence number or token, eight bytes, and for 5 the id of the request, 24 bytes; the event |
+//! | gap | the id of the event before the gap and of its last event, 24 bytes each |
+//! | keep-alive | empty |
+//! | delivery | event id, 24 bytes; number of names, varint; each name: length as varint, text; the event |
+//! | durable delivery | position to acknowledge, 16 bytes; whether the event is durable, one byte: 0 or 1; age in microseconds, eight bytes; number of earlier deliveries, one byte; then as a delivery |
+//! | answer | id of the request, 24 bytes; the event, or nothing if no more replies will follow |
+//! | taken-over subscription, caught-up subscription | the subscription's name |
 
 use crate::control::check_text;
 use crate::event::{EVENT_ID, check_event, put_event_id, read_event_bytes, read_event_id};
@@ -38,24 +39,24 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Bytes that a subscription's or advertisement's name may have.
+/// The maximum length in bytes of a subscription's or advertisement's name.
 pub const MAX_NAME_BYTES: usize = MAX_TEXT;
-/// Bytes that the names in one delivery may have, their lengths included.
+/// The maximum size in bytes of the names in one delivery, including their length prefixes.
 pub const MAX_DELIVERY_NAMES: usize = 16 * 1024 * 1024;
-/// Bytes that a status may have.
+/// The maximum size of a status in bytes.
 pub const MAX_STATUS: usize = 16 * 1024 * 1024;
 
-/// What is published, on the wire.
+/// The purpose byte of a `PublishAs` frame.
 const RELIABLE: u8 = 1;
 const DURABLE: u8 = 2;
 const NUMBERED: u8 = 3;
 const REQUEST: u8 = 4;
 const ANSWER: u8 = 5;
 
-/// Bytes of a receipts frame's content.
+/// The content size of a receipts frame.
 pub(crate) const RECEIPTS: usize = 8 + 4 + 4 + 1 + EVENT_ID;
 
-/// What becomes of deliveries to a client that does not read them as fast as they come.
+/// The broker's policy for a client that reads more slowly than events arrive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SlowSubscriber {
@@ -63,9 +64,9 @@ pub enum SlowSubscriber {
     DropOldest,
     /// The new delivery is dropped.
     DropNewest,
-    /// The client is cut off.
+    /// The client is disconnected.
     Disconnect,
-    /// Publishers have to wait.
+    /// Publishers wait (backpressure).
     PushBack,
 }
 
@@ -73,7 +74,7 @@ impl SlowSubscriber {
     const ALL: [SlowSubscriber; 4] =
         [SlowSubscriber::DropOldest, SlowSubscriber::DropNewest, SlowSubscriber::Disconnect, SlowSubscriber::PushBack];
 
-    /// On the wire, 0 stands for the broker's default.
+    /// On the wire, 0 selects the broker's default.
     fn to_byte(policy: Option<SlowSubscriber>) -> u8 {
         match policy {
             None => 0,
@@ -94,16 +95,17 @@ impl SlowSubscriber {
     }
 }
 
-/// A client introduces itself.
+/// A client's first frame.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClientHello {
     /// The versions of the client protocol it speaks.
     pub versions: VersionRange,
-    /// What becomes of its deliveries if it is slow; the broker's default if it does not say.
+    /// The policy for when the client is slow, or `None` for the broker's default.
     pub slow_subscriber: Option<SlowSubscriber>,
-    /// Name and version of the software, for people.
+    /// The name and version of the software, for display.
     pub software: ShortText,
-    /// What it shows so that access rules know its team, as people write it; at most [`MAX_INVITATION`](enroute_protocol::MAX_INVITATION) bytes.
+    /// The text of the invitation that identifies the client's team to the access rules, of at most
+    /// [`MAX_INVITATION`](enroute_protocol::MAX_INVITATION) bytes.
     pub invitation: Option<Bytes>,
 }
 
@@ -125,18 +127,18 @@ impl ClientHello {
     }
 }
 
-/// The broker accepts a client.
+/// The broker's first frame to a client that it accepts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ServerHello {
-    /// The version that is spoken from now on: the highest that both know.
+    /// The negotiated version: the highest that both sides speak.
     pub version: u16,
     /// The broker's id.
     pub broker: BrokerId,
-    /// Requests that may be unanswered at a time; the broker reads no further then.
+    /// The maximum number of outstanding requests. At this limit the broker stops reading.
     pub max_requests: u32,
-    /// What filters and events must keep to.
+    /// The broker's limits on filters and events.
     pub limits: Limits,
-    /// Name and version of the software, for people.
+    /// The name and version of the software, for display.
     pub software: ShortText,
 }
 
@@ -173,60 +175,61 @@ impl ServerHello {
 /// A frame from a client to its broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ClientFrame {
-    /// First.
+    /// The first frame.
     Hello(ClientHello),
-    /// Subscribe, advertise and the like; answered with [`ServerFrame::Reply`].
+    /// A command, such as a subscription. The response is a [`ServerFrame::Reply`].
     Request {
         /// The number of the request.
         request: RequestId,
-        /// What is asked.
+        /// The command.
         command: Command,
     },
-    /// Publish; answered with [`ServerFrame::Reply`].
+    /// A best-effort publication. The response is a [`ServerFrame::Reply`].
     Publish {
         /// The number of the request.
         request: RequestId,
-        /// The event in its own layout, not yet checked.
+        /// The encoded event, not yet validated.
         event: Bytes,
     },
-    /// As [`ClientFrame::Publish`], with a promise, or as part of a conversation; only to a broker that [knows both](crate::supports_reliable).
+    /// Like [`ClientFrame::Publish`], with a delivery guarantee or for request-reply. The broker must [support
+    /// it](crate::supports_reliable).
     PublishAs {
         /// The number of the request.
         request: RequestId,
-        /// What the event is.
+        /// The kind of publication.
         purpose: Purpose,
-        /// The event in its own layout, not yet checked.
+        /// The encoded event, not yet validated.
         event: Bytes,
     },
-    /// How are you? Answered with [`ServerFrame::Status`].
+    /// Asks for the broker's status. The response is a [`ServerFrame::Status`].
     StatusRequest {
         /// The number of the request.
         request: RequestId,
     },
-    /// Where would this event go? Answered with [`ServerFrame::Status`], which then has a [`Trace`](enroute_protocol::Trace); only to a
-    /// broker that [knows this frame](crate::supports_traces).
+    /// Asks how an event would be routed. The response is a [`ServerFrame::Status`] with a
+    /// [`Trace`](enroute_protocol::Trace). The broker must [support it](crate::supports_traces).
     Trace {
         /// The number of the request.
         request: RequestId,
-        /// The event in its own layout, not yet checked.
+        /// The encoded event, not yet validated.
         event: Bytes,
     },
-    /// Room for this many more deliveries. There is none before the first of these.
+    /// Grants credit for more deliveries. A connection starts without credit.
     Credit {
-        /// How many more.
+        /// The number of further deliveries.
         deliveries: u32,
     },
-    /// A sign of life, to a broker that [knows them](crate::supports_keepalive).
+    /// A heartbeat. The broker must [support it](crate::supports_keepalive).
     KeepAlive,
-    /// Last.
+    /// The last frame.
     Goodbye(Goodbye),
 }
 
 impl ClientFrame {
-    /// Reads a frame's content. An event in it is a piece of the frame's and is not checked.
+    /// Decodes a frame. An event shares the frame's memory and is not validated.
     ///
     /// # Errors
-    /// If the content does not keep to its layout and limits, or no client may send such a frame.
+    /// The content violates its layout or limits, or clients may not send this kind of frame.
     pub fn decode(frame: Frame) -> Result<ClientFrame, WireError> {
         let kind = frame.kind;
         let mut reader = Reader::new(kind, frame.content);
@@ -276,7 +279,7 @@ impl ClientFrame {
     /// Appends the frame.
     ///
     /// # Errors
-    /// If a name, filter or event is beyond the limits; `out` is then as it was.
+    /// A name, filter or event exceeds the limits. `out` is unchanged then.
     pub fn encode(&self, out: &mut BytesMut) -> Result<(), WireError> {
         match self {
             ClientFrame::Hello(hello) => put_frame(out, Kind::ClientHello, |out| {
@@ -311,7 +314,7 @@ impl ClientFrame {
 /// Appends the frame of a publication.
 ///
 /// # Errors
-/// If the event is beyond the limits; `out` is then as it was.
+/// The event exceeds the limits. `out` is unchanged then.
 #[inline]
 pub fn encode_publish(request: RequestId, event: &[u8], out: &mut BytesMut) -> Result<(), WireError> {
     put_frame(out, Kind::Publish, |out| {
@@ -321,10 +324,10 @@ pub fn encode_publish(request: RequestId, event: &[u8], out: &mut BytesMut) -> R
     })
 }
 
-/// Appends the frame of a publication with a purpose; that of a plain event is [`encode_publish`]'s.
+/// Appends the frame of a publication with a purpose. A best-effort event gets the frame of [`encode_publish`].
 ///
 /// # Errors
-/// If the event is beyond the limits; `out` is then as it was.
+/// The event exceeds the limits. `out` is unchanged then.
 pub fn encode_publish_as(
     request: RequestId,
     purpose: Purpose,
@@ -376,92 +379,93 @@ fn read_request_id(reader: &mut Reader) -> Result<RequestId, WireError> {
 /// A frame from a broker to its client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ServerFrame {
-    /// First: accepted.
+    /// The first frame to an accepted client.
     Hello(ServerHello),
-    /// First: refused.
+    /// The only frame to a refused client.
     HelloRefused(HelloRefused),
-    /// The answer to a request.
+    /// The reply to a request.
     Reply {
         /// The number of the request.
         request: RequestId,
-        /// The answer.
+        /// The reply.
         reply: Reply,
     },
-    /// The answers to publications whose numbers follow each other; their events' sequences do too, and else the receipts are
-    /// the same.
+    /// The receipts of publications with consecutive request numbers. Their events have consecutive sequence numbers,
+    /// and the receipts are otherwise equal.
     Receipts {
         /// The number of the first request.
         first: RequestId,
-        /// How many they are, at least one.
+        /// The number of receipts, at least one.
         count: u32,
-        /// The receipt of the first.
+        /// The first receipt.
         receipt: Receipt,
     },
-    /// The answer to [`ClientFrame::StatusRequest`] or [`ClientFrame::Trace`].
+    /// The response to [`ClientFrame::StatusRequest`] or [`ClientFrame::Trace`].
     Status {
         /// The number of the request.
         request: RequestId,
         /// The status as a JSON object.
         json: String,
     },
-    /// An event; it is not checked again by this crate.
+    /// An event. This crate does not validate it again.
     Delivery(Delivery),
-    /// Events that the client has not got because it was too slow; only to one that [knows this frame](crate::supports_loss_reports).
+    /// Reports events that were dropped because the client was too slow. The client must [support
+    /// it](crate::supports_loss_reports).
     Lost {
-        /// How many more since the last of these.
+        /// The number of events since the previous report.
         events: u64,
     },
-    /// Reliable events that the client may have missed; only to one that [knows this frame](crate::supports_reliable).
+    /// Reliable events that the client may have missed. The client must [support it](crate::supports_reliable).
     Gap(Gap),
-    /// An event of a durable subscription; needs no credit.
+    /// An event of a durable subscription. It needs no credit.
     DurableDelivery {
-        /// To be acknowledged.
+        /// The position to acknowledge.
         at: Position,
         /// The event, and the name of the durable subscription.
         delivery: Delivery,
-        /// Whether the event is durable, so that a subscription can [begin behind it](Command::Replay).
+        /// Whether the event is durable, so that a [replay](Command::Replay) can resume after it.
         durable: bool,
         /// How long ago it was published, as far as the broker knows.
         age: Duration,
-        /// How often it was handed over before, to whoever shares the subscription.
+        /// The number of earlier deliveries to any consumer of the subscription.
         tries: u8,
     },
-    /// An answer to a request of the client.
+    /// A subscriber's reply to one of the client's requests.
     Answer {
         /// The request.
         to: EventId,
-        /// The event in its own layout, not yet checked; empty if no more answers will come.
+        /// The encoded event, not yet validated. Empty if no more replies will follow.
         event: Bytes,
     },
-    /// Somebody else takes this durable subscription, or has ended it.
+    /// Another client has taken over or deleted this durable subscription.
     TakenOver(Arc<str>),
-    /// This subscription, which [began in the past](Command::Replay), has brought all that was published before.
+    /// This [replay](Command::Replay) has delivered all events from the past.
     CaughtUp(Arc<str>),
-    /// What the broker's access rules leave of a subscription.
+    /// The broker's access rules have narrowed or ended a subscription.
     Judged {
         /// Its name.
         name: Arc<str>,
-        /// The filter that it has in place of the one that was asked for; or why it has ended.
+        /// The filter that replaces the requested one, or the reason why the subscription has ended.
         left: Result<Filter, Refusal>,
-        /// Whether it was placed before, and the rules are other ones now.
+        /// Whether the subscription already existed and the rules have changed.
         again: bool,
     },
-    /// A sign of life, to a client that [knows them](crate::supports_keepalive).
+    /// A heartbeat. The client must [support it](crate::supports_keepalive).
     KeepAlive,
-    /// Last.
+    /// The last frame.
     Goodbye(Goodbye),
 }
 
 impl ServerFrame {
-    /// Reads a frame's content. An event in it is a piece of the frame's and is not checked.
+    /// Decodes a frame. An event shares the frame's memory and is not validated.
     ///
     /// # Errors
-    /// If the content does not keep to its layout and limits, or no broker may send such a frame to a client.
+    /// The content violates its layout or limits, or brokers may not send this kind of frame to a client.
     pub fn decode(frame: Frame) -> Result<ServerFrame, WireError> {
         ServerFrame::decode_sharing(frame, &mut Names::default())
     }
 
-    /// As [`ServerFrame::decode`]; a delivery shares its names with those before it on the same connection.
+    /// Like [`ServerFrame::decode`], but a delivery shares its list of names with earlier ones on the same connection.
     ///
     /// # Errors
     /// As [`ServerFrame::decode`].
@@ -524,7 +528,7 @@ impl ServerFrame {
     /// Appends the frame.
     ///
     /// # Errors
-    /// If a reply, a status, an event or the names with it are beyond the limits; `out` is then as it was.
+    /// A reply, a status, an event or its list of names exceeds the limits. `out` is unchanged then.
     pub fn encode(&self, out: &mut BytesMut) -> Result<(), WireError> {
         match self {
             ServerFrame::Hello(hello) => put_frame(out, Kind::ServerHello, |out| {
@@ -587,7 +591,7 @@ impl ServerFrame {
     }
 }
 
-/// A frame that is no more than the name of a subscription.
+/// Appends a frame that contains only the name of a subscription.
 fn put_name(kind: Kind, name: &str, out: &mut BytesMut) -> Result<(), WireError> {
     put_frame(out, kind, |out| {
         check_text(kind, "name", name)?;
@@ -624,7 +628,7 @@ fn read_receipts(mut reader: Reader) -> Result<ServerFrame, WireError> {
 /// Appends a delivery as a frame.
 ///
 /// # Errors
-/// If the event or the names with it are beyond the limits; `out` is then as it was.
+/// The event or its list of names exceeds the limits. `out` is unchanged then.
 pub fn encode_delivery(delivery: &Delivery, out: &mut BytesMut) -> Result<(), WireError> {
     put_frame(out, Kind::Delivery, |out| put_delivery(delivery, out))
 }

@@ -1,4 +1,4 @@
-//! bincode, for frames.
+//! The bincode configuration for frames.
 
 use crate::{Kind, MAX_CONTROL, ShortText, WireError};
 use bincode::config::{Configuration, Limit, LittleEndian, Varint};
@@ -7,11 +7,13 @@ use bincode::error::EncodeError;
 use bytes::BytesMut;
 use serde::{Serialize, de::DeserializeOwned};
 
-/// What a decoder may claim. bincode counts integers by their full width however short they stand in the bytes, and no
-/// integer of a list is wider than eight bytes: content within [`MAX_CONTROL`] never fails for this limit (the last term is
-/// for a digest), while a length that lies by more does, before anything is allocated for it. Lists grow as their elements
-/// are read, whatever length they claim. An empty filter is a byte on the wire and 32 in memory, thrice that while the list
-/// grows: decoding takes less than a hundred times the memory of its input, besides this limit.
+/// bincode's limit on the bytes that a decoder may claim.
+///
+/// bincode counts integers at their full width, however short their encoding, and no integer in a list is wider than
+/// eight bytes. Content within [`MAX_CONTROL`] therefore never reaches this limit (the last term allows for a digest),
+/// while a forged length beyond it fails before anything is allocated. Lists grow as their elements are read, whatever
+/// length they claim. An empty filter takes one byte on the wire and 32 in memory, or three times that while its list
+/// grows, so decoding needs less than a hundred times the size of its input, plus this limit.
 const MAX_CLAIM: usize = 8 * MAX_CONTROL + 64;
 
 const CONFIGURATION: Configuration<LittleEndian, Varint, Limit<MAX_CLAIM>> =
@@ -31,7 +33,7 @@ pub(crate) fn put<T: Serialize>(out: &mut BytesMut, kind: Kind, value: &T) -> Re
     bincode::serde::encode_into_writer(value, Appender(out), CONFIGURATION).map_err(|error| malformed(kind, &error))
 }
 
-/// Bytes that [`put`] appends. A value that cannot be encoded has none.
+/// The number of bytes that [`put`] appends, or 0 if the value cannot be encoded.
 pub(crate) fn size<T: Serialize>(value: &T) -> usize {
     let mut counter = SizeWriter::default();
     match bincode::serde::encode_into_writer(value, &mut counter, CONFIGURATION) {
@@ -48,14 +50,14 @@ pub(crate) fn read<T: DeserializeOwned>(kind: Kind, content: &[u8]) -> Result<T,
     }
 }
 
-/// Reads a value with which `content` begins, and gives what stands behind it.
+/// Reads a value from the start of `content`, and returns it with the remaining bytes.
 pub(crate) fn read_first<T: DeserializeOwned>(kind: Kind, content: &[u8]) -> Result<(T, &[u8]), WireError> {
     let (value, used) =
         bincode::serde::decode_from_slice(content, CONFIGURATION).map_err(|error| malformed(kind, &error))?;
     Ok((value, &content[used..]))
 }
 
-/// The error's text may quote what came: it is clipped.
+/// Clips the error message, because it may quote the input.
 fn malformed(kind: Kind, error: &impl ToString) -> WireError {
     WireError::Malformed { kind, what: ShortText::clip(error.to_string()).to_string() }
 }

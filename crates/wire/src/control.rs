@@ -11,34 +11,34 @@ use enroute_protocol::{CloseReason, LinkState, MAX_ADDRESSES, MAX_BATCH_BYTES, M
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// Bytes that a control message, a client's request or the reply to one may have.
+/// The maximum size in bytes of a control message, a client's command, or a reply.
 pub const MAX_CONTROL: usize = 1024 * 1024;
 
-/// Besides letters a message has its kind, and how many lives, parts and letters there are.
+/// A full batch must fit into a frame with the message's kind and the lengths of its three lists.
 const _: () = assert!(MAX_BATCH_BYTES + 1 + 3 * 9 <= MAX_CONTROL);
 
 /// A frame of the control stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ControlFrame {
-    /// First, from the one who dialled.
+    /// The first frame from the broker that dialled.
     Hello(Hello),
-    /// First, from the other: accepted.
+    /// The first frame from the other broker, if it accepts the link.
     HelloAck(HelloAck),
-    /// First, from the other: refused.
+    /// The only frame from the other broker, if it refuses the link.
     HelloRefused(HelloRefused),
-    /// What brokers have to say to each other.
+    /// A control message.
     Message(Message),
-    /// A sign of life.
+    /// A heartbeat.
     KeepAlive,
-    /// Last.
+    /// The last frame.
     Goodbye(Goodbye),
 }
 
 impl ControlFrame {
-    /// Reads a frame's content.
+    /// Decodes a frame.
     ///
     /// # Errors
-    /// If the content does not keep to its layout and limits, or the frame has no place on a control stream.
+    /// The content violates its layout or limits, or a control stream may not carry this kind of frame.
     pub fn decode(frame: &Frame) -> Result<ControlFrame, WireError> {
         let mut reader = Reader::new(frame.kind, frame.content.clone());
         match frame.kind {
@@ -64,7 +64,7 @@ impl ControlFrame {
     /// Appends the frame.
     ///
     /// # Errors
-    /// Only for a message beyond the limits; `out` is then as it was.
+    /// A message exceeds the limits. `out` is unchanged then.
     pub fn encode(&self, out: &mut BytesMut) -> Result<(), WireError> {
         match self {
             ControlFrame::Hello(hello) => put_frame(out, Kind::Hello, |out| {
@@ -89,7 +89,7 @@ impl ControlFrame {
 /// Appends a control message as a frame, with its signature if it has one.
 ///
 /// # Errors
-/// If the message is beyond the limits; `out` is then as it was.
+/// The message exceeds the limits. `out` is unchanged then.
 pub fn encode_message(message: &Message, out: &mut BytesMut) -> Result<(), WireError> {
     check_texts(message)?;
     match signed::is_signed(message) {
@@ -98,11 +98,11 @@ pub fn encode_message(message: &Message, out: &mut BytesMut) -> Result<(), WireE
     }
 }
 
-/// As [`encode_message`], for a neighbour that speaks this version of the protocol between brokers: without the signature if that does not
-/// [know signatures](supports_signatures).
+/// Like [`encode_message`], for a neighbour that speaks this version of the broker protocol. It omits the signature if
+/// that version does not [support signatures](supports_signatures).
 ///
 /// # Errors
-/// If the message is beyond the limits; `out` is then as it was.
+/// The message exceeds the limits. `out` is unchanged then.
 pub fn encode_message_in(version: u16, message: &Message, out: &mut BytesMut) -> Result<(), WireError> {
     if supports_signatures(version) {
         return encode_message(message, out);
@@ -111,12 +111,12 @@ pub fn encode_message_in(version: u16, message: &Message, out: &mut BytesMut) ->
     put_frame(out, Kind::Message, |out| codec::put(out, Kind::Message, message))
 }
 
-/// Bytes of the frame that [`encode_message`] appends.
+/// The size in bytes of the frame that [`encode_message`] appends.
 pub fn message_size(message: &Message) -> usize {
     PREFIX + if signed::is_signed(message) { signed::size(message) } else { codec::size(message) }
 }
 
-/// What a broker says of itself is spread over the whole network: its texts are bounded at the first step.
+/// Link states are flooded through the whole network, so their texts are limited at the first hop.
 fn check_texts(message: &Message) -> Result<(), WireError> {
     match message {
         Message::LinkState(state) => check_link_state(state),
@@ -150,26 +150,26 @@ pub(crate) fn check_text(kind: Kind, what: &'static str, text: &str) -> Result<(
     }
 }
 
-/// Why the sender closes a stream between brokers, or between a client and its broker.
+/// The reason why the sender closes a stream, to a broker or to a client.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Goodbye {
-    /// It goes down, or is done.
+    /// The sender is shutting down or has finished.
     #[error("it is shutting down")]
     ShuttingDown,
-    /// Its core wants the link closed.
+    /// The sender's broker core has closed the link.
     #[error(transparent)]
     Closed(CloseReason),
-    /// It cannot read what came.
+    /// The sender could not decode a frame.
     #[error("it could not read what was sent: {0}")]
     Unreadable(ShortText),
-    /// The receiver has said nothing for too long.
+    /// The sender has received nothing for too long.
     #[error("it heard nothing for too long")]
     Silent,
-    /// Too much was waiting for the receiver: control between brokers, or deliveries to a client that asked to be cut off
-    /// then.
+    /// The queue for the receiver overflowed: with control messages for a broker, or with deliveries for a client whose
+    /// policy is to be disconnected.
     #[error("too much was waiting to be sent")]
     TooSlow,
-    /// Something else.
+    /// Any other reason.
     #[error("{0}")]
     Other(ShortText),
 }
@@ -185,7 +185,7 @@ impl Goodbye {
         codec::read::<Goodbye>(Kind::Goodbye, content).map(|goodbye| goodbye.clipped())
     }
 
-    /// With texts as a [`ShortText`] has them.
+    /// Returns a copy whose texts keep to the rules of [`ShortText`].
     fn clipped(&self) -> Goodbye {
         let clip = |text: &str| ShortText::clip(text).to_string();
         match self {

@@ -1,92 +1,92 @@
-//! What can be wrong with bytes, or with what is to become bytes.
+//! Encoding and decoding errors.
 
 use crate::{Kind, Traffic, VersionRange};
 
-/// Why bytes cannot be read, or a value cannot be sent. After an error in reading, the stream is of no more use: close it and
-/// tell the peer this text.
+/// The reason why bytes cannot be decoded or a value cannot be encoded. A decoding error makes the stream unusable:
+/// send this message to the peer and close the stream.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WireError {
-    /// A frame that has not even a kind.
+    /// A frame is too short to have a kind.
     #[error("an empty frame")]
     EmptyFrame,
-    /// Something that cannot be asked of a broker of an older version.
+    /// The broker's protocol version does not support a request.
     #[error("the broker runs an older release, which does not support {what}")]
     Older {
-        /// What was asked for.
+        /// The unsupported feature.
         what: &'static str,
     },
     /// A kind of frame that this version does not know.
     #[error("unknown kind of frame {kind:#04x} on a {traffic} stream; if the peer speaks this protocol, it is newer")]
     UnknownKind {
-        /// The kind as it came.
+        /// The kind byte.
         kind: u8,
-        /// Where it came.
+        /// The stream on which it arrived.
         traffic: Traffic,
     },
-    /// A frame that has no place where it came.
+    /// A kind of frame that the stream may not carry.
     #[error("a {kind} frame has no place on a {traffic} stream")]
     Misplaced {
         /// The kind.
         kind: Kind,
-        /// Where it came.
+        /// The stream on which it arrived.
         traffic: Traffic,
     },
-    /// A frame beyond the limit of its kind.
+    /// A frame exceeds the size limit of its kind.
     #[error("a {kind} frame of {found} bytes: at most {limit} are allowed")]
     TooLong {
         /// The kind.
         kind: Kind,
-        /// Bytes of content that were announced, or that would have been sent.
+        /// The announced or encoded size of the content, in bytes.
         found: usize,
-        /// Bytes of content allowed.
+        /// The maximum size of the content, in bytes.
         limit: usize,
     },
-    /// Too many of something in a frame.
+    /// A frame has too many items.
     #[error("a {kind} frame with {found} {what}: at most {limit} are allowed")]
     TooMany {
         /// The kind.
         kind: Kind,
-        /// Of what there are too many, in the plural.
+        /// The name of the items, in the plural.
         what: &'static str,
-        /// How many there are.
+        /// Their number.
         found: u64,
-        /// How many may be.
+        /// The maximum number.
         limit: u64,
     },
-    /// A text in a frame beyond its limit.
+    /// A text in a frame is too long.
     #[error("a {kind} frame with a {what} of {found} bytes: at most {limit} are allowed")]
     TextTooLong {
         /// The kind.
         kind: Kind,
-        /// Which text.
+        /// The name of the field.
         what: &'static str,
-        /// Its bytes.
+        /// Its length in bytes.
         found: usize,
-        /// Bytes allowed.
+        /// The maximum length in bytes.
         limit: usize,
     },
-    /// Content that ends in the middle of something.
+    /// The content ends in the middle of a field.
     #[error("a {kind} frame that ends within its {what}")]
     Truncated {
         /// The kind.
         kind: Kind,
-        /// What was being read.
+        /// The name of the field.
         what: &'static str,
     },
-    /// Bytes that break the layout.
+    /// The content violates its layout.
     #[error("a malformed {kind} frame: {what}")]
     Malformed {
         /// The kind.
         kind: Kind,
-        /// What is wrong.
+        /// The violation.
         what: String,
     },
-    /// Bytes after the end of what a frame says.
+    /// The content has trailing bytes.
     #[error("a {kind} frame with {count} bytes left over")]
     LeftOver {
         /// The kind.
         kind: Kind,
-        /// How many.
+        /// Their number.
         count: usize,
     },
     /// An event frame in a layout that this version does not know.
@@ -108,9 +108,9 @@ pub enum WireError {
     /// No version of the protocol is spoken by both sides.
     #[error("no common protocol version: this side speaks {ours}, the other {theirs}; upgrade the older of the two")]
     NoCommonVersion {
-        /// What this side speaks.
+        /// The versions of this side.
         ours: VersionRange,
-        /// What the other side speaks.
+        /// The versions of the peer.
         theirs: VersionRange,
     },
 }

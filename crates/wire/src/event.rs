@@ -1,23 +1,23 @@
-//! The data stream between two brokers: events on their way.
+//! The data stream between two brokers, which carries events.
 //!
 //! # Layout of an event frame's content, version 1
 //!
-//! | bytes | what |
+//! | bytes | field |
 //! | --- | --- |
 //! | 1 | version: 1 |
 //! | 1 | delivery mode: 0 best effort |
 //! | 1 | flags: bit 0, each destination is followed by a slot; the other bits are zero |
 //! | 2 | hop limit, little-endian |
 //! | varint | number of destinations, at least 1 |
-//! | for each | varint: its id less the one before, the first less zero; strictly ascending |
-//! | | if there are slots, varint: 0 for none, else 1 + the number of the last event of this source to this destination, by which reliable delivery will know of gaps. Skipped today, never written |
+//! | for each | varint: its id minus the previous id, or minus zero for the first; strictly ascending |
+//! | | if there are slots, varint: 0 for none, else 1 + the number of the source's last event to this destination. Slots are reserved for detecting gaps: they are skipped and never written |
 //! | varint | length of the extensions |
 //! | that many | extensions, skipped |
 //! | 24 | the event's id: origin, incarnation, sequence, little-endian |
-//! | the rest | the event, in its own layout ([`enroute_filter::Event`]), neither copied nor looked into |
+//! | the rest | the encoded [`enroute_filter::Event`], neither copied nor inspected |
 //!
-//! A broker writes a new header in front of the same bytes. Ids are evenly spread, so that a destination among n takes about
-//! 64 - log2(n) bits.
+//! A forwarding broker writes a new header in front of the same event bytes. Broker ids are uniformly distributed, so
+//! each of n destinations takes about 64 - log2(n) bits.
 
 use crate::frame::{PREFIX, frame_length};
 use crate::layout::{Reader, put_varint, varint_size};
@@ -30,35 +30,35 @@ use smallvec::SmallVec;
 const VERSION: u8 = 1;
 const BEST_EFFORT: u8 = 0;
 const FLAG_SLOTS: u8 = 1;
-/// Version, mode and flags of all frames that are written here.
+/// The version, mode and flags of every frame that this crate writes.
 pub(crate) const PLAIN: [u8; 3] = [VERSION, BEST_EFFORT, 0];
 
-/// Bytes of an event's id.
+/// The encoded size of an event id.
 pub(crate) const EVENT_ID: usize = 24;
 
-/// Destinations of one frame.
+/// The maximum number of destinations in one frame.
 pub const MAX_DESTINATIONS: usize = 65_536;
-/// Bytes of extensions that are skipped.
+/// The maximum size in bytes of a frame's extensions.
 pub const MAX_EXTENSION: usize = 4 * 1024;
-/// Bytes of an event in its own layout: header, attributes, payload.
+/// The maximum size in bytes of an encoded event: its header, attributes and payload.
 pub const MAX_EVENT: usize = 12 + Limit::AttributeData.default_maximum() + Limit::Payload.default_maximum();
-/// Bytes before the event: a destination and its slot are a varint of at most ten bytes each.
+/// The maximum size of a frame's header. A destination and its slot are varints of at most ten bytes each.
 pub(crate) const MAX_HEADER: usize = 64 + MAX_EXTENSION + 20 * MAX_DESTINATIONS;
 
 /// A frame of the data stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DataFrame {
-    /// First, from the one who opened the stream.
+    /// The first frame from the broker that opened the stream.
     Hello(DataHello),
     /// An event.
     Event(EventFrame),
 }
 
 impl DataFrame {
-    /// Reads a frame's content. The event in it is a piece of the frame's and is not checked.
+    /// Decodes a frame. The event shares the frame's memory and is not validated.
     ///
     /// # Errors
-    /// If the content does not keep to its layout and limits, or the frame has no place on a data stream.
+    /// The content violates its layout or limits, or a data stream may not carry this kind of frame.
     pub fn decode(frame: Frame) -> Result<DataFrame, WireError> {
         match frame.kind {
             Kind::DataHello => Ok(DataFrame::Hello(DataHello::read(&frame)?)),
@@ -70,7 +70,7 @@ impl DataFrame {
     /// Appends the frame.
     ///
     /// # Errors
-    /// As [`encode_event_header`]; `out` is then as it was.
+    /// As [`encode_event_header`]. `out` is unchanged then.
     pub fn encode(&self, out: &mut BytesMut) -> Result<(), WireError> {
         match self {
             DataFrame::Hello(hello) => hello.put_frame(out),
@@ -82,17 +82,17 @@ impl DataFrame {
 /// Appends an event as a frame.
 ///
 /// # Errors
-/// As [`encode_event_header`]; `out` is then as it was.
+/// As [`encode_event_header`]. `out` is unchanged then.
 pub fn encode_event_frame(frame: &EventFrame, out: &mut BytesMut) -> Result<(), WireError> {
     encode_event_header(frame, out)?;
     out.extend_from_slice(&frame.event);
     Ok(())
 }
 
-/// Appends all of an event's frame but the event itself, which must follow as it is: for writers that gather.
+/// Appends an event's frame without the event, for vectored writes. The caller must write the event's bytes next.
 ///
 /// # Errors
-/// If destinations are missing, not strictly ascending or too many, or the event is too long; `out` is then as it was.
+/// The destinations are empty, too many or not strictly ascending, or the event is too long. `out` is unchanged then.
 pub fn encode_event_header(frame: &EventFrame, out: &mut BytesMut) -> Result<(), WireError> {
     let kind = Kind::Event;
     check_destinations(&frame.destinations)?;
@@ -106,13 +106,13 @@ pub fn encode_event_header(frame: &EventFrame, out: &mut BytesMut) -> Result<(),
     }
     put_varint(out, 0);
     put_event_id(out, frame.id);
-    // Within the limit of frames, as destinations and event are within theirs.
+    // The destinations and the event are within their limits, so the frame is within its limit too.
     let length = frame_length(out.len() - start - PREFIX + frame.event.len());
     out[start..start + length.len()].copy_from_slice(&length);
     Ok(())
 }
 
-/// Bytes of the frame that [`encode_event_frame`] appends.
+/// The size in bytes of the frame that [`encode_event_frame`] appends.
 pub fn event_frame_size(frame: &EventFrame) -> usize {
     PREFIX + header_size(frame) + frame.event.len()
 }
@@ -122,7 +122,7 @@ fn header_size(frame: &EventFrame) -> usize {
     5 + varint_size(frame.destinations.len() as u64) + destinations + 1 + EVENT_ID
 }
 
-/// Each id less the one before; wraps if they are not ascending, which [`check_destinations`] rules out.
+/// Delta-encodes the ids. The subtraction wraps unless they ascend, which [`check_destinations`] ensures.
 fn differences(destinations: &[BrokerId]) -> impl Iterator<Item = u64> {
     let mut before = 0;
     destinations.iter().map(move |id| id.0.wrapping_sub(std::mem::replace(&mut before, id.0)))
@@ -200,7 +200,7 @@ pub(crate) fn read_event_id(reader: &mut Reader) -> Result<EventId, WireError> {
     })
 }
 
-/// The rest of a frame is an event; only its length is looked at.
+/// Returns the rest of a frame as an event, checking only its length.
 pub(crate) fn read_event_bytes(kind: Kind, reader: Reader) -> Result<Bytes, WireError> {
     let event = reader.rest();
     check_event(kind, &event)?;

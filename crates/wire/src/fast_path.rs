@@ -1,7 +1,7 @@
-//! The three frames of which floods consist, read in place and in one step.
+//! Fast paths for the three kinds of frame that make up nearly all traffic. They decode in place and in one step.
 //!
-//! Each function gives nothing, and takes nothing, unless a whole frame of its kind in its usual form comes next. Everything else is
-//! for [`FrameReader::next_frame`] and the decoders, which also say what is wrong.
+//! Each function returns `None` and consumes nothing unless the next frame is complete, of its kind and in its usual
+//! form. All other frames are left to [`FrameReader::next_frame`] and the general decoders, which also report errors.
 
 use crate::event::{EVENT_ID, PLAIN};
 use crate::layout::split_varint;
@@ -11,7 +11,7 @@ use enroute_protocol::{BrokerId, Delivery, EventFrame, EventId, RequestId};
 use smallvec::SmallVec;
 
 impl FrameReader {
-    /// The next frame, if it publishes an event without a promise. The event is not checked.
+    /// Returns the next frame if it is a best-effort publication. The event is not validated.
     #[inline(always)]
     pub fn next_publication(&mut self) -> Option<(RequestId, Bytes)> {
         let content = self.peek(Kind::Publish, MAX_EVENT)?;
@@ -19,7 +19,7 @@ impl FrameReader {
         Some((RequestId(u64::from_le_bytes(*request)), self.take(content.len(), event.len())))
     }
 
-    /// The next frame, if it is an event for one broker. The event is not checked.
+    /// Returns the next frame if it is an event with one destination. The event is not validated.
     #[inline(always)]
     pub fn next_event(&mut self) -> Option<EventFrame> {
         let content = self.peek(Kind::Event, MAX_EVENT)?;
@@ -31,7 +31,7 @@ impl FrameReader {
         Some(EventFrame { hop_limit: u16::from_le_bytes([low, high]), destinations, id, event })
     }
 
-    /// The next frame, if it is a delivery with the same names as the last one. The event is not checked.
+    /// Returns the next frame if it is a delivery with the same names as the previous one. The event is not validated.
     #[inline(always)]
     pub fn next_delivery(&mut self, names: &Names) -> Option<Delivery> {
         let content = self.peek(Kind::Delivery, MAX_EVENT)?;
@@ -58,7 +58,8 @@ mod tests {
     const ID: EventId = EventId { origin: BrokerId(7), incarnation: 8, sequence: 9 };
     const EVENT: Bytes = Bytes::from_static(b"event");
 
-    /// A frame is read quickly. With any byte changed, cut anywhere, or on another stream, it is read as the decoder reads it or not at all.
+    /// Checks that the fast path accepts `frame`. If any byte is changed, the frame is truncated or the stream is
+    /// another one, the fast path must agree with the general decoder or decline.
     fn agree<T: Debug + PartialEq>(
         traffic: Traffic,
         frame: &[u8],

@@ -1,22 +1,23 @@
-//! Frames: their kinds, where each may stand, how long each may be, and how a stream of bytes falls into them.
+//! Framing: the kinds of frames, the streams that carry them, their size limits, and splitting a byte stream into
+//! frames.
 
 use crate::client::RECEIPTS;
 use crate::{MAX_CONTROL, MAX_DELIVERY_NAMES, MAX_EVENT, MAX_HELLO, MAX_NAME_BYTES, MAX_STATUS, WireError, event, mac};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use std::fmt;
 
-/// Bytes of a frame before its content: length and kind.
+/// The size of a frame's length and kind, which precede its content.
 pub(crate) const PREFIX: usize = 5;
 
-/// What comes to a client may wait in the application for long: content up to this is copied out of the reader's buffer, so
-/// that it holds its own bytes and not the whole buffer it came in. Above it, copying would cost more than the sharing wastes.
-/// Brokers keep no frame as it came, but pass on its bytes or decode it.
+/// A client copies content up to this size out of the read buffer. An application may hold an event for a long time,
+/// and a slice would keep the whole buffer alive. For larger content, the copy costs more than sharing wastes. Brokers
+/// never copy here, because they forward or decode each frame immediately.
 const COPIED: usize = 16 * 1024;
 
-/// Which direction of which stream.
+/// The kind and direction of a stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Traffic {
-    /// Control between brokers.
+    /// Control messages between brokers.
     Control,
     /// Events between brokers.
     Data,
@@ -37,7 +38,7 @@ impl fmt::Display for Traffic {
     }
 }
 
-/// What a frame contains. The numbers are those on the wire.
+/// The kind of a frame. The discriminants are the bytes on the wire.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Kind {
@@ -49,11 +50,11 @@ pub enum Kind {
     HelloRefused = 0x03,
     /// [`Goodbye`](crate::Goodbye), from either end of any stream but data.
     Goodbye = 0x04,
-    /// Nothing but a sign of life.
+    /// A heartbeat.
     KeepAlive = 0x05,
     /// A [`Message`](enroute_protocol::Message).
     Message = 0x06,
-    /// A [`Message`](enroute_protocol::Message) with the signature of whoever has said it.
+    /// A [`Message`](enroute_protocol::Message) with its origin's signature or MACs.
     Signed = 0x07,
     /// [`DataHello`](crate::DataHello).
     DataHello = 0x10,
@@ -67,7 +68,7 @@ pub enum Kind {
     Request = 0x22,
     /// An event to publish, with the number of the request.
     Publish = 0x23,
-    /// A question for the broker's status.
+    /// A request for the broker's status.
     StatusRequest = 0x24,
     /// A [`Reply`](enroute_protocol::Reply).
     Reply = 0x25,
@@ -75,27 +76,27 @@ pub enum Kind {
     Status = 0x26,
     /// A [`Delivery`](enroute_protocol::Delivery).
     Delivery = 0x27,
-    /// How many more deliveries a client has room for.
+    /// Credit for further deliveries.
     Credit = 0x28,
-    /// The answers to publications that follow each other.
+    /// The receipts of consecutive publications.
     Receipts = 0x29,
-    /// How many events a client has not got because it was too slow.
+    /// The number of events dropped for a slow client.
     Lost = 0x2a,
-    /// An event to publish with a promise, with the number of the request.
+    /// An event to publish with a [`Purpose`](enroute_protocol::Purpose), and the number of the request.
     PublishAs = 0x2b,
     /// Reliable events that a client may have missed.
     Gap = 0x2c,
-    /// An event of a durable subscription, which is to be acknowledged.
+    /// An event of a durable subscription, which the client must acknowledge.
     DurableDelivery = 0x2d,
-    /// Somebody else takes a durable subscription.
+    /// Another client has taken over a durable subscription.
     TakenOver = 0x2e,
-    /// A subscription that began in the past has brought all that was published before.
+    /// A replay has delivered all events from the past.
     CaughtUp = 0x2f,
-    /// An answer to a client's request.
+    /// A subscriber's reply to a client's request.
     Answer = 0x30,
-    /// An event of which a client asks where it would go.
+    /// An event whose route a client asks for.
     Trace = 0x31,
-    /// What the access rules leave of a client's subscription.
+    /// The access rules have narrowed or ended a client's subscription.
     Judged = 0x32,
 }
 
@@ -144,7 +145,7 @@ impl Kind {
         BY_BYTE[usize::from(byte)]
     }
 
-    /// Where such frames may stand.
+    /// The streams that may carry this kind of frame.
     #[inline]
     pub const fn places(self) -> &'static [Traffic] {
         match self {
@@ -161,7 +162,7 @@ impl Kind {
         }
     }
 
-    /// How many bytes the content may have.
+    /// The maximum size of the content in bytes.
     pub const fn max_content(self) -> usize {
         match self {
             Kind::Hello | Kind::HelloAck | Kind::HelloRefused | Kind::Goodbye => MAX_HELLO,
@@ -224,17 +225,17 @@ impl fmt::Display for Kind {
     }
 }
 
-/// A frame, of which the kind and the length are known to be right, and the content is not yet looked at.
+/// A frame with a valid kind and length, whose content is not decoded yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Frame {
-    /// What it contains.
+    /// Its kind.
     pub kind: Kind,
     /// Its content.
     pub content: Bytes,
 }
 
 impl Frame {
-    /// Bytes that it took on the stream.
+    /// Its size on the wire, in bytes.
     pub fn size(&self) -> usize {
         PREFIX + self.content.len()
     }
@@ -247,14 +248,14 @@ impl Frame {
 
 /// Splits one direction of a stream into frames, however the bytes arrive.
 ///
-/// Take out all whole frames before reading more: then it never holds more than twice the largest frame allowed on this stream
-/// and one read.
+/// Take all complete frames before you read more. The reader then never holds more than one read plus twice the largest
+/// frame that the stream allows.
 #[derive(Debug)]
 pub struct FrameReader {
     traffic: Traffic,
-    /// What has been read.
+    /// The bytes that have been read and not consumed.
     buffer: BytesMut,
-    /// What can be read into, right behind `buffer`.
+    /// The space for the next read, adjacent to the end of `buffer`.
     room: BytesMut,
 }
 
@@ -264,18 +265,18 @@ impl FrameReader {
         FrameReader { traffic, buffer: BytesMut::new(), room: BytesMut::new() }
     }
 
-    /// Where to read into: `size` bytes, or less if more than little was left of those before. How many have been read is to be
-    /// [said](FrameReader::filled).
+    /// Returns a buffer to read into. It has `size` bytes, or fewer if a useful part of the previous buffer is left.
+    /// Report the number of bytes read with [`FrameReader::filled`].
     pub fn room(&mut self, size: usize) -> &mut [u8] {
         let (little, much) = (size / 8, size.saturating_mul(4));
         if self.room.len() <= little || self.room.len() > much {
             let read = self.buffer.len();
-            // As much again as is here, so that a long frame is not copied more than twice.
+            // Doubling ensures that a long frame is copied at most twice in total.
             let more = size.max(read).max(1);
             if std::mem::take(&mut self.room).len() > much {
                 self.buffer = BytesMut::from(&self.buffer[..]);
             }
-            // Memory that no frame holds any more is used again.
+            // This reuses memory that no frame refers to any more.
             self.buffer.reserve(more);
             self.buffer.resize(read + more, 0);
             self.room = self.buffer.split_off(read);
@@ -284,13 +285,13 @@ impl FrameReader {
         &mut self.room[..size]
     }
 
-    /// So many bytes have been read into the room.
+    /// Records that `count` bytes have been read into the buffer from [`FrameReader::room`].
     pub fn filled(&mut self, count: usize) {
-        // They are neighbours: nothing is copied.
+        // The two buffers are adjacent, so nothing is copied.
         self.buffer.unsplit(self.room.split_to(count));
     }
 
-    /// Takes in bytes as they came.
+    /// Appends received bytes.
     pub fn push(&mut self, mut bytes: &[u8]) {
         while !bytes.is_empty() {
             let room = self.room(bytes.len());
@@ -301,11 +302,11 @@ impl FrameReader {
         }
     }
 
-    /// The next frame, if it is there as a whole.
+    /// Returns the next frame if it is complete.
     ///
     /// # Errors
-    /// As soon as length and kind are known: if the kind is unknown or has no place on this stream, or the frame is too long.
-    /// An error is final; every further call returns it again.
+    /// The kind is unknown or not allowed on this stream, or the frame is too long. This is reported as soon as the
+    /// length and the kind have arrived. An error is final: every further call returns it again.
     pub fn next_frame(&mut self) -> Result<Option<Frame>, WireError> {
         let Some(prefix) = self.buffer.first_chunk::<4>() else { return Ok(None) };
         let length = u32::from_le_bytes(*prefix) as usize;
@@ -324,7 +325,8 @@ impl FrameReader {
         Ok(Some(Frame { kind, content: self.take(content_length, content_length) }))
     }
 
-    /// The content of the next frame, if that is of this kind, has its place here, is whole, and has no more than so many bytes.
+    /// Returns the content of the next frame if it is complete, of this kind, allowed on this stream and within
+    /// `max_length`.
     #[inline(always)]
     pub(crate) fn peek(&self, kind: Kind, most: usize) -> Option<&[u8]> {
         let (length, rest) = self.buffer.split_first_chunk()?;
@@ -332,7 +334,7 @@ impl FrameReader {
         (byte == kind as u8 && content.len() <= most && kind.places().contains(&self.traffic)).then_some(content)
     }
 
-    /// Takes a frame whose content has this length, and gives its last bytes.
+    /// Consumes a frame with `length` bytes of content, and returns the `last` bytes of it.
     #[inline(always)]
     pub(crate) fn take(&mut self, length: usize, last: usize) -> Bytes {
         let (start, end) = (PREFIX + length - last, PREFIX + length);
@@ -346,19 +348,20 @@ impl FrameReader {
         bytes
     }
 
-    /// Bytes pushed and not yet returned: more than none at the end of a stream means that it broke off within a frame.
+    /// The number of unconsumed bytes. If any are left at the end of a stream, the stream ended in the middle of a
+    /// frame.
     pub fn pending(&self) -> usize {
         self.buffer.len()
     }
 }
 
-/// Bytes of the frame that `bytes`, which are not empty, begin with; no more than there are.
+/// The size of the first frame in the non-empty `bytes`, or their length if that is less.
 pub fn first_frame_size(bytes: &[u8]) -> usize {
     let length = bytes.first_chunk::<4>().map_or(usize::MAX, |prefix| u32::from_le_bytes(*prefix) as usize);
     length.saturating_add(4).min(bytes.len())
 }
 
-/// Appends a frame whose content `fill` appends. After an error `out` is as it was.
+/// Appends a frame whose content `fill` writes. After an error, `out` is unchanged.
 #[inline(always)]
 pub(crate) fn put_frame(
     out: &mut BytesMut,

@@ -1,5 +1,5 @@
-//! What is said before anything else. These layouts are frozen: they must be understood by brokers of any version. A later
-//! version may only append to them; what is appended is skipped here.
+//! The handshake. These layouts are frozen, because brokers of every version must understand them. A later version may
+//! only append fields, which this version skips.
 
 use crate::frame::put_frame;
 use crate::layout::{Reader, put_text};
@@ -8,10 +8,10 @@ use bytes::{BufMut, Bytes, BytesMut};
 use enroute_protocol::{BrokerId, MAX_INVITATION, Role};
 use std::fmt;
 
-/// Bytes that a hello of any kind, its answer or a goodbye may have.
+/// The maximum size in bytes of any hello, its response, or a goodbye.
 pub const MAX_HELLO: usize = 4 * 1024;
 
-/// Versions of a protocol from the lowest to the highest spoken, both included.
+/// An inclusive range of protocol versions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct VersionRange {
     /// The lowest.
@@ -39,7 +39,7 @@ impl VersionRange {
         out.put_u16_le(self.max);
     }
 
-    /// Reads a range and requires a version in common with `ours`: only then may the rest be looked at.
+    /// Reads a range, and fails unless it overlaps `ours`. The rest of a hello may be decoded only after this check.
     pub(crate) fn read(reader: &mut Reader, ours: VersionRange) -> Result<VersionRange, WireError> {
         let theirs = VersionRange { min: reader.u16("lowest version")?, max: reader.u16("highest version")? };
         if theirs.min > theirs.max {
@@ -56,11 +56,14 @@ impl fmt::Display for VersionRange {
     }
 }
 
-/// A broker introduces itself. Layout: lowest and highest version, two bytes each; broker id, incarnation, start nonce,
-/// dialling broker, dial, eight bytes each; length of the software's name in two bytes; the name; the role, one byte: 0 core, 1
-/// leaf, 2 parent; whether it can do without the link, one byte: 0 or 1; within how many milliseconds it wants to hear something, four
-/// bytes; length of the invitation in two bytes; the invitation. A hello may end before each of the last four: then it is that of a core
-/// broker, which cannot do without the link, does not say what it wants to hear, and has no invitation.
+/// A broker's first frame on a control stream.
+///
+/// Layout: lowest and highest version, two bytes each; broker id, incarnation, start nonce, dialling broker and dial
+/// number, eight bytes each; software: length in two bytes, text; role, one byte: 0 core, 1 leaf, 2 parent; spare, one
+/// byte: 0 or 1; heartbeat interval in milliseconds, four bytes; invitation: length in two bytes, bytes.
+///
+/// A hello may end before any of the last four fields. Their defaults are a core broker, not spare, no requested
+/// interval and no invitation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Hello {
     /// The versions it speaks.
@@ -71,20 +74,21 @@ pub struct Hello {
     pub incarnation: u64,
     /// Its start nonce.
     pub start_nonce: u64,
-    /// The broker that dialled this connection: the speaker's id in the hello, the other's in the answer.
+    /// The broker that dialled this connection: the sender in a hello, and the receiver in the response.
     pub dialled_by: BrokerId,
-    /// The how-manieth dial of the one who dialled it is; the answer repeats it. With `dialled_by` it names the link.
+    /// The dialler's sequence number for this attempt, which the response repeats. With `dialled_by`, it identifies the
+    /// link.
     pub dial: u64,
-    /// Name and version of the software, for people.
+    /// The name and version of the software, for display.
     pub software: ShortText,
-    /// What it is on this link. Only a leaf dials its parent, and that answers as such.
+    /// The sender's role on this link. A leaf always dials, and the other end responds as its parent.
     pub role: Role,
-    /// Whether it has another path to whom it has dialled, and may be refused if there is no room for more links. Of an answer it
-    /// says nothing.
+    /// Whether the dialler has another route to the receiver, so that the receiver may refuse the link if it has
+    /// enough. It has no meaning in a response.
     pub spare: bool,
-    /// Within how many milliseconds it wants to hear something, again and again; 0 if it does not say.
+    /// The interval in milliseconds at which the sender wants heartbeats, or 0 if it has no preference.
     pub keep_alive_ms: u32,
-    /// What it shows to be let in, opaque here; at most [`MAX_INVITATION`] bytes.
+    /// The sender's invitation to a closed network, of at most [`MAX_INVITATION`] bytes. It is opaque to this crate.
     pub invitation: Option<Bytes>,
 }
 
@@ -105,7 +109,7 @@ impl Hello {
         put_invitation(out, self.invitation.as_ref());
     }
 
-    /// Fails with [`WireError::NoCommonVersion`] before it looks at anything that a later version might have changed.
+    /// Fails with [`WireError::NoCommonVersion`] before it decodes any field that a later version might have changed.
     pub(crate) fn read(reader: &mut Reader) -> Result<Hello, WireError> {
         Ok(Hello {
             versions: VersionRange::read(reader, BROKER_VERSIONS)?,
@@ -146,7 +150,7 @@ fn read_spare(reader: &mut Reader) -> Result<bool, WireError> {
     }
 }
 
-/// One that is too long is left out.
+/// Appends an invitation, unless it is too long.
 pub(crate) fn put_invitation(out: &mut BytesMut, invitation: Option<&Bytes>) {
     if let Some(invitation) = invitation.filter(|it| it.len() <= MAX_INVITATION) {
         out.put_u16_le(invitation.len() as u16);
@@ -162,10 +166,10 @@ pub(crate) fn read_invitation(reader: &mut Reader) -> Result<Option<Bytes>, Wire
     Ok(Some(reader.bytes(length, "invitation")?).filter(|invitation| !invitation.is_empty()))
 }
 
-/// The answer to a [`Hello`] that is accepted. Layout: the version, two bytes; a hello.
+/// The response that accepts a [`Hello`]. Layout: the version, two bytes; a hello.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HelloAck {
-    /// The version that is spoken from now on: the highest that both know.
+    /// The negotiated version: the highest that both sides speak.
     pub version: u16,
     /// The answering broker's own hello.
     pub hello: Hello,
@@ -188,20 +192,20 @@ impl HelloAck {
     }
 }
 
-/// Why a hello is refused, for programs.
+/// The machine-readable reason for refusing a hello.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RefusalCode {
-    /// No version in common.
+    /// The two sides have no version in common.
     Version,
-    /// Not on the allow-list.
+    /// The peer is not authorized.
     NotAllowed,
-    /// The caller has called itself.
+    /// The broker has dialled itself.
     Oneself,
-    /// Going down.
+    /// The broker is shutting down.
     ShuttingDown,
     /// The hello could not be read.
     Unreadable,
-    /// Too many connections; another time perhaps.
+    /// The broker has too many connections. A later attempt may succeed.
     Busy,
     /// A reason that this version does not know.
     Other(u8),
@@ -233,13 +237,13 @@ impl RefusalCode {
     }
 }
 
-/// The answer to a hello that is not accepted; the stream ends after it. Layout: the code, one byte; length of the text in two
+/// The response that refuses a hello and ends the stream. Layout: the code, one byte; the length of the text, two
 /// bytes; the text.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HelloRefused {
-    /// Why, for programs.
+    /// The reason, for programs.
     pub code: RefusalCode,
-    /// Why, for people.
+    /// The reason, for people.
     pub text: ShortText,
 }
 
@@ -260,7 +264,7 @@ impl HelloRefused {
 }
 
 impl From<&WireError> for HelloRefused {
-    /// The refusal of a hello that could not be read. Seen from the other side: its versions come first.
+    /// Refuses a hello that could not be decoded. The message is for the peer, so it calls the peer "this side".
     fn from(error: &WireError) -> HelloRefused {
         match error {
             WireError::NoCommonVersion { ours, theirs } => {
@@ -283,7 +287,7 @@ impl From<&WireError> for HelloRefused {
     }
 }
 
-/// The first frame of a data stream: to which link it belongs. Layout: eight bytes each.
+/// The first frame of a data stream, which identifies its link. Layout: eight bytes for each field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DataHello {
     /// As in the link's [`Hello`].

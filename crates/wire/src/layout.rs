@@ -1,15 +1,15 @@
-//! Reading and writing content that is laid out by hand: fixed little-endian integers, varints, texts.
+//! Primitives for hand-written layouts: little-endian integers, varints and texts.
 //!
-//! A varint is LEB128: seven bits a byte, the lowest first, the high bit set in all bytes but the last. Only the shortest form
-//! of a number is accepted.
+//! A varint is LEB128: seven bits per byte, least significant first, with the high bit set in every byte but the last.
+//! Only the shortest form of a number is accepted.
 
 use crate::{Kind, MAX_TEXT, ShortText, WireError};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
-/// Bytes of the longest varint.
+/// The maximum size of a varint.
 const MAX_VARINT: usize = 10;
 
-/// What is left of a frame's content.
+/// A cursor over a frame's content.
 pub(crate) struct Reader {
     kind: Kind,
     rest: Bytes,
@@ -20,7 +20,6 @@ impl Reader {
         Reader { kind, rest: content }
     }
 
-    /// Whether nothing is left.
     pub(crate) fn is_empty(&self) -> bool {
         self.rest.is_empty()
     }
@@ -61,8 +60,8 @@ impl Reader {
         Err(self.malformed(format!("{what} exceeds 64 bits")))
     }
 
-    /// A count of things that take at least one byte each: at most `limit`, and no more than bytes are left, so that it is
-    /// safe to allocate for it.
+    /// Reads the number of items in a list whose items take at least one byte each. The number is checked against
+    /// `limit` and the remaining bytes, so it is safe to allocate for it.
     pub(crate) fn count(&mut self, what: &'static str, limit: usize) -> Result<usize, WireError> {
         let found = self.varint(what)?;
         if found > limit as u64 {
@@ -74,12 +73,11 @@ impl Reader {
         Ok(found as usize)
     }
 
-    /// The next bytes; they share the content's memory.
+    /// Reads bytes without copying them.
     pub(crate) fn bytes(&mut self, count: usize, what: &'static str) -> Result<Bytes, WireError> {
         if count > self.rest.len() { Err(self.truncated(what)) } else { Ok(self.rest.split_to(count)) }
     }
 
-    /// Passes over the next bytes.
     pub(crate) fn skip(&mut self, count: usize, what: &'static str) -> Result<(), WireError> {
         if count > self.rest.len() {
             return Err(self.truncated(what));
@@ -88,12 +86,12 @@ impl Reader {
         Ok(())
     }
 
-    /// All that is left, to look at.
+    /// Returns the remaining bytes without consuming them.
     pub(crate) fn peek(&self) -> &[u8] {
         &self.rest
     }
 
-    /// A text after its length in two bytes.
+    /// Reads a text with a two-byte length prefix.
     pub(crate) fn text(&mut self, what: &'static str) -> Result<ShortText, WireError> {
         let length = usize::from(self.u16(what)?);
         if length > MAX_TEXT {
@@ -104,12 +102,12 @@ impl Reader {
         Ok(ShortText::clip(text))
     }
 
-    /// All that is left; it shares the content's memory.
+    /// Returns the remaining bytes without copying them.
     pub(crate) fn rest(self) -> Bytes {
         self.rest
     }
 
-    /// Nothing may be left.
+    /// Fails if any bytes remain.
     pub(crate) fn finish(self) -> Result<(), WireError> {
         match self.rest.len() {
             0 => Ok(()),
@@ -126,7 +124,8 @@ impl Reader {
     }
 }
 
-/// The varint that bytes begin with and what follows it, if there is room for the longest and [`Reader::varint`] finds no fault.
+/// Splits off a leading varint. Returns `None` if `bytes` is shorter than the longest varint, or if [`Reader::varint`]
+/// would fail.
 #[inline(always)]
 pub(crate) fn split_varint(bytes: &[u8]) -> Option<(u64, &[u8])> {
     let mut value = 0;
@@ -143,7 +142,7 @@ pub(crate) fn split_varint(bytes: &[u8]) -> Option<(u64, &[u8])> {
 #[inline(always)]
 pub(crate) fn put_varint(out: &mut BytesMut, mut value: u64) {
     if value >> 56 != 0 {
-        // Nearly all ids of brokers: eight bytes at once.
+        // Nearly all broker ids are this large, so their first eight bytes are written in one step.
         let spread = (0..8).fold(0, |all, place| all | (value >> (7 * place) & 0x7f | 0x80) << (8 * place));
         out.put_slice(&spread.to_le_bytes());
         value >>= 56;
@@ -155,7 +154,7 @@ pub(crate) fn put_varint(out: &mut BytesMut, mut value: u64) {
     out.put_slice(&[value as u8]);
 }
 
-/// Bytes that [`put_varint`] writes.
+/// The number of bytes that [`put_varint`] writes.
 pub(crate) fn varint_size(value: u64) -> usize {
     match value {
         0..0x80 => 1,

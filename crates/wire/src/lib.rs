@@ -1,38 +1,38 @@
-//! The bytes between brokers, and between a client and its broker. No sockets: this crate turns values into bytes and back.
+//! The wire format between brokers, and between a client and its broker. This crate encodes and decodes, and does no
+//! I/O.
 //!
 //! # Streams
 //!
-//! A connection between two brokers has two long-lived streams: control ([`BROKER_PROTOCOL`]) and data ([`EVENT_PROTOCOL`]),
-//! so that control never stands behind events. A client speaks [`CLIENT_PROTOCOL`] over a stream of its own. Every stream is
-//! a sequence of frames:
+//! A connection between two brokers has two long-lived streams, control ([`BROKER_PROTOCOL`]) and data
+//! ([`EVENT_PROTOCOL`]), so that control messages never queue up after events. A client speaks [`CLIENT_PROTOCOL`] on
+//! its own stream. Every stream is a sequence of frames:
 //!
-//! | bytes | what |
+//! | bytes | field |
 //! | --- | --- |
-//! | 4 | length of all that follows in this frame, little-endian |
+//! | 4 | length of the rest of the frame, little-endian |
 //! | 1 | kind, see [`Kind`] |
 //! | length - 1 | content |
 //!
-//! | stream | first | then |
+//! | stream | handshake | afterwards |
 //! | --- | --- | --- |
-//! | control | the dialling broker sends [`Hello`], the other answers with [`HelloAck`] or [`HelloRefused`] | both send [`ControlFrame::Message`], [`ControlFrame::KeepAlive`], at the end [`Goodbye`] |
-//! | data | whoever opens it sends [`DataHello`], which says to which control stream it belongs; the other repeats it | [`DataFrame::Event`] |
-//! | client | the client sends [`ClientHello`], the broker answers with [`ServerHello`] or [`HelloRefused`] | [`ClientFrame`]s one way, [`ServerFrame`]s the other |
+//! | control | the dialling broker sends [`Hello`], and the other responds with [`HelloAck`] or [`HelloRefused`] | both send [`ControlFrame::Message`] and [`ControlFrame::KeepAlive`], and finally [`Goodbye`] |
+//! | data | the broker that opens it sends [`DataHello`], which identifies the control stream, and the other repeats it | [`DataFrame::Event`] |
+//! | client | the client sends [`ClientHello`], and the broker responds with [`ServerHello`] or [`HelloRefused`] | [`ClientFrame`]s one way, [`ServerFrame`]s the other |
 //!
 //! # Three kinds of content
 //!
-//! * What must be understood before a version is agreed upon (the hellos) is laid out by hand and will never change, but for
-//!   more bytes at the end, which are skipped.
-//! * What carries an event has a layout of its own, in which the event's bytes come last and untouched: encoding appends
-//!   them as they are, decoding slices them out. They are not looked into here.
-//! * All else is bincode: little-endian, variable-length integers. Bytes that
-//!   are left over are an error.
+//! * The hellos must be understood before a version is negotiated. Their hand-written layouts never change, except for
+//!   appended bytes, which are skipped.
+//! * Frames with an event have hand-written layouts in which the event comes last. Encoding appends its bytes and
+//!   decoding slices them out, without inspecting them.
+//! * Everything else is bincode, with little-endian variable-length integers. Trailing bytes are an error.
 //!
 //! # Hostile input
 //!
-//! All bytes are hostile until checked. [`FrameReader`] refuses a frame by its length and kind before it keeps its content, so a
-//! stream holds at most one largest frame. Counts are compared with a limit, and with the bytes that are there, before
-//! anything is allocated for them. No type that travels contains itself, and filters travel as flat bytes: nothing a peer can
-//! send makes a decoder recurse, so a depth bomb cannot be built. Every decoder consumes its input in one pass.
+//! All input is untrusted. [`FrameReader`] checks a frame's length and kind before it buffers the content, so a stream
+//! holds at most one frame of the maximum size. Counts are checked against a limit and against the remaining bytes
+//! before anything is allocated. No transmitted type is recursive and filters travel as flat bytes, so a peer cannot
+//! make a decoder recurse. Every decoder consumes its input in one pass.
 
 mod client;
 mod codec;
@@ -95,10 +95,10 @@ pub use versions::supports_signatures as signs;
 /// Old name of [`supports_traces`].
 pub use versions::supports_traces as traces;
 
-/// The name under which control streams between brokers are opened. The number is that of the framing, not of what is said:
-/// that is agreed upon in the hello.
+/// The protocol name of control streams between brokers. Its number is the version of the framing; the hellos negotiate
+/// the version of the messages.
 pub const BROKER_PROTOCOL: &str = "/enroute/broker/1";
-/// The name under which data streams between brokers are opened.
+/// The protocol name of data streams between brokers.
 pub const EVENT_PROTOCOL: &str = "/enroute/events/1";
-/// The name under which clients open their stream.
+/// The protocol name of client streams.
 pub const CLIENT_PROTOCOL: &str = "/enroute/client/1";

@@ -1,7 +1,8 @@
-//! Proofs that letters are from their sources, for their destinations alone: there are too many letters to sign them.
+//! Authentication of routed control messages. They are too frequent for signatures, so each has a MAC that only its
+//! destination can verify.
 //!
-//! Each broker tells a key in its link state, and with it two brokers have a secret. With that the source makes a code of
-//! [what it says](mac_input), which stands behind the letters of a frame, one for each.
+//! Each broker announces a public key in its link state, from which any two brokers derive a shared secret. The source
+//! uses it to compute a MAC over [the message](mac_input). In a frame, the MACs follow the batch, one per message.
 
 use crate::{Kind, WireError, codec};
 use bytes::BytesMut;
@@ -10,12 +11,13 @@ use enroute_protocol::{
 };
 use sha2::{Digest, Sha256};
 
-/// What every code covers first.
+/// The domain separator at the start of every MAC input.
 const DOMAIN: &[u8] = b"enroute-letter-2";
-/// The most that the codes take in a frame.
+/// The maximum size of the MACs in one frame.
 pub(crate) const MACS: usize = 17 * MAX_BATCH_MESSAGES + 9;
 
-/// What a letter's code covers: both lives, and all that is said, with a hash in place of what is said of an interest.
+/// Returns the bytes that a message's MAC covers: both broker incarnations and the body, in which a hash replaces the
+/// interest part.
 pub fn mac_input(letter: &Routed, hash: impl FnOnce(&std::sync::Arc<InterestPart>) -> [u8; 32]) -> Vec<u8> {
     let said: (BrokerIncarnation, BrokerIncarnation, RoutedBody<[u8; 32]>) =
         (letter.source, letter.destination, letter.body.clone().map(|part| hash(&part)));
@@ -24,22 +26,23 @@ pub fn mac_input(letter: &Routed, hash: impl FnOnce(&std::sync::Arc<InterestPart
     words.into()
 }
 
-/// The hash of a part of an interest.
+/// The SHA-256 hash of an interest part.
 pub fn hash_of_part(part: &InterestPart) -> [u8; 32] {
     let mut bytes = BytesMut::with_capacity(part.size());
     codec::put(&mut bytes, Kind::Signed, part).expect("it has been read, or is to be written");
     Sha256::digest(&bytes).into()
 }
 
-/// Whether a letter may be heard by its destination, which holds this link state of its source. Where everything must be signed, a letter
-/// must have a code; one that it has must be right.
+/// Whether the destination should accept a message, given the link state that it holds of the source. If the message
+/// has a MAC and the source has a key, `is_valid` decides. Otherwise the message is accepted unless `all_signed` is
+/// set.
 pub fn verify_mac(
     letter: &Routed,
     source: Option<&LinkState>,
     all_signed: bool,
     is_right: impl FnOnce(&[u8; 32], &[u8; 16]) -> bool,
 ) -> bool {
-    // Of another life than the present one nothing is heard anyway.
+    // The broker ignores messages from any other incarnation anyway.
     let Some(source) = source.filter(|source| source.version.incarnation == letter.source.incarnation) else {
         return true;
     };
@@ -49,7 +52,7 @@ pub fn verify_mac(
     }
 }
 
-/// Whether some have a code.
+/// Whether any message in the batch has a MAC.
 pub(crate) fn have_codes(letters: &ControlBatch) -> bool {
     letters.0.iter().any(|letter| letter.mac.is_some())
 }

@@ -1,19 +1,20 @@
-//! Names of subscriptions in deliveries: from one delivery to the next they are mostly the same.
+//! A cache for the subscription names in deliveries, which rarely change from one delivery to the next.
 
 use crate::layout::{Reader, varint_size};
 use crate::{Kind, MAX_DELIVERY_NAMES, MAX_NAME_BYTES, WireError};
 use std::sync::Arc;
 
-/// Lists that are kept, and how many bytes one of them may have.
+/// The number of cached lists, and the maximum encoded size of each.
 const KEPT: usize = 16;
 const KEPT_BYTES: usize = 4 << 10;
 
 type Shared = Arc<[Arc<str>]>;
 
-/// The lists of names that the latest deliveries of a connection had, so that they share them.
+/// The lists of subscription names in a connection's latest deliveries. Later deliveries share them instead of
+/// allocating.
 #[derive(Debug, Default)]
 pub struct Names {
-    /// The latest first.
+    /// The most recently used list comes first.
     lists: Vec<List>,
 }
 
@@ -26,7 +27,7 @@ struct List {
 impl Names {
     /// Reads a list.
     pub(crate) fn read(&mut self, reader: &mut Reader) -> Result<Shared, WireError> {
-        // No list's bytes begin with those of another: what begins with the bytes of a list is that list.
+        // The encoding is prefix-free, so input that starts with a cached list's bytes is that list.
         let known = self.lists.iter().position(|list| reader.peek().starts_with(&list.bytes));
         let Some(place) = known else { return self.read_new(reader) };
         self.lists[..=place].rotate_right(1);
@@ -35,12 +36,12 @@ impl Names {
         Ok(Arc::clone(&list.names))
     }
 
-    /// The latest list and what follows it, if the bytes begin with it.
+    /// If `bytes` start with the most recently used list, returns that list and the remaining bytes.
     #[inline]
     pub(crate) fn split_latest<'a>(&self, bytes: &'a [u8]) -> Option<(Shared, &'a [u8])> {
         let latest = self.lists.first()?;
         let (head, rest) = bytes.split_at_checked(latest.bytes.len())?;
-        // Most lists are shorter than the call of a function that compares.
+        // Most lists are so short that an inline comparison is cheaper than a call to `memcmp`.
         let is_same = if head.len() <= 16 { head.iter().eq(&*latest.bytes) } else { *head == *latest.bytes };
         is_same.then(|| (Arc::clone(&latest.names), rest))
     }
@@ -82,7 +83,7 @@ mod tests {
     use crate::layout::put_varint;
     use bytes::{BufMut, Bytes, BytesMut};
 
-    /// Reads a list of names with something behind it, which must be left.
+    /// Encodes and reads a list of names, and checks that the bytes after it are left alone.
     fn read(names: &mut Names, list: &[&str]) -> Shared {
         let mut bytes = BytesMut::new();
         put_varint(&mut bytes, list.len() as u64);

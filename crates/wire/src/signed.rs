@@ -1,10 +1,12 @@
-//! Link states and scopes as their origins have signed them, and [letters](crate::mac) with their codes.
+//! Signed link states and scopes, and the frame that also carries control batches with [MACs](crate::mac).
 //!
-//! A record's seal is the origin's signature, and behind it the very words that it is of. Who passes the record on passes these on as they
-//! came, also if the origin says more than is known there. What is signed is [`DOMAIN`], a byte for the kind of record, and the words.
+//! A record's seal is the origin's signature followed by the exact bytes that were signed, its body. Brokers forward
+//! the seal unchanged, even if the body has fields that they do not know. The signature covers [`DOMAIN`], a byte for
+//! the kind of record, and the body.
 //!
-//! The words of a link state are its fields, later ones behind earlier ones. Those of a scope name its filters by a digest: whoever has no
-//! room for the filters leaves them out, and what is left is still what the origin has said. Without them it means "anything".
+//! The body of a link state is its fields, with those of later releases at the end. The body of a scope has only a
+//! digest of the filters. A broker without space for the filters can therefore omit them and keep the signature valid;
+//! the scope then means "anything".
 
 use crate::layout::{Reader, put_varint, varint_size};
 use crate::{Frame, Kind, MAX_CONTROL, WireError, codec, mac};
@@ -14,9 +16,9 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use std::sync::Arc;
 
-/// What every signature of a record covers first, so that none can stand for something else.
+/// The domain separator at the start of everything signed, so that a signature cannot be reused for another purpose.
 const DOMAIN: &[u8] = b"enroute-record-2";
-/// Bytes of a signature.
+/// The size of a signature in bytes.
 pub const SIGNATURE: usize = 64;
 
 const LINK_STATE: u8 = 1;
@@ -27,31 +29,31 @@ const NOBODY: u8 = 0;
 const ANYTHING: u8 = 1;
 const FILTERS: u8 = 2;
 
-/// What a scope's origin signs.
+/// The signed body of a scope.
 #[derive(Debug, Serialize, Deserialize)]
 struct ScopeWords {
-    /// Its hash is the origin.
+    /// The origin's peer id, from which its broker id is derived.
     peer_id: Arc<str>,
     version: Version,
-    /// What a later version may say besides the three that are known means "anything" here.
+    /// `NOBODY`, `ANYTHING` or `FILTERS`. A value from a later release is read as `ANYTHING`.
     shape: u8,
-    /// Of the filters.
+    /// The digest of the filters.
     digest: [u8; 32],
 }
 
-/// Who is said to have signed a record, and what.
+/// A record's unverified signature, with the alleged signer and the signed bytes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Claim {
     /// The peer whose key must have signed.
     pub peer_id: Arc<str>,
-    /// What must be signed.
+    /// The bytes that the signature must cover.
     pub signed: Vec<u8>,
     /// The signature.
     pub signature: Bytes,
 }
 
 impl Claim {
-    /// What the seal of a record claims; none without a seal, and of other messages.
+    /// Extracts the claim from a record's seal. Returns `None` for unsigned records and for other messages.
     pub fn of(message: &Message) -> Option<Claim> {
         let (kind, seal, peer_id) = match message {
             Message::LinkState(record) => (LINK_STATE, record.seal.as_ref()?, record.peer_id.clone()),
@@ -68,19 +70,19 @@ impl Claim {
     }
 }
 
-/// What is wrong with a record.
+/// The reason for rejecting a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum VerifyError {
-    /// Nobody has signed it, and everything must be signed.
+    /// The record is unsigned, and signatures are required.
     Unsigned,
-    /// Its origin has not signed it.
+    /// The signature is not that of the record's origin.
     Forged,
 }
 
-/// Judges a record that a neighbour passes on; of other messages there is nothing to judge.
+/// Verifies a record that a neighbour has forwarded. Other messages always pass.
 ///
 /// # Errors
-/// If it is not to be believed.
+/// The record is forged, or it is unsigned although `all_signed` is set.
 pub fn check_record(
     message: &Message,
     all_signed: bool,
@@ -109,10 +111,10 @@ fn seal(kind: u8, words: &[u8], sign: impl FnOnce(&[u8]) -> [u8; SIGNATURE]) -> 
     [&sign(&signed(kind, words))[..], words].concat().into()
 }
 
-/// An own link state with its seal.
+/// Signs this broker's link state.
 ///
 /// # Errors
-/// If it is beyond the limits.
+/// The record exceeds the limits.
 pub fn seal_link_state(
     record: &LinkState,
     sign: impl FnOnce(&[u8]) -> [u8; SIGNATURE],
@@ -124,10 +126,10 @@ pub fn seal_link_state(
     Ok(LinkState { seal: Some(seal(LINK_STATE, &words, sign)), ..record.clone() })
 }
 
-/// The scope of a peer with its seal.
+/// Signs the scope of the broker with this peer id.
 ///
 /// # Errors
-/// If it is beyond the limits.
+/// The record exceeds the limits.
 pub fn seal_scope(
     record: &ScopeRecord,
     peer_id: &Arc<str>,
@@ -156,7 +158,7 @@ fn digest(filters: &[AnnouncedFilter]) -> [u8; 32] {
     hash.finalize().into()
 }
 
-/// Whether a message has what its origin or source has added, so that [`put`] writes it.
+/// Whether a message has a seal or MACs, and therefore needs [`put`].
 pub(crate) fn is_signed(message: &Message) -> bool {
     match message {
         Message::LinkState(record) => record.seal.is_some(),
@@ -190,7 +192,7 @@ pub(crate) fn put(message: &Message, out: &mut BytesMut) -> Result<(), WireError
     Ok(())
 }
 
-/// Bytes that [`put`] appends.
+/// The number of bytes that [`put`] appends.
 pub(crate) fn size(message: &Message) -> usize {
     match message {
         Message::LinkState(record) => 1 + record.seal.as_ref().map_or(0, Bytes::len),
@@ -204,11 +206,11 @@ pub(crate) fn size(message: &Message) -> usize {
     }
 }
 
-/// Reads the content of a frame. Whether the signature is right is not looked at.
+/// Decodes the content of a frame without verifying the signature.
 pub(crate) fn read(frame: &Frame) -> Result<Message, WireError> {
     let mut reader = Reader::new(frame.kind, frame.content.clone());
     match reader.u8("kind of what is signed")? {
-        // Copied, since it is held for long and the frame's memory is shared with others.
+        // The seal is copied because it is held for a long time, and a slice would keep the read buffer alive.
         LINK_STATE => read_link_state(Bytes::copy_from_slice(&reader.rest())),
         SCOPE => {
             let length = reader.count("bytes of a seal", MAX_CONTROL)?;
@@ -227,12 +229,12 @@ fn words(seal: &Bytes) -> Result<&[u8], WireError> {
 fn read_link_state(seal: Bytes) -> Result<Message, WireError> {
     let (record, rest) = codec::read_first::<LinkState>(Kind::Signed, words(&seal)?)?;
     let (invitation, rest) = read_later(rest)?;
-    // Behind this stands what later versions may add.
+    // Later releases may append further fields.
     let (letter_key, _) = read_later(rest)?;
     Ok(Message::LinkState(Arc::new(LinkState { invitation, letter_key, seal: Some(seal), ..record })))
 }
 
-/// A field that earlier versions do not write.
+/// Reads a field that earlier releases do not write.
 fn read_later<T: for<'a> Deserialize<'a>>(words: &[u8]) -> Result<(Option<T>, &[u8]), WireError> {
     if words.is_empty() { Ok((None, words)) } else { codec::read_first(Kind::Signed, words) }
 }

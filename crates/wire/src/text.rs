@@ -1,19 +1,19 @@
-//! Texts for people, bounded.
+//! Human-readable texts of limited length.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// Bytes of the longest [`ShortText`], and of any other text in control frames.
+/// The maximum length in bytes of a [`ShortText`], and of any other text in a control frame.
 pub const MAX_TEXT: usize = 256;
 
-/// A text of one line and at most [`MAX_TEXT`] bytes, such as a reason or a software version. Control characters, with which others could
-/// write to a terminal or make up lines of a log, are spaces in it.
+/// A single line of at most [`MAX_TEXT`] bytes, such as a reason or a software version. Control characters become
+/// spaces, so that a peer cannot send escape sequences to a terminal or forge log lines.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String")]
 pub struct ShortText(String);
 
 impl ShortText {
-    /// The text, cut off at the last character that ends within [`MAX_TEXT`] bytes.
+    /// Truncates a text to [`MAX_TEXT`] bytes, at a character boundary.
     pub fn clip(text: impl Into<String>) -> ShortText {
         let mut text = text.into();
         let end = text.floor_char_boundary(MAX_TEXT);
@@ -34,7 +34,7 @@ impl ShortText {
 impl TryFrom<String> for ShortText {
     type Error = &'static str;
 
-    /// The whole text or nothing.
+    /// Fails instead of truncating.
     fn try_from(text: String) -> Result<ShortText, &'static str> {
         if text.len() <= MAX_TEXT { Ok(ShortText::on_one_line(text)) } else { Err("a text of more than 256 bytes") }
     }

@@ -1,13 +1,13 @@
-//! What each version of the protocols has added to the one before it. A connection speaks the highest version that both sides do,
-//! [as the hellos say](VersionRange::highest_common), and nothing that a later one has added.
+//! The features of each protocol version. A connection uses the [highest version](VersionRange::highest_common) that
+//! both sides speak, and no feature of a later one.
 //!
 //! | version | between brokers | between a client and its broker |
 //! | --- | --- | --- |
-//! | 1 | all that is not named below | all that is not named below |
-//! | 2 | events of [many attributes](can_encode); [signed records](supports_signatures) | the same; [signs of life](supports_keepalive) from both sides; [how much a slow client has lost](supports_loss_reports); [reliable and durable events, requests and their answers](supports_reliable); [traces](supports_traces); [groups, durable subscriptions, and filters with formulas](check_command); [access rules](refusal_for) |
+//! | 1 | everything not listed below | everything not listed below |
+//! | 2 | events with [many attributes](can_encode); [signed records](supports_signatures) | events with many attributes; [heartbeats](supports_keepalive) in both directions; [loss reports](supports_loss_reports); [reliable and durable events, request-reply](supports_reliable); [traces](supports_traces); [groups, durable subscriptions, and filters with expressions](check_command); [access rules](refusal_for) |
 //! | 3 | not used | [extension commands](supports_extensions) |
 //!
-//! Whoever adds a version adds a line here, and a function that says what the other side may be sent from then on.
+//! A new version needs a row in this table, and a function that tells senders whether the peer supports the feature.
 
 use crate::{VersionRange, WireError};
 use enroute_filter::Conjunction;
@@ -21,29 +21,30 @@ pub const CLIENT_VERSIONS: VersionRange = VersionRange { min: 1, max: 3 };
 /// The most attributes that an event may have in version 1 of both protocols.
 pub const MAX_V1_ATTRIBUTES: u16 = 256;
 
-/// Whether an event, in its bytes, may be sent to whoever speaks this version of either protocol. In version 1 it ends the
-/// connection if it has more than 256 attributes, so that it must be withheld. Costs a comparison.
+/// Whether an encoded event may be sent to a peer that speaks this version of either protocol. A version 1 peer closes
+/// the connection if an event has more than 256 attributes, so such an event must be withheld. For later versions, the
+/// check is a single comparison.
 #[inline]
 pub fn can_encode(version: u16, event: &[u8]) -> bool {
-    // The number of its attributes stands behind two other bytes.
+    // The number of attributes is in the third and fourth byte.
     let attributes = || event.first_chunk().map_or(0, |&[_, _, low, high]| u16::from_le_bytes([low, high]));
-    // What begins otherwise is no event but a word about one, which nobody on the way looks into.
+    // Any other first byte marks a control message in an event frame, which forwarding brokers do not inspect.
     version >= 2 || event.first() != Some(&1) || attributes() <= MAX_V1_ATTRIBUTES
 }
 
-/// Whether brokers pass on in this version of the protocol between them what the [origins of records have signed](crate::Claim).
+/// Whether this version of the broker protocol carries the [signatures of records](crate::Claim).
 pub const fn supports_signatures(version: u16) -> bool {
     version >= 2
 }
 
-/// Whether both sides of a client's connection send [signs of life](crate::Kind::KeepAlive) in this version of the client protocol, so that
-/// either may take the other's silence for its end.
+/// Whether both sides send [heartbeats](crate::Kind::KeepAlive) in this version of the client protocol, so that either
+/// may treat silence as a lost connection.
 pub const fn supports_keepalive(version: u16) -> bool {
     version >= 2
 }
 
-/// Whether a client may ask in this version of the client protocol for [reliable and durable delivery](crate::ClientFrame::PublishAs),
-/// and hears of [gaps](crate::ServerFrame::Gap) in it. It may also publish requests and answer them.
+/// Whether this version of the client protocol has [reliable and durable delivery](crate::ClientFrame::PublishAs), [gap
+/// notifications](crate::ServerFrame::Gap) and request-reply.
 pub const fn supports_reliable(version: u16) -> bool {
     version >= 2
 }
@@ -53,16 +54,17 @@ pub const fn supports_extensions(version: u16) -> bool {
     version >= 3
 }
 
-/// Whether a client may ask in this version of the client protocol [where an event would go](crate::ClientFrame::Trace).
+/// Whether this version of the client protocol has [traces](crate::ClientFrame::Trace).
 pub const fn supports_traces(version: u16) -> bool {
     version >= 2
 }
 
-/// Refuses a command that a broker does not know which speaks this version of the client protocol: it would end the connection. The first
-/// version subscribes and advertises, without formulas such as `price * quantity > 1000`.
+/// Checks that this version of the client protocol supports a command, because an unknown one would make the broker
+/// close the connection. Version 1 has only subscriptions and advertisements, without expressions such as `price *
+/// quantity > 1000`.
 ///
 /// # Errors
-/// The broker is older than what is asked for.
+/// The broker is too old for the command.
 pub fn check_command(version: u16, command: &Command) -> Result<(), WireError> {
     let what = match command {
         _ if version >= 2 => return Ok(()),
@@ -87,8 +89,8 @@ pub fn check_command(version: u16, command: &Command) -> Result<(), WireError> {
     Err(WireError::Older { what })
 }
 
-/// A refusal that a client of this version of the client protocol understands. The first version has four reasons; any other comes as a
-/// limit that says why.
+/// Converts a refusal for a client that speaks this version of the client protocol. Version 1 knows four reasons, and
+/// receives any other as a [`Refusal::Limit`] with the original message.
 pub fn refusal_for(version: u16, refusal: Refusal) -> Refusal {
     match refusal {
         Refusal::NotAdvertised | Refusal::UnknownName { .. } | Refusal::Limit { .. } | Refusal::ShuttingDown => refusal,
@@ -97,12 +99,13 @@ pub fn refusal_for(version: u16, refusal: Refusal) -> Refusal {
     }
 }
 
-/// Whether a client hears in this version of the client protocol what [access rules leave](crate::Kind::Judged) of its subscriptions.
+/// Whether this version of the client protocol reports that access rules have [narrowed or ended](crate::Kind::Judged)
+/// a subscription.
 pub const fn supports_narrowing(version: u16) -> bool {
     version >= 2
 }
 
-/// Whether a client hears in this version of the client protocol [how many events it has lost](crate::Kind::Lost).
+/// Whether this version of the client protocol reports the [events dropped](crate::Kind::Lost) for a slow client.
 pub const fn supports_loss_reports(version: u16) -> bool {
     version >= 2
 }

@@ -1,8 +1,8 @@
-//! An allocator that counts, thread by thread.
+//! An allocator that counts the bytes held by each thread.
 //!
-//! The only unsafe code: an allocator cannot be written without. Every call is passed on to the system's allocator with the
-//! arguments as they came, so that its contract holds because the caller keeps ours; beside that, only thread-local integers
-//! are touched, which neither allocate nor have destructors.
+//! An allocator needs unsafe code. Every call goes to the system allocator with unchanged arguments, so its contract
+//! holds whenever the caller keeps ours. Apart from that, the code touches only thread-local integers, which neither
+//! allocate nor have destructors.
 #![allow(unsafe_code)]
 
 use std::alloc::{GlobalAlloc, Layout, System};
@@ -38,14 +38,14 @@ unsafe impl GlobalAlloc for Counting {
         unsafe { System.dealloc(memory, layout) }
     }
     unsafe fn realloc(&self, memory: *mut u8, layout: Layout, size: usize) -> *mut u8 {
-        // Both may be held for a moment.
+        // The old and the new block may both exist for a moment.
         count(size as isize);
         count(-(layout.size() as isize));
         unsafe { System.realloc(memory, layout, size) }
     }
 }
 
-/// Runs `work` and says how many bytes more than before this thread held at most.
+/// Runs `work`, and returns its result with the peak of additional bytes that this thread held.
 pub(crate) fn peak_of<T>(work: impl FnOnce() -> T) -> (T, usize) {
     let before = HELD.get();
     PEAK.set(before);

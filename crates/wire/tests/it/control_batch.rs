@@ -1,4 +1,4 @@
-//! What letters that go together have in common is written once.
+//! A control batch encodes the data that its messages share only once.
 
 use bytes::BytesMut;
 use enroute_broker::{
@@ -8,7 +8,7 @@ use enroute_broker::{
 use enroute_wire::{ControlFrame, Frame, Kind, WireError, encode_message};
 use std::sync::Arc;
 
-/// A broker as they are: ids are hashes, and incarnations mostly the time of the start in milliseconds.
+/// A realistic broker: its id is a hash, and its incarnation is a start time in milliseconds.
 fn life(number: u64) -> BrokerIncarnation {
     let broker = BrokerId(number.wrapping_add(1).wrapping_mul(0x9e37_79b9_7f4a_7c15));
     BrokerIncarnation { broker, incarnation: 1_790_000_000_000 + number * 997 % 100_000 }
@@ -71,7 +71,7 @@ fn what_is_told_to_many_is_written_once_and_read_as_one() {
         })
         .collect();
     assert!(parts.windows(2).all(|two| Arc::ptr_eq(two[0], two[1])));
-    // The same from several brokers is not the same object, and is written once all the same.
+    // Equal parts from several brokers are separate objects, and must still be encoded once.
     let equal: Vec<Routed> = (1..=100).map(|number| interest(life(number), 1, part(5_000))).collect();
     assert!(content(equal.clone()).len() < 8_000);
     assert_eq!(self::read(content(equal.clone())), Ok(equal));
@@ -103,7 +103,7 @@ fn too_many_letters_are_neither_written_nor_read() {
     let error = encode_message(&Message::Routed(ControlBatch(letters(MAX_BATCH_MESSAGES + 1))), &mut out)
         .expect_err("too many");
     assert!(error.to_string().contains("1025 letters at once, at most 1024 may be"), "{error}");
-    // The count, in three bytes, stands before the letters, of six bytes each.
+    // The three-byte count precedes the messages, which take six bytes each.
     let count = most.len() - 6 * MAX_BATCH_MESSAGES - 3;
     assert_eq!(most[count..count + 3], [251, 0, 4]);
     most[count + 1] += 1;

@@ -1,4 +1,4 @@
-//! Letters that others pass on: what comes in a frame goes out in frames, and not in many more bytes.
+//! Forwarding control messages: everything received fits into outgoing frames, with little amplification.
 
 use bytes::BytesMut;
 use enroute_broker::{
@@ -12,7 +12,7 @@ use proptest::prelude::*;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-/// Links from the broker that passes on to its neighbours: the first says what it likes, the others may be told.
+/// The number of the hub's links. The first neighbour sends arbitrary messages, and the others are their destinations.
 const LINKS: u64 = 4;
 
 fn name(number: u64) -> String {
@@ -29,7 +29,7 @@ fn handle(broker: &mut Broker, input: Input) -> Vec<Output> {
     out
 }
 
-/// A neighbour that has dialled so often.
+/// A neighbour on its `dial`-th connection attempt.
 fn dialled(number: u64, dial: u64) -> Neighbour {
     Neighbour {
         broker: id(number),
@@ -44,7 +44,7 @@ fn dialled(number: u64, dial: u64) -> Neighbour {
     }
 }
 
-/// A broker with links that are in use.
+/// A broker whose links are all synchronized.
 fn hub() -> Broker {
     let peer_id: Arc<str> = "hub".into();
     let me = BrokerId::of_peer(&peer_id);
@@ -120,8 +120,8 @@ fn read(content: Vec<u8>) -> Option<Message> {
     }
 }
 
-/// Lets the first neighbour send frames. What of them can be read is passed on: each link gets all that is for it, in frames that
-/// can be written, and at most four times as many bytes as came. Gives how many letters went.
+/// Sends frames from the first neighbour, and returns the number of forwarded messages. Every decodable message must
+/// reach its link in a valid frame, and no link may get more than four times the bytes received.
 fn pass_on(frames: Vec<Vec<u8>>) -> usize {
     let mut broker = hub();
     let (mut came, mut expected) = (0, 0);
@@ -170,7 +170,7 @@ fn a_large_part_for_many_does_not_become_many_large_parts() {
     }
 }
 
-/// What letters have at most is reckoned with the longest numbers: it never is the frame that is too long for what may be said.
+/// A batch's size is computed with the longest integers, so a batch within its own limit never exceeds that of a frame.
 #[test]
 fn what_may_be_said_fits_in_a_frame() {
     let life = |number: u64| BrokerIncarnation {
@@ -212,7 +212,7 @@ fn what_may_be_said_fits_in_a_frame() {
     }
 }
 
-/// Much that has no bytes, or none that look like much.
+/// Empty filters and long paths have no filter bytes, but must still count towards a batch's size.
 #[test]
 fn what_looks_small_is_not_gathered_beyond_a_frame() {
     let none = content(&[interest(1, &part(200_000, 0, 1))]);
@@ -231,7 +231,7 @@ fn interest_of(part: &Arc<InterestPart>) -> Payload {
 
 #[test]
 fn what_is_told_honestly_passes() {
-    // Parts as brokers cut them: 64 KiB of filters, be they as small as there are, or one of the largest.
+    // Brokers cut parts at 64 KiB of filters, from many of the smallest to one of the largest.
     for (filters, bytes) in [(1, 64 << 10), (1_000, 65), (32 << 10, 2), (13_000, 5)] {
         let part = part(filters, bytes, 1);
         for links in 1..LINKS {
@@ -284,15 +284,15 @@ proptest! {
     }
 }
 
-/// Letters on their way through a broker whose links are replaced by and by.
+/// Tracks messages through a broker whose links are replaced over time.
 struct Passing {
     broker: Broker,
     now: Time,
     said: u64,
     dials: u64,
-    /// Which links there are, and to whom.
+    /// The neighbour of each link.
     links: Vec<u64>,
-    /// For each neighbour the letters that have not gone, and when they came.
+    /// For each neighbour, the messages that have not been forwarded yet, with their arrival times.
     waiting: Vec<VecDeque<(u64, Time)>>,
 }
 
@@ -317,7 +317,7 @@ impl Passing {
         }
     }
 
-    /// Time passes, and the broker is woken when it wants to be.
+    /// Advances the time, firing the broker's timers.
     fn wait(&mut self, until: Time) {
         while let Some(at) = self.broker.wake_at().filter(|&at| at <= until) {
             self.now = self.now.max(at);

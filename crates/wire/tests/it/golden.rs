@@ -20,7 +20,7 @@ use std::time::Duration;
 
 const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/testdata/golden.txt");
 
-/// Names of cases are single words.
+/// The name of a case must not contain spaces.
 fn cases() -> Vec<(String, Sample)> {
     let mut cases = Vec::new();
     let mut add = |name: &str, sample| cases.push((name.to_string(), sample));
@@ -157,7 +157,7 @@ fn messages() -> Vec<(&'static str, Message)> {
     ]
 }
 
-/// Records with signatures that are none.
+/// Messages with dummy signatures and MACs.
 fn signed() -> [(&'static str, Message); 4] {
     let sign = |_: &[u8]| [0x77; SIGNATURE];
     let peer_id: std::sync::Arc<str> = "12D3KooWpeer".into();

@@ -1,4 +1,4 @@
-//! Bytes that mean no good: clear errors, no panic, no memory beyond the limits, no end that does not come.
+//! Malformed input must produce a clear error, without a panic, excessive memory use or an endless loop.
 
 use crate::allocation::peak_of;
 use crate::sample::{Sample, TRAFFIC};
@@ -16,12 +16,12 @@ use enroute_wire::{
 use proptest::collection::vec;
 use proptest::prelude::*;
 
-/// What decoding may take: bincode's limit, the first capacity of a list, and a hundred times the input.
+/// The memory that decoding may use: bincode's limit, the initial capacity of a list, and a hundred times the input.
 fn allowance(content: &[u8]) -> usize {
     9 * MAX_CONTROL + 4096 + 100 * content.len()
 }
 
-/// Decodes wherever the frame may stand, and checks the memory it takes.
+/// Decodes a frame for every stream that may carry it, and checks the memory use.
 fn decode_everywhere(frame: &Frame) -> Vec<Sample> {
     let places = frame.kind.places().iter();
     let decoded = places.filter_map(|traffic| {
@@ -32,7 +32,7 @@ fn decode_everywhere(frame: &Frame) -> Vec<Sample> {
     decoded.collect()
 }
 
-/// What can be read can be written, and is then read as the same.
+/// Checks that a decoded value can be encoded, and decodes to the same value again.
 fn check_stable(sample: &Sample) {
     let mut bytes = BytesMut::new();
     sample.encode(&mut bytes).unwrap_or_else(|error| panic!("read but not written: {error}"));
@@ -84,7 +84,7 @@ proptest! {
         if let Ok(frames) = drain(&mut reader) {
             frames.iter().flat_map(decode_everywhere).for_each(|sample| check_stable(&sample));
         }
-        // And as the content of a frame whose length is right.
+        // Also decode the corrupted bytes as the content of a frame with a correct length.
         if let Some(kind) = Kind::ALL.into_iter().find(|kind| *kind as u8 == bytes[4]) {
             let content = Bytes::copy_from_slice(&bytes[5..]);
             decode_everywhere(&Frame { kind, content }).iter().for_each(check_stable);
@@ -92,7 +92,7 @@ proptest! {
     }
 }
 
-/// All whole frames; fails the test if there are more than can be.
+/// Returns all complete frames, and fails if there are more than the bytes can hold.
 fn drain(reader: &mut FrameReader) -> Result<Vec<Frame>, WireError> {
     let most = reader.pending() / 5;
     let mut frames = Vec::new();
@@ -170,7 +170,7 @@ fn the_worst_list_stays_within_the_allowance() {
     assert!(matches!(decoded[..], [Sample::Control(ControlFrame::Message(Message::Scope(_)))]));
 }
 
-/// The same of what letters name, and of letters: two bytes for a life, six for a part, and six for a letter.
+/// In a control batch, an incarnation takes two bytes on the wire, an interest part six, and a message six.
 #[test]
 fn lives_and_parts_that_nobody_names_and_letters_without_an_end_stay_within_the_allowance() {
     let list = |element: &[u8], bytes: usize| {
@@ -259,7 +259,7 @@ fn left_over_bytes_are_refused() {
     }));
 }
 
-/// Encodes into a buffer that already has something in it, which must be all there is afterwards.
+/// Expects encoding to fail and to leave the buffer's earlier content unchanged.
 fn refused(encode: impl FnOnce(&mut BytesMut) -> Result<(), WireError>) -> WireError {
     let mut out = BytesMut::from(&b"before"[..]);
     let error = encode(&mut out).unwrap_err();
@@ -302,7 +302,7 @@ fn what_is_beyond_the_limits_is_not_written() {
     assert_eq!(refused(|out| request.encode(out)), too_long(Kind::Request, "name"));
 }
 
-/// The same bounds hold for what comes from a peer that does not keep them: the frames are made by lengthening ones that pass.
+/// The same limits apply to input. The test makes oversized frames by lengthening valid ones.
 #[test]
 fn what_is_beyond_the_limits_is_not_read() {
     let longest = "x".repeat(MAX_TEXT);
@@ -360,7 +360,7 @@ fn names_in_a_delivery_are_bounded_one_by_one_and_in_all() {
     let mut delivery = Delivery { id, event: Bytes::new(), subscriptions: vec![name.clone(); names].into() };
     let whole = ServerFrame::Delivery(delivery.clone());
     assert!(matches!(refused(|out| whole.encode(out)), WireError::TooMany { what: "bytes of names", .. }));
-    // One name fewer passes; put back into the frame by hand, it does not.
+    // The frame is valid with one name less. Adding that name by hand must make it invalid.
     delivery.subscriptions = vec![name; names - 1].into();
     let mut content = Sample::Server(ServerFrame::Delivery(delivery)).to_bytes()[5..].to_vec();
     assert_eq!(content[26] & 0x80, 0, "the count takes three bytes");

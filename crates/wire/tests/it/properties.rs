@@ -1,4 +1,4 @@
-//! Values return from their bytes as they were.
+//! Round trips of arbitrary values through their encoding.
 
 use crate::sample::Sample;
 use crate::strategies::{event_frame, message, sample};
@@ -41,7 +41,7 @@ proptest! {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(300))]
 
-    /// One buffer of many frames, however it is cut, gives the frames in order, and nothing is left.
+    /// However a stream is split into reads, it yields its frames in order and leaves nothing over.
     #[test]
     fn a_stream_falls_into_its_frames(frames in vec(event_frame(), 1..12), cuts in vec(1..3_000usize, 1..20)) {
         let mut stream = BytesMut::new();

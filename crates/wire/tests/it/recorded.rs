@@ -1,7 +1,7 @@
-//! Brokers of version 0.1.0 beside today's: as a core broker, as a leaf, and as the parent of a leaf.
+//! Compatibility with version 0.1.0 as a core broker, as a leaf, and as the parent of a leaf.
 //!
-//! `testdata/promised` holds what each said, recorded in virtual time: for each frame the millisecond at which it comes, and its
-//! bytes. The files stay as they are.
+//! `testdata/promised` holds the frames that each of them sent, with their arrival times in virtual milliseconds. These
+//! files must not change.
 
 use crate::sample::Sample;
 use enroute_broker::{
@@ -25,7 +25,7 @@ struct End {
 }
 
 impl End {
-    /// Links a broker to its neighbour, as the first thing that ever happens. `role` is its own on this link.
+    /// Starts a broker and links it to its neighbour. `role` is its own role on that link.
     fn new(name: &str, role: Role, neighbour: &str, other_role: Role) -> End {
         let identity = |name: &str| Identity {
             id: BrokerId::of_peer(name),
@@ -58,7 +58,7 @@ impl End {
         end
     }
 
-    /// A millisecond passes, at whose end these frames come.
+    /// Advances the time by one millisecond, and then delivers these frames.
     fn pass(&mut self, frames: impl IntoIterator<Item = Sample>) {
         self.now_ms += 1;
         if self.broker.wake_at().is_some_and(|wake| wake <= self.now()) {
@@ -141,7 +141,7 @@ fn number(event: bytes::Bytes) -> i64 {
     }
 }
 
-/// The frames of a file, each with its time.
+/// Parses a recording into frames and their arrival times.
 fn frames(recorded: &str) -> Vec<(u64, Sample)> {
     let frame = |line: &str| {
         let (time_ms, bytes) = line.split_once(' ').expect("a time and bytes");
@@ -154,7 +154,7 @@ fn frames(recorded: &str) -> Vec<(u64, Sample)> {
     recorded.lines().map(frame).collect()
 }
 
-/// The neighbour of then wants `n >= 0`, until the fifth second; it publishes -2 and 2 at the third.
+/// The recorded neighbour subscribes to `n >= 0` until the fifth second, and publishes -2 and 2 in the third.
 fn beside(recorded: &str, role: Role, others: Role) {
     let mut today = End::new("today", role, "then", others);
     let mut frames = frames(recorded).into_iter().peekable();

@@ -1,4 +1,4 @@
-//! What an origin has signed comes through as it was, whoever passes it on.
+//! A signed record arrives unchanged, whichever broker forwards it.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use enroute_broker::{
@@ -43,7 +43,7 @@ fn filters() -> Scope {
     Scope::Filters(vec![AnnouncedFilter(Bytes::from_static(b"one")), AnnouncedFilter(Bytes::from_static(b"two"))])
 }
 
-/// What a neighbour that speaks this version reads.
+/// Returns the message as a neighbour that speaks this version decodes it.
 fn passed_on(version: u16, message: &Message) -> Result<Message, WireError> {
     let mut bytes = BytesMut::new();
     encode_message_in(version, message, &mut bytes)?;
@@ -117,7 +117,7 @@ fn letter(body: RoutedBody) -> Routed {
     Routed { source: life(1), destination: life(2), passed: 0, body, mac: None }
 }
 
-/// A code must cover all that a letter says, but for how far it has come.
+/// A MAC must cover every field of a message except its hop count.
 #[test]
 fn whatever_a_letter_says_is_in_its_words() {
     let part = |version| {

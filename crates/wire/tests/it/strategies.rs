@@ -18,7 +18,7 @@ use proptest::option;
 use proptest::prelude::*;
 use std::sync::Arc;
 
-/// Small numbers, numbers at the borders of the encodings, and any.
+/// Small numbers, numbers at the boundaries of the encodings, and arbitrary ones.
 fn number() -> impl Strategy<Value = u64> {
     prop_oneof![0..4u64, 120..260u64, (0..64u32).prop_map(|shift| 1 << shift), any::<u64>(), Just(u64::MAX)]
 }
@@ -124,7 +124,7 @@ fn routed() -> impl Strategy<Value = Routed> {
     })
 }
 
-/// A record as its origin signs it, with a signature that is none.
+/// A sealed record with a dummy signature.
 fn signed() -> impl Strategy<Value = Message> {
     let sign = |_: &[u8]| [7; SIGNATURE];
     let links = (link_state(), option::of(blob(20)), option::of(any::<[u8; 32]>())).prop_map(
@@ -264,7 +264,7 @@ fn control() -> impl Strategy<Value = ControlFrame> {
 }
 
 pub(crate) fn event_frame() -> impl Strategy<Value = EventFrame> {
-    // Now and then beyond the size up to which the reader copies.
+    // Some events exceed the size up to which the reader copies.
     let event = prop_oneof![4 => blob(60), 1 => blob(40_000)];
     (any::<u16>(), btree_set(broker(), 1..40), event_id(), event).prop_map(|(hop_limit, destinations, id, event)| {
         EventFrame { hop_limit, destinations: destinations.into_iter().collect(), id, event }
@@ -379,7 +379,8 @@ fn server() -> impl Strategy<Value = ServerFrame> {
     ]
 }
 
-/// Any frame of any stream. Boxed, since proptest keeps the trees of all alternatives by value: too much for a test's stack.
+/// Any frame of any stream. The strategies are boxed because proptest stores all alternatives by value, which would
+/// overflow a test's stack.
 pub(crate) fn sample() -> impl Strategy<Value = Sample> {
     prop_oneof![
         control().prop_map(Sample::Control).boxed(),

@@ -43,7 +43,6 @@ fn the_highest_common_version_is_spoken() {
     assert_eq!(theirs.highest_common(ours), Err(WireError::NoCommonVersion { ours: theirs, theirs: ours }));
 }
 
-/// An event that the first version would not take.
 #[test]
 fn events_of_many_attributes_are_carried_from_version_2_on() {
     let event = |attributes: usize| {
@@ -55,7 +54,7 @@ fn events_of_many_attributes_are_carried_from_version_2_on() {
     assert!(can_encode(1, &[]));
 }
 
-/// Nothing but the range may be looked at: whatever else a future hello contains.
+/// A future hello may contain anything after its range, so only the range may be decoded.
 #[test]
 fn a_hello_without_a_common_version_is_refused_by_its_range_alone() {
     let theirs = VersionRange { min: 7, max: 9 };
@@ -97,7 +96,7 @@ fn what_a_later_version_appends_to_a_hello_is_skipped() {
     assert_eq!(ControlFrame::decode(&frame(Kind::Hello, &bytes)), Ok(ControlFrame::Hello(newer)));
 }
 
-/// Hellos of the first version ended before it.
+/// Hellos of version 1 end before the role.
 #[test]
 fn a_hello_without_a_role_is_that_of_a_core_broker() {
     let core = hello(BROKER_VERSIONS);
