@@ -9,7 +9,7 @@ use std::fmt::Display;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 thread_local! {
-    static LAST: RefCell<CString> = RefCell::default();
+    static LAST_ERROR: RefCell<CString> = RefCell::default();
 }
 
 /// Why a call has not done what it should.
@@ -53,7 +53,7 @@ impl From<ClientError> for Failure {
 }
 
 /// Does the work of a call and records its error. A panic becomes an error, because unwinding into C would abort.
-pub(crate) fn attempt(work: impl FnOnce(&Runtime) -> Result<(), Failure>) -> enroute_code {
+pub(crate) fn ffi_call(work: impl FnOnce(&Runtime) -> Result<(), Failure>) -> enroute_code {
     let result = catch_unwind(AssertUnwindSafe(|| work(Runtime::get()?))).unwrap_or_else(|panic| {
         let message = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref::<&str>().copied());
         Err(Failure::failed(format_args!("internal error: {}", message.unwrap_or("unknown panic"))))
@@ -62,7 +62,7 @@ pub(crate) fn attempt(work: impl FnOnce(&Runtime) -> Result<(), Failure>) -> enr
         Ok(()) => enroute_code::ENROUTE_OK,
         Err(Failure { code, text }) => {
             // In an `atexit` handler the thread's storage may be gone. The code still reports the failure.
-            let _ = LAST.try_with(|last| last.replace(c_text(&text)));
+            let _ = LAST_ERROR.try_with(|last| last.replace(c_text(&text)));
             code
         }
     }
@@ -71,7 +71,7 @@ pub(crate) fn attempt(work: impl FnOnce(&Runtime) -> Result<(), Failure>) -> enr
 /// The text of this thread's last failure.
 pub(crate) fn last_error() -> *const c_char {
     let exiting = c"the error message is unavailable while the thread exits";
-    LAST.try_with(|last| last.borrow().as_ptr()).unwrap_or(exiting.as_ptr())
+    LAST_ERROR.try_with(|last| last.borrow().as_ptr()).unwrap_or(exiting.as_ptr())
 }
 
 /// As C has it: a zero within it would be its end, and is left out.
@@ -85,7 +85,7 @@ mod tests {
 
     #[test]
     fn a_panic_becomes_an_error() {
-        assert_eq!(attempt(|_| panic!("a bug")), enroute_code::ENROUTE_FAILED);
-        LAST.with_borrow(|last| assert_eq!(last.to_str(), Ok("internal error: a bug")));
+        assert_eq!(ffi_call(|_| panic!("a bug")), enroute_code::ENROUTE_FAILED);
+        LAST_ERROR.with_borrow(|last| assert_eq!(last.to_str(), Ok("internal error: a bug")));
     }
 }

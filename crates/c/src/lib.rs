@@ -10,15 +10,15 @@ mod runtime;
 use ::enroute_client::{Builder, parse_address};
 use ::enroute_node::filter::JsonReader;
 use ::enroute_node::{Client, Limits, Node, Settings, read_keypair};
-use failure::{Failure, attempt, last_error};
-use pointers::{bytes, drop_handle, give, handle, optional_text, text};
+use failure::{Failure, ffi_call, last_error};
+use pointers::{bytes, handle, into_handle, optional_text, take_handle, text};
 use std::ffi::{CString, c_char};
 use std::path::Path;
 use std::time::Duration;
 use tokio::time::timeout;
 
 /// Publications of a client that may wait for a connection.
-const WAITING: usize = 1_000;
+const MAX_OFFLINE_PUBLICATIONS: usize = 1_000;
 
 /// The result of a call. enroute_error() describes a failure.
 #[repr(C)]
@@ -75,7 +75,7 @@ pub extern "C" fn enroute_error() -> *const c_char {
 /// `settings` is a string, and `node` is writable.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn enroute_node_start(settings: *const c_char, node: *mut *mut enroute_node) -> enroute_code {
-    attempt(|runtime| {
+    ffi_call(|runtime| {
         // SAFETY: as the caller promises.
         let settings = unsafe { text(settings) }?;
         let (config, settings) = Settings::from_toml(settings).map_err(Failure::invalid)?;
@@ -83,7 +83,7 @@ pub unsafe extern "C" fn enroute_node_start(settings: *const c_char, node: *mut 
         let started = started.map_err(Failure::failed)?;
         let address = started.addresses().first().map(ToString::to_string).unwrap_or_default();
         // SAFETY: as the caller promises.
-        unsafe { give(node, enroute_node { node: started, address: failure::c_text(&address) }) }
+        unsafe { into_handle(node, enroute_node { node: started, address: failure::c_text(&address) }) }
     })
 }
 
@@ -106,12 +106,12 @@ pub unsafe extern "C" fn enroute_node_client(
     node: *const enroute_node,
     client: *mut *mut enroute_client,
 ) -> enroute_code {
-    attempt(|runtime| {
+    ffi_call(|runtime| {
         // SAFETY: as the caller promises.
         let node = unsafe { handle(node) }?;
         let started = runtime.block_on(node.node.client())?;
         // SAFETY: as the caller promises.
-        unsafe { give(client, enroute_client { client: started }) }
+        unsafe { into_handle(client, enroute_client { client: started }) }
     })
 }
 
@@ -121,9 +121,9 @@ pub unsafe extern "C" fn enroute_node_client(
 /// `node` is NULL, or a node that has not been stopped and that no other call uses.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn enroute_node_stop(node: *mut enroute_node) {
-    let _ = attempt(|runtime| {
+    let _ = ffi_call(|runtime| {
         // SAFETY: as the caller promises.
-        if let Some(node) = unsafe { drop_handle(node) } {
+        if let Some(node) = unsafe { take_handle(node) } {
             runtime.block_on(async move { node.node.shutdown().await });
         }
         Ok(())
@@ -160,7 +160,7 @@ pub unsafe extern "C" fn enroute_connect_as(
     invitation: *const c_char,
     client: *mut *mut enroute_client,
 ) -> enroute_code {
-    attempt(|runtime| {
+    ffi_call(|runtime| {
         // SAFETY: as the caller promises.
         let (addresses, identity, invitation) =
             unsafe { (text(addresses)?, optional_text(identity)?, optional_text(invitation)?) };
@@ -177,10 +177,11 @@ pub unsafe extern "C" fn enroute_connect_as(
         if let Some(line) = invitation {
             builder = builder.invitation(line);
         }
-        let connecting = builder.reconnect(true).offline(offline).waiting_publications(WAITING).connect();
+        let connecting =
+            builder.reconnect(true).offline(offline).waiting_publications(MAX_OFFLINE_PUBLICATIONS).connect();
         let connected = runtime.block_on(connecting)?;
         // SAFETY: as the caller promises.
-        unsafe { give(client, enroute_client { client: connected }) }
+        unsafe { into_handle(client, enroute_client { client: connected }) }
     })
 }
 
@@ -194,7 +195,7 @@ pub unsafe extern "C" fn enroute_subscribe(
     name: *const c_char,
     filter: *const c_char,
 ) -> enroute_code {
-    attempt(|runtime| {
+    ffi_call(|runtime| {
         // SAFETY: as the caller promises.
         let (client, name, filter) = unsafe { (handle(client)?, text(name)?, text(filter)?) };
         runtime.block_on(client.client.subscribe(name, filter.parse().map_err(Failure::invalid)?))?;
@@ -208,7 +209,7 @@ pub unsafe extern "C" fn enroute_subscribe(
 /// `client` is a client that has not been closed. `name` is a string.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn enroute_unsubscribe(client: *const enroute_client, name: *const c_char) -> enroute_code {
-    attempt(|runtime| {
+    ffi_call(|runtime| {
         // SAFETY: as the caller promises.
         let (client, name) = unsafe { (handle(client)?, text(name)?) };
         Ok(runtime.block_on(client.client.unsubscribe(name))?)
@@ -228,7 +229,7 @@ pub unsafe extern "C" fn enroute_publish(
     payload: *const u8,
     payload_length: usize,
 ) -> enroute_code {
-    attempt(|runtime| {
+    ffi_call(|runtime| {
         // SAFETY: as the caller promises.
         let (client, json, payload) = unsafe { (handle(client)?, text(json)?, bytes(payload, payload_length)?) };
         let (event, _) = JsonReader::default().read(json).map_err(Failure::invalid)?;
@@ -257,7 +258,7 @@ pub unsafe extern "C" fn enroute_next(
     timeout_ms: i64,
     event: *mut *mut enroute_event,
 ) -> enroute_code {
-    attempt(|runtime| {
+    ffi_call(|runtime| {
         // SAFETY: as the caller promises.
         let client = unsafe { handle(client) }?;
         let next = runtime.block_on(async {
@@ -273,7 +274,7 @@ pub unsafe extern "C" fn enroute_next(
             subscription: failure::c_text(delivery.subscriptions.first().map_or("", |name| name)),
         };
         // SAFETY: as the caller promises.
-        unsafe { give(event, next) }
+        unsafe { into_handle(event, next) }
     })
 }
 
@@ -288,7 +289,7 @@ pub unsafe extern "C" fn enroute_losses(
     dropped: *mut u64,
     gaps: *mut u64,
 ) -> enroute_code {
-    attempt(|_| {
+    ffi_call(|_| {
         // SAFETY: as the caller promises.
         let status = unsafe { handle(client) }?.client.connection().borrow().clone();
         // SAFETY: as the caller promises.
@@ -340,7 +341,7 @@ pub unsafe extern "C" fn enroute_event_payload(event: *const enroute_event, leng
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn enroute_event_free(event: *mut enroute_event) {
     // SAFETY: as the caller promises.
-    drop(unsafe { drop_handle(event) });
+    drop(unsafe { take_handle(event) });
 }
 
 /// Sends the pending events, closes the session and frees the client. If events are pending and no broker is
@@ -350,9 +351,9 @@ pub unsafe extern "C" fn enroute_event_free(event: *mut enroute_event) {
 /// `client` is NULL, or a client that has not been closed and that no other call uses.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn enroute_close(client: *mut enroute_client) {
-    let _ = attempt(|runtime| {
+    let _ = ffi_call(|runtime| {
         // SAFETY: as the caller promises.
-        if let Some(client) = unsafe { drop_handle(client) } {
+        if let Some(client) = unsafe { take_handle(client) } {
             runtime.block_on(async move { client.client.close().await });
         }
         Ok(())

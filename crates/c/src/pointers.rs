@@ -34,12 +34,12 @@ pub(crate) unsafe fn bytes<'a>(pointer: *const u8, length: usize) -> Result<&'a 
     }
 }
 
-/// What [`give`] has given.
+/// What [`into_handle`] has given.
 ///
 /// # Safety
-/// `pointer` is null, or comes from [`give`] and has not gone to [`drop_handle`], nor does it during the call.
+/// `pointer` is null, or comes from [`into_handle`] and has not gone to [`take_handle`], nor does it during the call.
 pub(crate) unsafe fn handle<'a, T>(pointer: *const T) -> Result<&'a T, Failure> {
-    // SAFETY: `give` made it of a box, and only shared references are ever made of it until `drop_handle`.
+    // SAFETY: `into_handle` made it of a box, and only shared references are ever made of it until `take_handle`.
     unsafe { pointer.as_ref() }.ok_or_else(null)
 }
 
@@ -47,7 +47,7 @@ pub(crate) unsafe fn handle<'a, T>(pointer: *const T) -> Result<&'a T, Failure> 
 ///
 /// # Safety
 /// `to` is null or can be written to.
-pub(crate) unsafe fn give<T>(to: *mut *mut T, value: T) -> Result<(), Failure> {
+pub(crate) unsafe fn into_handle<T>(to: *mut *mut T, value: T) -> Result<(), Failure> {
     if to.is_null() {
         return Err(null());
     }
@@ -56,12 +56,12 @@ pub(crate) unsafe fn give<T>(to: *mut *mut T, value: T) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Takes back what [`give`] has given; nothing if that is null.
+/// Takes back what [`into_handle`] has given; nothing if that is null.
 ///
 /// # Safety
-/// `pointer` is null, or comes from [`give`], and nobody uses it any more.
-pub(crate) unsafe fn drop_handle<T>(pointer: *mut T) -> Option<T> {
-    // SAFETY: `give` made it of a box, and this is the only time that it becomes one again.
+/// `pointer` is null, or comes from [`into_handle`], and nobody uses it any more.
+pub(crate) unsafe fn take_handle<T>(pointer: *mut T) -> Option<T> {
+    // SAFETY: `into_handle` made it of a box, and this is the only time that it becomes one again.
     (!pointer.is_null()).then(|| *unsafe { Box::from_raw(pointer) })
 }
 

@@ -3,7 +3,7 @@
 use crate::connector::{Connector, CurrentAddress};
 use crate::home::{HomeDialer, addresses_of, no_address};
 use enroute_protocol::Home;
-use enroute_session::{Beginning, Client, ClientError, HomeTarget, Options, Settings, SlowSubscriber};
+use enroute_session::{Client, ClientError, ConnectFuture, HomeTarget, Options, Settings, SlowSubscriber};
 use enroute_transport::check_address;
 use libp2p::Multiaddr;
 use libp2p::identity::Keypair;
@@ -16,7 +16,7 @@ use tokio_util::task::AbortOnDropHandle;
 use tracing::Instrument;
 
 /// Threads for sessions, if there are as many processors. Most programs have one session, which keeps hardly more than one busy.
-const THREADS: usize = 4;
+const MAX_THREADS: usize = 4;
 
 /// Where sessions and their connections run, unless the application names a runtime. The application's own stands still during a slow
 /// handler, or between two calls of `block_on`. Whoever says nothing meanwhile is taken for gone.
@@ -24,9 +24,9 @@ const THREADS: usize = 4;
 /// Sessions take turns among runtimes of one thread each: the tasks of a session hand each event to each other, which is cheapest
 /// within a thread.
 fn runtime() -> &'static std::io::Result<Handle> {
-    static RUNTIMES: [OnceLock<std::io::Result<Handle>>; THREADS] = [const { OnceLock::new() }; THREADS];
+    static RUNTIMES: [OnceLock<std::io::Result<Handle>>; MAX_THREADS] = [const { OnceLock::new() }; MAX_THREADS];
     static USED: LazyLock<usize> =
-        LazyLock::new(|| available_parallelism().map_or(1, |count| count.get().min(THREADS)));
+        LazyLock::new(|| available_parallelism().map_or(1, |count| count.get().min(MAX_THREADS)));
     static SESSIONS: AtomicUsize = AtomicUsize::new(0);
     RUNTIMES[SESSIONS.fetch_add(1, Ordering::Relaxed) % *USED].get_or_init(|| {
         let (sender, started) = std::sync::mpsc::sync_channel(1);
@@ -196,7 +196,7 @@ impl Builder {
     }
 
     /// Boxed, so that sessions and libp2p are compiled with this crate instead of with each program that connects.
-    fn connect_boxed(self) -> Beginning {
+    fn connect_boxed(self) -> ConnectFuture {
         Box::pin(async move {
             for address in self.addresses.iter().filter(|_| self.settings.offline) {
                 let invalid = |reason| ClientError::Address { address: address.to_string(), reason };
@@ -213,12 +213,12 @@ impl Builder {
         let runtime = self.runtime.clone().map_or_else(|| runtime().as_ref().cloned(), Ok);
         let runtime = runtime.map_err(|error| unreachable(format!("cannot start the session's thread: {error}")))?;
         let dialer = Arc::new(Mutex::new(dialer));
-        let connect = move |place| {
+        let connect = move |target| {
             let dialer = Arc::clone(&dialer);
             async move {
                 match &mut *dialer.lock().await {
-                    Dialer::AnyBroker(connector) => connector.connect(place).await,
-                    Dialer::Home(home) => home.connect(place).await,
+                    Dialer::AnyBroker(connector) => connector.connect(target).await,
+                    Dialer::Home(home) => home.connect(target).await,
                 }
             }
         };
@@ -233,7 +233,7 @@ impl Builder {
         let builder = self.without_initial_retry();
         let for_homes = builder.clone();
         Ok(client
-            .with_elsewhere(Arc::new(move |broker| builder.clone().connect_to(&broker)))
+            .with_redirector(Arc::new(move |broker| builder.clone().connect_to(&broker)))
             .with_home_connector(Arc::new(move |target| for_homes.clone().connect_home(target, current.get()))))
     }
 
@@ -253,12 +253,12 @@ impl Builder {
     }
 
     /// A session with one address, which ends with its connection.
-    pub(crate) fn connect_once(&self, address: Multiaddr) -> Beginning {
+    pub(crate) fn connect_once(&self, address: Multiaddr) -> ConnectFuture {
         Builder { addresses: vec![address], ..self.clone() }.reconnect(false).connect_boxed()
     }
 
     /// A session that stays with the home of a durable subscription. `current` is the address of the calling session.
-    fn connect_home(self, target: HomeTarget, current: Option<Multiaddr>) -> Beginning {
+    fn connect_home(self, target: HomeTarget, current: Option<Multiaddr>) -> ConnectFuture {
         Box::pin(async move {
             let dialer = HomeDialer::new(self.clone(), target, current);
             self.start(Dialer::Home(Box::new(dialer)), 1, CurrentAddress::default()).await
@@ -266,7 +266,7 @@ impl Builder {
     }
 
     /// A session with another broker, at the first of its addresses that works.
-    fn connect_to(mut self, broker: &Home) -> Beginning {
+    fn connect_to(mut self, broker: &Home) -> ConnectFuture {
         self.addresses = addresses_of(broker);
         if self.addresses.is_empty() {
             return Box::pin(std::future::ready(Err(no_address(&broker.peer_id))));

@@ -1,6 +1,6 @@
 //! A libp2p stream to the broker.
 
-use enroute_session::{ClientError, Place};
+use enroute_session::{ClientError, DialTarget};
 use enroute_transport::dialling_transport;
 use enroute_wire::CLIENT_PROTOCOL;
 use futures::StreamExt;
@@ -17,9 +17,9 @@ use tokio_util::compat::{Compat, FuturesAsyncReadCompatExt};
 use tracing::Instrument;
 
 /// How long dialling, or opening the stream, may take.
-const STEP: Duration = Duration::from_secs(10);
+const DIAL_TIMEOUT: Duration = Duration::from_secs(10);
 /// The stream keeps its connection open; one without may go.
-const IDLE: Duration = Duration::from_secs(10);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(NetworkBehaviour)]
 struct Behaviour {
@@ -55,7 +55,7 @@ impl CurrentAddress {
 struct Connection {
     peer: PeerId,
     streams: Control,
-    _wanted: oneshot::Sender<()>,
+    _keep_open: oneshot::Sender<()>,
 }
 
 impl Connector {
@@ -78,9 +78,9 @@ impl Connector {
 
     /// One try: the client's stream over a new connection, or once more over the last one if that is known to work. Otherwise whatever
     /// there was before ends without ceremony, as it may be dead and not know it.
-    pub(crate) async fn connect(&mut self, place: Place) -> Result<Compat<Stream>, ClientError> {
-        let address = &self.addresses[place.broker];
-        if place.again
+    pub(crate) async fn connect(&mut self, target: DialTarget) -> Result<Compat<Stream>, ClientError> {
+        let address = &self.addresses[target.broker];
+        if target.again
             && let Some(connection) = &mut self.connection
             && let Ok(stream) = connection.open(address).await
         {
@@ -99,7 +99,7 @@ impl Connection {
     async fn to(address: &Multiaddr, keypair: &Keypair) -> Result<Connection, ClientError> {
         let undialable = |reason| ClientError::Address { address: address.to_string(), reason };
         let mut swarm = build(keypair).map_err(undialable)?;
-        let connected = tokio::time::timeout(STEP, dial(&mut swarm, address)).await;
+        let connected = tokio::time::timeout(DIAL_TIMEOUT, dial(&mut swarm, address)).await;
         let connected = connected.map_err(|_| unreachable(address, "the connection attempt timed out"))?;
         let peer = connected.map_err(|error| match error {
             DialError::WrongPeerId { obtained, .. } => {
@@ -108,14 +108,14 @@ impl Connection {
             error => unreachable(address, describe(&error)),
         })?;
         let streams = swarm.behaviour().streams.new_control();
-        let (wanted, unwanted) = oneshot::channel();
-        tokio::spawn(run(swarm, unwanted).in_current_span());
-        Ok(Connection { peer, streams, _wanted: wanted })
+        let (keep_open, dropped) = oneshot::channel();
+        tokio::spawn(run(swarm, dropped).in_current_span());
+        Ok(Connection { peer, streams, _keep_open: keep_open })
     }
 
     async fn open(&mut self, address: &Multiaddr) -> Result<Compat<Stream>, ClientError> {
         let stream = self.streams.open_stream(self.peer, StreamProtocol::new(CLIENT_PROTOCOL));
-        let stream = tokio::time::timeout(STEP, stream).await;
+        let stream = tokio::time::timeout(DIAL_TIMEOUT, stream).await;
         let stream = stream.map_err(|_| unreachable(address, "opening a stream timed out"))?;
         let stream = stream.map_err(|error| match error {
             OpenStreamError::UnsupportedProtocol(protocol) => {
@@ -132,7 +132,7 @@ fn unreachable(address: &Multiaddr, reason: impl Into<String>) -> ClientError {
 }
 
 fn build(keypair: &Keypair) -> Result<Swarm<Behaviour>, String> {
-    let transport = dialling_transport(keypair, STEP).map_err(|error| error.to_string())?;
+    let transport = dialling_transport(keypair, DIAL_TIMEOUT).map_err(|error| error.to_string())?;
     let behaviour = Behaviour {
         streams: libp2p_stream::Behaviour::new(),
         // Without its cache a lost broker is dialled at the address that was given, and at no other that it told of.
@@ -141,7 +141,7 @@ fn build(keypair: &Keypair) -> Result<Swarm<Behaviour>, String> {
         ),
         ping: ping::Behaviour::new(ping::Config::new()),
     };
-    let config = Config::with_tokio_executor().with_idle_connection_timeout(IDLE);
+    let config = Config::with_tokio_executor().with_idle_connection_timeout(IDLE_TIMEOUT);
     Ok(Swarm::new(transport, behaviour, keypair.public().to_peer_id(), config))
 }
 
@@ -163,10 +163,10 @@ async fn dial(swarm: &mut Swarm<Behaviour>, address: &Multiaddr) -> Result<PeerI
 }
 
 /// Drives the connection until it has ended, or nobody wants it any more. It ends with its swarm, and its stream with it.
-async fn run(mut swarm: Swarm<Behaviour>, mut unwanted: oneshot::Receiver<()>) {
+async fn run(mut swarm: Swarm<Behaviour>, mut dropped: oneshot::Receiver<()>) {
     loop {
         tokio::select! {
-            _ = &mut unwanted => return,
+            _ = &mut dropped => return,
             event = swarm.select_next_some() => match event {
                 SwarmEvent::ConnectionClosed { .. } => return,
                 SwarmEvent::Behaviour(BehaviourEvent::Ping(ping::Event { result: Err(error), .. }))
@@ -184,7 +184,7 @@ async fn run(mut swarm: Swarm<Behaviour>, mut unwanted: oneshot::Receiver<()>) {
 fn describe(error: &DialError) -> String {
     match error {
         DialError::Transport(errors) => {
-            let texts: Vec<String> = errors.iter().map(|(_, error)| root(error)).collect();
+            let texts: Vec<String> = errors.iter().map(|(_, error)| root_cause(error)).collect();
             texts.join("; ")
         }
         error => error.to_string(),
@@ -192,7 +192,7 @@ fn describe(error: &DialError) -> String {
 }
 
 /// The text of the innermost cause.
-fn root(error: &(dyn std::error::Error + 'static)) -> String {
+fn root_cause(error: &(dyn std::error::Error + 'static)) -> String {
     let mut innermost = error;
     while let Some(source) = innermost.source() {
         innermost = source;

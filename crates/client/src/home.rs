@@ -3,7 +3,7 @@
 use crate::Builder;
 use crate::connector::Connector;
 use enroute_protocol::{BrokerId, Home, Refusal};
-use enroute_session::{Client, ClientError, HomeTarget, Place};
+use enroute_session::{Client, ClientError, DialTarget, HomeTarget};
 use libp2p::{Multiaddr, PeerId, Stream};
 use std::sync::Arc;
 use std::time::Duration;
@@ -48,8 +48,8 @@ impl HomeDialer {
         }
     }
 
-    pub(crate) async fn connect(&mut self, place: Place) -> Result<Compat<Stream>, ClientError> {
-        let mut dialled = self.dial(place.again).await;
+    pub(crate) async fn connect(&mut self, target: DialTarget) -> Result<Compat<Stream>, ClientError> {
+        let mut dialled = self.dial(target.again).await;
         if dialled.is_err() && *self.next_lookup.get_or_insert(Instant::now() + LOOKUP_INTERVAL) <= Instant::now() {
             if let Some(addresses) = self.look_up().await.filter(|found| found != self.connector.addresses()) {
                 (self.connector, self.preferred) = (self.builder.connector(addresses), 0);
@@ -68,7 +68,7 @@ impl HomeDialer {
         let (count, mut first_error) = (self.connector.addresses().len(), None);
         for step in 0..count {
             let index = (self.preferred + step) % count;
-            let error = match self.connector.connect(Place { broker: index, again: again && step == 0 }).await {
+            let error = match self.connector.connect(DialTarget { broker: index, again: again && step == 0 }).await {
                 Ok(stream) if self.connector.peer().is_some_and(|peer| self.is_home(&peer.to_string())) => {
                     self.preferred = index;
                     return Ok(stream);

@@ -1,14 +1,14 @@
 //! The handle.
 
-use crate::connection::failover::{Brokers, Place};
+use crate::connection::failover::{DialTarget, Failover};
 use crate::connection::notices::Notices;
-use crate::connection::request_queue::{HandedOver, Requests, over};
-use crate::connection::task::{Ends, Keeper, Request, Settings};
+use crate::connection::request_queue::{PendingPublications, RequestQueue, session_ended};
+use crate::connection::task::{Request, SessionState, SessionTask, Settings};
 use crate::consume::gaps::Gaps;
 use crate::consume::home::{ConsumerSessions, HomeConnector};
 use crate::consume::inbox::Inbox;
-use crate::consume::queue::Queue;
-use crate::publish::offline_buffer::Later;
+use crate::consume::queue::SubscriptionQueue;
+use crate::publish::offline_buffer::OfflineBuffer;
 use crate::publish::producer::Publisher;
 use crate::publish::receipts::Ticket;
 use crate::{
@@ -32,19 +32,19 @@ use tracing::Instrument;
 pub struct Client {
     pub(crate) shared: Arc<Shared>,
     /// Connects to other brokers, if the session is over a network.
-    pub(crate) elsewhere: Option<Elsewhere>,
+    pub(crate) redirector: Option<Redirector>,
     pub(crate) home_connector: Option<HomeConnector>,
     /// Whether the session has several addresses to reconnect to.
     pub(crate) fails_over: bool,
 }
 
 /// Opens a session with another broker, using the same settings as the current session.
-pub type Elsewhere = Arc<dyn Fn(Home) -> Beginning + Send + Sync>;
+pub type Redirector = Arc<dyn Fn(Home) -> ConnectFuture + Send + Sync>;
 /// A future that resolves to a new session.
-pub type Beginning = Pin<Box<dyn Future<Output = Result<Client, ClientError>> + Send>>;
+pub type ConnectFuture = Pin<Box<dyn Future<Output = Result<Client, ClientError>> + Send>>;
 
 pub(crate) struct Shared {
-    requests: Arc<Requests>,
+    requests: Arc<RequestQueue>,
     inbox: Arc<Inbox>,
     notices: Arc<Notices>,
     pub(crate) gaps: Arc<Gaps>,
@@ -96,7 +96,7 @@ impl Delivery {
 
 /// A publication in progress. Await it for the broker's receipt, or drop it if you do not need one.
 pub struct Publication {
-    requests: Arc<Requests>,
+    requests: Arc<RequestQueue>,
     /// None when the receipt has been had.
     ticket: Option<Ticket>,
     pub(crate) sequenced: Option<Box<crate::publish::producer::Sequenced>>,
@@ -116,10 +116,9 @@ impl Client {
         F: Future<Output = Result<S, ClientError>> + Send + 'static,
         S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
     {
-        let (client, mut keeper) =
-            Client::new(Brokers::new(1, false, move |_| connect()), options, Settings::default());
-        let connection = keeper.connect().await?;
-        tokio::spawn(keeper.run(Some(connection)).in_current_span());
+        let (client, mut task) = Client::new(Failover::new(1, false, move |_| connect()), options, Settings::default());
+        let connection = task.connect().await?;
+        tokio::spawn(task.run(Some(connection)).in_current_span());
         Ok(client)
     }
 
@@ -136,50 +135,50 @@ impl Client {
         settings: Settings,
     ) -> Result<Client, ClientError>
     where
-        C: FnMut(Place) -> F + Send + 'static,
+        C: FnMut(DialTarget) -> F + Send + 'static,
         F: Future<Output = Result<S, ClientError>> + Send + 'static,
         S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
     {
         let offline = settings.offline;
         let fails_over = brokers > 1 && (options.reconnect || offline);
-        let (mut client, mut keeper) = Client::new(Brokers::new(brokers, true, connect), options, settings);
+        let (mut client, mut task) = Client::new(Failover::new(brokers, true, connect), options, settings);
         client.fails_over = fails_over;
-        let connection = if offline { None } else { Some(keeper.connect().await?) };
-        tokio::spawn(keeper.run(connection).in_current_span());
+        let connection = if offline { None } else { Some(task.connect().await?) };
+        tokio::spawn(task.run(connection).in_current_span());
         Ok(client)
     }
 
-    fn new<C, F, S>(mut brokers: Brokers<C>, mut options: Options, settings: Settings) -> (Client, Keeper<C>)
+    fn new<C, F, S>(mut brokers: Failover<C>, mut options: Options, settings: Settings) -> (Client, SessionTask<C>)
     where
-        C: FnMut(Place) -> F + Send + 'static,
+        C: FnMut(DialTarget) -> F + Send + 'static,
         F: Future<Output = Result<S, ClientError>> + Send + 'static,
         S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
     {
         options.reconnect |= settings.offline;
         brokers.invitation = settings.invitation;
-        let (requests, notices) = (Arc::<Requests>::default(), Arc::<Notices>::default());
+        let (requests, notices) = (Arc::<RequestQueue>::default(), Arc::<Notices>::default());
         let inbox = Arc::new(Inbox::new(options.delivery_window));
         let (status_sender, status) = watch::channel(ConnectionStatus::new(ConnectionState::Connecting));
         let (losses_sender, losses) = watch::channel(0);
         let status_sender = Arc::new(status_sender);
         let gaps = Arc::new(Gaps::new(&status_sender));
-        let ends = Ends {
+        let session = SessionState {
             requests: Arc::clone(&requests),
             inbox: Arc::clone(&inbox),
             notices: Arc::clone(&notices),
             gaps: Arc::clone(&gaps),
             status: status_sender,
             losses: losses_sender,
-            later: Later::new(settings.waiting_publications),
-            reason: over(),
+            offline: OfflineBuffer::new(settings.waiting_publications),
+            reason: session_ended(),
         };
         let (consumers, traces) = (ConsumerSessions::default(), AtomicU64::new(0));
         let shared = Arc::new(Shared { requests, inbox, notices, gaps, consumers, status, losses, traces });
-        (Client::from_shared(shared), Keeper::new(brokers, options, ends))
+        (Client::from_shared(shared), SessionTask::new(brokers, options, session))
     }
 
     pub(crate) fn from_shared(shared: Arc<Shared>) -> Client {
-        Client { shared, elsewhere: None, home_connector: None, fails_over: false }
+        Client { shared, redirector: None, home_connector: None, fails_over: false }
     }
 
     pub(crate) fn has_extensions(&self) -> bool {
@@ -188,8 +187,14 @@ impl Client {
 
     /// Sets the function that opens sessions with other brokers. `enroute-client` calls this.
     #[must_use]
-    pub fn with_elsewhere(self, elsewhere: Elsewhere) -> Client {
-        Client { elsewhere: Some(elsewhere), ..self }
+    pub fn with_redirector(self, redirector: Redirector) -> Client {
+        Client { redirector: Some(redirector), ..self }
+    }
+
+    /// Old name of [`Client::with_redirector`].
+    #[must_use]
+    pub fn with_elsewhere(self, redirector: Redirector) -> Client {
+        self.with_redirector(redirector)
     }
 
     /// The id of the current or most recent broker. It is 0 before the first connection; see [`Client::connection`].
@@ -290,7 +295,7 @@ impl Client {
     pub async fn unsubscribe(&self, name: &str) -> Result<(), ClientError> {
         // There may be a newer one of its name before the answer comes.
         let stream = self.shared.inbox.stream(name);
-        let withdrawn = withdrawn(self.command(Command::Unsubscribe { name: name.into() }).await?);
+        let withdrawn = expect_withdrawn(self.command(Command::Unsubscribe { name: name.into() }).await?);
         if let Some(queue) = stream {
             self.shared.inbox.end_stream(&queue, ClientError::disconnected("the client has unsubscribed"));
         }
@@ -299,7 +304,7 @@ impl Client {
 
     /// The effective filter of a confirmed subscription, if the broker's access rules have narrowed the requested one.
     pub fn narrowed(&self, name: &str) -> Option<Filter> {
-        self.shared.consumers.get(name).as_ref().unwrap_or(self).shared.requests.standing.narrowed(name)
+        self.shared.consumers.get(name).as_ref().unwrap_or(self).shared.requests.active.narrowed(name)
     }
 
     /// Makes the broker reload its access rules, and returns their number.
@@ -331,7 +336,7 @@ impl Client {
     pub async fn advertise_nowait(&self, name: &str, filter: Filter) -> Result<Advertising, ClientError> {
         let (sender, answer) = oneshot::channel();
         let command = Command::Advertise { name: name.into(), filter };
-        self.hand_over(Request::Command { command: Box::new(command), answer: sender }).await?;
+        self.enqueue(Request::Command { command: Box::new(command), answer: sender }).await?;
         Ok(Advertising::new(Arc::clone(&self.shared.requests), answer))
     }
 
@@ -340,7 +345,7 @@ impl Client {
     /// # Errors
     /// As [`Client::unsubscribe`].
     pub async fn unadvertise(&self, name: &str) -> Result<(), ClientError> {
-        withdrawn(self.command(Command::Unadvertise { name: name.into() }).await?)
+        expect_withdrawn(self.command(Command::Unadvertise { name: name.into() }).await?)
     }
 
     /// Publishes an event with at-most-once delivery. Returns when the broker has forwarded it to all subscribers.
@@ -390,8 +395,13 @@ impl Client {
     }
 
     /// Returns a handle to wait for this session's outstanding publications. It does not keep the session alive.
-    pub fn handed_over(&self) -> HandedOver {
-        HandedOver::to(&self.shared.requests)
+    pub fn pending_publications(&self) -> PendingPublications {
+        PendingPublications::to(&self.shared.requests)
+    }
+
+    /// Old name of [`Client::pending_publications`].
+    pub fn handed_over(&self) -> PendingPublications {
+        self.pending_publications()
     }
 
     /// Waits for the next event. Returns `None` when the session has ended. This method is cancel safe.
@@ -423,7 +433,7 @@ impl Client {
     /// # Errors
     /// [`ClientError::Disconnected`].
     pub async fn status_json(&self) -> Result<String, ClientError> {
-        self.ask(None).await
+        self.query(None).await
     }
 
     /// Shows how the broker would route an event, and why, without publishing it.
@@ -437,14 +447,14 @@ impl Client {
         let constraints = event.attributes().map(|(name, value)| Constraint::compare(name, Comparison::Eq, value));
         let filter = Conjunction::new(constraints).map_or_else(Filter::always, Filter::from);
         let number = self.shared.traces.fetch_add(1, Ordering::Relaxed);
-        let advertisement = Unadvertising { client: self, name: format!("trace {number}") };
+        let advertisement = AdvertisementGuard { client: self, name: format!("trace {number}") };
         self.advertise(&advertisement.name, filter).await?;
-        read_trace(&self.ask(Some(event)).await?)
+        read_trace(&self.query(Some(event)).await?)
     }
 
-    async fn ask(&self, event: Option<Event>) -> Result<String, ClientError> {
+    async fn query(&self, event: Option<Event>) -> Result<String, ClientError> {
         let (sender, answer) = oneshot::channel();
-        self.hand_over(Request::Status { event, answer: sender }).await?;
+        self.enqueue(Request::Status { event, answer: sender }).await?;
         answer.await.map_err(|_| self.shared.requests.reason())?
     }
 
@@ -459,40 +469,47 @@ impl Client {
 
     async fn close_session(&self) {
         let (sender, done) = oneshot::channel();
-        if self.hand_over(Request::Close { done: sender }).await.is_ok() {
+        if self.enqueue(Request::Close { done: sender }).await.is_ok() {
             // Either way it is over.
             let _ = done.await;
         }
     }
 
     /// Places a subscription, whose deliveries go to a queue from then on.
-    pub(crate) async fn place_stream(&self, filter: Filter, queue: &Arc<Queue>) -> Result<Subscribed, ClientError> {
+    pub(crate) async fn subscribe_stream(
+        &self,
+        filter: Filter,
+        queue: &Arc<SubscriptionQueue>,
+    ) -> Result<Subscribed, ClientError> {
         let (sender, answer) = oneshot::channel();
         let command = Command::Subscribe { name: queue.name().clone(), filter };
         let open = || self.shared.inbox.open_stream(queue.clone());
-        self.shared.requests.put_with(Request::Command { command: Box::new(command), answer: sender }, open).await?;
+        self.shared
+            .requests
+            .enqueue_with(Request::Command { command: Box::new(command), answer: sender }, open)
+            .await?;
         Subscribed::from_reply(answer.await.map_err(|_| self.shared.requests.reason())??)
     }
 
     /// Withdraws the subscription of a queue, without waiting for anything, if there is no newer one of its name.
-    pub(crate) fn withdraw_stream(&self, queue: &Arc<Queue>) {
+    pub(crate) fn unsubscribe_stream(&self, queue: &Arc<SubscriptionQueue>) {
         if self.shared.inbox.drop_stream(queue) {
-            self.command_now(Command::Unsubscribe { name: queue.name().clone() });
+            self.command_nowait(Command::Unsubscribe { name: queue.name().clone() });
         }
     }
 
     /// Asks for something without waiting for anything.
-    pub(crate) fn command_now(&self, command: Command) {
-        self.shared.requests.put_now(Request::Command { command: Box::new(command), answer: oneshot::channel().0 });
+    pub(crate) fn command_nowait(&self, command: Command) {
+        self.shared.requests.enqueue_now(Request::Command { command: Box::new(command), answer: oneshot::channel().0 });
     }
 
     /// Asks for something at once; the answer is for whoever awaits it.
-    pub(crate) fn command_eagerly(
+    pub(crate) fn command_pipelined(
         &self,
         command: Command,
     ) -> impl Future<Output = Result<Reply, ClientError>> + Send + use<> {
         let (sender, answer) = oneshot::channel();
-        self.shared.requests.put_now(Request::Command { command: Box::new(command), answer: sender });
+        self.shared.requests.enqueue_now(Request::Command { command: Box::new(command), answer: sender });
         let requests = self.shared.requests.clone();
         async move { answer.await.map_err(|_| requests.reason())? }
     }
@@ -503,7 +520,7 @@ impl Client {
 
     pub(crate) async fn command(&self, command: Command) -> Result<Reply, ClientError> {
         let (sender, answer) = oneshot::channel();
-        self.hand_over(Request::Command { command: Box::new(command), answer: sender }).await?;
+        self.enqueue(Request::Command { command: Box::new(command), answer: sender }).await?;
         answer.await.map_err(|_| self.shared.requests.reason())?
     }
 
@@ -514,11 +531,11 @@ impl Client {
     /// [`ClientError::Refused`], [`ClientError::Disconnected`]; [`ClientError::Unsendable`] if the broker is too old.
     pub async fn command_ext(&self, command: CommandExt) -> Result<Response, ClientError> {
         let (sender, answer) = oneshot::channel();
-        self.hand_over(Request::Extension { command: Box::new(command), answer: sender }).await?;
+        self.enqueue(Request::Extension { command: Box::new(command), answer: sender }).await?;
         answer.await.map_err(|_| self.shared.requests.reason())?
     }
 
-    async fn hand_over(&self, request: Request) -> Result<(), ClientError> {
+    async fn enqueue(&self, request: Request) -> Result<(), ClientError> {
         self.shared.requests.put(request).await
     }
 }
@@ -527,7 +544,7 @@ impl Future for Publication {
     type Output = Result<Receipt, ClientError>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        let Some(ticket) = self.ticket else { return Poll::Ready(Err(over())) };
+        let Some(ticket) = self.ticket else { return Poll::Ready(Err(session_ended())) };
         let answer = self.requests.poll(ticket, context);
         if let Poll::Ready(result) = &answer {
             self.ticket = None;
@@ -565,7 +582,7 @@ impl fmt::Debug for Client {
 }
 
 /// Whether something is done and stored.
-pub(crate) fn stored(reply: Reply) -> Result<(), ClientError> {
+pub(crate) fn expect_stored(reply: Reply) -> Result<(), ClientError> {
     match reply {
         Reply::Stored => Ok(()),
         reply => Err(unexpected(reply)),
@@ -573,7 +590,7 @@ pub(crate) fn stored(reply: Reply) -> Result<(), ClientError> {
 }
 
 /// The receipt that answers a publication.
-pub(crate) fn receipt_of(reply: Reply) -> Result<Receipt, ClientError> {
+pub(crate) fn expect_receipt(reply: Reply) -> Result<Receipt, ClientError> {
     match reply {
         Reply::Published(receipt) => Ok(receipt),
         reply => Err(unexpected(reply)),
@@ -587,14 +604,14 @@ fn read_status(text: &str) -> Result<NodeStatus, ClientError> {
 }
 
 /// Withdraws an advertisement when it is dropped, without waiting for the answer.
-struct Unadvertising<'c> {
+struct AdvertisementGuard<'c> {
     client: &'c Client,
     name: String,
 }
 
-impl Drop for Unadvertising<'_> {
+impl Drop for AdvertisementGuard<'_> {
     fn drop(&mut self) {
-        self.client.command_now(Command::Unadvertise { name: self.name.as_str().into() });
+        self.client.command_nowait(Command::Unadvertise { name: self.name.as_str().into() });
     }
 }
 
@@ -612,7 +629,7 @@ impl Subscribed {
     }
 }
 
-fn withdrawn(reply: Reply) -> Result<(), ClientError> {
+fn expect_withdrawn(reply: Reply) -> Result<(), ClientError> {
     match reply {
         Reply::Withdrawn => Ok(()),
         reply => Err(unexpected(reply)),

@@ -19,11 +19,23 @@ mod error;
 mod publish;
 mod status;
 
-pub use client::{Beginning, Client, Delivery, Elsewhere, Publication, Subscribed};
-pub use connection::failover::Place;
-pub use connection::keepalive::{SignsOfLife, Silence};
+/// Old name of [`ConnectFuture`].
+pub use client::ConnectFuture as Beginning;
+/// Old name of [`Redirector`].
+pub use client::Redirector as Elsewhere;
+pub use client::{Client, ConnectFuture, Delivery, Publication, Redirector, Subscribed};
+/// Old name of [`DialTarget`].
+pub use connection::failover::DialTarget as Place;
+pub use connection::failover::DialTarget;
+/// Old name of [`IdleTimeout`].
+pub use connection::keepalive::IdleTimeout as Silence;
+/// Old name of [`Keepalive`].
+pub use connection::keepalive::Keepalive as SignsOfLife;
+pub use connection::keepalive::{IdleTimeout, Keepalive};
 pub use connection::request::Response;
-pub use connection::request_queue::HandedOver;
+/// Old name of [`PendingPublications`].
+pub use connection::request_queue::PendingPublications as HandedOver;
+pub use connection::request_queue::PendingPublications;
 pub use connection::state::{ConnectionState, ConnectionStatus};
 pub use connection::task::{Notice, Options, Settings};
 pub use consume::durable::DurableSubscription;
@@ -39,7 +51,9 @@ pub use consume::resume::{InvalidResumeToken, ResumeToken};
 pub use consume::shared::Message as Task;
 pub use consume::shared::{ConsumerOptions, Message, SharedSubscription};
 pub use consume::subscription::{Subscribe, Subscription, WhenFull};
-pub use enroute_protocol::{BrokerTrace, Gap, Mode, Portion, Sharing, SubscriptionTrace, Trace, Verdict};
+pub use enroute_protocol::{
+    BrokerTrace, ConsumerLimits, Gap, MemberOptions, Mode, Portion, Sharing, SubscriptionTrace, Trace, Verdict,
+};
 pub use enroute_protocol::{DurableInfo, DurableOptions, StartPosition};
 pub use enroute_protocol::{ProducerInfo, chain_digest};
 pub use enroute_wire::SlowSubscriber;

@@ -3,57 +3,57 @@
 use crate::Subscribed;
 use crate::connection::task::{Notice, Request};
 use enroute_filter::Filter;
-use enroute_protocol::{Attachment, BrokerId, Command, CommandExt, DurableCommand, Portion, Refusal, Reply};
+use enroute_protocol::{Attachment, BrokerId, Command, CommandExt, ConsumerLimits, DurableCommand, Refusal, Reply};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// Advertisements and subscriptions by name.
 #[derive(Default)]
-pub(crate) struct Standing(Mutex<Filters>);
+pub(crate) struct ActiveSubscriptions(Mutex<Entries>);
 
 #[derive(Default)]
-struct Filters {
+struct Entries {
     advertisements: BTreeMap<Arc<str>, Filter>,
     subscriptions: BTreeMap<Arc<str>, Filter>,
     /// Consumers of durable subscriptions, and members of groups.
-    shared: BTreeMap<Arc<str>, Consumer>,
+    shared: BTreeMap<Arc<str>, ConsumerEntry>,
     /// What the access rules of the broker have made of subscriptions.
     narrowed: BTreeMap<Arc<str>, Filter>,
     /// The name under which the client publishes.
     publisher: Option<Arc<str>>,
 }
 
-enum Consumer {
+enum ConsumerEntry {
     /// The command that joined the group.
     Group(Command),
     /// Only an older broker needs the filter again.
-    Durable { filter: Option<Filter>, shared: Option<Portion> },
+    Durable { filter: Option<Filter>, shared: Option<ConsumerLimits> },
 }
 
-impl Consumer {
+impl ConsumerEntry {
     /// The request for a new connection, if the broker has one.
     fn request(&self, name: &Arc<str>, has_extensions: bool) -> Option<Request> {
         let command = match self {
-            Consumer::Group(join) => join.clone(),
+            ConsumerEntry::Group(join) => join.clone(),
             // This neither recreates a deleted subscription nor reverts an update of its filter or key.
-            Consumer::Durable { shared, .. } if has_extensions => {
+            ConsumerEntry::Durable { shared, .. } if has_extensions => {
                 let mut attachment = Attachment::default();
                 attachment.shared.clone_from(shared);
                 attachment.must_exist = true;
                 let command = CommandExt::Durable { name: name.clone(), command: DurableCommand::Attach(attachment) };
                 return Some(Request::Reattach { command: Box::new(command) });
             }
-            Consumer::Durable { filter, shared } => {
+            ConsumerEntry::Durable { filter, shared } => {
                 Command::SubscribeDurably { name: name.clone(), filter: filter.clone()?, shared: shared.clone() }
             }
         };
-        Some(Request::Again { command: Box::new(command) })
+        Some(Request::Restore { command: Box::new(command) })
     }
 }
 
-impl Standing {
+impl ActiveSubscriptions {
     /// Remembers what a client asks for. Not what is answered: answers may come in another order.
-    pub(crate) fn ask(&self, command: &Command) {
+    pub(crate) fn record(&self, command: &Command) {
         let mut filters = self.lock();
         if let Some(name) = subscription_of(command) {
             filters.narrowed.remove(name);
@@ -72,10 +72,12 @@ impl Standing {
             }
             Command::Unadvertise { name } => drop(filters.advertisements.remove(name)),
             Command::SubscribeDurably { name, filter, shared } => {
-                let consumer = Consumer::Durable { filter: Some(filter.clone()), shared: shared.clone() };
+                let consumer = ConsumerEntry::Durable { filter: Some(filter.clone()), shared: shared.clone() };
                 filters.shared.insert(name.clone(), consumer);
             }
-            Command::Join { name, .. } => drop(filters.shared.insert(name.clone(), Consumer::Group(command.clone()))),
+            Command::Join { name, .. } => {
+                drop(filters.shared.insert(name.clone(), ConsumerEntry::Group(command.clone())))
+            }
             Command::Forget { name } => drop(filters.shared.remove(name)),
             Command::Publisher { name } => filters.publisher = Some(name.clone()),
             Command::Acknowledge { .. }
@@ -86,10 +88,11 @@ impl Standing {
         }
     }
 
-    /// Like [`Standing::ask`], for an extension command.
-    pub(crate) fn ask_ext(&self, command: &CommandExt) {
+    /// Like [`ActiveSubscriptions::record`], for an extension command.
+    pub(crate) fn record_ext(&self, command: &CommandExt) {
         if let CommandExt::Durable { name, command: DurableCommand::Attach(attachment) } = command {
-            let consumer = Consumer::Durable { filter: attachment.filter.clone(), shared: attachment.shared.clone() };
+            let consumer =
+                ConsumerEntry::Durable { filter: attachment.filter.clone(), shared: attachment.shared.clone() };
             let mut filters = self.lock();
             filters.narrowed.remove(name);
             filters.shared.insert(name.clone(), consumer);
@@ -98,9 +101,9 @@ impl Standing {
 
     /// The names of the durable consumers that cannot attach on a new connection.
     pub(crate) fn stranded(&self, is_same_broker: bool, has_extensions: bool) -> Vec<Arc<str>> {
-        let is_stranded = |consumer: &Consumer| match consumer {
-            Consumer::Durable { filter, .. } => !is_same_broker || (filter.is_none() && !has_extensions),
-            Consumer::Group(_) => false,
+        let is_stranded = |consumer: &ConsumerEntry| match consumer {
+            ConsumerEntry::Durable { filter, .. } => !is_same_broker || (filter.is_none() && !has_extensions),
+            ConsumerEntry::Group(_) => false,
         };
         self.lock().shared.iter().filter(|(_, consumer)| is_stranded(consumer)).map(|(name, _)| name.clone()).collect()
     }
@@ -128,7 +131,7 @@ impl Standing {
     }
 
     /// Another client takes a durable subscription.
-    pub(crate) fn forget_durable(&self, name: &str) {
+    pub(crate) fn remove_consumer(&self, name: &str) {
         self.lock().shared.remove(name);
     }
 
@@ -158,7 +161,7 @@ impl Standing {
     }
 
     /// Everything that stands, advertisements first.
-    pub(crate) fn again(&self, has_extensions: bool) -> VecDeque<Request> {
+    pub(crate) fn restore_requests(&self, has_extensions: bool) -> VecDeque<Request> {
         let mut filters = self.lock();
         // The next broker may have other rules.
         filters.narrowed.clear();
@@ -170,10 +173,10 @@ impl Standing {
         let advertisements = publisher.chain(filters.advertisements.iter().map(advertise));
         let commands = advertisements.chain(filters.subscriptions.iter().map(subscribe));
         let consumers = filters.shared.iter().filter_map(|(name, consumer)| consumer.request(name, has_extensions));
-        commands.map(|command| Request::Again { command: Box::new(command) }).chain(consumers).collect()
+        commands.map(|command| Request::Restore { command: Box::new(command) }).chain(consumers).collect()
     }
 
-    fn lock(&self) -> MutexGuard<'_, Filters> {
+    fn lock(&self) -> MutexGuard<'_, Entries> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -192,7 +195,7 @@ fn subscription_of(command: &Command) -> Option<&Arc<str>> {
 
 /// What is true of a command while there is no connection: the broker has forgotten what is withdrawn, and what is placed follows. Of
 /// what is stored only the broker knows.
-pub(crate) fn reply_without(broker: Option<BrokerId>, command: &Command) -> Option<Reply> {
+pub(crate) fn offline_reply(broker: Option<BrokerId>, command: &Command) -> Option<Reply> {
     match command {
         Command::Subscribe { .. } | Command::Advertise { .. } => {
             Some(Reply::Partial { missing: broker.into_iter().collect() })
@@ -203,7 +206,7 @@ pub(crate) fn reply_without(broker: Option<BrokerId>, command: &Command) -> Opti
 }
 
 /// What is to be told of the answer to something that was placed again.
-pub(crate) fn notice_of(command: Command, reply: Reply) -> Option<Notice> {
+pub(crate) fn restore_notice(command: Command, reply: Reply) -> Option<Notice> {
     let result = Subscribed::from_reply(reply);
     match command {
         Command::Subscribe { name, .. } => Some(Notice::Resubscribed { name, result }),

@@ -10,7 +10,7 @@ use tokio::sync::oneshot;
 
 /// See the [module's page](self).
 #[derive(Default)]
-pub(crate) struct Writing(Mutex<Option<Work>>);
+pub(crate) struct DirectWrite(Mutex<Option<Work>>);
 
 struct Work {
     future: Pin<Box<dyn Future<Output = ()> + Send>>,
@@ -19,21 +19,21 @@ struct Work {
 }
 
 /// Ends the work, as soon as no other thread polls it.
-struct Ending<'a>(&'a Writing);
+struct CancelGuard<'a>(&'a DirectWrite);
 
-impl Drop for Ending<'_> {
+impl Drop for CancelGuard<'_> {
     fn drop(&mut self) {
         *self.0.lock() = None;
     }
 }
 
-impl Writing {
+impl DirectWrite {
     /// Runs the work to its end. Cancelling the wait drops it.
     pub(crate) async fn run<T: Send + 'static>(&self, work: impl Future<Output = T> + Send + 'static) -> T {
         let (sender, mut result) = oneshot::channel();
         let future = Box::pin(async { drop(sender.send(work.await)) });
         *self.lock() = Some(Work { future, waker: Waker::noop().clone() });
-        let _ending = Ending(self);
+        let _guard = CancelGuard(self);
         let result = poll_fn(|context| {
             let mut work = self.lock();
             work.iter_mut().for_each(|work| work.waker.clone_from(context.waker()));
@@ -44,7 +44,7 @@ impl Writing {
     }
 
     /// Polls the work on this thread, unless there is none or another thread does. Says whether it has.
-    pub(crate) fn go_on(&self) -> bool {
+    pub(crate) fn try_poll(&self) -> bool {
         let Some(mut work) = self.0.try_lock().ok().filter(|work| work.is_some()) else { return false };
         // Else tokio may put the work off until this thread's runtime goes on, which may be never.
         let polling = tokio::task::unconstrained(async { poll(&mut work) });

@@ -8,12 +8,12 @@ use tokio::io::{AsyncRead, AsyncWrite};
 
 /// Longest waits between tries of a hello; they double. Chance decides how much of them is waited, which spreads those that
 /// have lost theirs to each other.
-const FIRST_HELLO: Duration = Duration::from_millis(20);
-const LAST_HELLO: Duration = Duration::from_secs(6);
+const INITIAL_HANDSHAKE_DELAY: Duration = Duration::from_millis(20);
+const MAX_HANDSHAKE_DELAY: Duration = Duration::from_secs(6);
 
 /// The broker to which a session wants a stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Place {
+pub struct DialTarget {
     /// The broker's index, starting at 0.
     pub broker: usize,
     /// Whether the previous stream ended during the handshake. Its underlying connection may still work.
@@ -21,26 +21,26 @@ pub struct Place {
 }
 
 /// The brokers that may take the session in.
-pub(crate) struct Brokers<C> {
+pub(crate) struct Failover<C> {
     count: usize,
     /// The one that was tried last.
     current: usize,
     /// Whether a connection to them may die without a word.
-    mortal: bool,
+    needs_heartbeats: bool,
     /// What the session shows them.
     pub(crate) invitation: Option<String>,
     connect: C,
 }
 
-impl<C, F, S> Brokers<C>
+impl<C, F, S> Failover<C>
 where
-    C: FnMut(Place) -> F + Send + 'static,
+    C: FnMut(DialTarget) -> F + Send + 'static,
     F: Future<Output = Result<S, ClientError>> + Send + 'static,
     S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
-    pub(crate) fn new(count: usize, mortal: bool, connect: C) -> Brokers<C> {
+    pub(crate) fn new(count: usize, needs_heartbeats: bool, connect: C) -> Failover<C> {
         let count = count.max(1);
-        Brokers { count, current: count - 1, mortal, invitation: None, connect }
+        Failover { count, current: count - 1, needs_heartbeats, invitation: None, connect }
     }
 
     /// Tries each once, beginning behind the one that was tried last: the first connection is looked for in the order in which they
@@ -57,17 +57,17 @@ where
                 }
             }
         }
-        Err(together(errors))
+        Err(combine_errors(errors))
     }
 
     /// A stream that ends before the hello is answered is tried again: a broker to which many come at once loses some without a
     /// word.
     async fn connect_current(&mut self, options: &Options) -> Result<Connection<S>, ClientError> {
-        let (mut wait, mut again) = (FIRST_HELLO, false);
+        let (mut wait, mut again) = (INITIAL_HANDSHAKE_DELAY, false);
         loop {
-            let stream = (self.connect)(Place { broker: self.current, again }).await?;
-            match Connection::open(stream, self.mortal, options, self.invitation.as_deref()).await {
-                Err(ClientError::Disconnected { reason }) if wait <= LAST_HELLO => {
+            let stream = (self.connect)(DialTarget { broker: self.current, again }).await?;
+            match Connection::open(stream, self.needs_heartbeats, options, self.invitation.as_deref()).await {
+                Err(ClientError::Disconnected { reason }) if wait <= MAX_HANDSHAKE_DELAY => {
                     tracing::debug!(reason, "the hello was not answered");
                 }
                 result => return result,
@@ -80,9 +80,9 @@ where
 }
 
 /// One error for all brokers: what one has to say against this client is worth more than that others cannot be reached.
-fn together(mut errors: Vec<ClientError>) -> ClientError {
-    if let Some(telling) = errors.iter().position(|error| !matches!(error, ClientError::Unreachable { .. })) {
-        return errors.swap_remove(telling);
+fn combine_errors(mut errors: Vec<ClientError>) -> ClientError {
+    if let Some(specific) = errors.iter().position(|error| !matches!(error, ClientError::Unreachable { .. })) {
+        return errors.swap_remove(specific);
     }
     let (mut addresses, mut reasons) = (Vec::new(), Vec::new());
     for error in errors {

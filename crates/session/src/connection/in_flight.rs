@@ -8,8 +8,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::sync::Notify;
 
 /// Requests taken from the handles: those that are still to be sent, and those that are.
-pub(crate) struct Pending {
-    state: Mutex<Sent>,
+pub(crate) struct InFlight {
+    state: Mutex<Window>,
     /// How many may be sent and not answered.
     max_requests: usize,
     /// There is room for more, or the last waiter is gone.
@@ -18,7 +18,7 @@ pub(crate) struct Pending {
 
 /// What is sent, and what is next: numbers follow each other.
 #[derive(Default)]
-pub(crate) struct Sent {
+pub(crate) struct Window {
     /// Taken, and not sent.
     pub(crate) unsent: VecDeque<Request>,
     /// The number of the first of `waiters`.
@@ -36,10 +36,10 @@ pub(crate) struct Abandoned {
     pub(crate) unsent: VecDeque<Request>,
 }
 
-impl Pending {
-    pub(crate) fn new(max_requests: usize, unsent: VecDeque<Request>) -> Pending {
-        let state = Sent { unsent, first: 1, ..Sent::default() };
-        Pending { state: Mutex::new(state), max_requests, answered: Notify::new() }
+impl InFlight {
+    pub(crate) fn new(max_requests: usize, unsent: VecDeque<Request>) -> InFlight {
+        let state = Window { unsent, first: 1, ..Window::default() };
+        InFlight { state: Mutex::new(state), max_requests, answered: Notify::new() }
     }
 
     /// Waits until everything is answered.
@@ -56,7 +56,7 @@ impl Pending {
         }
     }
 
-    pub(crate) fn has_room(&self, sent: &Sent) -> bool {
+    pub(crate) fn has_room(&self, sent: &Window) -> bool {
         sent.unanswered < self.max_requests
     }
 
@@ -76,7 +76,7 @@ impl Pending {
             (first.0..).zip(sent.waiters.drain(..oldest).flatten()).for_each(|(at, it)| each(RequestId(at), it));
             sent.first += oldest as u64;
             sent.unanswered -= oldest;
-            sent.pass_answered();
+            sent.pop_answered();
         }
         for request in (first.0..=u64::MAX).take(count as usize).skip(oldest).map(RequestId) {
             let waiter = sent.take(request);
@@ -91,16 +91,16 @@ impl Pending {
 
     /// All that nobody will answer any more.
     pub(crate) fn abandoned(&self) -> Abandoned {
-        let Sent { unsent, waiters, .. } = std::mem::take(&mut *self.lock());
+        let Window { unsent, waiters, .. } = std::mem::take(&mut *self.lock());
         Abandoned { sent: waiters.into_iter().flatten().collect(), unsent }
     }
 
-    pub(crate) fn lock(&self) -> MutexGuard<'_, Sent> {
+    pub(crate) fn lock(&self) -> MutexGuard<'_, Window> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Sent {
+impl Window {
     /// The number of the next request.
     pub(crate) fn next(&self) -> RequestId {
         RequestId(self.first + self.waiters.len() as u64)
@@ -118,12 +118,12 @@ impl Sent {
         let index = usize::try_from(request.0.checked_sub(self.first)?).ok()?;
         let waiter = self.waiters.get_mut(index)?.take()?;
         self.unanswered -= 1;
-        self.pass_answered();
+        self.pop_answered();
         Some(waiter)
     }
 
     /// Forgets the oldest requests, as far as they are answered.
-    fn pass_answered(&mut self) {
+    fn pop_answered(&mut self) {
         while self.waiters.front().is_some_and(Option::is_none) {
             self.waiters.pop_front();
             self.first += 1;

@@ -7,20 +7,20 @@ use std::time::Duration;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
 
 /// How often each side says something.
-const KEEP_ALIVE: Duration = Duration::from_secs(5);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
 /// How often a side looks whether something has come, and how many times in a row it may not have: at most 14 s in all. Both
 /// are as long as they may be, since a broker may have ten thousand clients that want nothing else.
-const LOOK: Duration = Duration::from_millis(3_500);
-const SILENT: u32 = 3;
+const CHECK_INTERVAL: Duration = Duration::from_millis(3_500);
+const MAX_IDLE_CHECKS: u32 = 3;
 
 /// The timer for sending heartbeats.
 #[derive(Debug)]
-pub struct SignsOfLife(Option<Interval>);
+pub struct Keepalive(Option<Interval>);
 
-impl SignsOfLife {
-    /// Creates the timer. It never fires unless `known` says that the peer understands heartbeats.
-    pub fn new(known: bool) -> SignsOfLife {
-        SignsOfLife(known.then(|| every(KEEP_ALIVE)))
+impl Keepalive {
+    /// Creates the timer. It never fires unless `enabled` says that the peer understands heartbeats.
+    pub fn new(enabled: bool) -> Keepalive {
+        Keepalive(enabled.then(|| every(HEARTBEAT_INTERVAL)))
     }
 
     /// Waits until the next heartbeat is due. This method is cancel safe.
@@ -35,29 +35,34 @@ impl SignsOfLife {
 /// Detects a peer that has stopped sending. It counts its own checks instead of elapsed time, so that a pause of this
 /// process is not mistaken for the peer's silence.
 #[derive(Debug)]
-pub struct Silence {
-    looks: Option<Interval>,
+pub struct IdleTimeout {
+    checks: Option<Interval>,
     /// As many reads there had been at the last look.
     reads: u64,
     missed: u32,
 }
 
-impl Silence {
-    /// Creates the detector. It never fires unless `judged` says that the peer sends heartbeats.
-    pub fn new(judged: bool) -> Silence {
-        Silence { looks: judged.then(|| every(LOOK)), reads: 0, missed: 0 }
+impl IdleTimeout {
+    /// Creates the detector. It never fires unless `enabled` says that the peer sends heartbeats.
+    pub fn new(enabled: bool) -> IdleTimeout {
+        IdleTimeout { checks: enabled.then(|| every(CHECK_INTERVAL)), reads: 0, missed: 0 }
     }
 
     /// Waits until `reads`, the number of successful reads, has not changed for too long. Await it only while the
     /// stream is being read. This method is cancel safe.
-    pub async fn is_too_long(&mut self, reads: &AtomicU64) {
-        let Some(looks) = &mut self.looks else { return pending().await };
-        while self.missed < SILENT {
-            looks.tick().await;
+    pub async fn expired(&mut self, reads: &AtomicU64) {
+        let Some(checks) = &mut self.checks else { return pending().await };
+        while self.missed < MAX_IDLE_CHECKS {
+            checks.tick().await;
             let reads = reads.load(Ordering::Relaxed);
             self.missed = if reads == self.reads { self.missed + 1 } else { 0 };
             self.reads = reads;
         }
+    }
+
+    /// Old name of [`IdleTimeout::expired`].
+    pub async fn is_too_long(&mut self, reads: &AtomicU64) {
+        self.expired(reads).await;
     }
 }
 

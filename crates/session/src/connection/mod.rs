@@ -11,13 +11,13 @@ pub(crate) mod request_queue;
 pub(crate) mod state;
 pub(crate) mod task;
 
-use crate::connection::in_flight::{Pending, Sent};
-use crate::connection::request_queue::Requests;
-use crate::connection::task::{Ends, Outgoing, Request, Waiter};
+use crate::connection::in_flight::{InFlight, Window};
+use crate::connection::request_queue::RequestQueue;
+use crate::connection::task::{Outgoing, Request, SessionState, Waiter};
 use crate::consume::inbox::Inbox;
-use crate::publish::batch::Run;
+use crate::publish::batch::PublishBatch;
 use crate::publish::receipts::Ticket;
-use crate::{ClientError, Delivery, Options, SignsOfLife, Silence};
+use crate::{ClientError, Delivery, IdleTimeout, Keepalive, Options};
 use bytes::{Bytes, BytesMut};
 use enroute_filter::{Event, Limits};
 use enroute_protocol::{BrokerId, EventId, Purpose, Receipt, Refusal, Reply, RequestId};
@@ -34,17 +34,17 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadHalf, Wr
 use tokio::sync::oneshot;
 
 /// How long the broker may take to answer the hello.
-const HELLO_WAIT: Duration = Duration::from_secs(5);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a session that is being closed waits for what is still to be answered.
-const CLOSE_WAIT: Duration = Duration::from_secs(12);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(12);
 /// Bytes read at a time, of hellos and of what follows: the more, the more comes. Thousands of sessions may wait for little.
-const HELLO: usize = 4 << 10;
-const CHUNK: usize = 64 << 10;
+const MIN_READ_BYTES: usize = 4 << 10;
+const MAX_READ_BYTES: usize = 64 << 10;
 /// While reads have so many bytes, up to so many deliveries are handed on together.
-const LONG: usize = CHUNK / 8;
-const GATHERED: usize = 1_024;
+const LARGE_READ_BYTES: usize = MAX_READ_BYTES / 8;
+const MAX_BATCHED_DELIVERIES: usize = 1_024;
 /// A write that has so many bytes is not added to: with one frame more it mostly is still encrypted at once.
-const WRITE: usize = 60 << 10;
+const WRITE_THRESHOLD: usize = 60 << 10;
 
 /// A stream on which the hellos have been exchanged.
 pub(crate) struct Connection<S> {
@@ -52,21 +52,22 @@ pub(crate) struct Connection<S> {
     frames: FrameReader,
     hello: ServerHello,
     /// Whether it may die without a word.
-    mortal: bool,
+    needs_heartbeats: bool,
 }
 
 impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Connection<S> {
     /// Exchanges the hellos.
     pub(crate) async fn open(
         mut stream: S,
-        mortal: bool,
+        needs_heartbeats: bool,
         options: &Options,
         invitation: Option<&str>,
     ) -> Result<Connection<S>, ClientError> {
         let mut frames = FrameReader::new(Traffic::ToClient);
-        let hello = tokio::time::timeout(HELLO_WAIT, exchange_hellos(&mut stream, &mut frames, options, invitation));
+        let hello =
+            tokio::time::timeout(HANDSHAKE_TIMEOUT, exchange_hellos(&mut stream, &mut frames, options, invitation));
         match hello.await {
-            Ok(hello) => Ok(Connection { hello: hello?, stream, frames, mortal }),
+            Ok(hello) => Ok(Connection { hello: hello?, stream, frames, needs_heartbeats }),
             Err(_) => Err(ClientError::protocol("the handshake timed out")),
         }
     }
@@ -93,24 +94,24 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Connection<S> {
     /// The error says why; `Ok` if the session is over.
     pub(crate) async fn run(
         self,
-        ends: &Ends,
-        pending: &Arc<Pending>,
+        session: &SessionState,
+        pending: &Arc<InFlight>,
         mut on_reply: impl FnMut(Waiter, ServerFrame),
     ) -> Result<(), ClientError> {
-        let (requests, inbox) = (&*ends.requests, &*ends.inbox);
+        let (requests, inbox) = (&*session.requests, &*session.inbox);
         inbox.reset_credit();
         let limits = self.hello.limits.clone();
         let (reader, writer) = tokio::io::split(self.stream);
         let keeps_alive = supports_keepalive(self.hello.version);
-        let signs = SignsOfLife::new(keeps_alive);
+        let keepalive = Keepalive::new(keeps_alive);
         let version = self.hello.version;
-        let mut output = Output { writer, version, buffer: BytesMut::new(), signs, closing: None };
-        let silence = Silence::new(keeps_alive && self.mortal);
+        let mut output = Writer { writer, version, buffer: BytesMut::new(), keepalive, closing: None };
+        let idle = IdleTimeout::new(keeps_alive && self.needs_heartbeats);
         let broker = self.hello.broker;
         let incoming =
-            Incoming { broker, frames: self.frames, names: Names::default(), limits: &limits, ends, pending };
-        let mut reading = std::pin::pin!(incoming.read(reader, silence, inbox, &mut on_reply));
-        let shared = (Arc::clone(&ends.requests), Arc::clone(pending), Arc::clone(&ends.inbox));
+            Reader { broker, frames: self.frames, names: Names::default(), limits: &limits, session, pending };
+        let mut reading = std::pin::pin!(incoming.read(reader, idle, inbox, &mut on_reply));
+        let shared = (Arc::clone(&session.requests), Arc::clone(pending), Arc::clone(&session.inbox));
         let writing = async move { output.run(&shared.0, &shared.1, &shared.2).await.map(|()| output) };
         let mut output = tokio::select! {
             output = requests.writing.run(writing) => output?,
@@ -127,7 +128,7 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Connection<S> {
                 reading.await;
             }
         };
-        let _ = tokio::time::timeout(CLOSE_WAIT, settled).await;
+        let _ = tokio::time::timeout(CLOSE_TIMEOUT, settled).await;
         Ok(())
     }
 
@@ -173,7 +174,7 @@ async fn exchange_hellos<S: AsyncRead + AsyncWrite + Unpin>(
                 | ServerFrame::KeepAlive => Err(ClientError::protocol(format!("a {kind} frame before the hello"))),
             };
         }
-        let count = stream.read(frames.room(HELLO)).await.map_err(lost)?;
+        let count = stream.read(frames.room(MIN_READ_BYTES)).await.map_err(lost)?;
         if count == 0 {
             return Err(ClientError::disconnected("the broker closed the connection during the handshake"));
         }
@@ -182,24 +183,24 @@ async fn exchange_hellos<S: AsyncRead + AsyncWrite + Unpin>(
 }
 
 /// The receiving direction.
-struct Incoming<'a> {
+struct Reader<'a> {
     broker: BrokerId,
     frames: FrameReader,
     names: Names,
     limits: &'a Limits,
-    ends: &'a Ends,
-    pending: &'a Pending,
+    session: &'a SessionState,
+    pending: &'a InFlight,
 }
 
 /// What has come and is still to be handed on, all at once.
 #[derive(Default)]
-struct Arrived {
+struct ReadBatch {
     deliveries: Vec<Delivery>,
     /// Of one frame of receipts: whom they are for, and which of them.
     tickets: Vec<(Ticket, u32)>,
 }
 
-impl Arrived {
+impl ReadBatch {
     #[inline(always)]
     fn deliver(&mut self, delivery: enroute_protocol::Delivery, limits: &Limits) -> Result<(), ClientError> {
         let event = Event::from_bytes(delivery.event, limits).map_err(ClientError::protocol)?;
@@ -208,25 +209,25 @@ impl Arrived {
     }
 }
 
-impl Incoming<'_> {
+impl Reader<'_> {
     /// Takes in frames until the stream ends or breaks, or nothing comes for too long.
     async fn read<S: AsyncRead>(
         mut self,
         mut reader: ReadHalf<S>,
-        mut silence: Silence,
+        mut idle: IdleTimeout,
         inbox: &Inbox,
         on_reply: &mut impl FnMut(Waiter, ServerFrame),
     ) -> ClientError {
-        let (mut arrived, reads, mut chunk) = (Arrived::default(), AtomicU64::new(0), HELLO);
-        let mut came = Ok(0);
+        let (mut batch, reads, mut chunk) = (ReadBatch::default(), AtomicU64::new(0), MIN_READ_BYTES);
+        let mut last_read = Ok(0);
         loop {
-            let taken = came.and_then(|count| self.take_in_all(&mut arrived, on_reply).map(|()| count));
+            let taken = last_read.and_then(|count| self.dispatch_frames(&mut batch, on_reply).map(|()| count));
             // Behind a long read there may be more at hand. The application's thread is woken once for all of it.
             // Without budget this would stop at the `select!`, and might be dropped with them.
-            let gathers = matches!(taken, Ok(LONG..))
-                && (1..GATHERED).contains(&arrived.deliveries.len())
+            let batches = matches!(taken, Ok(LARGE_READ_BYTES..))
+                && (1..MAX_BATCHED_DELIVERIES).contains(&batch.deliveries.len())
                 && tokio::task::coop::has_budget_remaining();
-            if !gathers && !inbox.push(&mut arrived.deliveries) {
+            if !batches && !inbox.push(&mut batch.deliveries) {
                 return ClientError::protocol("more events than the client has granted credit for");
             }
             if let Err(error) = taken {
@@ -234,20 +235,20 @@ impl Incoming<'_> {
             }
             let room = self.frames.room(chunk);
             let most = room.len();
-            came = tokio::select! {
+            last_read = tokio::select! {
                 biased;
                 read = reader.read(room) => match read {
                     Ok(0) => Err(ClientError::disconnected("the broker closed the connection")),
                     read => read.map_err(lost),
                 },
-                () = std::future::ready(()), if gathers => Ok(0),
-                () = silence.is_too_long(&reads) => {
+                () = std::future::ready(()), if batches => Ok(0),
+                () = idle.expired(&reads) => {
                     Err(ClientError::disconnected("the connection timed out: no heartbeat from the broker"))
                 }
             };
-            if let Ok(count @ 1..) = came {
+            if let Ok(count @ 1..) = last_read {
                 if count == most {
-                    chunk = (2 * chunk).min(CHUNK);
+                    chunk = (2 * chunk).min(MAX_READ_BYTES);
                 }
                 self.frames.filled(count);
                 reads.fetch_add(1, Ordering::Relaxed);
@@ -275,26 +276,26 @@ impl Incoming<'_> {
                 }
             }
         });
-        self.ends.requests.answer(tickets.drain(..).map(|(ticket, place)| (ticket, Ok(nth(place)))));
+        self.session.requests.answer(tickets.drain(..).map(|(ticket, place)| (ticket, Ok(nth(place)))));
         answered
     }
 
     /// Takes in the frames that are here; deliveries are only collected.
-    fn take_in_all(
+    fn dispatch_frames(
         &mut self,
-        arrived: &mut Arrived,
+        batch: &mut ReadBatch,
         on_reply: &mut impl FnMut(Waiter, ServerFrame),
     ) -> Result<(), ClientError> {
         while let Some(frame) = self.frames.next_frame().map_err(ClientError::protocol)? {
             match ServerFrame::decode_sharing(frame, &mut self.names).map_err(ClientError::protocol)? {
                 ServerFrame::Delivery(delivery) => {
-                    arrived.deliver(delivery, self.limits)?;
+                    batch.deliver(delivery, self.limits)?;
                     while let Some(delivery) = self.frames.next_delivery(&self.names) {
-                        arrived.deliver(delivery, self.limits)?;
+                        batch.deliver(delivery, self.limits)?;
                     }
                 }
                 ServerFrame::Receipts { first, count, receipt } => {
-                    self.on_receipts((first, count, receipt), &mut arrived.tickets, on_reply)?;
+                    self.on_receipts((first, count, receipt), &mut batch.tickets, on_reply)?;
                 }
                 ServerFrame::Status { request: NOTIFICATION, .. } => {}
                 frame @ (ServerFrame::Reply { request, .. } | ServerFrame::Status { request, .. }) => {
@@ -304,8 +305,8 @@ impl Incoming<'_> {
                         on_reply(waiter, frame);
                     }
                 }
-                ServerFrame::Lost { events } => self.ends.on_lost(events),
-                ServerFrame::Gap(gap) => self.ends.on_gap(gap),
+                ServerFrame::Lost { events } => self.session.on_lost(events),
+                ServerFrame::Gap(gap) => self.session.on_gap(gap),
                 ServerFrame::DurableDelivery {
                     at,
                     delivery: enroute_protocol::Delivery { id, event, subscriptions },
@@ -314,23 +315,23 @@ impl Incoming<'_> {
                     tries,
                 } => {
                     let event = Event::from_bytes(event, self.limits).map_err(ClientError::protocol)?;
-                    self.ends.inbox.durable.push(
+                    self.session.inbox.durable.push(
                         (self.broker, at),
                         Delivery { id, event, subscriptions },
                         (durable, age, tries),
                     );
                 }
-                ServerFrame::Answer { to, event } if event.is_empty() => self.ends.inbox.asked.end(to),
+                ServerFrame::Answer { to, event } if event.is_empty() => self.session.inbox.replies.end(to),
                 ServerFrame::Answer { to, event } => {
                     let event = Event::from_bytes(event, self.limits).map_err(ClientError::protocol)?;
-                    self.ends.inbox.asked.answer(to, event);
+                    self.session.inbox.replies.answer(to, event);
                 }
-                ServerFrame::CaughtUp(name) => self.ends.inbox.durable.caught_up(&name),
+                ServerFrame::CaughtUp(name) => self.session.inbox.durable.caught_up(&name),
                 ServerFrame::TakenOver(name) => {
-                    self.ends.requests.standing.forget_durable(&name);
-                    self.ends.inbox.durable.end(&name, Refusal::TakenOver { name: name.clone() }.into());
+                    self.session.requests.active.remove_consumer(&name);
+                    self.session.inbox.durable.end(&name, Refusal::TakenOver { name: name.clone() }.into());
                 }
-                ServerFrame::Judged { name, left, again } => self.ends.on_judged(name, left, again),
+                ServerFrame::Judged { name, left, again } => self.session.on_access_change(name, left, again),
                 ServerFrame::KeepAlive => {}
                 ServerFrame::Goodbye(goodbye) => {
                     return Err(ClientError::disconnected(format!("the broker says: {goodbye}")));
@@ -345,12 +346,12 @@ impl Incoming<'_> {
 }
 
 /// The sending direction.
-struct Output<S> {
+struct Writer<S> {
     writer: WriteHalf<S>,
     /// Of the protocol that the broker speaks.
     version: u16,
     buffer: BytesMut,
-    signs: SignsOfLife,
+    keepalive: Keepalive,
     /// Told, by being dropped, when the session is over.
     closing: Option<oneshot::Sender<()>>,
 }
@@ -360,16 +361,16 @@ enum Progress {
     /// All of them are there.
     Done,
     /// There is enough for a write.
-    Enough,
+    BufferFull,
     /// The broker takes no more before it has answered some.
-    NoRoom,
+    WindowFull,
     /// The session is to be closed.
     Close(oneshot::Sender<()>),
 }
 
-impl<S: AsyncWrite> Output<S> {
+impl<S: AsyncWrite> Writer<S> {
     /// Sends credit, signs of life and requests as they come; `Ok` when the session is to be closed.
-    async fn run(&mut self, requests: &Requests, pending: &Pending, inbox: &Inbox) -> Result<(), ClientError> {
+    async fn run(&mut self, requests: &RequestQueue, pending: &InFlight, inbox: &Inbox) -> Result<(), ClientError> {
         let mut taken = VecDeque::new();
         loop {
             loop {
@@ -377,11 +378,11 @@ impl<S: AsyncWrite> Output<S> {
                 self.flush().await?;
                 match progress {
                     Progress::Done => break,
-                    Progress::Enough => {}
+                    Progress::BufferFull => {}
                     // The broker may answer only when deliveries that wait there are gone.
-                    Progress::NoRoom => tokio::select! {
+                    Progress::WindowFull => tokio::select! {
                         () = pending.room() => {}
-                        frame = self.unasked(inbox) => self.put(&frame)?,
+                        frame = self.next_control_frame(inbox) => self.put(&frame)?,
                     },
                     Progress::Close(done) => {
                         self.closing = Some(done);
@@ -390,7 +391,7 @@ impl<S: AsyncWrite> Output<S> {
                 }
             }
             tokio::select! {
-                frame = self.unasked(inbox) => self.put(&frame)?,
+                frame = self.next_control_frame(inbox) => self.put(&frame)?,
                 any = requests.take(&mut taken) => {
                     if !any {
                         return Ok(());
@@ -403,25 +404,25 @@ impl<S: AsyncWrite> Output<S> {
     }
 
     /// The next frame that nobody has asked for. Cancelling the wait loses nothing.
-    async fn unasked(&mut self, inbox: &Inbox) -> ClientFrame {
+    async fn next_control_frame(&mut self, inbox: &Inbox) -> ClientFrame {
         tokio::select! {
             deliveries = inbox.grant() => ClientFrame::Credit { deliveries },
-            () = self.signs.due() => ClientFrame::KeepAlive,
+            () = self.keepalive.due() => ClientFrame::KeepAlive,
         }
     }
 
     /// Puts requests into the buffer, as many as go.
-    fn put_requests(&mut self, requests: &Requests, pending: &Pending) -> Progress {
+    fn put_requests(&mut self, requests: &RequestQueue, pending: &InFlight) -> Progress {
         let mut sent = pending.lock();
         while let Some(request) = sent.unsent.pop_front() {
-            if self.buffer.len() >= WRITE || !pending.has_room(&sent) {
+            if self.buffer.len() >= WRITE_THRESHOLD || !pending.has_room(&sent) {
                 sent.unsent.push_front(request);
-                return if pending.has_room(&sent) { Progress::Enough } else { Progress::NoRoom };
+                return if pending.has_room(&sent) { Progress::BufferFull } else { Progress::WindowFull };
             }
-            if let Request::Run(mut run) = request {
-                self.put_run(&mut run, pending, &mut sent);
-                if !run.is_empty() {
-                    sent.unsent.push_front(Request::Run(run));
+            if let Request::Batch(mut batch) = request {
+                self.put_batch(&mut batch, pending, &mut sent);
+                if !batch.is_empty() {
+                    sent.unsent.push_front(Request::Batch(batch));
                 }
                 continue;
             }
@@ -429,7 +430,7 @@ impl<S: AsyncWrite> Output<S> {
             let encoded = match &request {
                 Request::Publish(Outgoing { purpose, event, .. }) => check_publication(*purpose, event, self.version)
                     .and_then(|()| encode_publish_as(number, *purpose, event.as_bytes(), &mut self.buffer)),
-                Request::Command { command, .. } | Request::Again { command } => {
+                Request::Command { command, .. } | Request::Restore { command } => {
                     let frame = || ClientFrame::Request { request: number, command: (**command).clone() };
                     check_command(self.version, command).and_then(|()| frame().encode(&mut self.buffer))
                 }
@@ -448,14 +449,14 @@ impl<S: AsyncWrite> Output<S> {
                     ClientFrame::Trace { request: number, event: event.as_bytes().clone() }.encode(&mut self.buffer)
                 }
                 Request::Status { event: Some(_), .. } => Err(WireError::Older { what: "traces" }),
-                Request::Close { .. } | Request::Run(_) => Ok(()),
+                Request::Close { .. } | Request::Batch(_) => Ok(()),
             };
             match (request, encoded) {
                 (Request::Close { done }, _) => return Progress::Close(done),
                 (request, Ok(())) => request.into_waiter().into_iter().for_each(|waiter| sent.push(waiter)),
                 (request, Err(error)) => {
-                    if let Request::Command { command, .. } | Request::Again { command } = &request {
-                        requests.standing.refused(command);
+                    if let Request::Command { command, .. } | Request::Restore { command } = &request {
+                        requests.active.refused(command);
                     }
                     let waiter = request.into_waiter();
                     waiter.into_iter().for_each(|waiter| waiter.fail(requests, ClientError::Unsendable(error.clone())));
@@ -466,10 +467,10 @@ impl<S: AsyncWrite> Output<S> {
     }
 
     /// Puts publications of a run into the buffer, as many as go.
-    fn put_run(&mut self, run: &mut Run, pending: &Pending, sent: &mut Sent) {
-        while self.buffer.len() < WRITE
+    fn put_batch(&mut self, batch: &mut PublishBatch, pending: &InFlight, sent: &mut Window) {
+        while self.buffer.len() < WRITE_THRESHOLD
             && pending.has_room(sent)
-            && let Some((ticket, event)) = run.pop()
+            && let Some((ticket, event)) = batch.pop()
         {
             encode_publish(sent.next(), event, &mut self.buffer).expect("a short event fits into a frame");
             sent.push(Waiter::Publish { ticket, again: None });

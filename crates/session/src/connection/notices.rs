@@ -6,7 +6,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::sync::Notify;
 
 /// So many are kept for an application that does not ask for them.
-const NOTICES: usize = 1024;
+const MAX_NOTICES: usize = 1024;
 
 /// Filled by the session's task, emptied by the application.
 #[derive(Default)]
@@ -26,7 +26,7 @@ impl Notices {
     /// Appends one; if there are too many, the oldest goes.
     pub(crate) fn push(&self, notice: Notice) {
         let mut state = self.lock();
-        if state.waiting.len() == NOTICES {
+        if state.waiting.len() == MAX_NOTICES {
             state.waiting.pop_front();
         }
         state.waiting.push_back(notice);
@@ -73,9 +73,9 @@ mod tests {
     fn of_too_many_the_newest_are_kept() {
         let notices = Notices::default();
         let notice = |number| Notice::Reconnected { broker: BrokerId(number) };
-        (0..=NOTICES as u64).for_each(|number| notices.push(notice(number)));
+        (0..=MAX_NOTICES as u64).for_each(|number| notices.push(notice(number)));
         notices.end();
-        for number in 1..=NOTICES as u64 {
+        for number in 1..=MAX_NOTICES as u64 {
             assert_eq!(notices.next().now_or_never(), Some(Some(notice(number))));
         }
         assert_eq!(notices.next().now_or_never(), Some(None));

@@ -2,10 +2,10 @@
 //! lock: a publication has no channel of its own, and the task takes and answers many at a time.
 
 use crate::ClientError;
-use crate::connection::active::Standing;
-use crate::connection::direct_write::Writing;
+use crate::connection::active::ActiveSubscriptions;
+use crate::connection::direct_write::DirectWrite;
 use crate::connection::task::{Outgoing, Request};
-use crate::publish::batch::Run;
+use crate::publish::batch::PublishBatch;
 use crate::publish::receipts::{Receipts, Ticket};
 use enroute_filter::Event;
 use enroute_protocol::{Purpose, Receipt};
@@ -16,37 +16,37 @@ use std::task::{Context, Poll, Waker};
 use tokio::sync::Notify;
 
 /// Requests that may wait to be sent; the broker has a bound of its own on those that are sent.
-const REQUESTS: usize = 256;
+const MAX_QUEUED_REQUESTS: usize = 256;
 /// Four short events take the room of one request: the application and the session wake each other less often so.
-const SHORT_IN_ONE: usize = 4;
-const SHORT_BYTES: usize = 1 << 10;
+const SHORT_EVENTS_PER_REQUEST: usize = 4;
+const MAX_SHORT_EVENT_BYTES: usize = 1 << 10;
 /// Behind so many plain short events in a row, further ones are gathered in runs.
-const RUN_FROM: usize = 4;
+const BATCH_THRESHOLD: usize = 4;
 
 /// Filled by the handles, emptied by the session's task.
 #[derive(Default)]
-pub(crate) struct Requests {
+pub(crate) struct RequestQueue {
     state: Mutex<State>,
     /// What the requests taken so far have asked to stand.
-    pub(crate) standing: Standing,
+    pub(crate) active: ActiveSubscriptions,
     pub(crate) producer: crate::publish::producer::CurrentProducer,
     /// What takes them while there is a connection.
-    pub(crate) writing: Writing,
+    pub(crate) writing: DirectWrite,
     /// Room for more, or the end.
     emptied: Notify,
     /// Each who waits for that holds a clone.
-    crowd: Arc<()>,
+    blocked: Arc<()>,
     /// No publication is without an answer.
     settled: Notify,
 }
 
 /// A handle to a session's outstanding publications. It does not keep the session alive.
 #[derive(Debug)]
-pub struct HandedOver(Weak<Requests>);
+pub struct PendingPublications(Weak<RequestQueue>);
 
-impl HandedOver {
-    pub(crate) fn to(requests: &Arc<Requests>) -> HandedOver {
-        HandedOver(Arc::downgrade(requests))
+impl PendingPublications {
+    pub(crate) fn to(requests: &Arc<RequestQueue>) -> PendingPublications {
+        PendingPublications(Arc::downgrade(requests))
     }
 
     /// Whether the session is gone, so that no publication is or will be outstanding.
@@ -69,12 +69,12 @@ struct State {
     weight: usize,
     /// Room for so many more requests: those who waited when requests were last taken. All are woken then, and if most found no room
     /// again, a crowd would take quadratic time.
-    more_room: usize,
+    extra_capacity: usize,
     /// Who waits for something to take.
-    taker: Option<Waker>,
+    reader: Option<Waker>,
     receipts: Receipts,
     /// Whether all publications had their answers when the last one came.
-    was_alone: bool,
+    was_idle: bool,
     /// The last handle is gone.
     abandoned: bool,
     /// The session's task is gone, and why.
@@ -83,7 +83,7 @@ struct State {
 
 impl State {
     fn has_room(&self) -> bool {
-        self.weight < (REQUESTS + self.more_room) * SHORT_IN_ONE
+        self.weight < (MAX_QUEUED_REQUESTS + self.extra_capacity) * SHORT_EVENTS_PER_REQUEST
     }
 
     /// Gives whoever is to be woken.
@@ -91,57 +91,57 @@ impl State {
     #[inline(always)]
     fn push(&mut self, request: Request) -> Option<Waker> {
         self.weight += match &request {
-            Request::Publish(Outgoing { event, .. }) if event.as_bytes().len() <= SHORT_BYTES => 1,
-            _ => SHORT_IN_ONE,
+            Request::Publish(Outgoing { event, .. }) if event.as_bytes().len() <= MAX_SHORT_EVENT_BYTES => 1,
+            _ => SHORT_EVENTS_PER_REQUEST,
         };
         self.waiting.push_back(request);
-        self.taker.take()
+        self.reader.take()
     }
 
     /// Whether the last requests are a run, or enough to begin one.
     #[inline(always)]
-    fn ends_in_a_row(&self) -> bool {
+    fn should_batch(&self) -> bool {
         let fits = |it: &&Request| matches!(it, Request::Publish(it) if is_plain_and_short(it.purpose, &it.event));
-        matches!(self.waiting.back(), Some(Request::Run(_)))
-            || self.waiting.iter().rev().take(RUN_FROM).take_while(fits).count() == RUN_FROM
+        matches!(self.waiting.back(), Some(Request::Batch(_)))
+            || self.waiting.iter().rev().take(BATCH_THRESHOLD).take_while(fits).count() == BATCH_THRESHOLD
     }
 
     /// A run behind all other requests that has room for a short event.
     #[inline(always)]
-    fn run_for(&mut self, event: &[u8]) -> &mut Run {
-        if !matches!(self.waiting.back(), Some(Request::Run(run)) if run.has_room_for(event)) {
-            self.waiting.push_back(Request::Run(Run::new()));
+    fn batch_for(&mut self, event: &[u8]) -> &mut PublishBatch {
+        if !matches!(self.waiting.back(), Some(Request::Batch(batch)) if batch.has_room_for(event)) {
+            self.waiting.push_back(Request::Batch(PublishBatch::new()));
         }
-        let Some(Request::Run(run)) = self.waiting.back_mut() else { unreachable!("there is one") };
-        run
+        let Some(Request::Batch(batch)) = self.waiting.back_mut() else { unreachable!("there is one") };
+        batch
     }
 }
 
-impl Requests {
+impl RequestQueue {
     /// Hands over a request when there is room.
     pub(crate) async fn put(&self, request: Request) -> Result<(), ClientError> {
-        self.put_with(request, || {}).await
+        self.enqueue_with(request, || {}).await
     }
 
     /// Hands over a request when there is room, and does something just before that.
-    pub(crate) async fn put_with(&self, request: Request, before: impl FnOnce()) -> Result<(), ClientError> {
+    pub(crate) async fn enqueue_with(&self, request: Request, before: impl FnOnce()) -> Result<(), ClientError> {
         let state = self.room().await?;
         before();
-        self.enter(state, request);
+        self.push_and_wake(state, request);
         Ok(())
     }
 
     /// Hands over a withdrawal, room or not: there is at most one for each request that has found room.
-    pub(crate) fn put_now(&self, request: Request) {
+    pub(crate) fn enqueue_now(&self, request: Request) {
         let state = self.lock();
         if state.ended.is_none() {
-            self.enter(state, request);
+            self.push_and_wake(state, request);
         }
     }
 
     /// Hands over a publication when there is room.
     pub(crate) async fn publish(&self, purpose: Purpose, event: Event) -> Result<Ticket, ClientError> {
-        Ok(self.enter_publication(self.room().await?, purpose, event))
+        Ok(self.push_publication(self.room().await?, purpose, event))
     }
 
     /// Hands over a publication if there is room now, and else gives the event back.
@@ -149,39 +149,39 @@ impl Requests {
     pub(crate) fn try_publish(&self, purpose: Purpose, event: Event) -> Result<Ticket, Event> {
         let state = self.lock();
         match state.ended.is_none() && state.has_room() {
-            true => Ok(self.enter_publication(state, purpose, event)),
+            true => Ok(self.push_publication(state, purpose, event)),
             false => Err(event),
         }
     }
 
     #[inline(always)]
-    fn enter_publication(&self, mut state: MutexGuard<'_, State>, purpose: Purpose, event: Event) -> Ticket {
-        let is_alone = state.receipts.unanswered() == 0;
+    fn push_publication(&self, mut state: MutexGuard<'_, State>, purpose: Purpose, event: Event) -> Ticket {
+        let is_idle = state.receipts.unanswered() == 0;
         let ticket = state.receipts.open();
         // The first of a burst is alone too, but the last of the burst before was not.
-        if std::mem::replace(&mut state.was_alone, is_alone) && is_alone {
-            self.write_at_once(state, Outgoing { purpose, event, ticket });
+        if std::mem::replace(&mut state.was_idle, is_idle) && is_idle {
+            self.write_directly(state, Outgoing { purpose, event, ticket });
             return ticket;
         }
         let bytes = event.as_bytes();
-        if is_plain_and_short(purpose, &event) && state.ends_in_a_row() {
-            state.run_for(bytes).push(ticket, bytes);
+        if is_plain_and_short(purpose, &event) && state.should_batch() {
+            state.batch_for(bytes).push(ticket, bytes);
             state.weight += 1;
             drop(state);
             return ticket;
         }
-        self.enter(state, Request::Publish(Outgoing { purpose, event, ticket }));
+        self.push_and_wake(state, Request::Publish(Outgoing { purpose, event, ticket }));
         ticket
     }
 
     #[inline(never)]
-    fn write_at_once(&self, mut state: MutexGuard<'_, State>, outgoing: Outgoing) {
-        let taker = state.push(Request::Publish(outgoing));
+    fn write_directly(&self, mut state: MutexGuard<'_, State>, outgoing: Outgoing) {
+        let reader = state.push(Request::Publish(outgoing));
         drop(state);
-        if let Some(taker) = taker
-            && !self.writing.go_on()
+        if let Some(reader) = reader
+            && !self.writing.try_poll()
         {
-            taker.wake();
+            reader.wake();
         }
     }
 
@@ -198,16 +198,16 @@ impl Requests {
                     return Ok(state);
                 }
             }
-            let _waiting = Arc::clone(&self.crowd);
+            let _waiting = Arc::clone(&self.blocked);
             emptied.await;
         }
     }
 
     #[inline(always)]
-    fn enter(&self, mut state: MutexGuard<'_, State>, request: Request) {
-        let taker = state.push(request);
+    fn push_and_wake(&self, mut state: MutexGuard<'_, State>, request: Request) {
+        let reader = state.push(request);
         drop(state);
-        taker.into_iter().for_each(Waker::wake);
+        reader.into_iter().for_each(Waker::wake);
     }
 
     /// Waits for requests and takes all there are, into what must be empty; false if none will come any more. Cancelling the
@@ -222,17 +222,17 @@ impl Requests {
             if state.abandoned {
                 return Poll::Ready(false);
             }
-            state.taker = Some(context.waker().clone());
+            state.reader = Some(context.waker().clone());
             return Poll::Pending;
         }
         std::mem::swap(&mut state.waiting, taken);
         state.weight = 0;
-        state.more_room = Arc::strong_count(&self.crowd) - 1;
+        state.extra_capacity = Arc::strong_count(&self.blocked) - 1;
         drop(state);
         for request in taken.iter() {
             match request {
-                Request::Command { command, .. } => self.standing.ask(command),
-                Request::Extension { command, .. } => self.standing.ask_ext(command),
+                Request::Command { command, .. } => self.active.record(command),
+                Request::Extension { command, .. } => self.active.record_ext(command),
                 _ => {}
             }
         }
@@ -281,9 +281,9 @@ impl Requests {
     pub(crate) fn abandon(&self) {
         let mut state = self.lock();
         state.abandoned = true;
-        let taker = state.taker.take();
+        let reader = state.reader.take();
         drop(state);
-        taker.into_iter().for_each(Waker::wake);
+        reader.into_iter().for_each(Waker::wake);
     }
 
     /// Nobody takes anything any more: whoever still waits is told.
@@ -314,11 +314,11 @@ impl Requests {
 /// Whether a publication may stand in a run. Each version of the protocol carries such a one.
 #[inline(always)]
 fn is_plain_and_short(purpose: Purpose, event: &Event) -> bool {
-    purpose == Purpose::default() && event.as_bytes().len() <= SHORT_BYTES
+    purpose == Purpose::default() && event.as_bytes().len() <= MAX_SHORT_EVENT_BYTES
 }
 
 /// The session's task is gone.
-pub(crate) fn over() -> ClientError {
+pub(crate) fn session_ended() -> ClientError {
     ClientError::disconnected("the session is over")
 }
 
@@ -334,16 +334,16 @@ mod tests {
     }
 
     #[test]
-    fn a_full_queue_makes_wait_until_it_is_taken() {
-        let requests = Requests::default();
-        for _ in 0..REQUESTS * SHORT_IN_ONE {
+    fn a_full_queue_blocks_senders_until_it_is_drained() {
+        let requests = RequestQueue::default();
+        for _ in 0..MAX_QUEUED_REQUESTS * SHORT_EVENTS_PER_REQUEST {
             requests.publish(Purpose::default(), event()).now_or_never().expect("room").unwrap();
         }
         let mut one_more = std::pin::pin!(requests.publish(Purpose::default(), event()));
         assert!(one_more.as_mut().now_or_never().is_none());
         let mut taken = VecDeque::new();
         assert_eq!(requests.take(&mut taken).now_or_never(), Some(true));
-        assert_eq!(taken.drain(..).flat_map(Request::into_single).count(), REQUESTS * SHORT_IN_ONE);
+        assert_eq!(taken.drain(..).flat_map(Request::unbatch).count(), MAX_QUEUED_REQUESTS * SHORT_EVENTS_PER_REQUEST);
         assert!(one_more.now_or_never().is_some());
         requests.abandon();
         assert_eq!(requests.take(&mut taken).now_or_never(), Some(true), "what was handed over comes before the end");
@@ -352,20 +352,20 @@ mod tests {
     }
 
     #[test]
-    fn a_crowd_enters_in_its_order_and_each_is_woken_once() {
-        const CROWD: usize = 40 * REQUESTS;
-        let (requests, polls) = (Requests::default(), std::cell::Cell::new(0));
+    fn blocked_senders_keep_their_order_and_are_woken_once() {
+        const SENDERS: usize = 40 * MAX_QUEUED_REQUESTS;
+        let (requests, polls) = (RequestQueue::default(), std::cell::Cell::new(0));
         let put = |number: usize| {
             let command = Box::new(Command::Unsubscribe { name: number.to_string().into() });
-            let (mut put, polls) = (Box::pin(requests.put(Request::Again { command })), &polls);
+            let (mut put, polls) = (Box::pin(requests.put(Request::Restore { command })), &polls);
             std::future::poll_fn(move |context| {
                 polls.set(polls.get() + 1);
                 put.poll_unpin(context)
             })
         };
-        let (mut crowd, mut all): (FuturesUnordered<_>, _) = ((0..CROWD).map(put).collect(), Vec::new());
-        while all.len() < CROWD {
-            while let Some(Some(result)) = crowd.next().now_or_never() {
+        let (mut blocked, mut all): (FuturesUnordered<_>, _) = ((0..SENDERS).map(put).collect(), Vec::new());
+        while all.len() < SENDERS {
+            while let Some(Some(result)) = blocked.next().now_or_never() {
                 result.unwrap();
             }
             let mut taken = VecDeque::new();
@@ -374,41 +374,41 @@ mod tests {
         }
         let is_at = |(number, request): (usize, &Request)| {
             let expected = Command::Unsubscribe { name: number.to_string().into() };
-            matches!(request, Request::Again { command } if **command == expected)
+            matches!(request, Request::Restore { command } if **command == expected)
         };
         assert!(all.iter().enumerate().all(is_at));
-        assert_eq!(polls.get(), 2 * CROWD - REQUESTS);
+        assert_eq!(polls.get(), 2 * SENDERS - MAX_QUEUED_REQUESTS);
     }
 
     #[test]
-    fn who_waits_behind_a_crowd_that_nobody_polls_gets_room() {
-        let requests = Requests::default();
+    fn senders_that_are_not_polled_do_not_block_later_ones() {
+        let requests = RequestQueue::default();
         let publish = || requests.publish(Purpose::default(), event());
-        let mut crowd: Vec<_> = (0..20 * REQUESTS).map(|_| Box::pin(publish())).collect();
-        crowd.retain_mut(|publish| publish.now_or_never().is_none());
+        let mut blocked: Vec<_> = (0..20 * MAX_QUEUED_REQUESTS).map(|_| Box::pin(publish())).collect();
+        blocked.retain_mut(|publish| publish.now_or_never().is_none());
         let mut last = std::pin::pin!(publish());
         assert!(last.as_mut().now_or_never().is_none());
-        crowd.truncate(2 * REQUESTS);
+        blocked.truncate(2 * MAX_QUEUED_REQUESTS);
         assert_eq!(requests.take(&mut VecDeque::new()).now_or_never(), Some(true));
         assert!(last.now_or_never().is_some());
-        assert_eq!(requests.lock().more_room, 2 * REQUESTS + 1, "those who have given up do not count");
+        assert_eq!(requests.lock().extra_capacity, 2 * MAX_QUEUED_REQUESTS + 1, "those who have given up do not count");
     }
 
     #[test]
-    fn the_end_is_told_to_all_who_wait() {
-        let requests = Requests::default();
+    fn ending_the_session_fails_all_waiters() {
+        let requests = RequestQueue::default();
         let ticket = requests.publish(Purpose::default(), event()).now_or_never().unwrap().unwrap();
         let mut waiting = None;
-        for _ in 0..REQUESTS * SHORT_IN_ONE {
+        for _ in 0..MAX_QUEUED_REQUESTS * SHORT_EVENTS_PER_REQUEST {
             let mut publish = Box::pin(requests.publish(Purpose::default(), event()));
             if publish.as_mut().now_or_never().is_none() {
                 waiting = Some(publish);
             }
         }
-        requests.end(&over());
+        requests.end(&session_ended());
         assert!(waiting.expect("the last finds no room").now_or_never().unwrap().is_err());
         let context = Context::from_waker(std::task::Waker::noop());
-        assert_eq!(requests.poll(ticket, &context), Poll::Ready(Err(over())));
+        assert_eq!(requests.poll(ticket, &context), Poll::Ready(Err(session_ended())));
         assert!(requests.publish(Purpose::default(), event()).now_or_never().unwrap().is_err());
     }
 }

@@ -1,16 +1,16 @@
 //! Keeps a session alive: connects, remembers what stands, and places it again after a loss.
 
-use crate::client::receipt_of;
+use crate::client::expect_receipt;
 use crate::connection::Connection;
-use crate::connection::active::{notice_of, reply_without};
-use crate::connection::failover::{Brokers, Place};
-use crate::connection::in_flight::{Abandoned, Pending};
+use crate::connection::active::{offline_reply, restore_notice};
+use crate::connection::failover::{DialTarget, Failover};
+use crate::connection::in_flight::{Abandoned, InFlight};
 use crate::connection::notices::Notices;
-use crate::connection::request_queue::Requests;
+use crate::connection::request_queue::RequestQueue;
 use crate::consume::gaps::Gaps;
 use crate::consume::inbox::Inbox;
-use crate::publish::batch::Run;
-use crate::publish::offline_buffer::Later;
+use crate::publish::batch::PublishBatch;
+use crate::publish::offline_buffer::OfflineBuffer;
 use crate::publish::receipts::Ticket;
 use crate::{ClientError, ConnectionState, ConnectionStatus, Response, Subscribed};
 use enroute_filter::{Event, Filter};
@@ -25,11 +25,11 @@ use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
 /// Waits between tries of a connection; they double until one lasts.
-const FIRST_RETRY: Duration = Duration::from_millis(50);
-const LAST_RETRY: Duration = Duration::from_secs(2);
-const LASTING: Duration = Duration::from_secs(10);
+const INITIAL_RETRY_DELAY: Duration = Duration::from_millis(50);
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(2);
+const STABLE_CONNECTION_THRESHOLD: Duration = Duration::from_secs(10);
 /// How long a session that is to end looks for a broker that takes what still waits to be published.
-const LAST_WORDS: Duration = Duration::from_secs(12);
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(12);
 
 /// The options of a session.
 #[derive(Clone, Debug)]
@@ -117,7 +117,7 @@ pub(crate) enum Request {
         answer: oneshot::Sender<Result<Reply, ClientError>>,
     },
     /// A command that stood before the connection was lost.
-    Again {
+    Restore {
         command: Box<Command>,
     },
     Extension {
@@ -129,7 +129,7 @@ pub(crate) enum Request {
         command: Box<CommandExt>,
     },
     Publish(Outgoing),
-    Run(Run),
+    Batch(PublishBatch),
     /// How the broker is; or where an event would go, if there is one.
     Status {
         event: Option<Event>,
@@ -142,20 +142,20 @@ pub(crate) enum Request {
 
 impl Request {
     /// The requests of a run, or else this one.
-    pub(crate) fn into_single(self) -> impl Iterator<Item = Request> {
-        let (run, single) = match self {
-            Request::Run(run) => (Some(run), None),
+    pub(crate) fn unbatch(self) -> impl Iterator<Item = Request> {
+        let (batch, single) = match self {
+            Request::Batch(batch) => (Some(batch), None),
             single => (None, Some(single)),
         };
-        run.into_iter().flat_map(Run::into_single).map(Request::Publish).chain(single)
+        batch.into_iter().flat_map(PublishBatch::unbatch).map(Request::Publish).chain(single)
     }
 
-    /// Who waits for the answer to a [single](Request::into_single) request. Nobody if it is the last request, whose `done` is told by being dropped.
+    /// Who waits for the answer to a [single](Request::unbatch) request. Nobody if it is the last request, whose `done` is told by being dropped.
     #[inline(always)]
     pub(crate) fn into_waiter(self) -> Option<Waiter> {
         match self {
             Request::Command { command, answer } => Some(Waiter::Command { command, answer: Some(answer) }),
-            Request::Again { command } => Some(Waiter::Command { command, answer: None }),
+            Request::Restore { command } => Some(Waiter::Command { command, answer: None }),
             Request::Publish(outgoing) => {
                 let ticket = outgoing.ticket;
                 let again = outgoing.is_numbered().then(|| Box::new(outgoing));
@@ -165,7 +165,7 @@ impl Request {
             Request::Extension { command: _, answer } => Some(Waiter::Extension { answer }),
             Request::Reattach { command } => Some(Waiter::Reattach { name: command.name().into() }),
             Request::Close { done: _ } => None,
-            Request::Run(_) => unreachable!("a run is taken apart first"),
+            Request::Batch(_) => unreachable!("a run is taken apart first"),
         }
     }
 }
@@ -195,7 +195,7 @@ pub(crate) enum Waiter {
 
 impl Waiter {
     /// Answers with an error. Whoever has stopped waiting does not mind.
-    pub(crate) fn fail(self, requests: &Requests, error: ClientError) {
+    pub(crate) fn fail(self, requests: &RequestQueue, error: ClientError) {
         match self {
             Waiter::Publish { ticket, .. } => requests.answer([(ticket, Err(error))]),
             Waiter::Command { answer: Some(answer), .. } => {
@@ -209,42 +209,42 @@ impl Waiter {
         }
     }
 
-    /// Nobody will answer on this connection. If another one `follows` it, commands are carried out there.
-    fn abandon(self, ends: &Ends, follows: bool, error: &ClientError) {
+    /// Nobody will answer on this connection. If another one `reconnects` it, commands are carried out there.
+    fn abandon(self, session: &SessionState, reconnects: bool, error: &ClientError) {
         match self {
-            Waiter::Command { command, answer: Some(answer) } if follows => {
-                let broker = ends.status.borrow().broker;
-                let _ = answer.send(reply_without(broker, &command).ok_or_else(|| error.clone()));
+            Waiter::Command { command, answer: Some(answer) } if reconnects => {
+                let broker = session.status.borrow().broker;
+                let _ = answer.send(offline_reply(broker, &command).ok_or_else(|| error.clone()));
             }
-            Waiter::Publish { again: Some(outgoing), .. } if follows => {
-                ends.set_aside(Request::Publish(*outgoing), error);
+            Waiter::Publish { again: Some(outgoing), .. } if reconnects => {
+                session.handle_offline(Request::Publish(*outgoing), error);
             }
-            waiter => waiter.fail(&ends.requests, error.clone()),
+            waiter => waiter.fail(&session.requests, error.clone()),
         }
     }
 }
 
 /// The session's task.
-pub(crate) struct Keeper<C> {
-    brokers: Brokers<C>,
+pub(crate) struct SessionTask<C> {
+    brokers: Failover<C>,
     options: Options,
-    ends: Ends,
+    session: SessionState,
 }
 
 /// The task's ends of what it shares with the handles. All of it is over when the task is, however that comes.
-pub(crate) struct Ends {
-    pub(crate) requests: Arc<Requests>,
+pub(crate) struct SessionState {
+    pub(crate) requests: Arc<RequestQueue>,
     pub(crate) inbox: Arc<Inbox>,
     pub(crate) notices: Arc<Notices>,
     pub(crate) gaps: Arc<Gaps>,
     pub(crate) status: Arc<watch::Sender<ConnectionStatus>>,
     pub(crate) losses: watch::Sender<u64>,
-    pub(crate) later: Later,
+    pub(crate) offline: OfflineBuffer,
     /// Why it is over then.
     pub(crate) reason: ClientError,
 }
 
-impl Ends {
+impl SessionState {
     fn connected_to<S: AsyncRead + AsyncWrite + Send + Unpin + 'static>(&self, connection: &Connection<S>) {
         self.status.send_modify(|status| {
             status.state = ConnectionState::Connected;
@@ -259,7 +259,7 @@ impl Ends {
     /// create a second subscription.
     fn end_stranded_consumers(&self, broker: BrokerId, has_extensions: bool) {
         let home = self.status.borrow().broker.unwrap_or(broker);
-        for name in self.requests.standing.stranded(home == broker, has_extensions) {
+        for name in self.requests.active.stranded(home == broker, has_extensions) {
             let error = if home == broker {
                 ClientError::Unsendable(WireError::Older { what: "attaching without a filter" })
             } else {
@@ -272,7 +272,7 @@ impl Ends {
     }
 
     fn end_consumer(&self, name: &str, error: ClientError) {
-        self.requests.standing.forget_durable(name);
+        self.requests.active.remove_consumer(name);
         self.inbox.durable.end(name, error);
     }
 
@@ -289,14 +289,14 @@ impl Ends {
     }
 
     /// The access rules of the broker leave so much of a subscription. `again` if it was placed already: else the answer to that follows.
-    pub(crate) fn on_judged(&self, name: Arc<str>, left: Result<Filter, Refusal>, again: bool) {
+    pub(crate) fn on_access_change(&self, name: Arc<str>, left: Result<Filter, Refusal>, again: bool) {
         let result = match left {
             Ok(filter) => {
-                self.requests.standing.narrow(name.clone(), filter);
+                self.requests.active.narrow(name.clone(), filter);
                 Ok(Subscribed::Partial { missing: Vec::new() })
             }
             Err(refusal) => {
-                self.requests.standing.end(&name);
+                self.requests.active.end(&name);
                 let error = ClientError::from(refusal);
                 self.inbox.stream(&name).iter().for_each(|queue| _ = self.inbox.end_stream(queue, error.clone()));
                 self.inbox.durable.end(&name, error.clone());
@@ -309,37 +309,37 @@ impl Ends {
     }
 
     /// A request for which there is no connection: it waits for one, or is answered.
-    fn set_aside(&self, request: Request, error: &ClientError) {
+    fn handle_offline(&self, request: Request, error: &ClientError) {
         match request {
             Request::Publish(outgoing) => {
-                let dropped = self.later.put(outgoing);
+                let dropped = self.offline.put(outgoing);
                 self.status.send_if_modified(|status| {
                     status.unpublished += dropped.len() as u64;
                     !dropped.is_empty()
                 });
                 self.requests.answer(dropped.into_iter().map(|ticket| (ticket, Err(error.clone()))));
             }
-            Request::Run(run) => run.into_single().for_each(|it| self.set_aside(Request::Publish(it), error)),
-            Request::Close { done } => self.later.close(done),
+            Request::Batch(batch) => batch.unbatch().for_each(|it| self.handle_offline(Request::Publish(it), error)),
+            Request::Close { done } => self.offline.close(done),
             request => request.into_waiter().into_iter().for_each(|waiter| waiter.abandon(self, true, error)),
         }
     }
 
     /// Sets requests aside while there is no connection; returns when nobody wants one any more, or only for what still waits.
-    async fn alone(&self, error: &ClientError) {
+    async fn serve_offline(&self, error: &ClientError) {
         let mut taken = VecDeque::new();
         let mut is_closing = false;
         while !is_closing && self.requests.take(&mut taken).await {
             is_closing = taken.iter().any(|request| matches!(request, Request::Close { .. }));
-            taken.drain(..).for_each(|request| self.set_aside(request, error));
+            taken.drain(..).for_each(|request| self.handle_offline(request, error));
         }
-        if !self.later.is_empty() {
-            tokio::time::sleep(LAST_WORDS).await; // sleep: a broker may come until then
+        if !self.offline.is_empty() {
+            tokio::time::sleep(FLUSH_TIMEOUT).await; // sleep: a broker may come until then
         }
     }
 }
 
-impl Drop for Ends {
+impl Drop for SessionState {
     fn drop(&mut self) {
         self.status.send_modify(|status| status.state = ConnectionState::Closed);
         self.requests.end(&self.reason);
@@ -349,112 +349,112 @@ impl Drop for Ends {
     }
 }
 
-impl<C, F, S> Keeper<C>
+impl<C, F, S> SessionTask<C>
 where
-    C: FnMut(Place) -> F + Send + 'static,
+    C: FnMut(DialTarget) -> F + Send + 'static,
     F: Future<Output = Result<S, ClientError>> + Send + 'static,
     S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
-    pub(crate) fn new(brokers: Brokers<C>, options: Options, ends: Ends) -> Keeper<C> {
-        Keeper { brokers, options, ends }
+    pub(crate) fn new(brokers: Failover<C>, options: Options, session: SessionState) -> SessionTask<C> {
+        SessionTask { brokers, options, session }
     }
 
     /// A connection, over which the handles may be told of.
     pub(crate) async fn connect(&mut self) -> Result<Connection<S>, ClientError> {
         let connection = self.brokers.connect(&self.options).await?;
-        self.ends.connected_to(&connection);
+        self.session.connected_to(&connection);
         Ok(connection)
     }
 
     /// Runs the session to its end, beginning with a connection if there is one.
     pub(crate) async fn run(mut self, mut connection: Option<Connection<S>>) {
         // A crowd that has lost its broker does not come back at once.
-        let mut wait = if connection.is_some() { FIRST_RETRY } else { Duration::ZERO };
+        let mut wait = if connection.is_some() { INITIAL_RETRY_DELAY } else { Duration::ZERO };
         let mut lost = ClientError::disconnected("no broker has been reached yet");
         loop {
             let (current, first) = match connection.take() {
                 Some(connection) => (connection, VecDeque::new()),
                 None => {
                     let Some(connection) = self.reconnect(&lost, &mut wait).await else { break };
-                    self.ends.notices.push(Notice::Reconnected { broker: connection.broker() });
-                    let mut first = self.ends.requests.standing.again(connection.has_extensions());
-                    let replays = self.ends.inbox.durable.again();
-                    first.extend(replays.into_iter().map(|command| Request::Again { command: Box::new(command) }));
-                    first.extend(self.ends.requests.producer.failover_request(connection.broker()));
-                    first.extend(self.ends.later.take());
+                    self.session.notices.push(Notice::Reconnected { broker: connection.broker() });
+                    let mut first = self.session.requests.active.restore_requests(connection.has_extensions());
+                    let replays = self.session.inbox.durable.restore_commands();
+                    first.extend(replays.into_iter().map(|command| Request::Restore { command: Box::new(command) }));
+                    first.extend(self.session.requests.producer.failover_request(connection.broker()));
+                    first.extend(self.session.offline.take());
                     (connection, first)
                 }
             };
             let began = Instant::now();
-            let Err(error) = self.use_up(current, first).await else { break };
+            let Err(error) = self.run_connection(current, first).await else { break };
             lost = error;
-            if began.elapsed() >= LASTING {
-                wait = FIRST_RETRY;
+            if began.elapsed() >= STABLE_CONNECTION_THRESHOLD {
+                wait = INITIAL_RETRY_DELAY;
             }
         }
     }
 
     /// Runs a connection to its end. The error says why, if another one is to follow.
-    async fn use_up(&mut self, connection: Connection<S>, first: VecDeque<Request>) -> Result<(), ClientError> {
-        let pending = Arc::new(Pending::new(connection.max_requests(), first));
-        let ends = &self.ends;
-        let result = connection.run(ends, &pending, |waiter, frame| on_reply(waiter, frame, ends)).await;
+    async fn run_connection(&mut self, connection: Connection<S>, first: VecDeque<Request>) -> Result<(), ClientError> {
+        let pending = Arc::new(InFlight::new(connection.max_requests(), first));
+        let session = &self.session;
+        let result = connection.run(session, &pending, |waiter, frame| on_reply(waiter, frame, session)).await;
         let error = result.as_ref().err().cloned();
         let error = error.unwrap_or_else(|| ClientError::disconnected("the session was closed"));
         tracing::debug!(%error, "connection of a session ended");
-        ends.inbox.asked.end_all(&error);
+        session.inbox.replies.end_all(&error);
         let Abandoned { sent, unsent } = pending.abandoned();
         let is_closing = unsent.iter().any(|request| matches!(request, Request::Close { .. }));
-        let goes_on = result.is_err() && self.options.reconnect && !is_closing;
+        let reconnects = result.is_err() && self.options.reconnect && !is_closing;
         // Whoever is told that something has failed can wait for the next connection.
-        ends.status.send_modify(|status| {
-            status.state = if goes_on { ConnectionState::Connecting } else { ConnectionState::Closed };
-            status.interruptions += u64::from(goes_on);
+        session.status.send_modify(|status| {
+            status.state = if reconnects { ConnectionState::Connecting } else { ConnectionState::Closed };
+            status.interruptions += u64::from(reconnects);
             status.last_error = result.as_ref().err().cloned().or_else(|| status.last_error.take());
         });
-        sent.into_iter().for_each(|waiter| waiter.abandon(ends, goes_on, &error));
+        sent.into_iter().for_each(|waiter| waiter.abandon(session, reconnects, &error));
         if result.is_err() {
-            ends.notices.push(Notice::Disconnected { reason: error.to_string() });
+            session.notices.push(Notice::Disconnected { reason: error.to_string() });
         }
-        if goes_on {
-            unsent.into_iter().for_each(|request| ends.set_aside(request, &error));
+        if reconnects {
+            unsent.into_iter().for_each(|request| session.handle_offline(request, &error));
             return Err(error);
         }
-        let waiters = unsent.into_iter().flat_map(Request::into_single).filter_map(Request::into_waiter);
-        waiters.for_each(|waiter| waiter.abandon(ends, false, &error));
-        self.ends.reason = error;
+        let waiters = unsent.into_iter().flat_map(Request::unbatch).filter_map(Request::into_waiter);
+        waiters.for_each(|waiter| waiter.abandon(session, false, &error));
+        self.session.reason = error;
         Ok(())
     }
 
     /// Tries until there is a connection, or nobody wants one any more.
     async fn reconnect(&mut self, lost: &ClientError, wait: &mut Duration) -> Option<Connection<S>> {
-        let Keeper { brokers, options, ends } = self;
-        let mut alone = std::pin::pin!(ends.alone(lost));
-        let mut told = None;
+        let SessionTask { brokers, options, session } = self;
+        let mut serving = std::pin::pin!(session.serve_offline(lost));
+        let mut reported = None;
         loop {
             let pause = jittered(*wait);
-            *wait = (*wait * 2).clamp(FIRST_RETRY, LAST_RETRY);
+            *wait = (*wait * 2).clamp(INITIAL_RETRY_DELAY, MAX_RETRY_DELAY);
             let attempt = async {
                 tokio::time::sleep(pause).await; // sleep: before trying again
                 let connection = brokers.connect(options).await?;
-                ends.requests.producer.admit(connection.broker()).map(|()| connection)
+                session.requests.producer.admit(connection.broker()).map(|()| connection)
             };
             let error = tokio::select! {
                 result = attempt => match result {
                     Ok(connection) => {
-                        ends.end_stranded_consumers(connection.broker(), connection.has_extensions());
-                        ends.connected_to(&connection);
+                        session.end_stranded_consumers(connection.broker(), connection.has_extensions());
+                        session.connected_to(&connection);
                         return Some(connection);
                     }
                     Err(error) => error,
                 },
-                () = &mut alone => return None,
+                () = &mut serving => return None,
             };
             tracing::debug!(%error, "no connection yet");
-            ends.status.send_modify(|status| status.last_error = Some(error.clone()));
-            if is_news(&error) && told.as_ref() != Some(&error) {
-                ends.notices.push(Notice::Disconnected { reason: error.to_string() });
-                told = Some(error);
+            session.status.send_modify(|status| status.last_error = Some(error.clone()));
+            if is_worth_reporting(&error) && reported.as_ref() != Some(&error) {
+                session.notices.push(Notice::Disconnected { reason: error.to_string() });
+                reported = Some(error);
             }
         }
     }
@@ -466,7 +466,7 @@ fn jittered(wait: Duration) -> Duration {
 }
 
 /// Whether an error says more than that there is no broker at present: somebody is there who does not take this client, and may never.
-fn is_news(error: &ClientError) -> bool {
+fn is_worth_reporting(error: &ClientError) -> bool {
     match error {
         ClientError::Unreachable { .. } | ClientError::Disconnected { .. } => false,
         ClientError::HelloRefused(refused) => refused.code != RefusalCode::ShuttingDown,
@@ -478,11 +478,11 @@ fn is_news(error: &ClientError) -> bool {
 }
 
 /// Passes an answer on, and remembers what it means.
-fn on_reply(waiter: Waiter, frame: ServerFrame, ends: &Ends) {
-    let Ends { requests, notices, inbox, .. } = ends;
+fn on_reply(waiter: Waiter, frame: ServerFrame, session: &SessionState) {
+    let SessionState { requests, notices, inbox, .. } = session;
     match (waiter, frame) {
         (Waiter::Command { command, answer }, ServerFrame::Reply { reply, .. }) => {
-            requests.standing.answered(&command, &reply);
+            requests.active.answered(&command, &reply);
             if let (Command::Acknowledge { name, upto }, Reply::Stored) = (&*command, &reply) {
                 inbox.durable.confirm(name, *upto);
             }
@@ -506,12 +506,12 @@ fn on_reply(waiter: Waiter, frame: ServerFrame, ends: &Ends) {
                             _ => {}
                         }
                     }
-                    notice_of(*command, reply).into_iter().for_each(|notice| notices.push(notice));
+                    restore_notice(*command, reply).into_iter().for_each(|notice| notices.push(notice));
                 }
             }
         }
         (Waiter::Publish { ticket, .. }, ServerFrame::Reply { reply, .. }) => {
-            requests.answer([(ticket, receipt_of(reply))]);
+            requests.answer([(ticket, expect_receipt(reply))]);
         }
         (Waiter::Status { answer }, ServerFrame::Status { json, .. }) => drop(answer.send(Ok(json))),
         (Waiter::Status { answer }, ServerFrame::Reply { reply: Reply::Refused(refusal), .. }) => {
@@ -522,7 +522,7 @@ fn on_reply(waiter: Waiter, frame: ServerFrame, ends: &Ends) {
             if let Reply::Refused(refusal) = &reply
                 && *refusal != Refusal::ShuttingDown
             {
-                ends.end_consumer(&name, refusal.clone().into());
+                session.end_consumer(&name, refusal.clone().into());
             }
             notices.push(Notice::Resubscribed { name, result: Subscribed::from_reply(reply) });
         }

@@ -1,6 +1,6 @@
 //! What has come for subscriptions that lose nothing: durable ones, and those that begin in the past.
 
-use crate::client::stored;
+use crate::client::expect_stored;
 use crate::consume::gaps::GapList;
 use crate::consume::handle::subscribed;
 use crate::{Client, ClientError, Delivery, Subscribed};
@@ -15,18 +15,18 @@ use tokio::time::Instant;
 
 /// What has come for durable subscriptions, by their names. The broker sends no more than it lets be unacknowledged.
 #[derive(Default)]
-pub(crate) struct Gathered(Mutex<HashMap<Arc<str>, Arc<Waiting>>>);
+pub(crate) struct ConsumerQueues(Mutex<HashMap<Arc<str>, Arc<ConsumerQueue>>>);
 
 /// What waits for one of them.
 #[derive(Debug, Default)]
-pub(crate) struct Waiting {
+pub(crate) struct ConsumerQueue {
     state: Mutex<State>,
     changed: Notify,
 }
 
 /// An event that has come.
 #[derive(Debug)]
-pub(crate) struct Came {
+pub(crate) struct Received {
     /// Whose position it is.
     pub(crate) broker: BrokerId,
     pub(crate) at: Position,
@@ -40,23 +40,23 @@ pub(crate) struct Came {
     published: Option<Instant>,
 }
 
-impl Came {
+impl Received {
     /// Of one broker the order says that; of two, the time.
-    pub(crate) fn is_newer_than(&self, earlier: &Came) -> bool {
+    pub(crate) fn is_newer_than(&self, earlier: &Received) -> bool {
         self.delivery.id.origin == earlier.delivery.id.origin || self.published > earlier.published
     }
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct State {
-    pub(crate) waiting: VecDeque<Came>,
+    pub(crate) waiting: VecDeque<Received>,
     /// Whether other clients get some of the events: then one may come again that another client has not dealt with.
     pub(crate) shared: bool,
     /// What the application has of a shared durable subscription, with its broker. That comes again on a new connection, as does all that
     /// waits; other clients may get it first.
-    pub(crate) in_hand: Option<BTreeSet<(BrokerId, Position)>>,
+    pub(crate) in_flight: Option<BTreeSet<(BrokerId, Position)>>,
     /// Set if they begin in the past and end with the session.
-    pub(crate) past: Option<Past>,
+    pub(crate) past: Option<ReplayState>,
     /// All up to here has come, from this broker. What comes again on a new connection is no news.
     reached: Option<(BrokerId, Position)>,
     /// The last acknowledgement that the broker has confirmed.
@@ -73,7 +73,7 @@ impl State {
 
 /// From where a subscription goes on when it is placed again.
 #[derive(Debug)]
-pub(crate) struct Past {
+pub(crate) struct ReplayState {
     pub(crate) filter: Filter,
     /// How far it reached back when it was placed.
     pub(crate) since: Duration,
@@ -83,7 +83,7 @@ pub(crate) struct Past {
     pub(crate) is_caught_up: bool,
 }
 
-impl Past {
+impl ReplayState {
     pub(crate) fn command(&self, name: &Arc<str>) -> Command {
         Command::Replay {
             name: name.clone(),
@@ -94,7 +94,7 @@ impl Past {
     }
 }
 
-impl Waiting {
+impl ConsumerQueue {
     fn end(&self, reason: &ClientError) {
         self.lock().end.get_or_insert_with(|| reason.clone());
         self.changed.notify_one();
@@ -105,7 +105,7 @@ impl Waiting {
     }
 }
 
-impl Gathered {
+impl ConsumerQueues {
     /// Takes in a delivery from a broker, with its position there.
     pub(crate) fn push(
         &self,
@@ -116,12 +116,12 @@ impl Gathered {
         let waiting = delivery.subscriptions.first().and_then(|name| self.lock().get(name).cloned());
         let Some(waiting) = waiting else { return };
         let mut state = waiting.lock();
-        if state.in_hand.as_ref().is_some_and(|in_hand| in_hand.contains(&(broker, at))) {
+        if state.in_flight.as_ref().is_some_and(|in_flight| in_flight.contains(&(broker, at))) {
             return;
         }
         // What the broker has taken back and given again before it was begun.
-        if state.in_hand.is_some()
-            && let Some(same) = state.waiting.iter_mut().find(|came| (came.broker, came.at) == (broker, at))
+        if state.in_flight.is_some()
+            && let Some(same) = state.waiting.iter_mut().find(|received| (received.broker, received.at) == (broker, at))
         {
             same.tries = tries;
             return;
@@ -138,7 +138,7 @@ impl Gathered {
                 past.last.insert(delivery.id.origin, delivery.id);
             }
             let (is_past, published) = (!state.is_caught_up(), Instant::now().checked_sub(age));
-            state.waiting.push_back(Came { broker, at, tries, delivery, is_durable: durable, is_past, published });
+            state.waiting.push_back(Received { broker, at, tries, delivery, is_durable: durable, is_past, published });
             drop(state);
             waiting.changed.notify_one();
         }
@@ -169,10 +169,10 @@ impl Gathered {
     }
 
     /// What is to be placed again on a new connection, besides durable subscriptions.
-    pub(crate) fn again(&self) -> Vec<Command> {
-        let place = |(name, waiting): (&Arc<str>, &Arc<Waiting>)| {
+    pub(crate) fn restore_commands(&self) -> Vec<Command> {
+        let index = |(name, waiting): (&Arc<str>, &Arc<ConsumerQueue>)| {
             let mut state = waiting.lock();
-            if state.in_hand.is_some() {
+            if state.in_flight.is_some() {
                 state.waiting.clear();
             }
             let command = state.past.as_ref()?.command(name);
@@ -180,7 +180,7 @@ impl Gathered {
             state.reached = None;
             Some(command)
         };
-        self.lock().iter().filter_map(place).collect()
+        self.lock().iter().filter_map(index).collect()
     }
 
     /// Nothing more will come for one of them.
@@ -195,7 +195,7 @@ impl Gathered {
     }
 
     /// Closes one of them, if it has not been opened anew.
-    fn close(&self, name: &str, waiting: &Arc<Waiting>) -> bool {
+    fn close(&self, name: &str, waiting: &Arc<ConsumerQueue>) -> bool {
         let mut all = self.lock();
         let is_current = all.get(name).is_some_and(|current| Arc::ptr_eq(current, waiting));
         if is_current {
@@ -204,56 +204,56 @@ impl Gathered {
         is_current
     }
 
-    fn open(&self, name: Arc<str>) -> Arc<Waiting> {
-        let waiting = Arc::<Waiting>::default();
+    fn open(&self, name: Arc<str>) -> Arc<ConsumerQueue> {
+        let waiting = Arc::<ConsumerQueue>::default();
         let older = self.lock().insert(name, waiting.clone());
         let reason = ClientError::disconnected("this session has attached to the subscription again");
         older.into_iter().for_each(|older| older.end(&reason));
         waiting
     }
 
-    fn lock(&self) -> MutexGuard<'_, HashMap<Arc<str>, Arc<Waiting>>> {
+    fn lock(&self) -> MutexGuard<'_, HashMap<Arc<str>, Arc<ConsumerQueue>>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// A subscription whose events come this way; the broker is told when it is dropped.
 #[derive(Debug)]
-pub(crate) struct Taking {
+pub(crate) struct Consumer {
     pub(crate) client: Client,
     pub(crate) name: Arc<str>,
-    pub(crate) waiting: Arc<Waiting>,
+    pub(crate) waiting: Arc<ConsumerQueue>,
     /// How far it had got when it was made.
-    pub(crate) answer: Subscribed,
+    pub(crate) subscribed: Subscribed,
 }
 
 /// The request that starts the deliveries.
-pub(crate) enum Opening {
+pub(crate) enum StartRequest {
     Command(Command),
     Extension(CommandExt),
 }
 
-impl Taking {
+impl Consumer {
     /// Places a subscription. `begin` is done before anything comes.
     pub(crate) async fn begin(
         client: Client,
         name: Arc<str>,
-        opening: Opening,
+        request: StartRequest,
         begin: impl FnOnce(&mut State),
-    ) -> Result<Taking, ClientError> {
+    ) -> Result<Consumer, ClientError> {
         let waiting = client.inbox().durable.open(name.clone());
         begin(&mut waiting.lock());
-        let answer = Subscribed::Partial { missing: Vec::new() };
-        let mut taking = Taking { client, name, waiting, answer };
-        taking.answer = match opening {
-            Opening::Command(command) => Subscribed::from_reply(taking.client.command(command).await?)?,
-            Opening::Extension(command) => subscribed(taking.client.command_ext(command).await?)?,
+        let partial = Subscribed::Partial { missing: Vec::new() };
+        let mut consumer = Consumer { client, name, waiting, subscribed: partial };
+        consumer.subscribed = match request {
+            StartRequest::Command(command) => Subscribed::from_reply(consumer.client.command(command).await?)?,
+            StartRequest::Extension(command) => subscribed(consumer.client.command_ext(command).await?)?,
         };
-        Ok(taking)
+        Ok(consumer)
     }
 
     /// Waits for the next event; none when there will be no more. Cancelling the wait loses nothing.
-    pub(crate) async fn next(&self) -> Option<Came> {
+    pub(crate) async fn next(&self) -> Option<Received> {
         loop {
             {
                 let mut state = self.waiting.lock();
@@ -265,16 +265,16 @@ impl Taking {
         }
     }
 
-    pub(crate) fn try_next(&self) -> Option<Came> {
+    pub(crate) fn try_next(&self) -> Option<Received> {
         self.waiting.lock().waiting.pop_front()
     }
 
     /// Waits for the next event that arrived before the replay had caught up. Cancel safe.
-    pub(crate) async fn next_past(&self) -> Option<Came> {
+    pub(crate) async fn next_past(&self) -> Option<Received> {
         loop {
             {
                 let mut state = self.waiting.lock();
-                if state.waiting.front().is_some_and(|came| came.is_past) {
+                if state.waiting.front().is_some_and(|received| received.is_past) {
                     return state.waiting.pop_front();
                 }
                 if state.is_caught_up() || state.end.is_some() {
@@ -292,13 +292,13 @@ impl Taking {
         upto: Position,
     ) -> impl Future<Output = Result<(), ClientError>> + Send + use<> {
         let (client, command) = (self.client.clone(), Command::Acknowledge { name: self.name.clone(), upto });
-        let mut reply = client.command_eagerly(command.clone());
+        let mut reply = client.command_pipelined(command.clone());
         async move {
             loop {
-                let result = reply.await.and_then(stored);
+                let result = reply.await.and_then(expect_stored);
                 match &result {
                     Err(ClientError::Disconnected { .. }) if client.connected().await? == broker => {
-                        reply = client.command_eagerly(command.clone());
+                        reply = client.command_pipelined(command.clone());
                     }
                     _ => return result,
                 }
@@ -319,10 +319,10 @@ impl Taking {
     }
 }
 
-impl Drop for Taking {
+impl Drop for Consumer {
     fn drop(&mut self) {
         if self.client.inbox().durable.close(&self.name, &self.waiting) {
-            self.client.command_now(Command::Unsubscribe { name: self.name.clone() });
+            self.client.command_nowait(Command::Unsubscribe { name: self.name.clone() });
         }
     }
 }

@@ -1,6 +1,6 @@
 //! The only consumer of a durable subscription.
 
-use crate::consume::consumer::{Came, Opening, Taking};
+use crate::consume::consumer::{Consumer, Received, StartRequest};
 use crate::{Client, ClientError, Delivery, DurableHandle, Subscribed};
 use enroute_filter::Filter;
 use enroute_protocol::{BrokerId, Command, EventId, Gap, Position};
@@ -15,9 +15,9 @@ use std::sync::Arc;
 /// place.
 #[derive(Debug)]
 pub struct DurableSubscription {
-    taking: Taking,
+    consumer: Consumer,
     /// The events that the application has received and not acknowledged.
-    taken: VecDeque<(BrokerId, Position, EventId)>,
+    unacked: VecDeque<(BrokerId, Position, EventId)>,
 }
 
 impl Client {
@@ -51,27 +51,27 @@ impl DurableSubscription {
     pub(crate) async fn begin(
         client: Client,
         name: Arc<str>,
-        opening: Opening,
+        request: StartRequest,
     ) -> Result<DurableSubscription, ClientError> {
-        let taking = Taking::begin(client, name, opening, |_| {}).await?;
-        Ok(DurableSubscription { taking, taken: VecDeque::new() })
+        let consumer = Consumer::begin(client, name, request, |_| {}).await?;
+        Ok(DurableSubscription { consumer, unacked: VecDeque::new() })
     }
 
     /// Waits for the next event. Returns `None` when the consumer has [ended](DurableSubscription::ended). This method
     /// is cancel safe.
     pub async fn next(&mut self) -> Option<Delivery> {
-        let came = self.taking.next().await?;
-        Some(self.take(came))
+        let received = self.consumer.next().await?;
+        Some(self.take(received))
     }
 
     /// Returns the next event if it has already arrived.
     pub fn try_next(&mut self) -> Option<Delivery> {
-        let came = self.taking.try_next()?;
-        Some(self.take(came))
+        let received = self.consumer.try_next()?;
+        Some(self.take(received))
     }
 
-    fn take(&mut self, Came { broker, at, delivery, .. }: Came) -> Delivery {
-        self.taken.push_back((broker, at, delivery.id));
+    fn take(&mut self, Received { broker, at, delivery, .. }: Received) -> Delivery {
+        self.unacked.push_back((broker, at, delivery.id));
         delivery
     }
 
@@ -82,10 +82,10 @@ impl DurableSubscription {
     /// [`ClientError::Disconnected`] if the connection was lost; call it again after the reconnect.
     /// [`ClientError::Refused`] if another consumer has taken over.
     pub async fn ack(&mut self, delivery: &Delivery) -> Result<(), ClientError> {
-        let Some((place, upto)) = self.place_of(delivery.id) else { return Ok(()) };
-        let Taking { client, name, .. } = &self.taking;
-        crate::client::stored(client.command(Command::Acknowledge { name: name.clone(), upto }).await?)?;
-        self.taken.drain(..=place);
+        let Some((index, upto)) = self.find(delivery.id) else { return Ok(()) };
+        let Consumer { client, name, .. } = &self.consumer;
+        crate::client::expect_stored(client.command(Command::Acknowledge { name: name.clone(), upto }).await?)?;
+        self.unacked.drain(..=index);
         Ok(())
     }
 
@@ -95,10 +95,10 @@ impl DurableSubscription {
     /// # Errors
     /// [`ClientError::Disconnected`] if the session has ended, and [`ClientError::Refused`] if the consumer has ended.
     pub fn ack_pipelined(&mut self, event: EventId) -> impl Future<Output = Result<(), ClientError>> + Send + use<> {
-        let confirmation = self.place_of(event).map(|(place, upto)| {
-            let broker = self.taken[place].0;
-            self.taken.drain(..=place);
-            self.taking.acknowledge(broker, upto)
+        let confirmation = self.find(event).map(|(index, upto)| {
+            let broker = self.unacked[index].0;
+            self.unacked.drain(..=index);
+            self.consumer.acknowledge(broker, upto)
         });
         async move {
             match confirmation {
@@ -111,10 +111,10 @@ impl DurableSubscription {
     /// Acknowledges an event and all earlier ones without a confirmation. They are redelivered if the connection or the
     /// broker fails at that moment. Returns false if no unacknowledged event has this id.
     pub fn ack_nowait(&mut self, event: EventId) -> bool {
-        let Some((place, upto)) = self.place_of(event) else { return false };
-        let Taking { client, name, .. } = &self.taking;
-        client.command_now(Command::Acknowledge { name: name.clone(), upto });
-        self.taken.drain(..=place);
+        let Some((index, upto)) = self.find(event) else { return false };
+        let Consumer { client, name, .. } = &self.consumer;
+        client.command_nowait(Command::Acknowledge { name: name.clone(), upto });
+        self.unacked.drain(..=index);
         true
     }
 
@@ -131,42 +131,42 @@ impl DurableSubscription {
         self.ack_nowait(event)
     }
 
-    /// The index of an event in `taken`, and its position in the log of the current broker.
-    fn place_of(&mut self, event: EventId) -> Option<(usize, Position)> {
-        let present = self.taking.client.broker();
-        self.taken.retain(|(broker, ..)| *broker == present);
-        let place = self.taken.iter().position(|(_, _, id)| *id == event)?;
-        Some((place, self.taken[place].1))
+    /// The index of an event in `unacked`, and its position in the log of the current broker.
+    fn find(&mut self, event: EventId) -> Option<(usize, Position)> {
+        let present = self.consumer.client.broker();
+        self.unacked.retain(|(broker, ..)| *broker == present);
+        let index = self.unacked.iter().position(|(_, _, id)| *id == event)?;
+        Some((index, self.unacked[index].1))
     }
 
     /// Returns the gaps that the broker has reported since the last call. A gap is a range of lost events that may have
     /// matched. Brokers report gaps per session, so some may concern another subscription of the same session.
     pub fn take_gaps(&mut self) -> Vec<Gap> {
-        self.taking.take_gaps()
+        self.consumer.take_gaps()
     }
 
     /// The number of events that have arrived and that [`next`](DurableSubscription::next) has not returned yet.
     pub fn buffered(&self) -> usize {
-        self.taking.buffered()
+        self.consumer.buffered()
     }
 
     /// The session with the subscription's home, for its connection state and notices.
     pub fn client(&self) -> &Client {
-        &self.taking.client
+        &self.consumer.client
     }
 
     /// The subscription's name.
     pub fn name(&self) -> &str {
-        &self.taking.name
+        &self.consumer.name
     }
 
     /// How far the subscription had propagated when the consumer attached.
     pub fn subscribed(&self) -> &Subscribed {
-        &self.taking.answer
+        &self.consumer.subscribed
     }
 
     /// The reason why the consumer has ended, if it has. Buffered events can still be read.
     pub fn ended(&self) -> Option<ClientError> {
-        self.taking.ended()
+        self.consumer.ended()
     }
 }

@@ -1,16 +1,16 @@
 //! Members of queue groups.
 
-use crate::consume::consumer::{Came, Opening, Taking};
+use crate::consume::consumer::{Consumer, Received, StartRequest};
 use crate::{Client, ClientError, Delivery, Subscribed};
 use enroute_filter::Filter;
-use enroute_protocol::{Command, Position, Sharing};
+use enroute_protocol::{Command, MemberOptions, Position};
 use std::collections::BTreeSet;
 use std::ops::Deref;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// The options of a member of a queue group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct GroupOptions(Sharing);
+pub struct GroupOptions(MemberOptions);
 
 impl GroupOptions {
     /// Returns the defaults: 16 events in flight and no partition key.
@@ -34,8 +34,8 @@ impl GroupOptions {
     }
 }
 
-impl From<Sharing> for GroupOptions {
-    fn from(sharing: Sharing) -> GroupOptions {
+impl From<MemberOptions> for GroupOptions {
+    fn from(sharing: MemberOptions) -> GroupOptions {
         GroupOptions(sharing)
     }
 }
@@ -44,8 +44,8 @@ impl From<Sharing> for GroupOptions {
 /// go to other members.
 #[derive(Debug)]
 pub struct Member {
-    in_hand: InHand,
-    taking: Taking,
+    in_flight: InFlight,
+    consumer: Consumer,
 }
 
 /// An event that only this member has received. Dropping it acknowledges it, which makes room for the next one.
@@ -53,16 +53,16 @@ pub struct Member {
 pub struct GroupMessage {
     at: Position,
     delivery: Delivery,
-    in_hand: InHand,
+    in_flight: InFlight,
     client: Client,
     name: Arc<str>,
 }
 
 /// What the application has taken and not dropped.
 #[derive(Clone, Debug, Default)]
-struct InHand(Arc<Mutex<BTreeSet<Position>>>);
+struct InFlight(Arc<Mutex<BTreeSet<Position>>>);
 
-impl InHand {
+impl InFlight {
     fn lock(&self) -> MutexGuard<'_, BTreeSet<Position>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -91,15 +91,16 @@ impl Client {
         self.group(name, filter, options.0).await
     }
 
-    /// Old name of [`Client::join_group`]. [`Sharing`] is the old form of [`GroupOptions`].
+    /// Old name of [`Client::join_group`]. [`MemberOptions`] is the old form of [`GroupOptions`].
     ///
     /// # Errors
     /// As [`Client::subscribe`].
-    pub async fn group(&self, name: &str, filter: Filter, sharing: Sharing) -> Result<Member, ClientError> {
+    pub async fn group(&self, name: &str, filter: Filter, sharing: MemberOptions) -> Result<Member, ClientError> {
         let command = Command::Join { name: name.into(), filter, sharing };
-        let taking =
-            Taking::begin(self.clone(), name.into(), Opening::Command(command), |state| state.shared = true).await?;
-        Ok(Member { in_hand: InHand::default(), taking })
+        let consumer =
+            Consumer::begin(self.clone(), name.into(), StartRequest::Command(command), |state| state.shared = true)
+                .await?;
+        Ok(Member { in_flight: InFlight::default(), consumer })
     }
 }
 
@@ -107,39 +108,39 @@ impl Member {
     /// Waits for the next event. Returns `None` when the membership has [ended](Member::ended). This method is cancel
     /// safe.
     pub async fn next(&mut self) -> Option<GroupMessage> {
-        let came = self.taking.next().await?;
-        Some(self.take(came))
+        let received = self.consumer.next().await?;
+        Some(self.take(received))
     }
 
     /// Returns the next event if it has already arrived.
     pub fn try_next(&mut self) -> Option<GroupMessage> {
-        let came = self.taking.try_next()?;
-        Some(self.take(came))
+        let received = self.consumer.try_next()?;
+        Some(self.take(received))
     }
 
-    fn take(&mut self, Came { at, delivery, .. }: Came) -> GroupMessage {
-        self.in_hand.lock().insert(at);
-        let (client, name) = (self.taking.client.clone(), self.taking.name.clone());
-        GroupMessage { at, delivery, in_hand: self.in_hand.clone(), client, name }
+    fn take(&mut self, Received { at, delivery, .. }: Received) -> GroupMessage {
+        self.in_flight.lock().insert(at);
+        let (client, name) = (self.consumer.client.clone(), self.consumer.name.clone());
+        GroupMessage { at, delivery, in_flight: self.in_flight.clone(), client, name }
     }
 
     /// How far the subscription had propagated when the member joined.
     pub fn subscribed(&self) -> &Subscribed {
-        &self.taking.answer
+        &self.consumer.subscribed
     }
 
     /// The reason why the membership has ended, if it has. Buffered events can still be read.
     pub fn ended(&self) -> Option<ClientError> {
-        self.taking.ended()
+        self.consumer.ended()
     }
 }
 
 impl Drop for Member {
     /// What the application has in hand it will finish; all else is for others, as soon as the broker hears that this one leaves.
     fn drop(&mut self) {
-        let Taking { client, name, .. } = &self.taking;
-        for at in std::mem::take(&mut *self.in_hand.lock()) {
-            client.command_now(Command::Acknowledge { name: name.clone(), upto: at });
+        let Consumer { client, name, .. } = &self.consumer;
+        for at in std::mem::take(&mut *self.in_flight.lock()) {
+            client.command_nowait(Command::Acknowledge { name: name.clone(), upto: at });
         }
     }
 }
@@ -154,8 +155,8 @@ impl Deref for GroupMessage {
 
 impl Drop for GroupMessage {
     fn drop(&mut self) {
-        if self.in_hand.lock().remove(&self.at) {
-            self.client.command_now(Command::Acknowledge { name: self.name.clone(), upto: self.at });
+        if self.in_flight.lock().remove(&self.at) {
+            self.client.command_nowait(Command::Acknowledge { name: self.name.clone(), upto: self.at });
         }
     }
 }

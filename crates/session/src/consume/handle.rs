@@ -1,13 +1,13 @@
 //! Operations on one durable subscription at its home.
 
-use crate::client::{Shared, stored, unexpected};
-use crate::consume::consumer::Opening;
+use crate::client::{Shared, expect_stored, unexpected};
+use crate::consume::consumer::StartRequest;
 use crate::consume::listing::info_from_status;
 use crate::{Client, ClientError, ConsumerOptions, DurableSubscription, Response, SharedSubscription, Subscribed};
 use enroute_filter::{Event, Filter};
 use enroute_protocol::{
-    Attachment, Command, CommandExt, DurableCommand, DurableInfo, DurableOptions, EventId, FilterChange, Portion,
-    Refusal, RejectionKind, ReplyExt, StartPosition,
+    Attachment, Command, CommandExt, ConsumerLimits, DurableCommand, DurableInfo, DurableOptions, EventId,
+    FilterChange, Refusal, RejectionKind, ReplyExt, StartPosition,
 };
 use enroute_wire::WireError;
 use std::sync::{Arc, Weak};
@@ -116,8 +116,8 @@ impl DurableHandle {
                 Err(RejectionKind::AlreadyExists.refusal(message).into())
             }
             Err(ClientError::Refused(Refusal::UnknownName { .. })) => {
-                let opening = self.subscribe_durably(filter, None);
-                Ok(DurableSubscription::begin(self.home.clone(), self.name.clone(), opening)
+                let request = self.subscribe_durably(filter, None);
+                Ok(DurableSubscription::begin(self.home.clone(), self.name.clone(), request)
                     .await?
                     .subscribed()
                     .clone())
@@ -147,7 +147,7 @@ impl DurableHandle {
     /// [`RejectionKind::InUse`] while a consumer is attached.
     pub async fn seek(&self, to: StartPosition) -> Result<(), ClientError> {
         match self.send(DurableCommand::Seek { to, force: self.force }).await? {
-            Response::Reply(reply) => stored(reply),
+            Response::Reply(reply) => expect_stored(reply),
             response => Err(mismatch(response)),
         }
     }
@@ -179,7 +179,7 @@ impl DurableHandle {
     /// Deletes the subscription and its backlog, and ends its consumers.
     pub async fn delete(&self) -> Result<(), ClientError> {
         // `Forget` is the same operation, and brokers of every release know it.
-        stored(self.home.command(Command::Forget { name: self.name.clone() }).await?)
+        expect_stored(self.home.command(Command::Forget { name: self.name.clone() }).await?)
     }
 
     /// Attaches as the only consumer, replacing any others.
@@ -188,8 +188,8 @@ impl DurableHandle {
     /// Without one, the subscription must exist. After a reconnect, the consumer uses the filter that the subscription
     /// has by then, and it ends with an error if the subscription has been deleted.
     pub async fn consume(&self, filter: Option<Filter>) -> Result<DurableSubscription, ClientError> {
-        let opening = self.opening(filter, None, None).await?;
-        DurableSubscription::begin(self.consumer_session(), self.name.clone(), opening).await
+        let request = self.start_request(filter, None, None).await?;
+        DurableSubscription::begin(self.consumer_session(), self.name.clone(), request).await
     }
 
     /// Attaches as one of several consumers, each of which receives different events. `filter` works as in
@@ -199,8 +199,8 @@ impl DurableHandle {
         filter: Option<Filter>,
         options: ConsumerOptions,
     ) -> Result<SharedSubscription, ClientError> {
-        let opening = self.opening(filter, Some(options.portion), options.key).await?;
-        SharedSubscription::begin(self.consumer_session(), self.name.clone(), opening).await
+        let request = self.start_request(filter, Some(options.limits), options.key).await?;
+        SharedSubscription::begin(self.consumer_session(), self.name.clone(), request).await
     }
 
     /// The session for a consumer. If it is a separate one, the application's session sees its gaps and closes it.
@@ -212,17 +212,17 @@ impl DurableHandle {
         self.home.clone()
     }
 
-    pub(crate) fn subscribe_durably(&self, filter: Filter, shared: Option<Portion>) -> Opening {
-        Opening::Command(Command::SubscribeDurably { name: self.name.clone(), filter, shared })
+    pub(crate) fn subscribe_durably(&self, filter: Filter, shared: Option<ConsumerLimits>) -> StartRequest {
+        StartRequest::Command(Command::SubscribeDurably { name: self.name.clone(), filter, shared })
     }
 
     /// The request that attaches a consumer.
-    async fn opening(
+    async fn start_request(
         &self,
         filter: Option<Filter>,
-        shared: Option<Portion>,
+        shared: Option<ConsumerLimits>,
         key: Option<Arc<str>>,
-    ) -> Result<Opening, ClientError> {
+    ) -> Result<StartRequest, ClientError> {
         if self.home.has_extensions() {
             let mut attachment = Attachment::default();
             attachment.must_exist = filter.is_none();
@@ -230,7 +230,7 @@ impl DurableHandle {
             attachment.shared = shared;
             attachment.key = key;
             attachment.change = self.change();
-            return Ok(Opening::Extension(self.command(DurableCommand::Attach(attachment))));
+            return Ok(StartRequest::Extension(self.command(DurableCommand::Attach(attachment))));
         }
         if key.is_some() {
             return Err(ClientError::Unsendable(WireError::Older { what: "ordering keys of durable subscriptions" }));

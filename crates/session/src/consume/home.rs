@@ -1,12 +1,12 @@
 //! Finds the home of a durable subscription, which is the one broker that stores it, and connects to it.
 
-use crate::client::{Shared, stored, unexpected};
-use crate::{Beginning, Client, ClientError};
+use crate::client::{Shared, expect_stored, unexpected};
+use crate::{Client, ClientError, ConnectFuture};
 use enroute_protocol::{BrokerId, Command, Home, Refusal, Reply};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 /// Opens a session that connects only to the home of a durable subscription, and finds it again if it moves.
-pub type HomeConnector = Arc<dyn Fn(HomeTarget) -> Beginning + Send + Sync>;
+pub type HomeConnector = Arc<dyn Fn(HomeTarget) -> ConnectFuture + Send + Sync>;
 
 /// The broker that a [`HomeConnector`] connects to.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -72,7 +72,7 @@ impl Client {
     /// # Errors
     /// As [`Client::find_durable`], and [`ClientError::Unreachable`] if this client cannot connect to the home.
     pub async fn at_home_of(&self, name: &str) -> Result<Client, ClientError> {
-        match self.elsewhere {
+        match self.redirector {
             Some(_) => self.session_at(name, self.find_durable(name).await?).await,
             None => Ok(self.clone()),
         }
@@ -95,7 +95,7 @@ impl Client {
 
     /// Opens a session with another broker.
     pub(crate) async fn session_with(&self, broker: Home) -> Result<Client, ClientError> {
-        match &self.elsewhere {
+        match &self.redirector {
             Some(connect) => connect(broker).await,
             None => Err(ClientError::Unreachable {
                 address: broker.peer_id.to_string(),
@@ -115,12 +115,12 @@ impl Client {
         let session = self.shared.consumers.get(name).unwrap_or_else(|| self.clone());
         let reply = session.command(delete()).await?;
         if matches!(reply, Reply::Refused(Refusal::UnknownName { .. } | Refusal::NothingStored))
-            && self.elsewhere.is_some()
+            && self.redirector.is_some()
             && let Some(home) = self.find_durable(name).await?
         {
-            return stored(self.session_with(home).await?.command(delete()).await?);
+            return expect_stored(self.session_with(home).await?.command(delete()).await?);
         }
-        stored(reply)
+        expect_stored(reply)
     }
 
     /// Old name of [`Client::delete_durable`].

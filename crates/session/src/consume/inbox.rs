@@ -1,8 +1,8 @@
 //! Deliveries on their way to the application, and the credit the broker has for more.
 
-use crate::consume::consumer::Gathered;
-use crate::consume::queue::Queue;
-use crate::publish::request_reply::Asked;
+use crate::consume::consumer::ConsumerQueues;
+use crate::consume::queue::SubscriptionQueue;
+use crate::publish::request_reply::ReplyRouter;
 use crate::{ClientError, Delivery};
 use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -18,9 +18,9 @@ pub(crate) struct Inbox {
     /// Room for a grant that is worth a frame.
     emptied: Notify,
     /// What is for durable subscriptions, which need no credit.
-    pub(crate) durable: Gathered,
+    pub(crate) durable: ConsumerQueues,
     /// Who waits for answers, which need none either.
-    pub(crate) asked: Asked,
+    pub(crate) replies: ReplyRouter,
 }
 
 #[derive(Default)]
@@ -28,13 +28,13 @@ struct State {
     /// What is for no stream.
     waiting: VecDeque<Delivery>,
     /// The queues of streams, by the names of their subscriptions.
-    streams: HashMap<Arc<str>, Arc<Queue>>,
+    streams: HashMap<Arc<str>, Arc<SubscriptionQueue>>,
     /// Deliveries that wait in those of them that hold up the session.
     held: usize,
     /// Deliveries the broker may still send.
     granted: usize,
     /// Whether whoever grants has been woken, and has not looked yet.
-    is_room_told: bool,
+    is_granter_woken: bool,
     /// Whether there has been a stream, and a subscription without one. If only streams, nobody takes what is for none.
     has_streams: bool,
     has_others: bool,
@@ -50,7 +50,7 @@ impl State {
                 is_for_none = true;
                 continue;
             };
-            self.held += usize::from(queue.holds_up());
+            self.held += usize::from(queue.applies_backpressure());
             woken.extend(queue.push(delivery.clone()));
         }
         // The last events of a stream that has been dropped are for none either.
@@ -64,8 +64,8 @@ impl Inbox {
     /// At most `window` deliveries wait or are on their way.
     pub(crate) fn new(window: usize) -> Inbox {
         let (filled, emptied) = (Notify::new(), Notify::new());
-        let (durable, asked) = (Gathered::default(), Asked::default());
-        Inbox { state: Mutex::default(), window: window.max(1), filled, emptied, durable, asked }
+        let (durable, replies) = (ConsumerQueues::default(), ReplyRouter::default());
+        Inbox { state: Mutex::default(), window: window.max(1), filled, emptied, durable, replies }
     }
 
     /// A new connection: the credit of the one before is void.
@@ -78,7 +78,7 @@ impl Inbox {
         loop {
             {
                 let mut state = self.lock();
-                state.is_room_told = false;
+                state.is_granter_woken = false;
                 if let Some(room) = self.room(&state) {
                     state.granted += room;
                     return u32::try_from(room).unwrap_or(u32::MAX);
@@ -124,11 +124,11 @@ impl Inbox {
         self.filled.notify_one();
         streams.into_values().for_each(|queue| queue.end(reason.clone()));
         self.durable.end_all(reason);
-        self.asked.end_all(reason);
+        self.replies.end_all(reason);
     }
 
     /// From now on, deliveries for a subscription go to this queue, and to no older one of its name.
-    pub(crate) fn open_stream(&self, queue: Arc<Queue>) {
+    pub(crate) fn open_stream(&self, queue: Arc<SubscriptionQueue>) {
         let mut state = self.lock();
         state.has_streams = true;
         let older = state.streams.insert(queue.name().clone(), queue);
@@ -145,12 +145,12 @@ impl Inbox {
     }
 
     /// The queue of a subscription's stream, if it has one.
-    pub(crate) fn stream(&self, name: &str) -> Option<Arc<Queue>> {
+    pub(crate) fn stream(&self, name: &str) -> Option<Arc<SubscriptionQueue>> {
         self.lock().streams.get(name).cloned()
     }
 
     /// Gives a queue no further deliveries; whether there was no newer one of its name.
-    pub(crate) fn end_stream(&self, queue: &Arc<Queue>, reason: ClientError) -> bool {
+    pub(crate) fn end_stream(&self, queue: &Arc<SubscriptionQueue>, reason: ClientError) -> bool {
         let mut state = self.lock();
         let is_newest = state.streams.get(queue.name()).is_some_and(|newest| Arc::ptr_eq(newest, queue));
         if is_newest {
@@ -162,10 +162,10 @@ impl Inbox {
     }
 
     /// Nobody reads a queue any more; whether there was no newer one of its name.
-    pub(crate) fn drop_stream(&self, queue: &Arc<Queue>) -> bool {
+    pub(crate) fn drop_stream(&self, queue: &Arc<SubscriptionQueue>) -> bool {
         let is_newest = self.end_stream(queue, ClientError::disconnected("the subscription is dropped"));
         let left = queue.clear();
-        if queue.holds_up() {
+        if queue.applies_backpressure() {
             self.release(left);
         }
         is_newest
@@ -207,7 +207,7 @@ impl Inbox {
 
     /// Wakes whoever grants, once there is room for a grant.
     fn tell_room(&self, state: &mut State) {
-        if self.room(state).is_some() && !std::mem::replace(&mut state.is_room_told, true) {
+        if self.room(state).is_some() && !std::mem::replace(&mut state.is_granter_woken, true) {
             self.emptied.notify_one();
         }
     }

@@ -7,7 +7,7 @@ use std::task::{Context, Poll, Waker};
 
 /// Filled by the session, emptied by one reader. Takes no memory for deliveries until some come.
 #[derive(Debug)]
-pub(crate) struct Queue {
+pub(crate) struct SubscriptionQueue {
     /// Of the subscription.
     name: Arc<str>,
     state: Mutex<State>,
@@ -25,9 +25,9 @@ struct State {
     end: Option<ClientError>,
 }
 
-impl Queue {
-    pub(crate) fn new(name: Arc<str>, capacity: usize, when_full: WhenFull) -> Queue {
-        Queue { name, state: Mutex::default(), capacity: capacity.max(1), when_full }
+impl SubscriptionQueue {
+    pub(crate) fn new(name: Arc<str>, capacity: usize, when_full: WhenFull) -> SubscriptionQueue {
+        SubscriptionQueue { name, state: Mutex::default(), capacity: capacity.max(1), when_full }
     }
 
     pub(crate) fn name(&self) -> &Arc<str> {
@@ -35,7 +35,7 @@ impl Queue {
     }
 
     /// Whether what waits here takes room of the session's window.
-    pub(crate) fn holds_up(&self) -> bool {
+    pub(crate) fn applies_backpressure(&self) -> bool {
         self.when_full == WhenFull::HoldUp
     }
 

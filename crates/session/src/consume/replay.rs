@@ -1,6 +1,6 @@
 //! Replays: subscriptions that start in the past.
 
-use crate::consume::consumer::{Came, Opening, Past, Taking};
+use crate::consume::consumer::{Consumer, Received, ReplayState, StartRequest};
 use crate::{Client, ClientError, Delivery, ResumeToken, Subscribed};
 use enroute_filter::Filter;
 use enroute_protocol::{Command, EventId, Gap, RejectionKind};
@@ -16,12 +16,12 @@ const ACK_BYTES: usize = 4 << 20;
 /// unsubscribes.
 #[derive(Debug)]
 pub struct Replay {
-    taking: Taking,
+    consumer: Consumer,
     /// The position after the last event that the application has received.
     token: ResumeToken,
     /// The events since the last acknowledgement, and their bytes.
-    taken: usize,
-    taken_bytes: usize,
+    unacked: usize,
+    unacked_bytes: usize,
 }
 
 /// The error of [`Replay::try_newest_by`]: part of the history is missing, so newer values may exist.
@@ -91,45 +91,45 @@ impl Replay {
         since: Duration,
         token: ResumeToken,
     ) -> Result<Replay, ClientError> {
-        let past = Past { filter, since, placed: Instant::now(), last: token.last.clone(), is_caught_up: false };
+        let past = ReplayState { filter, since, placed: Instant::now(), last: token.last.clone(), is_caught_up: false };
         let name = name.into();
-        let opening = Opening::Command(past.command(&name));
-        let taking = Taking::begin(client.clone(), name, opening, |state| state.past = Some(past)).await?;
-        Ok(Replay { taking, token, taken: 0, taken_bytes: 0 })
+        let request = StartRequest::Command(past.command(&name));
+        let consumer = Consumer::begin(client.clone(), name, request, |state| state.past = Some(past)).await?;
+        Ok(Replay { consumer, token, unacked: 0, unacked_bytes: 0 })
     }
 
     /// Waits for the next event. Returns `None` when the replay has [ended](Replay::ended). This method is cancel safe.
     pub async fn next(&mut self) -> Option<Delivery> {
-        let came = self.taking.next().await?;
-        Some(self.take(came).delivery)
+        let received = self.consumer.next().await?;
+        Some(self.take(received).delivery)
     }
 
     /// Returns the next event if it has already arrived.
     pub fn try_next(&mut self) -> Option<Delivery> {
-        let came = self.taking.try_next()?;
-        Some(self.take(came).delivery)
+        let received = self.consumer.try_next()?;
+        Some(self.take(received).delivery)
     }
 
     /// Waits for the next event of the history. Returns `None` when the application has read everything up to the
     /// point where the replay [caught up](Replay::is_caught_up), or when it has ended. This method is cancel safe.
     pub async fn next_past(&mut self) -> Option<Delivery> {
-        let came = self.taking.next_past().await?;
-        Some(self.take(came).delivery)
+        let received = self.consumer.next_past().await?;
+        Some(self.take(received).delivery)
     }
 
     /// Advances the resume token, and periodically makes room at the broker.
-    fn take(&mut self, came: Came) -> Came {
-        if came.is_durable {
-            self.token.last.insert(came.delivery.id.origin, came.delivery.id);
+    fn take(&mut self, received: Received) -> Received {
+        if received.is_durable {
+            self.token.last.insert(received.delivery.id.origin, received.delivery.id);
         }
-        self.taken += 1;
-        self.taken_bytes += came.delivery.event.as_bytes().len();
-        if self.taken >= ACK_EVENTS || self.taken_bytes >= ACK_BYTES {
-            (self.taken, self.taken_bytes) = (0, 0);
-            let Taking { client, name, .. } = &self.taking;
-            client.command_now(Command::Acknowledge { name: name.clone(), upto: came.at });
+        self.unacked += 1;
+        self.unacked_bytes += received.delivery.event.as_bytes().len();
+        if self.unacked >= ACK_EVENTS || self.unacked_bytes >= ACK_BYTES {
+            (self.unacked, self.unacked_bytes) = (0, 0);
+            let Consumer { client, name, .. } = &self.consumer;
+            client.command_nowait(Command::Acknowledge { name: name.clone(), upto: received.at });
         }
-        came
+        received
     }
 
     /// Reads the whole history, and returns the newest event for each value of an attribute, in order of arrival.
@@ -138,18 +138,20 @@ impl Replay {
     /// # Errors
     /// [`IncompleteReplay`] if part of the history is missing. The replay continues after a gap.
     pub async fn try_newest_by(&mut self, attribute: &str) -> Result<Vec<Delivery>, IncompleteReplay> {
-        let mut newest = BTreeMap::<String, (u64, Came)>::new();
+        let mut newest = BTreeMap::<String, (u64, Received)>::new();
         for number in 0.. {
-            let Some(came) = self.taking.next_past().await else { break };
-            let came = self.take(came);
-            let Some(value) = came.delivery.event.get(attribute).map(|value| format!("{value:?}")) else { continue };
-            if newest.get(&value).is_none_or(|(_, earlier)| came.is_newer_than(earlier)) {
-                newest.insert(value, (number, came));
+            let Some(received) = self.consumer.next_past().await else { break };
+            let received = self.take(received);
+            let Some(value) = received.delivery.event.get(attribute).map(|value| format!("{value:?}")) else {
+                continue;
+            };
+            if newest.get(&value).is_none_or(|(_, earlier)| received.is_newer_than(earlier)) {
+                newest.insert(value, (number, received));
             }
         }
         let mut newest: Vec<_> = newest.into_values().collect();
         newest.sort_by_key(|(number, _)| *number);
-        let newest = newest.into_iter().map(|(_, came)| came.delivery).collect();
+        let newest = newest.into_iter().map(|(_, received)| received.delivery).collect();
         let (gaps, ended) = (self.gaps(), self.ended().filter(|_| !self.is_caught_up()));
         if gaps.is_empty() && ended.is_none() { Ok(newest) } else { Err(IncompleteReplay { newest, gaps, ended }) }
     }
@@ -157,7 +159,7 @@ impl Replay {
     /// Like [`Replay::try_newest_by`], but for an incomplete history it logs a warning and returns what did arrive.
     pub async fn newest_by(&mut self, attribute: &str) -> Vec<Delivery> {
         self.try_newest_by(attribute).await.unwrap_or_else(|incomplete| {
-            tracing::warn!(replay = &*self.taking.name, gaps = incomplete.gaps.len(), "{incomplete}");
+            tracing::warn!(replay = &*self.consumer.name, gaps = incomplete.gaps.len(), "{incomplete}");
             incomplete.newest
         })
     }
@@ -170,21 +172,21 @@ impl Replay {
     /// All gaps since the replay started: ranges of events that are lost, or whose broker is
     /// [unreachable](Gap::is_unreachable). Brokers report gaps per session, so some may concern another subscription.
     pub fn gaps(&self) -> Vec<Gap> {
-        self.taking.waiting.lock().gaps.0.iter().copied().collect()
+        self.consumer.waiting.lock().gaps.0.iter().copied().collect()
     }
 
     /// Whether the whole history has arrived, apart from the [gaps](Replay::gaps). Some of it may still be buffered.
     pub fn is_caught_up(&self) -> bool {
-        self.taking.waiting.lock().is_caught_up()
+        self.consumer.waiting.lock().is_caught_up()
     }
 
     /// How far the subscription had propagated when the replay started.
     pub fn subscribed(&self) -> &Subscribed {
-        &self.taking.answer
+        &self.consumer.subscribed
     }
 
     /// The reason why the replay has ended, if it has. Buffered events can still be read.
     pub fn ended(&self) -> Option<ClientError> {
-        self.taking.ended()
+        self.consumer.ended()
     }
 }

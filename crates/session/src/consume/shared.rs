@@ -1,9 +1,9 @@
 //! One of several consumers of a durable subscription.
 
-use crate::consume::consumer::{Came, Opening, Taking};
+use crate::consume::consumer::{Consumer, Received, StartRequest};
 use crate::{Client, ClientError, Delivery, DurableHandle, Subscribed};
 use enroute_filter::Filter;
-use enroute_protocol::{BrokerId, Command, Gap, Portion, Position};
+use enroute_protocol::{BrokerId, Command, ConsumerLimits, Gap, Position};
 use std::future::Future;
 use std::ops::Deref;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use std::time::Duration;
 /// The options of a consumer that shares a durable subscription.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ConsumerOptions {
-    pub(crate) portion: Portion,
+    pub(crate) limits: ConsumerLimits,
     pub(crate) key: Option<Arc<str>>,
 }
 
@@ -25,7 +25,7 @@ impl ConsumerOptions {
     /// Sets the maximum number of unacknowledged events of this consumer. Use 1 for slow jobs.
     #[must_use]
     pub fn max_in_flight(mut self, events: u16) -> ConsumerOptions {
-        self.portion.at_once = events;
+        self.limits.at_once = events;
         self
     }
 
@@ -33,7 +33,7 @@ impl ConsumerOptions {
     /// broker redelivers them to other consumers, and pauses this one until it responds.
     #[must_use]
     pub fn ack_wait(mut self, timeout: Duration) -> ConsumerOptions {
-        self.portion.within = Some(timeout);
+        self.limits.within = Some(timeout);
         self
     }
 
@@ -46,9 +46,9 @@ impl ConsumerOptions {
     }
 }
 
-impl From<Portion> for ConsumerOptions {
-    fn from(portion: Portion) -> ConsumerOptions {
-        ConsumerOptions { portion, key: None }
+impl From<ConsumerLimits> for ConsumerOptions {
+    fn from(limits: ConsumerLimits) -> ConsumerOptions {
+        ConsumerOptions { limits, key: None }
     }
 }
 
@@ -57,7 +57,7 @@ impl From<Portion> for ConsumerOptions {
 /// When it and all its messages are dropped, the broker redelivers its unacknowledged events to other consumers.
 #[derive(Debug)]
 pub struct SharedSubscription {
-    taking: Arc<Taking>,
+    consumer: Arc<Consumer>,
 }
 
 /// An event that this consumer must [`ack`](Message::ack) or [`nack`](Message::nack). Dropping it counts as a `nack`.
@@ -69,7 +69,7 @@ pub struct Message {
     delivery: Delivery,
     tries: u8,
     is_settled: bool,
-    taking: Arc<Taking>,
+    consumer: Arc<Consumer>,
 }
 
 impl Client {
@@ -105,11 +105,11 @@ impl Client {
         if options.key.is_some() {
             return handle.consume_shared(Some(filter), options).await;
         }
-        let opening = handle.subscribe_durably(filter, Some(options.portion));
-        SharedSubscription::begin(handle.consumer_session(), name.into(), opening).await
+        let request = handle.subscribe_durably(filter, Some(options.limits));
+        SharedSubscription::begin(handle.consumer_session(), name.into(), request).await
     }
 
-    /// Old name of [`Client::consume_shared`]. [`Portion`] is the old form of [`ConsumerOptions`].
+    /// Old name of [`Client::consume_shared`]. [`ConsumerLimits`] is the old form of [`ConsumerOptions`].
     ///
     /// # Errors
     /// As [`Client::durable`].
@@ -117,9 +117,9 @@ impl Client {
         &self,
         name: &str,
         filter: Filter,
-        portion: Portion,
+        limits: ConsumerLimits,
     ) -> Result<SharedSubscription, ClientError> {
-        self.consume_shared(name, filter, portion.into()).await
+        self.consume_shared(name, filter, limits.into()).await
     }
 }
 
@@ -127,55 +127,55 @@ impl SharedSubscription {
     pub(crate) async fn begin(
         client: Client,
         name: Arc<str>,
-        opening: Opening,
+        request: StartRequest,
     ) -> Result<SharedSubscription, ClientError> {
-        let taking = Taking::begin(client, name, opening, |state| {
-            (state.shared, state.in_hand) = (true, Some(Default::default()));
+        let consumer = Consumer::begin(client, name, request, |state| {
+            (state.shared, state.in_flight) = (true, Some(Default::default()));
         });
-        Ok(SharedSubscription { taking: Arc::new(taking.await?) })
+        Ok(SharedSubscription { consumer: Arc::new(consumer.await?) })
     }
 
     /// Waits for the next event. Returns `None` when the consumer has [ended](SharedSubscription::ended). This method
     /// is cancel safe.
     pub async fn next(&mut self) -> Option<Message> {
-        let came = self.taking.next().await?;
-        Some(self.take(came))
+        let received = self.consumer.next().await?;
+        Some(self.take(received))
     }
 
     /// Returns the next event if it has already arrived.
     pub fn try_next(&mut self) -> Option<Message> {
-        let came = self.taking.try_next()?;
-        Some(self.take(came))
+        let received = self.consumer.try_next()?;
+        Some(self.take(received))
     }
 
-    fn take(&self, Came { broker, at, tries, delivery, .. }: Came) -> Message {
-        self.taking.waiting.lock().in_hand.get_or_insert_default().insert((broker, at));
-        Message { broker, at, delivery, tries, is_settled: false, taking: self.taking.clone() }
+    fn take(&self, Received { broker, at, tries, delivery, .. }: Received) -> Message {
+        self.consumer.waiting.lock().in_flight.get_or_insert_default().insert((broker, at));
+        Message { broker, at, delivery, tries, is_settled: false, consumer: self.consumer.clone() }
     }
 
     /// Returns the gaps since the last call. See [`take_gaps`](crate::DurableSubscription::take_gaps).
     pub fn take_gaps(&mut self) -> Vec<Gap> {
-        self.taking.take_gaps()
+        self.consumer.take_gaps()
     }
 
     /// The number of events that have arrived and that [`next`](SharedSubscription::next) has not returned yet.
     pub fn buffered(&self) -> usize {
-        self.taking.buffered()
+        self.consumer.buffered()
     }
 
     /// The session with the subscription's home, for its connection state and notices.
     pub fn client(&self) -> &Client {
-        &self.taking.client
+        &self.consumer.client
     }
 
     /// How far the subscription had propagated when the consumer attached.
     pub fn subscribed(&self) -> &Subscribed {
-        &self.taking.answer
+        &self.consumer.subscribed
     }
 
     /// The reason why the consumer has ended, if it has. Buffered events can still be read.
     pub fn ended(&self) -> Option<ClientError> {
-        self.taking.ended()
+        self.consumer.ended()
     }
 }
 
@@ -194,7 +194,7 @@ impl Message {
     /// The event may then be redelivered.
     pub fn ack(mut self) -> impl Future<Output = Result<(), ClientError>> + Send {
         self.is_settled = true;
-        let confirmation = self.taking.acknowledge(self.broker, self.at);
+        let confirmation = self.consumer.acknowledge(self.broker, self.at);
         async move {
             let confirmed = confirmation.await;
             // Until now, a redelivery of this event had to be recognized as a duplicate.
@@ -206,7 +206,7 @@ impl Message {
     /// Rejects the event. The broker redelivers it after a backoff. After the subscription's maximum number of
     /// attempts, 16 by default, the event becomes a dead letter that carries the last reason.
     pub fn nack(mut self, reason: &str) {
-        self.give_back(reason);
+        self.reject(reason);
     }
 
     /// Leaves the event unprocessed without using up a delivery attempt, for a consumer that is about to stop. The
@@ -233,18 +233,18 @@ impl Message {
         self.nack(reason);
     }
 
-    fn give_back(&mut self, reason: &str) {
+    fn reject(&mut self, reason: &str) {
         if !std::mem::replace(&mut self.is_settled, true) {
             // With no backoff, the redelivery can arrive before this message is dropped.
-            self.leave_hand();
-            let Taking { client, name, .. } = &*self.taking;
-            client.command_now(Command::Refuse { name: name.clone(), at: self.at, reason: reason.into() });
+            self.remove_from_flight();
+            let Consumer { client, name, .. } = &*self.consumer;
+            client.command_nowait(Command::Refuse { name: name.clone(), at: self.at, reason: reason.into() });
         }
     }
 
-    fn leave_hand(&self) {
-        if let Some(in_hand) = &mut self.taking.waiting.lock().in_hand {
-            in_hand.remove(&(self.broker, self.at));
+    fn remove_from_flight(&self) {
+        if let Some(in_flight) = &mut self.consumer.waiting.lock().in_flight {
+            in_flight.remove(&(self.broker, self.at));
         }
     }
 }
@@ -259,7 +259,7 @@ impl Deref for Message {
 
 impl Drop for Message {
     fn drop(&mut self) {
-        self.give_back("the consumer dropped the message");
-        self.leave_hand();
+        self.reject("the consumer dropped the message");
+        self.remove_from_flight();
     }
 }

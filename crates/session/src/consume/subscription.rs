@@ -1,6 +1,6 @@
 //! A subscription as a stream of its own.
 
-use crate::consume::queue::Queue;
+use crate::consume::queue::SubscriptionQueue;
 use crate::{Client, ClientError, Delivery, Subscribed};
 use enroute_filter::Filter;
 use futures_core::Stream;
@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 /// Deliveries that may wait for a stream, if nothing else is said.
-const CAPACITY: usize = 1_024;
+const DEFAULT_CAPACITY: usize = 1_024;
 
 /// The events of one subscription, returned by [`Client::subscription`]. Dropping it unsubscribes.
 ///
@@ -20,8 +20,8 @@ const CAPACITY: usize = 1_024;
 #[must_use = "dropping it unsubscribes"]
 pub struct Subscription {
     client: Client,
-    queue: Arc<Queue>,
-    answer: Subscribed,
+    queue: Arc<SubscriptionQueue>,
+    subscribed: Subscribed,
     /// Connections that were lost before it was made.
     interruptions: u64,
 }
@@ -49,14 +49,21 @@ pub struct Subscribe {
     capacity: usize,
     when_full: WhenFull,
     /// From the first poll on.
-    placing: Option<Placing>,
+    subscribing: Option<Subscribing>,
 }
 
-type Placing = Pin<Box<dyn Future<Output = Result<Subscription, ClientError>> + Send>>;
+type Subscribing = Pin<Box<dyn Future<Output = Result<Subscription, ClientError>> + Send>>;
 
 impl Subscribe {
     pub(crate) fn new(client: Client, name: Arc<str>, filter: Filter) -> Subscribe {
-        Subscribe { client, name, filter, capacity: CAPACITY, when_full: WhenFull::default(), placing: None }
+        Subscribe {
+            client,
+            name,
+            filter,
+            capacity: DEFAULT_CAPACITY,
+            when_full: WhenFull::default(),
+            subscribing: None,
+        }
     }
 
     /// Sets the most events to buffer. It does not apply with [`WhenFull::HoldUp`]. Default: 1,024.
@@ -87,22 +94,22 @@ impl Future for Subscribe {
     type Output = Result<Subscription, ClientError>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        let Subscribe { client, name, filter, capacity, when_full, placing } = &mut *self;
-        let place = || -> Placing {
-            let queue = Arc::new(Queue::new(name.clone(), *capacity, *when_full));
-            Box::pin(Subscription::place(client.clone(), filter.clone(), queue))
+        let Subscribe { client, name, filter, capacity, when_full, subscribing } = &mut *self;
+        let start = || -> Subscribing {
+            let queue = Arc::new(SubscriptionQueue::new(name.clone(), *capacity, *when_full));
+            Box::pin(Subscription::start(client.clone(), filter.clone(), queue))
         };
-        placing.get_or_insert_with(place).as_mut().poll(context)
+        subscribing.get_or_insert_with(start).as_mut().poll(context)
     }
 }
 
 impl Subscription {
     /// Cancelled, it withdraws what it has asked for.
-    async fn place(client: Client, filter: Filter, queue: Arc<Queue>) -> Result<Subscription, ClientError> {
+    async fn start(client: Client, filter: Filter, queue: Arc<SubscriptionQueue>) -> Result<Subscription, ClientError> {
         let interruptions = client.connection().borrow().interruptions();
-        let answer = Subscribed::Partial { missing: Vec::new() };
-        let mut subscription = Subscription { client, queue, answer, interruptions };
-        subscription.answer = subscription.client.place_stream(filter, &subscription.queue).await?;
+        let subscribed = Subscribed::Partial { missing: Vec::new() };
+        let mut subscription = Subscription { client, queue, subscribed, interruptions };
+        subscription.subscribed = subscription.client.subscribe_stream(filter, &subscription.queue).await?;
         Ok(subscription)
     }
 
@@ -125,7 +132,7 @@ impl Subscription {
 
     /// How far the subscription had propagated when it was created.
     pub fn subscribed(&self) -> &Subscribed {
-        &self.answer
+        &self.subscribed
     }
 
     /// The number of events dropped because the buffer was full. [`Client::lost`] counts those that the broker dropped.
@@ -163,7 +170,7 @@ impl Subscription {
     }
 
     fn taken(&self, any: bool) {
-        if any && self.queue.holds_up() {
+        if any && self.queue.applies_backpressure() {
             self.client.inbox().release(1);
         }
     }
@@ -179,7 +186,7 @@ impl Stream for Subscription {
 
 impl Drop for Subscription {
     fn drop(&mut self) {
-        self.client.withdraw_stream(&self.queue);
+        self.client.unsubscribe_stream(&self.queue);
     }
 }
 

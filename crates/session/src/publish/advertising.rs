@@ -1,6 +1,6 @@
 //! An advertisement under way.
 
-use crate::connection::request_queue::Requests;
+use crate::connection::request_queue::RequestQueue;
 use crate::{ClientError, Subscribed};
 use enroute_protocol::Reply;
 use std::fmt;
@@ -12,12 +12,15 @@ use tokio::sync::oneshot;
 
 /// An advertisement in progress. Await it to learn when it has propagated, or drop it if you do not need to know.
 pub struct Advertising {
-    requests: Arc<Requests>,
+    requests: Arc<RequestQueue>,
     answer: oneshot::Receiver<Result<Reply, ClientError>>,
 }
 
 impl Advertising {
-    pub(crate) fn new(requests: Arc<Requests>, answer: oneshot::Receiver<Result<Reply, ClientError>>) -> Advertising {
+    pub(crate) fn new(
+        requests: Arc<RequestQueue>,
+        answer: oneshot::Receiver<Result<Reply, ClientError>>,
+    ) -> Advertising {
         Advertising { requests, answer }
     }
 }

@@ -11,35 +11,37 @@ use enroute_protocol::Purpose;
 use enroute_tables::prefetch_all;
 
 /// Bytes of a run.
-const BYTES: usize = 16 << 10;
+const MAX_BYTES: usize = 16 << 10;
 /// The processor is asked for the memory of a run so many bytes before it is written.
-const AHEAD: usize = 512;
+const PREFETCH_DISTANCE: usize = 512;
 /// Bytes before each event: its ticket and its length.
-const HEAD: usize = 8;
+const HEADER_BYTES: usize = 8;
 
 /// See the [module's page](self).
-pub(crate) struct Run {
+pub(crate) struct PublishBatch {
     bytes: Vec<u8>,
     /// How many of the bytes have been taken.
     taken: usize,
 }
 
-impl Run {
+impl PublishBatch {
     /// It has room for any short event.
-    pub(crate) fn new() -> Run {
-        Run { bytes: Vec::with_capacity(BYTES), taken: 0 }
+    pub(crate) fn new() -> PublishBatch {
+        PublishBatch { bytes: Vec::with_capacity(MAX_BYTES), taken: 0 }
     }
 
     #[inline]
     pub(crate) fn has_room_for(&self, event: &[u8]) -> bool {
-        self.bytes.len() + HEAD + event.len() <= BYTES
+        self.bytes.len() + HEADER_BYTES + event.len() <= MAX_BYTES
     }
 
     #[inline]
     pub(crate) fn push(&mut self, ticket: Ticket, event: &[u8]) {
         self.bytes.extend_from_slice([ticket.0, event.len() as u32].map(u32::to_ne_bytes).as_flattened());
         self.bytes.extend_from_slice(event);
-        prefetch_all(self.bytes.spare_capacity_mut().get(AHEAD..AHEAD + event.len()).unwrap_or_default());
+        prefetch_all(
+            self.bytes.spare_capacity_mut().get(PREFETCH_DISTANCE..PREFETCH_DISTANCE + event.len()).unwrap_or_default(),
+        );
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -49,14 +51,14 @@ impl Run {
     /// Takes the oldest publication.
     #[inline]
     pub(crate) fn pop(&mut self) -> Option<(Ticket, &[u8])> {
-        let (head, rest) = self.bytes[self.taken..].split_first_chunk::<HEAD>()?;
+        let (head, rest) = self.bytes[self.taken..].split_first_chunk::<HEADER_BYTES>()?;
         let [ticket, length] = [0, 1].map(|word| u32::from_ne_bytes(head.as_chunks().0[word]));
-        self.taken += HEAD + length as usize;
+        self.taken += HEADER_BYTES + length as usize;
         Some((Ticket(ticket), &rest[..length as usize]))
     }
 
     /// The publications that are left, each by itself.
-    pub(crate) fn into_single(mut self) -> impl Iterator<Item = Outgoing> {
+    pub(crate) fn unbatch(mut self) -> impl Iterator<Item = Outgoing> {
         std::iter::from_fn(move || {
             let (ticket, bytes) = self.pop()?;
             let event = Event::from_bytes(Bytes::copy_from_slice(bytes), &Limits::default());

@@ -7,15 +7,15 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::sync::oneshot;
 
 /// Bytes that wait at most, however few events they are.
-const BYTES: usize = 64 << 20;
+const MAX_BYTES: usize = 64 << 20;
 
 /// Numbered publications that wait at most. They keep their order, so that the newest has to go.
-const NUMBERED: usize = 65_536;
+const MAX_NUMBERED: usize = 65_536;
 
 /// A bounded queue. When it is full the oldest publication has to go.
-pub(crate) struct Later {
+pub(crate) struct OfflineBuffer {
     state: Mutex<State>,
-    most: usize,
+    capacity: usize,
 }
 
 #[derive(Default)]
@@ -28,17 +28,17 @@ struct State {
     closing: Option<oneshot::Sender<()>>,
 }
 
-impl Later {
+impl OfflineBuffer {
     /// Has room for so many publications.
-    pub(crate) fn new(most: usize) -> Later {
-        Later { state: Mutex::default(), most }
+    pub(crate) fn new(capacity: usize) -> OfflineBuffer {
+        OfflineBuffer { state: Mutex::default(), capacity }
     }
 
     /// Takes in a publication; gives those for which there is no room any more.
     pub(crate) fn put(&self, outgoing: Outgoing) -> Vec<Ticket> {
         let mut state = self.lock();
         if outgoing.is_numbered() {
-            if state.numbered.len() >= NUMBERED {
+            if state.numbered.len() >= MAX_NUMBERED {
                 return vec![outgoing.ticket];
             }
             state.numbered.push_back(outgoing);
@@ -47,7 +47,7 @@ impl Later {
         state.bytes += outgoing.event.as_bytes().len();
         state.waiting.push_back(outgoing);
         let mut dropped = Vec::new();
-        while state.waiting.len() > self.most || state.bytes > BYTES {
+        while state.waiting.len() > self.capacity || state.bytes > MAX_BYTES {
             let Some(Outgoing { event, ticket, .. }) = state.waiting.pop_front() else { break };
             state.bytes -= event.as_bytes().len();
             dropped.push(ticket);

@@ -1,6 +1,6 @@
 //! Idempotent producers.
 
-use crate::client::{stored, unexpected};
+use crate::client::{expect_stored, unexpected};
 use crate::connection::task::Request;
 use crate::{Client, ClientError, Publication, Response};
 use enroute_filter::Event;
@@ -98,7 +98,7 @@ impl Client {
     /// As [`Client::command_ext`]. The broker refuses an unknown id.
     pub async fn delete_producer(&self, name: &str) -> Result<(), ClientError> {
         match self.command_ext(CommandExt::DeleteProducer { name: name.into() }).await? {
-            Response::Reply(reply) => stored(reply),
+            Response::Reply(reply) => expect_stored(reply),
             response => Err(ClientError::protocol(format!("unexpected reply: {response:?}"))),
         }
     }

@@ -6,7 +6,7 @@ use enroute_protocol::Receipt;
 use std::task::{Context, Poll, Waker};
 
 /// So many places are kept when all are free.
-const KEPT: usize = 16 * 1024;
+const MAX_IDLE_SLOTS: usize = 16 * 1024;
 
 /// Where the receipt of a publication will be. Whoever has asked has one, and whoever will answer.
 #[derive(Clone, Copy, Debug)]
@@ -17,15 +17,15 @@ pub(crate) struct Ticket(pub(crate) u32);
 /// The application's thread and the session's both write here. So a receipt that nobody wants touches one byte.
 #[derive(Default)]
 pub(crate) struct Receipts {
-    places: Vec<Place>,
+    slots: Vec<Slot>,
     /// By place.
-    wanted: Vec<Wanted>,
+    outcomes: Vec<Outcome>,
     free: Vec<u32>,
     unanswered: usize,
 }
 
 #[derive(Clone, Copy, PartialEq)]
-enum Place {
+enum Slot {
     Free,
     /// Not answered.
     Open,
@@ -37,7 +37,7 @@ enum Place {
 }
 
 #[derive(Default)]
-struct Wanted {
+struct Outcome {
     waker: Option<Waker>,
     answer: Option<Result<Receipt, Box<ClientError>>>,
 }
@@ -49,13 +49,13 @@ impl Receipts {
         self.unanswered += 1;
         match self.free.pop() {
             Some(free) => {
-                self.places[free as usize] = Place::Open;
+                self.slots[free as usize] = Slot::Open;
                 Ticket(free)
             }
             None => {
-                self.places.push(Place::Open);
-                self.wanted.push(Wanted::default());
-                Ticket((self.places.len() - 1) as u32)
+                self.slots.push(Slot::Open);
+                self.outcomes.push(Outcome::default());
+                Ticket((self.slots.len() - 1) as u32)
             }
         }
     }
@@ -70,56 +70,56 @@ impl Receipts {
     #[inline(always)]
     pub(crate) fn answer(&mut self, ticket: Ticket, answer: Result<Receipt, ClientError>) -> Option<Waker> {
         self.unanswered -= 1;
-        match std::mem::replace(&mut self.places[ticket.0 as usize], Place::Answered) {
-            Place::Open | Place::Awaited => {
-                let wanted = &mut self.wanted[ticket.0 as usize];
-                wanted.answer = Some(answer.map_err(Box::new));
-                wanted.waker.take()
+        match std::mem::replace(&mut self.slots[ticket.0 as usize], Slot::Answered) {
+            Slot::Open | Slot::Awaited => {
+                let outcome = &mut self.outcomes[ticket.0 as usize];
+                outcome.answer = Some(answer.map_err(Box::new));
+                outcome.waker.take()
             }
-            Place::Dropped => {
+            Slot::Dropped => {
                 self.release(ticket);
                 None
             }
-            Place::Free | Place::Answered => unreachable!("a publication is answered once"),
+            Slot::Free | Slot::Answered => unreachable!("a publication is answered once"),
         }
     }
 
     /// Answers all that are open; gives whoever is to be woken.
     #[must_use]
     pub(crate) fn answer_all(&mut self, error: &ClientError) -> Vec<Waker> {
-        let open = |(_, place): &(u32, &Place)| !matches!(place, Place::Free | Place::Answered);
-        let open: Vec<Ticket> = (0..).zip(&self.places).filter(open).map(|(place, _)| Ticket(place)).collect();
+        let open = |(_, slot): &(u32, &Slot)| !matches!(slot, Slot::Free | Slot::Answered);
+        let open: Vec<Ticket> = (0..).zip(&self.slots).filter(open).map(|(slot, _)| Ticket(slot)).collect();
         open.into_iter().filter_map(|ticket| self.answer(ticket, Err(error.clone()))).collect()
     }
 
     /// Takes the answer, which frees the place.
     pub(crate) fn poll(&mut self, ticket: Ticket, context: &Context<'_>) -> Poll<Result<Receipt, ClientError>> {
-        let wanted = &mut self.wanted[ticket.0 as usize];
-        if let Some(answer) = wanted.answer.take() {
+        let outcome = &mut self.outcomes[ticket.0 as usize];
+        if let Some(answer) = outcome.answer.take() {
             self.release(ticket);
             return Poll::Ready(answer.map_err(|error| *error));
         }
-        wanted.waker.get_or_insert_with(|| context.waker().clone()).clone_from(context.waker());
-        self.places[ticket.0 as usize] = Place::Awaited;
+        outcome.waker.get_or_insert_with(|| context.waker().clone()).clone_from(context.waker());
+        self.slots[ticket.0 as usize] = Slot::Awaited;
         Poll::Pending
     }
 
     /// Nobody will ask for the answer.
     pub(crate) fn drop_ticket(&mut self, ticket: Ticket) {
-        let place = std::mem::replace(&mut self.places[ticket.0 as usize], Place::Dropped);
-        if place != Place::Open {
-            self.wanted[ticket.0 as usize] = Wanted::default();
+        let slot = std::mem::replace(&mut self.slots[ticket.0 as usize], Slot::Dropped);
+        if slot != Slot::Open {
+            self.outcomes[ticket.0 as usize] = Outcome::default();
         }
-        if place == Place::Answered {
+        if slot == Slot::Answered {
             self.release(ticket);
         }
     }
 
     #[inline]
     fn release(&mut self, ticket: Ticket) {
-        self.places[ticket.0 as usize] = Place::Free;
+        self.slots[ticket.0 as usize] = Slot::Free;
         self.free.push(ticket.0);
-        if self.free.len() == self.places.len() && self.free.len() > KEPT {
+        if self.free.len() == self.slots.len() && self.free.len() > MAX_IDLE_SLOTS {
             *self = Receipts::default();
         }
     }
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn places_are_used_again_whoever_leaves_first() {
+    fn slots_are_reused_whichever_side_finishes_first() {
         let mut receipts = Receipts::default();
         let context = Context::from_waker(Waker::noop());
         for round in 0..10 {
@@ -148,21 +148,21 @@ mod tests {
             assert!(receipts.answer(third, receipt(3)).is_none(), "no task waits yet");
             assert_eq!(receipts.poll(first, &context), Poll::Ready(receipt(round)));
             receipts.drop_ticket(third);
-            assert_eq!((receipts.places.len(), receipts.free.len()), (3, 3));
+            assert_eq!((receipts.slots.len(), receipts.free.len()), (3, 3));
         }
     }
 
     #[test]
-    fn a_crowd_leaves_no_memory_behind() {
+    fn a_burst_leaves_no_memory_allocated() {
         let mut receipts = Receipts::default();
-        let tickets: Vec<Ticket> = (0..=KEPT).map(|_| receipts.open()).collect();
-        let (kept, dropped) = tickets.split_at(KEPT / 2);
+        let tickets: Vec<Ticket> = (0..=MAX_IDLE_SLOTS).map(|_| receipts.open()).collect();
+        let (kept, dropped) = tickets.split_at(MAX_IDLE_SLOTS / 2);
         dropped.iter().for_each(|&ticket| receipts.drop_ticket(ticket));
         assert!(receipts.answer_all(&ClientError::disconnected("over")).is_empty());
         for &ticket in kept {
             let answer = receipts.poll(ticket, &Context::from_waker(Waker::noop()));
             assert_eq!(answer, Poll::Ready(Err(ClientError::disconnected("over"))));
         }
-        assert_eq!(receipts.places.capacity(), 0);
+        assert_eq!(receipts.slots.capacity(), 0);
     }
 }

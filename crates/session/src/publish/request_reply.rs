@@ -26,9 +26,9 @@ type Answer = Result<Event, ClientError>;
 
 /// Who waits for answers, by the tokens of the requests.
 #[derive(Default)]
-pub(crate) struct Asked(Mutex<HashMap<u64, mpsc::UnboundedSender<Answer>>>);
+pub(crate) struct ReplyRouter(Mutex<HashMap<u64, mpsc::UnboundedSender<Answer>>>);
 
-impl Asked {
+impl ReplyRouter {
     /// An answer has come.
     pub(crate) fn answer(&self, to: EventId, event: Event) {
         if let Some(waiting) = self.lock().get(&to.incarnation) {
@@ -110,10 +110,10 @@ impl Answers {
     pub(crate) async fn ask(client: &Client, event: Event) -> Result<Answers, ClientError> {
         let token = rand::random();
         let (sender, answers) = mpsc::unbounded_channel();
-        client.inbox().asked.lock().insert(token, sender);
-        let asked = Answers { client: client.clone(), token, answers };
+        client.inbox().replies.lock().insert(token, sender);
+        let replies = Answers { client: client.clone(), token, answers };
         client.publish_for(Purpose::Request(token), event).await?.await?;
-        Ok(asked)
+        Ok(replies)
     }
 
     /// Waits for the next reply. Returns `None` when every recipient has replied. This method is cancel safe.
@@ -127,6 +127,6 @@ impl Answers {
 
 impl Drop for Answers {
     fn drop(&mut self) {
-        self.client.inbox().asked.lock().remove(&self.token);
+        self.client.inbox().replies.lock().remove(&self.token);
     }
 }

@@ -32,7 +32,7 @@ async fn expect(broker: &mut Broker, number: usize) -> RequestId {
 }
 
 #[tokio::test]
-async fn each_keeps_its_place_and_gets_its_receipt_through_a_small_window() {
+async fn batched_events_keep_their_order_and_receipts_in_a_small_window() {
     let (client, mut broker, _streams) = start(Options::default(), 6).await;
     let publications = publish_numbered(&client, 300).await;
     for first in (0..300).step_by(6) {
@@ -51,9 +51,9 @@ async fn each_keeps_its_place_and_gets_its_receipt_through_a_small_window() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_left_of_a_run_waits_for_the_next_connection() {
-    let (client, is_there, mut streams) = offline::start_offline(1_000).await;
-    is_there.store(true, std::sync::atomic::Ordering::Relaxed);
+async fn the_rest_of_a_batch_waits_for_the_next_connection() {
+    let (client, is_up, mut streams) = offline::start_offline(1_000).await;
+    is_up.store(true, std::sync::atomic::Ordering::Relaxed);
     let mut broker = Broker::accept(streams.recv().await.unwrap(), 20).await;
     client.connected().await.unwrap();
     let mut publications = publish_numbered(&client, 100).await.into_iter();
@@ -73,7 +73,7 @@ async fn what_is_left_of_a_run_waits_for_the_next_connection() {
 }
 
 #[tokio::test]
-async fn all_of_a_run_fail_when_the_session_ends() {
+async fn a_whole_batch_fails_when_the_session_ends() {
     let (client, mut broker, _streams) = start(Options::default(), 20).await;
     let publications = publish_numbered(&client, 100).await;
     expect(&mut broker, 0).await;

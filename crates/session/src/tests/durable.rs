@@ -32,19 +32,19 @@ impl Broker {
                 let CommandExt::Durable { command: DurableCommand::Attach(attachment), .. } = command else {
                     panic!("{command:?}")
                 };
-                self.say(&ServerFrame::Reply { request, reply }).await;
+                self.send(&ServerFrame::Reply { request, reply }).await;
                 return attachment;
             }
             assert!(matches!(ClientFrame::decode(frame), Ok(ClientFrame::Credit { .. } | ClientFrame::KeepAlive)));
         }
     }
 
-    pub(super) async fn hand_over(&mut self, at: (u64, u64), sequence: u64) {
+    pub(super) async fn deliver_at(&mut self, at: (u64, u64), sequence: u64) {
         let subscriptions: Arc<[Arc<str>]> = ["all".into()].into();
         let delivery =
             enroute_protocol::Delivery { id: receipt(sequence).id, event: event().as_bytes().clone(), subscriptions };
         let at = Position { incarnation: at.0, number: at.1 };
-        self.say(&ServerFrame::DurableDelivery {
+        self.send(&ServerFrame::DurableDelivery {
             at,
             delivery,
             durable: sequence < 100,
@@ -63,7 +63,7 @@ fn sequence(delivery: Option<Delivery>) -> u64 {
 async fn numbered_events_are_published_again_in_order_until_they_are_answered() {
     let options = Options { reconnect: true, ..Options::default() };
     let (client, mut broker, mut streams) = start(options, 2).await;
-    let mut publisher = tokio::join!(client.publisher("meter"), broker.follow()).0.unwrap();
+    let mut publisher = tokio::join!(client.publisher("meter"), broker.confirm()).0.unwrap();
     assert_eq!(publisher.last(), 7);
     let mut publications = Vec::new();
     for _ in 0..4 {
@@ -76,7 +76,7 @@ async fn numbered_events_are_published_again_in_order_until_they_are_answered() 
     assert_eq!(broker.next_numbered().await.1, 9);
     drop(broker);
     let mut broker = Broker::accept(streams.recv().await.unwrap(), 2).await;
-    assert!(matches!(broker.follow().await, Command::Publisher { .. }));
+    assert!(matches!(broker.confirm().await, Command::Publisher { .. }));
     for (expected, publication) in (9..).zip(publications) {
         let (request, number) = broker.next_numbered().await;
         assert_eq!(number, expected);
@@ -86,25 +86,25 @@ async fn numbered_events_are_published_again_in_order_until_they_are_answered() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_a_durable_subscription_brings_again_is_no_news() {
+async fn redeliveries_after_a_reconnect_are_deduplicated() {
     let options = Options { reconnect: true, ..Options::default() };
     let (client, mut broker, mut streams) = start(options, 4).await;
-    let mut all = tokio::join!(client.durable("all", Filter::always()), broker.follow()).0.unwrap();
-    broker.hand_over((1, 5), 1).await;
-    broker.hand_over((1, 6), 2).await;
+    let mut all = tokio::join!(client.durable("all", Filter::always()), broker.confirm()).0.unwrap();
+    broker.deliver_at((1, 5), 1).await;
+    broker.deliver_at((1, 6), 2).await;
     let first = all.next().await.unwrap();
     assert_eq!(sequence(all.next().await), 2);
     drop(broker);
     let mut broker = Broker::accept(streams.recv().await.unwrap(), 4).await;
     broker.reattach(Reply::InForce { brokers: 0 }).await;
-    broker.hand_over((1, 5), 1).await;
-    broker.hand_over((1, 6), 2).await;
-    broker.hand_over((2, 1), 3).await;
+    broker.deliver_at((1, 5), 1).await;
+    broker.deliver_at((1, 6), 2).await;
+    broker.deliver_at((2, 1), 3).await;
     assert_eq!(sequence(all.next().await), 3);
-    let (acknowledged, command) = tokio::join!(all.acknowledge(&first), broker.follow());
+    let (acknowledged, command) = tokio::join!(all.acknowledge(&first), broker.confirm());
     acknowledged.unwrap();
     assert_eq!(command, Command::Acknowledge { name: "all".into(), upto: Position { incarnation: 1, number: 5 } });
-    broker.say(&ServerFrame::TakenOver("all".into())).await;
+    broker.send(&ServerFrame::TakenOver("all".into())).await;
     assert_eq!(all.next().await, None);
     assert_eq!(all.ended(), Some(Refusal::TakenOver { name: "all".into() }.into()));
 }
@@ -113,8 +113,8 @@ async fn what_a_durable_subscription_brings_again_is_no_news() {
 async fn a_consumer_ends_instead_of_attaching_at_another_broker() {
     let options = Options { reconnect: true, ..Options::default() };
     let (client, mut broker, mut streams) = start(options, 4).await;
-    let mut all = tokio::join!(client.durable("all", Filter::always()), broker.follow()).0.unwrap();
-    broker.hand_over((9, 5), 1).await;
+    let mut all = tokio::join!(client.durable("all", Filter::always()), broker.confirm()).0.unwrap();
+    broker.deliver_at((9, 5), 1).await;
     let first = all.next().await.unwrap();
     drop(broker);
     let mut broker = Broker::accept_as(BrokerId(2), CLIENT_VERSIONS.max, streams.recv().await.unwrap(), 4).await;
@@ -123,14 +123,14 @@ async fn a_consumer_ends_instead_of_attaching_at_another_broker() {
     assert_eq!(refusal.rejection().map(|it| it.kind), Some(RejectionKind::HomeUnreachable));
     // Neither an attachment nor this acknowledgement reaches the other broker.
     assert_eq!(all.ack(&first).await, Ok(()));
-    assert_eq!(tokio::join!(client.reload_access(), broker.follow()).1, Command::ReloadAccess);
+    assert_eq!(tokio::join!(client.reload_access(), broker.confirm()).1, Command::ReloadAccess);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_reconnect_neither_reverts_a_filter_nor_recreates_a_subscription() {
     let options = Options { reconnect: true, ..Options::default() };
     let (client, mut broker, mut streams) = start(options, 4).await;
-    let mut all = tokio::join!(client.durable("all", Filter::always()), broker.follow()).0.unwrap();
+    let mut all = tokio::join!(client.durable("all", Filter::always()), broker.confirm()).0.unwrap();
     drop(broker);
     let mut broker = Broker::accept(streams.recv().await.unwrap(), 4).await;
     let deleted = Refusal::UnknownName { name: "all".into() };
@@ -143,15 +143,15 @@ async fn a_reconnect_neither_reverts_a_filter_nor_recreates_a_subscription() {
 async fn acknowledged_events_are_delivered_again_if_the_subscription_was_moved_back() {
     let options = Options { reconnect: true, ..Options::default() };
     let (client, mut broker, mut streams) = start(options, 4).await;
-    let mut all = tokio::join!(client.durable("all", Filter::always()), broker.follow()).0.unwrap();
-    broker.hand_over((1, 5), 1).await;
+    let mut all = tokio::join!(client.durable("all", Filter::always()), broker.confirm()).0.unwrap();
+    broker.deliver_at((1, 5), 1).await;
     let first = all.next().await.unwrap();
-    assert_eq!(tokio::join!(all.ack_pipelined(first.id), broker.follow()).0, Ok(()));
+    assert_eq!(tokio::join!(all.ack_pipelined(first.id), broker.confirm()).0, Ok(()));
     drop(broker);
     let mut broker = Broker::accept(streams.recv().await.unwrap(), 4).await;
     broker.reattach(Reply::InForce { brokers: 0 }).await;
-    broker.hand_over((1, 5), 1).await;
-    broker.hand_over((1, 6), 2).await;
+    broker.deliver_at((1, 5), 1).await;
+    broker.deliver_at((1, 6), 2).await;
     assert_eq!(sequence(all.next().await), 1);
 }
 
@@ -159,17 +159,17 @@ async fn acknowledged_events_are_delivered_again_if_the_subscription_was_moved_b
 async fn every_gap_of_a_redirected_consumer_reaches_the_application() {
     let (client, mut entry, _streams) = start(Options::default(), 4).await;
     let (at_home, mut home, _home_streams) = start(Options::default(), 4).await;
-    let client = client.with_elsewhere(Arc::new(move |_| Box::pin(std::future::ready(Ok(at_home.clone())))));
+    let client = client.with_redirector(Arc::new(move |_| Box::pin(std::future::ready(Ok(at_home.clone())))));
     let redirect = async {
         let (request, _) = entry.next_command().await;
         let reply = Reply::Home(Some(Home { peer_id: "home".into(), addresses: Vec::new() }));
-        entry.say(&ServerFrame::Reply { request, reply }).await;
-        home.follow().await
+        entry.send(&ServerFrame::Reply { request, reply }).await;
+        home.confirm().await
     };
     let mut all = tokio::join!(client.durable("all", Filter::always()), redirect).0.unwrap();
     let gaps = [1, 5].map(|after| Gap { after: receipt(after).id, until: receipt(after + 2).id });
     for gap in gaps {
-        home.say(&ServerFrame::Gap(gap)).await;
+        home.send(&ServerFrame::Gap(gap)).await;
     }
     assert_eq!([client.next_gap().await, client.next_gap().await], gaps.map(Some));
     assert_eq!((all.take_gaps(), client.connection().borrow().gaps()), (gaps.to_vec(), 2));
@@ -179,13 +179,13 @@ async fn every_gap_of_a_redirected_consumer_reaches_the_application() {
 async fn a_replay_reports_its_gaps_and_its_token_covers_only_what_was_read() {
     let (client, mut broker, _streams) = start(Options::default(), 4).await;
     let start = ResumeToken::at(std::time::UNIX_EPOCH);
-    let mut replay = tokio::join!(client.resume("all", Filter::always(), &start), broker.follow()).0.unwrap();
+    let mut replay = tokio::join!(client.resume("all", Filter::always(), &start), broker.confirm()).0.unwrap();
     let gap = Gap::unreachable(EventId { origin: BrokerId(9), incarnation: 0, sequence: 0 });
-    broker.hand_over((9, 1), 1).await;
-    broker.hand_over((9, 2), 2).await;
-    broker.say(&ServerFrame::Gap(gap)).await;
-    broker.say(&ServerFrame::CaughtUp("all".into())).await;
-    broker.hand_over((9, 3), 3).await;
+    broker.deliver_at((9, 1), 1).await;
+    broker.deliver_at((9, 2), 2).await;
+    broker.send(&ServerFrame::Gap(gap)).await;
+    broker.send(&ServerFrame::CaughtUp("all".into())).await;
+    broker.deliver_at((9, 3), 3).await;
     assert_eq!(sequence(replay.next_past().await), 1);
     assert_eq!(*replay.resume_token(), start.after(receipt(1).id));
     assert_eq!(replay.try_newest_by("symbol").await.unwrap_err().gaps, [gap]);
@@ -193,32 +193,32 @@ async fn a_replay_reports_its_gaps_and_its_token_covers_only_what_was_read() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_subscription_that_began_in_the_past_goes_on_behind_its_last_event() {
+async fn a_replay_resumes_after_its_last_durable_event() {
     let options = Options { reconnect: true, ..Options::default() };
     let (client, mut broker, mut streams) = start(options, 4).await;
     let replay = client.replay("all", Filter::always(), Duration::from_secs(60), None);
-    let mut replay = tokio::join!(replay, broker.follow()).0.unwrap();
-    broker.hand_over((9, 1), 1).await;
-    broker.hand_over((9, 2), 2).await;
+    let mut replay = tokio::join!(replay, broker.confirm()).0.unwrap();
+    broker.deliver_at((9, 1), 1).await;
+    broker.deliver_at((9, 2), 2).await;
     // Behind this one, which is not durable, older ones may still follow that are.
-    broker.hand_over((9, 3), 100).await;
+    broker.deliver_at((9, 3), 100).await;
     assert_eq!(sequence(replay.next().await), 1);
     drop(broker);
     let mut broker = Broker::accept(streams.recv().await.unwrap(), 4).await;
-    let Command::Replay { since, after, .. } = broker.follow().await else { panic!("another command") };
+    let Command::Replay { since, after, .. } = broker.confirm().await else { panic!("another command") };
     assert_eq!((since >= Duration::from_secs(60), after), (true, vec![receipt(2).id]));
     // The new connection counts from the beginning.
-    broker.hand_over((3, 1), 3).await;
-    broker.say(&ServerFrame::CaughtUp("all".into())).await;
+    broker.deliver_at((3, 1), 3).await;
+    broker.send(&ServerFrame::CaughtUp("all".into())).await;
     assert_eq!(sequence(replay.next().await), 2);
     assert_eq!((sequence(replay.next().await), sequence(replay.next().await)), (100, 3));
 }
 
 #[tokio::test]
-async fn of_the_past_only_the_newest_events_are_taken() {
+async fn newest_by_returns_the_last_value_of_each_key() {
     let (client, mut broker, _streams) = start(Options::default(), 4).await;
     let replay = client.replay("all", Filter::always(), Duration::from_secs(60), None);
-    let mut replay = tokio::join!(replay, broker.follow()).0.unwrap();
+    let mut replay = tokio::join!(replay, broker.confirm()).0.unwrap();
     for (number, symbol) in (1..).zip(["a", "b", "a", "", "c"]) {
         let event = match symbol {
             "" => event(),
@@ -232,10 +232,10 @@ async fn of_the_past_only_the_newest_events_are_taken() {
         let (id, age) = (EventId { origin, ..receipt(number).id }, Duration::from_secs(age));
         let delivery = enroute_protocol::Delivery { id, ..delivery };
         if symbol == "c" {
-            broker.say(&ServerFrame::CaughtUp("all".into())).await;
+            broker.send(&ServerFrame::CaughtUp("all".into())).await;
         }
         broker
-            .say(&ServerFrame::DurableDelivery {
+            .send(&ServerFrame::DurableDelivery {
                 at: Position { incarnation: 1, number },
                 delivery,
                 durable: true,

@@ -6,7 +6,7 @@ use enroute_protocol::{Position, Purpose};
 
 impl Broker {
     /// Takes in a question; gives its token.
-    async fn next_question(&mut self) -> u64 {
+    async fn next_request_token(&mut self) -> u64 {
         loop {
             match self.next().await {
                 ClientFrame::PublishAs { request, purpose: Purpose::Request(token), .. } => {
@@ -21,7 +21,7 @@ impl Broker {
 
     async fn reply_to(&mut self, token: u64, event: &[u8]) {
         let to = EventId::of_request(BrokerId(1), token);
-        self.say(&ServerFrame::Answer { to, event: event.to_vec().into() }).await;
+        self.send(&ServerFrame::Answer { to, event: event.to_vec().into() }).await;
     }
 }
 
@@ -30,20 +30,20 @@ fn acknowledged(number: u64) -> Command {
 }
 
 #[tokio::test]
-async fn a_member_has_room_again_when_its_work_is_done_and_leaves_the_rest_to_others() {
+async fn a_member_acknowledges_on_drop_and_leaves_unread_events_to_others() {
     let (client, mut broker, _streams) = start(Options::default(), 8).await;
     let member = client.group("all", Filter::always(), Sharing::default());
-    let mut member = tokio::join!(member, broker.follow()).0.unwrap();
+    let mut member = tokio::join!(member, broker.confirm()).0.unwrap();
     for number in 1..=4 {
-        broker.hand_over((1, number), number).await;
+        broker.deliver_at((1, number), number).await;
     }
     let (first, second, third) = (member.next().await, member.next().await, member.next().await);
     assert_eq!(second.as_ref().map(|job| job.id.sequence), Some(2));
     drop(second);
-    assert_eq!(broker.follow().await, acknowledged(2));
+    assert_eq!(broker.confirm().await, acknowledged(2));
     drop(member);
-    assert_eq!([broker.follow().await, broker.follow().await], [acknowledged(1), acknowledged(3)]);
-    assert_eq!(broker.follow().await, Command::Unsubscribe { name: "all".into() });
+    assert_eq!([broker.confirm().await, broker.confirm().await], [acknowledged(1), acknowledged(3)]);
+    assert_eq!(broker.confirm().await, Command::Unsubscribe { name: "all".into() });
     drop((first, third));
     let (status, frame) = (client.status_json(), broker.next());
     tokio::select! {
@@ -53,24 +53,24 @@ async fn a_member_has_room_again_when_its_work_is_done_and_leaves_the_rest_to_ot
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_request_ends_with_an_answer_or_with_why_there_is_none() {
+async fn a_request_ends_with_a_reply_or_an_error() {
     let (client, mut broker, _streams) = start(Options::default(), 8).await;
-    let patience = Duration::from_secs(2);
+    let timeout = Duration::from_secs(2);
     let answered = async {
-        let token = broker.next_question().await;
+        let token = broker.next_request_token().await;
         broker.reply_to(token + 1, event().as_bytes()).await;
         broker.reply_to(token, event().as_bytes()).await;
-        let token = broker.next_question().await;
+        let token = broker.next_request_token().await;
         broker.reply_to(token, &[]).await;
-        broker.next_question().await;
+        broker.next_request_token().await;
     };
-    let asked = async {
-        assert_eq!(client.request(event(), patience).await, Ok(event()));
-        assert_eq!(client.request(event(), patience).await, Err(RequestError::Nobody));
-        assert_eq!(client.request(event(), patience).await, Err(RequestError::TimedOut));
+    let replies = async {
+        assert_eq!(client.request(event(), timeout).await, Ok(event()));
+        assert_eq!(client.request(event(), timeout).await, Err(RequestError::Nobody));
+        assert_eq!(client.request(event(), timeout).await, Err(RequestError::TimedOut));
     };
-    tokio::join!(asked, answered);
-    let mut answers = tokio::join!(client.request_all(event()), broker.next_question()).0.unwrap();
+    tokio::join!(replies, answered);
+    let mut answers = tokio::join!(client.request_all(event()), broker.next_request_token()).0.unwrap();
     drop(broker);
     assert!(matches!(answers.next().await, Err(ClientError::Disconnected { .. })));
 }

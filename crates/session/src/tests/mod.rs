@@ -1,7 +1,7 @@
 //! A session over pipes, at whose other end a broker does as the test says.
 
-use crate::connection::request_queue::over;
-use crate::{Client, ClientError, Notice, Options, Place, Publication, Settings, Subscribed};
+use crate::connection::request_queue::session_ended;
+use crate::{Client, ClientError, DialTarget, Notice, Options, Publication, Settings, Subscribed};
 use bytes::BytesMut;
 use enroute_filter::{Event, Filter, Limits};
 use enroute_protocol::{BrokerId, Command, EventId, Receipt, Refusal, Reply, RequestId};
@@ -39,7 +39,7 @@ impl Broker {
             limits: Limits::default(),
             software: ShortText::clip("a test"),
         };
-        broker.say(&ServerFrame::Hello(hello)).await;
+        broker.send(&ServerFrame::Hello(hello)).await;
         broker
     }
 
@@ -81,14 +81,14 @@ impl Broker {
         }
     }
 
-    async fn say(&mut self, frame: &ServerFrame) {
+    async fn send(&mut self, frame: &ServerFrame) {
         let mut bytes = BytesMut::new();
         frame.encode(&mut bytes).unwrap();
         self.stream.write_all(&bytes).await.unwrap();
     }
 
     async fn answer(&mut self, first: RequestId, count: u32, sequence: u64) {
-        self.say(&ServerFrame::Receipts { first, count, receipt: receipt(sequence) }).await;
+        self.send(&ServerFrame::Receipts { first, count, receipt: receipt(sequence) }).await;
     }
 }
 
@@ -126,7 +126,7 @@ async fn publish(client: &Client, count: usize) -> Vec<Publication> {
 
 /// Nothing here gives way between a publication and the look at the broker's end, so the session's task has no turn.
 #[tokio::test]
-async fn events_that_come_one_at_a_time_leave_without_the_task() {
+async fn single_events_are_written_without_the_session_task() {
     let (client, mut broker, _streams) = start(Options::default(), 8).await;
     let mut left_at_once = Vec::new();
     for (round, count) in (0..).zip([1, 1, 1, 3, 3, 1, 1]) {
@@ -146,7 +146,7 @@ async fn events_that_come_one_at_a_time_leave_without_the_task() {
 }
 
 #[tokio::test]
-async fn the_task_goes_on_with_a_long_event_and_ends_with_a_write_that_fails() {
+async fn the_task_finishes_a_large_write_and_ends_on_a_write_error() {
     let (client, mut broker, _streams) = start(Options::default(), 8).await;
     for sequence in 1..=3 {
         let publication = client.publish_nowait(Event::builder().payload(vec![7; 300_000]).build().unwrap()).await;
@@ -159,7 +159,7 @@ async fn the_task_goes_on_with_a_long_event_and_ends_with_a_write_that_fails() {
 }
 
 #[tokio::test]
-async fn a_long_read_is_handed_on_though_nothing_follows_or_the_stream_ends() {
+async fn a_large_read_is_delivered_even_if_the_stream_pauses_or_ends() {
     let (client, mut broker, _streams) = start(Options::default(), 8).await;
     assert!(matches!(broker.next().await, ClientFrame::Credit { .. }));
     let mut bytes = BytesMut::new();
@@ -181,7 +181,7 @@ async fn a_long_read_is_handed_on_though_nothing_follows_or_the_stream_ends() {
 }
 
 #[tokio::test]
-async fn credit_goes_out_while_the_broker_takes_no_more_requests() {
+async fn credit_is_sent_while_the_request_window_is_full() {
     let options = Options { delivery_window: 2, ..Options::default() };
     let (client, mut broker, _streams) = start(options, 1).await;
     let publications = publish(&client, 2).await;
@@ -196,7 +196,7 @@ async fn credit_goes_out_while_the_broker_takes_no_more_requests() {
     for sequence in 0..2 {
         let id = receipt(sequence).id;
         let delivery = enroute_protocol::Delivery { id, event: event().as_bytes().clone(), subscriptions: [].into() };
-        broker.say(&ServerFrame::Delivery(delivery)).await;
+        broker.send(&ServerFrame::Delivery(delivery)).await;
         assert_eq!(client.next().await.map(|delivery| delivery.id), Some(id));
     }
     assert!(matches!(broker.next().await, ClientFrame::Credit { .. }), "though the first is not answered");
@@ -252,7 +252,7 @@ async fn every_publication_is_answered_once_or_fails_over_many_connections() {
 #[tokio::test(start_paused = true)]
 async fn brokers_are_tried_in_turn_after_a_loss_the_next_one_first() {
     let (sender, mut tried) = mpsc::unbounded_channel();
-    let connect = move |Place { broker, .. }: Place| {
+    let connect = move |DialTarget { broker, .. }: DialTarget| {
         let (near, far) = tokio::io::duplex(1 << 16);
         let unreachable = ClientError::Unreachable { address: broker.to_string(), reason: "gone".into() };
         let result = if broker == 0 { Err(unreachable) } else { Ok(near) };
@@ -282,8 +282,8 @@ async fn brokers_are_tried_in_turn_after_a_loss_the_next_one_first() {
 }
 
 #[tokio::test]
-async fn when_no_broker_can_be_had_the_error_names_all() {
-    let connect = |Place { broker, .. }: Place| {
+async fn the_error_names_every_unreachable_broker() {
+    let connect = |DialTarget { broker, .. }: DialTarget| {
         let error = ClientError::Unreachable { address: format!("b{broker}"), reason: "refused".into() };
         std::future::ready(Err::<DuplexStream, _>(error))
     };
@@ -305,15 +305,15 @@ async fn start_remote(version: u16) -> (Client, Broker, mpsc::UnboundedReceiver<
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_broker_that_says_nothing_is_taken_for_gone_and_one_that_lives_is_not() {
+async fn only_a_broker_without_heartbeats_times_out() {
     let (client, mut broker, mut streams) = start_remote(2).await;
-    let mut signs = 0;
+    let mut keepalive = 0;
     for _ in 0..20 {
         tokio::time::sleep(Duration::from_secs(5)).await; // sleep: the time is virtual
-        broker.say(&ServerFrame::KeepAlive).await;
-        signs += u32::from(matches!(broker.next().await, ClientFrame::KeepAlive));
+        broker.send(&ServerFrame::KeepAlive).await;
+        keepalive += u32::from(matches!(broker.next().await, ClientFrame::KeepAlive));
     }
-    assert!(signs >= 19, "the application takes nothing, and yet heartbeats are sent: {signs}");
+    assert!(keepalive >= 19, "the application takes nothing, and yet heartbeats are sent: {keepalive}");
     let silent = tokio::time::Instant::now();
     let notice = client.next_notice().await;
     assert!(matches!(&notice, Some(Notice::Disconnected { reason }) if reason.contains("no heartbeat")), "{notice:?}");
@@ -323,7 +323,7 @@ async fn a_broker_that_says_nothing_is_taken_for_gone_and_one_that_lives_is_not(
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_broker_of_the_first_version_may_be_silent_and_hears_no_signs_of_life() {
+async fn version_1_has_no_heartbeats_in_either_direction() {
     let (client, mut broker, _streams) = start_remote(1).await;
     assert!(matches!(broker.next().await, ClientFrame::Credit { .. }));
     let said = tokio::time::timeout(Duration::from_secs(3_600), broker.next()).await;
@@ -335,13 +335,13 @@ async fn a_broker_of_the_first_version_may_be_silent_and_hears_no_signs_of_life(
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_asked_without_a_connection_is_so_on_the_next_one() {
+async fn subscription_changes_while_disconnected_apply_on_reconnect() {
     let (client, mut broker, mut streams) = start_remote(2).await;
     for name in ["kept", "withdrawn"] {
         let subscribing = client.subscribe(name, Filter::always());
         let answer = async {
             let (request, _) = broker.next_command().await;
-            broker.say(&ServerFrame::Reply { request, reply: Reply::InForce { brokers: 0 } }).await;
+            broker.send(&ServerFrame::Reply { request, reply: Reply::InForce { brokers: 0 } }).await;
         };
         assert_eq!(tokio::join!(subscribing, answer).0, Ok(Subscribed::InForce { brokers: 0 }));
     }
@@ -362,7 +362,7 @@ async fn what_is_asked_without_a_connection_is_so_on_the_next_one() {
         let Command::Subscribe { name, .. } = command else { panic!("{command:?}") };
         let refused = Reply::Refused(Refusal::Limit { what: "names".into(), limit: 1 });
         let reply = if refuse { refused } else { Reply::InForce { brokers: 0 } };
-        broker.say(&ServerFrame::Reply { request, reply }).await;
+        broker.send(&ServerFrame::Reply { request, reply }).await;
         placed.push(name);
     }
     assert_eq!(placed, ["added".into(), "asked".into(), "kept".into()]);
@@ -376,14 +376,14 @@ async fn what_is_asked_without_a_connection_is_so_on_the_next_one() {
 }
 
 #[tokio::test]
-async fn a_withdrawal_that_is_answered_first_counts() {
+async fn an_unsubscribe_counts_even_if_its_reply_comes_first() {
     let (client, mut broker, mut streams) = start_remote(2).await;
     let (placing, withdrawing) = (client.subscribe("late", Filter::always()), client.unsubscribe("late"));
     let answers = async {
         let (first, _) = broker.next_command().await;
         let (second, _) = broker.next_command().await;
-        broker.say(&ServerFrame::Reply { request: second, reply: Reply::Withdrawn }).await;
-        broker.say(&ServerFrame::Reply { request: first, reply: Reply::InForce { brokers: 1 } }).await;
+        broker.send(&ServerFrame::Reply { request: second, reply: Reply::Withdrawn }).await;
+        broker.send(&ServerFrame::Reply { request: first, reply: Reply::InForce { brokers: 1 } }).await;
     };
     let (placed, withdrawn, ()) = tokio::join!(placing, withdrawing, answers);
     assert!(placed.is_ok() && withdrawn.is_ok());
@@ -395,10 +395,10 @@ async fn a_withdrawal_that_is_answered_first_counts() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn losses_are_told_and_what_an_older_broker_does_not_know_is_not_sent_to_it() {
+async fn losses_are_reported_and_unsupported_requests_are_not_sent() {
     let (client, mut broker, mut streams) = start_remote(2).await;
     let mut lost = client.lost();
-    broker.say(&ServerFrame::Lost { events: 3 }).await;
+    broker.send(&ServerFrame::Lost { events: 3 }).await;
     lost.wait_for(|lost| *lost == 3).await.unwrap();
     drop(broker);
     let mut broker = Broker::accept_in(1, streams.recv().await.unwrap(), 4).await;
@@ -416,7 +416,7 @@ async fn losses_are_told_and_what_an_older_broker_does_not_know_is_not_sent_to_i
 }
 
 #[tokio::test(start_paused = true)]
-async fn that_somebody_else_answers_is_told_once() {
+async fn a_wrong_peer_id_is_reported_once() {
     let (sender, mut streams) = mpsc::unbounded_channel();
     let mut tries = 0;
     let connect = move |_| {
@@ -426,7 +426,7 @@ async fn that_somebody_else_answers_is_told_once() {
         std::future::ready(if (2..9).contains(&tries) {
             Err(other)
         } else {
-            sender.send(far).map(|()| near).map_err(|_| over())
+            sender.send(far).map(|()| near).map_err(|_| session_ended())
         })
     };
     let options = Options { reconnect: true, ..Options::default() };
@@ -446,9 +446,9 @@ async fn that_somebody_else_answers_is_told_once() {
 #[tokio::test(start_paused = true)]
 async fn a_stream_that_ends_before_the_hello_is_answered_is_opened_again() {
     let (sender, mut streams) = mpsc::unbounded_channel();
-    let connect = move |place: Place| {
+    let connect = move |place: DialTarget| {
         let (near, far) = tokio::io::duplex(1 << 16);
-        std::future::ready(sender.send((place.again, far)).map(|()| near).map_err(|_| over()))
+        std::future::ready(sender.send((place.again, far)).map(|()| near).map_err(|_| session_ended()))
     };
     let accept = async {
         for again in [false, true, true] {
@@ -461,7 +461,7 @@ async fn a_stream_that_ends_before_the_hello_is_answered_is_opened_again() {
     let (client, mut broker) =
         tokio::join!(Client::start_remote(1, connect, Options::default(), Settings::default()), accept);
     let client = client.unwrap();
-    broker.say(&ServerFrame::Goodbye(Goodbye::ShuttingDown)).await;
+    broker.send(&ServerFrame::Goodbye(Goodbye::ShuttingDown)).await;
     assert!(matches!(client.next_notice().await, Some(Notice::Disconnected { .. })));
     assert_eq!(client.next_notice().await, None);
     let error = client.publish(event()).await.unwrap_err().to_string();

@@ -8,17 +8,17 @@ use std::sync::atomic::{AtomicBool, Ordering};
 /// An offline session, whose connections come out of the receiver once there is a broker.
 pub(super) async fn start_offline(waiting: usize) -> (Client, Arc<AtomicBool>, mpsc::UnboundedReceiver<DuplexStream>) {
     let (sender, streams) = mpsc::unbounded_channel();
-    let is_there = Arc::new(AtomicBool::new(false));
-    let there = Arc::clone(&is_there);
+    let is_up = Arc::new(AtomicBool::new(false));
+    let there = Arc::clone(&is_up);
     let connect = move |_| {
         let (near, far) = tokio::io::duplex(1 << 16);
-        let nobody = || ClientError::Unreachable { address: "here".into(), reason: "no listener".into() };
-        let result = if there.load(Ordering::Relaxed) { Ok(near) } else { Err(nobody()) };
-        std::future::ready(result.and_then(|near| sender.send(far).map(|()| near).map_err(|_| over())))
+        let unreachable = || ClientError::Unreachable { address: "here".into(), reason: "no listener".into() };
+        let result = if there.load(Ordering::Relaxed) { Ok(near) } else { Err(unreachable()) };
+        std::future::ready(result.and_then(|near| sender.send(far).map(|()| near).map_err(|_| session_ended())))
     };
     let settings = Settings { offline: true, waiting_publications: waiting, invitation: None };
     let client = Client::start_remote(2, connect, Options::default(), settings).await.expect("no broker is needed");
-    (client, is_there, streams)
+    (client, is_up, streams)
 }
 
 fn numbered(number: i64) -> Event {
@@ -26,7 +26,7 @@ fn numbered(number: i64) -> Event {
 }
 
 /// What the broker is told next, credit left out.
-async fn told(broker: &mut Broker) -> String {
+async fn next_description(broker: &mut Broker) -> String {
     loop {
         match broker.next().await {
             ClientFrame::Publish { request, event } => {
@@ -34,7 +34,7 @@ async fn told(broker: &mut Broker) -> String {
                 return Event::from_bytes(event, &Limits::default()).unwrap().to_json();
             }
             ClientFrame::Request { request, command } => {
-                broker.say(&ServerFrame::Reply { request, reply: Reply::InForce { brokers: 0 } }).await;
+                broker.send(&ServerFrame::Reply { request, reply: Reply::InForce { brokers: 0 } }).await;
                 return format!("{command:?}").split_once(", filter").unwrap().0.into();
             }
             ClientFrame::Credit { .. } | ClientFrame::KeepAlive => {}
@@ -44,8 +44,8 @@ async fn told(broker: &mut Broker) -> String {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_asked_meanwhile_is_done_when_there_is_a_broker() {
-    let (client, is_there, mut streams) = start_offline(2).await;
+async fn offline_requests_are_sent_on_the_first_connection() {
+    let (client, is_up, mut streams) = start_offline(2).await;
     let mut connection = client.connection();
     let connecting = connection.wait_for(|status| status.last_error().is_some()).await.unwrap().clone();
     assert_eq!((connecting.state(), connecting.broker()), (ConnectionState::Connecting, None));
@@ -57,11 +57,11 @@ async fn what_is_asked_meanwhile_is_done_when_there_is_a_broker() {
         publications.push(client.publish_nowait(numbered(number)).await.unwrap());
     }
     assert!(publications.remove(0).await.is_err(), "the oldest has to go");
-    is_there.store(true, Ordering::Relaxed);
+    is_up.store(true, Ordering::Relaxed);
     let mut broker = Broker::accept(streams.recv().await.unwrap(), 4).await;
     let expected = [r#"Subscribe { name: "b""#, r#"{"n":2}"#, r#"{"n":3}"#];
     for expected in expected {
-        assert_eq!(told(&mut broker).await, expected);
+        assert_eq!(next_description(&mut broker).await, expected);
     }
     for publication in publications {
         assert_eq!(publication.await, Ok(receipt(1)));
@@ -77,9 +77,9 @@ async fn what_is_asked_meanwhile_is_done_when_there_is_a_broker() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_waits_is_still_published_when_the_session_is_closed() {
+async fn closing_flushes_the_offline_buffer() {
     for says_so in [true, false] {
-        let (client, is_there, mut streams) = start_offline(10).await;
+        let (client, is_up, mut streams) = start_offline(10).await;
         let publication = client.publish_nowait(numbered(1)).await.unwrap();
         let closing = tokio::spawn(async move {
             if says_so {
@@ -87,9 +87,9 @@ async fn what_waits_is_still_published_when_the_session_is_closed() {
             }
         });
         tokio::task::yield_now().await;
-        is_there.store(true, Ordering::Relaxed);
+        is_up.store(true, Ordering::Relaxed);
         let mut broker = Broker::accept(streams.recv().await.unwrap(), 4).await;
-        assert_eq!(told(&mut broker).await, r#"{"n":1}"#);
+        assert_eq!(next_description(&mut broker).await, r#"{"n":1}"#);
         assert_eq!(publication.await, Ok(receipt(1)));
         while !matches!(broker.next().await, ClientFrame::Goodbye(_)) {}
         drop(broker);
@@ -98,7 +98,7 @@ async fn what_waits_is_still_published_when_the_session_is_closed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_session_that_finds_nobody_ends_all_the_same() {
+async fn a_session_without_a_broker_can_be_closed() {
     let (client, _is_there, _streams) = start_offline(0).await;
     assert!(client.publish(numbered(1)).await.is_err(), "nothing may wait");
     assert_eq!(client.connection().borrow().unpublished(), 1);

@@ -6,7 +6,7 @@ use enroute_protocol::Position;
 
 async fn begin(client: &Client, broker: &mut Broker) -> SharedSubscription {
     let subscribing = client.durable_shared("all", Filter::always(), Portion::default());
-    tokio::join!(subscribing, broker.follow()).0.unwrap()
+    tokio::join!(subscribing, broker.confirm()).0.unwrap()
 }
 
 fn acknowledge(number: u64) -> Command {
@@ -18,32 +18,32 @@ fn refuse(number: u64, reason: &str) -> Command {
 }
 
 #[tokio::test]
-async fn each_task_is_done_or_given_back_by_itself() {
+async fn each_message_is_acked_or_nacked_separately() {
     let (client, mut broker, _streams) = start(Options::default(), 8).await;
     let mut all = begin(&client, &mut broker).await;
     for number in 1..=4 {
-        broker.hand_over((1, number), number).await;
+        broker.deliver_at((1, number), number).await;
     }
     let (first, second, third) = (all.next().await.unwrap(), all.next().await.unwrap(), all.next().await.unwrap());
     assert_eq!((second.id.sequence, second.tries()), (2, 0));
-    let (done, command) = tokio::join!(second.done(), broker.follow());
+    let (done, command) = tokio::join!(second.done(), broker.confirm());
     assert_eq!((done, command), (Ok(()), acknowledge(2)));
     third.refuse("out of paper");
-    assert_eq!(broker.follow().await, refuse(3, "out of paper"));
+    assert_eq!(broker.confirm().await, refuse(3, "out of paper"));
     // The broker takes back what waits here when the last task is settled, and not before.
     drop(all);
     drop(first);
-    assert_eq!(broker.follow().await, refuse(1, "the consumer dropped the message"));
-    assert_eq!(broker.follow().await, Command::Unsubscribe { name: "all".into() });
+    assert_eq!(broker.confirm().await, refuse(1, "the consumer dropped the message"));
+    assert_eq!(broker.confirm().await, Command::Unsubscribe { name: "all".into() });
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_in_hand_when_the_connection_is_lost_comes_once() {
+async fn a_message_in_flight_is_not_repeated_after_a_reconnect() {
     let options = Options { reconnect: true, ..Options::default() };
     let (client, mut broker, mut streams) = start(options, 8).await;
     let mut all = begin(&client, &mut broker).await;
     for number in 1..=3 {
-        broker.hand_over((1, number), number).await;
+        broker.deliver_at((1, number), number).await;
     }
     let first = all.next().await.unwrap();
     let second = all.next().await.unwrap().done();
@@ -52,23 +52,23 @@ async fn what_is_in_hand_when_the_connection_is_lost_comes_once() {
     let mut broker = Broker::accept(streams.recv().await.unwrap(), 8).await;
     broker.reattach(Reply::InForce { brokers: 0 }).await;
     // What was acknowledged without an answer is acknowledged again.
-    let (done, command) = tokio::join!(second, broker.follow());
+    let (done, command) = tokio::join!(second, broker.confirm());
     assert_eq!((done, command), (Ok(()), acknowledge(2)));
     // Somebody else has got 3 meanwhile. This client still works on 1.
-    broker.hand_over((1, 1), 1).await;
-    broker.hand_over((1, 4), 4).await;
+    broker.deliver_at((1, 1), 1).await;
+    broker.deliver_at((1, 4), 4).await;
     assert_eq!(all.next().await.unwrap().id.sequence, 4);
-    assert_eq!(broker.follow().await, refuse(4, "the consumer dropped the message"));
-    assert_eq!(tokio::join!(first.done(), broker.follow()), (Ok(()), acknowledge(1)));
+    assert_eq!(broker.confirm().await, refuse(4, "the consumer dropped the message"));
+    assert_eq!(tokio::join!(first.done(), broker.confirm()), (Ok(()), acknowledge(1)));
 }
 
 /// A client that was too slow gets back what was taken from it, while that still waits here.
 #[tokio::test]
-async fn what_the_broker_gives_again_before_it_was_begun_comes_once() {
+async fn a_redelivery_of_a_buffered_message_is_deduplicated() {
     let (client, mut broker, _streams) = start(Options::default(), 8).await;
     let mut all = begin(&client, &mut broker).await;
     for number in [1, 2, 2, 3] {
-        broker.hand_over((1, number), number).await;
+        broker.deliver_at((1, number), number).await;
     }
     let tasks = [all.next().await.unwrap(), all.next().await.unwrap(), all.next().await.unwrap()];
     assert_eq!(tasks.map(|task| task.id.sequence), [1, 2, 3]);

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 impl Broker {
     /// Answers the next command, which it returns.
-    pub(super) async fn follow(&mut self) -> Command {
+    pub(super) async fn confirm(&mut self) -> Command {
         let (request, command) = self.next_command().await;
         let reply = match command {
             Command::Subscribe { .. }
@@ -20,7 +20,7 @@ impl Broker {
             Command::ReloadAccess => Reply::Reloaded { rules: 0 },
             Command::FindDurable { .. } => Reply::Home(None),
         };
-        self.say(&ServerFrame::Reply { request, reply }).await;
+        self.send(&ServerFrame::Reply { request, reply }).await;
         command
     }
 
@@ -34,7 +34,7 @@ impl Broker {
         let subscriptions: Arc<[Arc<str>]> = names.iter().map(|&name| name.into()).collect();
         let event = event().as_bytes().clone();
         let delivery = enroute_protocol::Delivery { id: receipt(sequence).id, event, subscriptions };
-        self.say(&ServerFrame::Delivery(delivery)).await;
+        self.send(&ServerFrame::Delivery(delivery)).await;
     }
 }
 
@@ -44,7 +44,7 @@ fn unsubscribe(name: &str) -> Command {
 
 async fn subscription(client: &Client, broker: &mut Broker, name: &str, when_full: WhenFull) -> Subscription {
     let subscribing = client.subscription(name, Filter::always()).capacity(2).when_full(when_full);
-    tokio::join!(subscribing, broker.follow()).0.unwrap()
+    tokio::join!(subscribing, broker.confirm()).0.unwrap()
 }
 
 async fn take(subscription: &mut Subscription, count: usize) -> Vec<u64> {
@@ -56,12 +56,12 @@ async fn take(subscription: &mut Subscription, count: usize) -> Vec<u64> {
 }
 
 #[tokio::test]
-async fn each_gets_its_own_and_says_what_it_lost() {
+async fn each_subscription_has_its_own_events_and_loss_count() {
     let (client, mut broker, _streams) = start(Options::default(), 8).await;
     let mut old = subscription(&client, &mut broker, "old", WhenFull::DropNewest).await;
     let mut new = subscription(&client, &mut broker, "new", WhenFull::DropOldest).await;
     let subscribing = client.subscribe("rest", Filter::always());
-    tokio::join!(subscribing, broker.follow()).0.unwrap();
+    tokio::join!(subscribing, broker.confirm()).0.unwrap();
     for sequence in 1..=4 {
         broker.deliver(sequence, &["new", "old"]).await;
     }
@@ -74,7 +74,7 @@ async fn each_gets_its_own_and_says_what_it_lost() {
 }
 
 #[tokio::test]
-async fn one_that_is_dropped_is_withdrawn_unless_there_is_a_newer_one_of_its_name() {
+async fn dropping_unsubscribes_unless_the_name_was_reused() {
     let (client, mut broker, _streams) = start(Options::default(), 8).await;
     let mut first = subscription(&client, &mut broker, "a", WhenFull::DropOldest).await;
     broker.deliver(1, &["a"]).await;
@@ -87,8 +87,8 @@ async fn one_that_is_dropped_is_withdrawn_unless_there_is_a_newer_one_of_its_nam
     assert_eq!(take(&mut second, 1).await, [2]);
     let other = subscription(&client, &mut broker, "b", WhenFull::DropOldest).await;
     drop(second);
-    assert_eq!(broker.follow().await, unsubscribe("a"));
-    let (closed, command) = tokio::join!(other.close(), broker.follow());
+    assert_eq!(broker.confirm().await, unsubscribe("a"));
+    let (closed, command) = tokio::join!(other.close(), broker.confirm());
     assert_eq!((closed, command), (Ok(()), unsubscribe("b")));
     // A withdrawal that is answered late does not touch the next one of its name, and what has come is still given.
     let mut old = subscription(&client, &mut broker, "d", WhenFull::DropOldest).await;
@@ -99,13 +99,13 @@ async fn one_that_is_dropped_is_withdrawn_unless_there_is_a_newer_one_of_its_nam
         (request, _) = broker.next_command() => request,
     };
     let mut new = subscription(&client, &mut broker, "d", WhenFull::DropOldest).await;
-    broker.say(&ServerFrame::Reply { request, reply: Reply::Withdrawn }).await;
+    broker.send(&ServerFrame::Reply { request, reply: Reply::Withdrawn }).await;
     assert_eq!(withdrawing.await, Ok(()));
     broker.deliver(4, &["d"]).await;
     assert_eq!((take(&mut old, 1).await, old.next().await), (vec![3], None));
     assert_eq!((take(&mut new, 1).await, new.ended()), (vec![4], None));
     drop((old, new));
-    assert_eq!(broker.follow().await, unsubscribe("d"));
+    assert_eq!(broker.confirm().await, unsubscribe("d"));
     // One that is given up before it is answered is withdrawn too.
     let mut asking = Box::pin(client.subscription("c", Filter::always()));
     tokio::select! {
@@ -113,11 +113,11 @@ async fn one_that_is_dropped_is_withdrawn_unless_there_is_a_newer_one_of_its_nam
         _ = broker.next_command() => {}
     }
     drop(asking);
-    assert_eq!(broker.follow().await, unsubscribe("c"));
+    assert_eq!(broker.confirm().await, unsubscribe("c"));
 }
 
 #[tokio::test]
-async fn what_nobody_takes_holds_nothing_up_unless_that_is_asked_for() {
+async fn unread_events_cause_backpressure_only_on_request() {
     let options = Options { delivery_window: 4, ..Options::default() };
     let (client, mut broker, _streams) = start(options, 8).await;
     let mut lossy = subscription(&client, &mut broker, "lossy", WhenFull::DropOldest).await;
@@ -139,17 +139,17 @@ async fn what_nobody_takes_holds_nothing_up_unless_that_is_asked_for() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn they_outlive_a_connection_and_end_with_the_session_or_a_refusal() {
+async fn subscriptions_survive_a_reconnect_and_end_with_the_session_or_a_refusal() {
     let (client, mut broker, mut streams) = start_remote(2).await;
     let mut kept = subscription(&client, &mut broker, "kept", WhenFull::DropOldest).await;
     let mut refused = subscription(&client, &mut broker, "refused", WhenFull::DropOldest).await;
     broker.deliver(1, &["kept"]).await;
     drop(broker);
     let mut broker = Broker::accept(streams.recv().await.unwrap(), 4).await;
-    broker.follow().await;
+    broker.confirm().await;
     let (request, _) = broker.next_command().await;
     let reply = Reply::Refused(Refusal::Limit { what: "names".into(), limit: 1 });
-    broker.say(&ServerFrame::Reply { request, reply }).await;
+    broker.send(&ServerFrame::Reply { request, reply }).await;
     assert_eq!(refused.next().await, None);
     assert!(matches!(refused.ended(), Some(ClientError::Refused(_))));
     broker.deliver(2, &["kept"]).await;
