@@ -1,4 +1,4 @@
-//! Errors as codes, with a text for each thread.
+//! Error codes, and the last error message of each thread.
 
 use crate::enroute_code;
 use crate::runtime::Runtime;
@@ -12,7 +12,7 @@ thread_local! {
     static LAST_ERROR: RefCell<CString> = RefCell::default();
 }
 
-/// Why a call has not done what it should.
+/// The error of a call from C.
 pub(crate) struct Failure {
     code: enroute_code,
     text: String,
@@ -74,7 +74,7 @@ pub(crate) fn last_error() -> *const c_char {
     LAST_ERROR.try_with(|last| last.borrow().as_ptr()).unwrap_or(exiting.as_ptr())
 }
 
-/// As C has it: a zero within it would be its end, and is left out.
+/// Converts a text to a C string, omitting any NUL characters, which would end it.
 pub(crate) fn c_text(text: &str) -> CString {
     CString::new(text.replace('\0', "")).unwrap_or_default()
 }

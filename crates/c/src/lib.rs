@@ -1,6 +1,6 @@
 //! The C interface of Enroute. The header `include/enroute.h` is generated from this file and documents it.
 
-// The whole crate is a face towards C, where pointers are all there is. `pointers.rs` says what they must be.
+// The whole crate is an interface to C and works with raw pointers. `pointers.rs` states their requirements.
 #![allow(unsafe_code, non_camel_case_types)]
 
 mod failure;
@@ -17,7 +17,7 @@ use std::path::Path;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// Publications of a client that may wait for a connection.
+/// The number of publications that a client buffers while it is disconnected.
 const MAX_OFFLINE_PUBLICATIONS: usize = 1_000;
 
 /// The result of a call. enroute_error() describes a failure.

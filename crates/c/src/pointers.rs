@@ -1,16 +1,16 @@
-//! What becomes of pointers that come from C, and of values that go there. Null is an error everywhere, and never read.
+//! Conversions between C pointers and Rust values. A null pointer is never dereferenced.
 
 use crate::enroute_code;
 use crate::failure::Failure;
 use std::ffi::{CStr, c_char};
 
 /// # Safety
-/// `pointer` is null, or a string that ends with a zero and that nobody changes during the call.
+/// `pointer` is null, or a NUL-terminated string that is not modified during the call.
 pub(crate) unsafe fn text<'a>(pointer: *const c_char) -> Result<&'a str, Failure> {
     if pointer.is_null() {
         return Err(null());
     }
-    // SAFETY: it is not null, and for the rest as the caller promises.
+    // SAFETY: the pointer is not null, and the caller guarantees the rest.
     unsafe { CStr::from_ptr(pointer) }.to_str().map_err(|_| Failure::invalid("a string is not valid UTF-8"))
 }
 
@@ -24,26 +24,26 @@ pub(crate) unsafe fn optional_text<'a>(pointer: *const c_char) -> Result<Option<
 }
 
 /// # Safety
-/// `pointer` is null, or points to `length` bytes that nobody changes during the call.
+/// `pointer` is null, or points to `length` bytes that are not modified during the call.
 pub(crate) unsafe fn bytes<'a>(pointer: *const u8, length: usize) -> Result<&'a [u8], Failure> {
     match (pointer.is_null(), length) {
         (_, 0) => Ok(&[]),
         (true, _) => Err(null()),
-        // SAFETY: it is not null, and for the rest as the caller promises.
+        // SAFETY: the pointer is not null, and the caller guarantees the rest.
         (false, _) => Ok(unsafe { std::slice::from_raw_parts(pointer, length) }),
     }
 }
 
-/// What [`into_handle`] has given.
+/// Borrows the value of a handle.
 ///
 /// # Safety
-/// `pointer` is null, or comes from [`into_handle`] and has not gone to [`take_handle`], nor does it during the call.
+/// `pointer` is null, or comes from [`into_handle`] and is not passed to [`take_handle`] before the call ends.
 pub(crate) unsafe fn handle<'a, T>(pointer: *const T) -> Result<&'a T, Failure> {
-    // SAFETY: `into_handle` made it of a box, and only shared references are ever made of it until `take_handle`.
+    // SAFETY: `into_handle` made the pointer from a box, and only shared references exist until `take_handle`.
     unsafe { pointer.as_ref() }.ok_or_else(null)
 }
 
-/// Hands a value over to C.
+/// Moves a value to the heap, and writes its handle to `to`.
 ///
 /// # Safety
 /// `to` is null or can be written to.
@@ -51,17 +51,17 @@ pub(crate) unsafe fn into_handle<T>(to: *mut *mut T, value: T) -> Result<(), Fai
     if to.is_null() {
         return Err(null());
     }
-    // SAFETY: it is not null, and for the rest as the caller promises.
+    // SAFETY: the pointer is not null, and the caller guarantees the rest.
     unsafe { to.write(Box::into_raw(Box::new(value))) };
     Ok(())
 }
 
-/// Takes back what [`into_handle`] has given; nothing if that is null.
+/// Takes back the value of a handle, or returns `None` for a null pointer.
 ///
 /// # Safety
-/// `pointer` is null, or comes from [`into_handle`], and nobody uses it any more.
+/// `pointer` is null, or comes from [`into_handle`] and is not used again.
 pub(crate) unsafe fn take_handle<T>(pointer: *mut T) -> Option<T> {
-    // SAFETY: `into_handle` made it of a box, and this is the only time that it becomes one again.
+    // SAFETY: `into_handle` made the pointer from a box, and this is the only conversion back.
     (!pointer.is_null()).then(|| *unsafe { Box::from_raw(pointer) })
 }
 
@@ -69,7 +69,7 @@ pub(crate) unsafe fn take_handle<T>(pointer: *mut T) -> Option<T> {
 /// `to` is null or can be written to.
 pub(crate) unsafe fn write<T>(to: *mut T, value: T) {
     if !to.is_null() {
-        // SAFETY: it is not null, and for the rest as the caller promises.
+        // SAFETY: the pointer is not null, and the caller guarantees the rest.
         unsafe { to.write(value) };
     }
 }

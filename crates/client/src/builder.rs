@@ -1,4 +1,4 @@
-//! How a client finds its broker.
+//! Configuring and starting a client.
 
 use crate::connector::{Connector, CurrentAddress};
 use crate::home::{HomeDialer, addresses_of, no_address};
@@ -15,14 +15,15 @@ use tokio::sync::Mutex;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::Instrument;
 
-/// Threads for sessions, if there are as many processors. Most programs have one session, which keeps hardly more than one busy.
+/// The maximum number of session threads, if there are enough CPUs. Most programs have one session, which needs about
+/// one thread.
 const MAX_THREADS: usize = 4;
 
-/// Where sessions and their connections run, unless the application names a runtime. The application's own stands still during a slow
-/// handler, or between two calls of `block_on`. Whoever says nothing meanwhile is taken for gone.
+/// Returns a runtime for a session and its connections. The application's own runtime stalls during a slow handler or
+/// between two calls of `block_on`, and the broker would then miss the heartbeats.
 ///
-/// Sessions take turns among runtimes of one thread each: the tasks of a session hand each event to each other, which is cheapest
-/// within a thread.
+/// Sessions are assigned to single-threaded runtimes in turn. The tasks of a session pass every event to each other,
+/// which is cheapest within one thread.
 fn runtime() -> &'static std::io::Result<Handle> {
     static RUNTIMES: [OnceLock<std::io::Result<Handle>>; MAX_THREADS] = [const { OnceLock::new() }; MAX_THREADS];
     static USED: LazyLock<usize> =

@@ -16,20 +16,20 @@ use tokio::sync::oneshot;
 use tokio_util::compat::{Compat, FuturesAsyncReadCompatExt};
 use tracing::Instrument;
 
-/// How long dialling, or opening the stream, may take.
+/// The time limit for dialling, and for opening the stream.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(10);
-/// The stream keeps its connection open; one without may go.
+/// The time after which a connection without a stream is closed.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(NetworkBehaviour)]
 struct Behaviour {
     streams: libp2p_stream::Behaviour,
     identify: identify::Behaviour,
-    /// Answers the broker's, and finds out when the broker has died without a word.
+    /// Answers the broker's pings, and detects a broker that has failed silently.
     ping: ping::Behaviour,
 }
 
-/// Dials brokers whenever asked to.
+/// Dials brokers on demand.
 pub(crate) struct Connector {
     keypair: Keypair,
     addresses: Vec<Multiaddr>,
@@ -76,8 +76,8 @@ impl Connector {
         self.connection.as_ref().map(|connection| connection.peer)
     }
 
-    /// One try: the client's stream over a new connection, or once more over the last one if that is known to work. Otherwise whatever
-    /// there was before ends without ceremony, as it may be dead and not know it.
+    /// Makes one attempt to open the client's stream. It reuses the last connection if that is known to work. Otherwise
+    /// it drops that connection without a graceful close, because it may have failed unnoticed.
     pub(crate) async fn connect(&mut self, target: DialTarget) -> Result<Compat<Stream>, ClientError> {
         let address = &self.addresses[target.broker];
         if target.again
@@ -135,7 +135,7 @@ fn build(keypair: &Keypair) -> Result<Swarm<Behaviour>, String> {
     let transport = dialling_transport(keypair, DIAL_TIMEOUT).map_err(|error| error.to_string())?;
     let behaviour = Behaviour {
         streams: libp2p_stream::Behaviour::new(),
-        // Without its cache a lost broker is dialled at the address that was given, and at no other that it told of.
+        // Without the cache, a lost broker is dialled only at the configured address, not at those that it announced.
         identify: identify::Behaviour::new(
             identify::Config::new("/enroute/1".into(), keypair.public()).with_cache_size(0),
         ),
@@ -145,7 +145,7 @@ fn build(keypair: &Keypair) -> Result<Swarm<Behaviour>, String> {
     Ok(Swarm::new(transport, behaviour, keypair.public().to_peer_id(), config))
 }
 
-/// Who answers at the address.
+/// Connects to an address, and returns the id of the peer there.
 async fn dial(swarm: &mut Swarm<Behaviour>, address: &Multiaddr) -> Result<PeerId, DialError> {
     let options = match address.iter().last() {
         Some(Protocol::P2p(peer)) => DialOpts::peer_id(peer).addresses(vec![address.clone()]).build(),
@@ -156,13 +156,14 @@ async fn dial(swarm: &mut Swarm<Behaviour>, address: &Multiaddr) -> Result<PeerI
         match swarm.select_next_some().await {
             SwarmEvent::ConnectionEstablished { peer_id, .. } => return Ok(peer_id),
             SwarmEvent::OutgoingConnectionError { error, .. } => return Err(error),
-            // Events of libp2p of which nothing follows here.
+            // The other swarm events need no action.
             _ => {}
         }
     }
 }
 
-/// Drives the connection until it has ended, or nobody wants it any more. It ends with its swarm, and its stream with it.
+/// Drives a connection until it closes or its handle is dropped. Dropping the swarm closes the connection and its
+/// stream.
 async fn run(mut swarm: Swarm<Behaviour>, mut dropped: oneshot::Receiver<()>) {
     loop {
         tokio::select! {
@@ -180,7 +181,7 @@ async fn run(mut swarm: Swarm<Behaviour>, mut dropped: oneshot::Receiver<()>) {
     }
 }
 
-/// A dial error without the layers that say nothing.
+/// Describes a dial error without its uninformative wrappers.
 fn describe(error: &DialError) -> String {
     match error {
         DialError::Transport(errors) => {

@@ -1,4 +1,4 @@
-//! The handle.
+//! The application's handle to a session.
 
 use crate::connection::failover::{DialTarget, Failover};
 use crate::connection::notices::Notices;
@@ -51,7 +51,7 @@ pub(crate) struct Shared {
     pub(crate) consumers: ConsumerSessions,
     status: watch::Receiver<ConnectionStatus>,
     losses: watch::Receiver<u64>,
-    /// How many events have been [traced](Client::trace).
+    /// The number of [traces](Client::trace) so far, which makes the names of their advertisements unique.
     traces: AtomicU64,
 }
 
@@ -97,7 +97,7 @@ impl Delivery {
 /// A publication in progress. Await it for the broker's receipt, or drop it if you do not need one.
 pub struct Publication {
     requests: Arc<RequestQueue>,
-    /// None when the receipt has been had.
+    /// `None` once the receipt has been returned.
     ticket: Option<Ticket>,
     pub(crate) sequenced: Option<Box<crate::publish::producer::Sequenced>>,
 }
@@ -293,7 +293,7 @@ impl Client {
     /// # Errors
     /// As [`Client::subscribe`]. The broker refuses an unknown name.
     pub async fn unsubscribe(&self, name: &str) -> Result<(), ClientError> {
-        // There may be a newer one of its name before the answer comes.
+        // Look the stream up now, because a newer one may take its name before the reply arrives.
         let stream = self.shared.inbox.stream(name);
         let withdrawn = expect_withdrawn(self.command(Command::Unsubscribe { name: name.into() }).await?);
         if let Some(queue) = stream {
@@ -384,7 +384,7 @@ impl Client {
     pub(crate) async fn publish_for(&self, purpose: Purpose, event: Event) -> Result<Publication, ClientError> {
         let ticket = match self.shared.requests.try_publish(purpose, event) {
             Ok(ticket) => ticket,
-            // In a box: this future is made and moved for each event.
+            // The slow path is boxed, because this future is created and moved for every event.
             Err(event) => Box::pin(self.shared.requests.publish(purpose, event)).await?,
         };
         Ok(Publication { requests: Arc::clone(&self.shared.requests), ticket: Some(ticket), sequenced: None })
@@ -470,12 +470,12 @@ impl Client {
     async fn close_session(&self) {
         let (sender, done) = oneshot::channel();
         if self.enqueue(Request::Close { done: sender }).await.is_ok() {
-            // Either way it is over.
+            // The sender is dropped when the session has ended.
             let _ = done.await;
         }
     }
 
-    /// Places a subscription, whose deliveries go to a queue from then on.
+    /// Creates a subscription whose deliveries go to `queue`.
     pub(crate) async fn subscribe_stream(
         &self,
         filter: Filter,
@@ -491,19 +491,19 @@ impl Client {
         Subscribed::from_reply(answer.await.map_err(|_| self.shared.requests.reason())??)
     }
 
-    /// Withdraws the subscription of a queue, without waiting for anything, if there is no newer one of its name.
+    /// Unsubscribes without waiting, unless a newer subscription has taken the queue's name.
     pub(crate) fn unsubscribe_stream(&self, queue: &Arc<SubscriptionQueue>) {
         if self.shared.inbox.drop_stream(queue) {
             self.command_nowait(Command::Unsubscribe { name: queue.name().clone() });
         }
     }
 
-    /// Asks for something without waiting for anything.
+    /// Sends a command and ignores the reply.
     pub(crate) fn command_nowait(&self, command: Command) {
         self.shared.requests.enqueue_now(Request::Command { command: Box::new(command), answer: oneshot::channel().0 });
     }
 
-    /// Asks for something at once; the answer is for whoever awaits it.
+    /// Sends a command immediately, and returns a future for the reply.
     pub(crate) fn command_pipelined(
         &self,
         command: Command,
@@ -581,7 +581,6 @@ impl fmt::Debug for Client {
     }
 }
 
-/// Whether something is done and stored.
 pub(crate) fn expect_stored(reply: Reply) -> Result<(), ClientError> {
     match reply {
         Reply::Stored => Ok(()),
@@ -589,7 +588,6 @@ pub(crate) fn expect_stored(reply: Reply) -> Result<(), ClientError> {
     }
 }
 
-/// The receipt that answers a publication.
 pub(crate) fn expect_receipt(reply: Reply) -> Result<Receipt, ClientError> {
     match reply {
         Reply::Published(receipt) => Ok(receipt),
@@ -597,13 +595,14 @@ pub(crate) fn expect_receipt(reply: Reply) -> Result<Receipt, ClientError> {
     }
 }
 
-// In functions of their own, as what stands in one that is async is compiled anew with each program that calls it.
+// Parsing is in separate functions, because the body of an async function is compiled again in every program that calls
+// it.
 
 fn read_status(text: &str) -> Result<NodeStatus, ClientError> {
     serde_json::from_str(text).map_err(ClientError::protocol)
 }
 
-/// Withdraws an advertisement when it is dropped, without waiting for the answer.
+/// Removes an advertisement when dropped, without waiting for the reply.
 struct AdvertisementGuard<'c> {
     client: &'c Client,
     name: String,

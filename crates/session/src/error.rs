@@ -1,4 +1,4 @@
-//! What can go wrong for a client.
+//! The errors of client operations.
 
 use enroute_protocol::Refusal;
 use enroute_wire::{HelloRefused, WireError};

@@ -8,7 +8,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 
-/// Runs a program; the lines of its output.
+/// Runs a program, and returns the lines of its output.
 fn lines(program: &str) -> Vec<String> {
     let output = Command::new(program).output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
@@ -58,7 +58,7 @@ fn gateway() {
     assert_eq!(lines(env!("CARGO_BIN_EXE_gateway")), ["s7 has 35 degrees"]);
 }
 
-/// Users see what their filters ask for, and of that only what they own.
+/// Users receive only the events that match their filters and that they own.
 #[tokio::test]
 async fn alerts() {
     let broker = Node::builder().listen("/ip4/127.0.0.1/tcp/0".parse().unwrap()).start().await.unwrap();
@@ -91,7 +91,7 @@ async fn alerts() {
     tokio::time::timeout(Duration::from_secs(60), served).await.expect("soon");
 }
 
-/// The device says nothing while nobody wants to know.
+/// The device publishes nothing until it has a subscriber.
 #[tokio::test]
 async fn edge() {
     let site = Node::builder().listen("/ip4/127.0.0.1/tcp/0".parse().unwrap()).start().await.unwrap();

@@ -1,4 +1,4 @@
-//! The header against the code, and the examples in C and Python.
+//! Checks that the header matches the code, and runs the examples in C and Python.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -7,7 +7,7 @@ fn here(path: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join(path)
 }
 
-/// Where the libraries are: beside this test.
+/// The directory of this test, which also contains the libraries.
 fn libraries() -> PathBuf {
     std::env::current_exe().unwrap().parent().unwrap().to_owned()
 }

@@ -1,4 +1,4 @@
-//! What a client wants to stand, by what it has asked for last: that is placed again on each new connection.
+//! The subscriptions and advertisements that a session restores on each new connection.
 
 use crate::Subscribed;
 use crate::connection::task::{Notice, Request};
@@ -7,7 +7,7 @@ use enroute_protocol::{Attachment, BrokerId, Command, CommandExt, ConsumerLimits
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// Advertisements and subscriptions by name.
+/// The latest requested state of each subscription and advertisement, by name.
 #[derive(Default)]
 pub(crate) struct ActiveSubscriptions(Mutex<Entries>);
 
@@ -17,9 +17,9 @@ struct Entries {
     subscriptions: BTreeMap<Arc<str>, Filter>,
     /// Consumers of durable subscriptions, and members of groups.
     shared: BTreeMap<Arc<str>, ConsumerEntry>,
-    /// What the access rules of the broker have made of subscriptions.
+    /// The effective filters of the subscriptions that the access rules have narrowed.
     narrowed: BTreeMap<Arc<str>, Filter>,
-    /// The name under which the client publishes.
+    /// The session's producer id.
     publisher: Option<Arc<str>>,
 }
 
@@ -52,7 +52,7 @@ impl ConsumerEntry {
 }
 
 impl ActiveSubscriptions {
-    /// Remembers what a client asks for. Not what is answered: answers may come in another order.
+    /// Records a command. The state follows requests instead of replies, because replies may arrive out of order.
     pub(crate) fn record(&self, command: &Command) {
         let mut filters = self.lock();
         if let Some(name) = subscription_of(command) {
@@ -108,7 +108,7 @@ impl ActiveSubscriptions {
         self.lock().shared.iter().filter(|(_, consumer)| is_stranded(consumer)).map(|(name, _)| name.clone()).collect()
     }
 
-    /// The access rules leave this of a subscription, which may be all of it.
+    /// Records the filter that the access rules permit for a subscription, which may be the requested one.
     pub(crate) fn narrow(&self, name: Arc<str>, filter: Filter) {
         let mut filters = self.lock();
         match filters.subscriptions.get(&name) == Some(&filter) {
@@ -117,12 +117,12 @@ impl ActiveSubscriptions {
         };
     }
 
-    /// What the access rules have left of a subscription, if that is not all.
+    /// The effective filter of a subscription, if the access rules have narrowed it.
     pub(crate) fn narrowed(&self, name: &str) -> Option<Filter> {
         self.lock().narrowed.get(name).cloned()
     }
 
-    /// The access rules have ended a subscription.
+    /// Removes a subscription that the access rules have ended.
     pub(crate) fn end(&self, name: &str) {
         let mut filters = self.lock();
         filters.subscriptions.remove(name);
@@ -130,12 +130,13 @@ impl ActiveSubscriptions {
         filters.narrowed.remove(name);
     }
 
-    /// Another client takes a durable subscription.
+    /// Removes a consumer that has ended, for example because another client has taken over.
     pub(crate) fn remove_consumer(&self, name: &str) {
         self.lock().shared.remove(name);
     }
 
-    /// Forgets what cannot stand, unless something else has been asked for under that name meanwhile.
+    /// Removes the entry of a refused command. A plain subscription or advertisement stays if a later command has
+    /// changed its filter.
     pub(crate) fn refused(&self, command: &Command) {
         let mut filters = self.lock();
         if let Command::SubscribeDurably { name, .. } | Command::Join { name, .. } = command {
@@ -151,7 +152,8 @@ impl ActiveSubscriptions {
         }
     }
 
-    /// An answer has come. A broker that is going down refuses what the next one will take.
+    /// Records a reply. A refusal by a broker that is shutting down does not count, because the next broker will accept
+    /// the command.
     pub(crate) fn answered(&self, command: &Command, reply: &Reply) {
         if let Reply::Refused(refusal) = reply
             && *refusal != Refusal::ShuttingDown
@@ -160,7 +162,7 @@ impl ActiveSubscriptions {
         }
     }
 
-    /// Everything that stands, advertisements first.
+    /// The requests that restore the state, with the producer id and the advertisements first.
     pub(crate) fn restore_requests(&self, has_extensions: bool) -> VecDeque<Request> {
         let mut filters = self.lock();
         // The next broker may have other rules.
@@ -181,7 +183,7 @@ impl ActiveSubscriptions {
     }
 }
 
-/// The name of the subscription that a command places or withdraws.
+/// The name of the subscription that a command creates or removes.
 fn subscription_of(command: &Command) -> Option<&Arc<str>> {
     match command {
         Command::Subscribe { name, .. }
@@ -193,8 +195,8 @@ fn subscription_of(command: &Command) -> Option<&Arc<str>> {
     }
 }
 
-/// What is true of a command while there is no connection: the broker has forgotten what is withdrawn, and what is placed follows. Of
-/// what is stored only the broker knows.
+/// The reply to a command while disconnected. A removal is complete, because the broker has already dropped the
+/// client's state, and a new entry follows on the next connection. Only the broker can answer for stored state.
 pub(crate) fn offline_reply(broker: Option<BrokerId>, command: &Command) -> Option<Reply> {
     match command {
         Command::Subscribe { .. } | Command::Advertise { .. } => {
@@ -205,7 +207,7 @@ pub(crate) fn offline_reply(broker: Option<BrokerId>, command: &Command) -> Opti
     }
 }
 
-/// What is to be told of the answer to something that was placed again.
+/// The notice for the reply to a restoring command.
 pub(crate) fn restore_notice(command: Command, reply: Reply) -> Option<Notice> {
     let result = Subscribed::from_reply(reply);
     match command {

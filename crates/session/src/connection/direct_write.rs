@@ -1,6 +1,7 @@
-//! The sending direction of a connection. The session's task polls it, and so does whoever publishes one event at a time.
+//! Lets the application's thread run a connection's writer.
 //!
-//! Such an event leaves from the application's thread. To wake the session's thread would be a fifth of its whole way.
+//! The session's task polls the writer, and so does a thread that publishes one event at a time. Such an event is
+//! written from the application's thread, because waking the session's thread would be a fifth of its latency.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -8,17 +9,17 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Waker};
 use tokio::sync::oneshot;
 
-/// See the [module's page](self).
+/// A future that any thread may poll.
 #[derive(Default)]
 pub(crate) struct DirectWrite(Mutex<Option<Work>>);
 
 struct Work {
     future: Pin<Box<dyn Future<Output = ()> + Send>>,
-    /// Of the session's task, which goes on with whatever has to wait.
+    /// The waker of the session's task, which continues whenever the future has to wait.
     waker: Waker,
 }
 
-/// Ends the work, as soon as no other thread polls it.
+/// Drops the future, as soon as no other thread is polling it.
 struct CancelGuard<'a>(&'a DirectWrite);
 
 impl Drop for CancelGuard<'_> {
@@ -28,7 +29,7 @@ impl Drop for CancelGuard<'_> {
 }
 
 impl DirectWrite {
-    /// Runs the work to its end. Cancelling the wait drops it.
+    /// Runs `work` to completion. Cancelling drops it.
     pub(crate) async fn run<T: Send + 'static>(&self, work: impl Future<Output = T> + Send + 'static) -> T {
         let (sender, mut result) = oneshot::channel();
         let future = Box::pin(async { drop(sender.send(work.await)) });
@@ -43,10 +44,11 @@ impl DirectWrite {
         result.await.expect("the work has not panicked")
     }
 
-    /// Polls the work on this thread, unless there is none or another thread does. Says whether it has.
+    /// Polls the future on this thread. Returns false if there is none, or if another thread is polling it.
     pub(crate) fn try_poll(&self) -> bool {
         let Some(mut work) = self.0.try_lock().ok().filter(|work| work.is_some()) else { return false };
-        // Else tokio may put the work off until this thread's runtime goes on, which may be never.
+        // Otherwise tokio's cooperative budget could defer the work until this thread's runtime runs again, which may
+        // be never.
         let polling = tokio::task::unconstrained(async { poll(&mut work) });
         std::pin::pin!(polling).poll(&mut Context::from_waker(Waker::noop())).is_ready()
     }

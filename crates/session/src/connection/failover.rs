@@ -1,4 +1,4 @@
-//! Where a session finds a broker: one of several, tried in turn.
+//! Failover: a session tries its brokers in turn.
 
 use crate::connection::Connection;
 use crate::{ClientError, Options};
@@ -6,12 +6,12 @@ use std::future::Future;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-/// Longest waits between tries of a hello; they double. Chance decides how much of them is waited, which spreads those that
-/// have lost theirs to each other.
+/// The bounds of the exponential backoff between handshake attempts. The actual delay is a random fraction of it, which
+/// spreads out clients whose handshakes have collided.
 const INITIAL_HANDSHAKE_DELAY: Duration = Duration::from_millis(20);
 const MAX_HANDSHAKE_DELAY: Duration = Duration::from_secs(6);
 
-/// The broker to which a session wants a stream.
+/// The broker that a session is about to dial.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DialTarget {
     /// The broker's index, starting at 0.
@@ -20,14 +20,14 @@ pub struct DialTarget {
     pub again: bool,
 }
 
-/// The brokers that may take the session in.
+/// The brokers that a session can connect to.
 pub(crate) struct Failover<C> {
     count: usize,
-    /// The one that was tried last.
+    /// The index of the broker that was tried last.
     current: usize,
-    /// Whether a connection to them may die without a word.
+    /// Whether a connection can fail silently, so that only missing heartbeats reveal it.
     needs_heartbeats: bool,
-    /// What the session shows them.
+    /// The invitation that the session presents.
     pub(crate) invitation: Option<String>,
     connect: C,
 }
@@ -43,8 +43,8 @@ where
         Failover { count, current: count - 1, needs_heartbeats, invitation: None, connect }
     }
 
-    /// Tries each once, beginning behind the one that was tried last: the first connection is looked for in the order in which they
-    /// are named, and one that was lost elsewhere first.
+    /// Tries each broker once, starting after the one that was tried last. The first connection therefore follows the
+    /// configured order, and a reconnect prefers another broker.
     pub(crate) async fn connect(&mut self, options: &Options) -> Result<Connection<S>, ClientError> {
         let mut errors = Vec::new();
         for _ in 0..self.count {
@@ -60,8 +60,8 @@ where
         Err(combine_errors(errors))
     }
 
-    /// A stream that ends before the hello is answered is tried again: a broker to which many come at once loses some without a
-    /// word.
+    /// Retries if the stream ends during the handshake, because a broker silently drops some streams when many clients
+    /// connect at the same time.
     async fn connect_current(&mut self, options: &Options) -> Result<Connection<S>, ClientError> {
         let (mut wait, mut again) = (INITIAL_HANDSHAKE_DELAY, false);
         loop {
@@ -79,7 +79,8 @@ where
     }
 }
 
-/// One error for all brokers: what one has to say against this client is worth more than that others cannot be reached.
+/// Combines the errors of all brokers. A specific refusal is more useful than the fact that other brokers are
+/// unreachable.
 fn combine_errors(mut errors: Vec<ClientError>) -> ClientError {
     if let Some(specific) = errors.iter().position(|error| !matches!(error, ClientError::Unreachable { .. })) {
         return errors.swap_remove(specific);

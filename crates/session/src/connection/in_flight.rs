@@ -1,4 +1,4 @@
-//! What is asked on a connection and not answered yet.
+//! The requests of a connection that have no reply yet.
 
 use crate::ClientError;
 use crate::connection::task::{Request, Waiter};
@@ -7,32 +7,32 @@ use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::sync::Notify;
 
-/// Requests taken from the handles: those that are still to be sent, and those that are.
+/// The requests that a connection has taken from the queue, whether sent or not.
 pub(crate) struct InFlight {
     state: Mutex<Window>,
-    /// How many may be sent and not answered.
+    /// The broker's limit on outstanding requests.
     max_requests: usize,
-    /// There is room for more, or the last waiter is gone.
+    /// Signals that the window has room again, or that it is empty.
     answered: Notify,
 }
 
-/// What is sent, and what is next: numbers follow each other.
+/// A sliding window of requests with consecutive numbers.
 #[derive(Default)]
 pub(crate) struct Window {
-    /// Taken, and not sent.
+    /// Requests that wait to be sent.
     pub(crate) unsent: VecDeque<Request>,
-    /// The number of the first of `waiters`.
+    /// The request number of the first entry of `waiters`.
     first: u64,
-    /// None if it has been answered; the first has not.
+    /// `None` for a request that has its reply. The first entry is never `None`.
     waiters: VecDeque<Option<Waiter>>,
     unanswered: usize,
 }
 
-/// What a connection leaves behind when it ends.
+/// The unfinished requests of a connection that has ended.
 pub(crate) struct Abandoned {
-    /// Who waits for answers: whether the broker has taken these requests in, nobody knows.
+    /// The waiters of sent requests, which the broker may or may not have processed.
     pub(crate) sent: Vec<Waiter>,
-    /// Requests that have not left.
+    /// Requests that were never sent.
     pub(crate) unsent: VecDeque<Request>,
 }
 
@@ -42,14 +42,14 @@ impl InFlight {
         InFlight { state: Mutex::new(state), max_requests, answered: Notify::new() }
     }
 
-    /// Waits until everything is answered.
+    /// Waits until every request has its reply.
     pub(crate) async fn settled(&self) {
         while self.lock().unanswered > 0 {
             self.answered.notified().await;
         }
     }
 
-    /// Waits until the broker takes one more.
+    /// Waits until the window has room for another request.
     pub(crate) async fn room(&self) {
         while !self.has_room(&self.lock()) {
             self.answered.notified().await;
@@ -60,7 +60,7 @@ impl InFlight {
         sent.unanswered < self.max_requests
     }
 
-    /// Requests whose numbers follow each other have answers; the broker takes as many more.
+    /// Removes the waiters of `count` consecutive requests and passes them to `each`.
     pub(crate) fn answered(
         &self,
         first: RequestId,
@@ -69,7 +69,7 @@ impl InFlight {
     ) -> Result<(), ClientError> {
         let mut sent = self.lock();
         let was_full = !self.has_room(&sent);
-        // Mostly they are the oldest.
+        // Replies usually arrive in order, so try the oldest requests first.
         let mut oldest = 0;
         if first.0 == sent.first {
             oldest = sent.waiters.iter().take(count as usize).take_while(|waiter| waiter.is_some()).count();
@@ -89,7 +89,7 @@ impl InFlight {
         Ok(())
     }
 
-    /// All that nobody will answer any more.
+    /// Takes all unfinished requests.
     pub(crate) fn abandoned(&self) -> Abandoned {
         let Window { unsent, waiters, .. } = std::mem::take(&mut *self.lock());
         Abandoned { sent: waiters.into_iter().flatten().collect(), unsent }
@@ -106,7 +106,7 @@ impl Window {
         RequestId(self.first + self.waiters.len() as u64)
     }
 
-    /// A request has got the next number.
+    /// Adds the waiter for the request with the [next](Window::next) number.
     #[inline(always)]
     pub(crate) fn push(&mut self, waiter: Waiter) {
         self.waiters.push_back(Some(waiter));
@@ -122,7 +122,7 @@ impl Window {
         Some(waiter)
     }
 
-    /// Forgets the oldest requests, as far as they are answered.
+    /// Advances the window past the requests that have their replies.
     fn pop_answered(&mut self) {
         while self.waiters.front().is_some_and(Option::is_none) {
             self.waiters.pop_front();

@@ -1,15 +1,14 @@
-//! Signs of life. A connection may die without a word, and its transport find out late or never. So each side says something now and
-//! then, and takes the other for gone when nothing has come for too long.
+//! Heartbeats. A connection can fail silently, and its transport may notice late or never. Each side therefore sends
+//! heartbeats, and closes the connection if nothing arrives for too long.
 
 use std::future::pending;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
 
-/// How often each side says something.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
-/// How often a side looks whether something has come, and how many times in a row it may not have: at most 14 s in all. Both
-/// are as long as they may be, since a broker may have ten thousand clients that want nothing else.
+/// The interval between checks for received data, and the number of consecutive checks that may find none: at most 14 s
+/// in total. The intervals are long because a broker may have ten thousand idle clients.
 const CHECK_INTERVAL: Duration = Duration::from_millis(3_500);
 const MAX_IDLE_CHECKS: u32 = 3;
 
@@ -37,7 +36,7 @@ impl Keepalive {
 #[derive(Debug)]
 pub struct IdleTimeout {
     checks: Option<Interval>,
-    /// As many reads there had been at the last look.
+    /// The number of reads at the previous check.
     reads: u64,
     missed: u32,
 }

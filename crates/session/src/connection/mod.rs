@@ -1,4 +1,7 @@
-//! One connection of a session: the hellos, then requests one way, answers and deliveries the other.
+//! A session's connections to its broker.
+//!
+//! The [`task`] opens one [`Connection`] after another. Handles put requests into the [`request_queue`], the [`writer`]
+//! sends them, and they are [`in_flight`] until the [`reader`] has their replies.
 
 pub(crate) mod active;
 pub(crate) mod direct_write;
@@ -33,30 +36,32 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadHalf, WriteHalf};
 use tokio::sync::oneshot;
 
-/// How long the broker may take to answer the hello.
+/// The time limit for the broker's hello.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a session that is being closed waits for what is still to be answered.
+/// The time for which a closing session waits for outstanding replies.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(12);
-/// Bytes read at a time, of hellos and of what follows: the more, the more comes. Thousands of sessions may wait for little.
+/// The bounds of the read size. It starts small, because a process may have thousands of idle sessions, and doubles
+/// whenever a read fills the buffer.
 const MIN_READ_BYTES: usize = 4 << 10;
 const MAX_READ_BYTES: usize = 64 << 10;
-/// While reads have so many bytes, up to so many deliveries are handed on together.
+/// While reads have at least this size, deliveries are batched across reads, up to the maximum number.
 const LARGE_READ_BYTES: usize = MAX_READ_BYTES / 8;
 const MAX_BATCHED_DELIVERIES: usize = 1_024;
-/// A write that has so many bytes is not added to: with one frame more it mostly is still encrypted at once.
+/// The buffer is written when it reaches this size. With the frame that crosses the threshold, it usually still fits
+/// into one encryption pass.
 const WRITE_THRESHOLD: usize = 60 << 10;
 
-/// A stream on which the hellos have been exchanged.
+/// A stream whose handshake is complete.
 pub(crate) struct Connection<S> {
     stream: S,
     frames: FrameReader,
     hello: ServerHello,
-    /// Whether it may die without a word.
+    /// Whether the stream can fail silently, so that only missing heartbeats reveal it.
     needs_heartbeats: bool,
 }
 
 impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Connection<S> {
-    /// Exchanges the hellos.
+    /// Performs the handshake.
     pub(crate) async fn open(
         mut stream: S,
         needs_heartbeats: bool,
@@ -84,14 +89,14 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Connection<S> {
         &self.hello.limits
     }
 
-    /// A broker's name stands behind its software.
+    /// The hello has the broker's name after the name of its software.
     pub(crate) fn broker_name(&self) -> Option<String> {
         let software = self.hello.software.to_string();
         software.split_once(" on ").map(|(_, name)| name.to_owned()).filter(|name| !name.is_empty())
     }
 
-    /// Runs until the connection ends or the session is to be closed; what is unsent in `pending` is sent before anything else.
-    /// The error says why; `Ok` if the session is over.
+    /// Runs until the connection fails, or returns `Ok` when the session is closed. The unsent requests in `pending` go
+    /// first.
     pub(crate) async fn run(
         self,
         session: &SessionState,
@@ -117,7 +122,8 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Connection<S> {
             output = requests.writing.run(writing) => output?,
             error = &mut reading => return Err(error),
         };
-        // Nothing more is asked. What has been is answered still, and the broker takes in the goodbye, or it does not.
+        // The session is closing. Wait for the outstanding replies, send a goodbye, and let the broker close the
+        // stream.
         let settled = async {
             tokio::select! {
                 () = pending.settled() => {}
@@ -182,7 +188,7 @@ async fn exchange_hellos<S: AsyncRead + AsyncWrite + Unpin>(
     }
 }
 
-/// The receiving direction.
+/// The receiving half of a connection.
 struct Reader<'a> {
     broker: BrokerId,
     frames: FrameReader,
@@ -192,11 +198,11 @@ struct Reader<'a> {
     pending: &'a InFlight,
 }
 
-/// What has come and is still to be handed on, all at once.
+/// Received items that are passed on together.
 #[derive(Default)]
 struct ReadBatch {
     deliveries: Vec<Delivery>,
-    /// Of one frame of receipts: whom they are for, and which of them.
+    /// The tickets that one frame of receipts resolves, each with its index in the frame.
     tickets: Vec<(Ticket, u32)>,
 }
 
@@ -210,7 +216,7 @@ impl ReadBatch {
 }
 
 impl Reader<'_> {
-    /// Takes in frames until the stream ends or breaks, or nothing comes for too long.
+    /// Dispatches frames until the stream ends, fails or times out.
     async fn read<S: AsyncRead>(
         mut self,
         mut reader: ReadHalf<S>,
@@ -222,8 +228,9 @@ impl Reader<'_> {
         let mut last_read = Ok(0);
         loop {
             let taken = last_read.and_then(|count| self.dispatch_frames(&mut batch, on_reply).map(|()| count));
-            // Behind a long read there may be more at hand. The application's thread is woken once for all of it.
-            // Without budget this would stop at the `select!`, and might be dropped with them.
+            // After a large read, more data is probably ready, and batching it wakes the application's thread only
+            // once. Without cooperative budget the task would yield at the `select!`, and could be dropped with the
+            // batch.
             let batches = matches!(taken, Ok(LARGE_READ_BYTES..))
                 && (1..MAX_BATCHED_DELIVERIES).contains(&batch.deliveries.len())
                 && tokio::task::coop::has_budget_remaining();
@@ -256,7 +263,7 @@ impl Reader<'_> {
         }
     }
 
-    /// Hands out the receipts of publications that follow each other.
+    /// Resolves the receipts of consecutive publications.
     fn on_receipts(
         &self,
         (first, count, receipt): (RequestId, u32, Receipt),
@@ -280,7 +287,7 @@ impl Reader<'_> {
         answered
     }
 
-    /// Takes in the frames that are here; deliveries are only collected.
+    /// Dispatches all complete frames. Deliveries are only added to `batch`.
     fn dispatch_frames(
         &mut self,
         batch: &mut ReadBatch,
@@ -345,31 +352,31 @@ impl Reader<'_> {
     }
 }
 
-/// The sending direction.
+/// The sending half of a connection.
 struct Writer<S> {
     writer: WriteHalf<S>,
-    /// Of the protocol that the broker speaks.
+    /// The negotiated protocol version.
     version: u16,
     buffer: BytesMut,
     keepalive: Keepalive,
-    /// Told, by being dropped, when the session is over.
+    /// Dropping it notifies [`Client::close`](crate::Client::close) that the session has ended.
     closing: Option<oneshot::Sender<()>>,
 }
 
-/// How far putting requests into the buffer has got.
+/// The reason why encoding requests has stopped.
 enum Progress {
-    /// All of them are there.
+    /// All requests are in the buffer.
     Done,
-    /// There is enough for a write.
+    /// The buffer has enough for a write.
     BufferFull,
-    /// The broker takes no more before it has answered some.
+    /// The broker accepts no more requests until it has replied to some.
     WindowFull,
-    /// The session is to be closed.
+    /// The session is closing.
     Close(oneshot::Sender<()>),
 }
 
 impl<S: AsyncWrite> Writer<S> {
-    /// Sends credit, signs of life and requests as they come; `Ok` when the session is to be closed.
+    /// Sends credit, heartbeats and requests. Returns `Ok` when the session is closing.
     async fn run(&mut self, requests: &RequestQueue, pending: &InFlight, inbox: &Inbox) -> Result<(), ClientError> {
         let mut taken = VecDeque::new();
         loop {
@@ -379,7 +386,7 @@ impl<S: AsyncWrite> Writer<S> {
                 match progress {
                     Progress::Done => break,
                     Progress::BufferFull => {}
-                    // The broker may answer only when deliveries that wait there are gone.
+                    // Keep granting credit, because the broker may not reply until its queued deliveries have left.
                     Progress::WindowFull => tokio::select! {
                         () = pending.room() => {}
                         frame = self.next_control_frame(inbox) => self.put(&frame)?,
@@ -396,14 +403,14 @@ impl<S: AsyncWrite> Writer<S> {
                     if !any {
                         return Ok(());
                     }
-                    // All others have been sent.
+                    // `unsent` is empty here, so swapping loses nothing.
                     std::mem::swap(&mut pending.lock().unsent, &mut taken);
                 }
             }
         }
     }
 
-    /// The next frame that nobody has asked for. Cancelling the wait loses nothing.
+    /// Waits until credit or a heartbeat is due. Cancel safe.
     async fn next_control_frame(&mut self, inbox: &Inbox) -> ClientFrame {
         tokio::select! {
             deliveries = inbox.grant() => ClientFrame::Credit { deliveries },
@@ -411,7 +418,7 @@ impl<S: AsyncWrite> Writer<S> {
         }
     }
 
-    /// Puts requests into the buffer, as many as go.
+    /// Encodes as many requests as the buffer and the window allow.
     fn put_requests(&mut self, requests: &RequestQueue, pending: &InFlight) -> Progress {
         let mut sent = pending.lock();
         while let Some(request) = sent.unsent.pop_front() {
@@ -466,7 +473,7 @@ impl<S: AsyncWrite> Writer<S> {
         Progress::Done
     }
 
-    /// Puts publications of a run into the buffer, as many as go.
+    /// Encodes as many publications of a batch as the buffer and the window allow.
     fn put_batch(&mut self, batch: &mut PublishBatch, pending: &InFlight, sent: &mut Window) {
         while self.buffer.len() < WRITE_THRESHOLD
             && pending.has_room(sent)
@@ -491,7 +498,8 @@ impl<S: AsyncWrite> Writer<S> {
     }
 }
 
-/// An event of many attributes, or with a promise, would end a session with an older broker.
+/// Rejects a publication that would make an older broker close the connection: one with a delivery guarantee or with
+/// too many attributes.
 #[inline]
 fn check_publication(purpose: Purpose, event: &Event, version: u16) -> Result<(), WireError> {
     if purpose != Purpose::default() && !supports_reliable(version) {

@@ -1,4 +1,4 @@
-//! Responses to extension commands.
+//! Requests to the broker, and the waiters for their replies.
 
 use crate::ClientError;
 use enroute_protocol::{Reply, ReplyExt};

@@ -1,5 +1,7 @@
-//! Requests on their way from the handles to the session's task, and the receipts of publications on theirs back, all under one
-//! lock: a publication has no channel of its own, and the task takes and answers many at a time.
+//! The queue of requests from the handles to the session's task, and the receipts that come back.
+//!
+//! One lock covers both. A publication therefore needs no channel, and the task takes requests and resolves receipts in
+//! batches.
 
 use crate::ClientError;
 use crate::connection::active::ActiveSubscriptions;
@@ -15,28 +17,28 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::task::{Context, Poll, Waker};
 use tokio::sync::Notify;
 
-/// Requests that may wait to be sent; the broker has a bound of its own on those that are sent.
+/// The capacity of the queue. The broker separately limits the requests that have been sent.
 const MAX_QUEUED_REQUESTS: usize = 256;
-/// Four short events take the room of one request: the application and the session wake each other less often so.
+/// Four short events count as one request, so the application and the session wake each other less often.
 const SHORT_EVENTS_PER_REQUEST: usize = 4;
 const MAX_SHORT_EVENT_BYTES: usize = 1 << 10;
-/// Behind so many plain short events in a row, further ones are gathered in runs.
+/// After this many consecutive short best-effort events, further ones are copied into a batch.
 const BATCH_THRESHOLD: usize = 4;
 
-/// Filled by the handles, emptied by the session's task.
+/// The handles fill this queue, and the session's task drains it.
 #[derive(Default)]
 pub(crate) struct RequestQueue {
     state: Mutex<State>,
-    /// What the requests taken so far have asked to stand.
+    /// The subscriptions and advertisements that result from the requests taken so far.
     pub(crate) active: ActiveSubscriptions,
     pub(crate) producer: crate::publish::producer::CurrentProducer,
-    /// What takes them while there is a connection.
+    /// The writer of the current connection.
     pub(crate) writing: DirectWrite,
-    /// Room for more, or the end.
+    /// Signals free capacity or the end of the session.
     emptied: Notify,
-    /// Each who waits for that holds a clone.
+    /// Each blocked sender holds a clone, so the reference count is their number.
     blocked: Arc<()>,
-    /// No publication is without an answer.
+    /// Signals that every publication has its result.
     settled: Notify,
 }
 
@@ -65,19 +67,19 @@ impl PendingPublications {
 #[derive(Default)]
 struct State {
     waiting: VecDeque<Request>,
-    /// The room that they take, in short events.
+    /// The size of `waiting`, in units of short events.
     weight: usize,
-    /// Room for so many more requests: those who waited when requests were last taken. All are woken then, and if most found no room
-    /// again, a crowd would take quadratic time.
+    /// Additional capacity for the senders that were blocked when the queue was last drained. All of them are woken
+    /// then, and if most had to block again, the total time would be quadratic.
     extra_capacity: usize,
-    /// Who waits for something to take.
+    /// The task that waits for requests.
     reader: Option<Waker>,
     receipts: Receipts,
-    /// Whether all publications had their answers when the last one came.
+    /// Whether no receipt was outstanding when the last publication was queued.
     was_idle: bool,
-    /// The last handle is gone.
+    /// Whether the last handle has been dropped.
     abandoned: bool,
-    /// The session's task is gone, and why.
+    /// The reason why the session's task has ended.
     ended: Option<ClientError>,
 }
 
@@ -86,7 +88,7 @@ impl State {
         self.weight < (MAX_QUEUED_REQUESTS + self.extra_capacity) * SHORT_EVENTS_PER_REQUEST
     }
 
-    /// Gives whoever is to be woken.
+    /// Appends a request, and returns the waker of the session's task.
     #[must_use]
     #[inline(always)]
     fn push(&mut self, request: Request) -> Option<Waker> {
@@ -98,7 +100,7 @@ impl State {
         self.reader.take()
     }
 
-    /// Whether the last requests are a run, or enough to begin one.
+    /// Whether the queue ends with a batch, or with enough short events to start one.
     #[inline(always)]
     fn should_batch(&self) -> bool {
         let fits = |it: &&Request| matches!(it, Request::Publish(it) if is_plain_and_short(it.purpose, &it.event));
@@ -106,7 +108,7 @@ impl State {
             || self.waiting.iter().rev().take(BATCH_THRESHOLD).take_while(fits).count() == BATCH_THRESHOLD
     }
 
-    /// A run behind all other requests that has room for a short event.
+    /// Returns a batch at the end of the queue that has space for a short event.
     #[inline(always)]
     fn batch_for(&mut self, event: &[u8]) -> &mut PublishBatch {
         if !matches!(self.waiting.back(), Some(Request::Batch(batch)) if batch.has_room_for(event)) {
@@ -118,12 +120,12 @@ impl State {
 }
 
 impl RequestQueue {
-    /// Hands over a request when there is room.
+    /// Queues a request, waiting for capacity.
     pub(crate) async fn put(&self, request: Request) -> Result<(), ClientError> {
         self.enqueue_with(request, || {}).await
     }
 
-    /// Hands over a request when there is room, and does something just before that.
+    /// Like [`RequestQueue::put`], and calls `before` under the lock just before the request is queued.
     pub(crate) async fn enqueue_with(&self, request: Request, before: impl FnOnce()) -> Result<(), ClientError> {
         let state = self.room().await?;
         before();
@@ -131,7 +133,8 @@ impl RequestQueue {
         Ok(())
     }
 
-    /// Hands over a withdrawal, room or not: there is at most one for each request that has found room.
+    /// Queues a request regardless of capacity. This is for unsubscribing and acknowledging, whose number is limited by
+    /// earlier requests and deliveries.
     pub(crate) fn enqueue_now(&self, request: Request) {
         let state = self.lock();
         if state.ended.is_none() {
@@ -139,12 +142,12 @@ impl RequestQueue {
         }
     }
 
-    /// Hands over a publication when there is room.
+    /// Queues a publication, waiting for capacity.
     pub(crate) async fn publish(&self, purpose: Purpose, event: Event) -> Result<Ticket, ClientError> {
         Ok(self.push_publication(self.room().await?, purpose, event))
     }
 
-    /// Hands over a publication if there is room now, and else gives the event back.
+    /// Queues a publication if there is capacity, and otherwise returns the event.
     #[inline(always)]
     pub(crate) fn try_publish(&self, purpose: Purpose, event: Event) -> Result<Ticket, Event> {
         let state = self.lock();
@@ -158,7 +161,7 @@ impl RequestQueue {
     fn push_publication(&self, mut state: MutexGuard<'_, State>, purpose: Purpose, event: Event) -> Ticket {
         let is_idle = state.receipts.unanswered() == 0;
         let ticket = state.receipts.open();
-        // The first of a burst is alone too, but the last of the burst before was not.
+        // The first event of a burst also finds the session idle, but the last event of the previous burst did not.
         if std::mem::replace(&mut state.was_idle, is_idle) && is_idle {
             self.write_directly(state, Outgoing { purpose, event, ticket });
             return ticket;
@@ -187,7 +190,7 @@ impl RequestQueue {
 
     async fn room(&self) -> Result<MutexGuard<'_, State>, ClientError> {
         loop {
-            // Begins to listen before it looks.
+            // Register before checking, so that no notification is missed.
             let emptied = self.emptied.notified();
             {
                 let state = self.lock();
@@ -210,8 +213,8 @@ impl RequestQueue {
         reader.into_iter().for_each(Waker::wake);
     }
 
-    /// Waits for requests and takes all there are, into what must be empty; false if none will come any more. Cancelling the
-    /// wait loses nothing.
+    /// Waits for requests and moves all of them into the empty `taken`. Returns false if no more will come. Cancel
+    /// safe.
     pub(crate) async fn take(&self, taken: &mut VecDeque<Request>) -> bool {
         poll_fn(|context| self.poll_take(taken, context)).await
     }
@@ -240,7 +243,7 @@ impl RequestQueue {
         Poll::Ready(true)
     }
 
-    /// Answers publications.
+    /// Resolves publications.
     pub(crate) fn answer(&self, answers: impl IntoIterator<Item = (Ticket, Result<Receipt, ClientError>)>) {
         let mut state = self.lock();
         let mut woken = Vec::new();
@@ -255,10 +258,10 @@ impl RequestQueue {
         woken.into_iter().for_each(|waker| waker.wake());
     }
 
-    /// Waits until every publication has its answer.
+    /// Waits until every publication has its result.
     async fn settled(&self) {
         loop {
-            // Begins to listen before it looks.
+            // Register before checking, so that no notification is missed.
             let settled = self.settled.notified();
             if self.lock().receipts.unanswered() == 0 {
                 return;
@@ -267,17 +270,17 @@ impl RequestQueue {
         }
     }
 
-    /// Waits for a receipt, which can be had once.
+    /// Polls for a receipt, which can be taken only once.
     pub(crate) fn poll(&self, ticket: Ticket, context: &Context<'_>) -> Poll<Result<Receipt, ClientError>> {
         self.lock().receipts.poll(ticket, context)
     }
 
-    /// Nobody will ask for the receipt.
+    /// Discards a receipt.
     pub(crate) fn drop_ticket(&self, ticket: Ticket) {
         self.lock().receipts.drop_ticket(ticket);
     }
 
-    /// No handle will bring anything any more.
+    /// Records that the last handle has been dropped.
     pub(crate) fn abandon(&self) {
         let mut state = self.lock();
         state.abandoned = true;
@@ -286,7 +289,7 @@ impl RequestQueue {
         reader.into_iter().for_each(Waker::wake);
     }
 
-    /// Nobody takes anything any more: whoever still waits is told.
+    /// Ends the queue, and fails all waiting senders and publications.
     pub(crate) fn end(&self, reason: &ClientError) {
         let mut state = self.lock();
         state.ended = Some(reason.clone());
@@ -296,11 +299,11 @@ impl RequestQueue {
         self.emptied.notify_waiters();
         self.settled.notify_waiters();
         woken.into_iter().for_each(|waker| waker.wake());
-        // Whoever waits for another answer than a receipt sees its sender go.
+        // Dropping the requests closes their reply channels, which wakes their senders.
         drop(waiting);
     }
 
-    /// Why nothing is taken any more.
+    /// The reason why the session has ended.
     pub(crate) fn reason(&self) -> ClientError {
         self.lock().ended.clone().unwrap_or_else(over)
     }
@@ -311,13 +314,13 @@ impl RequestQueue {
     }
 }
 
-/// Whether a publication may stand in a run. Each version of the protocol carries such a one.
+/// Whether a publication may join a batch. Every protocol version can carry such an event.
 #[inline(always)]
 fn is_plain_and_short(purpose: Purpose, event: &Event) -> bool {
     purpose == Purpose::default() && event.as_bytes().len() <= MAX_SHORT_EVENT_BYTES
 }
 
-/// The session's task is gone.
+/// The error for a session whose task has ended.
 pub(crate) fn session_ended() -> ClientError {
     ClientError::disconnected("the session is over")
 }

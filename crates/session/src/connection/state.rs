@@ -1,4 +1,4 @@
-//! How a session is connected, for whoever wants to follow it.
+//! The observable state of a session's connection.
 
 use crate::ClientError;
 use enroute_filter::Limits;

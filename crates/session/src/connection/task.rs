@@ -1,4 +1,4 @@
-//! Keeps a session alive: connects, remembers what stands, and places it again after a loss.
+//! The session's task, which connects, dispatches replies, and restores the subscriptions after a lost connection.
 
 use crate::client::expect_receipt;
 use crate::connection::Connection;
@@ -24,11 +24,11 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
-/// Waits between tries of a connection; they double until one lasts.
+/// The bounds of the exponential backoff between connection attempts. It is reset after a connection that was stable.
 const INITIAL_RETRY_DELAY: Duration = Duration::from_millis(50);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(2);
 const STABLE_CONNECTION_THRESHOLD: Duration = Duration::from_secs(10);
-/// How long a session that is to end looks for a broker that takes what still waits to be published.
+/// The time for which a closing session tries to reach a broker to send its buffered publications.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(12);
 
 /// The options of a session.
@@ -104,19 +104,19 @@ pub(crate) struct Outgoing {
 }
 
 impl Outgoing {
-    /// Whether it is of a publisher that has a name. A broker that has this one already does not publish it again.
+    /// Whether it belongs to an idempotent producer, so that sending it again is safe.
     pub(crate) fn is_numbered(&self) -> bool {
         matches!(self.purpose, Purpose::Numbered(_))
     }
 }
 
-/// What the handle asks of the task. Commands are in boxes, so that a publication takes little room.
+/// A request from a handle to the session's task. Commands are boxed to keep the enum small for publications.
 pub(crate) enum Request {
     Command {
         command: Box<Command>,
         answer: oneshot::Sender<Result<Reply, ClientError>>,
     },
-    /// A command that stood before the connection was lost.
+    /// A command that restores state after a reconnect.
     Restore {
         command: Box<Command>,
     },
@@ -130,7 +130,7 @@ pub(crate) enum Request {
     },
     Publish(Outgoing),
     Batch(PublishBatch),
-    /// How the broker is; or where an event would go, if there is one.
+    /// A request for the broker's status, or for the trace of `event`.
     Status {
         event: Option<Event>,
         answer: oneshot::Sender<Result<String, ClientError>>,
@@ -141,7 +141,7 @@ pub(crate) enum Request {
 }
 
 impl Request {
-    /// The requests of a run, or else this one.
+    /// Splits a batch into single publications, and yields any other request unchanged.
     pub(crate) fn unbatch(self) -> impl Iterator<Item = Request> {
         let (batch, single) = match self {
             Request::Batch(batch) => (Some(batch), None),
@@ -150,7 +150,8 @@ impl Request {
         batch.into_iter().flat_map(PublishBatch::unbatch).map(Request::Publish).chain(single)
     }
 
-    /// Who waits for the answer to a [single](Request::unbatch) request. Nobody if it is the last request, whose `done` is told by being dropped.
+    /// The waiter for the reply to an [unbatched](Request::unbatch) request. `Close` has none: dropping its `done`
+    /// signals the end.
     #[inline(always)]
     pub(crate) fn into_waiter(self) -> Option<Waiter> {
         match self {
@@ -170,9 +171,9 @@ impl Request {
     }
 }
 
-/// Who waits for an answer.
+/// The recipient of a reply.
 pub(crate) enum Waiter {
-    /// Nobody but the notices, if there is no `answer`.
+    /// Without `answer`, the reply becomes a notice.
     Command {
         command: Box<Command>,
         answer: Option<oneshot::Sender<Result<Reply, ClientError>>>,
@@ -185,7 +186,7 @@ pub(crate) enum Waiter {
     },
     Publish {
         ticket: Ticket,
-        /// What to publish on the next connection if there is no answer on this one.
+        /// The event to publish on the next connection if this one is lost before the receipt.
         again: Option<Box<Outgoing>>,
     },
     Status {
@@ -194,7 +195,7 @@ pub(crate) enum Waiter {
 }
 
 impl Waiter {
-    /// Answers with an error. Whoever has stopped waiting does not mind.
+    /// Fails the request. Its sender may have stopped waiting.
     pub(crate) fn fail(self, requests: &RequestQueue, error: ClientError) {
         match self {
             Waiter::Publish { ticket, .. } => requests.answer([(ticket, Err(error))]),
@@ -209,7 +210,7 @@ impl Waiter {
         }
     }
 
-    /// Nobody will answer on this connection. If another one `reconnects` it, commands are carried out there.
+    /// Handles the loss of the connection. If the session `reconnects`, commands take effect on the next connection.
     fn abandon(self, session: &SessionState, reconnects: bool, error: &ClientError) {
         match self {
             Waiter::Command { command, answer: Some(answer) } if reconnects => {
@@ -231,7 +232,7 @@ pub(crate) struct SessionTask<C> {
     session: SessionState,
 }
 
-/// The task's ends of what it shares with the handles. All of it is over when the task is, however that comes.
+/// The state that the task shares with the handles. Dropping it ends the session, however the task stops.
 pub(crate) struct SessionState {
     pub(crate) requests: Arc<RequestQueue>,
     pub(crate) inbox: Arc<Inbox>,
@@ -240,7 +241,7 @@ pub(crate) struct SessionState {
     pub(crate) status: Arc<watch::Sender<ConnectionStatus>>,
     pub(crate) losses: watch::Sender<u64>,
     pub(crate) offline: OfflineBuffer,
-    /// Why it is over then.
+    /// The reason that the handles see when the session has ended.
     pub(crate) reason: ClientError,
 }
 
@@ -282,13 +283,14 @@ impl SessionState {
         self.status.send_modify(|status| status.lost = status.lost.saturating_add(events));
     }
 
-    /// Reliable events cannot be had any more.
+    /// Reports a gap to the consumers and to the application.
     pub(crate) fn on_gap(&self, gap: Gap) {
         self.inbox.durable.report_gap(gap);
         self.gaps.report(gap);
     }
 
-    /// The access rules of the broker leave so much of a subscription. `again` if it was placed already: else the answer to that follows.
+    /// Handles a subscription that the access rules have narrowed or ended. `again` means that it already existed;
+    /// otherwise the reply to its command follows.
     pub(crate) fn on_access_change(&self, name: Arc<str>, left: Result<Filter, Refusal>, again: bool) {
         let result = match left {
             Ok(filter) => {
@@ -308,7 +310,7 @@ impl SessionState {
         }
     }
 
-    /// A request for which there is no connection: it waits for one, or is answered.
+    /// Buffers or answers a request while there is no connection.
     fn handle_offline(&self, request: Request, error: &ClientError) {
         match request {
             Request::Publish(outgoing) => {
@@ -325,7 +327,8 @@ impl SessionState {
         }
     }
 
-    /// Sets requests aside while there is no connection; returns when nobody wants one any more, or only for what still waits.
+    /// Handles requests while there is no connection. Returns when the session is closed and its buffered publications
+    /// have had their time.
     async fn serve_offline(&self, error: &ClientError) {
         let mut taken = VecDeque::new();
         let mut is_closing = false;
@@ -359,16 +362,16 @@ where
         SessionTask { brokers, options, session }
     }
 
-    /// A connection, over which the handles may be told of.
+    /// Opens the first connection, and publishes its state to the handles.
     pub(crate) async fn connect(&mut self) -> Result<Connection<S>, ClientError> {
         let connection = self.brokers.connect(&self.options).await?;
         self.session.connected_to(&connection);
         Ok(connection)
     }
 
-    /// Runs the session to its end, beginning with a connection if there is one.
+    /// Runs the session until it ends, starting with `connection` if there is one.
     pub(crate) async fn run(mut self, mut connection: Option<Connection<S>>) {
-        // A crowd that has lost its broker does not come back at once.
+        // Delay even the first reconnect, so that the clients of a failed broker do not all return together.
         let mut wait = if connection.is_some() { INITIAL_RETRY_DELAY } else { Duration::ZERO };
         let mut lost = ClientError::disconnected("no broker has been reached yet");
         loop {
@@ -394,7 +397,7 @@ where
         }
     }
 
-    /// Runs a connection to its end. The error says why, if another one is to follow.
+    /// Runs one connection until it ends. Returns its error if the session should reconnect.
     async fn run_connection(&mut self, connection: Connection<S>, first: VecDeque<Request>) -> Result<(), ClientError> {
         let pending = Arc::new(InFlight::new(connection.max_requests(), first));
         let session = &self.session;
@@ -406,7 +409,7 @@ where
         let Abandoned { sent, unsent } = pending.abandoned();
         let is_closing = unsent.iter().any(|request| matches!(request, Request::Close { .. }));
         let reconnects = result.is_err() && self.options.reconnect && !is_closing;
-        // Whoever is told that something has failed can wait for the next connection.
+        // Update the state before failing requests, so that their senders can wait for the next connection.
         session.status.send_modify(|status| {
             status.state = if reconnects { ConnectionState::Connecting } else { ConnectionState::Closed };
             status.interruptions += u64::from(reconnects);
@@ -426,7 +429,7 @@ where
         Ok(())
     }
 
-    /// Tries until there is a connection, or nobody wants one any more.
+    /// Retries until there is a connection, or returns `None` when the session is closed.
     async fn reconnect(&mut self, lost: &ClientError, wait: &mut Duration) -> Option<Connection<S>> {
         let SessionTask { brokers, options, session } = self;
         let mut serving = std::pin::pin!(session.serve_offline(lost));
@@ -460,12 +463,13 @@ where
     }
 }
 
-/// Half of a wait is left to chance, so that a crowd does not come back as a crowd.
+/// Randomizes half of a delay, to avoid a thundering herd.
 fn jittered(wait: Duration) -> Duration {
     wait.mul_f64(0.5 + 0.5 * rand::random::<f64>())
 }
 
-/// Whether an error says more than that there is no broker at present: somebody is there who does not take this client, and may never.
+/// Whether an error says more than that no broker is available: a peer has answered and rejected this client, perhaps
+/// permanently.
 fn is_worth_reporting(error: &ClientError) -> bool {
     match error {
         ClientError::Unreachable { .. } | ClientError::Disconnected { .. } => false,
@@ -477,7 +481,7 @@ fn is_worth_reporting(error: &ClientError) -> bool {
     }
 }
 
-/// Passes an answer on, and remembers what it means.
+/// Records the effect of a reply, and passes it to its waiter.
 fn on_reply(waiter: Waiter, frame: ServerFrame, session: &SessionState) {
     let SessionState { requests, notices, inbox, .. } = session;
     match (waiter, frame) {

@@ -8,7 +8,8 @@ use std::collections::VecDeque;
 use std::future::Future;
 use std::sync::Arc;
 
-/// The only consumer of a durable subscription, returned by [`Client::durable`] and [`DurableHandle::consume`].
+/// The only consumer of a durable subscription, returned by [`Client::durable`] and [`DurableHandle::consume`]. It
+/// implements [`Stream`].
 ///
 /// Delivery is at-least-once: the broker stores events until they are acknowledged, and redelivers unacknowledged ones
 /// to the next consumer. Up to 4,096 events or 16 MiB are in flight. Dropping the consumer leaves the subscription in

@@ -40,8 +40,8 @@ impl From<MemberOptions> for GroupOptions {
     }
 }
 
-/// A member of a queue group, returned by [`Client::join_group`]. Dropping it leaves the group, and its buffered events
-/// go to other members.
+/// A member of a queue group, returned by [`Client::join_group`]. It implements [`Stream`]. Dropping it leaves the
+/// group, and its buffered events go to other members.
 #[derive(Debug)]
 pub struct Member {
     in_flight: InFlight,
@@ -58,7 +58,7 @@ pub struct GroupMessage {
     name: Arc<str>,
 }
 
-/// What the application has taken and not dropped.
+/// The positions of the messages that the application holds.
 #[derive(Clone, Debug, Default)]
 struct InFlight(Arc<Mutex<BTreeSet<Position>>>);
 
@@ -136,7 +136,8 @@ impl Member {
 }
 
 impl Drop for Member {
-    /// What the application has in hand it will finish; all else is for others, as soon as the broker hears that this one leaves.
+    /// Acknowledges the messages that the application holds, because it will finish them. The broker gives the
+    /// remaining ones to other members when this one leaves.
     fn drop(&mut self) {
         let Consumer { client, name, .. } = &self.consumer;
         for at in std::mem::take(&mut *self.in_flight.lock()) {

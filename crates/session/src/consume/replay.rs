@@ -12,8 +12,8 @@ use tokio::time::Instant;
 const ACK_EVENTS: usize = 512;
 const ACK_BYTES: usize = 4 << 20;
 
-/// A subscription that starts in the past, returned by [`Client::replay`] and [`Client::resume`]. Dropping it
-/// unsubscribes.
+/// A subscription that starts in the past, returned by [`Client::replay`] and [`Client::resume`]. It implements
+/// [`Stream`]. Dropping it unsubscribes.
 #[derive(Debug)]
 pub struct Replay {
     consumer: Consumer,

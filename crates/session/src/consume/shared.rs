@@ -52,7 +52,8 @@ impl From<ConsumerLimits> for ConsumerOptions {
     }
 }
 
-/// One of several consumers of a durable subscription, returned by [`Client::consume_shared`].
+/// One of several consumers of a durable subscription, returned by [`Client::consume_shared`]. It implements
+/// [`Stream`].
 ///
 /// When it and all its messages are dropped, the broker redelivers its unacknowledged events to other consumers.
 #[derive(Debug)]

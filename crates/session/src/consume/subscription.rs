@@ -1,4 +1,4 @@
-//! A subscription as a stream of its own.
+//! Subscriptions that have their own stream of events.
 
 use crate::consume::queue::SubscriptionQueue;
 use crate::{Client, ClientError, Delivery, Subscribed};
@@ -10,7 +10,6 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-/// Deliveries that may wait for a stream, if nothing else is said.
 const DEFAULT_CAPACITY: usize = 1_024;
 
 /// The events of one subscription, returned by [`Client::subscription`]. Dropping it unsubscribes.
@@ -22,7 +21,7 @@ pub struct Subscription {
     client: Client,
     queue: Arc<SubscriptionQueue>,
     subscribed: Subscribed,
-    /// Connections that were lost before it was made.
+    /// The session's number of lost connections when the subscription was created.
     interruptions: u64,
 }
 
@@ -48,7 +47,7 @@ pub struct Subscribe {
     filter: Filter,
     capacity: usize,
     when_full: WhenFull,
-    /// From the first poll on.
+    /// Set by the first poll.
     subscribing: Option<Subscribing>,
 }
 
@@ -104,7 +103,7 @@ impl Future for Subscribe {
 }
 
 impl Subscription {
-    /// Cancelled, it withdraws what it has asked for.
+    /// If this future is dropped, dropping the subscription unsubscribes.
     async fn start(client: Client, filter: Filter, queue: Arc<SubscriptionQueue>) -> Result<Subscription, ClientError> {
         let interruptions = client.connection().borrow().interruptions();
         let subscribed = Subscribed::Partial { missing: Vec::new() };

@@ -1,4 +1,4 @@
-//! An advertisement under way.
+//! The future of an advertisement.
 
 use crate::connection::request_queue::RequestQueue;
 use crate::{ClientError, Subscribed};

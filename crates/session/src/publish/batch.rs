@@ -1,7 +1,7 @@
-//! Short plain publications that follow each other, in one piece of memory.
+//! Consecutive short best-effort publications in one buffer.
 //!
-//! The application's thread copies each event here and frees it. The session's thread reads them in order. That costs far less than
-//! if it fetched and freed each event by itself.
+//! The application's thread copies each event into the buffer and frees it, and the session's thread reads the buffer
+//! in order. That is much cheaper than loading and freeing each event on the session's thread.
 
 use crate::connection::task::Outgoing;
 use crate::publish::receipts::Ticket;
@@ -10,22 +10,22 @@ use enroute_filter::{Event, Limits};
 use enroute_protocol::Purpose;
 use enroute_tables::prefetch_all;
 
-/// Bytes of a run.
+/// The capacity of a batch.
 const MAX_BYTES: usize = 16 << 10;
-/// The processor is asked for the memory of a run so many bytes before it is written.
+/// The buffer is prefetched this many bytes ahead of the write position.
 const PREFETCH_DISTANCE: usize = 512;
-/// Bytes before each event: its ticket and its length.
+/// The size of the header before each event: its ticket and its length.
 const HEADER_BYTES: usize = 8;
 
-/// See the [module's page](self).
+/// A buffer of encoded events, each with its ticket.
 pub(crate) struct PublishBatch {
     bytes: Vec<u8>,
-    /// How many of the bytes have been taken.
+    /// The read position.
     taken: usize,
 }
 
 impl PublishBatch {
-    /// It has room for any short event.
+    /// Creates a batch, which has space for any short event.
     pub(crate) fn new() -> PublishBatch {
         PublishBatch { bytes: Vec::with_capacity(MAX_BYTES), taken: 0 }
     }
@@ -57,7 +57,7 @@ impl PublishBatch {
         Some((Ticket(ticket), &rest[..length as usize]))
     }
 
-    /// The publications that are left, each by itself.
+    /// Returns the remaining publications one by one.
     pub(crate) fn unbatch(mut self) -> impl Iterator<Item = Outgoing> {
         std::iter::from_fn(move || {
             let (ticket, bytes) = self.pop()?;

@@ -1,4 +1,4 @@
-//! Publications that wait for a connection.
+//! The buffer for publications while a session is disconnected.
 
 use crate::connection::task::{Outgoing, Request};
 use crate::publish::receipts::Ticket;
@@ -6,13 +6,14 @@ use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::sync::oneshot;
 
-/// Bytes that wait at most, however few events they are.
+/// The maximum total size of the buffered events.
 const MAX_BYTES: usize = 64 << 20;
 
-/// Numbered publications that wait at most. They keep their order, so that the newest has to go.
+/// The maximum number of an idempotent producer's buffered events. Their sequence must have no holes, so the newest is
+/// dropped on overflow.
 const MAX_NUMBERED: usize = 65_536;
 
-/// A bounded queue. When it is full the oldest publication has to go.
+/// A bounded queue that drops the oldest publication on overflow.
 pub(crate) struct OfflineBuffer {
     state: Mutex<State>,
     capacity: usize,
@@ -22,19 +23,18 @@ pub(crate) struct OfflineBuffer {
 struct State {
     waiting: VecDeque<Outgoing>,
     bytes: usize,
-    /// Those that have a number wait also where nothing else does.
+    /// An idempotent producer's events, which are buffered even if `capacity` is 0.
     numbered: VecDeque<Outgoing>,
-    /// The session is to be closed behind them.
+    /// Set if the session is to be closed after these publications.
     closing: Option<oneshot::Sender<()>>,
 }
 
 impl OfflineBuffer {
-    /// Has room for so many publications.
     pub(crate) fn new(capacity: usize) -> OfflineBuffer {
         OfflineBuffer { state: Mutex::default(), capacity }
     }
 
-    /// Takes in a publication; gives those for which there is no room any more.
+    /// Buffers a publication, and returns the tickets of those that overflow.
     pub(crate) fn put(&self, outgoing: Outgoing) -> Vec<Ticket> {
         let mut state = self.lock();
         if outgoing.is_numbered() {
@@ -55,7 +55,7 @@ impl OfflineBuffer {
         dropped
     }
 
-    /// The session is to be closed when all that waits is published.
+    /// Closes the session once the buffered events are published.
     pub(crate) fn close(&self, done: oneshot::Sender<()>) {
         self.lock().closing = Some(done);
     }
@@ -65,7 +65,7 @@ impl OfflineBuffer {
         state.waiting.is_empty() && state.numbered.is_empty()
     }
 
-    /// All that waits, in order.
+    /// Takes all buffered requests, in order.
     pub(crate) fn take(&self) -> Vec<Request> {
         let State { waiting, numbered, closing, .. } = std::mem::take(&mut *self.lock());
         let publications = numbered.into_iter().chain(waiting).map(Request::Publish);

@@ -51,7 +51,7 @@ pub struct Publisher {
     progress: Arc<Progress>,
 }
 
-/// What a producer has learned from the results of its publications.
+/// The state that a producer derives from the results of its publications.
 #[derive(Debug, Default)]
 struct Progress(Mutex<State>);
 

@@ -1,24 +1,24 @@
-//! Receipts on their way to publications: all in one slab, in which a publication has a place until it is answered and either
-//! awaited or dropped.
+//! A slab of receipts. A publication occupies a slot until it has its result and has been awaited or dropped.
 
 use crate::ClientError;
 use enroute_protocol::Receipt;
 use std::task::{Context, Poll, Waker};
 
-/// So many places are kept when all are free.
+/// The slab is freed when it is empty and has more slots than this.
 const MAX_IDLE_SLOTS: usize = 16 * 1024;
 
-/// Where the receipt of a publication will be. Whoever has asked has one, and whoever will answer.
+/// The index of a publication's slot. Both the publisher and the session's task hold a copy.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Ticket(pub(crate) u32);
 
-/// All publications that are not answered or whose answer has not been taken.
+/// The publications whose result has not arrived or has not been taken.
 ///
-/// The application's thread and the session's both write here. So a receipt that nobody wants touches one byte.
+/// Both the application's thread and the session's thread write here. States are therefore kept apart from outcomes, so
+/// that an unwanted receipt touches only one byte.
 #[derive(Default)]
 pub(crate) struct Receipts {
     slots: Vec<Slot>,
-    /// By place.
+    /// Indexed like `slots`.
     outcomes: Vec<Outcome>,
     free: Vec<u32>,
     unanswered: usize,
@@ -27,11 +27,11 @@ pub(crate) struct Receipts {
 #[derive(Clone, Copy, PartialEq)]
 enum Slot {
     Free,
-    /// Not answered.
+    /// The result is outstanding.
     Open,
-    /// Not answered, and somebody is to be woken then.
+    /// The result is outstanding, and a task waits for it.
     Awaited,
-    /// Not answered, and nobody minds.
+    /// The result is outstanding, and the publication has been dropped.
     Dropped,
     Answered,
 }
@@ -43,7 +43,7 @@ struct Outcome {
 }
 
 impl Receipts {
-    /// A place for one more.
+    /// Allocates a slot.
     #[inline]
     pub(crate) fn open(&mut self) -> Ticket {
         self.unanswered += 1;
@@ -60,12 +60,12 @@ impl Receipts {
         }
     }
 
-    /// How many are not answered, whether anybody minds or not.
+    /// The number of outstanding results, including those of dropped publications.
     pub(crate) fn unanswered(&self) -> usize {
         self.unanswered
     }
 
-    /// The answer has come; gives whoever is to be woken.
+    /// Stores a result, and returns the waker of the task that waits for it.
     #[must_use]
     #[inline(always)]
     pub(crate) fn answer(&mut self, ticket: Ticket, answer: Result<Receipt, ClientError>) -> Option<Waker> {
@@ -84,7 +84,7 @@ impl Receipts {
         }
     }
 
-    /// Answers all that are open; gives whoever is to be woken.
+    /// Fails all outstanding publications, and returns their wakers.
     #[must_use]
     pub(crate) fn answer_all(&mut self, error: &ClientError) -> Vec<Waker> {
         let open = |(_, slot): &(u32, &Slot)| !matches!(slot, Slot::Free | Slot::Answered);
@@ -92,7 +92,7 @@ impl Receipts {
         open.into_iter().filter_map(|ticket| self.answer(ticket, Err(error.clone()))).collect()
     }
 
-    /// Takes the answer, which frees the place.
+    /// Takes the result and frees the slot.
     pub(crate) fn poll(&mut self, ticket: Ticket, context: &Context<'_>) -> Poll<Result<Receipt, ClientError>> {
         let outcome = &mut self.outcomes[ticket.0 as usize];
         if let Some(answer) = outcome.answer.take() {
@@ -104,7 +104,7 @@ impl Receipts {
         Poll::Pending
     }
 
-    /// Nobody will ask for the answer.
+    /// Discards the result, now or when it arrives.
     pub(crate) fn drop_ticket(&mut self, ticket: Ticket) {
         let slot = std::mem::replace(&mut self.slots[ticket.0 as usize], Slot::Dropped);
         if slot != Slot::Open {

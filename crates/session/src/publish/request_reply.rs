@@ -1,4 +1,4 @@
-//! Requests that wait for answers.
+//! Request-reply.
 
 use crate::{Client, ClientError, Delivery};
 use enroute_filter::Event;
@@ -24,25 +24,25 @@ pub enum RequestError {
 
 type Answer = Result<Event, ClientError>;
 
-/// Who waits for answers, by the tokens of the requests.
+/// Routes replies to the waiting requests, by token.
 #[derive(Default)]
 pub(crate) struct ReplyRouter(Mutex<HashMap<u64, mpsc::UnboundedSender<Answer>>>);
 
 impl ReplyRouter {
-    /// An answer has come.
+    /// Passes a reply to its request.
     pub(crate) fn answer(&self, to: EventId, event: Event) {
         if let Some(waiting) = self.lock().get(&to.incarnation) {
-            // Whoever has stopped waiting does not mind.
+            // The requester may have stopped waiting.
             let _ = waiting.send(Ok(event));
         }
     }
 
-    /// No more answers will come to a request.
+    /// Ends a request's replies.
     pub(crate) fn end(&self, to: EventId) {
         self.lock().remove(&to.incarnation);
     }
 
-    /// No answers will come on this connection any more.
+    /// Fails all requests, because their connection is lost.
     pub(crate) fn end_all(&self, reason: &ClientError) {
         for waiting in std::mem::take(&mut *self.lock()).into_values() {
             let _ = waiting.send(Err(reason.clone()));
@@ -98,7 +98,7 @@ impl Client {
     }
 }
 
-/// The replies to a request, returned by [`Client::request_all`].
+/// The replies to a request, returned by [`Client::request_all`]. It implements [`Stream`].
 #[derive(Debug)]
 pub struct Answers {
     client: Client,

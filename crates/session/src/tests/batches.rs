@@ -1,9 +1,9 @@
-//! Publications that are gathered in runs.
+//! Batched publications.
 
 use super::*;
 use enroute_protocol::Mode;
 
-/// Mostly short ones, of which some need several runs.
+/// Mostly short events, enough to fill several batches.
 fn numbered(number: usize) -> Event {
     let payload = vec![7; if number % 50 == 49 { 2_000 } else { number * 37 % 900 }];
     Event::builder().attribute("n", number as i64).payload(payload).build().unwrap()
@@ -18,7 +18,7 @@ async fn publish_numbered(client: &Client, count: usize) -> Vec<Publication> {
     publications
 }
 
-/// The request that publishes the event of a number, which must come next.
+/// Expects the publication of this event next, and returns its request number.
 async fn expect(broker: &mut Broker, number: usize) -> RequestId {
     loop {
         let (request, event, is_reliable) = match broker.next().await {
@@ -40,7 +40,7 @@ async fn batched_events_keep_their_order_and_receipts_in_a_small_window() {
         for number in first..first + 6 {
             requests.push(expect(&mut broker, number).await);
         }
-        // Some are answered ahead of older ones.
+        // Some receipts overtake older ones.
         for (place, count) in [(2, 1), (0, 2), (3, 3)] {
             broker.answer(requests[place], count, (first + place) as u64).await;
         }

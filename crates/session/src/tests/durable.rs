@@ -200,14 +200,14 @@ async fn a_replay_resumes_after_its_last_durable_event() {
     let mut replay = tokio::join!(replay, broker.confirm()).0.unwrap();
     broker.deliver_at((9, 1), 1).await;
     broker.deliver_at((9, 2), 2).await;
-    // Behind this one, which is not durable, older ones may still follow that are.
+    // This event is not durable, so older durable events may still follow it.
     broker.deliver_at((9, 3), 100).await;
     assert_eq!(sequence(replay.next().await), 1);
     drop(broker);
     let mut broker = Broker::accept(streams.recv().await.unwrap(), 4).await;
     let Command::Replay { since, after, .. } = broker.confirm().await else { panic!("another command") };
     assert_eq!((since >= Duration::from_secs(60), after), (true, vec![receipt(2).id]));
-    // The new connection counts from the beginning.
+    // Positions start again on the new connection.
     broker.deliver_at((3, 1), 3).await;
     broker.send(&ServerFrame::CaughtUp("all".into())).await;
     assert_eq!(sequence(replay.next().await), 2);
@@ -227,7 +227,7 @@ async fn newest_by_returns_the_last_value_of_each_key() {
         let subscriptions = ["all".into()].into();
         let delivery =
             enroute_protocol::Delivery { id: receipt(number).id, event: event.as_bytes().clone(), subscriptions };
-        // What comes first from another broker may be the newer event.
+        // An event that arrives earlier from another broker may be the newer one.
         let (origin, age) = if number == 1 { (BrokerId(9), 10) } else { (BrokerId(1), 20) };
         let (id, age) = (EventId { origin, ..receipt(number).id }, Duration::from_secs(age));
         let delivery = enroute_protocol::Delivery { id, ..delivery };

@@ -1,11 +1,11 @@
-//! Groups and requests, as a client sees them.
+//! Queue groups and request-reply.
 
 use super::*;
 use crate::{RequestError, Sharing};
 use enroute_protocol::{Position, Purpose};
 
 impl Broker {
-    /// Takes in a question; gives its token.
+    /// Confirms the next request, and returns its token.
     async fn next_request_token(&mut self) -> u64 {
         loop {
             match self.next().await {

@@ -1,4 +1,4 @@
-//! A session over pipes, at whose other end a broker does as the test says.
+//! Tests of a session over in-memory pipes, against a scripted broker.
 
 use crate::connection::request_queue::session_ended;
 use crate::{Client, ClientError, DialTarget, Notice, Options, Publication, Settings, Subscribed};
@@ -15,12 +15,12 @@ use tokio::sync::mpsc;
 struct Broker {
     stream: DuplexStream,
     frames: FrameReader,
-    /// Deliveries that the session takes.
+    /// The session's unused credit.
     credit: u32,
 }
 
 impl Broker {
-    /// Takes a session in, and so many requests of it at a time.
+    /// Accepts a session that may have `max_requests` outstanding.
     async fn accept(stream: DuplexStream, max_requests: u32) -> Broker {
         Broker::accept_in(CLIENT_VERSIONS.max, stream, max_requests).await
     }
@@ -59,7 +59,7 @@ impl Broker {
         }
     }
 
-    /// The next command, whatever credit comes before it.
+    /// The next request, which must be a command.
     async fn next_command(&mut self) -> (RequestId, Command) {
         loop {
             match self.next().await {
@@ -70,7 +70,7 @@ impl Broker {
         }
     }
 
-    /// The number of the next publication, whatever credit comes before it.
+    /// The number of the next request, which must be a publication.
     async fn next_publication(&mut self) -> RequestId {
         loop {
             match self.next().await {
@@ -101,7 +101,7 @@ fn event() -> Event {
     Event::builder().build().unwrap()
 }
 
-/// A session whose connections come out of the receiver.
+/// Starts a session, and returns it with its broker and the receiver of its later connections.
 async fn start(options: Options, max_requests: u32) -> (Client, Broker, mpsc::UnboundedReceiver<DuplexStream>) {
     let (sender, mut streams) = mpsc::unbounded_channel();
     let connect = move || {
@@ -124,7 +124,8 @@ async fn publish(client: &Client, count: usize) -> Vec<Publication> {
     publications
 }
 
-/// Nothing here gives way between a publication and the look at the broker's end, so the session's task has no turn.
+/// The test does not yield between publishing and reading the broker's end, so the session's task cannot run in
+/// between.
 #[tokio::test]
 async fn single_events_are_written_without_the_session_task() {
     let (client, mut broker, _streams) = start(Options::default(), 8).await;
@@ -214,7 +215,7 @@ async fn every_publication_is_answered_once_or_fails_over_many_connections() {
     let (client, mut broker, mut streams) = start(options, 4).await;
     for round in 0..20u64 {
         let answered = (round % 5) as usize;
-        // Some are answered, some are sent, some wait for room, and some for the session's task.
+        // Some have receipts, some are sent, some wait for the window, and some wait for the session's task.
         let mut publications = publish(&client, 12).await;
         let dropped = publications.split_off(10);
         for sequence in 0..answered as u64 {
@@ -233,7 +234,7 @@ async fn every_publication_is_answered_once_or_fails_over_many_connections() {
         let meanwhile = client.publish(event()).await;
         assert!(matches!(meanwhile, Err(ClientError::Disconnected { .. })), "there is no connection");
         broker = Broker::accept(streams.recv().await.unwrap(), 4).await;
-        // The session has yet to read the hello, and refuses what is asked before.
+        // Publications fail until the session has read the hello.
         while !matches!(client.next_notice().await, Some(Notice::Reconnected { .. })) {}
     }
     let publications = publish(&client, 3).await;
@@ -291,7 +292,7 @@ async fn the_error_names_every_unreachable_broker() {
     assert!(error.to_string().contains("b0 or b1: refused ("), "{error}");
 }
 
-/// A session over a network, whose connections come out of the receiver.
+/// Like [`start`], for a reconnecting session over a network.
 async fn start_remote(version: u16) -> (Client, Broker, mpsc::UnboundedReceiver<DuplexStream>) {
     let (sender, mut streams) = mpsc::unbounded_channel();
     let connect = move |_| {
@@ -345,7 +346,7 @@ async fn subscription_changes_while_disconnected_apply_on_reconnect() {
         };
         assert_eq!(tokio::join!(subscribing, answer).0, Ok(Subscribed::InForce { brokers: 0 }));
     }
-    // The answer to this one is lost.
+    // The reply to this subscription is lost.
     let subscribing = client.subscribe("asked", Filter::always());
     let loss = async {
         broker.next_command().await;

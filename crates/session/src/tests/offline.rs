@@ -1,11 +1,11 @@
-//! Sessions that begin before there is a broker.
+//! Sessions that start before a broker is reachable.
 
 use super::*;
 use crate::ConnectionState;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// An offline session, whose connections come out of the receiver once there is a broker.
+/// Starts an offline session. It can connect once the returned flag is set.
 pub(super) async fn start_offline(waiting: usize) -> (Client, Arc<AtomicBool>, mpsc::UnboundedReceiver<DuplexStream>) {
     let (sender, streams) = mpsc::unbounded_channel();
     let is_up = Arc::new(AtomicBool::new(false));
@@ -25,7 +25,7 @@ fn numbered(number: i64) -> Event {
     Event::builder().attribute("n", number).build().unwrap()
 }
 
-/// What the broker is told next, credit left out.
+/// Confirms the next request, and returns a short description of it.
 async fn next_description(broker: &mut Broker) -> String {
     loop {
         match broker.next().await {

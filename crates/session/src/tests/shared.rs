@@ -1,4 +1,4 @@
-//! Durable subscriptions that clients share, over several connections.
+//! Shared durable subscriptions, across reconnects.
 
 use super::*;
 use crate::{Portion, SharedSubscription};
@@ -30,7 +30,7 @@ async fn each_message_is_acked_or_nacked_separately() {
     assert_eq!((done, command), (Ok(()), acknowledge(2)));
     third.refuse("out of paper");
     assert_eq!(broker.confirm().await, refuse(3, "out of paper"));
-    // The broker takes back what waits here when the last task is settled, and not before.
+    // The consumer unsubscribes only when its last message is settled.
     drop(all);
     drop(first);
     assert_eq!(broker.confirm().await, refuse(1, "the consumer dropped the message"));
@@ -51,10 +51,10 @@ async fn a_message_in_flight_is_not_repeated_after_a_reconnect() {
     drop(broker);
     let mut broker = Broker::accept(streams.recv().await.unwrap(), 8).await;
     broker.reattach(Reply::InForce { brokers: 0 }).await;
-    // What was acknowledged without an answer is acknowledged again.
+    // An unconfirmed acknowledgement is repeated.
     let (done, command) = tokio::join!(second, broker.confirm());
     assert_eq!((done, command), (Ok(()), acknowledge(2)));
-    // Somebody else has got 3 meanwhile. This client still works on 1.
+    // Another consumer has received event 3 in the meantime. This one still holds event 1.
     broker.deliver_at((1, 1), 1).await;
     broker.deliver_at((1, 4), 4).await;
     assert_eq!(all.next().await.unwrap().id.sequence, 4);
@@ -62,7 +62,7 @@ async fn a_message_in_flight_is_not_repeated_after_a_reconnect() {
     assert_eq!(tokio::join!(first.done(), broker.confirm()), (Ok(()), acknowledge(1)));
 }
 
-/// A client that was too slow gets back what was taken from it, while that still waits here.
+/// After an ack timeout, the broker may redeliver an event to the client that still buffers it.
 #[tokio::test]
 async fn a_redelivery_of_a_buffered_message_is_deduplicated() {
     let (client, mut broker, _streams) = start(Options::default(), 8).await;

@@ -1,11 +1,11 @@
-//! Subscriptions with streams of their own.
+//! Subscriptions that have their own streams.
 
 use super::*;
 use crate::{Subscription, WhenFull};
 use std::sync::Arc;
 
 impl Broker {
-    /// Answers the next command, which it returns.
+    /// Confirms the next command, and returns it.
     pub(super) async fn confirm(&mut self) -> Command {
         let (request, command) = self.next_command().await;
         let reply = match command {
@@ -24,7 +24,7 @@ impl Broker {
         command
     }
 
-    /// Delivers an event as soon as the session takes one more.
+    /// Delivers an event as soon as the session has granted credit.
     async fn deliver(&mut self, sequence: u64, names: &[&str]) {
         while self.credit == 0 {
             let frame = self.next().await;
@@ -90,7 +90,8 @@ async fn dropping_unsubscribes_unless_the_name_was_reused() {
     assert_eq!(broker.confirm().await, unsubscribe("a"));
     let (closed, command) = tokio::join!(other.close(), broker.confirm());
     assert_eq!((closed, command), (Ok(()), unsubscribe("b")));
-    // A withdrawal that is answered late does not touch the next one of its name, and what has come is still given.
+    // A late reply to an unsubscribe does not affect a newer subscription of that name, and buffered events stay
+    // readable.
     let mut old = subscription(&client, &mut broker, "d", WhenFull::DropOldest).await;
     broker.deliver(3, &["d"]).await;
     let mut withdrawing = Box::pin(client.unsubscribe("d"));
@@ -106,7 +107,7 @@ async fn dropping_unsubscribes_unless_the_name_was_reused() {
     assert_eq!((take(&mut new, 1).await, new.ended()), (vec![4], None));
     drop((old, new));
     assert_eq!(broker.confirm().await, unsubscribe("d"));
-    // One that is given up before it is answered is withdrawn too.
+    // Cancelling before the reply also unsubscribes.
     let mut asking = Box::pin(client.subscription("c", Filter::always()));
     tokio::select! {
         _ = &mut asking => panic!("no reply was sent"),
@@ -122,7 +123,7 @@ async fn unread_events_cause_backpressure_only_on_request() {
     let (client, mut broker, _streams) = start(options, 8).await;
     let mut lossy = subscription(&client, &mut broker, "lossy", WhenFull::DropOldest).await;
     for sequence in 0..20 {
-        // The last event of a subscription that is gone is nobody's.
+        // Late events of a removed subscription are discarded.
         broker.deliver(sequence, &[["lossy", "gone"][sequence as usize % 2]]).await;
     }
     assert_eq!(take(&mut lossy, 1).await.len(), 1);

@@ -18,7 +18,7 @@ const MAX_TRACKED: usize = 256;
 struct LossCounter {
     kind: &'static str,
     read: fn(&Counters, &CountersExt) -> u64,
-    /// What it counts, and the rest of the sentence "the broker lost 3 events ...".
+    /// The unit that it counts, and the rest of the sentence "the broker lost 3 events ...".
     unit: &'static str,
     reason: &'static str,
     remedy: &'static str,
