@@ -10,7 +10,8 @@ use libp2p::swarm::dial_opts::DialOpts;
 use libp2p::swarm::{Config, DialError, NetworkBehaviour, SwarmEvent};
 use libp2p::{Multiaddr, PeerId, Stream, StreamProtocol, Swarm, identify, ping};
 use libp2p_stream::{Control, OpenStreamError};
-use std::sync::{Arc, Mutex, PoisonError};
+use parking_lot::Mutex;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio_util::compat::{Compat, FuturesAsyncReadCompatExt};
@@ -43,11 +44,11 @@ pub(crate) struct CurrentAddress(Arc<Mutex<Option<Multiaddr>>>);
 
 impl CurrentAddress {
     pub(crate) fn get(&self) -> Option<Multiaddr> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.0.lock().clone()
     }
 
     fn set(&self, address: Option<Multiaddr>) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = address;
+        *self.0.lock() = address;
     }
 }
 

@@ -47,17 +47,14 @@ pub use enroute_filter::{
 };
 pub use enroute_protocol::{BrokerId, EventId, Gap, Mode, NO_PUBLISHERS, Receipt, Refusal, Rejection, RejectionKind};
 pub use enroute_session::{
-    Advertising, Answers, BrokerTrace, Client, ClientError, ClientStatus, ConnectionState, ConnectionStatus, Delivery,
-    DurableSubscription, Job, LinkQueueStatus, LinkReason, Member, MemberStatus, NodeStatus, Notice, Options,
-    PeerStatus, Portion, Publication, Publisher, RefusedStatus, Replay, RequestError, SharedSubscription, Sharing,
-    SlowSubscriber, Subscribe, Subscribed, Subscription, SubscriptionTrace, Task, Trace, Verdict, WhenFull,
+    Advertising, Answers, BrokerTrace, Client, ClientError, ClientStatus, ConnectionState, ConnectionStatus,
+    ConsumerLimits, ConsumerOptions, Delivery, DroppedEvents, DurableHandle, DurableInfo, DurableListing,
+    DurableOptions, DurableSubscription, GroupMessage, GroupOptions, Health, HealthState, IncompleteReplay,
+    InvalidResumeToken, Job, LinkQueueStatus, LinkReason, Member, MemberOptions, MemberStatus, Message, NodeStatus,
+    Notice, Options, PeerStatus, Portion, ProducerInfo, Publication, Publisher, RefusedStatus, Replay, RequestError,
+    ResumeToken, SharedSubscription, Sharing, SlowSubscriber, StartPosition, StatusReport, Subscribe, Subscribed,
+    Subscription, SubscriptionTrace, Task, Trace, Verdict, WaitingEvent, WhenFull, chain_digest,
 };
-pub use enroute_session::{
-    ConsumerOptions, DurableHandle, DurableInfo, DurableListing, DurableOptions, GroupMessage, GroupOptions,
-    IncompleteReplay, InvalidResumeToken, Message, ResumeToken, StartPosition, WaitingEvent,
-};
-pub use enroute_session::{DroppedEvents, Health, HealthState, StatusReport};
-pub use enroute_session::{ProducerInfo, chain_digest};
 pub use enroute_transport::{AddressError, parse_address, parse_peer_id};
 pub use enroute_wire::WireError;
 pub use libp2p::identity::Keypair;

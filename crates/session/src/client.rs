@@ -2,26 +2,22 @@
 
 use crate::connection::failover::{DialTarget, Failover};
 use crate::connection::notices::Notices;
-use crate::connection::request_queue::{PendingPublications, RequestQueue, session_ended};
-use crate::connection::task::{Request, SessionState, SessionTask, Settings};
+use crate::connection::request::Request;
+use crate::connection::request_queue::{RequestQueue, session_ended};
+use crate::connection::task::{SessionState, SessionTask};
 use crate::consume::gaps::Gaps;
 use crate::consume::home::{ConsumerSessions, HomeConnector};
 use crate::consume::inbox::Inbox;
 use crate::consume::queue::SubscriptionQueue;
 use crate::publish::offline_buffer::OfflineBuffer;
-use crate::publish::producer::Publisher;
-use crate::publish::receipts::Ticket;
-use crate::{
-    Advertising, ClientError, ConnectionState, ConnectionStatus, NodeStatus, Notice, Options, Response, Subscribe,
-};
+use crate::{ClientError, ConnectionStatus, NodeStatus, Notice, Options, Publisher, Response, Settings, Subscribe};
 use enroute_filter::{Comparison, Conjunction, Constraint, Event, Filter};
-use enroute_protocol::{BrokerId, Command, CommandExt, EventId, Gap, Home, Mode, Purpose, Receipt, Reply, Trace};
+use enroute_protocol::{BrokerId, Command, CommandExt, EventId, Gap, Home, Receipt, Reply, Trace};
+use futures::stream::{BoxStream, StreamExt, unfold};
 use std::fmt;
-use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{oneshot, watch};
 use tracing::Instrument;
@@ -44,7 +40,7 @@ pub type Redirector = Arc<dyn Fn(Home) -> ConnectFuture + Send + Sync>;
 pub type ConnectFuture = Pin<Box<dyn Future<Output = Result<Client, ClientError>> + Send>>;
 
 pub(crate) struct Shared {
-    requests: Arc<RequestQueue>,
+    pub(crate) requests: Arc<RequestQueue>,
     inbox: Arc<Inbox>,
     notices: Arc<Notices>,
     pub(crate) gaps: Arc<Gaps>,
@@ -92,14 +88,6 @@ impl Delivery {
     pub fn is_request(&self) -> bool {
         self.id.is_request()
     }
-}
-
-/// A publication in progress. Await it for the broker's receipt, or drop it if you do not need one.
-pub struct Publication {
-    requests: Arc<RequestQueue>,
-    /// `None` once the receipt has been returned.
-    ticket: Option<Ticket>,
-    pub(crate) sequenced: Option<Box<crate::publish::producer::Sequenced>>,
 }
 
 impl Client {
@@ -158,7 +146,7 @@ impl Client {
         brokers.invitation = settings.invitation;
         let (requests, notices) = (Arc::<RequestQueue>::default(), Arc::<Notices>::default());
         let inbox = Arc::new(Inbox::new(options.delivery_window));
-        let (status_sender, status) = watch::channel(ConnectionStatus::new(ConnectionState::Connecting));
+        let (status_sender, status) = watch::channel(ConnectionStatus::new());
         let (losses_sender, losses) = watch::channel(0);
         let status_sender = Arc::new(status_sender);
         let gaps = Arc::new(Gaps::new(&status_sender));
@@ -240,12 +228,17 @@ impl Client {
     ///
     /// No gap is dropped. Once 4,096 are unread, a new one widens the last gap of the same broker.
     pub async fn next_gap(&self) -> Option<Gap> {
-        self.shared.gaps.next().await
+        self.shared.gaps.recv().await
+    }
+
+    /// Returns the results of [`Client::next_gap`] as a stream. It does not keep the session alive.
+    pub fn gap_stream(&self) -> BoxStream<'static, Gap> {
+        self.shared.gaps.clone().into_stream()
     }
 
     /// Returns the next [gap](Client::next_gap) if it has already been reported.
     pub fn try_next_gap(&self) -> Option<Gap> {
-        self.shared.gaps.try_next()
+        self.shared.gaps.lock().items.pop_front()
     }
 
     /// Creates or replaces a subscription whose events arrive through [`Client::next`]. Returns when it is active at
@@ -254,7 +247,7 @@ impl Client {
     /// # Errors
     /// [`ClientError::Refused`], [`ClientError::Disconnected`], [`ClientError::Unsendable`].
     pub async fn subscribe(&self, name: &str, filter: Filter) -> Result<Subscribed, ClientError> {
-        self.shared.inbox.expect(name);
+        self.shared.inbox.open_subscription(name);
         Subscribed::from_reply(self.command(Command::Subscribe { name: name.into(), filter }).await?)
     }
 
@@ -319,94 +312,16 @@ impl Client {
         }
     }
 
-    /// Declares which events this client will publish, replacing any advertisement of the same name. A client with
-    /// advertisements may publish only events that match one of them.
-    ///
-    /// # Errors
-    /// As [`Client::subscribe`].
-    pub async fn advertise(&self, name: &str, filter: Filter) -> Result<Subscribed, ClientError> {
-        Subscribed::from_reply(self.command(Command::Advertise { name: name.into(), filter }).await?)
-    }
-
-    /// Like [`Client::advertise`], but does not wait for the advertisement to propagate. The broker holds back events
-    /// that are published before it has.
-    ///
-    /// # Errors
-    /// [`ClientError::Disconnected`] if the session has ended.
-    pub async fn advertise_nowait(&self, name: &str, filter: Filter) -> Result<Advertising, ClientError> {
-        let (sender, answer) = oneshot::channel();
-        let command = Command::Advertise { name: name.into(), filter };
-        self.enqueue(Request::Command { command: Box::new(command), answer: sender }).await?;
-        Ok(Advertising::new(Arc::clone(&self.shared.requests), answer))
-    }
-
-    /// Removes an advertisement.
-    ///
-    /// # Errors
-    /// As [`Client::unsubscribe`].
-    pub async fn unadvertise(&self, name: &str) -> Result<(), ClientError> {
-        expect_withdrawn(self.command(Command::Unadvertise { name: name.into() }).await?)
-    }
-
-    /// Publishes an event with at-most-once delivery. Returns when the broker has forwarded it to all subscribers.
-    ///
-    /// # Errors
-    /// As [`Client::subscribe`]. The broker refuses an event that matches none of this client's advertisements.
-    pub async fn publish(&self, event: Event) -> Result<Receipt, ClientError> {
-        self.publish_nowait(event).await?.await
-    }
-
-    /// Like [`Client::publish`], with a delivery guarantee: `client.publish_as(Mode::Reliable, event)`.
-    ///
-    /// # Errors
-    /// As [`Client::publish`], and [`ClientError::Unsendable`] if the broker does not support the mode.
-    pub async fn publish_as(&self, mode: Mode, event: Event) -> Result<Receipt, ClientError> {
-        self.publish_as_nowait(mode, event).await?.await
-    }
-
-    /// Queues an event without waiting for its receipt. Events are published in the order of the calls. The call waits
-    /// while too many receipts are outstanding, which applies backpressure to a loop.
-    ///
-    /// # Errors
-    /// [`ClientError::Disconnected`] if the session has ended.
-    pub async fn publish_nowait(&self, event: Event) -> Result<Publication, ClientError> {
-        self.publish_as_nowait(Mode::BestEffort, event).await
-    }
-
-    /// Like [`Client::publish_nowait`], with a delivery guarantee.
-    ///
-    /// # Errors
-    /// As [`Client::publish_nowait`].
-    pub async fn publish_as_nowait(&self, mode: Mode, event: Event) -> Result<Publication, ClientError> {
-        self.publish_for(Purpose::Event(mode), event).await
-    }
-
-    pub(crate) async fn publish_for(&self, purpose: Purpose, event: Event) -> Result<Publication, ClientError> {
-        let ticket = match self.shared.requests.try_publish(purpose, event) {
-            Ok(ticket) => ticket,
-            // The slow path is boxed, because this future is created and moved for every event.
-            Err(event) => Box::pin(self.shared.requests.publish(purpose, event)).await?,
-        };
-        Ok(Publication { requests: Arc::clone(&self.shared.requests), ticket: Some(ticket), sequenced: None })
-    }
-
-    pub(crate) fn current_producer(&self) -> &crate::publish::producer::CurrentProducer {
-        &self.shared.requests.producer
-    }
-
-    /// Returns a handle to wait for this session's outstanding publications. It does not keep the session alive.
-    pub fn pending_publications(&self) -> PendingPublications {
-        PendingPublications::to(&self.shared.requests)
-    }
-
-    /// Old name of [`Client::pending_publications`].
-    pub fn handed_over(&self) -> PendingPublications {
-        self.pending_publications()
-    }
-
     /// Waits for the next event. Returns `None` when the session has ended. This method is cancel safe.
     pub async fn next(&self) -> Option<Delivery> {
         self.shared.inbox.next().await
+    }
+
+    /// Returns the results of [`Client::next`] as a stream. Like a clone of the client, it keeps the session alive and
+    /// competes with other readers for each event.
+    pub fn event_stream(&self) -> BoxStream<'static, Delivery> {
+        self.shared.inbox.mailbox.allow_streams();
+        unfold(self.clone(), async |client| Some((client.next().await?, client))).fuse().boxed()
     }
 
     /// Returns the next event if it has already arrived.
@@ -417,7 +332,12 @@ impl Client {
     /// Waits for the next notice about the connection. Returns `None` when the session has ended. Only the latest 1,024
     /// unread notices are kept. This method is cancel safe.
     pub async fn next_notice(&self) -> Option<Notice> {
-        self.shared.notices.next().await
+        self.shared.notices.recv().await
+    }
+
+    /// Returns the results of [`Client::next_notice`] as a stream. It does not keep the session alive.
+    pub fn notice_stream(&self) -> BoxStream<'static, Notice> {
+        self.shared.notices.clone().into_stream()
     }
 
     /// Returns the broker's status.
@@ -453,9 +373,7 @@ impl Client {
     }
 
     async fn query(&self, event: Option<Event>) -> Result<String, ClientError> {
-        let (sender, answer) = oneshot::channel();
-        self.enqueue(Request::Status { event, answer: sender }).await?;
-        answer.await.map_err(|_| self.shared.requests.reason())?
+        self.call(|answer| Request::Status { event, answer }).await
     }
 
     /// Ends the session for all clones, and the sessions of its durable consumers. It sends queued requests and waits
@@ -469,7 +387,7 @@ impl Client {
 
     async fn close_session(&self) {
         let (sender, done) = oneshot::channel();
-        if self.enqueue(Request::Close { done: sender }).await.is_ok() {
+        if self.shared.requests.put(Request::Close { done: sender }).await.is_ok() {
             // The sender is dropped when the session has ended.
             let _ = done.await;
         }
@@ -482,7 +400,7 @@ impl Client {
         queue: &Arc<SubscriptionQueue>,
     ) -> Result<Subscribed, ClientError> {
         let (sender, answer) = oneshot::channel();
-        let command = Command::Subscribe { name: queue.name().clone(), filter };
+        let command = Command::Subscribe { name: queue.name.clone(), filter };
         let open = || self.shared.inbox.open_stream(queue.clone());
         self.shared
             .requests
@@ -494,7 +412,7 @@ impl Client {
     /// Unsubscribes without waiting, unless a newer subscription has taken the queue's name.
     pub(crate) fn unsubscribe_stream(&self, queue: &Arc<SubscriptionQueue>) {
         if self.shared.inbox.drop_stream(queue) {
-            self.command_nowait(Command::Unsubscribe { name: queue.name().clone() });
+            self.command_nowait(Command::Unsubscribe { name: queue.name.clone() });
         }
     }
 
@@ -519,9 +437,7 @@ impl Client {
     }
 
     pub(crate) async fn command(&self, command: Command) -> Result<Reply, ClientError> {
-        let (sender, answer) = oneshot::channel();
-        self.enqueue(Request::Command { command: Box::new(command), answer: sender }).await?;
-        answer.await.map_err(|_| self.shared.requests.reason())?
+        self.call(|answer| Request::Command { command: Box::new(command), answer }).await
     }
 
     /// Sends an extension command and waits for the response. A refusal is an error. The command is not repeated on a
@@ -530,48 +446,17 @@ impl Client {
     /// # Errors
     /// [`ClientError::Refused`], [`ClientError::Disconnected`]; [`ClientError::Unsendable`] if the broker is too old.
     pub async fn command_ext(&self, command: CommandExt) -> Result<Response, ClientError> {
+        self.call(|answer| Request::Extension { command: Box::new(command), answer }).await
+    }
+
+    /// Queues a request, and waits for its reply.
+    async fn call<T>(
+        &self,
+        request: impl FnOnce(oneshot::Sender<Result<T, ClientError>>) -> Request,
+    ) -> Result<T, ClientError> {
         let (sender, answer) = oneshot::channel();
-        self.enqueue(Request::Extension { command: Box::new(command), answer: sender }).await?;
+        self.shared.requests.put(request(sender)).await?;
         answer.await.map_err(|_| self.shared.requests.reason())?
-    }
-
-    async fn enqueue(&self, request: Request) -> Result<(), ClientError> {
-        self.shared.requests.put(request).await
-    }
-}
-
-impl Future for Publication {
-    type Output = Result<Receipt, ClientError>;
-
-    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        let Some(ticket) = self.ticket else { return Poll::Ready(Err(session_ended())) };
-        let answer = self.requests.poll(ticket, context);
-        if let Poll::Ready(result) = &answer {
-            self.ticket = None;
-            if let Some(sequenced) = self.sequenced.take() {
-                sequenced.observe(result);
-            }
-        }
-        answer
-    }
-}
-
-impl Drop for Publication {
-    fn drop(&mut self) {
-        if let Some(sequenced) = self.sequenced.take() {
-            sequenced.adopt(Publication {
-                requests: self.requests.clone(),
-                ticket: self.ticket.take(),
-                sequenced: None,
-            });
-        }
-        self.ticket.into_iter().for_each(|ticket| self.requests.drop_ticket(ticket));
-    }
-}
-
-impl fmt::Debug for Publication {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Publication").field("ticket", &self.ticket).finish_non_exhaustive()
     }
 }
 
@@ -602,6 +487,10 @@ fn read_status(text: &str) -> Result<NodeStatus, ClientError> {
     serde_json::from_str(text).map_err(ClientError::protocol)
 }
 
+fn read_trace(text: &str) -> Result<Trace, ClientError> {
+    serde_json::from_str(text).map_err(ClientError::protocol)
+}
+
 /// Removes an advertisement when dropped, without waiting for the reply.
 struct AdvertisementGuard<'c> {
     client: &'c Client,
@@ -614,10 +503,6 @@ impl Drop for AdvertisementGuard<'_> {
     }
 }
 
-fn read_trace(text: &str) -> Result<Trace, ClientError> {
-    serde_json::from_str(text).map_err(ClientError::protocol)
-}
-
 impl Subscribed {
     pub(crate) fn from_reply(reply: Reply) -> Result<Subscribed, ClientError> {
         match reply {
@@ -628,7 +513,7 @@ impl Subscribed {
     }
 }
 
-fn expect_withdrawn(reply: Reply) -> Result<(), ClientError> {
+pub(crate) fn expect_withdrawn(reply: Reply) -> Result<(), ClientError> {
     match reply {
         Reply::Withdrawn => Ok(()),
         reply => Err(unexpected(reply)),

@@ -7,6 +7,10 @@
 //! grants the broker as many events as it can buffer, so an application that stops reading events still gets its
 //! replies. The broker handles the excess according to the client's [`SlowSubscriber`] policy.
 //!
+//! Every consumer type implements [`futures::Stream`], and reading from it is cancel safe. A [`Client`] has three
+//! sequences, so it offers [`event_stream`](Client::event_stream), [`notice_stream`](Client::notice_stream) and
+//! [`gap_stream`](Client::gap_stream) instead.
+//!
 //! With [`Options::reconnect`], the session reconnects after a lost connection, restores its advertisements and
 //! subscriptions, and reports this as [`Notice`]s.
 
@@ -16,6 +20,8 @@ mod client;
 mod connection;
 mod consume;
 mod error;
+mod mailbox;
+mod options;
 mod publish;
 mod status;
 
@@ -23,7 +29,7 @@ mod status;
 pub use client::ConnectFuture as Beginning;
 /// Old name of [`Redirector`].
 pub use client::Redirector as Elsewhere;
-pub use client::{Client, ConnectFuture, Delivery, Publication, Redirector, Subscribed};
+pub use client::{Client, ConnectFuture, Delivery, Redirector, Subscribed};
 /// Old name of [`DialTarget`].
 pub use connection::failover::DialTarget as Place;
 pub use connection::failover::DialTarget;
@@ -32,12 +38,12 @@ pub use connection::keepalive::IdleTimeout as Silence;
 /// Old name of [`Keepalive`].
 pub use connection::keepalive::Keepalive as SignsOfLife;
 pub use connection::keepalive::{IdleTimeout, Keepalive};
+pub use connection::notices::Notice;
 pub use connection::request::Response;
 /// Old name of [`PendingPublications`].
 pub use connection::request_queue::PendingPublications as HandedOver;
 pub use connection::request_queue::PendingPublications;
 pub use connection::state::{ConnectionState, ConnectionStatus};
-pub use connection::task::{Notice, Options, Settings};
 pub use consume::durable::DurableSubscription;
 /// Old name of [`GroupMessage`].
 pub use consume::group::GroupMessage as Job;
@@ -58,6 +64,8 @@ pub use enroute_protocol::{DurableInfo, DurableOptions, StartPosition};
 pub use enroute_protocol::{ProducerInfo, chain_digest};
 pub use enroute_wire::SlowSubscriber;
 pub use error::ClientError;
+pub use options::{Options, Settings};
+pub use publish::Publication;
 pub use publish::advertising::Advertising;
 pub use publish::producer::Publisher;
 pub use publish::request_reply::{Answers, RequestError};

@@ -1,11 +1,11 @@
 //! The subscriptions and advertisements that a session restores on each new connection.
 
-use crate::Subscribed;
-use crate::connection::task::{Notice, Request};
+use super::request::Request;
 use enroute_filter::Filter;
-use enroute_protocol::{Attachment, BrokerId, Command, CommandExt, ConsumerLimits, DurableCommand, Refusal, Reply};
+use enroute_protocol::{Attachment, BrokerId, Command, CommandExt, ConsumerLimits, DurableCommand, Reply};
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 /// The latest requested state of each subscription and advertisement, by name.
 #[derive(Default)]
@@ -54,7 +54,7 @@ impl ConsumerEntry {
 impl ActiveSubscriptions {
     /// Records a command. The state follows requests instead of replies, because replies may arrive out of order.
     pub(crate) fn record(&self, command: &Command) {
-        let mut filters = self.lock();
+        let mut filters = self.0.lock();
         if let Some(name) = subscription_of(command) {
             filters.narrowed.remove(name);
         }
@@ -93,7 +93,7 @@ impl ActiveSubscriptions {
         if let CommandExt::Durable { name, command: DurableCommand::Attach(attachment) } = command {
             let consumer =
                 ConsumerEntry::Durable { filter: attachment.filter.clone(), shared: attachment.shared.clone() };
-            let mut filters = self.lock();
+            let mut filters = self.0.lock();
             filters.narrowed.remove(name);
             filters.shared.insert(name.clone(), consumer);
         }
@@ -105,12 +105,18 @@ impl ActiveSubscriptions {
             ConsumerEntry::Durable { filter, .. } => !is_same_broker || (filter.is_none() && !has_extensions),
             ConsumerEntry::Group(_) => false,
         };
-        self.lock().shared.iter().filter(|(_, consumer)| is_stranded(consumer)).map(|(name, _)| name.clone()).collect()
+        self.0
+            .lock()
+            .shared
+            .iter()
+            .filter(|(_, consumer)| is_stranded(consumer))
+            .map(|(name, _)| name.clone())
+            .collect()
     }
 
     /// Records the filter that the access rules permit for a subscription, which may be the requested one.
     pub(crate) fn narrow(&self, name: Arc<str>, filter: Filter) {
-        let mut filters = self.lock();
+        let mut filters = self.0.lock();
         match filters.subscriptions.get(&name) == Some(&filter) {
             true => filters.narrowed.remove(&name),
             false => filters.narrowed.insert(name, filter),
@@ -119,12 +125,12 @@ impl ActiveSubscriptions {
 
     /// The effective filter of a subscription, if the access rules have narrowed it.
     pub(crate) fn narrowed(&self, name: &str) -> Option<Filter> {
-        self.lock().narrowed.get(name).cloned()
+        self.0.lock().narrowed.get(name).cloned()
     }
 
     /// Removes a subscription that the access rules have ended.
     pub(crate) fn end(&self, name: &str) {
-        let mut filters = self.lock();
+        let mut filters = self.0.lock();
         filters.subscriptions.remove(name);
         filters.shared.remove(name);
         filters.narrowed.remove(name);
@@ -132,13 +138,13 @@ impl ActiveSubscriptions {
 
     /// Removes a consumer that has ended, for example because another client has taken over.
     pub(crate) fn remove_consumer(&self, name: &str) {
-        self.lock().shared.remove(name);
+        self.0.lock().shared.remove(name);
     }
 
     /// Removes the entry of a refused command. A plain subscription or advertisement stays if a later command has
     /// changed its filter.
     pub(crate) fn refused(&self, command: &Command) {
-        let mut filters = self.lock();
+        let mut filters = self.0.lock();
         if let Command::SubscribeDurably { name, .. } | Command::Join { name, .. } = command {
             return drop(filters.shared.remove(name));
         }
@@ -152,19 +158,9 @@ impl ActiveSubscriptions {
         }
     }
 
-    /// Records a reply. A refusal by a broker that is shutting down does not count, because the next broker will accept
-    /// the command.
-    pub(crate) fn answered(&self, command: &Command, reply: &Reply) {
-        if let Reply::Refused(refusal) = reply
-            && *refusal != Refusal::ShuttingDown
-        {
-            self.refused(command);
-        }
-    }
-
     /// The requests that restore the state, with the producer id and the advertisements first.
     pub(crate) fn restore_requests(&self, has_extensions: bool) -> VecDeque<Request> {
-        let mut filters = self.lock();
+        let mut filters = self.0.lock();
         // The next broker may have other rules.
         filters.narrowed.clear();
         let advertise =
@@ -176,10 +172,6 @@ impl ActiveSubscriptions {
         let commands = advertisements.chain(filters.subscriptions.iter().map(subscribe));
         let consumers = filters.shared.iter().filter_map(|(name, consumer)| consumer.request(name, has_extensions));
         commands.map(|command| Request::Restore { command: Box::new(command) }).chain(consumers).collect()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Entries> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -203,19 +195,6 @@ pub(crate) fn offline_reply(broker: Option<BrokerId>, command: &Command) -> Opti
             Some(Reply::Partial { missing: broker.into_iter().collect() })
         }
         Command::Unsubscribe { .. } | Command::Unadvertise { .. } => Some(Reply::Withdrawn),
-        _ => None,
-    }
-}
-
-/// The notice for the reply to a restoring command.
-pub(crate) fn restore_notice(command: Command, reply: Reply) -> Option<Notice> {
-    let result = Subscribed::from_reply(reply);
-    match command {
-        Command::Subscribe { name, .. } => Some(Notice::Resubscribed { name, result }),
-        Command::Advertise { name, .. } => Some(Notice::Readvertised { name, result }),
-        Command::SubscribeDurably { name, .. } | Command::Join { name, .. } | Command::Replay { name, .. } => {
-            Some(Notice::Resubscribed { name, result })
-        }
         _ => None,
     }
 }

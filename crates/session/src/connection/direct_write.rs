@@ -3,9 +3,9 @@
 //! The session's task polls the writer, and so does a thread that publishes one event at a time. Such an event is
 //! written from the application's thread, because waking the session's thread would be a fifth of its latency.
 
+use parking_lot::Mutex;
 use std::future::poll_fn;
 use std::pin::Pin;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Waker};
 use tokio::sync::oneshot;
 
@@ -24,7 +24,7 @@ struct CancelGuard<'a>(&'a DirectWrite);
 
 impl Drop for CancelGuard<'_> {
     fn drop(&mut self) {
-        *self.0.lock() = None;
+        *self.0.0.lock() = None;
     }
 }
 
@@ -33,11 +33,13 @@ impl DirectWrite {
     pub(crate) async fn run<T: Send + 'static>(&self, work: impl Future<Output = T> + Send + 'static) -> T {
         let (sender, mut result) = oneshot::channel();
         let future = Box::pin(async { drop(sender.send(work.await)) });
-        *self.lock() = Some(Work { future, waker: Waker::noop().clone() });
+        *self.0.lock() = Some(Work { future, waker: Waker::noop().clone() });
         let _guard = CancelGuard(self);
         let result = poll_fn(|context| {
-            let mut work = self.lock();
-            work.iter_mut().for_each(|work| work.waker.clone_from(context.waker()));
+            let mut work = self.0.lock();
+            if let Some(work) = &mut *work {
+                work.waker.clone_from(context.waker());
+            }
             poll(&mut work);
             Pin::new(&mut result).poll(context)
         });
@@ -46,15 +48,11 @@ impl DirectWrite {
 
     /// Polls the future on this thread. Returns false if there is none, or if another thread is polling it.
     pub(crate) fn try_poll(&self) -> bool {
-        let Some(mut work) = self.0.try_lock().ok().filter(|work| work.is_some()) else { return false };
+        let Some(mut work) = self.0.try_lock().filter(|work| work.is_some()) else { return false };
         // Otherwise tokio's cooperative budget could defer the work until this thread's runtime runs again, which may
         // be never.
         let polling = tokio::task::unconstrained(async { poll(&mut work) });
         std::pin::pin!(polling).poll(&mut Context::from_waker(Waker::noop())).is_ready()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Option<Work>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -1,8 +1,7 @@
 //! Failover: a session tries its brokers in turn.
 
-use crate::connection::Connection;
+use super::Connection;
 use crate::{ClientError, Options};
-use std::future::Future;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 

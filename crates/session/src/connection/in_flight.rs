@@ -1,10 +1,10 @@
 //! The requests of a connection that have no reply yet.
 
+use super::request::{Request, Waiter};
 use crate::ClientError;
-use crate::connection::task::{Request, Waiter};
 use enroute_protocol::RequestId;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::VecDeque;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::sync::Notify;
 
 /// The requests that a connection has taken from the queue, whether sent or not.
@@ -73,7 +73,9 @@ impl InFlight {
         let mut oldest = 0;
         if first.0 == sent.first {
             oldest = sent.waiters.iter().take(count as usize).take_while(|waiter| waiter.is_some()).count();
-            (first.0..).zip(sent.waiters.drain(..oldest).flatten()).for_each(|(at, it)| each(RequestId(at), it));
+            for (number, waiter) in (first.0..).zip(sent.waiters.drain(..oldest).flatten()) {
+                each(RequestId(number), waiter);
+            }
             sent.first += oldest as u64;
             sent.unanswered -= oldest;
             sent.pop_answered();
@@ -96,7 +98,7 @@ impl InFlight {
     }
 
     pub(crate) fn lock(&self) -> MutexGuard<'_, Window> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

@@ -1,84 +1,76 @@
-//! Notices that wait for the application.
+//! Notices about a session's connection.
 
-use crate::Notice;
-use std::collections::VecDeque;
-use std::sync::{Mutex, MutexGuard, PoisonError};
-use tokio::sync::Notify;
+use crate::mailbox::Mailbox;
+use crate::{ClientError, Subscribed};
+use enroute_protocol::BrokerId;
+use std::sync::Arc;
 
-/// So many are kept for an application that does not ask for them.
+/// The maximum number of unread notices.
 const MAX_NOTICES: usize = 1024;
 
-/// Filled by the session's task, emptied by the application.
-#[derive(Default)]
-pub(crate) struct Notices {
-    state: Mutex<State>,
-    /// Something to take, or the end.
-    filled: Notify,
+/// A change of a session's connection.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Notice {
+    /// The connection was lost, or reconnecting fails for a new reason. Unconfirmed publications have failed, and new
+    /// ones fail unless they can be buffered. Changes to subscriptions and advertisements take effect on the next
+    /// connection.
+    Disconnected {
+        /// The cause.
+        reason: String,
+    },
+    /// The session has reconnected, and is restoring its subscriptions and advertisements.
+    Reconnected {
+        /// The broker of the new connection.
+        broker: BrokerId,
+    },
+    /// A subscription was restored after a reconnect; a plain one has missed the events in between. This notice also
+    /// reports that changed access rules have ended or [narrowed](crate::Client::narrowed) a subscription.
+    Resubscribed {
+        /// Its name.
+        name: Arc<str>,
+        /// As [`Client::subscribe`](crate::Client::subscribe).
+        result: Result<Subscribed, ClientError>,
+    },
+    /// An advertisement was restored after a reconnect.
+    Readvertised {
+        /// Its name.
+        name: Arc<str>,
+        /// As [`Client::advertise`](crate::Client::advertise).
+        result: Result<Subscribed, ClientError>,
+    },
 }
 
-#[derive(Default)]
-struct State {
-    waiting: VecDeque<Notice>,
-    ended: bool,
-}
+pub(crate) type Notices = Mailbox<Notice>;
 
 impl Notices {
-    /// Appends one; if there are too many, the oldest goes.
+    /// Appends a notice, dropping the oldest one on overflow.
     pub(crate) fn push(&self, notice: Notice) {
-        let mut state = self.lock();
-        if state.waiting.len() == MAX_NOTICES {
-            state.waiting.pop_front();
+        let mut contents = self.lock();
+        if contents.items.len() == MAX_NOTICES {
+            contents.items.pop_front();
         }
-        state.waiting.push_back(notice);
-        drop(state);
-        self.filled.notify_one();
-    }
-
-    /// No more will come.
-    pub(crate) fn end(&self) {
-        self.lock().ended = true;
-        self.filled.notify_one();
-    }
-
-    /// Waits for the next one; `None` after the end.
-    pub(crate) async fn next(&self) -> Option<Notice> {
-        loop {
-            {
-                let mut state = self.lock();
-                let next = state.waiting.pop_front();
-                if next.is_some() || state.ended {
-                    if !state.waiting.is_empty() || state.ended {
-                        // Somebody else may wait too, and only one was woken.
-                        self.filled.notify_one();
-                    }
-                    return next;
-                }
-            }
-            self.filled.notified().await;
-        }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        contents.items.push_back(notice);
+        self.wake(contents);
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use enroute_protocol::BrokerId;
     use futures::FutureExt;
 
     #[test]
-    fn of_too_many_the_newest_are_kept() {
+    fn overflow_drops_the_oldest_notices() {
         let notices = Notices::default();
         let notice = |number| Notice::Reconnected { broker: BrokerId(number) };
-        (0..=MAX_NOTICES as u64).for_each(|number| notices.push(notice(number)));
-        notices.end();
-        for number in 1..=MAX_NOTICES as u64 {
-            assert_eq!(notices.next().now_or_never(), Some(Some(notice(number))));
+        for number in 0..=MAX_NOTICES as u64 {
+            notices.push(notice(number));
         }
-        assert_eq!(notices.next().now_or_never(), Some(None));
-        assert_eq!(notices.next().now_or_never(), Some(None));
+        notices.close(&ClientError::disconnected("over"));
+        for number in 1..=MAX_NOTICES as u64 {
+            assert_eq!(notices.recv().now_or_never(), Some(Some(notice(number))));
+        }
+        assert_eq!(notices.recv().now_or_never(), Some(None));
+        assert_eq!(notices.recv().now_or_never(), Some(None));
     }
 }

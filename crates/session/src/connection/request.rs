@@ -1,8 +1,138 @@
 //! Requests to the broker, and the waiters for their replies.
 
+use super::active::offline_reply;
+use super::request_queue::RequestQueue;
+use super::task::SessionState;
 use crate::ClientError;
-use enroute_protocol::{Reply, ReplyExt};
+use crate::publish::batch::PublishBatch;
+use crate::publish::receipts::Ticket;
+use enroute_filter::Event;
+use enroute_protocol::{Command, CommandExt, Purpose, Reply, ReplyExt};
 use enroute_wire::{ServerFrame, decode_reply_ext};
+use std::sync::Arc;
+use tokio::sync::oneshot;
+
+/// An event to publish.
+#[derive(Clone, Debug)]
+pub(crate) struct Outgoing {
+    pub(crate) purpose: Purpose,
+    pub(crate) event: Event,
+    pub(crate) ticket: Ticket,
+}
+
+impl Outgoing {
+    /// Whether it belongs to an idempotent producer, so that sending it again is safe.
+    pub(crate) fn is_numbered(&self) -> bool {
+        matches!(self.purpose, Purpose::Numbered(_))
+    }
+}
+
+/// A request from a handle to the session's task. Commands are boxed to keep the enum small for publications.
+pub(crate) enum Request {
+    Command {
+        command: Box<Command>,
+        answer: oneshot::Sender<Result<Reply, ClientError>>,
+    },
+    /// A command that restores state after a reconnect.
+    Restore {
+        command: Box<Command>,
+    },
+    Extension {
+        command: Box<CommandExt>,
+        answer: oneshot::Sender<Result<Response, ClientError>>,
+    },
+    /// Attaches a durable consumer again on a new connection.
+    Reattach {
+        command: Box<CommandExt>,
+    },
+    Publish(Outgoing),
+    Batch(PublishBatch),
+    /// A request for the broker's status, or for the trace of `event`.
+    Status {
+        event: Option<Event>,
+        answer: oneshot::Sender<Result<String, ClientError>>,
+    },
+    Close {
+        done: oneshot::Sender<()>,
+    },
+}
+
+impl Request {
+    /// Splits a batch into single publications, and yields any other request unchanged.
+    pub(crate) fn unbatch(self) -> impl Iterator<Item = Request> {
+        let (batch, single) = match self {
+            Request::Batch(batch) => (Some(batch), None),
+            single => (None, Some(single)),
+        };
+        batch.into_iter().flat_map(PublishBatch::unbatch).map(Request::Publish).chain(single)
+    }
+
+    /// The waiter for the reply to an [unbatched](Request::unbatch) request other than `Close`.
+    #[inline(always)]
+    pub(crate) fn into_waiter(self) -> Waiter {
+        match self {
+            Request::Command { command, answer } => Waiter::Command { command, answer: Some(answer) },
+            Request::Restore { command } => Waiter::Command { command, answer: None },
+            Request::Publish(outgoing) => {
+                Waiter::Publish { ticket: outgoing.ticket, again: outgoing.is_numbered().then(|| Box::new(outgoing)) }
+            }
+            Request::Status { event: _, answer } => Waiter::Status { answer },
+            Request::Extension { command: _, answer } => Waiter::Extension { answer },
+            Request::Reattach { command } => Waiter::Reattach { name: command.name().into() },
+            Request::Close { .. } | Request::Batch(_) => unreachable!("the caller handles these"),
+        }
+    }
+}
+
+/// The recipient of a reply.
+pub(crate) enum Waiter {
+    /// Without `answer`, the reply becomes a notice.
+    Command {
+        command: Box<Command>,
+        answer: Option<oneshot::Sender<Result<Reply, ClientError>>>,
+    },
+    Extension {
+        answer: oneshot::Sender<Result<Response, ClientError>>,
+    },
+    Reattach {
+        name: Arc<str>,
+    },
+    Publish {
+        ticket: Ticket,
+        /// The event to publish on the next connection if this one is lost before the receipt.
+        again: Option<Box<Outgoing>>,
+    },
+    Status {
+        answer: oneshot::Sender<Result<String, ClientError>>,
+    },
+}
+
+impl Waiter {
+    /// Fails the request. Its sender may have stopped waiting.
+    pub(crate) fn fail(self, requests: &RequestQueue, error: ClientError) {
+        match self {
+            Waiter::Publish { ticket, .. } => requests.answer([(ticket, Err(error))]),
+            Waiter::Command { answer: Some(answer), .. } => drop(answer.send(Err(error))),
+            Waiter::Status { answer } => drop(answer.send(Err(error))),
+            Waiter::Extension { answer } => drop(answer.send(Err(error))),
+            Waiter::Command { answer: None, .. } | Waiter::Reattach { .. } => {}
+        }
+    }
+
+    /// Handles the loss of the connection. If the session `reconnects`, commands take effect on the next connection.
+    pub(super) fn abandon(self, session: &SessionState, reconnects: bool, error: &ClientError) {
+        match self {
+            Waiter::Command { command, answer: Some(answer) } if reconnects => {
+                let broker = session.status.borrow().broker;
+                let _ = answer.send(offline_reply(broker, &command).ok_or_else(|| error.clone()));
+            }
+            Waiter::Publish { again: Some(outgoing), .. } if reconnects => {
+                session.handle_offline(Request::Publish(*outgoing), error);
+            }
+            waiter => waiter.fail(&session.requests, error.clone()),
+        }
+    }
+}
 
 /// The broker's answer to [`Client::command_ext`](crate::Client::command_ext).
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -3,17 +3,18 @@
 //! One lock covers both. A publication therefore needs no channel, and the task takes requests and resolves receipts in
 //! batches.
 
+use super::active::ActiveSubscriptions;
+use super::direct_write::DirectWrite;
+use super::request::{Outgoing, Request};
 use crate::ClientError;
-use crate::connection::active::ActiveSubscriptions;
-use crate::connection::direct_write::DirectWrite;
-use crate::connection::task::{Outgoing, Request};
 use crate::publish::batch::PublishBatch;
 use crate::publish::receipts::{Receipts, Ticket};
 use enroute_filter::Event;
 use enroute_protocol::{Purpose, Receipt};
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::VecDeque;
 use std::future::poll_fn;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Waker};
 use tokio::sync::Notify;
 
@@ -41,6 +42,9 @@ pub(crate) struct RequestQueue {
     /// Signals that every publication has its result.
     settled: Notify,
 }
+
+// `Publication` and `PendingPublications` are unwind safe, as part of the public API.
+impl std::panic::RefUnwindSafe for RequestQueue {}
 
 /// A handle to a session's outstanding publications. It does not keep the session alive.
 #[derive(Debug)]
@@ -136,7 +140,7 @@ impl RequestQueue {
     /// Queues a request regardless of capacity. This is for unsubscribing and acknowledging, whose number is limited by
     /// earlier requests and deliveries.
     pub(crate) fn enqueue_now(&self, request: Request) {
-        let state = self.lock();
+        let state = self.state.lock();
         if state.ended.is_none() {
             self.push_and_wake(state, request);
         }
@@ -150,7 +154,7 @@ impl RequestQueue {
     /// Queues a publication if there is capacity, and otherwise returns the event.
     #[inline(always)]
     pub(crate) fn try_publish(&self, purpose: Purpose, event: Event) -> Result<Ticket, Event> {
-        let state = self.lock();
+        let state = self.state.lock();
         match state.ended.is_none() && state.has_room() {
             true => Ok(self.push_publication(state, purpose, event)),
             false => Err(event),
@@ -193,7 +197,7 @@ impl RequestQueue {
             // Register before checking, so that no notification is missed.
             let emptied = self.emptied.notified();
             {
-                let state = self.lock();
+                let state = self.state.lock();
                 if let Some(reason) = &state.ended {
                     return Err(reason.clone());
                 }
@@ -210,7 +214,9 @@ impl RequestQueue {
     fn push_and_wake(&self, mut state: MutexGuard<'_, State>, request: Request) {
         let reader = state.push(request);
         drop(state);
-        reader.into_iter().for_each(Waker::wake);
+        if let Some(reader) = reader {
+            reader.wake();
+        }
     }
 
     /// Waits for requests and moves all of them into the empty `taken`. Returns false if no more will come. Cancel
@@ -220,7 +226,7 @@ impl RequestQueue {
     }
 
     fn poll_take(&self, taken: &mut VecDeque<Request>, context: &Context<'_>) -> Poll<bool> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if state.waiting.is_empty() {
             if state.abandoned {
                 return Poll::Ready(false);
@@ -245,7 +251,7 @@ impl RequestQueue {
 
     /// Resolves publications.
     pub(crate) fn answer(&self, answers: impl IntoIterator<Item = (Ticket, Result<Receipt, ClientError>)>) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let mut woken = Vec::new();
         for (ticket, answer) in answers {
             woken.extend(state.receipts.answer(ticket, answer));
@@ -255,7 +261,9 @@ impl RequestQueue {
         if settled {
             self.settled.notify_waiters();
         }
-        woken.into_iter().for_each(|waker| waker.wake());
+        for waker in woken {
+            waker.wake();
+        }
     }
 
     /// Waits until every publication has its result.
@@ -263,7 +271,7 @@ impl RequestQueue {
         loop {
             // Register before checking, so that no notification is missed.
             let settled = self.settled.notified();
-            if self.lock().receipts.unanswered() == 0 {
+            if self.state.lock().receipts.unanswered() == 0 {
                 return;
             }
             settled.await;
@@ -272,45 +280,44 @@ impl RequestQueue {
 
     /// Polls for a receipt, which can be taken only once.
     pub(crate) fn poll(&self, ticket: Ticket, context: &Context<'_>) -> Poll<Result<Receipt, ClientError>> {
-        self.lock().receipts.poll(ticket, context)
+        self.state.lock().receipts.poll(ticket, context)
     }
 
     /// Discards a receipt.
     pub(crate) fn drop_ticket(&self, ticket: Ticket) {
-        self.lock().receipts.drop_ticket(ticket);
+        self.state.lock().receipts.drop_ticket(ticket);
     }
 
     /// Records that the last handle has been dropped.
     pub(crate) fn abandon(&self) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.abandoned = true;
         let reader = state.reader.take();
         drop(state);
-        reader.into_iter().for_each(Waker::wake);
+        if let Some(reader) = reader {
+            reader.wake();
+        }
     }
 
     /// Ends the queue, and fails all waiting senders and publications.
     pub(crate) fn end(&self, reason: &ClientError) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.ended = Some(reason.clone());
         let waiting = std::mem::take(&mut state.waiting);
         let woken = state.receipts.answer_all(reason);
         drop(state);
         self.emptied.notify_waiters();
         self.settled.notify_waiters();
-        woken.into_iter().for_each(|waker| waker.wake());
+        for waker in woken {
+            waker.wake();
+        }
         // Dropping the requests closes their reply channels, which wakes their senders.
         drop(waiting);
     }
 
     /// The reason why the session has ended.
     pub(crate) fn reason(&self) -> ClientError {
-        self.lock().ended.clone().unwrap_or_else(over)
-    }
-
-    #[inline]
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().ended.clone().unwrap_or_else(over)
     }
 }
 
@@ -394,7 +401,11 @@ mod tests {
         blocked.truncate(2 * MAX_QUEUED_REQUESTS);
         assert_eq!(requests.take(&mut VecDeque::new()).now_or_never(), Some(true));
         assert!(last.now_or_never().is_some());
-        assert_eq!(requests.lock().extra_capacity, 2 * MAX_QUEUED_REQUESTS + 1, "those who have given up do not count");
+        assert_eq!(
+            requests.state.lock().extra_capacity,
+            2 * MAX_QUEUED_REQUESTS + 1,
+            "those who have given up do not count"
+        );
     }
 
     #[test]

@@ -35,18 +35,17 @@ pub enum ConnectionState {
 }
 
 impl ConnectionStatus {
-    pub(crate) fn new(state: ConnectionState) -> ConnectionStatus {
-        let (broker, last_error, last_gap) = (None, None, None);
+    pub(crate) fn new() -> ConnectionStatus {
         ConnectionStatus {
-            state,
-            broker,
+            state: ConnectionState::Connecting,
+            broker: None,
             broker_name: None,
-            last_error,
+            last_error: None,
             interruptions: 0,
             lost: 0,
             unpublished: 0,
             gaps: 0,
-            last_gap,
+            last_gap: None,
             has_extensions: false,
             limits: Limits::default(),
         }

@@ -1,27 +1,25 @@
 //! The session's task, which connects, dispatches replies, and restores the subscriptions after a lost connection.
 
+use super::Connection;
+
+use super::failover::{DialTarget, Failover};
+use super::in_flight::{Abandoned, InFlight};
+use super::notices::Notices;
+use super::request::{Request, Waiter};
+use super::request_queue::RequestQueue;
 use crate::client::expect_receipt;
-use crate::connection::Connection;
-use crate::connection::active::{offline_reply, restore_notice};
-use crate::connection::failover::{DialTarget, Failover};
-use crate::connection::in_flight::{Abandoned, InFlight};
-use crate::connection::notices::Notices;
-use crate::connection::request_queue::RequestQueue;
 use crate::consume::gaps::Gaps;
 use crate::consume::inbox::Inbox;
-use crate::publish::batch::PublishBatch;
 use crate::publish::offline_buffer::OfflineBuffer;
-use crate::publish::receipts::Ticket;
-use crate::{ClientError, ConnectionState, ConnectionStatus, Response, Subscribed};
-use enroute_filter::{Event, Filter};
-use enroute_protocol::{BrokerId, Command, CommandExt, Gap, Purpose, Refusal, RejectionKind, Reply};
-use enroute_wire::{RefusalCode, ServerFrame, SlowSubscriber, WireError};
+use crate::{ClientError, ConnectionState, ConnectionStatus, Notice, Options, Response, Subscribed};
+use enroute_filter::Filter;
+use enroute_protocol::{BrokerId, Command, Gap, Refusal, RejectionKind, Reply};
+use enroute_wire::{RefusalCode, ServerFrame, WireError};
 use std::collections::VecDeque;
-use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::sync::{oneshot, watch};
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 /// The bounds of the exponential backoff between connection attempts. It is reset after a connection that was stable.
@@ -30,200 +28,6 @@ const MAX_RETRY_DELAY: Duration = Duration::from_secs(2);
 const STABLE_CONNECTION_THRESHOLD: Duration = Duration::from_secs(10);
 /// The time for which a closing session tries to reach a broker to send its buffered publications.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(12);
-
-/// The options of a session.
-#[derive(Clone, Debug)]
-pub struct Options {
-    /// The broker's policy when this client reads too slowly. `None` selects the broker's default.
-    pub slow_subscriber: Option<SlowSubscriber>,
-    /// Whether to reconnect after a lost connection and restore subscriptions and advertisements. Default: false.
-    pub reconnect: bool,
-    /// The most events that the session buffers for the application. Default: 4,096.
-    pub delivery_window: usize,
-    /// The name and version of the software, as reported to the broker.
-    pub software: String,
-}
-
-impl Default for Options {
-    fn default() -> Options {
-        let software = concat!("enroute-session ", env!("CARGO_PKG_VERSION")).to_owned();
-        Options { slow_subscriber: None, reconnect: false, delivery_window: 4_096, software }
-    }
-}
-
-/// Further options of a session. Unlike [`Options`], this struct can gain fields.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Settings {
-    /// Whether the session starts without a connection and keeps retrying. Implies reconnecting. Default: false.
-    pub offline: bool,
-    /// The most publications that are buffered while disconnected. Default: 0, so they fail.
-    pub waiting_publications: usize,
-    /// The invitation that identifies this client's team to the broker. Default: none.
-    pub invitation: Option<String>,
-}
-
-/// A change of a session's connection.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Notice {
-    /// The connection was lost, or reconnecting fails for a new reason. Unconfirmed publications have failed, and new
-    /// ones fail unless they can be buffered. Changes to subscriptions and advertisements take effect on the next
-    /// connection.
-    Disconnected {
-        /// The cause.
-        reason: String,
-    },
-    /// The session has reconnected, and is restoring its subscriptions and advertisements.
-    Reconnected {
-        /// The broker of the new connection.
-        broker: BrokerId,
-    },
-    /// A subscription was restored after a reconnect; a plain one has missed the events in between. This notice also
-    /// reports that changed access rules have ended or [narrowed](crate::Client::narrowed) a subscription.
-    Resubscribed {
-        /// Its name.
-        name: Arc<str>,
-        /// As [`Client::subscribe`](crate::Client::subscribe).
-        result: Result<Subscribed, ClientError>,
-    },
-    /// An advertisement was restored after a reconnect.
-    Readvertised {
-        /// Its name.
-        name: Arc<str>,
-        /// As [`Client::advertise`](crate::Client::advertise).
-        result: Result<Subscribed, ClientError>,
-    },
-}
-
-/// An event to publish.
-#[derive(Clone, Debug)]
-pub(crate) struct Outgoing {
-    pub(crate) purpose: Purpose,
-    pub(crate) event: Event,
-    pub(crate) ticket: Ticket,
-}
-
-impl Outgoing {
-    /// Whether it belongs to an idempotent producer, so that sending it again is safe.
-    pub(crate) fn is_numbered(&self) -> bool {
-        matches!(self.purpose, Purpose::Numbered(_))
-    }
-}
-
-/// A request from a handle to the session's task. Commands are boxed to keep the enum small for publications.
-pub(crate) enum Request {
-    Command {
-        command: Box<Command>,
-        answer: oneshot::Sender<Result<Reply, ClientError>>,
-    },
-    /// A command that restores state after a reconnect.
-    Restore {
-        command: Box<Command>,
-    },
-    Extension {
-        command: Box<CommandExt>,
-        answer: oneshot::Sender<Result<Response, ClientError>>,
-    },
-    /// Attaches a durable consumer again on a new connection.
-    Reattach {
-        command: Box<CommandExt>,
-    },
-    Publish(Outgoing),
-    Batch(PublishBatch),
-    /// A request for the broker's status, or for the trace of `event`.
-    Status {
-        event: Option<Event>,
-        answer: oneshot::Sender<Result<String, ClientError>>,
-    },
-    Close {
-        done: oneshot::Sender<()>,
-    },
-}
-
-impl Request {
-    /// Splits a batch into single publications, and yields any other request unchanged.
-    pub(crate) fn unbatch(self) -> impl Iterator<Item = Request> {
-        let (batch, single) = match self {
-            Request::Batch(batch) => (Some(batch), None),
-            single => (None, Some(single)),
-        };
-        batch.into_iter().flat_map(PublishBatch::unbatch).map(Request::Publish).chain(single)
-    }
-
-    /// The waiter for the reply to an [unbatched](Request::unbatch) request. `Close` has none: dropping its `done`
-    /// signals the end.
-    #[inline(always)]
-    pub(crate) fn into_waiter(self) -> Option<Waiter> {
-        match self {
-            Request::Command { command, answer } => Some(Waiter::Command { command, answer: Some(answer) }),
-            Request::Restore { command } => Some(Waiter::Command { command, answer: None }),
-            Request::Publish(outgoing) => {
-                let ticket = outgoing.ticket;
-                let again = outgoing.is_numbered().then(|| Box::new(outgoing));
-                Some(Waiter::Publish { ticket, again })
-            }
-            Request::Status { event: _, answer } => Some(Waiter::Status { answer }),
-            Request::Extension { command: _, answer } => Some(Waiter::Extension { answer }),
-            Request::Reattach { command } => Some(Waiter::Reattach { name: command.name().into() }),
-            Request::Close { done: _ } => None,
-            Request::Batch(_) => unreachable!("a run is taken apart first"),
-        }
-    }
-}
-
-/// The recipient of a reply.
-pub(crate) enum Waiter {
-    /// Without `answer`, the reply becomes a notice.
-    Command {
-        command: Box<Command>,
-        answer: Option<oneshot::Sender<Result<Reply, ClientError>>>,
-    },
-    Extension {
-        answer: oneshot::Sender<Result<Response, ClientError>>,
-    },
-    Reattach {
-        name: Arc<str>,
-    },
-    Publish {
-        ticket: Ticket,
-        /// The event to publish on the next connection if this one is lost before the receipt.
-        again: Option<Box<Outgoing>>,
-    },
-    Status {
-        answer: oneshot::Sender<Result<String, ClientError>>,
-    },
-}
-
-impl Waiter {
-    /// Fails the request. Its sender may have stopped waiting.
-    pub(crate) fn fail(self, requests: &RequestQueue, error: ClientError) {
-        match self {
-            Waiter::Publish { ticket, .. } => requests.answer([(ticket, Err(error))]),
-            Waiter::Command { answer: Some(answer), .. } => {
-                let _ = answer.send(Err(error));
-            }
-            Waiter::Status { answer } => {
-                let _ = answer.send(Err(error));
-            }
-            Waiter::Extension { answer } => drop(answer.send(Err(error))),
-            Waiter::Command { answer: None, .. } | Waiter::Reattach { .. } => {}
-        }
-    }
-
-    /// Handles the loss of the connection. If the session `reconnects`, commands take effect on the next connection.
-    fn abandon(self, session: &SessionState, reconnects: bool, error: &ClientError) {
-        match self {
-            Waiter::Command { command, answer: Some(answer) } if reconnects => {
-                let broker = session.status.borrow().broker;
-                let _ = answer.send(offline_reply(broker, &command).ok_or_else(|| error.clone()));
-            }
-            Waiter::Publish { again: Some(outgoing), .. } if reconnects => {
-                session.handle_offline(Request::Publish(*outgoing), error);
-            }
-            waiter => waiter.fail(&session.requests, error.clone()),
-        }
-    }
-}
 
 /// The session's task.
 pub(crate) struct SessionTask<C> {
@@ -300,7 +104,9 @@ impl SessionState {
             Err(refusal) => {
                 self.requests.active.end(&name);
                 let error = ClientError::from(refusal);
-                self.inbox.stream(&name).iter().for_each(|queue| _ = self.inbox.end_stream(queue, error.clone()));
+                if let Some(queue) = self.inbox.stream(&name) {
+                    self.inbox.end_stream(&queue, error.clone());
+                }
                 self.inbox.durable.end(&name, error.clone());
                 Err(error)
             }
@@ -311,7 +117,7 @@ impl SessionState {
     }
 
     /// Buffers or answers a request while there is no connection.
-    fn handle_offline(&self, request: Request, error: &ClientError) {
+    pub(super) fn handle_offline(&self, request: Request, error: &ClientError) {
         match request {
             Request::Publish(outgoing) => {
                 let dropped = self.offline.put(outgoing);
@@ -321,9 +127,13 @@ impl SessionState {
                 });
                 self.requests.answer(dropped.into_iter().map(|ticket| (ticket, Err(error.clone()))));
             }
-            Request::Batch(batch) => batch.unbatch().for_each(|it| self.handle_offline(Request::Publish(it), error)),
+            Request::Batch(batch) => {
+                for outgoing in batch.unbatch() {
+                    self.handle_offline(Request::Publish(outgoing), error);
+                }
+            }
             Request::Close { done } => self.offline.close(done),
-            request => request.into_waiter().into_iter().for_each(|waiter| waiter.abandon(self, true, error)),
+            request => request.into_waiter().abandon(self, true, error),
         }
     }
 
@@ -334,7 +144,9 @@ impl SessionState {
         let mut is_closing = false;
         while !is_closing && self.requests.take(&mut taken).await {
             is_closing = taken.iter().any(|request| matches!(request, Request::Close { .. }));
-            taken.drain(..).for_each(|request| self.handle_offline(request, error));
+            for request in taken.drain(..) {
+                self.handle_offline(request, error);
+            }
         }
         if !self.offline.is_empty() {
             tokio::time::sleep(FLUSH_TIMEOUT).await; // sleep: a broker may come until then
@@ -347,8 +159,8 @@ impl Drop for SessionState {
         self.status.send_modify(|status| status.state = ConnectionState::Closed);
         self.requests.end(&self.reason);
         self.inbox.end(&self.reason);
-        self.notices.end();
-        self.gaps.end();
+        self.notices.close(&self.reason);
+        self.gaps.close(&self.reason);
     }
 }
 
@@ -415,16 +227,22 @@ where
             status.interruptions += u64::from(reconnects);
             status.last_error = result.as_ref().err().cloned().or_else(|| status.last_error.take());
         });
-        sent.into_iter().for_each(|waiter| waiter.abandon(session, reconnects, &error));
+        for waiter in sent {
+            waiter.abandon(session, reconnects, &error);
+        }
         if result.is_err() {
             session.notices.push(Notice::Disconnected { reason: error.to_string() });
         }
         if reconnects {
-            unsent.into_iter().for_each(|request| session.handle_offline(request, &error));
+            for request in unsent {
+                session.handle_offline(request, &error);
+            }
             return Err(error);
         }
-        let waiters = unsent.into_iter().flat_map(Request::unbatch).filter_map(Request::into_waiter);
-        waiters.for_each(|waiter| waiter.abandon(session, false, &error));
+        // Dropping a `Close` request signals that the session has ended.
+        for request in unsent.into_iter().flat_map(Request::unbatch).filter(|it| !matches!(it, Request::Close { .. })) {
+            request.into_waiter().abandon(session, false, &error);
+        }
         self.session.reason = error;
         Ok(())
     }
@@ -486,32 +304,15 @@ fn on_reply(waiter: Waiter, frame: ServerFrame, session: &SessionState) {
     let SessionState { requests, notices, inbox, .. } = session;
     match (waiter, frame) {
         (Waiter::Command { command, answer }, ServerFrame::Reply { reply, .. }) => {
-            requests.active.answered(&command, &reply);
+            if lasting_refusal(&reply).is_some() {
+                requests.active.refused(&command);
+            }
             if let (Command::Acknowledge { name, upto }, Reply::Stored) = (&*command, &reply) {
                 inbox.durable.confirm(name, *upto);
             }
             match answer {
                 Some(answer) => drop(answer.send(Ok(reply))),
-                None => {
-                    if let Reply::Refused(refusal) = &reply
-                        && *refusal != Refusal::ShuttingDown
-                    {
-                        match &*command {
-                            Command::Subscribe { name, .. } => {
-                                if let Some(queue) = inbox.stream(name) {
-                                    inbox.end_stream(&queue, refusal.clone().into());
-                                }
-                            }
-                            Command::SubscribeDurably { name, .. }
-                            | Command::Join { name, .. }
-                            | Command::Replay { name, .. } => {
-                                inbox.durable.end(name, refusal.clone().into());
-                            }
-                            _ => {}
-                        }
-                    }
-                    restore_notice(*command, reply).into_iter().for_each(|notice| notices.push(notice));
-                }
+                None => on_restored(*command, reply, session),
             }
         }
         (Waiter::Publish { ticket, .. }, ServerFrame::Reply { reply, .. }) => {
@@ -523,13 +324,41 @@ fn on_reply(waiter: Waiter, frame: ServerFrame, session: &SessionState) {
         }
         (Waiter::Extension { answer }, frame) => drop(answer.send(Response::read(frame))),
         (Waiter::Reattach { name }, ServerFrame::Reply { reply, .. }) => {
-            if let Reply::Refused(refusal) = &reply
-                && *refusal != Refusal::ShuttingDown
-            {
+            if let Some(refusal) = lasting_refusal(&reply) {
                 session.end_consumer(&name, refusal.clone().into());
             }
             notices.push(Notice::Resubscribed { name, result: Subscribed::from_reply(reply) });
         }
         (waiter, _) => waiter.fail(requests, ClientError::protocol("unexpected kind of reply")),
+    }
+}
+
+/// Reports the result of restoring a subscription or an advertisement, and ends the reader of one that was refused.
+fn on_restored(command: Command, reply: Reply, SessionState { inbox, notices, .. }: &SessionState) {
+    let error = lasting_refusal(&reply).cloned().map(ClientError::from);
+    let result = Subscribed::from_reply(reply);
+    match command {
+        Command::Subscribe { name, .. } => {
+            if let Some((error, queue)) = error.zip(inbox.stream(&name)) {
+                inbox.end_stream(&queue, error);
+            }
+            notices.push(Notice::Resubscribed { name, result });
+        }
+        Command::SubscribeDurably { name, .. } | Command::Join { name, .. } | Command::Replay { name, .. } => {
+            if let Some(error) = error {
+                inbox.durable.end(&name, error);
+            }
+            notices.push(Notice::Resubscribed { name, result });
+        }
+        Command::Advertise { name, .. } => notices.push(Notice::Readvertised { name, result }),
+        _ => {}
+    }
+}
+
+/// The refusal in a reply, unless the broker is only shutting down, in which case the next one will accept the command.
+fn lasting_refusal(reply: &Reply) -> Option<&Refusal> {
+    match reply {
+        Reply::Refused(refusal) if *refusal != Refusal::ShuttingDown => Some(refusal),
+        _ => None,
     }
 }

@@ -1,68 +1,75 @@
-//! What has come for subscriptions that lose nothing: durable ones, and those that begin in the past.
+//! The common part of all consumers that acknowledge events: durable subscriptions, queue groups and replays.
 
+use super::gaps::push_gap;
+use super::handle::subscribed;
 use crate::client::expect_stored;
-use crate::consume::gaps::GapList;
-use crate::consume::handle::subscribed;
+use crate::mailbox::Mailbox;
 use crate::{Client, ClientError, Delivery, Subscribed};
 use enroute_filter::Filter;
 use enroute_protocol::{BrokerId, Command, CommandExt, EventId, Gap, Position};
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
-use std::future::Future;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::task::{Context, Poll};
 use std::time::Duration;
-use tokio::sync::Notify;
 use tokio::time::Instant;
 
-/// What has come for durable subscriptions, by their names. The broker sends no more than it lets be unacknowledged.
+/// The queues of a session's consumers, by name. The broker's limit on unacknowledged events bounds their size.
 #[derive(Default)]
 pub(crate) struct ConsumerQueues(Mutex<HashMap<Arc<str>, Arc<ConsumerQueue>>>);
 
-/// What waits for one of them.
-#[derive(Debug, Default)]
-pub(crate) struct ConsumerQueue {
-    state: Mutex<State>,
-    changed: Notify,
-}
+type ConsumerQueue = Mailbox<Received, State>;
 
-/// An event that has come.
+/// An event that a consumer has received.
 #[derive(Debug)]
 pub(crate) struct Received {
-    /// Whose position it is.
+    /// The broker that delivered it, and that `at` refers to.
     pub(crate) broker: BrokerId,
     pub(crate) at: Position,
-    /// How often it was handed over before.
+    /// The number of earlier deliveries.
     pub(crate) tries: u8,
     pub(crate) delivery: Delivery,
     pub(crate) is_durable: bool,
     /// Whether it arrived before the replay had caught up.
     is_past: bool,
-    /// None if that was before this machine started.
+    /// The time of publication, or `None` if that is before this machine's clock started.
     published: Option<Instant>,
 }
 
 impl Received {
-    /// Of one broker the order says that; of two, the time.
+    pub(crate) fn new(
+        broker: BrokerId,
+        at: Position,
+        delivery: Delivery,
+        is_durable: bool,
+        age: Duration,
+        tries: u8,
+    ) -> Self {
+        Received { broker, at, tries, delivery, is_durable, is_past: false, published: Instant::now().checked_sub(age) }
+    }
+
+    /// Events of one origin arrive in order. Those of different origins are compared by their time of publication.
     pub(crate) fn is_newer_than(&self, earlier: &Received) -> bool {
         self.delivery.id.origin == earlier.delivery.id.origin || self.published > earlier.published
     }
 }
 
+/// A consumer's state for deduplication and for resuming after a reconnect.
 #[derive(Debug, Default)]
 pub(crate) struct State {
-    pub(crate) waiting: VecDeque<Received>,
-    /// Whether other clients get some of the events: then one may come again that another client has not dealt with.
+    /// Whether the events are shared with other consumers. An event that one of them leaves can then arrive out of order.
     pub(crate) shared: bool,
-    /// What the application has of a shared durable subscription, with its broker. That comes again on a new connection, as does all that
-    /// waits; other clients may get it first.
+    /// The messages of a shared durable subscription that the application holds. After a reconnect, the broker
+    /// redelivers them and all buffered ones, possibly to other consumers.
     pub(crate) in_flight: Option<BTreeSet<(BrokerId, Position)>>,
-    /// Set if they begin in the past and end with the session.
+    /// Set for a replay.
     pub(crate) past: Option<ReplayState>,
-    /// All up to here has come, from this broker. What comes again on a new connection is no news.
-    reached: Option<(BrokerId, Position)>,
+    /// The position of the last received event. Events up to it are duplicates when a reconnect redelivers them.
+    last_received: Option<(BrokerId, Position)>,
     /// The last acknowledgement that the broker has confirmed.
     confirmed: Option<Position>,
-    pub(crate) gaps: GapList,
-    end: Option<ClientError>,
+    pub(crate) gaps: VecDeque<Gap>,
 }
 
 impl State {
@@ -71,159 +78,128 @@ impl State {
     }
 }
 
-/// From where a subscription goes on when it is placed again.
+/// The point at which a replay resumes after a reconnect.
 #[derive(Debug)]
 pub(crate) struct ReplayState {
     pub(crate) filter: Filter,
-    /// How far it reached back when it was placed.
+    /// The maximum age of the first event at the time `started`.
     pub(crate) since: Duration,
-    pub(crate) placed: Instant,
-    /// The last durable event that has come from each broker, or that was known before.
+    pub(crate) started: Instant,
+    /// The last durable event of each origin, as received or as given by the application.
     pub(crate) last: BTreeMap<BrokerId, EventId>,
     pub(crate) is_caught_up: bool,
 }
 
 impl ReplayState {
     pub(crate) fn command(&self, name: &Arc<str>) -> Command {
-        Command::Replay {
-            name: name.clone(),
-            filter: self.filter.clone(),
-            since: self.since.saturating_add(self.placed.elapsed()),
-            after: self.last.values().copied().collect(),
-        }
-    }
-}
-
-impl ConsumerQueue {
-    fn end(&self, reason: &ClientError) {
-        self.lock().end.get_or_insert_with(|| reason.clone());
-        self.changed.notify_one();
-    }
-
-    pub(crate) fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        let (since, after) = (self.since.saturating_add(self.started.elapsed()), self.last.values().copied().collect());
+        Command::Replay { name: name.clone(), filter: self.filter.clone(), since, after }
     }
 }
 
 impl ConsumerQueues {
-    /// Takes in a delivery from a broker, with its position there.
-    pub(crate) fn push(
-        &self,
-        (broker, at): (BrokerId, Position),
-        delivery: Delivery,
-        (durable, age, tries): (bool, Duration, u8),
-    ) {
-        let waiting = delivery.subscriptions.first().and_then(|name| self.lock().get(name).cloned());
-        let Some(waiting) = waiting else { return };
-        let mut state = waiting.lock();
-        if state.in_flight.as_ref().is_some_and(|in_flight| in_flight.contains(&(broker, at))) {
-            return;
+    /// Passes an event to its consumer, unless it is a duplicate.
+    pub(crate) fn push(&self, mut received: Received) {
+        let Some(queue) = received.delivery.subscriptions.first().and_then(|name| self.get(name)) else { return };
+        let (broker, at, id) = (received.broker, received.at, received.delivery.id);
+        let mut contents = queue.lock();
+        if let Some(in_flight) = &contents.state.in_flight {
+            if in_flight.contains(&(broker, at)) {
+                return;
+            }
+            // After an ack timeout, the broker can redeliver an event that is still buffered here.
+            if let Some(same) = contents.items.iter_mut().find(|it| (it.broker, it.at) == (broker, at)) {
+                same.tries = received.tries;
+                return;
+            }
         }
-        // What the broker has taken back and given again before it was begun.
-        if state.in_flight.is_some()
-            && let Some(same) = state.waiting.iter_mut().find(|received| (received.broker, received.at) == (broker, at))
-        {
-            same.tries = tries;
-            return;
-        }
+        let state = &mut contents.state;
         // A seek or a restore has moved the subscription back, so this is not a duplicate to be skipped.
         if state.confirmed.take_if(|confirmed| at <= *confirmed).is_some() {
-            state.reached = None;
+            state.last_received = None;
         }
-        if state.shared || state.reached.is_none_or(|(from, reached)| from != broker || reached < at) {
-            state.reached = Some((broker, at));
-            if let Some(past) = &mut state.past
-                && durable
-            {
-                past.last.insert(delivery.id.origin, delivery.id);
+        if state.shared || state.last_received.is_none_or(|(from, last)| from != broker || last < at) {
+            state.last_received = Some((broker, at));
+            if let Some(past) = state.past.as_mut().filter(|_| received.is_durable) {
+                past.last.insert(id.origin, id);
             }
-            let (is_past, published) = (!state.is_caught_up(), Instant::now().checked_sub(age));
-            state.waiting.push_back(Received { broker, at, tries, delivery, is_durable: durable, is_past, published });
-            drop(state);
-            waiting.changed.notify_one();
+            received.is_past = !state.is_caught_up();
+            contents.items.push_back(received);
+            queue.wake(contents);
         }
     }
 
-    /// All has come that was published before a subscription was placed.
+    /// Records that a replay has received its whole history.
     pub(crate) fn caught_up(&self, name: &str) {
-        let waiting = self.lock().get(name).cloned();
-        let Some(waiting) = waiting else { return };
-        if let Some(past) = &mut waiting.lock().past {
+        let Some(queue) = self.get(name) else { return };
+        let mut contents = queue.lock();
+        if let Some(past) = &mut contents.state.past {
             past.is_caught_up = true;
         }
-        waiting.changed.notify_one();
+        queue.wake(contents);
     }
 
     /// Records that the broker has stored an acknowledgement.
     pub(crate) fn confirm(&self, name: &str, upto: Position) {
-        if let Some(waiting) = self.lock().get(name) {
-            waiting.lock().confirmed = Some(upto);
+        if let Some(queue) = self.get(name) {
+            queue.lock().state.confirmed = Some(upto);
         }
     }
 
     /// Reports a gap to every consumer and replay, because the broker does not say which one it concerns.
     pub(crate) fn report_gap(&self, gap: Gap) {
-        for waiting in self.lock().values() {
-            waiting.lock().gaps.push(gap);
+        for queue in self.0.lock().values() {
+            push_gap(&mut queue.lock().state.gaps, gap);
         }
     }
 
-    /// What is to be placed again on a new connection, besides durable subscriptions.
+    /// Prepares the queues for a new connection, and returns the commands that resume the replays.
     pub(crate) fn restore_commands(&self) -> Vec<Command> {
-        let index = |(name, waiting): (&Arc<str>, &Arc<ConsumerQueue>)| {
-            let mut state = waiting.lock();
-            if state.in_flight.is_some() {
-                state.waiting.clear();
+        let restore = |(name, queue): (&Arc<str>, &Arc<ConsumerQueue>)| {
+            let mut contents = queue.lock();
+            if contents.state.in_flight.is_some() {
+                contents.items.clear();
             }
-            let command = state.past.as_ref()?.command(name);
-            // The new connection counts anew.
-            state.reached = None;
+            let command = contents.state.past.as_ref()?.command(name);
+            // A replay's positions start again on each connection.
+            contents.state.last_received = None;
             Some(command)
         };
-        self.lock().iter().filter_map(index).collect()
+        self.0.lock().iter().filter_map(restore).collect()
     }
 
-    /// Nothing more will come for one of them.
     pub(crate) fn end(&self, name: &str, reason: ClientError) {
-        let ended = self.lock().remove(name);
-        ended.into_iter().for_each(|waiting| waiting.end(&reason));
+        let ended = self.0.lock().remove(name);
+        if let Some(queue) = ended {
+            queue.close(&reason);
+        }
     }
 
     pub(crate) fn end_all(&self, reason: &ClientError) {
-        let all = std::mem::take(&mut *self.lock());
-        all.into_values().for_each(|waiting| waiting.end(reason));
-    }
-
-    /// Closes one of them, if it has not been opened anew.
-    fn close(&self, name: &str, waiting: &Arc<ConsumerQueue>) -> bool {
-        let mut all = self.lock();
-        let is_current = all.get(name).is_some_and(|current| Arc::ptr_eq(current, waiting));
-        if is_current {
-            all.remove(name);
+        let all = std::mem::take(&mut *self.0.lock());
+        for queue in all.into_values() {
+            queue.close(reason);
         }
-        is_current
     }
 
-    fn open(&self, name: Arc<str>) -> Arc<ConsumerQueue> {
-        let waiting = Arc::<ConsumerQueue>::default();
-        let older = self.lock().insert(name, waiting.clone());
-        let reason = ClientError::disconnected("this session has attached to the subscription again");
-        older.into_iter().for_each(|older| older.end(&reason));
-        waiting
+    /// Removes a queue. Returns false if it had already been removed or replaced.
+    fn remove(&self, name: &str, queue: &Arc<ConsumerQueue>) -> bool {
+        let mut all = self.0.lock();
+        all.get(name).is_some_and(|current| Arc::ptr_eq(current, queue)) && all.remove(name).is_some()
     }
 
-    fn lock(&self) -> MutexGuard<'_, HashMap<Arc<str>, Arc<ConsumerQueue>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    fn get(&self, name: &str) -> Option<Arc<ConsumerQueue>> {
+        self.0.lock().get(name).cloned()
     }
 }
 
-/// A subscription whose events come this way; the broker is told when it is dropped.
+/// The receiving end of a consumer's queue. Dropping it unsubscribes.
 #[derive(Debug)]
 pub(crate) struct Consumer {
     pub(crate) client: Client,
     pub(crate) name: Arc<str>,
-    pub(crate) waiting: Arc<ConsumerQueue>,
-    /// How far it had got when it was made.
+    pub(crate) queue: Arc<ConsumerQueue>,
+    /// The propagation state when the consumer started.
     pub(crate) subscribed: Subscribed,
 }
 
@@ -234,17 +210,20 @@ pub(crate) enum StartRequest {
 }
 
 impl Consumer {
-    /// Places a subscription. `begin` is done before anything comes.
-    pub(crate) async fn begin(
+    /// Starts a consumer, replacing any of the same name. `init` sets up its state before the first event can arrive.
+    pub(crate) async fn start(
         client: Client,
         name: Arc<str>,
         request: StartRequest,
-        begin: impl FnOnce(&mut State),
+        init: impl FnOnce(&mut State),
     ) -> Result<Consumer, ClientError> {
-        let waiting = client.inbox().durable.open(name.clone());
-        begin(&mut waiting.lock());
-        let partial = Subscribed::Partial { missing: Vec::new() };
-        let mut consumer = Consumer { client, name, waiting, subscribed: partial };
+        let queue = Arc::<ConsumerQueue>::default();
+        init(&mut queue.lock().state);
+        let older = client.inbox().durable.0.lock().insert(name.clone(), queue.clone());
+        if let Some(older) = older {
+            older.close(&ClientError::disconnected("this session has attached to the subscription again"));
+        }
+        let mut consumer = Consumer { client, name, queue, subscribed: Subscribed::Partial { missing: Vec::new() } };
         consumer.subscribed = match request {
             StartRequest::Command(command) => Subscribed::from_reply(consumer.client.command(command).await?)?,
             StartRequest::Extension(command) => subscribed(consumer.client.command_ext(command).await?)?,
@@ -252,37 +231,22 @@ impl Consumer {
         Ok(consumer)
     }
 
-    /// Waits for the next event; none when there will be no more. Cancelling the wait loses nothing.
-    pub(crate) async fn next(&self) -> Option<Received> {
-        loop {
-            {
-                let mut state = self.waiting.lock();
-                if !state.waiting.is_empty() || state.end.is_some() {
-                    return state.waiting.pop_front();
-                }
-            }
-            self.waiting.changed.notified().await;
-        }
+    pub(crate) fn poll_recv(&self, context: &Context<'_>) -> Poll<Option<Received>> {
+        self.queue.lock().poll_recv(context)
     }
 
-    pub(crate) fn try_next(&self) -> Option<Received> {
-        self.waiting.lock().waiting.pop_front()
+    pub(crate) fn try_recv(&self) -> Option<Received> {
+        self.queue.lock().items.pop_front()
     }
 
     /// Waits for the next event that arrived before the replay had caught up. Cancel safe.
-    pub(crate) async fn next_past(&self) -> Option<Received> {
-        loop {
-            {
-                let mut state = self.waiting.lock();
-                if state.waiting.front().is_some_and(|received| received.is_past) {
-                    return state.waiting.pop_front();
-                }
-                if state.is_caught_up() || state.end.is_some() {
-                    return None;
-                }
-            }
-            self.waiting.changed.notified().await;
-        }
+    pub(crate) async fn recv_past(&self) -> Option<Received> {
+        poll_fn(|context| {
+            let mut contents = self.queue.lock();
+            let has_past = contents.items.front().map_or(!contents.state.is_caught_up(), |next| next.is_past);
+            if has_past { contents.poll_recv(context) } else { Poll::Ready(None) }
+        })
+        .await
     }
 
     /// Sends an acknowledgement now. The future waits for the confirmation, and resends after each reconnect.
@@ -306,22 +270,19 @@ impl Consumer {
         }
     }
 
+    /// Sends an acknowledgement, and ignores the confirmation.
+    pub(crate) fn acknowledge_nowait(&self, upto: Position) {
+        self.client.command_nowait(Command::Acknowledge { name: self.name.clone(), upto });
+    }
+
     pub(crate) fn take_gaps(&self) -> Vec<Gap> {
-        std::mem::take(&mut self.waiting.lock().gaps.0).into()
-    }
-
-    pub(crate) fn buffered(&self) -> usize {
-        self.waiting.lock().waiting.len()
-    }
-
-    pub(crate) fn ended(&self) -> Option<ClientError> {
-        self.waiting.lock().end.clone()
+        std::mem::take(&mut self.queue.lock().state.gaps).into()
     }
 }
 
 impl Drop for Consumer {
     fn drop(&mut self) {
-        if self.client.inbox().durable.close(&self.name, &self.waiting) {
+        if self.client.inbox().durable.remove(&self.name, &self.queue) {
             self.client.command_nowait(Command::Unsubscribe { name: self.name.clone() });
         }
     }

@@ -1,12 +1,14 @@
 //! The only consumer of a durable subscription.
 
-use crate::consume::consumer::{Consumer, Received, StartRequest};
+use super::consumer::{Consumer, Received, StartRequest};
 use crate::{Client, ClientError, Delivery, DurableHandle, Subscribed};
 use enroute_filter::Filter;
 use enroute_protocol::{BrokerId, Command, EventId, Gap, Position};
+use futures::{Stream, StreamExt};
 use std::collections::VecDeque;
-use std::future::Future;
+use std::pin::Pin;
 use std::sync::Arc;
+use std::task::{Context, Poll};
 
 /// The only consumer of a durable subscription, returned by [`Client::durable`] and [`DurableHandle::consume`]. It
 /// implements [`Stream`].
@@ -54,24 +56,23 @@ impl DurableSubscription {
         name: Arc<str>,
         request: StartRequest,
     ) -> Result<DurableSubscription, ClientError> {
-        let consumer = Consumer::begin(client, name, request, |_| {}).await?;
+        let consumer = Consumer::start(client, name, request, |_| {}).await?;
         Ok(DurableSubscription { consumer, unacked: VecDeque::new() })
     }
 
     /// Waits for the next event. Returns `None` when the consumer has [ended](DurableSubscription::ended). This method
     /// is cancel safe.
     pub async fn next(&mut self) -> Option<Delivery> {
-        let received = self.consumer.next().await?;
-        Some(self.take(received))
+        StreamExt::next(self).await
     }
 
     /// Returns the next event if it has already arrived.
     pub fn try_next(&mut self) -> Option<Delivery> {
-        let received = self.consumer.try_next()?;
-        Some(self.take(received))
+        let received = self.consumer.try_recv()?;
+        Some(self.accept(received))
     }
 
-    fn take(&mut self, Received { broker, at, delivery, .. }: Received) -> Delivery {
+    fn accept(&mut self, Received { broker, at, delivery, .. }: Received) -> Delivery {
         self.unacked.push_back((broker, at, delivery.id));
         delivery
     }
@@ -113,8 +114,7 @@ impl DurableSubscription {
     /// broker fails at that moment. Returns false if no unacknowledged event has this id.
     pub fn ack_nowait(&mut self, event: EventId) -> bool {
         let Some((index, upto)) = self.find(event) else { return false };
-        let Consumer { client, name, .. } = &self.consumer;
-        client.command_nowait(Command::Acknowledge { name: name.clone(), upto });
+        self.consumer.acknowledge_nowait(upto);
         self.unacked.drain(..=index);
         true
     }
@@ -147,8 +147,13 @@ impl DurableSubscription {
     }
 
     /// The number of events that have arrived and that [`next`](DurableSubscription::next) has not returned yet.
+    pub fn buffered_len(&self) -> usize {
+        self.consumer.queue.lock().items.len()
+    }
+
+    /// Old name of [`DurableSubscription::buffered_len`].
     pub fn buffered(&self) -> usize {
-        self.consumer.buffered()
+        self.buffered_len()
     }
 
     /// The session with the subscription's home, for its connection state and notices.
@@ -168,6 +173,14 @@ impl DurableSubscription {
 
     /// The reason why the consumer has ended, if it has. Buffered events can still be read.
     pub fn ended(&self) -> Option<ClientError> {
-        self.consumer.ended()
+        self.consumer.queue.close_reason()
+    }
+}
+
+impl Stream for DurableSubscription {
+    type Item = Delivery;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Delivery>> {
+        self.consumer.poll_recv(context).map(|received| Some(self.accept(received?)))
     }
 }

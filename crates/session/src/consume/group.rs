@@ -1,12 +1,16 @@
 //! Members of queue groups.
 
-use crate::consume::consumer::{Consumer, Received, StartRequest};
+use super::consumer::{Consumer, Received, StartRequest};
 use crate::{Client, ClientError, Delivery, Subscribed};
 use enroute_filter::Filter;
 use enroute_protocol::{Command, MemberOptions, Position};
+use futures::{Stream, StreamExt};
+use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::ops::Deref;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
 
 /// The options of a member of a queue group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -59,14 +63,7 @@ pub struct GroupMessage {
 }
 
 /// The positions of the messages that the application holds.
-#[derive(Clone, Debug, Default)]
-struct InFlight(Arc<Mutex<BTreeSet<Position>>>);
-
-impl InFlight {
-    fn lock(&self) -> MutexGuard<'_, BTreeSet<Position>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
+type InFlight = Arc<Mutex<BTreeSet<Position>>>;
 
 impl Client {
     /// Joins a queue group. Members can be connected to any brokers, and each event goes to one of the members whose
@@ -98,7 +95,7 @@ impl Client {
     pub async fn group(&self, name: &str, filter: Filter, sharing: MemberOptions) -> Result<Member, ClientError> {
         let command = Command::Join { name: name.into(), filter, sharing };
         let consumer =
-            Consumer::begin(self.clone(), name.into(), StartRequest::Command(command), |state| state.shared = true)
+            Consumer::start(self.clone(), name.into(), StartRequest::Command(command), |state| state.shared = true)
                 .await?;
         Ok(Member { in_flight: InFlight::default(), consumer })
     }
@@ -108,17 +105,16 @@ impl Member {
     /// Waits for the next event. Returns `None` when the membership has [ended](Member::ended). This method is cancel
     /// safe.
     pub async fn next(&mut self) -> Option<GroupMessage> {
-        let received = self.consumer.next().await?;
-        Some(self.take(received))
+        StreamExt::next(self).await
     }
 
     /// Returns the next event if it has already arrived.
     pub fn try_next(&mut self) -> Option<GroupMessage> {
-        let received = self.consumer.try_next()?;
-        Some(self.take(received))
+        let received = self.consumer.try_recv()?;
+        Some(self.accept(received))
     }
 
-    fn take(&mut self, Received { at, delivery, .. }: Received) -> GroupMessage {
+    fn accept(&mut self, Received { at, delivery, .. }: Received) -> GroupMessage {
         self.in_flight.lock().insert(at);
         let (client, name) = (self.consumer.client.clone(), self.consumer.name.clone());
         GroupMessage { at, delivery, in_flight: self.in_flight.clone(), client, name }
@@ -131,7 +127,15 @@ impl Member {
 
     /// The reason why the membership has ended, if it has. Buffered events can still be read.
     pub fn ended(&self) -> Option<ClientError> {
-        self.consumer.ended()
+        self.consumer.queue.close_reason()
+    }
+}
+
+impl Stream for Member {
+    type Item = GroupMessage;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<GroupMessage>> {
+        self.consumer.poll_recv(context).map(|received| Some(self.accept(received?)))
     }
 }
 
@@ -139,9 +143,8 @@ impl Drop for Member {
     /// Acknowledges the messages that the application holds, because it will finish them. The broker gives the
     /// remaining ones to other members when this one leaves.
     fn drop(&mut self) {
-        let Consumer { client, name, .. } = &self.consumer;
         for at in std::mem::take(&mut *self.in_flight.lock()) {
-            client.command_nowait(Command::Acknowledge { name: name.clone(), upto: at });
+            self.consumer.acknowledge_nowait(at);
         }
     }
 }

@@ -1,8 +1,8 @@
 //! Operations on one durable subscription at its home.
 
+use super::consumer::StartRequest;
+use super::listing::info_from_status;
 use crate::client::{Shared, expect_stored, unexpected};
-use crate::consume::consumer::StartRequest;
-use crate::consume::listing::info_from_status;
 use crate::{Client, ClientError, ConsumerOptions, DurableSubscription, Response, SharedSubscription, Subscribed};
 use enroute_filter::{Event, Filter};
 use enroute_protocol::{
@@ -117,10 +117,8 @@ impl DurableHandle {
             }
             Err(ClientError::Refused(Refusal::UnknownName { .. })) => {
                 let request = self.subscribe_durably(filter, None);
-                Ok(DurableSubscription::begin(self.home.clone(), self.name.clone(), request)
-                    .await?
-                    .subscribed()
-                    .clone())
+                let consumer = DurableSubscription::begin(self.home.clone(), self.name.clone(), request).await?;
+                Ok(consumer.subscribed().clone())
             }
             Err(error) => Err(error),
         }

@@ -3,7 +3,8 @@
 use crate::client::{Shared, expect_stored, unexpected};
 use crate::{Client, ClientError, ConnectFuture};
 use enroute_protocol::{BrokerId, Command, Home, Refusal, Reply};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use parking_lot::Mutex;
+use std::sync::{Arc, Weak};
 
 /// Opens a session that connects only to the home of a durable subscription, and finds it again if it moves.
 pub type HomeConnector = Arc<dyn Fn(HomeTarget) -> ConnectFuture + Send + Sync>;
@@ -26,21 +27,17 @@ pub(crate) struct ConsumerSessions(Mutex<Vec<(Arc<str>, Weak<Shared>)>>);
 
 impl ConsumerSessions {
     pub(crate) fn add(&self, name: Arc<str>, session: &Client) {
-        let mut sessions = self.lock();
+        let mut sessions = self.0.lock();
         sessions.retain(|(_, session)| session.strong_count() > 0);
         sessions.push((name, Arc::downgrade(&session.shared)));
     }
 
     pub(crate) fn get(&self, name: &str) -> Option<Client> {
-        self.lock().iter().rev().find(|(known, _)| **known == *name)?.1.upgrade().map(Client::from_shared)
+        self.0.lock().iter().rev().find(|(known, _)| **known == *name)?.1.upgrade().map(Client::from_shared)
     }
 
     pub(crate) fn take(&self) -> Vec<Client> {
-        self.lock().drain(..).filter_map(|(_, session)| session.upgrade()).map(Client::from_shared).collect()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Vec<(Arc<str>, Weak<Shared>)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().drain(..).filter_map(|(_, session)| session.upgrade()).map(Client::from_shared).collect()
     }
 }
 

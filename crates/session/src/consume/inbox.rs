@@ -1,226 +1,204 @@
-//! Deliveries on their way to the application, and the credit the broker has for more.
+//! Routes a session's deliveries to their readers, and grants the broker credit for more.
 
-use crate::consume::consumer::ConsumerQueues;
-use crate::consume::queue::SubscriptionQueue;
+use super::consumer::ConsumerQueues;
+use super::queue::SubscriptionQueue;
+use crate::mailbox::{Contents, Mailbox};
 use crate::publish::request_reply::ReplyRouter;
 use crate::{ClientError, Delivery};
-use std::collections::{HashMap, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::collections::HashMap;
+use std::sync::Arc;
 use std::task::Waker;
 use tokio::sync::Notify;
 
-/// Filled by the connection against credit, emptied by the application.
+/// The events that a session has received and the application has not read.
+#[derive(Default)]
 pub(crate) struct Inbox {
-    state: Mutex<State>,
+    /// The events of subscriptions without their own stream.
+    pub(crate) mailbox: Mailbox<Delivery, State>,
+    /// The maximum number of deliveries that are buffered or in transit.
     window: usize,
-    /// Something to take, or the end.
-    filled: Notify,
-    /// Room for a grant that is worth a frame.
+    /// Signals that enough credit can be granted to be worth a frame.
     emptied: Notify,
-    /// What is for durable subscriptions, which need no credit.
+    /// The events of acknowledging consumers, which need no credit.
     pub(crate) durable: ConsumerQueues,
-    /// Who waits for answers, which need none either.
+    /// The replies to requests, which need no credit either.
     pub(crate) replies: ReplyRouter,
 }
 
 #[derive(Default)]
-struct State {
-    /// What is for no stream.
-    waiting: VecDeque<Delivery>,
-    /// The queues of streams, by the names of their subscriptions.
+pub(crate) struct State {
+    /// The queues of the subscriptions that have their own stream, by name.
     streams: HashMap<Arc<str>, Arc<SubscriptionQueue>>,
-    /// Deliveries that wait in those of them that hold up the session.
+    /// The number of deliveries in those queues that apply backpressure.
     held: usize,
-    /// Deliveries the broker may still send.
+    /// The broker's unused credit.
     granted: usize,
-    /// Whether whoever grants has been woken, and has not looked yet.
+    /// Whether [`Inbox::grant`] has been woken and has not run yet.
     is_granter_woken: bool,
-    /// Whether there has been a stream, and a subscription without one. If only streams, nobody takes what is for none.
+    /// Whether the session has ever had a subscription with a stream.
     has_streams: bool,
+    /// Whether it has ever had one without. If not, the application does not read the mailbox.
     has_others: bool,
-    ended: bool,
 }
 
-impl State {
-    /// Puts a delivery where it is wanted; notes whoever is to be woken.
-    fn put(&mut self, delivery: Delivery, woken: &mut Vec<Waker>) {
-        let mut is_for_none = delivery.subscriptions.is_empty();
+impl Contents<Delivery, State> {
+    /// Passes a delivery to each of its subscriptions, and collects the wakers of their readers.
+    fn route(&mut self, delivery: Delivery, wakers: &mut Vec<Waker>) {
+        let mut is_unclaimed = delivery.subscriptions.is_empty();
         for name in delivery.subscriptions.iter() {
-            let Some(queue) = self.streams.get(name) else {
-                is_for_none = true;
+            let Some(queue) = self.state.streams.get(name) else {
+                is_unclaimed = true;
                 continue;
             };
-            self.held += usize::from(queue.applies_backpressure());
-            woken.extend(queue.push(delivery.clone()));
+            self.state.held += usize::from(queue.applies_backpressure());
+            wakers.extend(queue.push(delivery.clone()));
         }
-        // The last events of a stream that has been dropped are for none either.
-        if is_for_none && self.has_others {
-            self.waiting.push_back(delivery);
+        // Late events of a dropped stream are unclaimed too, and must not fill a mailbox that is never read.
+        if is_unclaimed && self.state.has_others {
+            self.items.push_back(delivery);
         }
     }
 }
 
 impl Inbox {
-    /// At most `window` deliveries wait or are on their way.
     pub(crate) fn new(window: usize) -> Inbox {
-        let (filled, emptied) = (Notify::new(), Notify::new());
-        let (durable, replies) = (ConsumerQueues::default(), ReplyRouter::default());
-        Inbox { state: Mutex::default(), window: window.max(1), filled, emptied, durable, replies }
+        Inbox { window: window.max(1), ..Inbox::default() }
     }
 
-    /// A new connection: the credit of the one before is void.
+    /// Discards the credit of the previous connection.
     pub(crate) fn reset_credit(&self) {
-        self.lock().granted = 0;
+        self.mailbox.lock().state.granted = 0;
     }
 
-    /// Waits until half of the window can be granted, and grants all there is room for.
+    /// Waits until half of the window is free, and grants all of the free part. Cancel safe.
     pub(crate) async fn grant(&self) -> u32 {
         loop {
             {
-                let mut state = self.lock();
-                state.is_granter_woken = false;
-                if let Some(room) = self.room(&state) {
-                    state.granted += room;
-                    return u32::try_from(room).unwrap_or(u32::MAX);
+                let mut contents = self.mailbox.lock();
+                contents.state.is_granter_woken = false;
+                if let Some(credit) = self.grantable(&contents) {
+                    contents.state.granted += credit;
+                    return u32::try_from(credit).unwrap_or(u32::MAX);
                 }
             }
             self.emptied.notified().await;
         }
     }
 
-    /// Takes in deliveries; false if the broker had no credit for some, which are left.
+    /// Moves deliveries in. Returns false if they exceed the broker's credit, and leaves the excess in `deliveries`.
     pub(crate) fn push(&self, deliveries: &mut Vec<Delivery>) -> bool {
         if deliveries.is_empty() {
             return true;
         }
-        let mut state = self.lock();
-        let count = deliveries.len().min(state.granted);
-        state.granted -= count;
-        let mut woken = Vec::new();
-        if !state.has_streams && state.waiting.is_empty() && count == deliveries.len() {
-            // The two change places: nothing is copied.
-            *deliveries = std::mem::replace(&mut state.waiting, std::mem::take(deliveries).into()).into();
-        } else if !state.has_streams {
-            state.waiting.extend(deliveries.drain(..count));
+        let mut contents = self.mailbox.lock();
+        let count = deliveries.len().min(contents.state.granted);
+        contents.state.granted -= count;
+        let mut wakers = Vec::new();
+        if contents.state.has_streams {
+            for delivery in deliveries.drain(..count) {
+                contents.route(delivery, &mut wakers);
+            }
+            self.wake_granter(&mut contents);
+        } else if contents.items.is_empty() && count == deliveries.len() {
+            // Swapping the buffers copies nothing.
+            *deliveries = std::mem::replace(&mut contents.items, std::mem::take(deliveries).into()).into();
         } else {
-            deliveries.drain(..count).for_each(|delivery| state.put(delivery, &mut woken));
-            self.tell_room(&mut state);
+            contents.items.extend(deliveries.drain(..count));
         }
-        let any = !state.waiting.is_empty();
-        drop(state);
-        if any {
-            self.filled.notify_one();
+        if contents.items.is_empty() {
+            drop(contents)
+        } else {
+            self.mailbox.wake(contents)
         }
-        woken.into_iter().for_each(Waker::wake);
+        for waker in wakers {
+            waker.wake();
+        }
         deliveries.is_empty()
     }
 
-    /// No more will come.
+    /// Ends all readers, which can still take the buffered events.
     pub(crate) fn end(&self, reason: &ClientError) {
-        let mut state = self.lock();
-        state.ended = true;
-        let streams = std::mem::take(&mut state.streams);
-        drop(state);
-        self.filled.notify_one();
-        streams.into_values().for_each(|queue| queue.end(reason.clone()));
+        self.mailbox.close(reason);
+        let streams = std::mem::take(&mut self.mailbox.lock().state.streams);
+        for queue in streams.into_values() {
+            queue.mailbox.close(reason);
+        }
         self.durable.end_all(reason);
         self.replies.end_all(reason);
     }
 
-    /// From now on, deliveries for a subscription go to this queue, and to no older one of its name.
+    /// Routes a subscription's deliveries to this queue, and ends any older queue of the same name.
     pub(crate) fn open_stream(&self, queue: Arc<SubscriptionQueue>) {
-        let mut state = self.lock();
-        state.has_streams = true;
-        let older = state.streams.insert(queue.name().clone(), queue);
-        drop(state);
+        let mut contents = self.mailbox.lock();
+        contents.state.has_streams = true;
+        let older = contents.state.streams.insert(queue.name.clone(), queue);
+        drop(contents);
         if let Some(older) = older {
-            older.end(ClientError::disconnected("a newer subscription has replaced this one"));
+            older.mailbox.close(&ClientError::disconnected("a newer subscription has replaced this one"));
         }
     }
 
-    /// A subscription is placed whose deliveries are for a stream only if there is one of its name.
-    pub(crate) fn expect(&self, name: &str) {
-        let mut state = self.lock();
+    /// Prepares for a subscription whose events go to the mailbox, unless a stream has its name.
+    pub(crate) fn open_subscription(&self, name: &str) {
+        let state = &mut self.mailbox.lock().state;
         state.has_others |= !state.streams.contains_key(name);
     }
 
-    /// The queue of a subscription's stream, if it has one.
+    /// The queue of a subscription, if it has its own stream.
     pub(crate) fn stream(&self, name: &str) -> Option<Arc<SubscriptionQueue>> {
-        self.lock().streams.get(name).cloned()
+        self.mailbox.lock().state.streams.get(name).cloned()
     }
 
-    /// Gives a queue no further deliveries; whether there was no newer one of its name.
+    /// Stops routing deliveries to a queue. Returns false if it had already been removed or replaced.
     pub(crate) fn end_stream(&self, queue: &Arc<SubscriptionQueue>, reason: ClientError) -> bool {
-        let mut state = self.lock();
-        let is_newest = state.streams.get(queue.name()).is_some_and(|newest| Arc::ptr_eq(newest, queue));
-        if is_newest {
-            state.streams.remove(queue.name());
+        let mut contents = self.mailbox.lock();
+        let is_current = contents.state.streams.get(&queue.name).is_some_and(|current| Arc::ptr_eq(current, queue));
+        if is_current {
+            contents.state.streams.remove(&queue.name);
         }
-        drop(state);
-        queue.end(reason);
-        is_newest
+        drop(contents);
+        queue.mailbox.close(&reason);
+        is_current
     }
 
-    /// Nobody reads a queue any more; whether there was no newer one of its name.
+    /// Like [`Inbox::end_stream`], and discards the buffered events because the reader is gone.
     pub(crate) fn drop_stream(&self, queue: &Arc<SubscriptionQueue>) -> bool {
-        let is_newest = self.end_stream(queue, ClientError::disconnected("the subscription is dropped"));
-        let left = queue.clear();
+        let is_current = self.end_stream(queue, ClientError::disconnected("the subscription is dropped"));
+        let discarded = std::mem::take(&mut queue.mailbox.lock().items).len();
         if queue.applies_backpressure() {
-            self.release(left);
+            self.release(discarded);
         }
-        is_newest
+        is_current
     }
 
-    /// Deliveries have been taken from a queue that holds up the session.
+    /// Frees the part of the window that deliveries took in a queue with backpressure.
     pub(crate) fn release(&self, deliveries: usize) {
-        let mut state = self.lock();
-        state.held = state.held.saturating_sub(deliveries);
-        self.tell_room(&mut state);
+        let mut contents = self.mailbox.lock();
+        contents.state.held = contents.state.held.saturating_sub(deliveries);
+        self.wake_granter(&mut contents);
     }
 
-    /// Waits for the next delivery; `None` after the end.
     pub(crate) async fn next(&self) -> Option<Delivery> {
-        loop {
-            {
-                let mut state = self.lock();
-                let next = state.waiting.pop_front();
-                if next.is_some() || state.ended {
-                    if !state.waiting.is_empty() || state.ended {
-                        // Somebody else may wait too, and only one was woken.
-                        self.filled.notify_one();
-                    }
-                    self.tell_room(&mut state);
-                    return next;
-                }
-            }
-            self.filled.notified().await;
-        }
+        self.mailbox.recv_with(|contents| self.wake_granter(contents)).await
     }
 
-    /// The next delivery if one waits.
     pub(crate) fn try_next(&self) -> Option<Delivery> {
-        let mut state = self.lock();
-        let next = state.waiting.pop_front();
-        self.tell_room(&mut state);
+        let mut contents = self.mailbox.lock();
+        let next = contents.items.pop_front();
+        self.wake_granter(&mut contents);
         next
     }
 
-    /// Wakes whoever grants, once there is room for a grant.
-    fn tell_room(&self, state: &mut State) {
-        if self.room(state).is_some() && !std::mem::replace(&mut state.is_granter_woken, true) {
+    fn wake_granter(&self, contents: &mut Contents<Delivery, State>) {
+        if self.grantable(contents).is_some() && !std::mem::replace(&mut contents.state.is_granter_woken, true) {
             self.emptied.notify_one();
         }
     }
 
-    /// The room there is, if it is worth a frame.
-    fn room(&self, state: &State) -> Option<usize> {
-        let taken = state.waiting.len() + state.held + state.granted;
-        let room = self.window - taken.min(self.window);
-        (room * 2 >= self.window).then_some(room)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    /// The free part of the window, if it is at least half and therefore worth a frame.
+    fn grantable(&self, contents: &Contents<Delivery, State>) -> Option<usize> {
+        let free = self.window.saturating_sub(contents.items.len() + contents.state.held + contents.state.granted);
+        (free * 2 >= self.window).then_some(free)
     }
 }
 
@@ -255,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn what_came_before_the_end_is_still_given() {
+    fn buffered_events_stay_readable_after_the_end() {
         let inbox = Inbox::new(4);
         assert_eq!(inbox.grant().now_or_never(), Some(4));
         assert!(inbox.push(&mut vec![delivery(1)]));

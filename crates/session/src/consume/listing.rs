@@ -1,6 +1,6 @@
 //! Lists the durable subscriptions of one broker or of the whole network.
 
-use crate::consume::handle::mismatch;
+use super::handle::mismatch;
 use crate::{Client, ClientError, Response};
 use enroute_protocol::{BrokerId, CommandExt, DurableInfo, DurableSubscriptionStatus, Home, Refusal, ReplyExt};
 use enroute_wire::WireError;

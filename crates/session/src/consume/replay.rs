@@ -1,10 +1,13 @@
 //! Replays: subscriptions that start in the past.
 
-use crate::consume::consumer::{Consumer, Received, ReplayState, StartRequest};
+use super::consumer::{Consumer, Received, ReplayState, StartRequest};
 use crate::{Client, ClientError, Delivery, ResumeToken, Subscribed};
 use enroute_filter::Filter;
-use enroute_protocol::{Command, EventId, Gap, RejectionKind};
+use enroute_protocol::{EventId, Gap, RejectionKind};
+use futures::{Stream, StreamExt};
 use std::collections::BTreeMap;
+use std::pin::Pin;
+use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -91,34 +94,34 @@ impl Replay {
         since: Duration,
         token: ResumeToken,
     ) -> Result<Replay, ClientError> {
-        let past = ReplayState { filter, since, placed: Instant::now(), last: token.last.clone(), is_caught_up: false };
+        let past =
+            ReplayState { filter, since, started: Instant::now(), last: token.last.clone(), is_caught_up: false };
         let name = name.into();
         let request = StartRequest::Command(past.command(&name));
-        let consumer = Consumer::begin(client.clone(), name, request, |state| state.past = Some(past)).await?;
+        let consumer = Consumer::start(client.clone(), name, request, |state| state.past = Some(past)).await?;
         Ok(Replay { consumer, token, unacked: 0, unacked_bytes: 0 })
     }
 
     /// Waits for the next event. Returns `None` when the replay has [ended](Replay::ended). This method is cancel safe.
     pub async fn next(&mut self) -> Option<Delivery> {
-        let received = self.consumer.next().await?;
-        Some(self.take(received).delivery)
+        StreamExt::next(self).await
     }
 
     /// Returns the next event if it has already arrived.
     pub fn try_next(&mut self) -> Option<Delivery> {
-        let received = self.consumer.try_next()?;
-        Some(self.take(received).delivery)
+        let received = self.consumer.try_recv()?;
+        Some(self.accept(received).delivery)
     }
 
     /// Waits for the next event of the history. Returns `None` when the application has read everything up to the
     /// point where the replay [caught up](Replay::is_caught_up), or when it has ended. This method is cancel safe.
     pub async fn next_past(&mut self) -> Option<Delivery> {
-        let received = self.consumer.next_past().await?;
-        Some(self.take(received).delivery)
+        let received = self.consumer.recv_past().await?;
+        Some(self.accept(received).delivery)
     }
 
     /// Advances the resume token, and periodically makes room at the broker.
-    fn take(&mut self, received: Received) -> Received {
+    fn accept(&mut self, received: Received) -> Received {
         if received.is_durable {
             self.token.last.insert(received.delivery.id.origin, received.delivery.id);
         }
@@ -126,8 +129,7 @@ impl Replay {
         self.unacked_bytes += received.delivery.event.as_bytes().len();
         if self.unacked >= ACK_EVENTS || self.unacked_bytes >= ACK_BYTES {
             (self.unacked, self.unacked_bytes) = (0, 0);
-            let Consumer { client, name, .. } = &self.consumer;
-            client.command_nowait(Command::Acknowledge { name: name.clone(), upto: received.at });
+            self.consumer.acknowledge_nowait(received.at);
         }
         received
     }
@@ -140,8 +142,8 @@ impl Replay {
     pub async fn try_newest_by(&mut self, attribute: &str) -> Result<Vec<Delivery>, IncompleteReplay> {
         let mut newest = BTreeMap::<String, (u64, Received)>::new();
         for number in 0.. {
-            let Some(received) = self.consumer.next_past().await else { break };
-            let received = self.take(received);
+            let Some(received) = self.consumer.recv_past().await else { break };
+            let received = self.accept(received);
             let Some(value) = received.delivery.event.get(attribute).map(|value| format!("{value:?}")) else {
                 continue;
             };
@@ -172,12 +174,12 @@ impl Replay {
     /// All gaps since the replay started: ranges of events that are lost, or whose broker is
     /// [unreachable](Gap::is_unreachable). Brokers report gaps per session, so some may concern another subscription.
     pub fn gaps(&self) -> Vec<Gap> {
-        self.consumer.waiting.lock().gaps.0.iter().copied().collect()
+        self.consumer.queue.lock().state.gaps.iter().copied().collect()
     }
 
     /// Whether the whole history has arrived, apart from the [gaps](Replay::gaps). Some of it may still be buffered.
     pub fn is_caught_up(&self) -> bool {
-        self.consumer.waiting.lock().is_caught_up()
+        self.consumer.queue.lock().state.is_caught_up()
     }
 
     /// How far the subscription had propagated when the replay started.
@@ -187,6 +189,14 @@ impl Replay {
 
     /// The reason why the replay has ended, if it has. Buffered events can still be read.
     pub fn ended(&self) -> Option<ClientError> {
-        self.consumer.ended()
+        self.consumer.queue.close_reason()
+    }
+}
+
+impl Stream for Replay {
+    type Item = Delivery;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Delivery>> {
+        self.consumer.poll_recv(context).map(|received| Some(self.accept(received?).delivery))
     }
 }

@@ -1,12 +1,14 @@
 //! One of several consumers of a durable subscription.
 
-use crate::consume::consumer::{Consumer, Received, StartRequest};
+use super::consumer::{Consumer, Received, StartRequest};
 use crate::{Client, ClientError, Delivery, DurableHandle, Subscribed};
 use enroute_filter::Filter;
 use enroute_protocol::{BrokerId, Command, ConsumerLimits, Gap, Position};
-use std::future::Future;
+use futures::{Stream, StreamExt};
 use std::ops::Deref;
+use std::pin::Pin;
 use std::sync::Arc;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 /// The options of a consumer that shares a durable subscription.
@@ -130,7 +132,7 @@ impl SharedSubscription {
         name: Arc<str>,
         request: StartRequest,
     ) -> Result<SharedSubscription, ClientError> {
-        let consumer = Consumer::begin(client, name, request, |state| {
+        let consumer = Consumer::start(client, name, request, |state| {
             (state.shared, state.in_flight) = (true, Some(Default::default()));
         });
         Ok(SharedSubscription { consumer: Arc::new(consumer.await?) })
@@ -139,18 +141,17 @@ impl SharedSubscription {
     /// Waits for the next event. Returns `None` when the consumer has [ended](SharedSubscription::ended). This method
     /// is cancel safe.
     pub async fn next(&mut self) -> Option<Message> {
-        let received = self.consumer.next().await?;
-        Some(self.take(received))
+        StreamExt::next(self).await
     }
 
     /// Returns the next event if it has already arrived.
     pub fn try_next(&mut self) -> Option<Message> {
-        let received = self.consumer.try_next()?;
-        Some(self.take(received))
+        let received = self.consumer.try_recv()?;
+        Some(self.accept(received))
     }
 
-    fn take(&self, Received { broker, at, tries, delivery, .. }: Received) -> Message {
-        self.consumer.waiting.lock().in_flight.get_or_insert_default().insert((broker, at));
+    fn accept(&self, Received { broker, at, tries, delivery, .. }: Received) -> Message {
+        self.consumer.queue.lock().state.in_flight.get_or_insert_default().insert((broker, at));
         Message { broker, at, delivery, tries, is_settled: false, consumer: self.consumer.clone() }
     }
 
@@ -160,8 +161,13 @@ impl SharedSubscription {
     }
 
     /// The number of events that have arrived and that [`next`](SharedSubscription::next) has not returned yet.
+    pub fn buffered_len(&self) -> usize {
+        self.consumer.queue.lock().items.len()
+    }
+
+    /// Old name of [`SharedSubscription::buffered_len`].
     pub fn buffered(&self) -> usize {
-        self.consumer.buffered()
+        self.buffered_len()
     }
 
     /// The session with the subscription's home, for its connection state and notices.
@@ -176,7 +182,15 @@ impl SharedSubscription {
 
     /// The reason why the consumer has ended, if it has. Buffered events can still be read.
     pub fn ended(&self) -> Option<ClientError> {
-        self.consumer.ended()
+        self.consumer.queue.close_reason()
+    }
+}
+
+impl Stream for SharedSubscription {
+    type Item = Message;
+
+    fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Message>> {
+        self.consumer.poll_recv(context).map(|received| Some(self.accept(received?)))
     }
 }
 
@@ -244,7 +258,7 @@ impl Message {
     }
 
     fn remove_from_flight(&self) {
-        if let Some(in_flight) = &mut self.consumer.waiting.lock().in_flight {
+        if let Some(in_flight) = &mut self.consumer.queue.lock().state.in_flight {
             in_flight.remove(&(self.broker, self.at));
         }
     }

@@ -1,11 +1,11 @@
 //! Subscriptions that have their own stream of events.
 
-use crate::consume::queue::SubscriptionQueue;
+use super::queue::SubscriptionQueue;
 use crate::{Client, ClientError, Delivery, Subscribed};
 use enroute_filter::Filter;
-use futures_core::Stream;
+use futures::Stream;
 use std::fmt;
-use std::future::{Future, poll_fn};
+use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -119,14 +119,14 @@ impl Subscription {
 
     /// Returns the next event if it has already arrived.
     pub fn try_next(&mut self) -> Option<Delivery> {
-        let next = self.queue.try_next();
-        self.taken(next.is_some());
+        let next = self.queue.mailbox.lock().items.pop_front();
+        self.release_credit(next.is_some());
         next
     }
 
     /// The subscription's name. Calling [`Client::subscribe`] with it changes the filter and keeps this stream.
     pub fn name(&self) -> &str {
-        self.queue.name()
+        &self.queue.name
     }
 
     /// How far the subscription had propagated when it was created.
@@ -136,7 +136,7 @@ impl Subscription {
 
     /// The number of events dropped because the buffer was full. [`Client::lost`] counts those that the broker dropped.
     pub fn lost(&self) -> u64 {
-        self.queue.lost()
+        self.queue.mailbox.lock().state
     }
 
     /// The number of lost connections since the subscription was created. Events published while disconnected are
@@ -148,7 +148,7 @@ impl Subscription {
     /// The reason why the subscription has ended, if it has: the session ended, the broker refused to restore it, or
     /// another subscription took its name. Buffered events can still be read.
     pub fn ended(&self) -> Option<ClientError> {
-        self.queue.reason()
+        self.queue.mailbox.close_reason()
     }
 
     /// Unsubscribes and waits for the broker's confirmation. Dropping the subscription does not wait.
@@ -156,20 +156,20 @@ impl Subscription {
     /// # Errors
     /// As [`Client::unsubscribe`]. The subscription ends even then.
     pub async fn close(self) -> Result<(), ClientError> {
-        if self.queue.reason().is_some() {
+        if self.queue.mailbox.close_reason().is_some() {
             return Ok(());
         }
         self.client.unsubscribe(self.name()).await
     }
 
     fn poll(&self, context: &Context<'_>) -> Poll<Option<Delivery>> {
-        let next = self.queue.poll(context);
-        self.taken(matches!(next, Poll::Ready(Some(_))));
+        let next = self.queue.mailbox.lock().poll_recv(context);
+        self.release_credit(matches!(next, Poll::Ready(Some(_))));
         next
     }
 
-    fn taken(&self, any: bool) {
-        if any && self.queue.applies_backpressure() {
+    fn release_credit(&self, has_read: bool) {
+        if has_read && self.queue.applies_backpressure() {
             self.client.inbox().release(1);
         }
     }

@@ -4,7 +4,6 @@ use crate::connection::request_queue::RequestQueue;
 use crate::{ClientError, Subscribed};
 use enroute_protocol::Reply;
 use std::fmt;
-use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};

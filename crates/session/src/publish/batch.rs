@@ -3,7 +3,7 @@
 //! The application's thread copies each event into the buffer and frees it, and the session's thread reads the buffer
 //! in order. That is much cheaper than loading and freeing each event on the session's thread.
 
-use crate::connection::task::Outgoing;
+use crate::connection::request::Outgoing;
 use crate::publish::receipts::Ticket;
 use bytes::Bytes;
 use enroute_filter::{Event, Limits};
@@ -62,11 +62,8 @@ impl PublishBatch {
         std::iter::from_fn(move || {
             let (ticket, bytes) = self.pop()?;
             let event = Event::from_bytes(Bytes::copy_from_slice(bytes), &Limits::default());
-            Some(Outgoing {
-                purpose: Purpose::default(),
-                event: event.expect("these are the bytes of an event"),
-                ticket,
-            })
+            let event = event.expect("these are the bytes of an event");
+            Some(Outgoing { purpose: Purpose::default(), event, ticket })
         })
     }
 }

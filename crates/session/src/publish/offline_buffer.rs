@@ -1,9 +1,9 @@
 //! The buffer for publications while a session is disconnected.
 
-use crate::connection::task::{Outgoing, Request};
+use crate::connection::request::{Outgoing, Request};
 use crate::publish::receipts::Ticket;
+use parking_lot::Mutex;
 use std::collections::VecDeque;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::sync::oneshot;
 
 /// The maximum total size of the buffered events.
@@ -36,7 +36,7 @@ impl OfflineBuffer {
 
     /// Buffers a publication, and returns the tickets of those that overflow.
     pub(crate) fn put(&self, outgoing: Outgoing) -> Vec<Ticket> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if outgoing.is_numbered() {
             if state.numbered.len() >= MAX_NUMBERED {
                 return vec![outgoing.ticket];
@@ -57,22 +57,18 @@ impl OfflineBuffer {
 
     /// Closes the session once the buffered events are published.
     pub(crate) fn close(&self, done: oneshot::Sender<()>) {
-        self.lock().closing = Some(done);
+        self.state.lock().closing = Some(done);
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        let state = self.lock();
+        let state = self.state.lock();
         state.waiting.is_empty() && state.numbered.is_empty()
     }
 
     /// Takes all buffered requests, in order.
     pub(crate) fn take(&self) -> Vec<Request> {
-        let State { waiting, numbered, closing, .. } = std::mem::take(&mut *self.lock());
+        let State { waiting, numbered, closing, .. } = std::mem::take(&mut *self.state.lock());
         let publications = numbered.into_iter().chain(waiting).map(Request::Publish);
         publications.chain(closing.map(|done| Request::Close { done })).collect()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,14 +1,15 @@
 //! Idempotent producers.
 
 use crate::client::{expect_stored, unexpected};
-use crate::connection::task::Request;
+use crate::connection::request::Request;
 use crate::{Client, ClientError, Publication, Response};
 use enroute_filter::Event;
 use enroute_protocol::{BrokerId, Command, CommandExt, ProducerInfo, Purpose, Receipt};
 use enroute_protocol::{Refusal, RejectionKind, Reply, ReplyExt};
+use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Waker};
 use tokio::sync::oneshot;
 
@@ -54,6 +55,9 @@ pub struct Publisher {
 /// The state that a producer derives from the results of its publications.
 #[derive(Debug, Default)]
 struct Progress(Mutex<State>);
+
+// `Publication` is unwind safe, as part of the public API.
+impl std::panic::RefUnwindSafe for Progress {}
 
 #[derive(Debug, Default)]
 struct State {
@@ -109,7 +113,7 @@ impl Publisher {
         let last = claim(&client, &name).await?;
         let state = State { home: Some(client.broker()), acknowledged: last, ..State::default() };
         let progress = Arc::new(Progress(Mutex::new(state)));
-        *client.current_producer().lock() = Arc::downgrade(&progress);
+        *client.shared.requests.producer.0.lock() = Arc::downgrade(&progress);
         Ok(Publisher { client, name, last, next: last + 1, progress })
     }
 
@@ -138,7 +142,7 @@ impl Publisher {
     /// Events that were unacknowledged at the failover may then be published twice, and a program that later resumes at
     /// the first broker repeats those that the second one has stored.
     pub fn allow_failover(&mut self) {
-        self.progress.lock().allows_failover = true;
+        self.progress.0.lock().allows_failover = true;
     }
 
     /// Publishes an event, and returns when the broker has stored it.
@@ -160,7 +164,7 @@ impl Publisher {
             Box::pin(self.resync()).await?;
         }
         let mut publication = self.client.publish_for(Purpose::Numbered(self.next), event).await?;
-        let epoch = self.progress.lock().epoch;
+        let epoch = self.progress.0.lock().epoch;
         publication.sequenced = Some(Box::new(Sequenced { progress: self.progress.clone(), number: self.next, epoch }));
         self.next += 1;
         Ok(publication)
@@ -174,7 +178,7 @@ impl Publisher {
                 result => break result?,
             }
         };
-        let mut state = self.progress.lock();
+        let mut state = self.progress.0.lock();
         let has_failed_over = state.home != Some(self.client.broker());
         if last < state.acknowledged && !has_failed_over {
             let message = format!(
@@ -201,7 +205,7 @@ async fn claim(client: &Client, name: &Arc<str>) -> Result<u64, ClientError> {
 impl Progress {
     /// Returns whether the producer has to resynchronize, or the first failure that the application has not seen.
     fn check(&self) -> Result<bool, ClientError> {
-        let mut state = self.lock();
+        let mut state = self.0.lock();
         while let Some((publication, number, epoch)) = state.unobserved.front_mut()
             && let Poll::Ready(result) = Pin::new(publication).poll(&mut Context::from_waker(Waker::noop()))
         {
@@ -212,10 +216,6 @@ impl Progress {
             }
         }
         Ok(state.needs_resync)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -237,12 +237,12 @@ impl State {
 impl Sequenced {
     /// The application has received the result.
     pub(crate) fn observe(&self, result: &Result<Receipt, ClientError>) {
-        self.progress.lock().observe(self.number, self.epoch, result);
+        self.progress.0.lock().observe(self.number, self.epoch, result);
     }
 
     /// The application will not wait for the result, so the producer does.
     pub(crate) fn adopt(&self, publication: Publication) {
-        self.progress.lock().unobserved.push_back((publication, self.number, self.epoch));
+        self.progress.0.lock().unobserved.push_back((publication, self.number, self.epoch));
     }
 }
 
@@ -261,8 +261,8 @@ impl CurrentProducer {
 
     /// The request that lets the sequence continue after a failover to this broker.
     pub(crate) fn failover_request(&self, broker: BrokerId) -> Option<Request> {
-        let progress = self.lock().upgrade()?;
-        let mut state = progress.lock();
+        let progress = self.0.lock().upgrade()?;
+        let mut state = progress.0.lock();
         // After a failover no broker has the whole sequence, not even the first one.
         state.home = state.home.filter(|home| *home == broker);
         let command = state.home.is_none().then(|| Box::new(CommandExt::AllowSequenceGaps))?;
@@ -271,12 +271,8 @@ impl CurrentProducer {
 
     /// The producer's broker if it is not this one, and whether failover is allowed.
     fn home_elsewhere(&self, broker: BrokerId) -> Option<(BrokerId, bool)> {
-        let progress = self.lock().upgrade()?;
-        let state = progress.lock();
+        let progress = self.0.lock().upgrade()?;
+        let state = progress.0.lock();
         state.home.filter(|home| *home != broker).map(|home| (home, state.allows_failover))
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Weak<Progress>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -157,7 +157,9 @@ mod tests {
         let mut receipts = Receipts::default();
         let tickets: Vec<Ticket> = (0..=MAX_IDLE_SLOTS).map(|_| receipts.open()).collect();
         let (kept, dropped) = tickets.split_at(MAX_IDLE_SLOTS / 2);
-        dropped.iter().for_each(|&ticket| receipts.drop_ticket(ticket));
+        for &ticket in dropped {
+            receipts.drop_ticket(ticket);
+        }
         assert!(receipts.answer_all(&ClientError::disconnected("over")).is_empty());
         for &ticket in kept {
             let answer = receipts.poll(ticket, &Context::from_waker(Waker::noop()));

@@ -3,8 +3,11 @@
 use crate::{Client, ClientError, Delivery};
 use enroute_filter::Event;
 use enroute_protocol::{EventId, Purpose, Receipt};
+use futures::Stream;
+use parking_lot::Mutex;
 use std::collections::HashMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::pin::Pin;
+use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::sync::mpsc;
 
@@ -31,7 +34,7 @@ pub(crate) struct ReplyRouter(Mutex<HashMap<u64, mpsc::UnboundedSender<Answer>>>
 impl ReplyRouter {
     /// Passes a reply to its request.
     pub(crate) fn answer(&self, to: EventId, event: Event) {
-        if let Some(waiting) = self.lock().get(&to.incarnation) {
+        if let Some(waiting) = self.0.lock().get(&to.incarnation) {
             // The requester may have stopped waiting.
             let _ = waiting.send(Ok(event));
         }
@@ -39,18 +42,14 @@ impl ReplyRouter {
 
     /// Ends a request's replies.
     pub(crate) fn end(&self, to: EventId) {
-        self.lock().remove(&to.incarnation);
+        self.0.lock().remove(&to.incarnation);
     }
 
     /// Fails all requests, because their connection is lost.
     pub(crate) fn end_all(&self, reason: &ClientError) {
-        for waiting in std::mem::take(&mut *self.lock()).into_values() {
+        for waiting in std::mem::take(&mut *self.0.lock()).into_values() {
             let _ = waiting.send(Err(reason.clone()));
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, HashMap<u64, mpsc::UnboundedSender<Answer>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -110,7 +109,7 @@ impl Answers {
     pub(crate) async fn ask(client: &Client, event: Event) -> Result<Answers, ClientError> {
         let token = rand::random();
         let (sender, answers) = mpsc::unbounded_channel();
-        client.inbox().replies.lock().insert(token, sender);
+        client.inbox().replies.0.lock().insert(token, sender);
         let replies = Answers { client: client.clone(), token, answers };
         client.publish_for(Purpose::Request(token), event).await?.await?;
         Ok(replies)
@@ -125,8 +124,16 @@ impl Answers {
     }
 }
 
+impl Stream for Answers {
+    type Item = Result<Event, ClientError>;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        self.answers.poll_recv(context)
+    }
+}
+
 impl Drop for Answers {
     fn drop(&mut self) {
-        self.client.inbox().replies.lock().remove(&self.token);
+        self.client.inbox().replies.0.lock().remove(&self.token);
     }
 }

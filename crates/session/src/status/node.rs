@@ -57,41 +57,24 @@ impl NodeStatus {
     /// # }
     /// ```
     pub fn metrics(&self) -> BTreeMap<String, u64> {
-        let Status {
-            counters,
-            links,
-            brokers,
-            clients,
-            subscriptions,
-            waiting_publications,
-            parked_events,
-            durable,
-            unsigned,
-            ..
-        } = &self.broker;
-        let mut metrics = counters_by_name(counters);
-        let waiting = self
-            .clients
-            .iter()
-            .map(|client| client.waiting)
-            .chain(self.link_queues.iter().map(|link| link.events_waiting));
-        let dropped = self
-            .clients
-            .iter()
-            .map(|client| client.dropped)
-            .chain(self.link_queues.iter().map(|link| link.events_dropped));
+        let status = &self.broker;
+        let durable = &status.durable;
+        let mut metrics = counters_by_name(&status.counters);
+        let (clients, links) = (self.clients.iter(), self.link_queues.iter());
+        let waiting = clients.clone().map(|it| it.waiting).chain(links.clone().map(|it| it.events_waiting));
+        let dropped = clients.map(|it| it.dropped).chain(links.map(|it| it.events_dropped));
         let now = [
-            ("brokers", brokers.iter().filter(|broker| broker.reachable).count() as u64),
-            ("links", links.len() as u64),
-            ("clients", *clients),
-            ("subscriptions", *subscriptions),
-            ("waiting_publications", *waiting_publications),
-            ("parked_events", *parked_events),
+            ("brokers", status.brokers.iter().filter(|broker| broker.reachable).count() as u64),
+            ("links", status.links.len() as u64),
+            ("clients", status.clients),
+            ("subscriptions", status.subscriptions),
+            ("waiting_publications", status.waiting_publications),
+            ("parked_events", status.parked_events),
             ("waiting_events", waiting.sum()),
             ("dropped", dropped.sum()),
             ("durable_waiting", durable.subscriptions.iter().map(|subscription| subscription.waiting).sum()),
             ("durable_unstored_bytes", durable.unstored_bytes),
-            ("unsigned_brokers", *unsigned),
+            ("unsigned_brokers", status.unsigned),
             ("refused_records", self.refused_records),
             ("durable_failed", u64::from(durable.failed.is_some())),
             ("refused_publications", self.access.refused_publications),

@@ -1,0 +1,195 @@
+//! Encodes a connection's requests, credit and heartbeats, and writes them.
+
+use super::connection_lost;
+use super::in_flight::{InFlight, Window};
+use super::request::{Outgoing, Request, Waiter};
+use super::request_queue::RequestQueue;
+use crate::consume::inbox::Inbox;
+use crate::publish::batch::PublishBatch;
+use crate::{ClientError, Keepalive};
+use bytes::BytesMut;
+use enroute_filter::Event;
+use enroute_protocol::Purpose;
+use enroute_wire::{self as wire, ClientFrame, Goodbye, Kind, MAX_V1_ATTRIBUTES, WireError};
+use std::collections::VecDeque;
+use tokio::io::{AsyncWrite, AsyncWriteExt, WriteHalf};
+use tokio::sync::oneshot;
+
+/// The buffer is written when it reaches this size. With the frame that crosses the threshold, it usually still fits
+/// into one encryption pass.
+const WRITE_THRESHOLD: usize = 60 << 10;
+
+/// The sending half of a connection.
+pub(super) struct Writer<S> {
+    writer: WriteHalf<S>,
+    /// The negotiated protocol version.
+    version: u16,
+    buffer: BytesMut,
+    keepalive: Keepalive,
+    /// Dropping it notifies [`Client::close`](crate::Client::close) that the session has ended.
+    closing: Option<oneshot::Sender<()>>,
+}
+
+/// The reason why encoding requests has stopped.
+enum Progress {
+    /// All requests are in the buffer.
+    Done,
+    /// The buffer has enough for a write.
+    BufferFull,
+    /// The broker accepts no more requests until it has replied to some.
+    WindowFull,
+    /// The session is closing.
+    Close(oneshot::Sender<()>),
+}
+
+impl<S: AsyncWrite> Writer<S> {
+    pub(super) fn new(writer: WriteHalf<S>, version: u16) -> Writer<S> {
+        let keepalive = Keepalive::new(wire::supports_keepalive(version));
+        Writer { writer, version, buffer: BytesMut::new(), keepalive, closing: None }
+    }
+
+    /// Sends a goodbye and shuts the stream down. Returns whether that has worked.
+    pub(super) async fn close(&mut self) -> bool {
+        let goodbye = self.put(&ClientFrame::Goodbye(Goodbye::ShuttingDown));
+        goodbye.is_ok() && self.flush().await.is_ok() && self.writer.shutdown().await.is_ok()
+    }
+
+    /// Sends credit, heartbeats and requests. Returns `Ok` when the session is closing.
+    pub(super) async fn run(
+        &mut self,
+        requests: &RequestQueue,
+        pending: &InFlight,
+        inbox: &Inbox,
+    ) -> Result<(), ClientError> {
+        let mut taken = VecDeque::new();
+        loop {
+            loop {
+                let progress = self.put_requests(requests, pending);
+                self.flush().await?;
+                match progress {
+                    Progress::Done => break,
+                    Progress::BufferFull => {}
+                    // Keep granting credit, because the broker may not reply until its queued deliveries have left.
+                    Progress::WindowFull => tokio::select! {
+                        () = pending.room() => {}
+                        frame = self.next_control_frame(inbox) => self.put(&frame)?,
+                    },
+                    Progress::Close(done) => {
+                        self.closing = Some(done);
+                        return Ok(());
+                    }
+                }
+            }
+            tokio::select! {
+                frame = self.next_control_frame(inbox) => self.put(&frame)?,
+                any = requests.take(&mut taken) => {
+                    if !any {
+                        return Ok(());
+                    }
+                    // `unsent` is empty here, so swapping loses nothing.
+                    std::mem::swap(&mut pending.lock().unsent, &mut taken);
+                }
+            }
+        }
+    }
+
+    /// Waits until credit or a heartbeat is due. Cancel safe.
+    async fn next_control_frame(&mut self, inbox: &Inbox) -> ClientFrame {
+        tokio::select! {
+            deliveries = inbox.grant() => ClientFrame::Credit { deliveries },
+            () = self.keepalive.due() => ClientFrame::KeepAlive,
+        }
+    }
+
+    /// Encodes as many requests as the buffer and the window allow.
+    fn put_requests(&mut self, requests: &RequestQueue, pending: &InFlight) -> Progress {
+        let mut sent = pending.lock();
+        while let Some(request) = sent.unsent.pop_front() {
+            if self.buffer.len() >= WRITE_THRESHOLD || !pending.has_room(&sent) {
+                sent.unsent.push_front(request);
+                return if pending.has_room(&sent) { Progress::BufferFull } else { Progress::WindowFull };
+            }
+            if let Request::Batch(mut batch) = request {
+                self.put_batch(&mut batch, pending, &mut sent);
+                if !batch.is_empty() {
+                    sent.unsent.push_front(Request::Batch(batch));
+                }
+                continue;
+            }
+            let number = sent.next();
+            let encoded = match &request {
+                Request::Publish(Outgoing { purpose, event, .. }) => check_publication(*purpose, event, self.version)
+                    .and_then(|()| wire::encode_publish_as(number, *purpose, event.as_bytes(), &mut self.buffer)),
+                Request::Command { command, .. } | Request::Restore { command } => {
+                    let frame = || ClientFrame::Request { request: number, command: (**command).clone() };
+                    wire::check_command(self.version, command).and_then(|()| frame().encode(&mut self.buffer))
+                }
+                Request::Extension { command, .. } | Request::Reattach { command }
+                    if wire::supports_extensions(self.version) =>
+                {
+                    wire::encode_command_ext(number, command, &mut self.buffer)
+                }
+                Request::Extension { .. } | Request::Reattach { .. } => {
+                    Err(WireError::Older { what: "this operation" })
+                }
+                Request::Status { event: None, .. } => {
+                    ClientFrame::StatusRequest { request: number }.encode(&mut self.buffer)
+                }
+                Request::Status { event: Some(event), .. } if wire::supports_traces(self.version) => {
+                    ClientFrame::Trace { request: number, event: event.as_bytes().clone() }.encode(&mut self.buffer)
+                }
+                Request::Status { event: Some(_), .. } => Err(WireError::Older { what: "traces" }),
+                Request::Close { .. } | Request::Batch(_) => Ok(()),
+            };
+            match (request, encoded) {
+                (Request::Close { done }, _) => return Progress::Close(done),
+                (request, Ok(())) => sent.push(request.into_waiter()),
+                (request, Err(error)) => {
+                    if let Request::Command { command, .. } | Request::Restore { command } = &request {
+                        requests.active.refused(command);
+                    }
+                    request.into_waiter().fail(requests, ClientError::Unsendable(error));
+                }
+            }
+        }
+        Progress::Done
+    }
+
+    /// Encodes as many publications of a batch as the buffer and the window allow.
+    fn put_batch(&mut self, batch: &mut PublishBatch, pending: &InFlight, sent: &mut Window) {
+        while self.buffer.len() < WRITE_THRESHOLD
+            && pending.has_room(sent)
+            && let Some((ticket, event)) = batch.pop()
+        {
+            wire::encode_publish(sent.next(), event, &mut self.buffer).expect("a short event fits into a frame");
+            sent.push(Waiter::Publish { ticket, again: None });
+        }
+    }
+
+    fn put(&mut self, frame: &ClientFrame) -> Result<(), ClientError> {
+        frame.encode(&mut self.buffer).map_err(ClientError::Unsendable)
+    }
+
+    async fn flush(&mut self) -> Result<(), ClientError> {
+        if !self.buffer.is_empty() {
+            self.writer.write_all(&self.buffer).await.map_err(connection_lost)?;
+            self.buffer.clear();
+            self.writer.flush().await.map_err(connection_lost)?;
+        }
+        Ok(())
+    }
+}
+
+/// Rejects a publication that would make an older broker close the connection: one with a delivery guarantee or with
+/// too many attributes.
+#[inline]
+fn check_publication(purpose: Purpose, event: &Event, version: u16) -> Result<(), WireError> {
+    if purpose != Purpose::default() && !wire::supports_reliable(version) {
+        return Err(WireError::Older { what: "reliable events or requests" });
+    }
+    if wire::can_encode(version, event.as_bytes()) {
+        return Ok(());
+    }
+    let (kind, what) = (Kind::Publish, "attributes to a broker of an older version");
+    Err(WireError::TooMany { kind, what, found: event.attribute_count() as u64, limit: MAX_V1_ATTRIBUTES.into() })
+}

@@ -1,0 +1,35 @@
+//! The options of a session.
+
+use enroute_wire::SlowSubscriber;
+
+/// The options of a session.
+#[derive(Clone, Debug)]
+pub struct Options {
+    /// The broker's policy when this client reads too slowly. `None` selects the broker's default.
+    pub slow_subscriber: Option<SlowSubscriber>,
+    /// Whether to reconnect after a lost connection and restore subscriptions and advertisements. Default: false.
+    pub reconnect: bool,
+    /// The most events that the session buffers for the application. Default: 4,096.
+    pub delivery_window: usize,
+    /// The name and version of the software, as reported to the broker.
+    pub software: String,
+}
+
+impl Default for Options {
+    fn default() -> Options {
+        let software = concat!("enroute-session ", env!("CARGO_PKG_VERSION")).to_owned();
+        Options { slow_subscriber: None, reconnect: false, delivery_window: 4_096, software }
+    }
+}
+
+/// Further options of a session. Unlike [`Options`], this struct can gain fields.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Settings {
+    /// Whether the session starts without a connection and keeps retrying. Implies reconnecting. Default: false.
+    pub offline: bool,
+    /// The most publications that are buffered while disconnected. Default: 0, so they fail.
+    pub waiting_publications: usize,
+    /// The invitation that identifies this client's team to the broker. Default: none.
+    pub invitation: Option<String>,
+}
