@@ -2,32 +2,23 @@
 
 use super::*;
 use crate::{Delivery, ResumeToken};
-use enroute_protocol::{Attachment, CommandExt, DurableCommand, Gap, Home, Position, Purpose, RejectionKind};
+use enroute_protocol::{Attachment, CommandExt, DurableCommand, Gap, Home, Purpose, RejectionKind};
 use enroute_wire::ClientFrameExt;
 use std::sync::Arc;
 
 impl Broker {
     /// The next numbered publication.
     async fn next_numbered(&mut self) -> (RequestId, u64) {
-        loop {
-            match self.next().await {
-                ClientFrame::PublishAs { request, purpose: Purpose::Numbered(number), .. } => return (request, number),
-                ClientFrame::Credit { .. } | ClientFrame::KeepAlive => {}
-                frame => panic!("{frame:?}"),
-            }
+        match self.next_request().await {
+            ClientFrame::PublishAs { request, purpose: Purpose::Numbered(number), .. } => (request, number),
+            frame => panic!("{frame:?}"),
         }
     }
 
     /// Answers the attachment that follows a reconnect.
     pub(super) async fn reattach(&mut self, reply: Reply) -> Attachment {
-        let mut chunk = [0; 4096];
         loop {
-            let Some(frame) = self.frames.next_frame().unwrap() else {
-                let count = self.stream.read(&mut chunk).await.unwrap();
-                assert!(count > 0, "the session has gone");
-                self.frames.push(&chunk[..count]);
-                continue;
-            };
+            let frame = self.next_frame().await;
             if let Some(ClientFrameExt::Command { request, command }) = ClientFrameExt::decode(&frame).unwrap() {
                 let CommandExt::Durable { command: DurableCommand::Attach(attachment), .. } = command else {
                     panic!("{command:?}")
@@ -40,18 +31,9 @@ impl Broker {
     }
 
     pub(super) async fn deliver_at(&mut self, at: (u64, u64), sequence: u64) {
-        let subscriptions: Arc<[Arc<str>]> = ["all".into()].into();
-        let delivery =
-            enroute_protocol::Delivery { id: receipt(sequence).id, event: event().as_bytes().clone(), subscriptions };
-        let at = Position { incarnation: at.0, number: at.1 };
-        self.send(&ServerFrame::DurableDelivery {
-            at,
-            delivery,
-            durable: sequence < 100,
-            age: Duration::ZERO,
-            tries: 0,
-        })
-        .await;
+        let (at, delivery) = (Position { incarnation: at.0, number: at.1 }, delivery(sequence, &["all"], &event()));
+        let (durable, age) = (sequence < 100, Duration::ZERO);
+        self.send(&ServerFrame::DurableDelivery { at, delivery, durable, age, tries: 0 }).await;
     }
 }
 
@@ -61,8 +43,7 @@ fn sequence(delivery: Option<Delivery>) -> u64 {
 
 #[tokio::test(start_paused = true)]
 async fn numbered_events_are_published_again_in_order_until_they_are_answered() {
-    let options = Options { reconnect: true, ..Options::default() };
-    let (client, mut broker, mut streams) = start(options, 2).await;
+    let (client, mut broker, mut streams) = start(reconnecting(), 2).await;
     let mut publisher = tokio::join!(client.publisher("meter"), broker.confirm()).0.unwrap();
     assert_eq!(publisher.last(), 7);
     let mut publications = Vec::new();
@@ -87,8 +68,7 @@ async fn numbered_events_are_published_again_in_order_until_they_are_answered() 
 
 #[tokio::test(start_paused = true)]
 async fn redeliveries_after_a_reconnect_are_deduplicated() {
-    let options = Options { reconnect: true, ..Options::default() };
-    let (client, mut broker, mut streams) = start(options, 4).await;
+    let (client, mut broker, mut streams) = start(reconnecting(), 4).await;
     let mut all = tokio::join!(client.durable("all", Filter::always()), broker.confirm()).0.unwrap();
     broker.deliver_at((1, 5), 1).await;
     broker.deliver_at((1, 6), 2).await;
@@ -111,8 +91,7 @@ async fn redeliveries_after_a_reconnect_are_deduplicated() {
 
 #[tokio::test(start_paused = true)]
 async fn a_consumer_ends_instead_of_attaching_at_another_broker() {
-    let options = Options { reconnect: true, ..Options::default() };
-    let (client, mut broker, mut streams) = start(options, 4).await;
+    let (client, mut broker, mut streams) = start(reconnecting(), 4).await;
     let mut all = tokio::join!(client.durable("all", Filter::always()), broker.confirm()).0.unwrap();
     broker.deliver_at((9, 5), 1).await;
     let first = all.next().await.unwrap();
@@ -128,8 +107,7 @@ async fn a_consumer_ends_instead_of_attaching_at_another_broker() {
 
 #[tokio::test(start_paused = true)]
 async fn a_reconnect_neither_reverts_a_filter_nor_recreates_a_subscription() {
-    let options = Options { reconnect: true, ..Options::default() };
-    let (client, mut broker, mut streams) = start(options, 4).await;
+    let (client, mut broker, mut streams) = start(reconnecting(), 4).await;
     let mut all = tokio::join!(client.durable("all", Filter::always()), broker.confirm()).0.unwrap();
     drop(broker);
     let mut broker = Broker::accept(streams.recv().await.unwrap(), 4).await;
@@ -141,8 +119,7 @@ async fn a_reconnect_neither_reverts_a_filter_nor_recreates_a_subscription() {
 
 #[tokio::test(start_paused = true)]
 async fn acknowledged_events_are_delivered_again_if_the_subscription_was_moved_back() {
-    let options = Options { reconnect: true, ..Options::default() };
-    let (client, mut broker, mut streams) = start(options, 4).await;
+    let (client, mut broker, mut streams) = start(reconnecting(), 4).await;
     let mut all = tokio::join!(client.durable("all", Filter::always()), broker.confirm()).0.unwrap();
     broker.deliver_at((1, 5), 1).await;
     let first = all.next().await.unwrap();
@@ -194,8 +171,7 @@ async fn a_replay_reports_its_gaps_and_its_token_covers_only_what_was_read() {
 
 #[tokio::test(start_paused = true)]
 async fn a_replay_resumes_after_its_last_durable_event() {
-    let options = Options { reconnect: true, ..Options::default() };
-    let (client, mut broker, mut streams) = start(options, 4).await;
+    let (client, mut broker, mut streams) = start(reconnecting(), 4).await;
     let replay = client.replay("all", Filter::always(), Duration::from_secs(60), None);
     let mut replay = tokio::join!(replay, broker.confirm()).0.unwrap();
     broker.deliver_at((9, 1), 1).await;
@@ -224,25 +200,15 @@ async fn newest_by_returns_the_last_value_of_each_key() {
             "" => event(),
             symbol => Event::builder().attribute("symbol", symbol).build().unwrap(),
         };
-        let subscriptions = ["all".into()].into();
-        let delivery =
-            enroute_protocol::Delivery { id: receipt(number).id, event: event.as_bytes().clone(), subscriptions };
+        let mut delivery = delivery(number, &["all"], &event);
         // An event that arrives earlier from another broker may be the newer one.
         let (origin, age) = if number == 1 { (BrokerId(9), 10) } else { (BrokerId(1), 20) };
-        let (id, age) = (EventId { origin, ..receipt(number).id }, Duration::from_secs(age));
-        let delivery = enroute_protocol::Delivery { id, ..delivery };
+        delivery.id.origin = origin;
+        let (at, age) = (Position { incarnation: 1, number }, Duration::from_secs(age));
         if symbol == "c" {
             broker.send(&ServerFrame::CaughtUp("all".into())).await;
         }
-        broker
-            .send(&ServerFrame::DurableDelivery {
-                at: Position { incarnation: 1, number },
-                delivery,
-                durable: true,
-                tries: 0,
-                age,
-            })
-            .await;
+        broker.send(&ServerFrame::DurableDelivery { at, delivery, durable: true, tries: 0, age }).await;
     }
     let newest: Vec<u64> = replay.newest_by("symbol").await.iter().map(|delivery| delivery.id.sequence).collect();
     assert_eq!(newest, [1, 2]);

@@ -1,38 +1,30 @@
 //! Queue groups and request-reply.
 
 use super::*;
-use crate::{RequestError, Sharing};
-use enroute_protocol::{Position, Purpose};
+use crate::{MemberOptions, RequestError};
+use enroute_protocol::Purpose;
 
 impl Broker {
     /// Confirms the next request, and returns its token.
-    async fn next_request_token(&mut self) -> u64 {
-        loop {
-            match self.next().await {
-                ClientFrame::PublishAs { request, purpose: Purpose::Request(token), .. } => {
-                    self.answer(request, 1, 1).await;
-                    return token;
-                }
-                ClientFrame::Credit { .. } | ClientFrame::KeepAlive => {}
-                frame => panic!("{frame:?}"),
-            }
-        }
+    pub(super) async fn next_request_token(&mut self) -> u64 {
+        let frame = self.next_request().await;
+        let ClientFrame::PublishAs { request, purpose: Purpose::Request(token), .. } = frame else {
+            panic!("{frame:?}")
+        };
+        self.answer(request, 1, 1).await;
+        token
     }
 
-    async fn reply_to(&mut self, token: u64, event: &[u8]) {
+    pub(super) async fn reply_to(&mut self, token: u64, event: &[u8]) {
         let to = EventId::of_request(BrokerId(1), token);
         self.send(&ServerFrame::Answer { to, event: event.to_vec().into() }).await;
     }
 }
 
-fn acknowledged(number: u64) -> Command {
-    Command::Acknowledge { name: "all".into(), upto: Position { incarnation: 1, number } }
-}
-
 #[tokio::test]
 async fn a_member_acknowledges_on_drop_and_leaves_unread_events_to_others() {
     let (client, mut broker, _streams) = start(Options::default(), 8).await;
-    let member = client.group("all", Filter::always(), Sharing::default());
+    let member = client.group("all", Filter::always(), MemberOptions::default());
     let mut member = tokio::join!(member, broker.confirm()).0.unwrap();
     for number in 1..=4 {
         broker.deliver_at((1, number), number).await;
@@ -40,9 +32,9 @@ async fn a_member_acknowledges_on_drop_and_leaves_unread_events_to_others() {
     let (first, second, third) = (member.next().await, member.next().await, member.next().await);
     assert_eq!(second.as_ref().map(|job| job.id.sequence), Some(2));
     drop(second);
-    assert_eq!(broker.confirm().await, acknowledged(2));
+    assert_eq!(broker.confirm().await, acknowledge(2));
     drop(member);
-    assert_eq!([broker.confirm().await, broker.confirm().await], [acknowledged(1), acknowledged(3)]);
+    assert_eq!([broker.confirm().await, broker.confirm().await], [acknowledge(1), acknowledge(3)]);
     assert_eq!(broker.confirm().await, Command::Unsubscribe { name: "all".into() });
     drop((first, third));
     let (status, frame) = (client.status_json(), broker.next());

@@ -4,12 +4,18 @@ use crate::connection::request_queue::session_ended;
 use crate::{Client, ClientError, DialTarget, Notice, Options, Publication, Settings, Subscribed};
 use bytes::BytesMut;
 use enroute_filter::{Event, Filter, Limits};
-use enroute_protocol::{BrokerId, Command, EventId, Receipt, Refusal, Reply, RequestId};
-use enroute_wire::{CLIENT_VERSIONS, ClientFrame, FrameReader, Goodbye, ServerFrame, ServerHello, ShortText, Traffic};
+use enroute_protocol::{BrokerId, Command, EventId, Position, Receipt, Refusal, Reply, RequestId};
+use enroute_wire::{
+    CLIENT_VERSIONS, ClientFrame, Frame, FrameReader, Goodbye, ServerFrame, ServerHello, ShortText, Traffic,
+};
 use futures::FutureExt;
+use std::future::{Ready, ready};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 use tokio::sync::mpsc;
+
+/// The broker's ends of a session's connections.
+type Streams = mpsc::UnboundedReceiver<DuplexStream>;
 
 /// The broker's end of a connection.
 struct Broker {
@@ -32,52 +38,51 @@ impl Broker {
     async fn accept_as(id: BrokerId, version: u16, stream: DuplexStream, max_requests: u32) -> Broker {
         let mut broker = Broker { stream, frames: FrameReader::new(Traffic::FromClient), credit: 0 };
         assert!(matches!(broker.next().await, ClientFrame::Hello(_)));
-        let hello = ServerHello {
-            version,
-            broker: id,
-            max_requests,
-            limits: Limits::default(),
-            software: ShortText::clip("a test"),
-        };
-        broker.send(&ServerFrame::Hello(hello)).await;
+        let (limits, software) = (Limits::default(), ShortText::clip("a test"));
+        broker.send(&ServerFrame::Hello(ServerHello { version, broker: id, max_requests, limits, software })).await;
         broker
     }
 
-    async fn next(&mut self) -> ClientFrame {
-        let mut chunk = [0; 4096];
+    async fn next_frame(&mut self) -> Frame {
         loop {
             if let Some(frame) = self.frames.next_frame().unwrap() {
-                let frame = ClientFrame::decode(frame).unwrap();
-                if let ClientFrame::Credit { deliveries } = frame {
-                    self.credit += deliveries;
-                }
                 return frame;
             }
-            let count = self.stream.read(&mut chunk).await.unwrap();
+            let count = self.stream.read(self.frames.room(4096)).await.unwrap();
             assert!(count > 0, "the session has gone");
-            self.frames.push(&chunk[..count]);
+            self.frames.filled(count);
         }
     }
 
-    /// The next request, which must be a command.
+    async fn next(&mut self) -> ClientFrame {
+        let frame = ClientFrame::decode(self.next_frame().await).unwrap();
+        if let ClientFrame::Credit { deliveries } = frame {
+            self.credit += deliveries;
+        }
+        frame
+    }
+
+    /// The next frame other than credit or a heartbeat.
+    async fn next_request(&mut self) -> ClientFrame {
+        loop {
+            match self.next().await {
+                ClientFrame::Credit { .. } | ClientFrame::KeepAlive => {}
+                frame => return frame,
+            }
+        }
+    }
+
     async fn next_command(&mut self) -> (RequestId, Command) {
-        loop {
-            match self.next().await {
-                ClientFrame::Request { request, command } => return (request, command),
-                ClientFrame::Credit { .. } | ClientFrame::KeepAlive => {}
-                frame => panic!("{frame:?}"),
-            }
+        match self.next_request().await {
+            ClientFrame::Request { request, command } => (request, command),
+            frame => panic!("{frame:?}"),
         }
     }
 
-    /// The number of the next request, which must be a publication.
     async fn next_publication(&mut self) -> RequestId {
-        loop {
-            match self.next().await {
-                ClientFrame::Publish { request, .. } => return request,
-                ClientFrame::Credit { .. } | ClientFrame::KeepAlive => {}
-                frame => panic!("{frame:?}"),
-            }
+        match self.next_request().await {
+            ClientFrame::Publish { request, .. } => request,
+            frame => panic!("{frame:?}"),
         }
     }
 
@@ -101,17 +106,33 @@ fn event() -> Event {
     Event::builder().build().unwrap()
 }
 
-/// Starts a session, and returns it with its broker and the receiver of its later connections.
-async fn start(options: Options, max_requests: u32) -> (Client, Broker, mpsc::UnboundedReceiver<DuplexStream>) {
-    let (sender, mut streams) = mpsc::unbounded_channel();
+fn delivery(sequence: u64, names: &[&str], event: &Event) -> enroute_protocol::Delivery {
+    let subscriptions = names.iter().map(|&name| name.into()).collect();
+    enroute_protocol::Delivery { id: receipt(sequence).id, event: event.as_bytes().clone(), subscriptions }
+}
+
+fn acknowledge(number: u64) -> Command {
+    Command::Acknowledge { name: "all".into(), upto: Position { incarnation: 1, number } }
+}
+
+fn reconnecting() -> Options {
+    Options { reconnect: true, ..Options::default() }
+}
+
+/// A function that opens a pipe for each connection, and the receiver of the other ends.
+fn pipes() -> (impl Fn() -> Ready<Result<DuplexStream, ClientError>>, Streams) {
+    let (sender, streams) = mpsc::unbounded_channel();
     let connect = move || {
         let (near, far) = tokio::io::duplex(1 << 16);
-        std::future::ready(sender.send(far).map(|()| near).map_err(|_| ClientError::disconnected("the test is over")))
+        ready(sender.send(far).map(|()| near).map_err(|_| session_ended()))
     };
-    let accept = async {
-        let stream = streams.recv().await.unwrap();
-        Broker::accept(stream, max_requests).await
-    };
+    (connect, streams)
+}
+
+/// Starts a session, and returns it with its broker and its later connections.
+async fn start(options: Options, max_requests: u32) -> (Client, Broker, Streams) {
+    let (connect, mut streams) = pipes();
+    let accept = async { Broker::accept(streams.recv().await.unwrap(), max_requests).await };
     let (client, broker) = tokio::join!(Client::start(connect, options), accept);
     (client.unwrap(), broker, streams)
 }
@@ -165,9 +186,8 @@ async fn a_large_read_is_delivered_even_if_the_stream_pauses_or_ends() {
     assert!(matches!(broker.next().await, ClientFrame::Credit { .. }));
     let mut bytes = BytesMut::new();
     for sequence in 0..60 {
-        let event = Event::builder().payload(vec![0; 900]).build().unwrap().as_bytes().clone();
-        let delivery = enroute_protocol::Delivery { id: receipt(sequence).id, subscriptions: [].into(), event };
-        ServerFrame::Delivery(delivery).encode(&mut bytes).unwrap();
+        let event = Event::builder().payload(vec![0; 900]).build().unwrap();
+        ServerFrame::Delivery(delivery(sequence, &[], &event)).encode(&mut bytes).unwrap();
     }
     for is_last in [false, false, true] {
         broker.stream.write_all(&bytes).await.unwrap();
@@ -195,10 +215,8 @@ async fn credit_is_sent_while_the_request_window_is_full() {
         }
     }
     for sequence in 0..2 {
-        let id = receipt(sequence).id;
-        let delivery = enroute_protocol::Delivery { id, event: event().as_bytes().clone(), subscriptions: [].into() };
-        broker.send(&ServerFrame::Delivery(delivery)).await;
-        assert_eq!(client.next().await.map(|delivery| delivery.id), Some(id));
+        broker.send(&ServerFrame::Delivery(delivery(sequence, &[], &event()))).await;
+        assert_eq!(client.next().await.map(|delivery| delivery.id), Some(receipt(sequence).id));
     }
     assert!(matches!(broker.next().await, ClientFrame::Credit { .. }), "though the first is not answered");
     broker.answer(first.unwrap(), 1, 7).await;
@@ -211,8 +229,7 @@ async fn credit_is_sent_while_the_request_window_is_full() {
 
 #[tokio::test(start_paused = true)]
 async fn every_publication_is_answered_once_or_fails_over_many_connections() {
-    let options = Options { reconnect: true, ..Options::default() };
-    let (client, mut broker, mut streams) = start(options, 4).await;
+    let (client, mut broker, mut streams) = start(reconnecting(), 4).await;
     for round in 0..20u64 {
         let answered = (round % 5) as usize;
         // Some have receipts, some are sent, some wait for the window, and some wait for the session's task.
@@ -239,11 +256,9 @@ async fn every_publication_is_answered_once_or_fails_over_many_connections() {
     }
     let publications = publish(&client, 3).await;
     drop(client);
-    let mut count = 0;
-    while count < 3 {
+    for sequence in 0..3 {
         let request = broker.next_publication().await;
-        broker.answer(request, 1, count).await;
-        count += 1;
+        broker.answer(request, 1, sequence).await;
     }
     for (publication, sequence) in publications.into_iter().zip(0..) {
         assert_eq!(publication.await, Ok(receipt(sequence)), "what was handed over is sent though the session is over");
@@ -260,14 +275,13 @@ async fn brokers_are_tried_in_turn_after_a_loss_the_next_one_first() {
         sender.send((broker, far)).unwrap();
         std::future::ready(result)
     };
-    let options = Options { reconnect: true, ..Options::default() };
     let accept = async {
         assert_eq!(tried.recv().await.unwrap().0, 0);
         let (broker, stream) = tried.recv().await.unwrap();
         (broker, Broker::accept(stream, 4).await)
     };
     let (client, (first, broker)) =
-        tokio::join!(Client::start_remote(3, connect, options, Settings::default()), accept);
+        tokio::join!(Client::start_remote(3, connect, reconnecting(), Settings::default()), accept);
     let client = client.unwrap();
     drop(broker);
     let mut places = vec![first];
@@ -293,13 +307,9 @@ async fn the_error_names_every_unreachable_broker() {
 }
 
 /// Like [`start`], for a reconnecting session over a network.
-async fn start_remote(version: u16) -> (Client, Broker, mpsc::UnboundedReceiver<DuplexStream>) {
-    let (sender, mut streams) = mpsc::unbounded_channel();
-    let connect = move |_| {
-        let (near, far) = tokio::io::duplex(1 << 16);
-        std::future::ready(sender.send(far).map(|()| near).map_err(|_| ClientError::disconnected("the test is over")))
-    };
-    let options = Options { reconnect: true, ..Options::default() };
+async fn start_remote(version: u16) -> (Client, Broker, Streams) {
+    let (pipe, mut streams) = pipes();
+    let (connect, options) = (move |_| pipe(), reconnecting());
     let accept = async { Broker::accept_in(version, streams.recv().await.unwrap(), 8).await };
     let (client, broker) = tokio::join!(Client::start_remote(1, connect, options, Settings::default()), accept);
     (client.unwrap(), broker, streams)
@@ -308,13 +318,13 @@ async fn start_remote(version: u16) -> (Client, Broker, mpsc::UnboundedReceiver<
 #[tokio::test(start_paused = true)]
 async fn only_a_broker_without_heartbeats_times_out() {
     let (client, mut broker, mut streams) = start_remote(2).await;
-    let mut keepalive = 0;
+    let mut heartbeats = 0;
     for _ in 0..20 {
         tokio::time::sleep(Duration::from_secs(5)).await; // sleep: the time is virtual
         broker.send(&ServerFrame::KeepAlive).await;
-        keepalive += u32::from(matches!(broker.next().await, ClientFrame::KeepAlive));
+        heartbeats += u32::from(matches!(broker.next().await, ClientFrame::KeepAlive));
     }
-    assert!(keepalive >= 19, "the application takes nothing, and yet heartbeats are sent: {keepalive}");
+    assert!(heartbeats >= 19, "the application takes nothing, and yet heartbeats are sent: {heartbeats}");
     let silent = tokio::time::Instant::now();
     let notice = client.next_notice().await;
     assert!(matches!(&notice, Some(Notice::Disconnected { reason }) if reason.contains("no heartbeat")), "{notice:?}");
@@ -418,21 +428,15 @@ async fn losses_are_reported_and_unsupported_requests_are_not_sent() {
 
 #[tokio::test(start_paused = true)]
 async fn a_wrong_peer_id_is_reported_once() {
-    let (sender, mut streams) = mpsc::unbounded_channel();
+    let (pipe, mut streams) = pipes();
     let mut tries = 0;
     let connect = move |_| {
         tries += 1;
-        let (near, far) = tokio::io::duplex(1 << 16);
         let other = ClientError::Address { address: "here".into(), reason: "another broker answers".into() };
-        std::future::ready(if (2..9).contains(&tries) {
-            Err(other)
-        } else {
-            sender.send(far).map(|()| near).map_err(|_| session_ended())
-        })
+        if (2..9).contains(&tries) { ready(Err(other)) } else { pipe() }
     };
-    let options = Options { reconnect: true, ..Options::default() };
     let accept = async { Broker::accept(streams.recv().await.unwrap(), 4).await };
-    let (client, broker) = tokio::join!(Client::start_remote(1, connect, options, Settings::default()), accept);
+    let (client, broker) = tokio::join!(Client::start_remote(1, connect, reconnecting(), Settings::default()), accept);
     let client = client.unwrap();
     drop(broker);
     let _broker = Broker::accept(streams.recv().await.unwrap(), 4).await;
@@ -474,4 +478,5 @@ mod durable;
 mod groups;
 mod offline;
 mod shared;
+mod streams;
 mod subscriptions;

@@ -6,15 +6,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 /// Starts an offline session. It can connect once the returned flag is set.
-pub(super) async fn start_offline(waiting: usize) -> (Client, Arc<AtomicBool>, mpsc::UnboundedReceiver<DuplexStream>) {
-    let (sender, streams) = mpsc::unbounded_channel();
+pub(super) async fn start_offline(waiting: usize) -> (Client, Arc<AtomicBool>, Streams) {
+    let (pipe, streams) = pipes();
     let is_up = Arc::new(AtomicBool::new(false));
     let there = Arc::clone(&is_up);
     let connect = move |_| {
-        let (near, far) = tokio::io::duplex(1 << 16);
-        let unreachable = || ClientError::Unreachable { address: "here".into(), reason: "no listener".into() };
-        let result = if there.load(Ordering::Relaxed) { Ok(near) } else { Err(unreachable()) };
-        std::future::ready(result.and_then(|near| sender.send(far).map(|()| near).map_err(|_| session_ended())))
+        let unreachable = ClientError::Unreachable { address: "here".into(), reason: "no listener".into() };
+        if there.load(Ordering::Relaxed) { pipe() } else { ready(Err(unreachable)) }
     };
     let settings = Settings { offline: true, waiting_publications: waiting, invitation: None };
     let client = Client::start_remote(2, connect, Options::default(), settings).await.expect("no broker is needed");
@@ -27,19 +25,16 @@ fn numbered(number: i64) -> Event {
 
 /// Confirms the next request, and returns a short description of it.
 async fn next_description(broker: &mut Broker) -> String {
-    loop {
-        match broker.next().await {
-            ClientFrame::Publish { request, event } => {
-                broker.answer(request, 1, 1).await;
-                return Event::from_bytes(event, &Limits::default()).unwrap().to_json();
-            }
-            ClientFrame::Request { request, command } => {
-                broker.send(&ServerFrame::Reply { request, reply: Reply::InForce { brokers: 0 } }).await;
-                return format!("{command:?}").split_once(", filter").unwrap().0.into();
-            }
-            ClientFrame::Credit { .. } | ClientFrame::KeepAlive => {}
-            frame => panic!("{frame:?}"),
+    match broker.next_request().await {
+        ClientFrame::Publish { request, event } => {
+            broker.answer(request, 1, 1).await;
+            Event::from_bytes(event, &Limits::default()).unwrap().to_json()
         }
+        ClientFrame::Request { request, command } => {
+            broker.send(&ServerFrame::Reply { request, reply: Reply::InForce { brokers: 0 } }).await;
+            format!("{command:?}").split_once(", filter").unwrap().0.into()
+        }
+        frame => panic!("{frame:?}"),
     }
 }
 

@@ -1,16 +1,11 @@
 //! Shared durable subscriptions, across reconnects.
 
 use super::*;
-use crate::{Portion, SharedSubscription};
-use enroute_protocol::Position;
+use crate::{ConsumerLimits, SharedSubscription};
 
 async fn begin(client: &Client, broker: &mut Broker) -> SharedSubscription {
-    let subscribing = client.durable_shared("all", Filter::always(), Portion::default());
+    let subscribing = client.durable_shared("all", Filter::always(), ConsumerLimits::default());
     tokio::join!(subscribing, broker.confirm()).0.unwrap()
-}
-
-fn acknowledge(number: u64) -> Command {
-    Command::Acknowledge { name: "all".into(), upto: Position { incarnation: 1, number } }
 }
 
 fn refuse(number: u64, reason: &str) -> Command {
@@ -39,8 +34,7 @@ async fn each_message_is_acked_or_nacked_separately() {
 
 #[tokio::test(start_paused = true)]
 async fn a_message_in_flight_is_not_repeated_after_a_reconnect() {
-    let options = Options { reconnect: true, ..Options::default() };
-    let (client, mut broker, mut streams) = start(options, 8).await;
+    let (client, mut broker, mut streams) = start(reconnecting(), 8).await;
     let mut all = begin(&client, &mut broker).await;
     for number in 1..=3 {
         broker.deliver_at((1, number), number).await;

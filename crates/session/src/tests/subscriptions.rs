@@ -2,7 +2,6 @@
 
 use super::*;
 use crate::{Subscription, WhenFull};
-use std::sync::Arc;
 
 impl Broker {
     /// Confirms the next command, and returns it.
@@ -25,16 +24,13 @@ impl Broker {
     }
 
     /// Delivers an event as soon as the session has granted credit.
-    async fn deliver(&mut self, sequence: u64, names: &[&str]) {
+    pub(super) async fn deliver(&mut self, sequence: u64, names: &[&str]) {
         while self.credit == 0 {
             let frame = self.next().await;
             assert!(matches!(frame, ClientFrame::Credit { .. } | ClientFrame::KeepAlive), "{frame:?}");
         }
         self.credit -= 1;
-        let subscriptions: Arc<[Arc<str>]> = names.iter().map(|&name| name.into()).collect();
-        let event = event().as_bytes().clone();
-        let delivery = enroute_protocol::Delivery { id: receipt(sequence).id, event, subscriptions };
-        self.send(&ServerFrame::Delivery(delivery)).await;
+        self.send(&ServerFrame::Delivery(delivery(sequence, names, &event()))).await;
     }
 }
 
