@@ -25,7 +25,7 @@
 
 use crate::control::check_text;
 use crate::event::{EVENT_ID, check_event, put_event_id, read_event_bytes, read_event_id};
-use crate::frame::{check_length, put_frame};
+use crate::frame::{check_length, put_fields, put_frame};
 use crate::hello::{VersionRange, put_invitation, read_invitation};
 use crate::layout::{Reader, put_text, put_varint};
 use crate::names::{Names, check_names};
@@ -258,8 +258,7 @@ impl ClientFrame {
             }
             Kind::StatusRequest => {
                 let request = read_request_id(&mut reader)?;
-                reader.finish()?;
-                Ok(ClientFrame::StatusRequest { request })
+                reader.finish().map(|()| ClientFrame::StatusRequest { request })
             }
             Kind::Trace => {
                 let request = read_request_id(&mut reader)?;
@@ -267,8 +266,7 @@ impl ClientFrame {
             }
             Kind::Credit => {
                 let deliveries = reader.u32("deliveries")?;
-                reader.finish()?;
-                Ok(ClientFrame::Credit { deliveries })
+                reader.finish().map(|()| ClientFrame::Credit { deliveries })
             }
             Kind::KeepAlive => reader.finish().map(|()| ClientFrame::KeepAlive),
             Kind::Goodbye => Ok(ClientFrame::Goodbye(Goodbye::read(reader.peek())?)),
@@ -282,29 +280,21 @@ impl ClientFrame {
     /// A name, filter or event exceeds the limits. `out` is unchanged then.
     pub fn encode(&self, out: &mut BytesMut) -> Result<(), WireError> {
         match self {
-            ClientFrame::Hello(hello) => put_frame(out, Kind::ClientHello, |out| {
-                hello.put(out);
-                Ok(())
-            }),
+            ClientFrame::Hello(hello) => put_fields(out, Kind::ClientHello, |out| hello.put(out)),
             ClientFrame::Request { request, command } => put_frame(out, Kind::Request, |out| {
                 check_text(Kind::Request, "name", name_of(command))?;
                 codec::put(out, Kind::Request, &(request, command))
             }),
             ClientFrame::Publish { request, event } => encode_publish(*request, event, out),
             ClientFrame::PublishAs { request, purpose, event } => encode_publish_as(*request, *purpose, event, out),
-            ClientFrame::StatusRequest { request } => put_frame(out, Kind::StatusRequest, |out| {
-                out.put_u64_le(request.0);
-                Ok(())
-            }),
-            ClientFrame::Trace { request, event } => put_frame(out, Kind::Trace, |out| {
+            ClientFrame::StatusRequest { request } => {
+                put_fields(out, Kind::StatusRequest, |out| out.put_u64_le(request.0))
+            }
+            ClientFrame::Trace { request, event } => put_fields(out, Kind::Trace, |out| {
                 out.put_u64_le(request.0);
                 out.put_slice(event);
-                Ok(())
             }),
-            ClientFrame::Credit { deliveries } => put_frame(out, Kind::Credit, |out| {
-                out.put_u32_le(*deliveries);
-                Ok(())
-            }),
+            ClientFrame::Credit { deliveries } => put_fields(out, Kind::Credit, |out| out.put_u32_le(*deliveries)),
             ClientFrame::KeepAlive => put_frame(out, Kind::KeepAlive, |_| Ok(())),
             ClientFrame::Goodbye(goodbye) => goodbye.put_frame(out),
         }
@@ -317,10 +307,9 @@ impl ClientFrame {
 /// The event exceeds the limits. `out` is unchanged then.
 #[inline]
 pub fn encode_publish(request: RequestId, event: &[u8], out: &mut BytesMut) -> Result<(), WireError> {
-    put_frame(out, Kind::Publish, |out| {
+    put_fields(out, Kind::Publish, |out| {
         out.put_u64_le(request.0);
         out.put_slice(event);
-        Ok(())
     })
 }
 
@@ -334,23 +323,23 @@ pub fn encode_publish_as(
     event: &[u8],
     out: &mut BytesMut,
 ) -> Result<(), WireError> {
-    let (promise, number) = match purpose {
-        Purpose::Event(Mode::Reliable) => (RELIABLE, None),
-        Purpose::Event(Mode::Durable) => (DURABLE, None),
+    let tag = match purpose {
+        Purpose::Event(Mode::Reliable) => RELIABLE,
+        Purpose::Event(Mode::Durable) => DURABLE,
         Purpose::Event(_) => return encode_publish(request, event, out),
-        Purpose::Numbered(number) => (NUMBERED, Some(number)),
-        Purpose::Request(token) => (REQUEST, Some(token)),
-        Purpose::Answer(_) => (ANSWER, None),
+        Purpose::Numbered(_) => NUMBERED,
+        Purpose::Request(_) => REQUEST,
+        Purpose::Answer(_) => ANSWER,
     };
-    put_frame(out, Kind::PublishAs, |out| {
+    put_fields(out, Kind::PublishAs, |out| {
         out.put_u64_le(request.0);
-        out.put_u8(promise);
-        number.into_iter().for_each(|number| out.put_u64_le(number));
-        if let Purpose::Answer(to) = purpose {
-            put_event_id(out, to);
+        out.put_u8(tag);
+        match purpose {
+            Purpose::Numbered(number) | Purpose::Request(number) => out.put_u64_le(number),
+            Purpose::Answer(to) => put_event_id(out, to),
+            Purpose::Event(_) => {}
         }
         out.put_slice(event);
-        Ok(())
     })
 }
 
@@ -489,13 +478,11 @@ impl ServerFrame {
             Kind::Delivery => Ok(ServerFrame::Delivery(read_delivery(kind, reader, names)?)),
             Kind::Lost => {
                 let events = reader.u64("events")?;
-                reader.finish()?;
-                Ok(ServerFrame::Lost { events })
+                reader.finish().map(|()| ServerFrame::Lost { events })
             }
             Kind::Gap => {
                 let gap = Gap { after: read_event_id(&mut reader)?, until: read_event_id(&mut reader)? };
-                reader.finish()?;
-                Ok(ServerFrame::Gap(gap))
+                reader.finish().map(|()| ServerFrame::Gap(gap))
             }
             Kind::DurableDelivery => {
                 let at = Position { incarnation: reader.u64("incarnation")?, number: reader.u64("number")? };
@@ -531,39 +518,27 @@ impl ServerFrame {
     /// A reply, a status, an event or its list of names exceeds the limits. `out` is unchanged then.
     pub fn encode(&self, out: &mut BytesMut) -> Result<(), WireError> {
         match self {
-            ServerFrame::Hello(hello) => put_frame(out, Kind::ServerHello, |out| {
-                hello.put(out);
-                Ok(())
-            }),
-            ServerFrame::HelloRefused(refused) => put_frame(out, Kind::HelloRefused, |out| {
-                refused.put(out);
-                Ok(())
-            }),
+            ServerFrame::Hello(hello) => put_fields(out, Kind::ServerHello, |out| hello.put(out)),
+            ServerFrame::HelloRefused(refused) => put_fields(out, Kind::HelloRefused, |out| refused.put(out)),
             ServerFrame::Reply { request, reply } => {
                 put_frame(out, Kind::Reply, |out| codec::put(out, Kind::Reply, &(request, reply)))
             }
-            ServerFrame::Status { request, json } => put_frame(out, Kind::Status, |out| {
+            ServerFrame::Status { request, json } => put_fields(out, Kind::Status, |out| {
                 out.put_u64_le(request.0);
                 out.put_slice(json.as_bytes());
-                Ok(())
             }),
-            ServerFrame::Receipts { first, count, receipt } => put_frame(out, Kind::Receipts, |out| {
+            ServerFrame::Receipts { first, count, receipt } => put_fields(out, Kind::Receipts, |out| {
                 out.put_u64_le(first.0);
                 out.put_u32_le(*count);
                 out.put_u32_le(receipt.destinations);
                 out.put_u8(receipt.complete.into());
                 put_event_id(out, receipt.id);
-                Ok(())
             }),
             ServerFrame::Delivery(delivery) => encode_delivery(delivery, out),
-            ServerFrame::Lost { events } => put_frame(out, Kind::Lost, |out| {
-                out.put_u64_le(*events);
-                Ok(())
-            }),
-            ServerFrame::Gap(gap) => put_frame(out, Kind::Gap, |out| {
+            ServerFrame::Lost { events } => put_fields(out, Kind::Lost, |out| out.put_u64_le(*events)),
+            ServerFrame::Gap(gap) => put_fields(out, Kind::Gap, |out| {
                 put_event_id(out, gap.after);
                 put_event_id(out, gap.until);
-                Ok(())
             }),
             ServerFrame::DurableDelivery { at, delivery, durable, age, tries } => {
                 put_frame(out, Kind::DurableDelivery, |out| {
@@ -575,10 +550,9 @@ impl ServerFrame {
                     put_delivery(delivery, out)
                 })
             }
-            ServerFrame::Answer { to, event } => put_frame(out, Kind::Answer, |out| {
+            ServerFrame::Answer { to, event } => put_fields(out, Kind::Answer, |out| {
                 put_event_id(out, *to);
                 out.put_slice(event);
-                Ok(())
             }),
             ServerFrame::TakenOver(name) => put_name(Kind::TakenOver, name, out),
             ServerFrame::CaughtUp(name) => put_name(Kind::CaughtUp, name, out),

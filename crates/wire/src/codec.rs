@@ -58,6 +58,6 @@ pub(crate) fn read_first<T: DeserializeOwned>(kind: Kind, content: &[u8]) -> Res
 }
 
 /// Clips the error message, because it may quote the input.
-fn malformed(kind: Kind, error: &impl ToString) -> WireError {
+pub(crate) fn malformed(kind: Kind, error: &impl ToString) -> WireError {
     WireError::Malformed { kind, what: ShortText::clip(error.to_string()).to_string() }
 }

@@ -1,13 +1,13 @@
 //! The control stream between two brokers.
 
-use crate::frame::{PREFIX, put_frame};
+use crate::frame::{PREFIX, put_fields, put_frame};
 use crate::layout::Reader;
 use crate::{
     Frame, Hello, HelloAck, HelloRefused, Kind, MAX_TEXT, ShortText, Traffic, WireError, codec, signed,
     supports_signatures,
 };
 use bytes::{Bytes, BytesMut};
-use enroute_protocol::{CloseReason, LinkState, MAX_ADDRESSES, MAX_BATCH_BYTES, MAX_INVITATION, Message};
+use enroute_protocol::{CloseReason, MAX_ADDRESSES, MAX_BATCH_BYTES, MAX_INVITATION, Message};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
@@ -45,15 +45,13 @@ impl ControlFrame {
             Kind::Hello => Ok(ControlFrame::Hello(Hello::read(&mut reader)?)),
             Kind::HelloAck => Ok(ControlFrame::HelloAck(HelloAck::read(&mut reader)?)),
             Kind::HelloRefused => Ok(ControlFrame::HelloRefused(HelloRefused::read(&mut reader)?)),
-            Kind::Message => {
-                let message = codec::read(frame.kind, &frame.content)?;
-                check_texts(&message)?;
-                Ok(ControlFrame::Message(message))
-            }
-            Kind::Signed => {
-                let message = signed::read(frame)?;
-                check_texts(&message)?;
-                Ok(ControlFrame::Message(message))
+            Kind::Message | Kind::Signed => {
+                let message = if frame.kind == Kind::Signed {
+                    signed::read(frame)?
+                } else {
+                    codec::read(frame.kind, &frame.content)?
+                };
+                check_texts(&message).map(|()| ControlFrame::Message(message))
             }
             Kind::KeepAlive => reader.finish().map(|()| ControlFrame::KeepAlive),
             Kind::Goodbye => Ok(ControlFrame::Goodbye(Goodbye::read(&frame.content)?)),
@@ -67,18 +65,9 @@ impl ControlFrame {
     /// A message exceeds the limits. `out` is unchanged then.
     pub fn encode(&self, out: &mut BytesMut) -> Result<(), WireError> {
         match self {
-            ControlFrame::Hello(hello) => put_frame(out, Kind::Hello, |out| {
-                hello.put(out);
-                Ok(())
-            }),
-            ControlFrame::HelloAck(ack) => put_frame(out, Kind::HelloAck, |out| {
-                ack.put(out);
-                Ok(())
-            }),
-            ControlFrame::HelloRefused(refused) => put_frame(out, Kind::HelloRefused, |out| {
-                refused.put(out);
-                Ok(())
-            }),
+            ControlFrame::Hello(hello) => put_fields(out, Kind::Hello, |out| hello.put(out)),
+            ControlFrame::HelloAck(ack) => put_fields(out, Kind::HelloAck, |out| ack.put(out)),
+            ControlFrame::HelloRefused(refused) => put_fields(out, Kind::HelloRefused, |out| refused.put(out)),
             ControlFrame::Message(message) => encode_message(message, out),
             ControlFrame::KeepAlive => put_frame(out, Kind::KeepAlive, |_| Ok(())),
             ControlFrame::Goodbye(goodbye) => goodbye.put_frame(out),
@@ -118,18 +107,7 @@ pub fn message_size(message: &Message) -> usize {
 
 /// Link states are flooded through the whole network, so their texts are limited at the first hop.
 fn check_texts(message: &Message) -> Result<(), WireError> {
-    match message {
-        Message::LinkState(state) => check_link_state(state),
-        Message::Offer { .. }
-        | Message::Synced
-        | Message::SyncedAck
-        | Message::Scope(_)
-        | Message::Routed(_)
-        | Message::Leaf(_) => Ok(()),
-    }
-}
-
-fn check_link_state(state: &LinkState) -> Result<(), WireError> {
+    let Message::LinkState(state) = message else { return Ok(()) };
     let kind = Kind::Message;
     check_text(kind, "peer id", &state.peer_id)?;
     if state.addresses.len() > MAX_ADDRESSES {
@@ -194,20 +172,7 @@ impl Goodbye {
                 let (held_by, refused) = (Arc::from(clip(held_by)), Arc::from(clip(refused)));
                 Goodbye::Closed(CloseReason::IdClash { id: *id, held_by, refused })
             }
-            Goodbye::Closed(
-                CloseReason::Duplicate
-                | CloseReason::Oneself
-                | CloseReason::OldIncarnation
-                | CloseReason::NoPath
-                | CloseReason::Cycle
-                | CloseReason::Moved
-                | CloseReason::Full { .. },
-            )
-            | Goodbye::ShuttingDown
-            | Goodbye::Unreadable(_)
-            | Goodbye::Silent
-            | Goodbye::TooSlow
-            | Goodbye::Other(_) => self.clone(),
+            _ => self.clone(),
         }
     }
 }

@@ -11,6 +11,7 @@
 //!
 //! No notification is defined yet. Clients skip those that they do not know, so a later broker may send them.
 
+use crate::codec::malformed;
 use crate::control::check_text;
 use crate::frame::put_frame;
 use crate::layout::Reader;
@@ -105,10 +106,6 @@ impl From<ServerFrameExt> for ServerFrame {
 /// The text is not a reply that this release knows.
 pub fn decode_reply_ext(json: &str) -> Result<ReplyExt, WireError> {
     serde_json::from_str(json).map_err(|error| malformed(Kind::Status, &error))
-}
-
-fn malformed(kind: Kind, error: &serde_json::Error) -> WireError {
-    WireError::Malformed { kind, what: ShortText::clip(error.to_string()).to_string() }
 }
 
 #[cfg(test)]

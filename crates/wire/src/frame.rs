@@ -2,6 +2,7 @@
 //! frames.
 
 use crate::client::RECEIPTS;
+use crate::event::EVENT_ID;
 use crate::{MAX_CONTROL, MAX_DELIVERY_NAMES, MAX_EVENT, MAX_HELLO, MAX_NAME_BYTES, MAX_STATUS, WireError, event, mac};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use std::fmt;
@@ -148,80 +149,55 @@ impl Kind {
     /// The streams that may carry this kind of frame.
     #[inline]
     pub const fn places(self) -> &'static [Traffic] {
-        match self {
-            Kind::Hello | Kind::HelloAck | Kind::Message | Kind::Signed => &[Traffic::Control],
-            Kind::HelloRefused => &[Traffic::Control, Traffic::ToClient],
-            Kind::Goodbye | Kind::KeepAlive => &[Traffic::Control, Traffic::FromClient, Traffic::ToClient],
-            Kind::DataHello | Kind::Event => &[Traffic::Data],
-            Kind::ClientHello | Kind::Request | Kind::StatusRequest | Kind::Credit => &[Traffic::FromClient],
-            Kind::Publish | Kind::PublishAs | Kind::Trace => &[Traffic::FromClient],
-            Kind::ServerHello | Kind::Reply | Kind::Status | Kind::Delivery => &[Traffic::ToClient],
-            Kind::Receipts | Kind::Lost | Kind::Gap => &[Traffic::ToClient],
-            Kind::DurableDelivery | Kind::TakenOver | Kind::CaughtUp | Kind::Answer => &[Traffic::ToClient],
-            Kind::Judged => &[Traffic::ToClient],
-        }
+        self.properties().1
     }
 
     /// The maximum size of the content in bytes.
     pub const fn max_content(self) -> usize {
-        match self {
-            Kind::Hello | Kind::HelloAck | Kind::HelloRefused | Kind::Goodbye => MAX_HELLO,
-            Kind::DataHello | Kind::ClientHello | Kind::ServerHello => MAX_HELLO,
-            Kind::KeepAlive => 0,
-            Kind::Message | Kind::Request | Kind::Reply | Kind::Judged => MAX_CONTROL,
-            Kind::Signed => MAX_CONTROL + mac::MACS,
-            Kind::Event => event::MAX_HEADER + MAX_EVENT,
-            Kind::Publish | Kind::Trace => 8 + MAX_EVENT,
-            Kind::PublishAs => 9 + event::EVENT_ID + MAX_EVENT,
-            Kind::Gap => 2 * event::EVENT_ID,
-            Kind::StatusRequest | Kind::Lost => 8,
-            Kind::Credit => 4,
-            Kind::Receipts => RECEIPTS,
-            Kind::Status => MAX_STATUS,
-            Kind::Delivery => event::EVENT_ID + MAX_DELIVERY_NAMES + MAX_EVENT,
-            Kind::DurableDelivery => 26 + event::EVENT_ID + MAX_DELIVERY_NAMES + MAX_EVENT,
-            Kind::Answer => event::EVENT_ID + MAX_EVENT,
-            Kind::TakenOver | Kind::CaughtUp => MAX_NAME_BYTES,
-        }
+        self.properties().2
     }
 
-    const fn name(self) -> &'static str {
+    /// The display name, the allowed streams and the maximum content size.
+    #[inline(always)]
+    const fn properties(self) -> (&'static str, &'static [Traffic], usize) {
+        use Traffic::{Control, Data, FromClient, ToClient};
+        const DELIVERY: usize = EVENT_ID + MAX_DELIVERY_NAMES + MAX_EVENT;
         match self {
-            Kind::Hello => "hello",
-            Kind::HelloAck => "hello acknowledgement",
-            Kind::HelloRefused => "hello refusal",
-            Kind::Goodbye => "goodbye",
-            Kind::KeepAlive => "keep-alive",
-            Kind::Message => "control message",
-            Kind::Signed => "signed message",
-            Kind::DataHello => "data hello",
-            Kind::Event => "event",
-            Kind::ClientHello => "client hello",
-            Kind::ServerHello => "server hello",
-            Kind::Request => "request",
-            Kind::Publish => "publish",
-            Kind::StatusRequest => "status request",
-            Kind::Reply => "reply",
-            Kind::Status => "status",
-            Kind::Delivery => "delivery",
-            Kind::Credit => "credit",
-            Kind::Receipts => "receipts",
-            Kind::Lost => "lost events",
-            Kind::PublishAs => "publish with a promise",
-            Kind::Gap => "gap",
-            Kind::DurableDelivery => "durable delivery",
-            Kind::TakenOver => "taken-over subscription",
-            Kind::CaughtUp => "caught-up subscription",
-            Kind::Answer => "answer",
-            Kind::Trace => "trace",
-            Kind::Judged => "judged subscription",
+            Kind::Hello => ("hello", &[Control], MAX_HELLO),
+            Kind::HelloAck => ("hello acknowledgement", &[Control], MAX_HELLO),
+            Kind::HelloRefused => ("hello refusal", &[Control, ToClient], MAX_HELLO),
+            Kind::Goodbye => ("goodbye", &[Control, FromClient, ToClient], MAX_HELLO),
+            Kind::KeepAlive => ("keep-alive", &[Control, FromClient, ToClient], 0),
+            Kind::Message => ("control message", &[Control], MAX_CONTROL),
+            Kind::Signed => ("signed message", &[Control], MAX_CONTROL + mac::MACS),
+            Kind::DataHello => ("data hello", &[Data], MAX_HELLO),
+            Kind::Event => ("event", &[Data], event::MAX_HEADER + MAX_EVENT),
+            Kind::ClientHello => ("client hello", &[FromClient], MAX_HELLO),
+            Kind::ServerHello => ("server hello", &[ToClient], MAX_HELLO),
+            Kind::Request => ("request", &[FromClient], MAX_CONTROL),
+            Kind::Publish => ("publish", &[FromClient], 8 + MAX_EVENT),
+            Kind::StatusRequest => ("status request", &[FromClient], 8),
+            Kind::Reply => ("reply", &[ToClient], MAX_CONTROL),
+            Kind::Status => ("status", &[ToClient], MAX_STATUS),
+            Kind::Delivery => ("delivery", &[ToClient], DELIVERY),
+            Kind::Credit => ("credit", &[FromClient], 4),
+            Kind::Receipts => ("receipts", &[ToClient], RECEIPTS),
+            Kind::Lost => ("lost events", &[ToClient], 8),
+            Kind::PublishAs => ("publish with a promise", &[FromClient], 9 + EVENT_ID + MAX_EVENT),
+            Kind::Gap => ("gap", &[ToClient], 2 * EVENT_ID),
+            Kind::DurableDelivery => ("durable delivery", &[ToClient], 26 + DELIVERY),
+            Kind::TakenOver => ("taken-over subscription", &[ToClient], MAX_NAME_BYTES),
+            Kind::CaughtUp => ("caught-up subscription", &[ToClient], MAX_NAME_BYTES),
+            Kind::Answer => ("answer", &[ToClient], EVENT_ID + MAX_EVENT),
+            Kind::Trace => ("trace", &[FromClient], 8 + MAX_EVENT),
+            Kind::Judged => ("judged subscription", &[ToClient], MAX_CONTROL),
         }
     }
 }
 
 impl fmt::Display for Kind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.name())
+        f.write_str(self.properties().0)
     }
 }
 
@@ -379,6 +355,15 @@ pub(crate) fn put_frame(
         Err(_) => out.truncate(start),
     }
     filled
+}
+
+/// Like [`put_frame`], for content whose encoding cannot fail.
+#[inline(always)]
+pub(crate) fn put_fields(out: &mut BytesMut, kind: Kind, fill: impl FnOnce(&mut BytesMut)) -> Result<(), WireError> {
+    put_frame(out, kind, |out| {
+        fill(out);
+        Ok(())
+    })
 }
 
 /// The first four bytes of a frame.

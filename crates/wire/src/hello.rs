@@ -1,7 +1,7 @@
 //! The handshake. These layouts are frozen, because brokers of every version must understand them. A later version may
 //! only append fields, which this version skips.
 
-use crate::frame::put_frame;
+use crate::frame::put_fields;
 use crate::layout::{Reader, put_text};
 use crate::{BROKER_VERSIONS, Frame, Kind, ShortText, WireError};
 use bytes::{BufMut, Bytes, BytesMut};
@@ -271,18 +271,7 @@ impl From<&WireError> for HelloRefused {
                 let seen_from_there = WireError::NoCommonVersion { ours: *theirs, theirs: *ours };
                 HelloRefused::new(RefusalCode::Version, seen_from_there.to_string())
             }
-            WireError::Older { .. }
-            | WireError::EmptyFrame
-            | WireError::UnknownKind { .. }
-            | WireError::Misplaced { .. }
-            | WireError::TooLong { .. }
-            | WireError::TooMany { .. }
-            | WireError::TextTooLong { .. }
-            | WireError::Truncated { .. }
-            | WireError::Malformed { .. }
-            | WireError::LeftOver { .. }
-            | WireError::EventVersion { .. }
-            | WireError::EventMode { .. } => HelloRefused::new(RefusalCode::Unreadable, error.to_string()),
+            _ => HelloRefused::new(RefusalCode::Unreadable, error.to_string()),
         }
     }
 }
@@ -298,10 +287,9 @@ pub struct DataHello {
 
 impl DataHello {
     pub(crate) fn put_frame(&self, out: &mut BytesMut) -> Result<(), WireError> {
-        put_frame(out, Kind::DataHello, |out| {
+        put_fields(out, Kind::DataHello, |out| {
             out.put_u64_le(self.dialled_by.0);
             out.put_u64_le(self.dial);
-            Ok(())
         })
     }
 

@@ -48,7 +48,7 @@ pub fn verify_mac(
     };
     match (&source.letter_key, &letter.mac) {
         (Some(key), Some(mac)) => is_right(key, mac),
-        (Some(_) | None, Some(_) | None) => !all_signed,
+        _ => !all_signed,
     }
 }
 
@@ -77,6 +77,8 @@ pub(crate) fn read(content: &[u8]) -> Result<ControlBatch, WireError> {
         let what = "a code is missing, or is of no letter".into();
         return Err(WireError::Malformed { kind: Kind::Signed, what });
     }
-    letters.0.iter_mut().zip(codes).for_each(|(letter, code)| letter.mac = code);
+    for (letter, mac) in letters.0.iter_mut().zip(codes) {
+        letter.mac = mac;
+    }
     Ok(letters)
 }

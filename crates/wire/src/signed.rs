@@ -141,11 +141,8 @@ pub fn seal_scope(
         Scope::Filters(filters) => (FILTERS, digest(filters)),
     };
     let mut words = BytesMut::new();
-    codec::put(
-        &mut words,
-        Kind::Signed,
-        &ScopeWords { peer_id: peer_id.clone(), version: record.version, shape, digest },
-    )?;
+    let scope = ScopeWords { peer_id: peer_id.clone(), version: record.version, shape, digest };
+    codec::put(&mut words, Kind::Signed, &scope)?;
     Ok(ScopeRecord { seal: Some(seal(SCOPE, &words, sign)), ..record.clone() })
 }
 
@@ -173,12 +170,12 @@ pub(crate) fn put(message: &Message, out: &mut BytesMut) -> Result<(), WireError
     match message {
         Message::LinkState(record) => {
             out.put_u8(LINK_STATE);
-            record.seal.iter().for_each(|seal| out.put_slice(seal));
+            out.put_slice(record.seal.as_deref().unwrap_or_default());
         }
         Message::Scope(record) => {
             out.put_u8(SCOPE);
             put_varint(out, record.seal.as_ref().map_or(0, Bytes::len) as u64);
-            record.seal.iter().for_each(|seal| out.put_slice(seal));
+            out.put_slice(record.seal.as_deref().unwrap_or_default());
             if let Scope::Filters(filters) = &record.scope {
                 codec::put(out, Kind::Signed, filters)?;
             }
