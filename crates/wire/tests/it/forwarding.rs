@@ -1,12 +1,11 @@
 //! Forwarding control messages: everything received fits into outgoing frames, with little amplification.
 
-use bytes::BytesMut;
+use crate::fixtures::{decode_batch, encode_batch, identity, link_state, part};
 use enroute_broker::{
-    AnnouncedFilter, Broker, BrokerId, BrokerIncarnation, Config, ControlBatch, Detach, Digest, Identity, Input,
-    Interest, InterestPart, LinkEnd, LinkId, LinkState, MAX_BATCH_MESSAGES, Message, Neighbour, Output, Payload, Role,
-    Routed, RoutedBody, Time, Version,
+    Broker, BrokerId, BrokerIncarnation, Config, ControlBatch, Detach, Input, Interest, InterestPart, LinkEnd, LinkId,
+    LinkState, MAX_BATCH_MESSAGES, Message, Neighbour, Output, Payload, Role, Routed, RoutedBody, Time,
 };
-use enroute_wire::{ControlFrame, Frame, Kind, MAX_CONTROL, encode_message};
+use enroute_wire::MAX_CONTROL;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use std::collections::VecDeque;
@@ -46,34 +45,13 @@ fn dialled(number: u64, dial: u64) -> Neighbour {
 
 /// A broker whose links are all synchronized.
 fn hub() -> Broker {
-    let peer_id: Arc<str> = "hub".into();
-    let me = BrokerId::of_peer(&peer_id);
-    let identity = Identity {
-        id: me,
-        peer_id,
-        incarnation: 1,
-        start_nonce: 1,
-        addresses: Vec::new(),
-        invitation: None,
-        letter_key: None,
-    };
-    let mut broker = Broker::new(identity, Config::default(), Time(0));
+    let me = BrokerId::of_peer("hub");
+    let mut broker = Broker::new(identity("hub"), Config::default(), Time(0));
     for number in 0..LINKS {
         let (link, neighbour) = (LinkId(number), id(number));
         handle(&mut broker, Input::LinkUp { link, neighbour: dialled(number, 1) });
         let nonce = broker.link_nonce(neighbour).expect("it is linked");
-        let record = LinkState {
-            origin: neighbour,
-            peer_id: name(number).into(),
-            start_nonce: 1,
-            version: Version { incarnation: 1, sequence: 1 },
-            starting: false,
-            addresses: Vec::new(),
-            links: vec![LinkEnd { neighbour: me, cost: 1, nonce }],
-            invitation: None,
-            letter_key: None,
-            seal: None,
-        };
+        let record = LinkState { links: vec![LinkEnd { neighbour: me, cost: 1, nonce }], ..link_state(&name(number)) };
         for message in [
             Message::Offer { held: Vec::new(), last: true },
             Message::Synced,
@@ -85,11 +63,6 @@ fn hub() -> Broker {
         }
     }
     broker
-}
-
-fn part(filters: usize, bytes: usize, version: u64) -> Arc<InterestPart> {
-    let (added, removed) = (vec![AnnouncedFilter(vec![7; bytes].into()); filters], Vec::new());
-    Arc::new(InterestPart { version, whole: true, added, removed, last: true, digest: Digest(u128::MAX) })
 }
 
 fn letter(to: u64, passed: u16, payload: Payload) -> Routed {
@@ -106,20 +79,6 @@ fn detach(to: u64, brokers: usize) -> Routed {
     letter(to, 0, Payload::Detach(Detach { leaf: BrokerId(7), incarnation: 1, epoch: 1, path: path(brokers) }))
 }
 
-fn content(letters: &[Routed]) -> Option<Vec<u8>> {
-    let mut bytes = BytesMut::new();
-    encode_message(&Message::Routed(ControlBatch(letters.to_vec())), &mut bytes).ok()?;
-    Some(bytes.split_off(5).to_vec())
-}
-
-fn read(content: Vec<u8>) -> Option<Message> {
-    match ControlFrame::decode(&Frame { kind: Kind::Message, content: content.into() }) {
-        Ok(ControlFrame::Message(message)) => Some(message),
-        Ok(other) => panic!("{other:?}"),
-        Err(_) => None,
-    }
-}
-
 /// Sends frames from the first neighbour, and returns the number of forwarded messages. Every decodable message must
 /// reach its link in a valid frame, and no link may get more than four times the bytes received.
 fn pass_on(frames: Vec<Vec<u8>>) -> usize {
@@ -129,18 +88,18 @@ fn pass_on(frames: Vec<Vec<u8>>) -> usize {
     let mut out = Vec::new();
     for content in frames {
         let size = content.len();
-        let Some(message) = read(content) else { continue };
-        let Message::Routed(letters) = &message else { panic!("letters") };
-        expected += letters.0.iter().filter(|letter| letter.passed < 1_024).count();
+        let Ok(letters) = decode_batch(content) else { continue };
+        expected += letters.iter().filter(|letter| letter.passed < 1_024).count();
         came += size;
+        let message = Message::Routed(ControlBatch(letters));
         out.extend(handle(&mut broker, Input::Message { link: LinkId(0), message }));
     }
     broker.handle(Input::Timer, Time(1_000_000_000), &mut out);
     for output in out {
         match output {
             Output::Send { link, message: Message::Routed(letters) } => {
-                let bytes = content(&letters.0).expect("what is passed on can be written");
-                assert!(read(bytes.clone()).is_some(), "and read");
+                let bytes = encode_batch(&letters.0).expect("what is passed on can be written");
+                assert!(decode_batch(bytes.clone()).is_ok(), "and read");
                 sent[link.0 as usize] += bytes.len();
                 went += letters.0.len();
             }
@@ -162,9 +121,9 @@ fn a_large_part_for_many_does_not_become_many_large_parts() {
         for count in [1, 2, 3, 5, 15, 16, 40, MAX_BATCH_MESSAGES] {
             for links in 1..LINKS {
                 let same = (0..count as u64).map(|number| interest(1 + number % links, &two[0]));
-                pass_on(content(&same.collect::<Vec<_>>()).into_iter().collect());
+                pass_on(encode_batch(&same.collect::<Vec<_>>()).into_iter().collect());
                 let either = (0..count).map(|number| interest(1 + number as u64 % links, &two[number % 2]));
-                pass_on(content(&either.collect::<Vec<_>>()).into_iter().collect());
+                pass_on(encode_batch(&either.collect::<Vec<_>>()).into_iter().collect());
             }
         }
     }
@@ -179,9 +138,7 @@ fn what_may_be_said_fits_in_a_frame() {
     };
     let body = |payload| RoutedBody::Data { epoch: u64::MAX, sequence: u64::MAX, payload };
     let fits = |letters: Vec<Routed>| {
-        let mut bytes = BytesMut::new();
-        let result = encode_message(&Message::Routed(ControlBatch(letters)), &mut bytes);
-        result.inspect_err(|error| assert!(error.to_string().contains("at once"), "{error}")).is_ok()
+        encode_batch(&letters).inspect_err(|error| assert!(error.to_string().contains("at once"), "{error}")).is_ok()
     };
     for count in [1, 2, 30, 300, MAX_BATCH_MESSAGES as u64] {
         let letters = |payload: &dyn Fn(usize) -> Payload, size: usize| {
@@ -215,9 +172,9 @@ fn what_may_be_said_fits_in_a_frame() {
 /// Empty filters and long paths have no filter bytes, but must still count towards a batch's size.
 #[test]
 fn what_looks_small_is_not_gathered_beyond_a_frame() {
-    let none = content(&[interest(1, &part(200_000, 0, 1))]);
+    let none = encode_batch(&[interest(1, &part(200_000, 0, 1))]);
     assert_eq!(pass_on(vec![none.expect("within the limits"); 8]), 8);
-    let paths = content(&[detach(1, 50_000)]);
+    let paths = encode_batch(&[detach(1, 50_000)]);
     assert_eq!(pass_on(vec![paths.expect("within the limits"); 8]), 8);
 }
 
@@ -236,7 +193,7 @@ fn what_is_told_honestly_passes() {
         let part = part(filters, bytes, 1);
         for links in 1..LINKS {
             let letters: Vec<Routed> = (0..3).map(|number| interest(1 + number % links, &part)).collect();
-            assert_eq!(pass_on(vec![content(&letters).expect("within the limits"); 3]), 9);
+            assert_eq!(pass_on(vec![encode_batch(&letters).expect("within the limits"); 3]), 9);
         }
     }
 }
@@ -259,7 +216,7 @@ proptest! {
             let letters: Vec<Routed> = (letters.into_iter())
                 .map(|(to, passed, place)| letter(to, passed, interest_of(&parts[place % parts.len()])))
                 .collect();
-            content(&letters)
+            encode_batch(&letters).ok()
         });
         pass_on(frames.collect());
     }

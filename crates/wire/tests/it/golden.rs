@@ -1,5 +1,6 @@
 //! The bytes of every kind of frame, as recorded in `testdata/golden.txt`. They change only if the protocol does.
 
+use crate::fixtures::{hello, link_state, unhex};
 use crate::sample::{Sample, TRAFFIC};
 use bytes::Bytes;
 use enroute_broker::{
@@ -77,22 +78,6 @@ fn refusal_codes() -> [(&'static str, RefusalCode); 7] {
     ]
 }
 
-fn hello() -> Hello {
-    Hello {
-        versions: VersionRange { min: 1, max: 0x0203 },
-        broker: BrokerId(0x0102030405060708),
-        incarnation: 1_700_000_000_000,
-        start_nonce: 0xfeedfacecafebeef,
-        dialled_by: BrokerId(0x1112131415161718),
-        dial: 3,
-        software: ShortText::clip("enroute 0.1.0"),
-        role: Role::Core,
-        spare: false,
-        keep_alive_ms: 1_000,
-        invitation: None,
-    }
-}
-
 fn event_id() -> EventId {
     EventId { origin: BrokerId(0x0102030405060708), incarnation: 1_700_000_000_000, sequence: 42 }
 }
@@ -115,15 +100,12 @@ fn messages() -> Vec<(&'static str, Message)> {
     let held = |origin| RecordVersions { origin: BrokerId(origin), links: version(9), scope: Version::default() };
     let link_state = LinkState {
         origin: BrokerId(0x0102030405060708),
-        peer_id: "12D3KooWpeer".into(),
         start_nonce: 250,
         version: version(251),
         starting: true,
         addresses: vec!["/ip4/127.0.0.1/tcp/4001".into()],
         links: vec![LinkEnd { neighbour: BrokerId(300), cost: 1, nonce: 70_000 }],
-        invitation: None,
-        letter_key: None,
-        seal: None,
+        ..link_state("12D3KooWpeer")
     };
     let scope =
         |scope| Message::Scope(ScopeRecord { origin: BrokerId(5), version: version(2), scope, seal: None }.into());
@@ -163,16 +145,12 @@ fn signed() -> [(&'static str, Message); 4] {
     let peer_id: std::sync::Arc<str> = "12D3KooWpeer".into();
     let origin = BrokerId::of_peer(&peer_id);
     let links = LinkState {
-        origin,
-        peer_id: peer_id.clone(),
         start_nonce: 250,
         version: version(251),
-        starting: false,
-        addresses: Vec::new(),
-        links: Vec::new(),
+
         invitation: Some(Bytes::from_static(b"invitation")),
         letter_key: Some([0x42; 32]),
-        seal: None,
+        ..link_state(&peer_id)
     };
     let letter = |mac| {
         let (source, destination) = (
@@ -242,13 +220,8 @@ fn goodbyes() -> Vec<(&'static str, Goodbye)> {
 
 fn client_frames() -> Vec<(&'static str, ClientFrame)> {
     let client_hello = |slow_subscriber| {
-        let versions = VersionRange { min: 1, max: 2 };
-        ClientFrame::Hello(ClientHello {
-            versions,
-            slow_subscriber,
-            software: ShortText::clip("enroute 0.1.0"),
-            invitation: None,
-        })
+        let (versions, software) = (VersionRange { min: 1, max: 2 }, ShortText::clip("enroute 0.1.0"));
+        ClientFrame::Hello(ClientHello { versions, slow_subscriber, software, invitation: None })
     };
     let request = |command| ClientFrame::Request { request: RequestId(300), command };
     let publish_as = |purpose| ClientFrame::PublishAs { request: RequestId(301), purpose, event: event() };
@@ -398,15 +371,7 @@ fn denial() -> Denial {
 }
 
 fn hex(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::new(), |mut text, byte| {
-        write!(text, "{byte:02x}").unwrap();
-        text
-    })
-}
-
-fn unhex(text: &str) -> Vec<u8> {
-    let digits = text.as_bytes().chunks(2);
-    digits.map(|pair| u8::from_str_radix(std::str::from_utf8(pair).unwrap(), 16).unwrap()).collect()
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 #[test]

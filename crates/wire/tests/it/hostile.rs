@@ -1,6 +1,6 @@
 //! Malformed input must produce a clear error, without a panic, excessive memory use or an endless loop.
 
-use crate::allocation::peak_of;
+use crate::fixtures;
 use crate::sample::{Sample, TRAFFIC};
 use crate::strategies::sample;
 use bytes::{BufMut, Bytes, BytesMut};
@@ -8,6 +8,7 @@ use enroute_broker::{
     BrokerId, CloseReason, Command, Delivery, EventFrame, EventId, LinkState, MAX_ADDRESSES, Message, RequestId,
     Version,
 };
+use enroute_testkit::allocation::peak_bytes;
 use enroute_wire::{
     ClientFrame, ControlFrame, DataFrame, Frame, FrameReader, Goodbye, Kind, MAX_CONTROL, MAX_DELIVERY_NAMES,
     MAX_DESTINATIONS, MAX_EVENT, MAX_TEXT, ServerFrame, Traffic, WireError, encode_delivery, encode_event_frame,
@@ -15,6 +16,8 @@ use enroute_wire::{
 };
 use proptest::collection::vec;
 use proptest::prelude::*;
+
+const ID: EventId = EventId { origin: BrokerId(1), incarnation: 1, sequence: 1 };
 
 /// The memory that decoding may use: bincode's limit, the initial capacity of a list, and a hundred times the input.
 fn allowance(content: &[u8]) -> usize {
@@ -25,18 +28,18 @@ fn allowance(content: &[u8]) -> usize {
 fn decode_everywhere(frame: &Frame) -> Vec<Sample> {
     let places = frame.kind.places().iter();
     let decoded = places.filter_map(|traffic| {
-        let (decoded, peak) = peak_of(|| Sample::decode(*traffic, frame));
+        let (decoded, peak) = peak_bytes(|| Sample::decode(*traffic, frame));
         assert!(peak <= allowance(&frame.content), "{peak} bytes for a {} of {}", frame.kind, frame.content.len());
         decoded.ok()
     });
     decoded.collect()
 }
 
-/// Checks that a decoded value can be encoded, and decodes to the same value again.
-fn check_stable(sample: &Sample) {
-    let mut bytes = BytesMut::new();
-    sample.encode(&mut bytes).unwrap_or_else(|error| panic!("read but not written: {error}"));
-    assert_eq!(Sample::from_bytes(sample.traffic(), &bytes).as_ref(), Ok(sample));
+/// Checks that whatever a frame decodes to can be encoded, and then decodes to the same value.
+fn check_stable(frame: &Frame) {
+    for sample in decode_everywhere(frame) {
+        assert_eq!(Sample::from_bytes(sample.traffic(), &sample.to_bytes()), Ok(sample));
+    }
 }
 
 fn any_kind() -> impl Strategy<Value = Kind> {
@@ -48,7 +51,7 @@ proptest! {
 
     #[test]
     fn random_content_is_harmless(kind in any_kind(), content in vec(prop_oneof![any::<u8>(), 0..4u8], 0..200)) {
-        decode_everywhere(&Frame { kind, content: content.into() }).iter().for_each(check_stable);
+        check_stable(&Frame { kind, content: content.into() });
     }
 
     #[test]
@@ -82,12 +85,14 @@ proptest! {
         let mut reader = FrameReader::new(sample.traffic());
         reader.push(&bytes);
         if let Ok(frames) = drain(&mut reader) {
-            frames.iter().flat_map(decode_everywhere).for_each(|sample| check_stable(&sample));
+            for frame in &frames {
+                check_stable(frame);
+            }
         }
         // Also decode the corrupted bytes as the content of a frame with a correct length.
         if let Some(kind) = Kind::ALL.into_iter().find(|kind| *kind as u8 == bytes[4]) {
             let content = Bytes::copy_from_slice(&bytes[5..]);
-            decode_everywhere(&Frame { kind, content }).iter().for_each(check_stable);
+            check_stable(&Frame { kind, content });
         }
     }
 }
@@ -121,7 +126,7 @@ fn a_frame_is_refused_by_its_length_before_its_content_comes() {
             assert_eq!(reader.next_frame(), Err(WireError::TooLong { kind, found: limit + 1, limit }));
 
             let mut reader = FrameReader::new(*traffic);
-            let (result, peak) = peak_of(|| {
+            let (result, peak) = peak_bytes(|| {
                 reader.push(&prefix(kind, limit));
                 reader.next_frame()
             });
@@ -203,7 +208,9 @@ fn lengths_that_lie_allocate_nothing_for_it() {
         lie(Kind::Message, &[3, 9], length);
         lie(Kind::Message, &[4, 0, 0, 0, 2], length);
         lie(Kind::Message, &[4, 0, 0, 0, 2, 1], length);
-        (0..3).for_each(|zeros| lie(Kind::Message, &[&[5][..], &[0; 2][..zeros]].concat(), length));
+        for start in [&[5][..], &[5, 0], &[5, 0, 0]] {
+            lie(Kind::Message, start, length);
+        }
         lie(Kind::Message, &[6, 0, 1], length);
         lie(Kind::Message, &[6, 1], length);
         lie(Kind::Message, &[6, 2, 1, 1, 1], length);
@@ -219,7 +226,7 @@ fn lengths_that_lie_allocate_nothing_for_it() {
 fn an_event_for_more_destinations_than_there_are_bytes_is_refused() {
     let decode = |content: &[u8]| {
         let frame = Frame { kind: Kind::Event, content: Bytes::copy_from_slice(content) };
-        let (decoded, peak) = peak_of(|| DataFrame::decode(frame));
+        let (decoded, peak) = peak_bytes(|| DataFrame::decode(frame));
         assert!(peak < 1024, "{peak}");
         decoded.unwrap_err()
     };
@@ -268,21 +275,7 @@ fn refused(encode: impl FnOnce(&mut BytesMut) -> Result<(), WireError>) -> WireE
 }
 
 fn link_state(peer_id: &str, addresses: Vec<String>) -> Message {
-    Message::LinkState(
-        LinkState {
-            origin: BrokerId(1),
-            peer_id: peer_id.into(),
-            start_nonce: 0,
-            version: Version::default(),
-            starting: false,
-            addresses,
-            links: Vec::new(),
-            invitation: None,
-            letter_key: None,
-            seal: None,
-        }
-        .into(),
-    )
+    Message::LinkState(LinkState { origin: BrokerId(1), addresses, ..fixtures::link_state(peer_id) }.into())
 }
 
 #[test]
@@ -327,9 +320,8 @@ fn what_is_beyond_the_limits_is_not_read() {
 
 #[test]
 fn an_event_that_is_too_long_is_not_read() {
-    let id = EventId { origin: BrokerId(1), incarnation: 1, sequence: 1 };
     let event = Bytes::from(vec![0; MAX_EVENT]);
-    let frame = EventFrame { hop_limit: 1, destinations: [BrokerId(2)].into_iter().collect(), id, event };
+    let frame = EventFrame { hop_limit: 1, destinations: [BrokerId(2)].into_iter().collect(), id: ID, event };
     let mut content = Sample::Data(DataFrame::Event(frame)).to_bytes().split_off(5);
     content.put_u8(0);
     let (kind, limit) = (Kind::Event, MAX_EVENT);
@@ -355,9 +347,9 @@ fn names_in_a_delivery_are_bounded_one_by_one_and_in_all() {
     assert_eq!(decode(200, MAX_TEXT + 1), Err(too_long));
 
     let names = MAX_DELIVERY_NAMES / (MAX_TEXT + 2) + 1;
-    let id = EventId { origin: BrokerId(1), incarnation: 1, sequence: 1 };
+
     let name: std::sync::Arc<str> = "x".repeat(MAX_TEXT).into();
-    let mut delivery = Delivery { id, event: Bytes::new(), subscriptions: vec![name.clone(); names].into() };
+    let mut delivery = Delivery { id: ID, event: Bytes::new(), subscriptions: vec![name.clone(); names].into() };
     let whole = ServerFrame::Delivery(delivery.clone());
     assert!(matches!(refused(|out| whole.encode(out)), WireError::TooMany { what: "bytes of names", .. }));
     // The frame is valid with one name less. Adding that name by hand must make it invalid.
@@ -403,10 +395,9 @@ fn the_largest_event_passes_and_a_byte_more_does_not() {
 
 #[test]
 fn destinations_must_be_in_order_when_written() {
-    let id = EventId { origin: BrokerId(1), incarnation: 1, sequence: 1 };
     let encode = |ids: Vec<u64>| {
         let destinations = ids.into_iter().map(BrokerId).collect();
-        refused(|out| encode_event_frame(&EventFrame { hop_limit: 1, destinations, id, event: Bytes::new() }, out))
+        refused(|out| encode_event_frame(&EventFrame { hop_limit: 1, destinations, id: ID, event: Bytes::new() }, out))
     };
     for ids in [vec![], vec![2, 1], vec![1, 1]] {
         assert!(matches!(encode(ids), WireError::Malformed { kind: Kind::Event, .. }));
@@ -431,10 +422,11 @@ fn reasons_for_a_goodbye_are_clipped() {
 /// An event that waits in a client holds its own bytes, not the buffer that it came in.
 #[test]
 fn a_small_event_does_not_hold_the_buffer() {
-    let id = EventId { origin: BrokerId(1), incarnation: 1, sequence: 1 };
-    let delivery = Delivery { id, event: Bytes::from(vec![7; 100]), subscriptions: [].into() };
+    let delivery = Delivery { id: ID, event: Bytes::from(vec![7; 100]), subscriptions: [].into() };
     let mut stream = BytesMut::new();
-    (0..300).for_each(|_| encode_delivery(&delivery, &mut stream).unwrap());
+    for _ in 0..300 {
+        encode_delivery(&delivery, &mut stream).unwrap();
+    }
     let stream = stream.freeze();
     let mut reader = FrameReader::new(Traffic::ToClient);
     reader.push(&stream);

@@ -1,7 +1,7 @@
-//! Frames against the outside: their bytes as recorded, arbitrary values, hostile bytes.
+//! Tests of the wire format: recorded bytes, arbitrary values and malformed input.
 
-mod allocation;
 mod control_batch;
+mod fixtures;
 mod forwarding;
 mod golden;
 mod hostile;
@@ -11,3 +11,8 @@ mod sample;
 mod signed;
 mod strategies;
 mod versions;
+
+use enroute_testkit::allocation::CountingAllocator;
+
+#[global_allocator]
+static ALLOCATOR: CountingAllocator = CountingAllocator::PER_THREAD;

@@ -3,10 +3,10 @@
 //! `testdata/promised` holds the frames that each of them sent, with their arrival times in virtual milliseconds. These
 //! files must not change.
 
+use crate::fixtures::{identity, unhex};
 use crate::sample::Sample;
 use enroute_broker::{
-    Broker, BrokerId, ClientId, Command, Config, Identity, Input, LinkId, Message, Neighbour, Output, Reply, RequestId,
-    Role, Time,
+    Broker, ClientId, Command, Config, Input, LinkId, Message, Neighbour, Output, Reply, RequestId, Role, Time,
 };
 use enroute_filter::{Event, Filter, Limits, ValueRef};
 use enroute_wire::{ControlFrame, DataFrame, Traffic};
@@ -27,15 +27,6 @@ struct End {
 impl End {
     /// Starts a broker and links it to its neighbour. `role` is its own role on that link.
     fn new(name: &str, role: Role, neighbour: &str, other_role: Role) -> End {
-        let identity = |name: &str| Identity {
-            id: BrokerId::of_peer(name),
-            peer_id: name.into(),
-            incarnation: 1,
-            start_nonce: 1,
-            addresses: Vec::new(),
-            invitation: None,
-            letter_key: None,
-        };
         let (own, other) = (identity(name), identity(neighbour));
         let dials = role == Role::Leaf || (role == Role::Core && own.id < other.id);
         let neighbour = Neighbour {
@@ -145,8 +136,7 @@ fn number(event: bytes::Bytes) -> i64 {
 fn frames(recorded: &str) -> Vec<(u64, Sample)> {
     let frame = |line: &str| {
         let (time_ms, bytes) = line.split_once(' ').expect("a time and bytes");
-        let byte = |place| u8::from_str_radix(&bytes[place..place + 2], 16).expect("hexadecimal");
-        let bytes: Vec<u8> = (0..bytes.len()).step_by(2).map(byte).collect();
+        let bytes = unhex(bytes);
         let control = Sample::from_bytes(Traffic::Control, &bytes);
         let frame = control.or_else(|_| Sample::from_bytes(Traffic::Data, &bytes)).expect("it is still understood");
         (time_ms.parse().expect("a number"), frame)
@@ -161,7 +151,10 @@ fn beside(recorded: &str, role: Role, others: Role) {
     for now_ms in 1..=7_000 {
         match now_ms {
             1_000 => today.subscribe("n < 0"),
-            3_000 => [1, -1].into_iter().for_each(|number| today.publish(number)),
+            3_000 => {
+                today.publish(1);
+                today.publish(-1);
+            }
             6_000 => today.publish(3),
             _ => {}
         }

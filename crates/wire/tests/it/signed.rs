@@ -1,9 +1,10 @@
 //! A signed record arrives unchanged, whichever broker forwards it.
 
+use crate::fixtures::{link_state, part};
 use bytes::{BufMut, Bytes, BytesMut};
 use enroute_broker::{
-    AnnouncedFilter, BrokerId, BrokerIncarnation, Digest, Interest, InterestPart, LinkState, Message, Payload, Routed,
-    RoutedBody, Scope, ScopeRecord, Version,
+    AnnouncedFilter, BrokerId, BrokerIncarnation, Interest, LinkState, Message, Payload, Routed, RoutedBody, Scope,
+    ScopeRecord, Version,
 };
 use enroute_wire::{
     Claim, ControlFrame, FrameReader, Kind, SIGNATURE, Traffic, WireError, encode_message, encode_message_in,
@@ -20,18 +21,8 @@ fn sign(_: &[u8]) -> [u8; SIGNATURE] {
 }
 
 fn links() -> LinkState {
-    LinkState {
-        origin: BrokerId::of_peer(PEER),
-        peer_id: PEER.into(),
-        start_nonce: 1,
-        version: VERSION,
-        starting: false,
-        addresses: vec!["/memory/1".into()],
-        links: vec![],
-        invitation: Some(Bytes::from_static(b"invitation")),
-        letter_key: Some([5; 32]),
-        seal: None,
-    }
+    let (addresses, invitation) = (vec!["/memory/1".into()], Some(Bytes::from_static(b"invitation")));
+    LinkState { addresses, invitation, letter_key: Some([5; 32]), ..link_state(PEER) }
 }
 
 fn scope(scope: Scope) -> ScopeRecord {
@@ -120,12 +111,8 @@ fn letter(body: RoutedBody) -> Routed {
 /// A MAC must cover every field of a message except its hop count.
 #[test]
 fn whatever_a_letter_says_is_in_its_words() {
-    let part = |version| {
-        let (added, removed, digest) = (vec![], vec![], Digest::default());
-        Arc::new(InterestPart { version, whole: true, added, removed, last: true, digest })
-    };
     let interest = |scope_version, version| {
-        let payload = Payload::Interest(Interest { scope_version, part: part(version) });
+        let payload = Payload::Interest(Interest { scope_version, part: part(0, 0, version) });
         letter(RoutedBody::Data { epoch: 1, sequence: 1, payload })
     };
     let base = letter(RoutedBody::Ack { epoch: 1, received: 1 });

@@ -65,22 +65,15 @@ fn versions() -> impl Strategy<Value = VersionRange> {
     (0..=BROKER_VERSIONS.max, BROKER_VERSIONS.max..).prop_map(|(min, max)| VersionRange { min, max })
 }
 
-fn link_state() -> impl Strategy<Value = LinkState> {
-    let end = (broker(), any::<u32>(), number());
-    let end = end.prop_map(|(neighbour, cost, nonce)| LinkEnd { neighbour, cost, nonce });
-    let parts = (broker(), name(), number(), version(), any::<bool>(), vec(short(), 0..4), vec(end, 0..5));
-    parts.prop_map(|(origin, peer_id, start_nonce, version, starting, addresses, links)| LinkState {
-        origin,
-        peer_id,
-        start_nonce,
-        version,
-        starting,
-        addresses,
-        links,
-        invitation: None,
-        letter_key: None,
-        seal: None,
-    })
+prop_compose! {
+    fn link_state()(
+        (origin, peer_id, start_nonce, version) in (broker(), name(), number(), version()),
+        (starting, addresses) in (any::<bool>(), vec(short(), 0..4)),
+        links in vec((broker(), any::<u32>(), number()), 0..5),
+    ) -> LinkState {
+        let links = links.into_iter().map(|(neighbour, cost, nonce)| LinkEnd { neighbour, cost, nonce }).collect();
+        LinkState { origin, start_nonce, version, starting, addresses, links, ..crate::fixtures::link_state(&peer_id) }
+    }
 }
 
 fn scope() -> impl Strategy<Value = Scope> {
@@ -161,13 +154,10 @@ fn path() -> impl Strategy<Value = Vec<BrokerId>> {
     vec(broker(), 0..4)
 }
 
-fn detach() -> impl Strategy<Value = Detach> {
-    (broker(), number(), number(), path()).prop_map(|(leaf, incarnation, epoch, path)| Detach {
-        leaf,
-        incarnation,
-        epoch,
-        path,
-    })
+prop_compose! {
+    fn detach()(leaf in broker(), incarnation in number(), epoch in number(), path in path()) -> Detach {
+        Detach { leaf, incarnation, epoch, path }
+    }
 }
 
 fn leaf_message() -> impl Strategy<Value = LeafMessage> {
@@ -192,36 +182,19 @@ fn leaf_message() -> impl Strategy<Value = LeafMessage> {
     ]
 }
 
-fn hello() -> impl Strategy<Value = Hello> {
-    let role = prop_oneof![Just(Role::Core), Just(Role::Leaf), Just(Role::Parent)];
-    let parts = (
-        versions(),
-        broker(),
-        number(),
-        number(),
-        broker(),
-        number(),
-        short_text(),
-        (role, any::<bool>(), any::<u32>()),
-    );
-    parts.prop_map(
-        |(versions, broker, incarnation, start_nonce, dialled_by, dial, software, (role, spare, keep_alive_ms))| {
-            let invitation = Some(Bytes::from(software.to_string())).filter(|it| spare && !it.is_empty());
-            Hello {
-                versions,
-                broker,
-                incarnation,
-                start_nonce,
-                dialled_by,
-                dial,
-                software,
-                role,
-                spare,
-                keep_alive_ms,
-                invitation,
-            }
-        },
-    )
+prop_compose! {
+    fn hello()(
+        (versions, broker, incarnation, start_nonce) in (versions(), broker(), number(), number()),
+        (dialled_by, dial, software) in (broker(), number(), short_text()),
+        role in prop_oneof![Just(Role::Core), Just(Role::Leaf), Just(Role::Parent)],
+        (spare, keep_alive_ms) in any::<(bool, u32)>(),
+    ) -> Hello {
+        let invitation = Some(Bytes::from(software.to_string())).filter(|it| spare && !it.is_empty());
+        Hello {
+            versions, broker, incarnation, start_nonce, dialled_by, dial, software, role, spare, keep_alive_ms,
+            invitation,
+        }
+    }
 }
 
 fn hello_refused() -> impl Strategy<Value = HelloRefused> {

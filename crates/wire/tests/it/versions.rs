@@ -2,29 +2,15 @@
 
 use crate::sample::Sample;
 use bytes::{BufMut, Bytes, BytesMut};
-use enroute_broker::{BrokerId, Command, Role};
+use enroute_broker::{BrokerId, Command};
 use enroute_filter::{Event, Filter};
 use enroute_wire::{
     BROKER_VERSIONS, CLIENT_VERSIONS, ClientFrame, ControlFrame, DataFrame, Frame, Hello, HelloAck, HelloRefused, Kind,
-    MAX_TEXT, RefusalCode, ServerFrame, ShortText, Traffic, VersionRange, WireError, can_encode, check_command,
+    MAX_TEXT, RefusalCode, ServerFrame, Traffic, VersionRange, WireError, can_encode, check_command,
 };
 
 fn hello(versions: VersionRange) -> Hello {
-    let (broker, dialled_by) = (BrokerId(1), BrokerId(2));
-    let software = ShortText::clip("enroute");
-    Hello {
-        versions,
-        broker,
-        incarnation: 3,
-        start_nonce: 4,
-        dialled_by,
-        dial: 5,
-        software,
-        role: Role::Core,
-        spare: false,
-        keep_alive_ms: 0,
-        invitation: None,
-    }
+    Hello { versions, keep_alive_ms: 0, ..crate::fixtures::hello() }
 }
 
 fn frame(kind: Kind, content: &[u8]) -> Frame {
@@ -135,7 +121,9 @@ fn a_broker_with_more_limits_than_are_known_is_understood() {
     content.put_u64_le(77);
     content.put_u32_le(8);
     content.put_u8(200);
-    (0..200).for_each(|index| content.put_u64_le(index));
+    for index in 0..200 {
+        content.put_u64_le(index);
+    }
     content.put_u16_le(0);
     let ServerFrame::Hello(hello) = ServerFrame::decode(frame(Kind::ServerHello, &content)).unwrap() else {
         panic!("not a hello")
@@ -166,7 +154,9 @@ fn event_frames_of_other_versions_and_modes_are_refused() {
 #[test]
 fn slots_and_extensions_are_skipped() {
     let mut content = BytesMut::from(&[1, 0, 1, 9, 0, 2, 5, 0, 4, 0xac, 0x02, 3, b'e', b'x', b't'][..]);
-    (1..=3).for_each(|number| content.put_u64_le(number));
+    for number in 1..=3 {
+        content.put_u64_le(number);
+    }
     content.extend_from_slice(b"event");
     let DataFrame::Event(event) = DataFrame::decode(frame(Kind::Event, &content)).unwrap() else {
         panic!("not an event")
