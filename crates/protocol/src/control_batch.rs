@@ -21,10 +21,10 @@ pub const MAX_BATCH_BYTES: usize = (1 << 20) - 64;
 
 /// Worst-case encoded sizes of a message without its interest or path, of an interest part without its filters, of a
 /// filter's length prefix, and of a broker id.
-const LETTER: usize = 112;
-const PART: usize = 40;
-const LENGTH: usize = 5;
-const BROKER: usize = 9;
+const MESSAGE_OVERHEAD: usize = 112;
+const PART_OVERHEAD: usize = 40;
+const LENGTH_PREFIX_SIZE: usize = 5;
+const BROKER_ID_SIZE: usize = 9;
 
 /// Routed control messages that cross a link together, within [`MAX_BATCH_MESSAGES`] and [`MAX_BATCH_BYTES`]. The
 /// serialized form omits [`Routed::mac`].
@@ -35,13 +35,13 @@ pub struct ControlBatch(pub Vec<Routed>);
 #[derive(Debug, Serialize, Deserialize)]
 struct Packed {
     /// Each broker with the difference between its incarnation and that of the previous entry.
-    lives: Vec<(BrokerId, i64)>,
+    incarnations: Vec<(BrokerId, i64)>,
     parts: Vec<Arc<InterestPart>>,
-    letters: Vec<PackedLetter>,
+    messages: Vec<PackedMessage>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-struct PackedLetter {
+struct PackedMessage {
     source: u32,
     destination: u32,
     passed: u16,
@@ -93,10 +93,12 @@ impl Routed {
     /// The worst-case encoded size, excluding the interest part.
     pub fn size_without_part(&self) -> usize {
         match &self.body {
-            RoutedBody::Data { payload: Payload::Detach(detach), .. } => LETTER + BROKER * detach.path.len(),
+            RoutedBody::Data { payload: Payload::Detach(detach), .. } => {
+                MESSAGE_OVERHEAD + BROKER_ID_SIZE * detach.path.len()
+            }
             RoutedBody::Data { payload: Payload::Interest(_) | Payload::Resync { .. }, .. }
             | RoutedBody::Ack { .. }
-            | RoutedBody::Restart { .. } => LETTER,
+            | RoutedBody::Restart { .. } => MESSAGE_OVERHEAD,
         }
     }
 }
@@ -104,78 +106,79 @@ impl Routed {
 impl InterestPart {
     /// The worst-case encoded size.
     pub fn size(&self) -> usize {
-        PART + self.added.iter().chain(&self.removed).map(|filter| LENGTH + filter.0.len()).sum::<usize>()
+        PART_OVERHEAD
+            + self.added.iter().chain(&self.removed).map(|filter| LENGTH_PREFIX_SIZE + filter.0.len()).sum::<usize>()
     }
 }
 
 /// Assigns consecutive indexes to distinct values.
 #[derive(Debug)]
-struct Places<T> {
+struct Interner<T> {
     list: Vec<T>,
-    places: BTreeMap<T, u32>,
+    indexes: BTreeMap<T, u32>,
 }
 
-impl<T: Clone + Ord> Places<T> {
-    fn new() -> Places<T> {
-        Places { list: Vec::new(), places: BTreeMap::new() }
+impl<T: Clone + Ord> Interner<T> {
+    fn new() -> Interner<T> {
+        Interner { list: Vec::new(), indexes: BTreeMap::new() }
     }
 
-    fn of(&mut self, thing: &T) -> u32 {
-        *self.places.entry(thing.clone()).or_insert_with(|| {
-            self.list.push(thing.clone());
+    fn of(&mut self, value: &T) -> u32 {
+        *self.indexes.entry(value.clone()).or_insert_with(|| {
+            self.list.push(value.clone());
             self.list.len() as u32 - 1
         })
     }
 }
 
 impl Packed {
-    fn of(letters: &[Routed]) -> Packed {
-        let (mut lives, mut parts) = (Places::new(), Places::<Arc<InterestPart>>::new());
+    fn of(messages: &[Routed]) -> Packed {
+        let (mut incarnations, mut parts) = (Interner::new(), Interner::<Arc<InterestPart>>::new());
         // Consecutive messages usually share one part, so a pointer comparison saves most lookups.
         let mut last: Option<(Arc<InterestPart>, u32)> = None;
-        let mut place_of = |part: Arc<InterestPart>| {
-            let place = match &last {
-                Some((last, place)) if Arc::ptr_eq(last, &part) => *place,
+        let mut index_of = |part: Arc<InterestPart>| {
+            let index = match &last {
+                Some((last, index)) if Arc::ptr_eq(last, &part) => *index,
                 Some(_) | None => parts.of(&part),
             };
-            last = Some((part, place));
-            Some(place)
+            last = Some((part, index));
+            Some(index)
         };
-        let pack = |Routed { source, destination, passed, body, mac: _ }: &Routed| PackedLetter {
-            source: lives.of(source),
-            destination: lives.of(destination),
+        let pack = |Routed { source, destination, passed, body, mac: _ }: &Routed| PackedMessage {
+            source: incarnations.of(source),
+            destination: incarnations.of(destination),
             passed: *passed,
-            body: body.clone().try_map(&mut place_of).expect("each part has a place"),
+            body: body.clone().try_map(&mut index_of).expect("each part has a place"),
         };
-        let letters = letters.iter().map(pack).collect();
+        let messages = messages.iter().map(pack).collect();
         let mut before = 0;
         let difference = |BrokerIncarnation { broker, incarnation }: BrokerIncarnation| {
             (broker, incarnation.wrapping_sub(std::mem::replace(&mut before, incarnation)).cast_signed())
         };
-        Packed { lives: lives.list.into_iter().map(difference).collect(), parts: parts.list, letters }
+        Packed { incarnations: incarnations.list.into_iter().map(difference).collect(), parts: parts.list, messages }
     }
 
     /// Returns `None` if a message has an index that is out of range.
     fn unpack(self) -> Option<Vec<Routed>> {
         let mut incarnation = 0_u64;
-        let lives: Vec<BrokerIncarnation> = (self.lives.into_iter())
+        let incarnations: Vec<BrokerIncarnation> = (self.incarnations.into_iter())
             .map(|(broker, difference)| {
                 incarnation = incarnation.wrapping_add_signed(difference);
                 BrokerIncarnation { broker, incarnation }
             })
             .collect();
-        let life = |place: u32| lives.get(place as usize).copied();
-        let part = |place: u32| self.parts.get(place as usize).cloned();
-        let unpack = |PackedLetter { source, destination, passed, body }| {
+        let incarnation_at = |index: u32| incarnations.get(index as usize).copied();
+        let part = |index: u32| self.parts.get(index as usize).cloned();
+        let unpack = |PackedMessage { source, destination, passed, body }| {
             Some(Routed {
-                source: life(source)?,
-                destination: life(destination)?,
+                source: incarnation_at(source)?,
+                destination: incarnation_at(destination)?,
                 passed,
                 body: body.try_map(part)?,
                 mac: None,
             })
         };
-        self.letters.into_iter().map(unpack).collect()
+        self.messages.into_iter().map(unpack).collect()
     }
 }
 
@@ -187,11 +190,11 @@ fn check_count(count: usize) -> Result<(), String> {
     }
 }
 
-fn check_bytes(letters: &[Routed]) -> Result<(), String> {
+fn check_bytes(messages: &[Routed]) -> Result<(), String> {
     let (mut bytes, mut last) = (0, None::<(&Arc<InterestPart>, usize)>);
-    for letter in letters {
-        bytes += letter.size_without_part();
-        if let Some(part) = letter.body.part() {
+    for message in messages {
+        bytes += message.size_without_part();
+        if let Some(part) = message.body.part() {
             let size = last.filter(|(last, _)| Arc::ptr_eq(last, part)).map_or_else(|| part.size(), |(_, size)| size);
             bytes += size;
             last = Some((part, size));
@@ -213,10 +216,10 @@ impl Serialize for ControlBatch {
 impl<'de> Deserialize<'de> for ControlBatch {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<ControlBatch, D::Error> {
         let packed = Packed::deserialize(deserializer)?;
-        check_count(packed.letters.len()).map_err(de::Error::custom)?;
+        check_count(packed.messages.len()).map_err(de::Error::custom)?;
         let missing = || de::Error::custom("a letter names a broker or an interest that is missing");
-        let letters = packed.unpack().ok_or_else(missing)?;
-        check_bytes(&letters).map_err(de::Error::custom)?;
-        Ok(ControlBatch(letters))
+        let messages = packed.unpack().ok_or_else(missing)?;
+        check_bytes(&messages).map_err(de::Error::custom)?;
+        Ok(ControlBatch(messages))
     }
 }

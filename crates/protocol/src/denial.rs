@@ -6,7 +6,7 @@ use std::fmt;
 use std::sync::Arc;
 
 /// The maximum number of characters of a filter in an error message.
-const SHOWN: usize = 1_000;
+const MAX_SHOWN_CHARS: usize = 1_000;
 
 /// The reason why the access rules deny an operation, and what they would permit instead.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -74,19 +74,21 @@ impl fmt::Display for Denial {
             }
             Right::Publish if nothing => return f.write_str("lets this client publish nothing"),
             Right::Subscribe if nothing => return f.write_str("lets this client subscribe to nothing"),
-            Right::Publish => write!(f, "lets this client publish only what matches: {}", shown(&self.may))?,
-            Right::Subscribe => write!(f, "lets this client subscribe only to what matches: {}", shown(&self.may))?,
+            Right::Publish => write!(f, "lets this client publish only what matches: {}", abbreviate(&self.may))?,
+            Right::Subscribe => {
+                write!(f, "lets this client subscribe only to what matches: {}", abbreviate(&self.may))?
+            }
         }
         match &self.instead {
-            Some(instead) => write!(f, "; this would pass: {}", shown(instead)),
+            Some(instead) => write!(f, "; this would pass: {}", abbreviate(instead)),
             None => Ok(()),
         }
     }
 }
 
-fn shown(filter: &Filter) -> String {
+fn abbreviate(filter: &Filter) -> String {
     let text = filter.to_string();
-    match text.char_indices().nth(SHOWN) {
+    match text.char_indices().nth(MAX_SHOWN_CHARS) {
         Some((end, _)) => format!("{}…", &text[..end]),
         None => text,
     }

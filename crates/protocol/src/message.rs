@@ -50,16 +50,16 @@ pub const MAX_INVITATION: usize = 2 << 10;
 
 /// The upper half of the start nonce of a broker that supports reliable delivery. Older brokers choose the whole nonce
 /// at random and forward link states unchanged, so the marker passes through them.
-const RELIABLE: u64 = 0xe5c0_57a9;
+const RELIABLE_MARKER: u64 = 0xe5c0_57a9;
 
 /// Builds the start nonce of a broker that supports reliable delivery from a random number.
-pub fn start_nonce(drawn: u32) -> u64 {
-    RELIABLE << 32 | u64::from(drawn)
+pub fn start_nonce(random: u32) -> u64 {
+    RELIABLE_MARKER << 32 | u64::from(random)
 }
 
 /// Whether the broker with this start nonce supports reliable delivery and request-reply.
 pub fn is_reliable(start_nonce: u64) -> bool {
-    start_nonce >> 32 == RELIABLE
+    start_nonce >> 32 == RELIABLE_MARKER
 }
 
 /// A broker's description of itself and its links.

@@ -56,17 +56,17 @@ pub struct EventId {
 }
 
 /// The sequence number that marks a request. No broker publishes enough events to reach it.
-const REQUEST: u64 = 1 << 63;
+const REQUEST_SEQUENCE: u64 = 1 << 63;
 
 impl EventId {
     /// The id of a request. Only a recipient can reply, because `token` is random.
     pub fn of_request(origin: BrokerId, token: u64) -> EventId {
-        EventId { origin, incarnation: token, sequence: REQUEST }
+        EventId { origin, incarnation: token, sequence: REQUEST_SEQUENCE }
     }
 
     /// Whether the event is a request, which may be answered.
     pub fn is_request(self) -> bool {
-        self.sequence == REQUEST
+        self.sequence == REQUEST_SEQUENCE
     }
 }
 

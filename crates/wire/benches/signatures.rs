@@ -37,12 +37,12 @@ fn main() -> Result<(), Failure> {
             bytes.len()
         );
     }
-    write_letters();
+    measure_macs();
     Ok(())
 }
 
 /// The CPU time of this thread, which other programs barely affect.
-fn busy() -> Duration {
+fn cpu_time() -> Duration {
     let time = clock_gettime(ClockId::ThreadCPUTime);
     Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
 }
@@ -75,7 +75,7 @@ fn records(key: &SigningKey) -> Result<Vec<Message>, Failure> {
     let filter: Filter = "kind = 'reading' AND site = 'north'".parse()?;
     let scope = Scope::Filters(filter.conjunctions().iter().map(AnnouncedFilter::of).collect());
     let scope = ScopeRecord { origin, version, scope, seal: None };
-    let sign = |words: &[u8]| key.sign(words).to_bytes();
+    let sign = |body: &[u8]| key.sign(body).to_bytes();
     let (links, scope) = (seal_link_state(&links, sign)?, seal_scope(&scope, &peer_id, sign)?);
     Ok(vec![Message::LinkState(links.into()), Message::Scope(scope.into())])
 }
@@ -83,7 +83,7 @@ fn records(key: &SigningKey) -> Result<Vec<Message>, Failure> {
 /// Decodes frames and verifies their signatures. Returns the CPU time, and the bytes of seals that a broker would hold.
 fn read(bytes: &[u8], keys: &[SigningKey]) -> Result<(Duration, usize), Failure> {
     let (mut reader, mut held, mut count) = (FrameReader::new(Traffic::Control), 0, 0);
-    let begun = busy();
+    let begun = cpu_time();
     for chunk in bytes.chunks(64 << 10) {
         reader.push(chunk);
         while let Some(frame) = reader.next_frame()? {
@@ -97,25 +97,25 @@ fn read(bytes: &[u8], keys: &[SigningKey]) -> Result<(Duration, usize), Failure>
             count += 1;
         }
     }
-    Ok((busy() - begun, held))
+    Ok((cpu_time() - begun, held))
 }
 
 /// Measures the key agreement that the first message to a broker needs, and the MAC that each message needs.
-fn write_letters() {
-    let life = |broker| BrokerIncarnation { broker: BrokerId(broker), incarnation: 1_790_000_000_000 };
-    let letter = |received| {
+fn measure_macs() {
+    let incarnation = |broker| BrokerIncarnation { broker: BrokerId(broker), incarnation: 1_790_000_000_000 };
+    let routed = |received| {
         let body = RoutedBody::Ack { epoch: 1, received };
-        Routed { source: life(1), destination: life(2), passed: 0, body, mac: None }
+        Routed { source: incarnation(1), destination: incarnation(2), passed: 0, body, mac: None }
     };
     let public = x25519([2; 32], X25519_BASEPOINT_BYTES);
-    let begun = busy();
+    let begun = cpu_time();
     let secrets: Vec<[u8; 32]> = (0..BROKERS).map(|number| x25519([number as u8; 32], public)).collect();
-    println!("the secret of two brokers: {:.1?}", (busy() - begun) / BROKERS.into());
-    let begun = busy();
+    println!("the secret of two brokers: {:.1?}", (cpu_time() - begun) / BROKERS.into());
+    let begun = cpu_time();
     for number in 0..100_000 {
-        let mut code = Hmac::<Sha256>::new_from_slice(&secrets[0]).expect("a key may have any length");
-        code.update(&mac_input(&letter(number), |_| [0; 32]));
-        black_box(code.finalize());
+        let mut mac = Hmac::<Sha256>::new_from_slice(&secrets[0]).expect("a key may have any length");
+        mac.update(&mac_input(&routed(number), |_| [0; 32]));
+        black_box(mac.finalize());
     }
-    println!("the code of a letter: {:.2?}", (busy() - begun) / 100_000);
+    println!("the code of a letter: {:.2?}", (cpu_time() - begun) / 100_000);
 }

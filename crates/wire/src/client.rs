@@ -24,7 +24,7 @@
 //! | taken-over subscription, caught-up subscription | the subscription's name |
 
 use crate::control::check_text;
-use crate::event::{EVENT_ID, check_event, put_event_id, read_event_bytes, read_event_id};
+use crate::event::{EVENT_ID_SIZE, check_event, put_event_id, read_event_bytes, read_event_id};
 use crate::frame::{check_length, put_fields, put_frame};
 use crate::hello::{VersionRange, put_invitation, read_invitation};
 use crate::layout::{Reader, put_text, put_varint};
@@ -54,7 +54,7 @@ const REQUEST: u8 = 4;
 const ANSWER: u8 = 5;
 
 /// The content size of a receipts frame.
-pub(crate) const RECEIPTS: usize = 8 + 4 + 4 + 1 + EVENT_ID;
+pub(crate) const RECEIPTS_SIZE: usize = 8 + 4 + 4 + 1 + EVENT_ID_SIZE;
 
 /// The broker's policy for a client that reads more slowly than events arrive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

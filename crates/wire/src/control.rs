@@ -1,6 +1,6 @@
 //! The control stream between two brokers.
 
-use crate::frame::{PREFIX, put_fields, put_frame};
+use crate::frame::{PREFIX_SIZE, put_fields, put_frame};
 use crate::layout::Reader;
 use crate::{
     Frame, Hello, HelloAck, HelloRefused, Kind, MAX_TEXT, ShortText, Traffic, WireError, codec, signed,
@@ -102,7 +102,7 @@ pub fn encode_message_in(version: u16, message: &Message, out: &mut BytesMut) ->
 
 /// The size in bytes of the frame that [`encode_message`] appends.
 pub fn message_size(message: &Message) -> usize {
-    PREFIX + if signed::is_signed(message) { signed::size(message) } else { codec::size(message) }
+    PREFIX_SIZE + if signed::is_signed(message) { signed::size(message) } else { codec::size(message) }
 }
 
 /// Link states are flooded through the whole network, so their texts are limited at the first hop.

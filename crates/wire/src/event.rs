@@ -19,7 +19,7 @@
 //! A forwarding broker writes a new header in front of the same event bytes. Broker ids are uniformly distributed, so
 //! each of n destinations takes about 64 - log2(n) bits.
 
-use crate::frame::{PREFIX, frame_length};
+use crate::frame::{PREFIX_SIZE, frame_length};
 use crate::layout::{Reader, put_varint, varint_size};
 use crate::{DataHello, Frame, Kind, Traffic, WireError};
 use bytes::{BufMut, Bytes, BytesMut};
@@ -31,10 +31,10 @@ const VERSION: u8 = 1;
 const BEST_EFFORT: u8 = 0;
 const FLAG_SLOTS: u8 = 1;
 /// The version, mode and flags of every frame that this crate writes.
-pub(crate) const PLAIN: [u8; 3] = [VERSION, BEST_EFFORT, 0];
+pub(crate) const HEADER_START: [u8; 3] = [VERSION, BEST_EFFORT, 0];
 
 /// The encoded size of an event id.
-pub(crate) const EVENT_ID: usize = 24;
+pub(crate) const EVENT_ID_SIZE: usize = 24;
 
 /// The maximum number of destinations in one frame.
 pub const MAX_DESTINATIONS: usize = 65_536;
@@ -97,7 +97,7 @@ pub fn encode_event_header(frame: &EventFrame, out: &mut BytesMut) -> Result<(),
     let kind = Kind::Event;
     check_destinations(&frame.destinations)?;
     check_event(kind, &frame.event)?;
-    let (start, [version, mode, flags]) = (out.len(), PLAIN);
+    let (start, [version, mode, flags]) = (out.len(), HEADER_START);
     out.put_slice(&[0, 0, 0, 0, kind as u8, version, mode, flags]);
     out.put_u16_le(frame.hop_limit);
     put_varint(out, frame.destinations.len() as u64);
@@ -107,19 +107,19 @@ pub fn encode_event_header(frame: &EventFrame, out: &mut BytesMut) -> Result<(),
     put_varint(out, 0);
     put_event_id(out, frame.id);
     // The destinations and the event are within their limits, so the frame is within its limit too.
-    let length = frame_length(out.len() - start - PREFIX + frame.event.len());
+    let length = frame_length(out.len() - start - PREFIX_SIZE + frame.event.len());
     out[start..start + length.len()].copy_from_slice(&length);
     Ok(())
 }
 
 /// The size in bytes of the frame that [`encode_event_frame`] appends.
 pub fn event_frame_size(frame: &EventFrame) -> usize {
-    PREFIX + header_size(frame) + frame.event.len()
+    PREFIX_SIZE + header_size(frame) + frame.event.len()
 }
 
 fn header_size(frame: &EventFrame) -> usize {
     let destinations: usize = differences(&frame.destinations).map(varint_size).sum();
-    5 + varint_size(frame.destinations.len() as u64) + destinations + 1 + EVENT_ID
+    5 + varint_size(frame.destinations.len() as u64) + destinations + 1 + EVENT_ID_SIZE
 }
 
 /// Delta-encodes the ids. The subtraction wraps unless they ascend, which [`check_destinations`] ensures.

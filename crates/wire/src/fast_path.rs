@@ -3,7 +3,7 @@
 //! Each function returns `None` and consumes nothing unless the next frame is complete, of its kind and in its usual
 //! form. All other frames are left to [`FrameReader::next_frame`] and the general decoders, which also report errors.
 
-use crate::event::{EVENT_ID, PLAIN};
+use crate::event::{EVENT_ID_SIZE, HEADER_START};
 use crate::layout::split_varint;
 use crate::{FrameReader, Kind, MAX_EVENT, Names};
 use bytes::Bytes;
@@ -23,7 +23,7 @@ impl FrameReader {
     #[inline(always)]
     pub fn next_event(&mut self) -> Option<EventFrame> {
         let content = self.peek(Kind::Event, MAX_EVENT)?;
-        let &[low, high, 1, ref rest @ ..] = content.strip_prefix(&PLAIN)? else { return None };
+        let &[low, high, 1, ref rest @ ..] = content.strip_prefix(&HEADER_START)? else { return None };
         let (destination, [0, rest @ ..]) = split_varint(rest)? else { return None };
         let (id, event) = split_event_id(rest)?;
         let event = self.take(content.len(), event.len());
@@ -43,7 +43,7 @@ impl FrameReader {
 
 #[inline(always)]
 fn split_event_id(bytes: &[u8]) -> Option<(EventId, &[u8])> {
-    let (id, rest) = bytes.split_first_chunk::<EVENT_ID>()?;
+    let (id, rest) = bytes.split_first_chunk::<EVENT_ID_SIZE>()?;
     let word = |place: usize| u64::from_le_bytes(id.as_chunks().0[place]);
     Some((EventId { origin: BrokerId(word(0)), incarnation: word(1), sequence: word(2) }, rest))
 }
@@ -63,14 +63,14 @@ mod tests {
     fn agree<T: Debug + PartialEq>(
         traffic: Traffic,
         frame: &[u8],
-        quickly: impl Fn(&mut FrameReader) -> Option<T>,
+        fast_path: impl Fn(&mut FrameReader) -> Option<T>,
         decode: fn(Frame) -> Result<T, WireError>,
     ) {
         let is_read = |traffic, bytes: &[u8]| {
             let [mut quick, mut slow] = [traffic; 2].map(FrameReader::new);
             quick.push(bytes);
             slow.push(bytes);
-            let read = quickly(&mut quick);
+            let read = fast_path(&mut quick);
             if read.is_some() {
                 assert_eq!(read, decode(slow.next_frame().unwrap().unwrap()).ok(), "{bytes:?}");
             }
@@ -113,7 +113,7 @@ mod tests {
         let (mut names, mut first) = (Names::default(), FrameReader::new(Traffic::ToClient));
         first.push(&bytes);
         ServerFrame::decode_sharing(first.next_frame().unwrap().unwrap(), &mut names).unwrap();
-        let quickly = |frames: &mut FrameReader| frames.next_delivery(&names).map(ServerFrame::Delivery);
-        agree(Traffic::ToClient, &bytes, quickly, ServerFrame::decode);
+        let fast_path = |frames: &mut FrameReader| frames.next_delivery(&names).map(ServerFrame::Delivery);
+        agree(Traffic::ToClient, &bytes, fast_path, ServerFrame::decode);
     }
 }

@@ -1,19 +1,19 @@
 //! Framing: the kinds of frames, the streams that carry them, their size limits, and splitting a byte stream into
 //! frames.
 
-use crate::client::RECEIPTS;
-use crate::event::EVENT_ID;
+use crate::client::RECEIPTS_SIZE;
+use crate::event::EVENT_ID_SIZE;
 use crate::{MAX_CONTROL, MAX_DELIVERY_NAMES, MAX_EVENT, MAX_HELLO, MAX_NAME_BYTES, MAX_STATUS, WireError, event, mac};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use std::fmt;
 
 /// The size of a frame's length and kind, which precede its content.
-pub(crate) const PREFIX: usize = 5;
+pub(crate) const PREFIX_SIZE: usize = 5;
 
 /// A client copies content up to this size out of the read buffer. An application may hold an event for a long time,
 /// and a slice would keep the whole buffer alive. For larger content, the copy costs more than sharing wastes. Brokers
 /// never copy here, because they forward or decode each frame immediately.
-const COPIED: usize = 16 * 1024;
+const MAX_COPIED_BYTES: usize = 16 * 1024;
 
 /// The kind and direction of a stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -161,7 +161,7 @@ impl Kind {
     #[inline(always)]
     const fn properties(self) -> (&'static str, &'static [Traffic], usize) {
         use Traffic::{Control, Data, FromClient, ToClient};
-        const DELIVERY: usize = EVENT_ID + MAX_DELIVERY_NAMES + MAX_EVENT;
+        const DELIVERY: usize = EVENT_ID_SIZE + MAX_DELIVERY_NAMES + MAX_EVENT;
         match self {
             Kind::Hello => ("hello", &[Control], MAX_HELLO),
             Kind::HelloAck => ("hello acknowledgement", &[Control], MAX_HELLO),
@@ -169,7 +169,7 @@ impl Kind {
             Kind::Goodbye => ("goodbye", &[Control, FromClient, ToClient], MAX_HELLO),
             Kind::KeepAlive => ("keep-alive", &[Control, FromClient, ToClient], 0),
             Kind::Message => ("control message", &[Control], MAX_CONTROL),
-            Kind::Signed => ("signed message", &[Control], MAX_CONTROL + mac::MACS),
+            Kind::Signed => ("signed message", &[Control], MAX_CONTROL + mac::MAX_MACS_SIZE),
             Kind::DataHello => ("data hello", &[Data], MAX_HELLO),
             Kind::Event => ("event", &[Data], event::MAX_HEADER + MAX_EVENT),
             Kind::ClientHello => ("client hello", &[FromClient], MAX_HELLO),
@@ -181,14 +181,14 @@ impl Kind {
             Kind::Status => ("status", &[ToClient], MAX_STATUS),
             Kind::Delivery => ("delivery", &[ToClient], DELIVERY),
             Kind::Credit => ("credit", &[FromClient], 4),
-            Kind::Receipts => ("receipts", &[ToClient], RECEIPTS),
+            Kind::Receipts => ("receipts", &[ToClient], RECEIPTS_SIZE),
             Kind::Lost => ("lost events", &[ToClient], 8),
-            Kind::PublishAs => ("publish with a promise", &[FromClient], 9 + EVENT_ID + MAX_EVENT),
-            Kind::Gap => ("gap", &[ToClient], 2 * EVENT_ID),
+            Kind::PublishAs => ("publish with a promise", &[FromClient], 9 + EVENT_ID_SIZE + MAX_EVENT),
+            Kind::Gap => ("gap", &[ToClient], 2 * EVENT_ID_SIZE),
             Kind::DurableDelivery => ("durable delivery", &[ToClient], 26 + DELIVERY),
             Kind::TakenOver => ("taken-over subscription", &[ToClient], MAX_NAME_BYTES),
             Kind::CaughtUp => ("caught-up subscription", &[ToClient], MAX_NAME_BYTES),
-            Kind::Answer => ("answer", &[ToClient], EVENT_ID + MAX_EVENT),
+            Kind::Answer => ("answer", &[ToClient], EVENT_ID_SIZE + MAX_EVENT),
             Kind::Trace => ("trace", &[FromClient], 8 + MAX_EVENT),
             Kind::Judged => ("judged subscription", &[ToClient], MAX_CONTROL),
         }
@@ -213,7 +213,7 @@ pub struct Frame {
 impl Frame {
     /// Its size on the wire, in bytes.
     pub fn size(&self) -> usize {
-        PREFIX + self.content.len()
+        PREFIX_SIZE + self.content.len()
     }
 
     /// The error for a kind that a stream does not carry.
@@ -244,12 +244,12 @@ impl FrameReader {
     /// Returns a buffer to read into. It has `size` bytes, or fewer if a useful part of the previous buffer is left.
     /// Report the number of bytes read with [`FrameReader::filled`].
     pub fn room(&mut self, size: usize) -> &mut [u8] {
-        let (little, much) = (size / 8, size.saturating_mul(4));
-        if self.room.len() <= little || self.room.len() > much {
+        let (min_free, max_free) = (size / 8, size.saturating_mul(4));
+        if self.room.len() <= min_free || self.room.len() > max_free {
             let read = self.buffer.len();
             // Doubling ensures that a long frame is copied at most twice in total.
             let more = size.max(read).max(1);
-            if std::mem::take(&mut self.room).len() > much {
+            if std::mem::take(&mut self.room).len() > max_free {
                 self.buffer = BytesMut::from(&self.buffer[..]);
             }
             // This reuses memory that no frame refers to any more.
@@ -295,7 +295,7 @@ impl FrameReader {
             return Err(WireError::Misplaced { kind, traffic: self.traffic });
         }
         check_length(kind, content_length)?;
-        if self.buffer.len() < PREFIX + content_length {
+        if self.buffer.len() < PREFIX_SIZE + content_length {
             return Ok(None);
         }
         Ok(Some(Frame { kind, content: self.take(content_length, content_length) }))
@@ -304,17 +304,17 @@ impl FrameReader {
     /// Returns the content of the next frame if it is complete, of this kind, allowed on this stream and within
     /// `max_length`.
     #[inline(always)]
-    pub(crate) fn peek(&self, kind: Kind, most: usize) -> Option<&[u8]> {
+    pub(crate) fn peek(&self, kind: Kind, max_length: usize) -> Option<&[u8]> {
         let (length, rest) = self.buffer.split_first_chunk()?;
         let (&byte, content) = rest.get(..u32::from_le_bytes(*length) as usize)?.split_first()?;
-        (byte == kind as u8 && content.len() <= most && kind.places().contains(&self.traffic)).then_some(content)
+        (byte == kind as u8 && content.len() <= max_length && kind.places().contains(&self.traffic)).then_some(content)
     }
 
     /// Consumes a frame with `length` bytes of content, and returns the `last` bytes of it.
     #[inline(always)]
     pub(crate) fn take(&mut self, length: usize, last: usize) -> Bytes {
-        let (start, end) = (PREFIX + length - last, PREFIX + length);
-        if self.traffic == Traffic::ToClient && last <= COPIED {
+        let (start, end) = (PREFIX_SIZE + length - last, PREFIX_SIZE + length);
+        if self.traffic == Traffic::ToClient && last <= MAX_COPIED_BYTES {
             let bytes = Box::<[u8]>::from(&self.buffer[start..end]).into();
             self.buffer.advance(end);
             return bytes;
@@ -346,10 +346,10 @@ pub(crate) fn put_frame(
 ) -> Result<(), WireError> {
     let start = out.len();
     out.put_slice(&[0, 0, 0, 0, kind as u8]);
-    let filled = fill(out).and_then(|()| check_length(kind, out.len() - start - PREFIX));
+    let filled = fill(out).and_then(|()| check_length(kind, out.len() - start - PREFIX_SIZE));
     match filled {
         Ok(()) => {
-            let length = frame_length(out.len() - start - PREFIX);
+            let length = frame_length(out.len() - start - PREFIX_SIZE);
             out[start..start + 4].copy_from_slice(&length);
         }
         Err(_) => out.truncate(start),

@@ -132,8 +132,8 @@ pub(crate) fn split_varint(bytes: &[u8]) -> Option<(u64, &[u8])> {
     for (index, &byte) in bytes.first_chunk::<MAX_VARINT>()?.iter().enumerate() {
         value |= u64::from(byte & 0x7f) << (7 * index);
         if byte < 0x80 {
-            let is_right = (byte > 0 || index == 0) && (byte <= 1 || index < MAX_VARINT - 1);
-            return is_right.then(|| (value, &bytes[index + 1..]));
+            let is_valid = (byte > 0 || index == 0) && (byte <= 1 || index < MAX_VARINT - 1);
+            return is_valid.then(|| (value, &bytes[index + 1..]));
         }
     }
     None
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn varints_return_and_have_one_form() {
+    fn varints_round_trip_and_have_one_form() {
         for shift in 0..64 {
             for value in [1u64 << shift, (1 << shift) - 1, (1 << shift) + 1, u64::MAX >> shift] {
                 let mut bytes = BytesMut::new();
@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn counts_are_bounded_by_limit_and_by_what_is_there() {
+    fn counts_are_checked_against_the_limit_and_the_remaining_bytes() {
         let count = |bytes: &'static [u8]| Reader::new(Kind::Event, Bytes::from_static(bytes)).count("things", 3);
         assert_eq!(count(&[2, 0, 0]), Ok(2));
         assert!(matches!(count(&[2, 0]), Err(WireError::Truncated { .. })));

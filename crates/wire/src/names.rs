@@ -5,8 +5,8 @@ use crate::{Kind, MAX_DELIVERY_NAMES, MAX_NAME_BYTES, WireError};
 use std::sync::Arc;
 
 /// The number of cached lists, and the maximum encoded size of each.
-const KEPT: usize = 16;
-const KEPT_BYTES: usize = 4 << 10;
+const MAX_CACHED_LISTS: usize = 16;
+const MAX_CACHED_LIST_BYTES: usize = 4 << 10;
 
 type Shared = Arc<[Arc<str>]>;
 
@@ -47,7 +47,7 @@ impl Names {
     }
 
     fn read_new(&mut self, reader: &mut Reader) -> Result<Shared, WireError> {
-        let start = reader.peek()[..reader.peek().len().min(KEPT_BYTES)].to_vec();
+        let start = reader.peek()[..reader.peek().len().min(MAX_CACHED_LIST_BYTES)].to_vec();
         let count = reader.count("names", MAX_DELIVERY_NAMES)?;
         let mut size = varint_size(count as u64);
         let mut names: Vec<Arc<str>> = Vec::new();
@@ -62,7 +62,7 @@ impl Names {
         }
         let names: Shared = names.into();
         if let Some(bytes) = start.get(..size) {
-            self.lists.truncate(KEPT - 1);
+            self.lists.truncate(MAX_CACHED_LISTS - 1);
             self.lists.insert(0, List { bytes: bytes.into(), names: Arc::clone(&names) });
         }
         Ok(names)
@@ -99,10 +99,10 @@ mod tests {
     }
 
     #[test]
-    fn lists_are_shared_while_they_come_again_and_read_rightly_always() {
+    fn repeated_lists_are_shared_and_all_are_decoded_correctly() {
         let mut names = Names::default();
         let long = "x".repeat(MAX_NAME_BYTES);
-        let too_long_to_keep = vec![&*long; KEPT_BYTES / MAX_NAME_BYTES];
+        let too_long_to_keep = vec![&*long; MAX_CACHED_LIST_BYTES / MAX_NAME_BYTES];
         let lists: [&[&str]; 6] = [&["a"], &["a", "b"], &[], &["ab"], &too_long_to_keep, &["", "a"]];
         for round in 0..3 {
             for list in lists {
@@ -112,15 +112,15 @@ mod tests {
         }
         let (first, again) = (read(&mut names, &["a"]), read(&mut names, &["a"]));
         assert!(Arc::ptr_eq(&first, &again));
-        for number in 0..KEPT {
+        for number in 0..MAX_CACHED_LISTS {
             read(&mut names, &[&number.to_string()]);
         }
         assert!(!Arc::ptr_eq(&first, &read(&mut names, &["a"])), "what has not come for long is forgotten");
-        assert_eq!(names.lists.len(), KEPT);
+        assert_eq!(names.lists.len(), MAX_CACHED_LISTS);
     }
 
     #[test]
-    fn what_is_no_list_is_refused_and_leaves_nothing() {
+    fn an_invalid_list_is_refused_and_not_cached() {
         let mut names = Names::default();
         for bytes in [&[1][..], &[1, 2, 0xff, 0xff], &[2, 1, b'a'], &[1, 3, b'a']] {
             assert!(names.read(&mut Reader::new(Kind::Delivery, Bytes::copy_from_slice(bytes))).is_err(), "{bytes:?}");

@@ -23,7 +23,7 @@ pub const SIGNATURE: usize = 64;
 
 const LINK_STATE: u8 = 1;
 const SCOPE: u8 = 2;
-const LETTERS: u8 = 3;
+const CONTROL_BATCH: u8 = 3;
 
 const NOBODY: u8 = 0;
 const ANYTHING: u8 = 1;
@@ -31,7 +31,7 @@ const FILTERS: u8 = 2;
 
 /// The signed body of a scope.
 #[derive(Debug, Serialize, Deserialize)]
-struct ScopeWords {
+struct ScopeBody {
     /// The origin's peer id, from which its broker id is derived.
     peer_id: Arc<str>,
     version: Version,
@@ -59,14 +59,14 @@ impl Claim {
             Message::LinkState(record) => (LINK_STATE, record.seal.as_ref()?, record.peer_id.clone()),
             Message::Scope(record) => {
                 let seal = record.seal.as_ref()?;
-                (SCOPE, seal, codec::read_first::<ScopeWords>(Kind::Signed, seal.get(SIGNATURE..)?).ok()?.0.peer_id)
+                (SCOPE, seal, codec::read_first::<ScopeBody>(Kind::Signed, seal.get(SIGNATURE..)?).ok()?.0.peer_id)
             }
             Message::Offer { .. } | Message::Synced | Message::SyncedAck | Message::Routed(_) | Message::Leaf(_) => {
                 return None;
             }
         };
-        let (signature, words) = (seal.get(..SIGNATURE)?, seal.get(SIGNATURE..)?);
-        Some(Claim { peer_id, signed: signed(kind, words), signature: seal.slice_ref(signature) })
+        let (signature, body) = (seal.get(..SIGNATURE)?, seal.get(SIGNATURE..)?);
+        Some(Claim { peer_id, signed: signed(kind, body), signature: seal.slice_ref(signature) })
     }
 }
 
@@ -103,12 +103,12 @@ pub fn check_record(
     }
 }
 
-fn signed(kind: u8, words: &[u8]) -> Vec<u8> {
-    [DOMAIN, &[kind], words].concat()
+fn signed(kind: u8, body: &[u8]) -> Vec<u8> {
+    [DOMAIN, &[kind], body].concat()
 }
 
-fn seal(kind: u8, words: &[u8], sign: impl FnOnce(&[u8]) -> [u8; SIGNATURE]) -> Bytes {
-    [&sign(&signed(kind, words))[..], words].concat().into()
+fn seal(kind: u8, body: &[u8], sign: impl FnOnce(&[u8]) -> [u8; SIGNATURE]) -> Bytes {
+    [&sign(&signed(kind, body))[..], body].concat().into()
 }
 
 /// Signs this broker's link state.
@@ -119,11 +119,11 @@ pub fn seal_link_state(
     record: &LinkState,
     sign: impl FnOnce(&[u8]) -> [u8; SIGNATURE],
 ) -> Result<LinkState, WireError> {
-    let mut words = BytesMut::new();
-    codec::put(&mut words, Kind::Signed, record)?;
-    codec::put(&mut words, Kind::Signed, &record.invitation)?;
-    codec::put(&mut words, Kind::Signed, &record.letter_key)?;
-    Ok(LinkState { seal: Some(seal(LINK_STATE, &words, sign)), ..record.clone() })
+    let mut body = BytesMut::new();
+    codec::put(&mut body, Kind::Signed, record)?;
+    codec::put(&mut body, Kind::Signed, &record.invitation)?;
+    codec::put(&mut body, Kind::Signed, &record.letter_key)?;
+    Ok(LinkState { seal: Some(seal(LINK_STATE, &body, sign)), ..record.clone() })
 }
 
 /// Signs the scope of the broker with this peer id.
@@ -140,10 +140,10 @@ pub fn seal_scope(
         Scope::Anything => (ANYTHING, [0; 32]),
         Scope::Filters(filters) => (FILTERS, digest(filters)),
     };
-    let mut words = BytesMut::new();
-    let scope = ScopeWords { peer_id: peer_id.clone(), version: record.version, shape, digest };
-    codec::put(&mut words, Kind::Signed, &scope)?;
-    Ok(ScopeRecord { seal: Some(seal(SCOPE, &words, sign)), ..record.clone() })
+    let mut body = BytesMut::new();
+    let scope = ScopeBody { peer_id: peer_id.clone(), version: record.version, shape, digest };
+    codec::put(&mut body, Kind::Signed, &scope)?;
+    Ok(ScopeRecord { seal: Some(seal(SCOPE, &body, sign)), ..record.clone() })
 }
 
 fn digest(filters: &[AnnouncedFilter]) -> [u8; 32] {
@@ -160,7 +160,7 @@ pub(crate) fn is_signed(message: &Message) -> bool {
     match message {
         Message::LinkState(record) => record.seal.is_some(),
         Message::Scope(record) => record.seal.is_some(),
-        Message::Routed(letters) => mac::have_codes(letters),
+        Message::Routed(batch) => mac::has_macs(batch),
         Message::Offer { .. } | Message::Synced | Message::SyncedAck | Message::Leaf(_) => false,
     }
 }
@@ -180,9 +180,9 @@ pub(crate) fn put(message: &Message, out: &mut BytesMut) -> Result<(), WireError
                 codec::put(out, Kind::Signed, filters)?;
             }
         }
-        Message::Routed(letters) => {
-            out.put_u8(LETTERS);
-            mac::put(letters, out)?;
+        Message::Routed(batch) => {
+            out.put_u8(CONTROL_BATCH);
+            mac::put(batch, out)?;
         }
         Message::Offer { .. } | Message::Synced | Message::SyncedAck | Message::Leaf(_) => {}
     }
@@ -198,7 +198,7 @@ pub(crate) fn size(message: &Message) -> usize {
             let filters = if let Scope::Filters(filters) = &record.scope { codec::size(filters) } else { 0 };
             1 + varint_size(seal as u64) + seal + filters
         }
-        Message::Routed(letters) => 1 + mac::size(letters),
+        Message::Routed(batch) => 1 + mac::size(batch),
         Message::Offer { .. } | Message::Synced | Message::SyncedAck | Message::Leaf(_) => 0,
     }
 }
@@ -214,35 +214,35 @@ pub(crate) fn read(frame: &Frame) -> Result<Message, WireError> {
             let seal = Bytes::copy_from_slice(&reader.bytes(length, "seal")?);
             read_scope(seal, &reader.rest())
         }
-        LETTERS => mac::read(&reader.rest()).map(Message::Routed),
+        CONTROL_BATCH => mac::read(&reader.rest()).map(Message::Routed),
         kind => Err(reader.malformed(format!("unknown kind of signed message {kind}"))),
     }
 }
 
-fn words(seal: &Bytes) -> Result<&[u8], WireError> {
+fn body(seal: &Bytes) -> Result<&[u8], WireError> {
     seal.get(SIGNATURE..).ok_or(WireError::Truncated { kind: Kind::Signed, what: "signature" })
 }
 
 fn read_link_state(seal: Bytes) -> Result<Message, WireError> {
-    let (record, rest) = codec::read_first::<LinkState>(Kind::Signed, words(&seal)?)?;
-    let (invitation, rest) = read_later(rest)?;
+    let (record, rest) = codec::read_first::<LinkState>(Kind::Signed, body(&seal)?)?;
+    let (invitation, rest) = read_optional(rest)?;
     // Later releases may append further fields.
-    let (letter_key, _) = read_later(rest)?;
+    let (letter_key, _) = read_optional(rest)?;
     Ok(Message::LinkState(Arc::new(LinkState { invitation, letter_key, seal: Some(seal), ..record })))
 }
 
 /// Reads a field that earlier releases do not write.
-fn read_later<T: for<'a> Deserialize<'a>>(words: &[u8]) -> Result<(Option<T>, &[u8]), WireError> {
-    if words.is_empty() { Ok((None, words)) } else { codec::read_first(Kind::Signed, words) }
+fn read_optional<T: for<'a> Deserialize<'a>>(body: &[u8]) -> Result<(Option<T>, &[u8]), WireError> {
+    if body.is_empty() { Ok((None, body)) } else { codec::read_first(Kind::Signed, body) }
 }
 
 fn read_scope(seal: Bytes, filters: &[u8]) -> Result<Message, WireError> {
-    let (said, _) = codec::read_first::<ScopeWords>(Kind::Signed, words(&seal)?)?;
+    let (fields, _) = codec::read_first::<ScopeBody>(Kind::Signed, body(&seal)?)?;
     let malformed = |what: &str| WireError::Malformed { kind: Kind::Signed, what: what.into() };
-    let scope = match said.shape {
+    let scope = match fields.shape {
         FILTERS if !filters.is_empty() => {
             let filters: Vec<AnnouncedFilter> = codec::read(Kind::Signed, filters)?;
-            if digest(&filters) != said.digest {
+            if digest(&filters) != fields.digest {
                 return Err(malformed("the filters of a scope are not those that its origin has signed"));
             }
             Scope::Filters(filters)
@@ -251,6 +251,6 @@ fn read_scope(seal: Bytes, filters: &[u8]) -> Result<Message, WireError> {
         NOBODY => Scope::Nobody,
         _ => Scope::Anything,
     };
-    let origin = BrokerId::of_peer(&said.peer_id);
-    Ok(Message::Scope(Arc::new(ScopeRecord { origin, version: said.version, scope, seal: Some(seal) })))
+    let origin = BrokerId::of_peer(&fields.peer_id);
+    Ok(Message::Scope(Arc::new(ScopeRecord { origin, version: fields.version, scope, seal: Some(seal) })))
 }

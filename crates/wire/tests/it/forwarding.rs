@@ -65,53 +65,53 @@ fn hub() -> Broker {
     broker
 }
 
-fn letter(to: u64, passed: u16, payload: Payload) -> Routed {
+fn routed(to: u64, passed: u16, payload: Payload) -> Routed {
     let (source, destination) =
         (BrokerIncarnation { broker: id(0), incarnation: 1 }, BrokerIncarnation { broker: id(to), incarnation: 1 });
     Routed { source, destination, passed, body: RoutedBody::Data { epoch: 4, sequence: 5, payload }, mac: None }
 }
 
 fn interest(to: u64, part: &Arc<InterestPart>) -> Routed {
-    letter(to, 0, Payload::Interest(Interest { scope_version: 1, part: part.clone() }))
+    routed(to, 0, Payload::Interest(Interest { scope_version: 1, part: part.clone() }))
 }
 
 fn detach(to: u64, brokers: usize) -> Routed {
-    letter(to, 0, Payload::Detach(Detach { leaf: BrokerId(7), incarnation: 1, epoch: 1, path: path(brokers) }))
+    routed(to, 0, Payload::Detach(Detach { leaf: BrokerId(7), incarnation: 1, epoch: 1, path: path(brokers) }))
 }
 
 /// Sends frames from the first neighbour, and returns the number of forwarded messages. Every decodable message must
 /// reach its link in a valid frame, and no link may get more than four times the bytes received.
-fn pass_on(frames: Vec<Vec<u8>>) -> usize {
+fn forward(frames: Vec<Vec<u8>>) -> usize {
     let mut broker = hub();
-    let (mut came, mut expected) = (0, 0);
-    let (mut sent, mut went) = (vec![0; LINKS as usize], 0);
+    let (mut received, mut expected) = (0, 0);
+    let (mut sent, mut forwarded) = (vec![0; LINKS as usize], 0);
     let mut out = Vec::new();
     for content in frames {
         let size = content.len();
-        let Ok(letters) = decode_batch(content) else { continue };
-        expected += letters.iter().filter(|letter| letter.passed < 1_024).count();
-        came += size;
-        let message = Message::Routed(ControlBatch(letters));
+        let Ok(messages) = decode_batch(content) else { continue };
+        expected += messages.iter().filter(|routed| routed.passed < 1_024).count();
+        received += size;
+        let message = Message::Routed(ControlBatch(messages));
         out.extend(handle(&mut broker, Input::Message { link: LinkId(0), message }));
     }
     broker.handle(Input::Timer, Time(1_000_000_000), &mut out);
     for output in out {
         match output {
-            Output::Send { link, message: Message::Routed(letters) } => {
-                let bytes = encode_batch(&letters.0).expect("what is passed on can be written");
+            Output::Send { link, message: Message::Routed(messages) } => {
+                let bytes = encode_batch(&messages.0).expect("what is passed on can be written");
                 assert!(decode_batch(bytes.clone()).is_ok(), "and read");
                 sent[link.0 as usize] += bytes.len();
-                went += letters.0.len();
+                forwarded += messages.0.len();
             }
             Output::CloseLink { .. } => panic!("{output:?}"),
             _ => {}
         }
     }
-    assert_eq!(went, expected, "none is left behind");
+    assert_eq!(forwarded, expected, "none is left behind");
     for bytes in sent {
-        assert!(bytes <= 4 * came + 1_000, "{bytes} bytes of {came}");
+        assert!(bytes <= 4 * received + 1_000, "{bytes} bytes of {received}");
     }
-    went
+    forwarded
 }
 
 #[test]
@@ -121,9 +121,9 @@ fn a_large_part_for_many_does_not_become_many_large_parts() {
         for count in [1, 2, 3, 5, 15, 16, 40, MAX_BATCH_MESSAGES] {
             for links in 1..LINKS {
                 let same = (0..count as u64).map(|number| interest(1 + number % links, &two[0]));
-                pass_on(encode_batch(&same.collect::<Vec<_>>()).into_iter().collect());
+                forward(encode_batch(&same.collect::<Vec<_>>()).into_iter().collect());
                 let either = (0..count).map(|number| interest(1 + number as u64 % links, &two[number % 2]));
-                pass_on(encode_batch(&either.collect::<Vec<_>>()).into_iter().collect());
+                forward(encode_batch(&either.collect::<Vec<_>>()).into_iter().collect());
             }
         }
     }
@@ -131,25 +131,25 @@ fn a_large_part_for_many_does_not_become_many_large_parts() {
 
 /// A batch's size is computed with the longest integers, so a batch within its own limit never exceeds that of a frame.
 #[test]
-fn what_may_be_said_fits_in_a_frame() {
-    let life = |number: u64| BrokerIncarnation {
+fn every_valid_batch_fits_into_a_frame() {
+    let incarnation = |number: u64| BrokerIncarnation {
         broker: BrokerId(u64::MAX - number),
         incarnation: number % 2 * (u64::MAX / 2),
     };
     let body = |payload| RoutedBody::Data { epoch: u64::MAX, sequence: u64::MAX, payload };
-    let fits = |letters: Vec<Routed>| {
-        encode_batch(&letters).inspect_err(|error| assert!(error.to_string().contains("at once"), "{error}")).is_ok()
+    let fits = |messages: Vec<Routed>| {
+        encode_batch(&messages).inspect_err(|error| assert!(error.to_string().contains("at once"), "{error}")).is_ok()
     };
     for count in [1, 2, 30, 300, MAX_BATCH_MESSAGES as u64] {
-        let letters = |payload: &dyn Fn(usize) -> Payload, size: usize| {
-            let letter = |number: u64| Routed {
-                source: life(2 * number),
-                destination: life(2 * number + 1),
+        let messages = |payload: &dyn Fn(usize) -> Payload, size: usize| {
+            let routed = |number: u64| Routed {
+                source: incarnation(2 * number),
+                destination: incarnation(2 * number + 1),
                 passed: u16::MAX,
                 body: body(payload(size)),
                 mac: None,
             };
-            (0..count).map(letter).collect::<Vec<_>>()
+            (0..count).map(routed).collect::<Vec<_>>()
         };
         let leaf = |size| Detach { leaf: BrokerId(u64::MAX), incarnation: u64::MAX, epoch: u64::MAX, path: path(size) };
         let payloads: [&dyn Fn(usize) -> Payload; 4] = [
@@ -162,7 +162,7 @@ fn what_may_be_said_fits_in_a_frame() {
             let (mut most, mut too_many) = (0, MAX_CONTROL / count as usize + 1);
             while too_many - most > 1 {
                 let size = (most + too_many) / 2;
-                if fits(letters(payload, size)) { most = size } else { too_many = size }
+                if fits(messages(payload, size)) { most = size } else { too_many = size }
             }
             assert!(most > 0 || count as usize == MAX_BATCH_MESSAGES);
         }
@@ -171,11 +171,11 @@ fn what_may_be_said_fits_in_a_frame() {
 
 /// Empty filters and long paths have no filter bytes, but must still count towards a batch's size.
 #[test]
-fn what_looks_small_is_not_gathered_beyond_a_frame() {
+fn batches_without_filter_bytes_still_fit_into_a_frame() {
     let none = encode_batch(&[interest(1, &part(200_000, 0, 1))]);
-    assert_eq!(pass_on(vec![none.expect("within the limits"); 8]), 8);
+    assert_eq!(forward(vec![none.expect("within the limits"); 8]), 8);
     let paths = encode_batch(&[detach(1, 50_000)]);
-    assert_eq!(pass_on(vec![paths.expect("within the limits"); 8]), 8);
+    assert_eq!(forward(vec![paths.expect("within the limits"); 8]), 8);
 }
 
 fn path(brokers: usize) -> Vec<BrokerId> {
@@ -187,18 +187,18 @@ fn interest_of(part: &Arc<InterestPart>) -> Payload {
 }
 
 #[test]
-fn what_is_told_honestly_passes() {
+fn parts_of_the_usual_sizes_are_forwarded() {
     // Brokers cut parts at 64 KiB of filters, from many of the smallest to one of the largest.
     for (filters, bytes) in [(1, 64 << 10), (1_000, 65), (32 << 10, 2), (13_000, 5)] {
         let part = part(filters, bytes, 1);
         for links in 1..LINKS {
-            let letters: Vec<Routed> = (0..3).map(|number| interest(1 + number % links, &part)).collect();
-            assert_eq!(pass_on(vec![encode_batch(&letters).expect("within the limits"); 3]), 9);
+            let messages: Vec<Routed> = (0..3).map(|number| interest(1 + number % links, &part)).collect();
+            assert_eq!(forward(vec![encode_batch(&messages).expect("within the limits"); 3]), 9);
         }
     }
 }
 
-fn any_letter(parts: usize) -> impl Strategy<Value = (u64, u16, usize)> {
+fn any_message(parts: usize) -> impl Strategy<Value = (u64, u16, usize)> {
     (1..LINKS, prop_oneof![0..4_u16, 248..253_u16, 1_020..1_026_u16], 0..parts)
 }
 
@@ -206,46 +206,46 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(200))]
 
     #[test]
-    fn whatever_comes_is_passed_on_in_few_bytes_and_frames(
+    fn any_batch_is_forwarded_without_amplification(
         parts in vec((0..2_000_usize, prop_oneof![Just(0_usize), 0..300_usize, 0..3_000_usize]), 1..8),
-        frames in vec(vec(any_letter(8), 1..300), 1..4),
+        frames in vec(vec(any_message(8), 1..300), 1..4),
     ) {
         let parts: Vec<Arc<InterestPart>> =
             parts.iter().zip(1..).map(|(&(filters, bytes), version)| part(filters, bytes, version)).collect();
-        let frames = frames.into_iter().filter_map(|letters| {
-            let letters: Vec<Routed> = (letters.into_iter())
-                .map(|(to, passed, place)| letter(to, passed, interest_of(&parts[place % parts.len()])))
+        let frames = frames.into_iter().filter_map(|messages| {
+            let messages: Vec<Routed> = (messages.into_iter())
+                .map(|(to, passed, place)| routed(to, passed, interest_of(&parts[place % parts.len()])))
                 .collect();
-            encode_batch(&letters).ok()
+            encode_batch(&messages).ok()
         });
-        pass_on(frames.collect());
+        forward(frames.collect());
     }
 
     #[test]
-    fn each_letter_goes_in_order_and_in_time_though_links_are_replaced(
+    fn messages_are_forwarded_in_order_and_on_time_while_links_are_replaced(
         steps in vec((prop_oneof![0..50_u64, 0..3_000_u64], 0..10_u8, vec(1..LINKS, 1..12)), 1..80),
     ) {
-        let mut passing = Passing::new();
+        let mut forwarder = Forwarder::new();
         for (pause, action, destinations) in steps {
-            passing.wait(Time(passing.now.0 + pause));
+            forwarder.wait(Time(forwarder.now.0 + pause));
             if action == 0 {
-                passing.replace(destinations[0]);
+                forwarder.replace(destinations[0]);
             } else {
-                passing.pass_on(destinations);
+                forwarder.forward(destinations);
             }
         }
-        passing.wait(Time(passing.now.0 + 10_000));
-        for (number, waiting) in passing.waiting.iter().enumerate() {
+        forwarder.wait(Time(forwarder.now.0 + 10_000));
+        for (number, waiting) in forwarder.waiting.iter().enumerate() {
             prop_assert!(waiting.is_empty(), "{} never went to {}", waiting.len(), number);
         }
     }
 }
 
 /// Tracks messages through a broker whose links are replaced over time.
-struct Passing {
+struct Forwarder {
     broker: Broker,
     now: Time,
-    said: u64,
+    sequence: u64,
     dials: u64,
     /// The neighbour of each link.
     links: Vec<u64>,
@@ -253,22 +253,22 @@ struct Passing {
     waiting: Vec<VecDeque<(u64, Time)>>,
 }
 
-impl Passing {
-    fn new() -> Passing {
+impl Forwarder {
+    fn new() -> Forwarder {
         let waiting = vec![VecDeque::new(); LINKS as usize];
-        Passing { broker: hub(), now: Time(0), said: 0, dials: 1, links: (0..LINKS).collect(), waiting }
+        Forwarder { broker: hub(), now: Time(0), sequence: 0, dials: 1, links: (0..LINKS).collect(), waiting }
     }
 
     fn input(&mut self, input: Input) {
         let mut out = Vec::new();
         self.broker.handle(input, self.now, &mut out);
         for output in out {
-            let Output::Send { link, message: Message::Routed(letters) } = output else { continue };
+            let Output::Send { link, message: Message::Routed(messages) } = output else { continue };
             let number = self.links[link.0 as usize];
             assert_eq!(self.links.iter().rposition(|&it| it == number), Some(link.0 as usize), "the link in use");
-            for letter in letters.0 {
-                let (said, at) = self.waiting[number as usize].pop_front().expect("it was sent once");
-                assert_eq!(letter.body, RoutedBody::Restart { epoch: said });
+            for routed in messages.0 {
+                let (sequence, at) = self.waiting[number as usize].pop_front().expect("it was sent once");
+                assert_eq!(routed.body, RoutedBody::Restart { epoch: sequence });
                 assert!(self.now.since(at) <= Config::default().gather);
             }
         }
@@ -290,13 +290,13 @@ impl Passing {
         self.input(Input::LinkUp { link, neighbour: dialled(number, self.dials) });
     }
 
-    fn pass_on(&mut self, destinations: Vec<u64>) {
-        let letters = destinations.into_iter().map(|to| {
-            self.said += 1;
-            self.waiting[to as usize].push_back((self.said, self.now));
-            Routed { body: RoutedBody::Restart { epoch: self.said }, ..detach(to, 0) }
+    fn forward(&mut self, destinations: Vec<u64>) {
+        let messages = destinations.into_iter().map(|to| {
+            self.sequence += 1;
+            self.waiting[to as usize].push_back((self.sequence, self.now));
+            Routed { body: RoutedBody::Restart { epoch: self.sequence }, ..detach(to, 0) }
         });
-        let message = Message::Routed(ControlBatch(letters.collect()));
+        let message = Message::Routed(ControlBatch(messages.collect()));
         self.input(Input::Message { link: LinkId(0), message });
     }
 }

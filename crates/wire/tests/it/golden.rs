@@ -152,7 +152,7 @@ fn signed() -> [(&'static str, Message); 4] {
         letter_key: Some([0x42; 32]),
         ..link_state(&peer_id)
     };
-    let letter = |mac| {
+    let routed = |mac| {
         let (source, destination) = (
             BrokerIncarnation { broker: origin, incarnation: 6 },
             BrokerIncarnation { broker: BrokerId(7), incarnation: 8 },
@@ -164,7 +164,7 @@ fn signed() -> [(&'static str, Message); 4] {
         Message::Scope(seal_scope(&record, &peer_id, sign).unwrap().into())
     };
     [
-        ("letters", Message::Routed(ControlBatch(vec![letter(Some([0x66; 16])), letter(None)]))),
+        ("letters", Message::Routed(ControlBatch(vec![routed(Some([0x66; 16])), routed(None)]))),
         ("link-state", Message::LinkState(seal_link_state(&links, sign).unwrap().into())),
         ("scope-anything", scope(Scope::Anything)),
         ("scope-filters", scope(Scope::Filters(vec![announced(b"one"), announced(b"two")]))),

@@ -69,9 +69,9 @@ proptest! {
     }
 
     #[test]
-    fn spoilt_frames_are_harmless(sample in sample(), spoils in vec((any::<u8>(), any::<prop::sample::Index>(), any::<u8>()), 1..4)) {
+    fn corrupted_frames_are_harmless(sample in sample(), corruptions in vec((any::<u8>(), any::<prop::sample::Index>(), any::<u8>()), 1..4)) {
         let mut bytes = sample.to_bytes().to_vec();
-        for (how, place, value) in spoils {
+        for (how, place, value) in corruptions {
             let place = place.index(bytes.len());
             match how % 5 {
                 0 => bytes[place] = value,
@@ -177,7 +177,7 @@ fn the_worst_list_stays_within_the_allowance() {
 
 /// In a control batch, an incarnation takes two bytes on the wire, an interest part six, and a message six.
 #[test]
-fn lives_and_parts_that_nobody_names_and_letters_without_an_end_stay_within_the_allowance() {
+fn the_worst_control_batches_stay_within_the_allowance() {
     let list = |element: &[u8], bytes: usize| {
         let count = bytes / element.len();
         let length = u32::try_from(count).unwrap().to_le_bytes();
@@ -196,7 +196,7 @@ fn lives_and_parts_that_nobody_names_and_letters_without_an_end_stay_within_the_
 }
 
 #[test]
-fn lengths_that_lie_allocate_nothing_for_it() {
+fn forged_lengths_cause_no_allocation() {
     let lie = |kind: Kind, start: &[u8], length: u64| {
         let mut content = start.to_vec();
         content.push(253);
@@ -279,7 +279,7 @@ fn link_state(peer_id: &str, addresses: Vec<String>) -> Message {
 }
 
 #[test]
-fn what_is_beyond_the_limits_is_not_written() {
+fn oversized_values_are_not_encoded() {
     let long = "x".repeat(MAX_TEXT + 1);
     let too_long = |kind, what| WireError::TextTooLong { kind, what, found: MAX_TEXT + 1, limit: MAX_TEXT };
     let message = |message: Message| refused(|out| encode_message(&message, out));
@@ -297,7 +297,7 @@ fn what_is_beyond_the_limits_is_not_written() {
 
 /// The same limits apply to input. The test makes oversized frames by lengthening valid ones.
 #[test]
-fn what_is_beyond_the_limits_is_not_read() {
+fn oversized_values_are_not_decoded() {
     let longest = "x".repeat(MAX_TEXT);
     let command = Command::Unsubscribe { name: longest.as_str().into() };
     let samples = [
@@ -412,10 +412,10 @@ fn reasons_for_a_goodbye_are_clipped() {
     let clipped = CloseReason::IdClash { id: BrokerId(1), held_by: long[..MAX_TEXT].into(), refused: "b".into() };
     let violation = CloseReason::Violation(long.clone());
     let cases = [(clash, clipped), (violation, CloseReason::Violation(long[..MAX_TEXT].into()))];
-    for (said, heard) in cases {
-        let said = Sample::Control(ControlFrame::Goodbye(Goodbye::Closed(said)));
-        let heard = Sample::Control(ControlFrame::Goodbye(Goodbye::Closed(heard)));
-        assert_eq!(Sample::from_bytes(Traffic::Control, &said.to_bytes()), Ok(heard));
+    for (sent, received) in cases {
+        let sent = Sample::Control(ControlFrame::Goodbye(Goodbye::Closed(sent)));
+        let received = Sample::Control(ControlFrame::Goodbye(Goodbye::Closed(received)));
+        assert_eq!(Sample::from_bytes(Traffic::Control, &sent.to_bytes()), Ok(received));
     }
 }
 

@@ -15,12 +15,12 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(4_000))]
 
     #[test]
-    fn frames_return(sample in sample()) {
+    fn frames_round_trip(sample in sample()) {
         prop_assert_eq!(Sample::from_bytes(sample.traffic(), &sample.to_bytes()), Ok(sample));
     }
 
     #[test]
-    fn a_message_has_the_size_it_says(message in message()) {
+    fn message_size_is_exact(message in message()) {
         let mut bytes = BytesMut::new();
         encode_message(&message, &mut bytes).unwrap();
         prop_assert_eq!(bytes.len(), message_size(&message));
@@ -43,7 +43,7 @@ proptest! {
 
     /// However a stream is split into reads, it yields its frames in order and leaves nothing over.
     #[test]
-    fn a_stream_falls_into_its_frames(frames in vec(event_frame(), 1..12), cuts in vec(1..3_000usize, 1..20)) {
+    fn a_stream_is_split_into_its_frames(frames in vec(event_frame(), 1..12), cuts in vec(1..3_000usize, 1..20)) {
         let mut stream = BytesMut::new();
         for frame in &frames {
             encode_event_frame(frame, &mut stream).unwrap();

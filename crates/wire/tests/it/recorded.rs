@@ -15,7 +15,7 @@ const LINK: LinkId = LinkId(1);
 const CLIENT: ClientId = ClientId(1);
 
 /// A broker with a single neighbour and a single client.
-struct End {
+struct TestBroker {
     broker: Broker,
     now_ms: u64,
     requests: u64,
@@ -24,9 +24,9 @@ struct End {
     replies: Vec<Reply>,
 }
 
-impl End {
+impl TestBroker {
     /// Starts a broker and links it to its neighbour. `role` is its own role on that link.
-    fn new(name: &str, role: Role, neighbour: &str, other_role: Role) -> End {
+    fn new(name: &str, role: Role, neighbour: &str, other_role: Role) -> TestBroker {
         let (own, other) = (identity(name), identity(neighbour));
         let dials = role == Role::Leaf || (role == Role::Core && own.id < other.id);
         let neighbour = Neighbour {
@@ -43,7 +43,7 @@ impl End {
         let config = Config { leaf: role == Role::Leaf, ..Config::default() };
         let broker = Broker::new(own, config, Time(0));
         let (sent, delivered, replies) = (Vec::new(), Vec::new(), Vec::new());
-        let mut end = End { broker, now_ms: 0, requests: 0, sent, delivered, replies };
+        let mut end = TestBroker { broker, now_ms: 0, requests: 0, sent, delivered, replies };
         end.input(Input::LinkUp { link: LINK, neighbour });
         end.input(Input::PeersTried);
         end
@@ -145,8 +145,8 @@ fn frames(recorded: &str) -> Vec<(u64, Sample)> {
 }
 
 /// The recorded neighbour subscribes to `n >= 0` until the fifth second, and publishes -2 and 2 in the third.
-fn beside(recorded: &str, role: Role, others: Role) {
-    let mut today = End::new("today", role, "then", others);
+fn run_against(recorded: &str, role: Role, others: Role) {
+    let mut today = TestBroker::new("today", role, "then", others);
     let mut frames = frames(recorded).into_iter().peekable();
     for now_ms in 1..=7_000 {
         match now_ms {
@@ -169,16 +169,16 @@ fn beside(recorded: &str, role: Role, others: Role) {
 }
 
 #[test]
-fn a_core_broker_of_then_is_a_neighbour() {
-    beside(include_str!("../../testdata/promised/core.txt"), Role::Core, Role::Core);
+fn an_old_core_broker_works_as_a_neighbour() {
+    run_against(include_str!("../../testdata/promised/core.txt"), Role::Core, Role::Core);
 }
 
 #[test]
-fn a_leaf_of_then_hangs_off_todays_broker() {
-    beside(include_str!("../../testdata/promised/leaf.txt"), Role::Parent, Role::Leaf);
+fn an_old_leaf_attaches_to_a_current_broker() {
+    run_against(include_str!("../../testdata/promised/leaf.txt"), Role::Parent, Role::Leaf);
 }
 
 #[test]
-fn todays_leaf_hangs_off_a_broker_of_then() {
-    beside(include_str!("../../testdata/promised/parent.txt"), Role::Leaf, Role::Parent);
+fn a_current_leaf_attaches_to_an_old_broker() {
+    run_against(include_str!("../../testdata/promised/parent.txt"), Role::Leaf, Role::Parent);
 }

@@ -35,7 +35,7 @@ fn filters() -> Scope {
 }
 
 /// Returns the message as a neighbour that speaks this version decodes it.
-fn passed_on(version: u16, message: &Message) -> Result<Message, WireError> {
+fn forwarded(version: u16, message: &Message) -> Result<Message, WireError> {
     let mut bytes = BytesMut::new();
     encode_message_in(version, message, &mut bytes)?;
     read(&bytes)
@@ -51,11 +51,11 @@ fn read(bytes: &[u8]) -> Result<Message, WireError> {
 }
 
 #[test]
-fn what_a_later_version_says_is_passed_on() {
+fn unknown_signed_fields_are_forwarded() {
     let known = seal_link_state(&links(), sign).unwrap();
     let later: Bytes = [&known.seal.clone().unwrap()[..], b"something more"].concat().into();
     let record = Arc::new(LinkState { seal: Some(later.clone()), ..known.clone() });
-    let Ok(Message::LinkState(read)) = passed_on(2, &Message::LinkState(record.clone())) else {
+    let Ok(Message::LinkState(read)) = forwarded(2, &Message::LinkState(record.clone())) else {
         panic!("a link state")
     };
     assert_eq!(read, record);
@@ -67,32 +67,32 @@ fn what_a_later_version_says_is_passed_on() {
 fn old_neighbours_get_the_record_alone() {
     let sealed = Message::LinkState(seal_link_state(&links(), sign).unwrap().into());
     let plain = LinkState { invitation: None, letter_key: None, ..links() };
-    assert_eq!(passed_on(1, &sealed), Ok(Message::LinkState(plain.into())));
+    assert_eq!(forwarded(1, &sealed), Ok(Message::LinkState(plain.into())));
     let plain = ScopeRecord { seal: None, ..scope(filters()) };
-    assert_eq!(passed_on(1, &Message::Scope(scope(filters()).into())), Ok(Message::Scope(plain.into())));
+    assert_eq!(forwarded(1, &Message::Scope(scope(filters()).into())), Ok(Message::Scope(plain.into())));
 }
 
 #[test]
-fn a_scope_without_its_filters_is_still_its_origins() {
+fn a_scope_keeps_its_signature_without_its_filters() {
     let whole = scope(filters());
     let cut = ScopeRecord { scope: Scope::Anything, ..whole.clone() };
     let [whole, cut] = [whole, cut].map(|record| Message::Scope(record.into()));
-    assert_eq!(passed_on(2, &cut).as_ref(), Ok(&cut));
+    assert_eq!(forwarded(2, &cut).as_ref(), Ok(&cut));
     assert_eq!(Claim::of(&cut), Claim::of(&whole));
 }
 
 #[test]
-fn nobody_puts_filters_into_a_signed_scope() {
+fn filters_cannot_be_added_to_a_signed_scope() {
     let other = Scope::Filters(vec![AnnouncedFilter(Bytes::from_static(b"other"))]);
     for honest in [filters(), Scope::Nobody, Scope::Anything] {
         let forged = ScopeRecord { scope: other.clone(), ..scope(honest) };
-        let error = passed_on(2, &Message::Scope(forged.into())).unwrap_err();
+        let error = forwarded(2, &Message::Scope(forged.into())).unwrap_err();
         assert!(matches!(&error, WireError::Malformed { kind: Kind::Signed, .. }), "{error}");
     }
 }
 
 #[test]
-fn a_seal_that_breaks_off_is_not_read() {
+fn a_truncated_seal_is_refused() {
     let mut bytes = BytesMut::new();
     encode_message(&Message::Scope(scope(filters()).into()), &mut bytes).unwrap();
     for length in 6..bytes.len() {
@@ -103,24 +103,24 @@ fn a_seal_that_breaks_off_is_not_read() {
     }
 }
 
-fn letter(body: RoutedBody) -> Routed {
-    let life = |broker| BrokerIncarnation { broker: BrokerId(broker), incarnation: 1 };
-    Routed { source: life(1), destination: life(2), passed: 0, body, mac: None }
+fn routed(body: RoutedBody) -> Routed {
+    let incarnation = |broker| BrokerIncarnation { broker: BrokerId(broker), incarnation: 1 };
+    Routed { source: incarnation(1), destination: incarnation(2), passed: 0, body, mac: None }
 }
 
 /// A MAC must cover every field of a message except its hop count.
 #[test]
-fn whatever_a_letter_says_is_in_its_words() {
+fn the_mac_input_covers_every_field() {
     let interest = |scope_version, version| {
         let payload = Payload::Interest(Interest { scope_version, part: part(0, 0, version) });
-        letter(RoutedBody::Data { epoch: 1, sequence: 1, payload })
+        routed(RoutedBody::Data { epoch: 1, sequence: 1, payload })
     };
-    let base = letter(RoutedBody::Ack { epoch: 1, received: 1 });
-    let later = |life: BrokerIncarnation| BrokerIncarnation { incarnation: 2, ..life };
+    let base = routed(RoutedBody::Ack { epoch: 1, received: 1 });
+    let later = |incarnation: BrokerIncarnation| BrokerIncarnation { incarnation: 2, ..incarnation };
     let others = [
-        letter(RoutedBody::Ack { epoch: 2, received: 1 }),
-        letter(RoutedBody::Ack { epoch: 1, received: 2 }),
-        letter(RoutedBody::Restart { epoch: 1 }),
+        routed(RoutedBody::Ack { epoch: 2, received: 1 }),
+        routed(RoutedBody::Ack { epoch: 1, received: 2 }),
+        routed(RoutedBody::Restart { epoch: 1 }),
         interest(1, 1),
         interest(1, 2),
         interest(2, 1),
@@ -128,8 +128,8 @@ fn whatever_a_letter_says_is_in_its_words() {
         Routed { destination: later(base.destination), ..base.clone() },
         Routed { source: base.destination, destination: base.source, ..base.clone() },
     ];
-    let words = |letter: &Routed| mac_input(letter, |part| hash_of_part(part));
-    let all: BTreeSet<Vec<u8>> = others.iter().chain([&base]).map(words).collect();
+    let input = |routed: &Routed| mac_input(routed, |part| hash_of_part(part));
+    let all: BTreeSet<Vec<u8>> = others.iter().chain([&base]).map(input).collect();
     assert_eq!(all.len(), others.len() + 1);
-    assert_eq!(words(&Routed { passed: 7, mac: Some([1; 16]), ..base.clone() }), words(&base));
+    assert_eq!(input(&Routed { passed: 7, mac: Some([1; 16]), ..base.clone() }), input(&base));
 }

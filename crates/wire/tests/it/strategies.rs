@@ -106,15 +106,11 @@ fn routed_body() -> impl Strategy<Value = RoutedBody> {
 }
 
 fn routed() -> impl Strategy<Value = Routed> {
-    let life = || (broker(), number()).prop_map(|(broker, incarnation)| BrokerIncarnation { broker, incarnation });
+    let incarnation =
+        || (broker(), number()).prop_map(|(broker, incarnation)| BrokerIncarnation { broker, incarnation });
     let mac = option::weighted(0.2, any::<[u8; 16]>());
-    (life(), life(), any::<u16>(), routed_body(), mac).prop_map(|(source, destination, passed, body, mac)| Routed {
-        source,
-        destination,
-        passed,
-        body,
-        mac,
-    })
+    (incarnation(), incarnation(), any::<u16>(), routed_body(), mac)
+        .prop_map(|(source, destination, passed, body, mac)| Routed { source, destination, passed, body, mac })
 }
 
 /// A sealed record with a dummy signature.

@@ -68,13 +68,13 @@ fn other_errors_refuse_a_hello_as_unreadable() {
 }
 
 #[test]
-fn a_range_that_is_upside_down_is_malformed() {
+fn a_reversed_range_is_malformed() {
     let error = ControlFrame::decode(&frame(Kind::Hello, &[2, 0, 1, 0])).unwrap_err();
     assert!(matches!(error, WireError::Malformed { kind: Kind::Hello, .. }), "{error}");
 }
 
 #[test]
-fn what_a_later_version_appends_to_a_hello_is_skipped() {
+fn unknown_fields_at_the_end_of_a_hello_are_skipped() {
     let invitation = Some(Bytes::from_static(b"invitation"));
     let newer = Hello { invitation, ..hello(VersionRange { min: 1, max: 40 }) };
     let mut bytes = Sample::Control(ControlFrame::Hello(newer.clone())).to_bytes().split_off(5);
@@ -169,7 +169,7 @@ fn slots_and_extensions_are_skipped() {
 
 /// An older broker would end the connection.
 #[test]
-fn formulas_are_kept_from_brokers_that_know_none() {
+fn expressions_are_not_sent_to_version_1() {
     let subscribe = |text: &str| Command::Subscribe { name: "s".into(), filter: Filter::parse(text).unwrap() };
     assert_eq!(check_command(1, &subscribe("kind = 'flight' AND a > 60 * 24")), Ok(()));
     let error = check_command(1, &subscribe("kind = 'flight' OR a > b")).unwrap_err().to_string();
