@@ -3,7 +3,8 @@
 mod application;
 mod promised;
 
-use enroute_node::{Event, Filter, Interested, Node};
+use enroute::node::{Interested, Node};
+use enroute::{Event, Filter};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
