@@ -185,10 +185,7 @@ async fn run(mut swarm: Swarm<Behaviour>, mut dropped: oneshot::Receiver<()>) {
 /// Describes a dial error without its uninformative wrappers.
 fn describe(error: &DialError) -> String {
     match error {
-        DialError::Transport(errors) => {
-            let texts: Vec<String> = errors.iter().map(|(_, error)| root_cause(error)).collect();
-            texts.join("; ")
-        }
+        DialError::Transport(errors) => errors.iter().map(|(_, it)| root_cause(it)).collect::<Vec<_>>().join("; "),
         error => error.to_string(),
     }
 }

@@ -53,9 +53,7 @@ impl<P> RoutedBody<P> {
     pub fn part(&self) -> Option<&P> {
         match self {
             RoutedBody::Data { payload: Payload::Interest(interest), .. } => Some(&interest.part),
-            RoutedBody::Data { payload: Payload::Resync { .. } | Payload::Detach(_), .. }
-            | RoutedBody::Ack { .. }
-            | RoutedBody::Restart { .. } => None,
+            _ => None,
         }
     }
 
@@ -96,9 +94,7 @@ impl Routed {
             RoutedBody::Data { payload: Payload::Detach(detach), .. } => {
                 MESSAGE_OVERHEAD + BROKER_ID_SIZE * detach.path.len()
             }
-            RoutedBody::Data { payload: Payload::Interest(_) | Payload::Resync { .. }, .. }
-            | RoutedBody::Ack { .. }
-            | RoutedBody::Restart { .. } => MESSAGE_OVERHEAD,
+            _ => MESSAGE_OVERHEAD,
         }
     }
 }
@@ -170,13 +166,8 @@ impl Packed {
         let incarnation_at = |index: u32| incarnations.get(index as usize).copied();
         let part = |index: u32| self.parts.get(index as usize).cloned();
         let unpack = |PackedMessage { source, destination, passed, body }| {
-            Some(Routed {
-                source: incarnation_at(source)?,
-                destination: incarnation_at(destination)?,
-                passed,
-                body: body.try_map(part)?,
-                mac: None,
-            })
+            let (source, destination) = (incarnation_at(source)?, incarnation_at(destination)?);
+            Some(Routed { source, destination, passed, body: body.try_map(part)?, mac: None })
         };
         self.messages.into_iter().map(unpack).collect()
     }

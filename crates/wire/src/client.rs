@@ -74,24 +74,16 @@ impl SlowSubscriber {
     const ALL: [SlowSubscriber; 4] =
         [SlowSubscriber::DropOldest, SlowSubscriber::DropNewest, SlowSubscriber::Disconnect, SlowSubscriber::PushBack];
 
-    /// On the wire, 0 selects the broker's default.
+    /// On the wire, 0 selects the broker's default, and the policies are numbered from 1 in their declared order.
     fn to_byte(policy: Option<SlowSubscriber>) -> u8 {
-        match policy {
-            None => 0,
-            Some(SlowSubscriber::DropOldest) => 1,
-            Some(SlowSubscriber::DropNewest) => 2,
-            Some(SlowSubscriber::Disconnect) => 3,
-            Some(SlowSubscriber::PushBack) => 4,
-        }
+        policy.map_or(0, |policy| policy as u8 + 1)
     }
 
     fn read(reader: &mut Reader) -> Result<Option<SlowSubscriber>, WireError> {
         let byte = reader.u8("policy")?;
-        if byte == 0 {
-            return Ok(None);
-        }
-        let known = SlowSubscriber::ALL.into_iter().find(|policy| SlowSubscriber::to_byte(Some(*policy)) == byte);
-        known.map(Some).ok_or_else(|| reader.malformed(format!("unknown policy {byte}")))
+        let policy = |index| SlowSubscriber::ALL.get(usize::from(index)).copied();
+        let unknown = || reader.malformed(format!("unknown policy {byte}"));
+        byte.checked_sub(1).map(|index| policy(index).ok_or_else(unknown)).transpose()
     }
 }
 
@@ -576,10 +568,7 @@ fn put_name(kind: Kind, name: &str, out: &mut BytesMut) -> Result<(), WireError>
 
 fn read_name(kind: Kind, reader: Reader) -> Result<Arc<str>, WireError> {
     check_length(kind, reader.peek().len())?;
-    match std::str::from_utf8(&reader.rest()) {
-        Ok(name) => Ok(name.into()),
-        Err(_) => Err(WireError::Malformed { kind, what: "the name is not UTF-8".into() }),
-    }
+    std::str::from_utf8(reader.peek()).map(Arc::from).map_err(|_| reader.malformed("the name is not UTF-8"))
 }
 
 fn read_receipts(mut reader: Reader) -> Result<ServerFrame, WireError> {

@@ -6,9 +6,7 @@
 
 use crate::{Kind, WireError, codec};
 use bytes::BytesMut;
-use enroute_protocol::{
-    BrokerIncarnation, ControlBatch, InterestPart, LinkState, MAX_BATCH_MESSAGES, Routed, RoutedBody,
-};
+use enroute_protocol::{ControlBatch, InterestPart, LinkState, MAX_BATCH_MESSAGES, Routed};
 use sha2::{Digest, Sha256};
 
 /// The domain separator at the start of every MAC input.
@@ -19,8 +17,7 @@ pub(crate) const MAX_MACS_SIZE: usize = 17 * MAX_BATCH_MESSAGES + 9;
 /// Returns the bytes that a message's MAC covers: both broker incarnations and the body, in which a hash replaces the
 /// interest part.
 pub fn mac_input(message: &Routed, hash: impl FnOnce(&std::sync::Arc<InterestPart>) -> [u8; 32]) -> Vec<u8> {
-    let fields: (BrokerIncarnation, BrokerIncarnation, RoutedBody<[u8; 32]>) =
-        (message.source, message.destination, message.body.clone().map(|part| hash(&part)));
+    let fields = (message.source, message.destination, message.body.clone().map(|part| hash(&part)));
     let mut input = BytesMut::from(DOMAIN);
     codec::put(&mut input, Kind::Signed, &fields).expect("numbers, and a path that has been read");
     input.into()

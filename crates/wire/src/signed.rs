@@ -61,9 +61,7 @@ impl Claim {
                 let seal = record.seal.as_ref()?;
                 (SCOPE, seal, codec::read_first::<ScopeBody>(Kind::Signed, seal.get(SIGNATURE..)?).ok()?.0.peer_id)
             }
-            Message::Offer { .. } | Message::Synced | Message::SyncedAck | Message::Routed(_) | Message::Leaf(_) => {
-                return None;
-            }
+            _ => return None,
         };
         let (signature, body) = (seal.get(..SIGNATURE)?, seal.get(SIGNATURE..)?);
         Some(Claim { peer_id, signed: signed(kind, body), signature: seal.slice_ref(signature) })
@@ -91,9 +89,7 @@ pub fn check_record(
     let seal = match message {
         Message::LinkState(record) => &record.seal,
         Message::Scope(record) => &record.seal,
-        Message::Offer { .. } | Message::Synced | Message::SyncedAck | Message::Routed(_) | Message::Leaf(_) => {
-            return Ok(());
-        }
+        _ => return Ok(()),
     };
     match (seal, Claim::of(message)) {
         (None, _) if all_signed => Err(VerifyError::Unsigned),

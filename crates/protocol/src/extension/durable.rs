@@ -48,7 +48,8 @@ pub enum DurableCommand {
         /// Whether to end attached consumers.
         force: bool,
     },
-    /// Returns the oldest unacknowledged events as [`ReplyExt::Events`](crate::ReplyExt::Events), without consuming them.
+    /// Returns the oldest unacknowledged events as [`ReplyExt::Events`](crate::ReplyExt::Events), without consuming
+    /// them.
     Peek {
         /// The most events to return. The broker returns at most 1,000, and stops after 1 MiB.
         limit: u32,

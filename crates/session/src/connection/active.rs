@@ -59,12 +59,8 @@ impl ActiveSubscriptions {
             filters.narrowed.remove(name);
         }
         match command {
-            Command::Subscribe { name, filter } => {
-                drop(filters.subscriptions.insert(name.clone(), filter.clone()));
-            }
-            Command::Advertise { name, filter } => {
-                drop(filters.advertisements.insert(name.clone(), filter.clone()));
-            }
+            Command::Subscribe { name, filter } => drop(filters.subscriptions.insert(name.clone(), filter.clone())),
+            Command::Advertise { name, filter } => drop(filters.advertisements.insert(name.clone(), filter.clone())),
             Command::Unsubscribe { name } => {
                 if filters.subscriptions.remove(name).is_none() {
                     filters.shared.remove(name);

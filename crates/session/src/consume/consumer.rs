@@ -58,7 +58,7 @@ impl Received {
 /// A consumer's state for deduplication and for resuming after a reconnect.
 #[derive(Debug, Default)]
 pub(crate) struct State {
-    /// Whether the events are shared with other consumers. An event that one of them leaves can then arrive out of order.
+    /// Whether the events are shared with other consumers. Positions can then arrive out of order.
     pub(crate) shared: bool,
     /// The messages of a shared durable subscription that the application holds. After a reconnect, the broker
     /// redelivers them and all buffered ones, possibly to other consumers.

@@ -4,6 +4,7 @@ use super::consumer::{Consumer, Received, StartRequest};
 use crate::{Client, ClientError, Delivery, DurableHandle, Subscribed};
 use enroute_filter::Filter;
 use enroute_protocol::{BrokerId, Command, EventId, Gap, Position};
+use futures::future::OptionFuture;
 use futures::{Stream, StreamExt};
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -102,12 +103,7 @@ impl DurableSubscription {
             self.unacked.drain(..=index);
             self.consumer.acknowledge(broker, upto)
         });
-        async move {
-            match confirmation {
-                Some(confirmation) => confirmation.await,
-                None => Ok(()),
-            }
-        }
+        async move { OptionFuture::from(confirmation).await.unwrap_or(Ok(())) }
     }
 
     /// Acknowledges an event and all earlier ones without a confirmation. They are redelivered if the connection or the

@@ -78,8 +78,8 @@ impl Subscribe {
     /// use enroute_session::WhenFull;
     ///
     /// // In a burst of orders, keep the earliest.
-    /// let orders = client.subscription("orders", "kind = 'order'".parse()?).capacity(50).when_full(WhenFull::DropNewest);
-    /// let mut orders = orders.await?;
+    /// let orders = client.subscription("orders", "kind = 'order'".parse()?).capacity(50);
+    /// let mut orders = orders.when_full(WhenFull::DropNewest).await?;
     /// # Ok(())
     /// # }
     /// ```

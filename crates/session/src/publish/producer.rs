@@ -20,7 +20,8 @@ use tokio::sync::oneshot;
 /// ignores an event that is sent again, and a program that restarts can resume where it stopped:
 ///
 /// ```no_run
-/// # async fn example(client: enroute_session::Client, readings: Vec<enroute_filter::Event>) -> Result<(), Box<dyn std::error::Error>> {
+/// # use {enroute_filter::Event, enroute_session::Client};
+/// # async fn example(client: Client, readings: Vec<Event>) -> Result<(), Box<dyn std::error::Error>> {
 /// let mut meter = client.publisher("meter-7").await?;
 /// for reading in readings.into_iter().skip(meter.last() as usize) {
 ///     meter.publish(reading).await?;
@@ -41,8 +42,8 @@ use tokio::sync::oneshot;
 ///
 /// Only one broker knows a producer id. While the producer exists, its client therefore reconnects only to that broker,
 /// unless you call [`Publisher::allow_failover`]. If the broker has lost acknowledged events, as after a restore from a
-/// backup, publishing fails with [`RejectionKind::OutOfSequence`]. Call [`Client::publisher`] again, and resume from the
-/// new [`Publisher::last`].
+/// backup, publishing fails with [`RejectionKind::OutOfSequence`]. Call [`Client::publisher`] again, and resume from
+/// the new [`Publisher::last`].
 #[derive(Debug)]
 pub struct Publisher {
     client: Client,

@@ -44,8 +44,8 @@ pub struct NodeStatus {
 impl NodeStatus {
     /// Returns the broker-wide metrics by name, for export to a monitoring system.
     ///
-    /// The fields of [`Counters`](enroute_protocol::Counters) and the `refused_*` values only grow. `dropped` counts the
-    /// events dropped for clients and links that are still connected. The other values describe the current state.
+    /// The fields of [`Counters`](enroute_protocol::Counters) and the `refused_*` values only grow. `dropped` counts
+    /// the events dropped for clients and links that are still connected. The other values describe the current state.
     /// [`StatusReport::metrics`](crate::StatusReport::metrics) adds the health and further counters.
     ///
     /// ```no_run

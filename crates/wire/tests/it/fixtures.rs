@@ -4,7 +4,9 @@ use bytes::BytesMut;
 use enroute_broker::{
     AnnouncedFilter, BrokerId, ControlBatch, Digest, Identity, InterestPart, LinkState, Message, Role, Routed, Version,
 };
-use enroute_wire::{ControlFrame, Frame, Hello, Kind, ShortText, VersionRange, WireError, encode_message};
+use enroute_wire::{
+    ControlFrame, Frame, FrameReader, Hello, Kind, ShortText, Traffic, VersionRange, WireError, encode_message,
+};
 use std::sync::Arc;
 
 pub(crate) fn identity(peer_id: &str) -> Identity {
@@ -67,4 +69,11 @@ pub(crate) fn decode_batch(content: Vec<u8>) -> Result<Vec<Routed>, WireError> {
 
 pub(crate) fn unhex(text: &str) -> Vec<u8> {
     (0..text.len()).step_by(2).map(|start| u8::from_str_radix(&text[start..start + 2], 16).unwrap()).collect()
+}
+
+/// A reader that has received these bytes.
+pub(crate) fn reader_with(traffic: Traffic, bytes: &[u8]) -> FrameReader {
+    let mut reader = FrameReader::new(traffic);
+    reader.push(bytes);
+    reader
 }

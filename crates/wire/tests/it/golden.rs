@@ -57,12 +57,8 @@ fn cases() -> Vec<(String, Sample)> {
         let frame = EventFrame { hop_limit: 0x1234, destinations, id: event_id(), event: event() };
         add(&format!("event-to-{name}"), Sample::Data(DataFrame::Event(frame)));
     }
-    for (name, frame) in client_frames() {
-        add(name, Sample::Client(frame));
-    }
-    for (name, frame) in server_frames() {
-        add(name, Sample::Server(frame));
-    }
+    cases.extend(client_frames().into_iter().map(|(name, frame)| (name.into(), Sample::Client(frame))));
+    cases.extend(server_frames().into_iter().map(|(name, frame)| (name.into(), Sample::Server(frame))));
     cases
 }
 
@@ -153,10 +149,8 @@ fn signed() -> [(&'static str, Message); 4] {
         ..link_state(&peer_id)
     };
     let routed = |mac| {
-        let (source, destination) = (
-            BrokerIncarnation { broker: origin, incarnation: 6 },
-            BrokerIncarnation { broker: BrokerId(7), incarnation: 8 },
-        );
+        let source = BrokerIncarnation { broker: origin, incarnation: 6 };
+        let destination = BrokerIncarnation { broker: BrokerId(7), incarnation: 8 };
         Routed { source, destination, passed: 1, body: RoutedBody::Ack { epoch: 1, received: 2 }, mac }
     };
     let scope = |scope| {
@@ -226,6 +220,9 @@ fn client_frames() -> Vec<(&'static str, ClientFrame)> {
     let request = |command| ClientFrame::Request { request: RequestId(300), command };
     let publish_as = |purpose| ClientFrame::PublishAs { request: RequestId(301), purpose, event: event() };
     let name = "late flights";
+    let durably = |shared| request(Command::SubscribeDurably { name: name.into(), filter: Filter::always(), shared });
+    let join = |sharing| request(Command::Join { name: name.into(), filter: Filter::always(), sharing });
+    let (since, after, at) = (Duration::from_secs(7_200), vec![event_id()], event_id().into());
     let filter = Filter::parse("kind = 'flight' and delay >= 60 or kind = 'weather' and sky like 'fog%'").unwrap();
     vec![
         ("client-hello", client_hello(None)),
@@ -243,40 +240,12 @@ fn client_frames() -> Vec<(&'static str, ClientFrame)> {
         ("publish-numbered", publish_as(Purpose::Numbered(77))),
         ("ask", publish_as(Purpose::Request(0x0102030405060708))),
         ("answer", publish_as(Purpose::Answer(event_id()))),
-        (
-            "subscribe-durably",
-            request(Command::SubscribeDurably { name: name.into(), filter: Filter::always(), shared: None }),
-        ),
-        (
-            "share-durably",
-            request(Command::SubscribeDurably {
-                name: name.into(),
-                filter: Filter::always(),
-                shared: Some(ConsumerLimits { at_once: 1, within: Some(Duration::from_secs(30)) }),
-            }),
-        ),
-        (
-            "join",
-            request(Command::Join {
-                name: name.into(),
-                filter: Filter::always(),
-                sharing: MemberOptions { at_once: 1, by: Some("customer".into()) },
-            }),
-        ),
-        (
-            "refuse",
-            request(Command::Refuse { name: name.into(), at: event_id().into(), reason: "out of paper".into() }),
-        ),
+        ("subscribe-durably", durably(None)),
+        ("share-durably", durably(Some(ConsumerLimits { at_once: 1, within: Some(Duration::from_secs(30)) }))),
+        ("join", join(MemberOptions { at_once: 1, by: Some("customer".into()) })),
+        ("refuse", request(Command::Refuse { name: name.into(), at, reason: "out of paper".into() })),
         ("acknowledge", request(Command::Acknowledge { name: name.into(), upto: event_id().into() })),
-        (
-            "replay",
-            request(Command::Replay {
-                name: name.into(),
-                filter: Filter::always(),
-                since: Duration::from_secs(7_200),
-                after: vec![event_id()],
-            }),
-        ),
+        ("replay", request(Command::Replay { name: name.into(), filter: Filter::always(), since, after })),
         ("reload-access", request(Command::ReloadAccess)),
         ("find-durable", request(Command::FindDurable { name: name.into() })),
         ("forget", request(Command::Forget { name: name.into() })),
@@ -302,7 +271,11 @@ fn server_frames() -> Vec<(&'static str, ServerFrame)> {
     let receipt = Receipt { id: event_id(), destinations: 2, complete: true };
     let subscriptions = ["a".into(), "late flights".into()].into();
     let delivery = Delivery { id: event_id(), event: event(), subscriptions };
-    let age = Duration::from_secs(60);
+    let (at, age) = (event_id().into(), Duration::from_secs(60));
+    let durable = ServerFrame::DurableDelivery { at, delivery: delivery.clone(), durable: true, age, tries: 2 };
+    let denied = Refusal::NotPermitted(denial().into());
+    let home = Home { peer_id: "12D3KooW".into(), addresses: vec!["/ip4/192.0.2.1/tcp/7440".into()] };
+    let brokers = vec!["a".into(), "b".into()];
     vec![
         ("server-hello", ServerFrame::Hello(server_hello)),
         ("client-refused", ServerFrame::HelloRefused(HelloRefused::new(RefusalCode::Busy, "too many clients"))),
@@ -320,39 +293,18 @@ fn server_frames() -> Vec<(&'static str, ServerFrame)> {
         ("refused-storage-failed", refused(Refusal::StorageFailed { reason: "no disk".into() })),
         ("refused-taken-over", refused(Refusal::TakenOver { name: "x".into() })),
         ("refused-reserved", refused(Refusal::Reserved)),
-        ("refused-not-permitted", refused(Refusal::NotPermitted(denial().into()))),
+        ("refused-not-permitted", refused(denied.clone())),
         ("refused-wrong-rules", refused(Refusal::WrongRules { reason: "line 3".into() })),
         ("reply-reloaded", reply(Reply::Reloaded { rules: 3 })),
         ("narrowed", ServerFrame::Judged { name: "x".into(), left: Ok(Filter::always()), again: false }),
-        (
-            "ended",
-            ServerFrame::Judged { name: "x".into(), left: Err(Refusal::NotPermitted(denial().into())), again: true },
-        ),
+        ("ended", ServerFrame::Judged { name: "x".into(), left: Err(denied), again: true }),
         ("reply-stored", reply(Reply::Stored)),
         ("reply-no-home", reply(Reply::Home(None))),
-        (
-            "reply-home",
-            reply(Reply::Home(Some(Home {
-                peer_id: "12D3KooW".into(),
-                addresses: vec!["/ip4/192.0.2.1/tcp/7440".into()],
-            }))),
-        ),
-        (
-            "refused-several-homes",
-            refused(Refusal::SeveralHomes { name: "x".into(), brokers: vec!["a".into(), "b".into()] }),
-        ),
+        ("reply-home", reply(Reply::Home(Some(home)))),
+        ("refused-several-homes", refused(Refusal::SeveralHomes { name: "x".into(), brokers })),
         ("reply-publisher", reply(Reply::Publisher { last: 77 })),
         ("status", ServerFrame::Status { request: RequestId(302), json: "{\"id\":\"1\"}".into() }),
-        (
-            "durable-delivery",
-            ServerFrame::DurableDelivery {
-                at: event_id().into(),
-                delivery: delivery.clone(),
-                durable: true,
-                age,
-                tries: 2,
-            },
-        ),
+        ("durable-delivery", durable),
         ("answered", ServerFrame::Answer { to: event_id(), event: event() }),
         ("answered-by-all", ServerFrame::Answer { to: event_id(), event: Bytes::new() }),
         ("taken-over", ServerFrame::TakenOver("late flights".into())),

@@ -1,6 +1,6 @@
 //! Malformed input must produce a clear error, without a panic, excessive memory use or an endless loop.
 
-use crate::fixtures;
+use crate::fixtures::{self, reader_with};
 use crate::sample::{Sample, TRAFFIC};
 use crate::strategies::sample;
 use bytes::{BufMut, Bytes, BytesMut};
@@ -82,8 +82,7 @@ proptest! {
             }
             bytes.resize(bytes.len().max(5), 0);
         }
-        let mut reader = FrameReader::new(sample.traffic());
-        reader.push(&bytes);
+        let mut reader = reader_with(sample.traffic(), &bytes);
         if let Ok(frames) = drain(&mut reader) {
             for frame in &frames {
                 check_stable(frame);
@@ -121,8 +120,7 @@ fn a_frame_is_refused_by_its_length_before_its_content_comes() {
     for kind in Kind::ALL {
         for traffic in kind.places() {
             let limit = kind.max_content();
-            let mut reader = FrameReader::new(*traffic);
-            reader.push(&prefix(kind, limit + 1));
+            let mut reader = reader_with(*traffic, &prefix(kind, limit + 1));
             assert_eq!(reader.next_frame(), Err(WireError::TooLong { kind, found: limit + 1, limit }));
 
             let mut reader = FrameReader::new(*traffic);
@@ -134,8 +132,7 @@ fn a_frame_is_refused_by_its_length_before_its_content_comes() {
             assert!(peak < 1024, "{peak} bytes for a promise");
         }
     }
-    let mut reader = FrameReader::new(Traffic::Control);
-    reader.push(&[0xff; 4]);
+    let mut reader = reader_with(Traffic::Control, &[0xff; 4]);
     assert_eq!(reader.next_frame(), Ok(None));
     reader.push(&[Kind::Message as u8]);
     assert!(matches!(reader.next_frame(), Err(WireError::TooLong { .. })));
@@ -145,8 +142,7 @@ fn a_frame_is_refused_by_its_length_before_its_content_comes() {
 fn frames_out_of_place_or_unknown_are_refused() {
     for kind in Kind::ALL {
         for traffic in TRAFFIC {
-            let mut reader = FrameReader::new(traffic);
-            reader.push(&prefix(kind, 0));
+            let mut reader = reader_with(traffic, &prefix(kind, 0));
             let frame = Frame { kind, content: Bytes::new() };
             if kind.places().contains(&traffic) {
                 assert_eq!(reader.next_frame(), Ok(Some(frame)));
@@ -156,11 +152,9 @@ fn frames_out_of_place_or_unknown_are_refused() {
             }
         }
     }
-    let mut reader = FrameReader::new(Traffic::Control);
-    reader.push(&[1, 0, 0, 0, 0xee]);
+    let mut reader = reader_with(Traffic::Control, &[1, 0, 0, 0, 0xee]);
     assert_eq!(reader.next_frame(), Err(WireError::UnknownKind { kind: 0xee, traffic: Traffic::Control }));
-    let mut reader = FrameReader::new(Traffic::Control);
-    reader.push(&[0, 0, 0, 0]);
+    let mut reader = reader_with(Traffic::Control, &[0, 0, 0, 0]);
     assert_eq!(reader.next_frame(), Err(WireError::EmptyFrame));
 }
 
@@ -260,10 +254,8 @@ fn left_over_bytes_are_refused() {
     decode(Sample::Control(ControlFrame::KeepAlive));
     decode(Sample::Control(ControlFrame::Goodbye(Goodbye::Silent)));
     decode(Sample::Client(ClientFrame::StatusRequest { request: RequestId(1) }));
-    decode(Sample::Client(ClientFrame::Request {
-        request: RequestId(1),
-        command: Command::Unsubscribe { name: "x".into() },
-    }));
+    let command = Command::Unsubscribe { name: "x".into() };
+    decode(Sample::Client(ClientFrame::Request { request: RequestId(1), command }));
 }
 
 /// Expects encoding to fail and to leave the buffer's earlier content unchanged.
@@ -428,8 +420,7 @@ fn a_small_event_does_not_hold_the_buffer() {
         encode_delivery(&delivery, &mut stream).unwrap();
     }
     let stream = stream.freeze();
-    let mut reader = FrameReader::new(Traffic::ToClient);
-    reader.push(&stream);
+    let mut reader = reader_with(Traffic::ToClient, &stream);
     let kept = reader.next_frame().unwrap().unwrap().content;
     drop(reader);
     let memory = kept.try_into_mut().expect("no other reference exists");

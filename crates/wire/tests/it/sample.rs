@@ -1,7 +1,8 @@
 //! A frame of any stream.
 
+use crate::fixtures::reader_with;
 use bytes::BytesMut;
-use enroute_wire::{ClientFrame, ControlFrame, DataFrame, Frame, FrameReader, ServerFrame, Traffic, WireError};
+use enroute_wire::{ClientFrame, ControlFrame, DataFrame, Frame, ServerFrame, Traffic, WireError};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Sample {
@@ -49,8 +50,7 @@ impl Sample {
 
     /// Reads bytes that must be exactly one frame.
     pub(crate) fn from_bytes(traffic: Traffic, bytes: &[u8]) -> Result<Sample, WireError> {
-        let mut reader = FrameReader::new(traffic);
-        reader.push(bytes);
+        let mut reader = reader_with(traffic, bytes);
         let frame = reader.next_frame()?.expect("a whole frame");
         assert_eq!(reader.pending(), 0, "more than one frame");
         Sample::decode(traffic, &frame)

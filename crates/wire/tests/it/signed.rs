@@ -1,14 +1,14 @@
 //! A signed record arrives unchanged, whichever broker forwards it.
 
-use crate::fixtures::{link_state, part};
+use crate::fixtures::{link_state, part, reader_with};
 use bytes::{BufMut, Bytes, BytesMut};
 use enroute_broker::{
     AnnouncedFilter, BrokerId, BrokerIncarnation, Interest, LinkState, Message, Payload, Routed, RoutedBody, Scope,
     ScopeRecord, Version,
 };
 use enroute_wire::{
-    Claim, ControlFrame, FrameReader, Kind, SIGNATURE, Traffic, WireError, encode_message, encode_message_in,
-    hash_of_part, mac_input, seal_link_state, seal_scope,
+    Claim, ControlFrame, Kind, SIGNATURE, Traffic, WireError, encode_message, encode_message_in, hash_of_part,
+    mac_input, seal_link_state, seal_scope,
 };
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -42,8 +42,7 @@ fn forwarded(version: u16, message: &Message) -> Result<Message, WireError> {
 }
 
 fn read(bytes: &[u8]) -> Result<Message, WireError> {
-    let mut reader = FrameReader::new(Traffic::Control);
-    reader.push(bytes);
+    let mut reader = reader_with(Traffic::Control, bytes);
     match ControlFrame::decode(&reader.next_frame()?.expect("a whole frame"))? {
         ControlFrame::Message(message) => Ok(message),
         other => panic!("{other:?}"),

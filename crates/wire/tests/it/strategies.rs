@@ -94,12 +94,9 @@ fn routed_body() -> impl Strategy<Value = RoutedBody> {
         number().prop_map(|version| Payload::Resync { version }),
         detach().prop_map(Payload::Detach),
     ];
+    let data = |(epoch, sequence, payload)| RoutedBody::Data { epoch, sequence, payload };
     prop_oneof![
-        (number(), number(), payload).prop_map(|(epoch, sequence, payload)| RoutedBody::Data {
-            epoch,
-            sequence,
-            payload
-        }),
+        (number(), number(), payload).prop_map(data),
         (number(), number()).prop_map(|(epoch, received)| RoutedBody::Ack { epoch, received }),
         number().prop_map(|epoch| RoutedBody::Restart { epoch }),
     ]
@@ -157,19 +154,13 @@ prop_compose! {
 }
 
 fn leaf_message() -> impl Strategy<Value = LeafMessage> {
+    let attach = |(epoch, previous, table)| LeafMessage::Attach(Attach { epoch, previous, table });
+    let held = |(step, brokers, missing)| LeafMessage::Held { step, brokers, missing };
     prop_oneof![
-        (number(), path(), any::<u32>()).prop_map(|(epoch, previous, table)| LeafMessage::Attach(Attach {
-            epoch,
-            previous,
-            table
-        })),
+        (number(), path(), any::<u32>()).prop_map(attach),
         path().prop_map(LeafMessage::Path),
         interest().prop_map(LeafMessage::Interest),
-        (number(), any::<u32>(), path()).prop_map(|(step, brokers, missing)| LeafMessage::Held {
-            step,
-            brokers,
-            missing
-        }),
+        (number(), any::<u32>(), path()).prop_map(held),
         (number(), scope()).prop_map(|(version, scope)| LeafMessage::Scope { version, scope }),
         number().prop_map(|number| LeafMessage::Renew { number }),
         (number(), number()).prop_map(|(number, lasts_us)| LeafMessage::Lease { number, lasts_us }),
@@ -199,6 +190,7 @@ fn hello_refused() -> impl Strategy<Value = HelloRefused> {
 }
 
 fn goodbye() -> impl Strategy<Value = Goodbye> {
+    let clash = |(id, held_by, refused)| Goodbye::Closed(CloseReason::IdClash { id, held_by, refused });
     prop_oneof![
         Just(Goodbye::ShuttingDown),
         Just(Goodbye::Silent),
@@ -213,11 +205,7 @@ fn goodbye() -> impl Strategy<Value = Goodbye> {
         Just(Goodbye::Closed(CloseReason::Cycle)),
         Just(Goodbye::Closed(CloseReason::Moved)),
         number().prop_map(|limit| Goodbye::Closed(CloseReason::Full { limit })),
-        (broker(), name(), name()).prop_map(|(id, held_by, refused)| Goodbye::Closed(CloseReason::IdClash {
-            id,
-            held_by,
-            refused
-        })),
+        (broker(), name(), name()).prop_map(clash),
     ]
 }
 
@@ -278,17 +266,14 @@ fn client() -> impl Strategy<Value = ClientFrame> {
         Just(Some(SlowSubscriber::Disconnect)),
         Just(Some(SlowSubscriber::PushBack)),
     ];
+    let publish_as = |(request, purpose, event)| ClientFrame::PublishAs { request, purpose, event };
     prop_oneof![
         (versions(), policy, short_text()).prop_map(|(versions, slow_subscriber, software)| ClientFrame::Hello(
             ClientHello { versions, slow_subscriber, software, invitation: None }
         )),
         (request(), command()).prop_map(|(request, command)| ClientFrame::Request { request, command }),
         (request(), blob(60)).prop_map(|(request, event)| ClientFrame::Publish { request, event }),
-        (request(), purpose(), blob(60)).prop_map(|(request, purpose, event)| ClientFrame::PublishAs {
-            request,
-            purpose,
-            event
-        }),
+        (request(), purpose(), blob(60)).prop_map(publish_as),
         request().prop_map(|request| ClientFrame::StatusRequest { request }),
         (request(), blob(60)).prop_map(|(request, event)| ClientFrame::Trace { request, event }),
         any::<u32>().prop_map(|deliveries| ClientFrame::Credit { deliveries }),
