@@ -317,7 +317,7 @@ impl RequestQueue {
 
     /// The reason why the session has ended.
     pub(crate) fn reason(&self) -> ClientError {
-        self.state.lock().ended.clone().unwrap_or_else(over)
+        self.state.lock().ended.clone().unwrap_or_else(session_ended)
     }
 }
 

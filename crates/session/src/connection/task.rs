@@ -1,7 +1,6 @@
 //! The session's task, which connects, dispatches replies, and restores the subscriptions after a lost connection.
 
 use super::Connection;
-
 use super::failover::{DialTarget, Failover};
 use super::in_flight::{Abandoned, InFlight};
 use super::notices::Notices;
