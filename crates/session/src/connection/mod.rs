@@ -142,7 +142,9 @@ async fn exchange_hellos<S: AsyncRead + AsyncWrite + Unpin>(
             return match ServerFrame::decode(frame).map_err(ClientError::protocol)? {
                 ServerFrame::Hello(hello) => Ok(hello),
                 ServerFrame::HelloRefused(refused) => Err(ClientError::HelloRefused(refused)),
-                ServerFrame::Goodbye(goodbye) => Err(ClientError::disconnected(format!("the broker says: {goodbye}"))),
+                ServerFrame::Goodbye(goodbye) => {
+                    Err(ClientError::disconnected(format!("the broker closed the connection: {goodbye}")))
+                }
                 _ => Err(ClientError::protocol(format!("a {kind} frame before the hello"))),
             };
         }

@@ -161,7 +161,7 @@ impl Reader<'_> {
                 ServerFrame::Judged { name, left, again } => self.session.on_access_change(name, left, again),
                 ServerFrame::KeepAlive => {}
                 ServerFrame::Goodbye(goodbye) => {
-                    return Err(ClientError::disconnected(format!("the broker says: {goodbye}")));
+                    return Err(ClientError::disconnected(format!("the broker closed the connection: {goodbye}")));
                 }
                 ServerFrame::Hello(_) | ServerFrame::HelloRefused(_) => {
                     return Err(ClientError::protocol("a second hello"));
