@@ -1,16 +1,16 @@
 //! The broker itself: its parts, the one entry point, and what follows from changes.
 
-use crate::clients::Clients;
 use crate::events::Events;
 use crate::groups::Groups;
+use crate::interest::leaves::Leaves;
+use crate::interest::uplink::Uplink;
 use crate::interest::{Interests, OwnFilters, RemoteFilters};
-use crate::leaves::Leaves;
-use crate::mesh::Mesh;
 use crate::requests::Requests;
-use crate::storage::Storage;
+use crate::routing::Mesh;
+use crate::streams::durable::Storage;
 use crate::streams::{Streams, is_parcel};
+use crate::subscribers::Clients;
 use crate::timers::{Timer, Timers};
-use crate::uplink::Uplink;
 use crate::{
     BrokerId, CloseReason, Config, ConfigExt, Counters, CountersExt, EventFrame, Identity, Input, LeafMessage, LinkId,
     LinkState, Message, Neighbour, Output, OutputExt, Purpose, Role, Time,

@@ -86,45 +86,34 @@
 //!
 //! The files of `tests/transcripts` show all this message by message.
 
-mod ahead;
 mod broker;
-mod clients;
+mod common;
 mod config;
 mod events;
 mod extension;
-mod gone;
 mod groups;
-mod insertions;
 mod interest;
 mod io;
-mod leaves;
-mod mesh;
-mod names;
-mod patience;
-mod received;
 mod requests;
+mod routing;
 mod status;
-mod storage;
 mod streams;
 mod subscribers;
-mod takers;
 mod timers;
-mod told;
 mod trace;
-mod uplink;
 
 pub use broker::Broker;
+pub use common::Room;
 pub use config::{Config, Identity};
 pub use enroute_covering::{Budget, MergingConfig};
 pub use enroute_protocol::*;
 pub use events::{event_of, without_event};
 pub use extension::{ConfigExt, InputExt, OutputExt, RetentionPolicy};
-pub use gone::Room;
 pub use groups::group_event_of;
-pub use insertions::Insertions;
+pub use interest::sync::receiver::Changes;
 pub use interest::{Bound, RemoteFilters, WatchId, is_revocation};
 pub use io::{After, Fetched, Input, Interested, LogEntry, Neighbour, Notice, Output, Recovered};
-pub use mesh::{LONG_WAY, Members, cost_of};
-pub use received::Changes;
 pub use requests::is_about_request;
+pub use routing::{LONG_WAY, Members, cost_of};
 pub use streams::{invites_to, is_parcel};
+pub use subscribers::Insertions;

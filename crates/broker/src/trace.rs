@@ -3,7 +3,7 @@
 use crate::broker::Broker;
 use crate::groups::is_marked;
 use crate::interest::PARENT;
-use crate::received::FilterSet;
+use crate::interest::sync::receiver::FilterSet;
 use crate::status::in_short;
 use crate::subscribers::Subscription;
 use crate::{BrokerId, BrokerTrace, LinkId, SubscriptionTrace, Time, Trace, Verdict};

@@ -11,11 +11,11 @@
 
 use super::deliver::{Reached, Sent};
 use crate::broker::Broker;
+use crate::interest::uplink::Uplink;
 use crate::io::put;
 use crate::requests::Asker;
 use crate::streams::{Stream, largest_event};
 use crate::timers::Timer;
-use crate::uplink::Uplink;
 use crate::{
     BrokerId, ClientId, EventFrame, EventId, LinkId, MAX_PATH, Mode, Output, Purpose, Receipt, Refusal, Reply,
     RequestId, Time,

@@ -23,7 +23,7 @@ pub use share::group_event_of;
 pub(crate) use share::{is_share, shared_event};
 
 use crate::broker::Broker;
-use crate::takers::Wanted;
+use crate::common::Wanted;
 use crate::{Changes, ClientId, GroupStatus, LinkId};
 use choice::RemoteMembers;
 use enroute_covering::RootChange;

@@ -6,10 +6,10 @@
 
 use super::Interests;
 use super::local::LocalInterest;
-use super::long::LongWholes;
+use super::sync::snapshot::LongWholes;
 use crate::broker::Broker;
-use crate::mesh::{ScopeView, WINDOW};
-use crate::told::{EACH, Told};
+use crate::interest::sync::sender::{EACH, Told};
+use crate::routing::{ScopeView, WINDOW};
 use crate::{AnnouncedFilter, BrokerId, Interest, InterestPart, Payload, Version};
 use enroute_covering::RootChange;
 use enroute_filter::Conjunction;
@@ -265,7 +265,7 @@ impl Broker {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::told::STEPS;
+    use crate::interest::sync::sender::STEPS;
     use crate::{
         ClientId, Command, Config, Identity, Input, Letters, Life, LinkId, LinkState, Message, Neighbour, RequestId,
     };

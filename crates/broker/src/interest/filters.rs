@@ -1,8 +1,8 @@
 //! Where the filters of other brokers stand, and which brokers an event matches.
 
-use crate::ahead::Ahead;
-use crate::gone::Room;
-use crate::received::{Changes, FilterSet, Step};
+use crate::common::Ahead;
+use crate::common::Room;
+use crate::interest::sync::receiver::{Changes, FilterSet, Step};
 use crate::{AnnouncedFilter, Broker, BrokerId};
 use enroute_filter::{Event, Filter};
 use enroute_matcher::{Enindex, Owner, Scratch};

@@ -2,11 +2,14 @@
 
 mod announce;
 mod bounds;
+pub(crate) mod deadlines;
 mod filters;
+pub(crate) mod leaves;
 mod local;
-mod long;
 mod remote;
 mod scope;
+pub(crate) mod sync;
+pub(crate) mod uplink;
 mod view;
 mod waits;
 mod watch;
@@ -17,9 +20,9 @@ pub use watch::WatchId;
 
 pub(crate) use filters::OwnFilters;
 pub(crate) use local::Source;
-pub(crate) use long::WholeOf;
 pub(crate) use remote::PARENT;
 pub(crate) use scope::{MAX_BYTES, MAX_FILTERS};
+pub(crate) use sync::snapshot::WholeOf;
 pub(crate) use waits::Asker;
 
 use crate::broker::Broker;

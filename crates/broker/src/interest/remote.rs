@@ -3,8 +3,8 @@
 use super::bounds::Bounds;
 use super::filters::RemoteFilters;
 use crate::broker::Broker;
-use crate::gone::Room;
-use crate::received::{Received, Step, Taken};
+use crate::common::Room;
+use crate::interest::sync::receiver::{Received, Step, Taken};
 use crate::timers::Timer;
 use crate::{AnnouncedFilter, BrokerId, Interest, Notice, Output, Payload};
 use enroute_filter::{Conjunction, Event};

@@ -4,10 +4,10 @@
 //! told. What a client withdraws that has published nothing leaves the scope at once.
 
 use crate::broker::Broker;
-use crate::mesh::ScopeView;
-use crate::patience::Patience;
+use crate::interest::deadlines::Patience;
+use crate::interest::uplink::Uplink;
+use crate::routing::ScopeView;
 use crate::timers::Timer;
-use crate::uplink::Uplink;
 use crate::{AnnouncedFilter, Message, Scope, ScopeRecord, Time, Version};
 use enroute_covering::Forest;
 use enroute_filter::Conjunction;

@@ -4,12 +4,12 @@
 //! starting, and none is about to become reachable (a link to it is up, or listed by its other end alone). While
 //! another scope is still to be told, it can be complete for an event all the same: one within the scope that was told.
 //! Who has not answered is kept up to date, broker by broker: this is asked with each publication, and much of it
-//! changes with each record and each answer. Publications wait for an answer for a [while](crate::patience), and then
+//! changes with each record and each answer. Publications wait for an answer for a [while](crate::interest::deadlines), and then
 //! go without it. They do not wait for a broker that joins while something may be published here, and has never
 //! answered.
 
 use crate::broker::Broker;
-use crate::patience::Patience;
+use crate::interest::deadlines::Patience;
 use crate::{BrokerId, Time};
 use enroute_filter::Event;
 use std::collections::BTreeSet;

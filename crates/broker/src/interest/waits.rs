@@ -2,10 +2,10 @@
 //! advertisement when every reachable broker has said what it wants of it. Either is answered in bounded time.
 
 use crate::broker::Broker;
-use crate::mesh::ScopeView;
-use crate::patience::Patience;
+use crate::interest::deadlines::Patience;
+use crate::interest::uplink::Uplink;
+use crate::routing::ScopeView;
 use crate::timers::Timer;
-use crate::uplink::Uplink;
 use crate::{BrokerId, ClientId, LeafMessage, LinkId, Output, Reply, RequestId, Time};
 use enroute_filter::Filter;
 use std::collections::btree_map::Entry;

@@ -6,7 +6,7 @@
 
 use super::local::Source;
 use crate::broker::Broker;
-use crate::mesh::ScopeView;
+use crate::routing::ScopeView;
 use crate::{AnnouncedFilter, Interested, Time};
 use enroute_covering::{covers, overlaps};
 use enroute_filter::{Conjunction, Event, Filter};

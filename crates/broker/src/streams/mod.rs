@@ -26,8 +26,9 @@
 //!    read for everything, and a source's downtime counts only towards an event's age.
 
 mod answer;
-mod below;
+pub(crate) mod durable;
 mod feed;
+mod leaf_proxy;
 mod parcel;
 mod positions;
 mod reader;
@@ -41,11 +42,11 @@ pub(crate) use parcel::{PARCEL, as_durable, largest_event, take_event};
 pub use parcel::{invites_to, is_parcel};
 
 use crate::broker::Broker;
-use crate::mesh::ScopeView;
+use crate::routing::ScopeView;
 use crate::timers::Timers;
 use crate::{BrokerId, EventFrame, EventId, Gap, Notice, Output, Position, ReliableStatus, Time};
-use below::Below;
 use feed::Feed;
+use leaf_proxy::Below;
 use parcel::Parcel;
 pub(crate) use reader::Origin;
 use reader::Reading;

@@ -8,7 +8,7 @@
 use super::parcel::{Age, Then};
 use super::{Answer, Stream};
 use crate::broker::Broker;
-use crate::storage::{Found, Read};
+use crate::streams::durable::{Found, Read};
 use crate::{After, BrokerId, Position};
 use std::ops::Bound::{Excluded, Unbounded};
 

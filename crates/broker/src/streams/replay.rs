@@ -8,14 +8,14 @@
 //! source that is unreachable at that moment is first reported as a gap. At a leaf broker, a [relay](super::relay)
 //! brings the events of other sources. A source that is a leaf broker must first answer a [`barrier`].
 
-use super::below::barrier;
+use super::leaf_proxy::barrier;
 use super::parcel::{Age, Parcel, Step, Then};
 use super::reader::Reading;
 use super::relay::Relay;
 use super::{AGAIN, AGAIN_MAX, FOREVER, Stream, event_id, gap_between};
 use crate::broker::Broker;
+use crate::common::{Wanted, Window};
 use crate::interest::Asker;
-use crate::takers::{Wanted, Window};
 use crate::timers::Timer;
 use crate::{BrokerId, ClientId, Delivery, EventId, Gap, Output, OutputExt, Position, RequestId, Time};
 use bytes::Bytes;

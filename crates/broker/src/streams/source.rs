@@ -1,6 +1,6 @@
 //! The source of a stream: it keeps the latest events, and knows of each reader how far it is.
 //!
-//! The stream of a leaf broker has its source there, and a broker of the core that [speaks for it](super::below). What is said here of
+//! The stream of a leaf broker has its source there, and a broker of the core that [speaks for it](super::leaf_proxy). What is said here of
 //! sources holds for that one too.
 
 use super::parcel::{Parcel, Step, Then};

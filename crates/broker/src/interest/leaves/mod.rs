@@ -1,0 +1,190 @@
+//! The leaf brokers below this one: attached, each with what it wants and may publish, and with what it holds of
+//! others' interest.
+
+mod attach;
+mod inbound;
+mod quench;
+
+pub(crate) use quench::DeferredAck;
+
+use crate::broker::Broker;
+use crate::interest::sync::receiver::{FilterSet, Received};
+use crate::routing::{LinkCounts, ScopeView};
+use crate::{AnnouncedFilter, BrokerId, EventId, LeafMessage, LeafStatus, LinkId, Message, Output, Time};
+use enroute_filter::Filter;
+use quench::{Quench, Quenched};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+
+/// Links of leaves that have moved, of which events may still come.
+const MAX_MOVED: usize = 1_024;
+
+/// One leaf below, or one that is about to attach.
+#[derive(Debug)]
+struct Leaf {
+    id: BrokerId,
+    peer_id: Arc<str>,
+    incarnation: u64,
+    /// Whether it knows requests and their answers.
+    asks: bool,
+    /// Of its attachment; none before.
+    epoch: Option<u64>,
+    /// Whether it has hung nowhere else in its life.
+    only_here: bool,
+    /// Filters that it can hold.
+    table: usize,
+    interest: Received,
+    filters: FilterSet,
+    scope_version: u64,
+    scope: ScopeView,
+    /// The number under which the own scope knows this scope.
+    scope_number: u64,
+    quenched: Option<Quenched>,
+    counts: LinkCounts,
+}
+
+/// All links to leaves.
+#[derive(Debug, Default)]
+pub(crate) struct Leaves {
+    by_link: BTreeMap<LinkId, Leaf>,
+    attached: BTreeMap<BrokerId, LinkId>,
+    moved: BTreeSet<LinkId>,
+    /// What leaves wanted that are gone, as far as it is still to be forgotten.
+    forgotten: VecDeque<(LinkId, FilterSet)>,
+    quench: Quench,
+}
+
+impl Leaf {
+    /// What its parent says of it when asked.
+    fn status(&self, link: LinkId) -> LeafStatus {
+        LeafStatus {
+            link: link.0,
+            id: self.id.to_string(),
+            peer_id: self.peer_id.to_string(),
+            scope: self.scope.describe(),
+            interest: self.filters.len() as u64,
+            told: self.quenched.as_ref().map_or(0, |quenched| quenched.told.filters()),
+            control_sent: self.counts.control_sent,
+            control_received: self.counts.control_received,
+            events_sent: self.counts.events_sent,
+            events_received: self.counts.events_received,
+        }
+    }
+}
+
+impl Leaves {
+    /// Whether a leaf is at the other end of a link, attached or not.
+    pub(crate) fn has_link(&self, link: LinkId) -> bool {
+        self.by_link.contains_key(&link)
+    }
+
+    /// What the leaves want, and what is still to be forgotten of those that are gone.
+    pub(crate) fn filters(&self) -> impl Iterator<Item = &AnnouncedFilter> {
+        let sets = self.by_link.values().map(|leaf| &leaf.filters).chain(self.forgotten.iter().map(|(_, set)| set));
+        sets.flat_map(FilterSet::iter).map(|(filter, _)| filter)
+    }
+
+    /// The leaves by their links, each with what it wants.
+    pub(crate) fn interests(&self) -> impl Iterator<Item = (LinkId, BrokerId, &FilterSet)> {
+        self.by_link.iter().map(|(&link, leaf)| (link, leaf.id, &leaf.filters))
+    }
+
+    /// The leaves that rely on what they hold of others' interest, and may publish what a filter matches.
+    pub(crate) fn concerned(&self, filter: &Filter) -> impl Iterator<Item = BrokerId> {
+        let concerned = |leaf: &&Leaf| leaf.quenched.is_some() && leaf.scope.overlaps_any(filter);
+        self.by_link.values().filter(concerned).map(|leaf| leaf.id)
+    }
+
+    /// Whether a leaf holds the interest of a version, or does not rely on what it holds; none if it is no leaf of this
+    /// broker.
+    pub(crate) fn holds(&self, leaf: BrokerId, version: u64, now: Time) -> Option<bool> {
+        let leaf = self.by_link.get(&self.to(leaf)?)?;
+        Some(leaf.quenched.as_ref().is_none_or(|quenched| quenched.holds(version, now)))
+    }
+
+    /// Whether any leaf holds what others want.
+    pub(crate) fn are_quenched(&self) -> bool {
+        self.quench.is_active()
+    }
+
+    /// Forgets the acknowledgements that a core broker is still to get.
+    pub(crate) fn forget_deferred_acks(&mut self, broker: BrokerId) {
+        self.quench.forget_deferred_acks(broker);
+    }
+
+    /// A leaf has gone away: its time does not run while it is not there.
+    pub(crate) fn leave(&mut self, leaf: BrokerId, now: Time) {
+        self.quench.patience.leave(leaf, now);
+    }
+
+    /// Counts an event that has come from a leaf.
+    pub(crate) fn count_event_received(&mut self, link: LinkId) {
+        if let Some(leaf) = self.by_link.get_mut(&link) {
+            leaf.counts.events_received += 1;
+        }
+    }
+
+    /// Counts an event that goes to a leaf, and says to which.
+    pub(crate) fn count_event_sent(&mut self, link: LinkId) -> Option<BrokerId> {
+        let leaf = self.by_link.get_mut(&link)?;
+        leaf.counts.events_sent += 1;
+        Some(leaf.id)
+    }
+
+    /// One entry for each leaf.
+    pub(crate) fn status(&self) -> Vec<LeafStatus> {
+        self.by_link.iter().map(|(&link, leaf)| leaf.status(link)).collect()
+    }
+
+    /// The link to an attached leaf.
+    pub(crate) fn to(&self, leaf: BrokerId) -> Option<LinkId> {
+        self.attached.get(&leaf).copied()
+    }
+
+    /// The links to all attached leaves.
+    pub(crate) fn attached(&self) -> Vec<LinkId> {
+        self.attached.values().copied().collect()
+    }
+
+    /// Whether an event cannot have come up over this link: the leaf that published it hangs here by another one, and
+    /// has hung nowhere else in that life. (Below a leaf broker, events can come round.)
+    pub(crate) fn is_claimed(&self, link: LinkId, id: EventId) -> bool {
+        let own = self.to(id.origin).filter(|&own| own != link);
+        let own = own.and_then(|own| self.by_link.get(&own));
+        own.is_some_and(|leaf| leaf.only_here && leaf.incarnation == id.incarnation)
+    }
+
+    /// The leaf broker at the other end of a link, if it is one that asks and answers.
+    pub(crate) fn that_asks(&self, link: LinkId) -> Option<BrokerId> {
+        self.by_link.get(&link).filter(|leaf| leaf.asks).map(|leaf| leaf.id)
+    }
+
+    /// Whether events of a leaf come, or may still come, over this link.
+    pub(crate) fn may_send(&self, link: LinkId) -> bool {
+        self.by_link.get(&link).is_some_and(|leaf| leaf.epoch.is_some()) || self.moved.contains(&link)
+    }
+
+    fn remove(&mut self, link: LinkId) -> Option<Leaf> {
+        let leaf = self.by_link.remove(&link)?;
+        if self.to(leaf.id) == Some(link) {
+            self.attached.remove(&leaf.id);
+        }
+        Some(leaf)
+    }
+
+    fn note_moved(&mut self, link: LinkId) {
+        self.moved.insert(link);
+        if self.moved.len() > MAX_MOVED {
+            self.moved.pop_first();
+        }
+    }
+}
+
+impl Broker {
+    pub(crate) fn send_to_leaf(&mut self, link: LinkId, message: LeafMessage) {
+        if let Some(leaf) = self.leaves.by_link.get_mut(&link) {
+            leaf.counts.control_sent += 1;
+            self.out.push(Output::Send { link, message: Message::Leaf(message) });
+        }
+    }
+}

@@ -1,0 +1,308 @@
+//! Quenching, the parent's side: leaves that publish are told what others want of it, so that they need not send the
+//! rest.
+//!
+//! A leaf with a scope holds what overlaps it of everybody else's interest: that of the clients here, of the other
+//! leaves, and of the network beyond. It may rely on that while it has a lease. As long as it has one, the parent
+//! acknowledges nobody's interest, nor answers a subscription, before the leaf holds it too; the parent reckons with
+//! the lease for longer than the leaf does. Leases are given while the view of what others want is complete, and
+//! revoked when it no longer is.
+
+use crate::broker::Broker;
+use crate::groups::{is_of_group, without_mark};
+use crate::interest::Source;
+use crate::interest::deadlines::Patience;
+use crate::interest::sync::sender::Told;
+use crate::interest::uplink::Uplink;
+use crate::routing::ScopeView;
+use crate::routing::WINDOW;
+use crate::timers::Timer;
+use crate::{AnnouncedFilter, BrokerId, Interest, LeafMessage, LinkId, RoutedBody, Time};
+use enroute_covering::RootChange;
+use enroute_filter::Conjunction;
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+/// How one leaf is quenched.
+#[derive(Debug, Default)]
+pub(super) struct Quenched {
+    pub(super) told: Told,
+    /// Whether it is told "anything", since the rest is more than it can hold.
+    everything: bool,
+    /// The last question for a lease, and when it came; none if it is answered.
+    asked: Option<(u64, Time)>,
+    /// Whether the last word was a lease.
+    granted: bool,
+    /// Until when the leaf is reckoned with.
+    until: Time,
+}
+
+impl Quenched {
+    /// Whether the leaf does not rely on less than the interest as it was at a version.
+    pub(super) fn holds(&self, version: u64, now: Time) -> bool {
+        self.until <= now || self.told.holds(version)
+    }
+}
+
+/// A filter that is wanted.
+#[derive(Debug)]
+struct Wanted {
+    conjunction: Arc<Conjunction>,
+    /// How many want it: the clients together, each leaf, each broker beyond.
+    sources: usize,
+}
+
+/// An acknowledgement that waits until the quenched leaves hold what it acknowledges.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum DeferredAck {
+    /// To another core broker.
+    Channel { to: BrokerId, epoch: u64, received: u64 },
+    /// To the own parent.
+    Uplink { link: LinkId, step: u64 },
+}
+
+impl DeferredAck {
+    /// Whether both are to the same broker, so that the later one says what the earlier one would.
+    fn is_to_same(&self, other: &DeferredAck) -> bool {
+        match (self, other) {
+            (DeferredAck::Channel { to, .. }, DeferredAck::Channel { to: other, .. }) => to == other,
+            (DeferredAck::Uplink { link, .. }, DeferredAck::Uplink { link: other, .. }) => link == other,
+            (DeferredAck::Channel { .. }, DeferredAck::Uplink { .. })
+            | (DeferredAck::Uplink { .. }, DeferredAck::Channel { .. }) => false,
+        }
+    }
+}
+
+/// What all leaves that are quenched have in common.
+#[derive(Debug, Default)]
+pub(super) struct Quench {
+    /// What anybody wants; kept only while a leaf is quenched.
+    wanted: Option<BTreeMap<AnnouncedFilter, Wanted>>,
+    /// Each with the version that it acknowledges, which do not descend; at most [`WINDOW`] to one broker. Whoever
+    /// keeps to the rules waits for these before it says more.
+    deferred_acks: VecDeque<(u64, DeferredAck)>,
+    /// Until when each leaf may have a lease that does not acknowledge what it is told.
+    pub(super) patience: Patience,
+}
+
+impl Quench {
+    pub(super) fn is_active(&self) -> bool {
+        self.wanted.is_some()
+    }
+
+    /// Forgets the acknowledgements that a broker is still to get.
+    pub(super) fn forget_deferred_acks(&mut self, broker: BrokerId) {
+        self.deferred_acks.retain(|(_, ack)| !matches!(ack, DeferredAck::Channel { to, .. } if *to == broker));
+    }
+}
+
+impl Broker {
+    /// A leaf has a new scope: it is told anew what others want of it.
+    pub(super) fn quench(&mut self, link: LinkId, scope_version: u64) {
+        let Some(leaf) = self.leaves.by_link.get_mut(&link) else { return };
+        if leaf.scope == ScopeView::Nobody {
+            leaf.quenched = None;
+            return self.on_quenching_ended();
+        }
+        let quenched = leaf.quenched.get_or_insert_default();
+        quenched.everything = false;
+        quenched.told.tell_whole(scope_version);
+        if !self.leaves.quench.is_active() {
+            self.collect_wanted();
+        }
+        self.tell_quenched_next(link);
+    }
+
+    /// A leaf is not quenched any more.
+    pub(super) fn on_quenching_ended(&mut self) {
+        if self.leaves.by_link.values().all(|leaf| leaf.quenched.is_none()) {
+            self.leaves.quench.wanted = None;
+        }
+        self.send_deferred_acks();
+    }
+
+    /// Collects what everybody wants.
+    fn collect_wanted(&mut self) {
+        let mut wanted: BTreeMap<AnnouncedFilter, Wanted> = BTreeMap::new();
+        let mut add = |conjunction: &Conjunction| {
+            let new = || Wanted { conjunction: Arc::new(conjunction.clone()), sources: 0 };
+            wanted.entry(AnnouncedFilter::of(conjunction)).or_insert_with(new).sources += 1;
+        };
+        self.interests.local().clients().unsorted_roots().for_each(&mut add);
+        self.leaves.filters().filter(|filter| !is_of_group(filter)).for_each(|filter| add(&filter.or_always()));
+        self.groups.filters().for_each(&mut add);
+        self.interests.remote().filters().for_each(|filter| add(&without_mark(&filter)));
+        self.leaves.quench.wanted = Some(wanted);
+    }
+
+    /// All that is known of others' interest has been forgotten or replaced.
+    pub(crate) fn quench_anew(&mut self) {
+        if self.leaves.quench.is_active() {
+            self.collect_wanted();
+            for leaf in self.leaves.by_link.values_mut() {
+                let scope_version = leaf.quenched.as_ref().map_or(0, |quenched| quenched.told.scope_version);
+                leaf.quenched.iter_mut().for_each(|quenched| quenched.told.tell_whole(scope_version));
+            }
+            self.tell_all_quenched_next();
+        }
+    }
+
+    /// What a source wants has changed: the leaves whose scope it overlaps are told, but for that source. What several
+    /// want is told once.
+    pub(crate) fn tell_quenched(&mut self, source: Source, change: &RootChange) {
+        let version = self.interests.version();
+        let Some(wanted) = &mut self.leaves.quench.wanted else { return };
+        let added = change.added.iter().map(|conjunction| (conjunction, true));
+        for (conjunction, is_added) in added.chain(change.removed.iter().map(|conjunction| (conjunction, false))) {
+            let filter = AnnouncedFilter::of(conjunction);
+            let new = || Wanted { conjunction: conjunction.clone(), sources: 0 };
+            let entry = wanted.entry(filter.clone()).or_insert_with(new);
+            let without_it = if is_added { entry.sources } else { entry.sources.saturating_sub(1) };
+            entry.sources = without_it + usize::from(is_added);
+            for (_, leaf) in self.leaves.by_link.iter_mut().filter(|(link, _)| source != Source::Leaf(**link)) {
+                let others = without_it - usize::from(leaf.filters.contains(&filter)).min(without_it);
+                let Some(quenched) = leaf.quenched.as_mut().filter(|quenched| !quenched.everything) else { continue };
+                if others == 0 && leaf.scope.overlaps(conjunction) {
+                    quenched.told.gather(&filter, is_added, version);
+                }
+            }
+            if entry.sources == 0 {
+                wanted.remove(&filter);
+            }
+        }
+        self.tell_all_quenched_next();
+    }
+
+    fn tell_all_quenched_next(&mut self) {
+        for link in self.leaves.attached() {
+            self.tell_quenched_next(link);
+        }
+    }
+
+    /// Sends a quenched leaf the next steps, if there are any, until much is under way.
+    fn tell_quenched_next(&mut self, link: LinkId) {
+        let Quench { wanted: Some(wanted), patience, .. } = &mut self.leaves.quench else { return };
+        let Some(leaf) = self.leaves.by_link.get_mut(&link) else { return };
+        let (scope, own, table) = (&leaf.scope, &leaf.filters, leaf.table);
+        let Some(Quenched { told, everything, .. }) = &mut leaf.quenched else { return };
+        if told.most_filters() > table as u64 && !*everything {
+            told.tell_whole(told.scope_version);
+        }
+        let of_others = |(filter, wanted): &(&AnnouncedFilter, &Wanted)| {
+            wanted.sources > usize::from(own.contains(filter)) && scope.overlaps(&wanted.conjunction)
+        };
+        let number = told.next_number();
+        let step = told.next_step(number, false, || {
+            let wanted = wanted.iter().filter(of_others).map(|(filter, _)| filter.clone());
+            let wanted: Vec<AnnouncedFilter> = wanted.take(table.saturating_add(1)).collect();
+            *everything = wanted.len() > table;
+            if *everything { vec![AnnouncedFilter::of(&Conjunction::always())] } else { wanted }
+        });
+        let Some(step) = step else { return };
+        told.sent(number, step.since);
+        patience.wait_for(leaf.id, self.now, self.now + 2 * self.config.lease_margin);
+        let scope_version = told.scope_version;
+        for part in step.parts {
+            self.send_to_leaf(link, LeafMessage::Interest(Interest::new(scope_version, part)));
+        }
+        self.tell_quenched_next(link);
+    }
+
+    /// A quenched leaf holds a step.
+    pub(super) fn on_leaf_holds(&mut self, link: LinkId, step: u64) {
+        let Some(leaf) = self.leaves.by_link.get_mut(&link) else { return };
+        let id = leaf.id;
+        let Some(quenched) = &mut leaf.quenched else { return };
+        quenched.told.acknowledge(step);
+        self.leaves.quench.patience.answered(id);
+        if quenched.told.under_way() > 0 {
+            self.leaves.quench.patience.wait_for(id, self.now, self.now + 2 * self.config.lease_margin);
+        }
+        self.tell_quenched_next(link);
+        self.judge_lease(link, false);
+        self.on_held_by(id);
+        self.send_deferred_acks();
+    }
+
+    /// Acknowledges at once, or when the quenched leaves hold the present version.
+    pub(crate) fn ack_when_leaves_hold(&mut self, ack: DeferredAck) {
+        let (version, all) = (self.interests.version(), &mut self.leaves.quench.deferred_acks);
+        let same = (0..all.len()).filter(|&place| all[place].1.is_to_same(&ack));
+        let (count, last) = same.fold((0, None), |(count, _), place| (count + 1, Some(place)));
+        match last {
+            // Said again; the earlier one says as much, and sooner.
+            Some(place) if all[place].1 == ack => {}
+            Some(place) if all[place].0 == version => all[place].1 = ack,
+            Some(place) if count == WINDOW => {
+                all.remove(place);
+                all.push_back((version, ack));
+            }
+            Some(_) | None => all.push_back((version, ack)),
+        }
+        self.send_deferred_acks();
+    }
+
+    fn send_deferred_acks(&mut self) {
+        while let Some(&(version, ack)) = self.leaves.quench.deferred_acks.front()
+            && self.leaves_hold(version)
+        {
+            self.leaves.quench.deferred_acks.pop_front();
+            match ack {
+                DeferredAck::Channel { to, epoch, received } => {
+                    self.send_routed(to, RoutedBody::Ack { epoch, received });
+                }
+                DeferredAck::Uplink { link, step } => self.send_held_up(link, step),
+            }
+        }
+    }
+
+    fn leaves_hold(&self, version: u64) -> bool {
+        self.leaves.by_link.values().filter_map(|leaf| leaf.quenched.as_ref()).all(|it| it.holds(version, self.now))
+    }
+
+    pub(super) fn on_renew(&mut self, link: LinkId, number: u64) {
+        let now = self.now;
+        if let Some(quenched) = self.leaves.by_link.get_mut(&link).and_then(|leaf| leaf.quenched.as_mut()) {
+            quenched.asked = Some((number, now));
+            self.judge_lease(link, false);
+        }
+    }
+
+    /// The view has changed, or the own lease is renewed: leases are revoked, or those that are asked for given.
+    pub(crate) fn judge_leases(&mut self, renewed: bool) {
+        for link in self.leaves.attached() {
+            self.judge_lease(link, renewed);
+        }
+    }
+
+    /// In a leaf broker, whoever below has a lease already gets the next one when the own one is `renewed`, so that it
+    /// lasts as long, however many leaves there are in between.
+    fn judge_lease(&mut self, link: LinkId, renewed: bool) {
+        let complete = self.view_is_complete();
+        let own = self.uplink.as_ref().map(Uplink::lease_until);
+        let Some(leaf) = self.leaves.by_link.get_mut(&link) else { return };
+        // Those who wait for a leaf must not wait for ever for one that renews its lease and acknowledges nothing.
+        let stalled = self.leaves.quench.patience.is_over(leaf.id, self.now);
+        let Some(quenched) = &mut leaf.quenched else { return };
+        if complete && quenched.told.all_sent() && !stalled {
+            let put_off = own.is_some() && quenched.granted && !renewed;
+            let Some((number, asked_at)) = quenched.asked.take_if(|_| !put_off) else { return };
+            // No longer than the own one: whoever gave that reckons with nobody below.
+            let lasts = own.map_or(self.config.lease, |until| until.since(asked_at));
+            quenched.granted = true;
+            quenched.until = self.now + self.config.lease_margin;
+            self.timers.set(Timer::Lease(link), Some(quenched.until));
+            let lasts_us = u64::try_from(lasts.as_micros()).unwrap_or(u64::MAX);
+            self.send_to_leaf(link, LeafMessage::Lease { number, lasts_us });
+        } else if !complete && std::mem::take(&mut quenched.granted) {
+            self.send_to_leaf(link, LeafMessage::Revoke);
+        }
+    }
+
+    /// A leaf's lease has run out for sure: nobody waits for it any more.
+    pub(crate) fn on_lease_over(&mut self, link: LinkId) {
+        if let Some(leaf) = self.leaves.by_link.get(&link) {
+            self.end_waits_for(leaf.id);
+            self.send_deferred_acks();
+        }
+    }
+}

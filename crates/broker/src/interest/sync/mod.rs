@@ -1,0 +1,5 @@
+//! Keeps a copy of a filter set at another broker up to date: a full sync first, then incremental steps with a digest.
+
+pub(crate) mod receiver;
+pub(crate) mod sender;
+pub(super) mod snapshot;

@@ -1,0 +1,235 @@
+//! The holding end of a set of filters that another broker tells in steps.
+
+use crate::common::Room;
+use crate::{AnnouncedFilter, Digest, InterestPart};
+use enroute_matcher::SubscriptionId;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// What one broker has told, but for the filters themselves: whoever holds these changes them as it is told here.
+#[derive(Debug, Default)]
+pub(crate) struct Received {
+    /// The sequence of the scope that the set answers.
+    pub(crate) scope_version: u64,
+    /// Whether the digest came out as its origin said.
+    pub(crate) right: bool,
+    /// Of the set as it is, in the middle of a step too.
+    digest: Digest,
+    /// A whole of which parts are still to come: most of the time there is none.
+    coming: Option<Box<Whole>>,
+}
+
+/// What a whole has named so far.
+#[derive(Debug, Default)]
+struct Whole(Vec<AnnouncedFilter>);
+
+/// A change of a set: what is added, then removed; of a `whole`, all goes that is not added.
+#[derive(Debug, Default)]
+pub(crate) struct Step {
+    pub(crate) whole: bool,
+    pub(crate) added: Vec<AnnouncedFilter>,
+    pub(crate) removed: Vec<AnnouncedFilter>,
+}
+
+/// How far a step has come.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Taken {
+    /// Parts of it are still to come.
+    Part,
+    /// It is complete.
+    Step,
+    /// There are more filters than allowed: the set cannot be used any more.
+    TooMany,
+}
+
+/// What a step changed in a set of filters, each filter with the id that it is known by here.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Changes {
+    /// What was not there before. Applied first.
+    pub added: Vec<(AnnouncedFilter, SubscriptionId)>,
+    /// What was there. Applied second.
+    pub removed: Vec<(AnnouncedFilter, SubscriptionId)>,
+}
+
+impl Received {
+    /// Of a set that is taken for right, whatever its origin says: it was empty and has been changed like this.
+    pub(crate) fn taken_for(scope_version: u64, changes: &Changes) -> Received {
+        let mut received = Received { scope_version, right: true, ..Received::default() };
+        received.update_digest(changes);
+        received
+    }
+
+    /// No more parts of the step at hand will come. What it has added so far stays until a whole takes it back.
+    pub(crate) fn discard_partial_step(&mut self) {
+        self.coming = None;
+    }
+
+    /// Takes in a part of a step. `change` changes the set, and says how and how many filters there are after it.
+    ///
+    /// Each part is applied when it comes, so that nobody waits long, however much another broker wants; only what a whole takes back goes
+    /// at once. Meanwhile there is more in the set than is wanted and nothing is missing: what a step adds comes before what it removes.
+    pub(crate) fn take(
+        &mut self,
+        scope_version: u64,
+        part: Arc<InterestPart>,
+        limit: usize,
+        mut change: impl FnMut(Step) -> (Changes, usize),
+    ) -> (Taken, Changes) {
+        let InterestPart { version: _, whole, added, removed, last, digest } = Arc::unwrap_or_clone(part);
+        let removed = if whole { Vec::new() } else { removed };
+        if whole {
+            self.coming.get_or_insert_default().0.extend_from_slice(&added);
+        }
+        let named = self.coming.as_ref().map_or(0, |whole| whole.0.len());
+        let (mut changes, mut len) = change(Step { whole: false, added, removed });
+        if last
+            && let Some(Whole(named)) = self.coming.take().map(|whole| *whole)
+            && named.len() != len
+        {
+            let (more, left) = change(Step { whole: true, added: named, removed: Vec::new() });
+            changes.removed.extend(more.removed);
+            len = left;
+        }
+        self.update_digest(&changes);
+        // Who replaces everything by as much has twice that meanwhile.
+        if len.max(named) > if last { limit } else { limit.saturating_mul(2) } {
+            (self.right, self.coming) = (false, None);
+            return (Taken::TooMany, changes);
+        }
+        if !last {
+            return (Taken::Part, changes);
+        }
+        (self.scope_version, self.right) = (scope_version, self.digest == digest);
+        (Taken::Step, changes)
+    }
+
+    fn update_digest(&mut self, changes: &Changes) {
+        self.digest = changes.added.iter().fold(self.digest, |digest, (filter, _)| digest.with(filter));
+        self.digest = changes.removed.iter().fold(self.digest, |digest, (filter, _)| digest.without(filter));
+    }
+}
+
+/// Filters with the ids that they are known by here.
+#[derive(Debug, Default)]
+pub(crate) struct FilterSet(BTreeMap<AnnouncedFilter, SubscriptionId>);
+
+impl FilterSet {
+    /// How many there are.
+    pub(crate) fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    /// Whether a filter is among them.
+    pub(crate) fn contains(&self, filter: &AnnouncedFilter) -> bool {
+        self.0.contains_key(filter)
+    }
+
+    /// All of them, in order.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&AnnouncedFilter, SubscriptionId)> {
+        self.0.iter().map(|(filter, &id)| (filter, id))
+    }
+
+    /// Applies a step; new filters get ids from `last_id` on.
+    pub(crate) fn change(&mut self, step: Step, last_id: &mut u64) -> Changes {
+        let gone = if step.whole {
+            let kept: BTreeSet<&AnnouncedFilter> = step.added.iter().collect();
+            self.0.keys().filter(|filter| !kept.contains(filter)).cloned().collect()
+        } else {
+            step.removed
+        };
+        let mut changes = Changes::default();
+        for filter in step.added {
+            changes.added.extend(self.add(&filter, last_id).map(|id| (filter, id)));
+        }
+        for filter in gone {
+            changes.removed.extend(self.remove(&filter).map(|id| (filter, id)));
+        }
+        changes
+    }
+
+    /// Adds a filter, and gives its id if it is new.
+    fn add(&mut self, filter: &AnnouncedFilter, last_id: &mut u64) -> Option<SubscriptionId> {
+        if self.contains(filter) {
+            return None;
+        }
+        *last_id += 1;
+        self.0.insert(filter.clone(), SubscriptionId(*last_id));
+        Some(SubscriptionId(*last_id))
+    }
+
+    /// Takes out as many as there is room for.
+    pub(crate) fn take_some(&mut self, room: &mut Room) -> Vec<(AnnouncedFilter, SubscriptionId)> {
+        let mut some = Vec::new();
+        while !room.is_full()
+            && let Some((filter, id)) = self.0.pop_first()
+        {
+            room.take(1, filter.0.len());
+            some.push((filter, id));
+        }
+        some
+    }
+
+    fn remove(&mut self, filter: &AnnouncedFilter) -> Option<SubscriptionId> {
+        self.0.remove(filter)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn filters(names: &[&'static str]) -> Vec<AnnouncedFilter> {
+        names.iter().map(|name| AnnouncedFilter(name.as_bytes().into())).collect()
+    }
+
+    fn step(added: &[&'static str], removed: &[&'static str]) -> InterestPart {
+        let (added, removed) = (filters(added), filters(removed));
+        InterestPart { version: 1, whole: false, added, removed, last: true, digest: Digest::default() }
+    }
+
+    #[test]
+    fn a_step_may_replace_everything_and_what_is_not_there_makes_no_room() {
+        let (mut received, mut filters, mut last_id) = (Received::default(), FilterSet::default(), 0);
+        let mut take = |part: InterestPart| {
+            let (taken, _) =
+                received.take(1, part.into(), 2, |step| (filters.change(step, &mut last_id), filters.len()));
+            (taken, filters.len())
+        };
+        assert_eq!(take(step(&["a", "b"], &[])), (Taken::Step, 2));
+        assert_eq!(take(step(&["c", "d"], &["a", "b"])), (Taken::Step, 2));
+        assert_eq!(take(step(&["e"], &["a"])), (Taken::TooMany, 3), "it is gone already");
+        assert_eq!(take(step(&[], &["c", "c"])), (Taken::Step, 2));
+        assert_eq!(take(InterestPart { whole: true, ..step(&["f", "g"], &[]) }), (Taken::Step, 2));
+        assert_eq!(take(InterestPart { last: false, ..step(&["h", "i"], &[]) }), (Taken::Part, 4));
+        assert_eq!(take(InterestPart { last: false, ..step(&["j"], &[]) }), (Taken::TooMany, 5));
+        assert_eq!(take(InterestPart { whole: true, ..step(&["f"], &[]) }), (Taken::Step, 1));
+        let again = || InterestPart { whole: true, last: false, ..step(&["f", "f"], &[]) };
+        assert_eq!(
+            [take(again()), take(again()), take(again())].map(|it| it.0),
+            [Taken::Part, Taken::Part, Taken::TooMany]
+        );
+    }
+
+    #[test]
+    fn nothing_of_what_is_wanted_is_missing_while_a_whole_comes() {
+        let (mut received, mut filters, mut last_id) = (Received::default(), FilterSet::default(), 0);
+        let mut take = |part: InterestPart| {
+            let (taken, _) =
+                received.take(1, part.into(), 9, |step| (filters.change(step, &mut last_id), filters.len()));
+            let held: Vec<_> = filters.iter().map(|(filter, _)| filter.clone()).collect();
+            (taken, received.right, held)
+        };
+        let digest = |names: &[&'static str]| self::filters(names).iter().fold(Digest::default(), Digest::with);
+        let part = |names: &[&'static str], last, of: &[&'static str]| InterestPart {
+            whole: true,
+            last,
+            digest: digest(of),
+            ..step(names, &[])
+        };
+        assert_eq!(take(part(&["a", "b"], true, &["a", "b"])), (Taken::Step, true, self::filters(&["a", "b"])));
+        let next = ["b", "c", "d"];
+        assert_eq!(take(part(&["b", "c"], false, &next)), (Taken::Part, true, self::filters(&["a", "b", "c"])));
+        assert_eq!(take(part(&["d"], true, &next)), (Taken::Step, true, self::filters(&next)));
+        assert_eq!(take(part(&["d"], true, &next)), (Taken::Step, false, self::filters(&["d"])));
+    }
+}

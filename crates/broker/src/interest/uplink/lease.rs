@@ -1,0 +1,98 @@
+//! Quenching, the leaf's side: the parent tells what others want of the events that may be published here and below, and
+//! the lease says for how long that can be relied on. See [`leaves`](crate::interest::leaves) for the other side.
+
+use crate::broker::Broker;
+use crate::interest::PARENT;
+use crate::interest::leaves::DeferredAck;
+use crate::interest::sync::receiver::Taken;
+use crate::timers::Timer;
+use crate::{CloseReason, Interest, LeafMessage, LinkId, Time};
+use std::collections::VecDeque;
+use std::time::Duration;
+
+/// Questions for a lease that may be unanswered at a time.
+const QUESTIONS: usize = 8;
+
+/// The lease, and the questions for the next one.
+#[derive(Debug, Default)]
+pub(super) struct Lease {
+    /// Those that are not answered: their numbers, and when they were sent.
+    pub(super) questions: VecDeque<(u64, Time)>,
+    last_question: u64,
+    /// Until when the interest can be relied on.
+    pub(super) until: Time,
+}
+
+impl Broker {
+    pub(super) fn on_interest_from_parent(&mut self, link: LinkId, interest: Interest) {
+        let (scope_version, step) = (interest.scope_version, interest.part.version);
+        // What stands for too much to be told is one filter itself.
+        let limit = self.config.leaf_table.max(1) as usize;
+        match self.take_interest(PARENT, interest, limit) {
+            // What is forgotten is not acknowledged either: the parent forgets that step when it hears of the scope, and counts anew.
+            None | Some(Taken::Part) => return,
+            Some(Taken::Step) if self.interests.remote().answered(PARENT, scope_version) => {
+                return self.ack_when_leaves_hold(DeferredAck::Uplink { link, step });
+            }
+            // It stays for the next parent, though it is wrong: all that goes by it must go by the same.
+            Some(Taken::Step) => {}
+            // Else the next parent could not tell anything new.
+            Some(Taken::TooMany) => self.forget_all_interest(),
+        }
+        let what = "the parent's subscription update fails its digest, or exceeds this leaf's filter limit";
+        self.close(link, CloseReason::Violation(what.into()));
+    }
+
+    /// Asks for a lease, and goes on asking.
+    pub(crate) fn renew(&mut self) {
+        let now = self.now;
+        let publishes = !self.interests.scope().is_nobody();
+        let Some(uplink) = self.uplink.as_mut().filter(|uplink| publishes && uplink.attached().is_some()) else {
+            return;
+        };
+        let lease = &mut uplink.lease;
+        lease.last_question += 1;
+        let number = lease.last_question;
+        lease.questions.push_back((number, now));
+        if lease.questions.len() > QUESTIONS {
+            lease.questions.pop_front();
+        }
+        self.send_up(LeafMessage::Renew { number });
+        self.timers.set(Timer::Renew, Some(now + self.config.lease / 4));
+    }
+
+    /// The interest can be relied on, from the time that the question was sent: the parent reckons from later.
+    pub(super) fn on_lease(&mut self, number: u64, lasts_us: u64) {
+        let Some(lease) = self.uplink.as_mut().map(|uplink| &mut uplink.lease) else { return };
+        let Some(place) = lease.questions.iter().position(|&(asked, _)| asked == number) else { return };
+        let Some((_, sent)) = lease.questions.drain(..=place).next_back() else { return };
+        let until = sent + Duration::from_micros(lasts_us).min(self.config.lease_margin);
+        if until <= self.now || !self.interests.remote().answered(PARENT, self.interests.scope().version()) {
+            return;
+        }
+        let renewed = std::mem::replace(&mut lease.until, until) > self.now;
+        self.timers.set(Timer::LeaseEnd, Some(until));
+        self.send_streams_up();
+        if renewed {
+            self.judge_leases(true);
+        } else {
+            let parent = self.uplink.as_ref().and_then(|uplink| uplink.attached()).map(|parent| parent.id);
+            parent.into_iter().for_each(|parent| self.interests.answered(parent));
+            self.view_changed();
+        }
+    }
+
+    /// The interest cannot be relied on any more, until the next lease.
+    pub(crate) fn end_lease(&mut self) {
+        if let Some(uplink) = &mut self.uplink {
+            uplink.lease.until = Time::default();
+            self.timers.set(Timer::LeaseEnd, None);
+            self.view_changed();
+        }
+    }
+
+    /// Whether this leaf knows what others want of what is published here and below.
+    pub(crate) fn is_leased(&self) -> bool {
+        self.uplink.as_ref().is_some_and(|uplink| uplink.lease.until > self.now)
+    }
+}

@@ -1,0 +1,367 @@
+//! Links to neighbours: how a new connection becomes a link that carries events.
+//!
+//! Both ends of a new connection offer the versions of the records they hold (of origins they can reach: what is being
+//! forgotten must not return), send what the other's offer lacks, and say `Synced`; the other answers `SyncedAck`. When
+//! a broker has both, the two hold the same and it lists the link in its link state. The edge exists when both ends
+//! list it.
+
+use super::batch::ControlBatch;
+use super::cost::{Cost, DAMPING, Effect};
+use super::incarnation::not_begun;
+use crate::broker::Broker;
+use crate::{BrokerId, CloseReason, Held, LinkEnd, LinkId, LinkStatus, Message, Neighbour, Output, Version};
+use enroute_tables::Order;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// By how much more a link costs to a neighbour that may not get everything. So nothing that is for others goes there, unless there is no other way.
+pub const LONG_WAY: u32 = 1 << 24;
+
+/// Records named in one part of an offer: far below the frame limit.
+const OFFER_PART: usize = 4_096;
+
+/// One connection.
+#[derive(Debug)]
+pub(super) struct Link {
+    pub(super) neighbour: Neighbour,
+    nonce: u64,
+    pub(super) cost: Cost,
+    /// Whether the neighbour has a [bound](crate::Bound).
+    is_bound: bool,
+    offered: BTreeMap<BrokerId, (Version, Version)>,
+    they_synced: bool,
+    we_synced: bool,
+    pub(super) counts: LinkCounts,
+    /// Routed control that is about to go over it.
+    pub(super) batch: ControlBatch,
+}
+
+/// What a link has carried.
+#[derive(Debug, Default)]
+pub(crate) struct LinkCounts {
+    pub(crate) control_sent: u64,
+    pub(crate) control_received: u64,
+    pub(crate) events_sent: u64,
+    pub(crate) events_received: u64,
+}
+
+impl Link {
+    fn new(neighbour: Neighbour, nonce: u64, in_sync: bool, is_bound: bool) -> Link {
+        let (cost, offered) = (Cost::new(neighbour.cost), BTreeMap::new());
+        let (they_synced, we_synced) = (in_sync, in_sync);
+        let (counts, batch) = (LinkCounts::default(), ControlBatch::default());
+        Link { neighbour, nonce, cost, is_bound, offered, they_synced, we_synced, counts, batch }
+    }
+
+    /// What this end says that it costs.
+    fn told_cost(&self) -> u32 {
+        self.cost.get().saturating_add(if self.is_bound { LONG_WAY } else { 0 })
+    }
+
+    /// Whether both directions are in sync.
+    pub(super) fn in_sync(&self) -> bool {
+        self.they_synced && self.we_synced
+    }
+
+    /// What this end says of the link when asked.
+    pub(super) fn status(&self, id: LinkId) -> LinkStatus {
+        LinkStatus {
+            link: id.0,
+            neighbour: self.neighbour.broker.to_string(),
+            peer_id: self.neighbour.peer_id.to_string(),
+            cost: self.told_cost(),
+            round_trip_us: self.cost.round_trip(),
+            in_sync: self.in_sync(),
+            control_sent: self.counts.control_sent,
+            control_received: self.counts.control_received,
+            events_sent: self.counts.events_sent,
+            events_received: self.counts.events_received,
+        }
+    }
+}
+
+/// All connections, at most one of which is in use for each neighbour.
+#[derive(Debug, Default)]
+pub(super) struct Links {
+    links: BTreeMap<LinkId, Link>,
+    by_neighbour: BTreeMap<BrokerId, LinkId>,
+}
+
+impl Links {
+    pub(super) fn get(&self, link: LinkId) -> Option<&Link> {
+        self.links.get(&link)
+    }
+
+    pub(super) fn get_mut(&mut self, link: LinkId) -> Option<&mut Link> {
+        self.links.get_mut(&link)
+    }
+
+    /// The connection in use to a neighbour.
+    pub(super) fn to(&self, neighbour: BrokerId) -> Option<LinkId> {
+        self.by_neighbour.get(&neighbour).copied()
+    }
+
+    /// The brokers at the other ends.
+    pub(super) fn neighbours(&self) -> impl Iterator<Item = BrokerId> {
+        self.by_neighbour.keys().copied()
+    }
+
+    pub(super) fn ids(&self) -> Vec<LinkId> {
+        self.links.keys().copied().collect()
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = (LinkId, &Link)> {
+        self.links.iter().map(|(&id, link)| (id, link))
+    }
+
+    fn remove(&mut self, id: LinkId) -> Option<Link> {
+        let link = self.links.remove(&id)?;
+        if self.to(link.neighbour.broker) == Some(id) {
+            self.by_neighbour.remove(&link.neighbour.broker);
+        }
+        Some(link)
+    }
+
+    /// The links that are listed in the own link state.
+    pub(super) fn listed(&self) -> Vec<LinkEnd> {
+        let end = |(&neighbour, id): (&BrokerId, &LinkId)| {
+            let link = self.links.get(id).filter(|link| link.in_sync())?;
+            Some(LinkEnd { neighbour, cost: link.told_cost(), nonce: link.nonce })
+        };
+        self.by_neighbour.iter().filter_map(end).collect()
+    }
+}
+
+/// Equal at both ends, and another one in each pair of lives.
+fn link_nonce(mut lives: [(BrokerId, u64, u64); 2]) -> u64 {
+    lives.order();
+    let mut bytes = Vec::with_capacity(48);
+    for (broker, incarnation, start_nonce) in lives {
+        for number in [broker.0, incarnation, start_nonce] {
+            bytes.extend_from_slice(&number.to_le_bytes());
+        }
+    }
+    xxhash_rust::xxh3::xxh3_64(&bytes)
+}
+
+/// Of two connections to one broker: whether the newer is kept. Both ends judge alike: a later life of the neighbour
+/// wins, then the later of two dials by one side, then the one dialled by the lower id.
+fn newer_wins(older: &Neighbour, newer: &Neighbour) -> bool {
+    if older.incarnation != newer.incarnation {
+        return newer.incarnation > older.incarnation;
+    }
+    if older.dialled_by == newer.dialled_by {
+        return newer.dial > older.dial;
+    }
+    newer.dialled_by < older.dialled_by
+}
+
+/// A neighbour has the id of another peer.
+fn clash(held_by: Arc<str>, refused: &Neighbour) -> CloseReason {
+    CloseReason::IdClash { id: refused.broker, held_by, refused: refused.peer_id.clone() }
+}
+
+impl Broker {
+    /// The nonce of the link to a neighbour, as both ends list it.
+    pub fn link_nonce(&self, neighbour: BrokerId) -> Option<u64> {
+        self.mesh.links.get(self.mesh.links.to(neighbour)?).map(|link| link.nonce)
+    }
+
+    pub(crate) fn on_core_up(&mut self, id: LinkId, neighbour: Neighbour) {
+        if let Err(reason) = self.admit(&neighbour) {
+            // So that it can begin a later life, or finds out that there is another broker with its identity.
+            if let (CloseReason::OldIncarnation, Some(held)) =
+                (&reason, self.mesh.topology.link_state(neighbour.broker))
+            {
+                self.out.push(Output::Send { link: id, message: Message::LinkState(held.clone()) });
+            }
+            self.out.push(Output::CloseLink { link: id, reason });
+            return;
+        }
+        let broker = neighbour.broker;
+        let (mut same_lives, mut cost) = (false, None);
+        if let Some(older_id) = self.mesh.links.to(broker) {
+            let older = &self.mesh.links.links[&older_id];
+            if !newer_wins(&older.neighbour, &neighbour) {
+                self.out.push(Output::CloseLink { link: id, reason: CloseReason::Duplicate });
+                return;
+            }
+            same_lives = older.neighbour.incarnation == neighbour.incarnation
+                && older.neighbour.start_nonce == neighbour.start_nonce
+                && older.neighbour.told_incarnation == neighbour.told_incarnation
+                && older.in_sync();
+            cost = self.take_link_away(older_id).filter(|_| same_lives).map(|older| older.cost);
+            self.out.push(Output::CloseLink { link: older_id, reason: CloseReason::Duplicate });
+        }
+        // A link that replaces one between the same lives keeps its place in the tables: no link goes down for it.
+        self.use_link(id, neighbour, same_lives, cost);
+        self.offer(id);
+    }
+
+    /// A link to a core broker is gone; what was to go over it next goes another way when the tables know.
+    fn take_link_away(&mut self, id: LinkId) -> Option<Link> {
+        let mut link = self.mesh.links.remove(id)?;
+        self.mesh.unsettled.stray.append(&mut link.batch.take().0);
+        Some(link)
+    }
+
+    /// Forgets a link to a core broker; false if it is none.
+    pub(crate) fn forget_link(&mut self, id: LinkId) -> bool {
+        let is_gone = self.take_link_away(id).is_some();
+        if is_gone {
+            self.links_changed();
+        }
+        is_gone
+    }
+
+    /// A connection becomes the link to its neighbour.
+    pub(super) fn use_link(&mut self, id: LinkId, neighbour: Neighbour, in_sync: bool, cost: Option<Cost>) {
+        let broker = neighbour.broker;
+        let me = (self.identity.id, neighbour.told_incarnation, self.identity.start_nonce);
+        let nonce = link_nonce([me, (broker, neighbour.incarnation, neighbour.start_nonce)]);
+        let is_bound = self.interests.bounds().of(broker).is_some();
+        let mut link = Link::new(neighbour, nonce, in_sync, is_bound);
+        link.cost = cost.unwrap_or(link.cost);
+        self.mesh.links.links.insert(id, link);
+        self.mesh.links.by_neighbour.insert(broker, id);
+        self.meet(broker);
+        self.links_changed();
+    }
+
+    /// A broker has a bound now, or has none any more.
+    pub(crate) fn bind_link(&mut self, broker: BrokerId, is_bound: bool) {
+        let link = self.mesh.links.to(broker).and_then(|link| self.mesh.links.get_mut(link));
+        if let Some(link) = link.filter(|link| link.is_bound != is_bound) {
+            link.is_bound = is_bound;
+            self.links_changed();
+        }
+    }
+
+    /// Takes in how long something took to the other end and back.
+    pub(crate) fn on_round_trip(&mut self, id: LinkId, took: Duration) {
+        let may_change = self.mesh.cost_changed_at.is_none_or(|at| self.now.since(at) >= DAMPING);
+        let Some(link) = self.mesh.links.get_mut(id).filter(|_| self.config.measured) else { return };
+        match link.cost.measure(took, self.now, may_change) {
+            Effect::Same => return,
+            Effect::Known => {}
+            Effect::Changed => self.mesh.cost_changed_at = Some(self.now),
+        }
+        self.links_changed();
+    }
+
+    fn admit(&self, neighbour: &Neighbour) -> Result<(), CloseReason> {
+        if self.uplink.is_some() {
+            return Err(CloseReason::Violation(
+                "a leaf broker accepts no links from core brokers, and connects only to its parent".into(),
+            ));
+        }
+        if neighbour.broker == self.identity.id && neighbour.peer_id == self.identity.peer_id {
+            return Err(CloseReason::Oneself);
+        }
+        if neighbour.broker == self.identity.id {
+            return Err(clash(self.identity.peer_id.clone(), neighbour));
+        }
+        if BrokerId::of_peer(&neighbour.peer_id) != neighbour.broker {
+            return Err(CloseReason::Violation("the broker id is not the hash of the peer id".into()));
+        }
+        if !self.accepts_authenticated(neighbour.incarnation) {
+            return Err(CloseReason::Violation(not_begun(neighbour.incarnation)));
+        }
+        if self.mesh.links.links.len() >= self.config.links {
+            return Err(CloseReason::Violation(format!(
+                "this broker has reached its limit of {} links",
+                self.config.links
+            )));
+        }
+        match self.mesh.topology.link_state(neighbour.broker) {
+            Some(held) if held.peer_id != neighbour.peer_id => Err(clash(held.peer_id.clone(), neighbour)),
+            Some(held) if held.version.incarnation > neighbour.incarnation => Err(CloseReason::OldIncarnation),
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    pub(super) fn offer(&mut self, link: LinkId) {
+        let held = self.mesh.topology.offer();
+        let parts = held.len().div_ceil(OFFER_PART).max(1);
+        for part in 0..parts {
+            let from = part * OFFER_PART;
+            let held = held[from..held.len().min(from + OFFER_PART)].to_vec();
+            self.send(link, Message::Offer { held, last: part + 1 == parts });
+        }
+    }
+
+    pub(crate) fn on_offer(&mut self, id: LinkId, held: Vec<Held>, last: bool) {
+        let capacity = self.config.brokers;
+        let Some(link) = self.mesh.links.get_mut(id) else { return };
+        link.offered.extend(held.into_iter().map(|held| (held.origin, (held.links, held.scope))));
+        if link.offered.len() > capacity {
+            self.close(id, CloseReason::Violation(format!("the peer offered records of more than {capacity} brokers")));
+            return;
+        }
+        if !last {
+            return;
+        }
+        let offered = std::mem::take(&mut link.offered);
+        self.mesh.topology.withhold_unreachable();
+        for held in self.mesh.topology.offer() {
+            let (links, scope) = offered.get(&held.origin).copied().unwrap_or_default();
+            if held.links > links {
+                self.send_link_state(id, held.origin);
+            }
+            if held.scope > scope {
+                self.send_scope(id, held.origin);
+            }
+        }
+        self.send(id, Message::Synced);
+    }
+
+    /// The own links have changed, or a link's state of sync.
+    pub(crate) fn links_changed(&mut self) {
+        self.mesh.unsettled.links = true;
+        // Who is at the other end may be about to become reachable.
+        self.view_changed();
+    }
+
+    pub(crate) fn on_synced(&mut self, id: LinkId) {
+        let Some(link) = self.mesh.links.get_mut(id) else { return };
+        link.they_synced = true;
+        self.send(id, Message::SyncedAck);
+        self.links_changed();
+    }
+
+    pub(crate) fn on_synced_ack(&mut self, id: LinkId) {
+        let Some(link) = self.mesh.links.get_mut(id) else { return };
+        link.we_synced = true;
+        self.links_changed();
+    }
+
+    pub(super) fn send_link_state(&mut self, link: LinkId, origin: BrokerId) {
+        if let Some(record) = self.mesh.topology.link_state(origin).cloned() {
+            self.send(link, Message::LinkState(record));
+        }
+    }
+
+    pub(super) fn send_scope(&mut self, link: LinkId, origin: BrokerId) {
+        if let Some(record) = self.mesh.topology.scope_record(origin).cloned() {
+            self.send(link, Message::Scope(record));
+        }
+    }
+
+    /// Sends and counts a control message.
+    pub(super) fn send(&mut self, link: LinkId, message: Message) {
+        if let Some(link) = self.mesh.links.get_mut(link) {
+            link.counts.control_sent += 1;
+        }
+        self.out.push(Output::Send { link, message });
+    }
+
+    /// Sends a message to all neighbours but the one it came from.
+    pub(crate) fn flood(&mut self, message: &Message, from: Option<LinkId>) {
+        for link in self.mesh.links.ids() {
+            if Some(link) != from {
+                self.send(link, message.clone());
+            }
+        }
+    }
+}

@@ -1,0 +1,168 @@
+//! The mesh: the links to neighbours, what is known of all core brokers, the routes to them, and control that follows
+//! these.
+
+mod batch;
+mod channel;
+mod cost;
+mod flood;
+mod incarnation;
+mod links;
+mod numbers;
+mod paths;
+mod reach;
+mod records;
+mod settled;
+mod start;
+mod topology;
+
+pub use cost::cost_of;
+pub use links::LONG_WAY;
+pub use settled::Members;
+
+pub(crate) use channel::WINDOW;
+pub(crate) use incarnation::not_begun;
+pub(crate) use links::LinkCounts;
+pub(crate) use paths::Route;
+pub(crate) use topology::{ScopeView, Topology};
+
+use crate::{BrokerId, LinkId, LinkStatus, Routed, Time};
+use channel::Channel;
+use incarnation::Lives;
+use links::Links;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// What a broker knows of the mesh. Other rooms read it, and change it by methods of the broker.
+#[derive(Debug)]
+pub(crate) struct Mesh {
+    links: Links,
+    topology: Topology,
+    /// Whether this broker still counts as starting.
+    starting: bool,
+    /// Whether every configured peer has been dialled.
+    peers_tried: bool,
+    /// The sequence of the own link state, and when it was last flooded.
+    link_state_sequence: u64,
+    flooded_at: Option<Time>,
+    /// When a link that had been in use for some time last changed its cost.
+    cost_changed_at: Option<Time>,
+    lives: Lives,
+    channels: BTreeMap<BrokerId, Channel>,
+    last_epoch: u64,
+    unsettled: Unsettled,
+}
+
+/// What has changed and has consequences that are still to be drawn, once, at the end of an input.
+#[derive(Debug, Default)]
+struct Unsettled {
+    /// The own links.
+    links: bool,
+    /// Anybody's links.
+    routes: bool,
+    /// Links for which routed control has gathered.
+    batches: BTreeSet<LinkId>,
+    /// What had gathered for links that are gone.
+    stray: Vec<Routed>,
+}
+
+impl Mesh {
+    /// Whether no consequence is still to be drawn.
+    #[inline]
+    pub(crate) fn is_settled(&self) -> bool {
+        let Unsettled { links, routes, batches, stray } = &self.unsettled;
+        !links && !routes && batches.is_empty() && stray.is_empty()
+    }
+
+    /// Of a broker that knows itself alone, and at most so many.
+    pub(crate) fn new(me: BrokerId, brokers: usize) -> Mesh {
+        Mesh {
+            links: Links::default(),
+            topology: Topology::new(me, brokers),
+            starting: true,
+            peers_tried: false,
+            link_state_sequence: 0,
+            flooded_at: None,
+            cost_changed_at: None,
+            lives: Lives::default(),
+            channels: BTreeMap::new(),
+            last_epoch: 0,
+            unsettled: Unsettled::default(),
+        }
+    }
+
+    /// What is known of all core brokers, and the routes to them.
+    pub(crate) fn topology(&self) -> &Topology {
+        &self.topology
+    }
+
+    /// Whether this broker still counts as starting.
+    pub(crate) fn is_starting(&self) -> bool {
+        self.starting
+    }
+
+    /// Whether a core broker is at the other end of a link.
+    pub(crate) fn has_link(&self, link: LinkId) -> bool {
+        self.links.get(link).is_some()
+    }
+
+    /// The core brokers at the other ends of the links.
+    pub(crate) fn neighbours(&self) -> impl Iterator<Item = BrokerId> {
+        self.links.neighbours()
+    }
+
+    /// The link to the next hop on the way to a broker, unless that is the neighbour that something came `from`.
+    pub(crate) fn link_towards(&self, destination: BrokerId, from: Option<BrokerId>) -> Option<LinkId> {
+        let next_hop = self.topology.route(destination)?.next_hop;
+        if Some(next_hop) == from { None } else { self.links.to(next_hop) }
+    }
+
+    /// Counts a control message that has come over a link; false if that is none to a core broker.
+    pub(crate) fn count_control_received(&mut self, link: LinkId) -> bool {
+        self.links.get_mut(link).map(|link| link.counts.control_received += 1).is_some()
+    }
+
+    /// Counts an event that has come over a link, and says from whom.
+    pub(crate) fn count_event_received(&mut self, link: LinkId) -> Option<BrokerId> {
+        let link = self.links.get_mut(link)?;
+        link.counts.events_received += 1;
+        Some(link.neighbour.broker)
+    }
+
+    /// Counts an event that goes over a link.
+    pub(crate) fn count_event_sent(&mut self, link: LinkId) {
+        if let Some(link) = self.links.get_mut(link) {
+            link.counts.events_sent += 1;
+        }
+    }
+
+    /// How many messages on the channel to a broker are not acknowledged.
+    pub(crate) fn unacknowledged(&self, by: BrokerId) -> usize {
+        self.channels.get(&by).map_or(0, Channel::unacknowledged)
+    }
+
+    /// The sequence of the last message that a broker has acknowledged; none without a channel.
+    pub(crate) fn acknowledged(&self, by: BrokerId) -> Option<u64> {
+        self.channels.get(&by).map(Channel::acknowledged)
+    }
+
+    /// One entry for each link.
+    pub(crate) fn status(&self) -> Vec<LinkStatus> {
+        self.links.iter().map(|(id, link)| link.status(id)).collect()
+    }
+}
+
+/// A link state that says nothing but these links, which stand in order of their neighbours.
+#[cfg(test)]
+fn listing(origin: BrokerId, links: Vec<crate::LinkEnd>) -> crate::LinkState {
+    crate::LinkState {
+        origin,
+        peer_id: "".into(),
+        start_nonce: 0,
+        version: crate::Version { incarnation: 1, sequence: 1 },
+        starting: false,
+        addresses: vec![],
+        links,
+        invitation: None,
+        letter_key: None,
+        seal: None,
+    }
+}

@@ -1,0 +1,455 @@
+//! What is known of all brokers: their link states, their scopes, and the routes that follow.
+
+use super::paths::{Before, Route, Routes};
+use super::records::Records;
+use crate::interest::{MAX_BYTES, MAX_FILTERS};
+use crate::{AnnouncedFilter, BrokerId, Held, LinkState, Scope, ScopeRecord, Time, Version};
+use enroute_covering::overlaps;
+use enroute_filter::{Conjunction, Filter};
+use enroute_tables::Order;
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// Bytes that the scopes of all others may take together. Whoever comes when that is full may publish anything, as far
+/// as is known here.
+const MAX_SCOPES: usize = 64 << 20;
+
+/// Bytes of a link state for which there is room however many brokers there are; more is taken while others take less.
+const LINK_STATE: usize = 1 << 10;
+
+/// A scope with its filters decoded.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) enum ScopeView {
+    /// Nobody publishes.
+    #[default]
+    Nobody,
+    /// Whatever is published may come.
+    Anything,
+    /// Only events that match one of these come.
+    Filters(Vec<Conjunction>),
+}
+
+impl ScopeView {
+    /// Decodes a scope. What cannot be read, or is more than anybody needs to look through, may be anything: reading it
+    /// as less would lose events.
+    pub(crate) fn read(scope: &Scope) -> ScopeView {
+        match scope {
+            Scope::Nobody => ScopeView::Nobody,
+            Scope::Anything => ScopeView::Anything,
+            Scope::Filters(filters) if filters.len() > MAX_FILTERS => ScopeView::Anything,
+            Scope::Filters(filters) => {
+                match filters.iter().map(AnnouncedFilter::conjunction).collect::<Result<Vec<_>, _>>() {
+                    Ok(conjunctions) if !conjunctions.contains(&Conjunction::always()) => {
+                        ScopeView::Filters(conjunctions)
+                    }
+                    Ok(_) | Err(_) => ScopeView::Anything,
+                }
+            }
+        }
+    }
+
+    /// The scope in words.
+    pub(crate) fn describe(&self) -> String {
+        match self {
+            ScopeView::Nobody => crate::NO_PUBLISHERS.into(),
+            ScopeView::Anything => "anything".into(),
+            ScopeView::Filters(filters) => {
+                filters.iter().map(|filter| filter.to_string()).collect::<Vec<_>>().join(" OR ")
+            }
+        }
+    }
+
+    /// Whether an event within this scope could match the filter.
+    pub(crate) fn overlaps_any(&self, filter: &Filter) -> bool {
+        filter.conjunctions().iter().any(|conjunction| self.overlaps(conjunction))
+    }
+
+    /// Whether an event within this scope could match the conjunction.
+    pub(crate) fn overlaps(&self, conjunction: &Conjunction) -> bool {
+        match self {
+            ScopeView::Nobody => false,
+            ScopeView::Anything => true,
+            ScopeView::Filters(filters) => filters.iter().any(|filter| overlaps(filter, conjunction)),
+        }
+    }
+}
+
+/// What a broker has last said of its scope.
+#[derive(Clone, Debug)]
+struct Known {
+    record: Arc<ScopeRecord>,
+    scope: ScopeView,
+}
+
+/// What a record did.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Accepted {
+    /// It is no newer than what is held.
+    Old,
+    /// Taken in. For link states: whether it begins a new life of its origin, and whether its links are other ones.
+    New {
+        /// The first record of this incarnation.
+        new_life: bool,
+        /// Routes may change.
+        links_changed: bool,
+    },
+    /// Its peer id is not that of the broker known under this id.
+    Clash {
+        /// The peer known under the id.
+        held_by: Arc<str>,
+    },
+    /// There are too many brokers.
+    Full,
+}
+
+/// How reachability changed with a new computation of the routes.
+#[derive(Debug, Default)]
+pub(super) struct RouteChange {
+    /// Brokers that there is a path to now, and was none.
+    pub(super) appeared: Vec<BrokerId>,
+    /// Brokers that there was a path to, and is none now.
+    pub(super) vanished: Vec<BrokerId>,
+    /// Brokers whose path begins with another neighbour than before.
+    pub(super) moved: Vec<BrokerId>,
+}
+
+/// The network as this broker knows it. Of each broker it holds the link state and the route to it, in arrays; of those
+/// with something to it, what that is: most publish nothing and can be reached.
+#[derive(Debug)]
+pub(crate) struct Topology {
+    me: BrokerId,
+    capacity: usize,
+    link_states: Records,
+    routes: Routes,
+    scopes: BTreeMap<BrokerId, Known>,
+    /// Bytes of all scopes.
+    scope_bytes: usize,
+    /// The known brokers that there is no path to, and since when.
+    unreachable: BTreeMap<BrokerId, Time>,
+    /// The brokers that a neighbour was not told of because there was no path to them then.
+    withheld: BTreeSet<BrokerId>,
+    /// Brokers that others are linked to and whose words are not let in here; never more than may be known.
+    outsiders: BTreeSet<BrokerId>,
+    /// The brokers of which something is new since the routes were computed, and the link states they had then.
+    changed: Before<Arc<LinkState>>,
+}
+
+impl Topology {
+    pub(super) fn new(me: BrokerId, capacity: usize) -> Topology {
+        let mut link_states = Records::default();
+        let routes = Routes::new(link_states.numbers.take(me));
+        Topology {
+            me,
+            capacity,
+            link_states,
+            routes,
+            scopes: BTreeMap::new(),
+            scope_bytes: 0,
+            unreachable: BTreeMap::new(),
+            withheld: BTreeSet::new(),
+            outsiders: BTreeSet::new(),
+            changed: Before::new(),
+        }
+    }
+
+    /// Holds these link states instead of those that it held, and the routes that follow.
+    pub(super) fn begin(&mut self, mut link_states: Records, now: Time) {
+        self.routes = Routes::from_nothing(link_states.numbers.take(self.me), &link_states);
+        self.changed.clear();
+        let out_of_reach = |&(broker, number): &(BrokerId, u32)| broker != self.me && self.routes.get(number).is_none();
+        self.unreachable = link_states.numbers.iter().filter(out_of_reach).map(|(broker, _)| (broker, now)).collect();
+        self.withheld = self.unreachable.keys().copied().collect();
+        self.link_states = link_states;
+    }
+
+    pub(crate) fn link_state(&self, broker: BrokerId) -> Option<&Arc<LinkState>> {
+        self.link_states.get(broker)
+    }
+
+    pub(super) fn scope_record(&self, broker: BrokerId) -> Option<&Arc<ScopeRecord>> {
+        self.scopes.get(&broker).map(|known| &known.record)
+    }
+
+    /// The scope of a broker that is known in its present life.
+    pub(crate) fn scope(&self, broker: BrokerId) -> &ScopeView {
+        const NOBODY: &ScopeView = &ScopeView::Nobody;
+        self.scopes.get(&broker).map_or(NOBODY, |known| &known.scope)
+    }
+
+    pub(crate) fn scope_version(&self, broker: BrokerId) -> Version {
+        self.scopes.get(&broker).map_or(Version::default(), |known| known.record.version)
+    }
+
+    /// The present incarnation of a broker whose link state is held.
+    pub(crate) fn incarnation(&self, broker: BrokerId) -> Option<u64> {
+        self.link_state(broker).map(|record| record.version.incarnation)
+    }
+
+    pub(crate) fn route(&self, broker: BrokerId) -> Option<&Route> {
+        self.routes.get(self.link_states.numbers.get(broker)?)
+    }
+
+    /// The last broker before another one on the path to it.
+    pub(crate) fn before(&self, broker: BrokerId) -> Option<BrokerId> {
+        let parent = self.routes.parent(self.link_states.numbers.get(broker)?)?;
+        self.link_states.at(parent).map(|record| record.origin)
+    }
+
+    /// All brokers that there is a path to, in order of their ids; oneself not among them.
+    pub(crate) fn reachable(&self) -> impl Iterator<Item = BrokerId> {
+        let reached = |&(_, number): &(BrokerId, u32)| self.routes.get(number).is_some();
+        self.link_states.numbers.iter().filter(reached).map(|(broker, _)| broker)
+    }
+
+    /// A broker is no member as far as this one goes: nothing waits for it any more.
+    pub(super) fn exclude(&mut self, broker: BrokerId) {
+        if self.link_state(broker).is_none() && self.outsiders.len() < self.capacity {
+            self.outsiders.insert(broker);
+        }
+    }
+
+    /// Whether a broker is known to be no member.
+    pub(crate) fn is_outsider(&self, broker: BrokerId) -> bool {
+        self.outsiders.contains(&broker)
+    }
+
+    /// Brokers without a path to them that one with a path, or this one, lists as a neighbour: those that do not list
+    /// the link yet.
+    pub(crate) fn about_to_be_reachable(&self) -> impl Iterator<Item = BrokerId> {
+        let in_reach = |broker: BrokerId| broker == self.me || self.route(broker).is_some();
+        let coming = move |&(to, from): &(BrokerId, BrokerId)| !in_reach(to) && in_reach(from) && !self.is_outsider(to);
+        self.link_states.half_links().filter(coming).map(|(to, _)| to)
+    }
+
+    /// All link states that are held, the own one among them, each with whether there is a path to its origin; in order
+    /// of the ids.
+    pub(crate) fn link_states(&self) -> impl Iterator<Item = (&Arc<LinkState>, bool)> {
+        self.link_states
+            .iter()
+            .map(|(number, record)| (record, record.origin == self.me || self.routes.get(number).is_some()))
+    }
+
+    /// The number of brokers that there are link states of, this one included.
+    pub(crate) fn len(&self) -> usize {
+        self.link_states.len()
+    }
+
+    /// The other brokers within reach whose link states have no seal.
+    pub(crate) fn unsigned(&self) -> u64 {
+        let is_unsigned = |&(record, in_reach): &(&Arc<LinkState>, bool)| in_reach && record.seal.is_none();
+        self.link_states().filter(is_unsigned).filter(|(record, _)| record.origin != self.me).count() as u64
+    }
+
+    /// All brokers of which a link state is held, oneself among them.
+    pub(crate) fn brokers(&self) -> impl Iterator<Item = BrokerId> {
+        self.link_states.iter().map(|(_, record)| record.origin)
+    }
+
+    /// The brokers whose clients publish, with what; those of whom no link state is held are not among them.
+    pub(crate) fn publishers(&self) -> impl Iterator<Item = (BrokerId, &ScopeView)> {
+        let publishes = |(broker, known): &(&BrokerId, &Known)| {
+            known.scope != ScopeView::Nobody && self.link_states.get(**broker).is_some()
+        };
+        self.scopes.iter().filter(publishes).map(|(&broker, known)| (broker, &known.scope))
+    }
+
+    pub(crate) fn unreachable_since(&self, broker: BrokerId) -> Option<Time> {
+        self.unreachable.get(&broker).copied()
+    }
+
+    /// What can be offered to a new neighbour: the origins that there is a path to, and oneself.
+    pub(super) fn offer(&self) -> Vec<Held> {
+        let held = |record: &LinkState| {
+            let origin = record.origin;
+            Held { origin, links: record.version, scope: self.scope_version(origin) }
+        };
+        self.link_states().filter(|(_, in_reach)| *in_reach).map(|(record, _)| held(record)).collect()
+    }
+
+    /// A neighbour is told of what can be reached only: notes which brokers were left out.
+    pub(super) fn withhold_unreachable(&mut self) {
+        self.withheld.extend(self.unreachable.keys());
+    }
+
+    /// Whether some neighbour was not told of a broker; not so any more after this.
+    pub(super) fn take_withheld(&mut self, broker: BrokerId) -> bool {
+        self.withheld.remove(&broker)
+    }
+
+    /// Takes in a link state if it is newer than what is held, or as new and has a seal where that has none.
+    pub(super) fn accept_link_state(&mut self, record: Arc<LinkState>) -> Accepted {
+        let origin = record.origin;
+        let (new_life, links_changed) = match self.link_state(origin) {
+            // Who can sign for an id is its owner.
+            Some(held) if held.peer_id != record.peer_id && record.seal.is_some() && held.seal.is_none() => {
+                self.forget_scope(origin);
+                (true, true)
+            }
+            Some(held) if held.peer_id != record.peer_id => return Accepted::Clash { held_by: held.peer_id.clone() },
+            Some(held) if (held.version, held.seal.is_some()) >= (record.version, record.seal.is_some()) => {
+                return Accepted::Old;
+            }
+            Some(held) => (held.version.incarnation < record.version.incarnation, held.links != record.links),
+            None if self.link_states.len() >= self.capacity => return Accepted::Full,
+            None => (true, true),
+        };
+        let all = self.link_states.bytes() + record.bytes();
+        if origin != self.me && record.bytes() > LINK_STATE && all > LINK_STATE * self.capacity {
+            return Accepted::Full;
+        }
+        if self.scope_version(origin).incarnation < record.version.incarnation {
+            self.forget_scope(origin);
+        }
+        self.outsiders.remove(&origin);
+        let (number, old) = self.link_states.insert(record);
+        self.changed.entry(number).or_insert(old);
+        Accepted::New { new_life, links_changed }
+    }
+
+    /// Takes in a scope if it is newer than what is held and not of an earlier life. It may come before the link state
+    /// of its origin and is kept then.
+    pub(super) fn accept_scope(&mut self, record: Arc<ScopeRecord>) -> Accepted {
+        let (origin, version) = (record.origin, record.version);
+        let present = self.incarnation(origin);
+        let numbers = &self.link_states.numbers;
+        if !numbers.is_known(origin) && numbers.len() >= self.capacity {
+            return Accepted::Full;
+        }
+        let held = self.scope_version(origin);
+        let is_sealed = self.scope_record(origin).is_some_and(|held| held.seal.is_some());
+        if (version, record.seal.is_some()) <= (held, is_sealed)
+            || present.is_some_and(|present| version.incarnation < present)
+        {
+            return Accepted::Old;
+        }
+        // Whether there is a path to one whose link state is held has been judged with that. Any incarnation may be the
+        // first, 0 too: who is never judged would never be forgotten.
+        let first = held == Version::default() || held.incarnation < version.incarnation;
+        let new_life = first && present != Some(version.incarnation);
+        let number = self.link_states.numbers.take(origin);
+        if new_life {
+            self.changed.entry(number).or_insert_with(|| self.link_states.at(number).cloned());
+        }
+        self.forget_scope(origin);
+        let record = self.bounded(record);
+        let scope = ScopeView::read(&record.scope);
+        self.scope_bytes += record.scope.bytes();
+        self.scopes.insert(origin, Known { record, scope });
+        Accepted::New { new_life, links_changed: false }
+    }
+
+    /// A scope that there is room for: in place of more than any broker says of itself, or than all may say together,
+    /// it is "anything".
+    fn bounded(&self, record: Arc<ScopeRecord>) -> Arc<ScopeRecord> {
+        let bytes = record.scope.bytes();
+        let fits = bytes <= MAX_BYTES && self.scope_bytes + bytes <= MAX_SCOPES;
+        match fits || record.origin == self.me {
+            true => record,
+            false => Arc::new(ScopeRecord { scope: Scope::Anything, seal: record.seal.clone(), ..*record }),
+        }
+    }
+
+    fn forget_scope(&mut self, of: BrokerId) {
+        if let Some(known) = self.scopes.remove(&of) {
+            self.scope_bytes -= known.record.scope.bytes();
+        }
+    }
+
+    /// Computes the routes that are other ones now, and says what changed.
+    pub(super) fn update_routes(&mut self, now: Time) -> RouteChange {
+        let changed = std::mem::take(&mut self.changed);
+        let before = self.routes.update(&changed, &self.link_states);
+        let mut change = RouteChange::default();
+        let judged: BTreeSet<u32> = before.keys().chain(changed.keys()).copied().collect();
+        let named = judged.iter().filter_map(|&number| Some((self.link_states.numbers.id(number)?, number)));
+        let mut named: Vec<(BrokerId, u32)> = named.collect();
+        // What follows is done in an order that does not depend on who was heard of first.
+        named.order();
+        for (broker, number) in named {
+            let present = self.routes.get(number);
+            match (before.get(&number), present) {
+                (Some(None), Some(_)) => change.appeared.push(broker),
+                (Some(Some(old)), Some(new)) if old.next_hop != new.next_hop => change.moved.push(broker),
+                (Some(_) | None, Some(_) | None) => {}
+            }
+            if broker == self.me || present.is_some() {
+                self.unreachable.remove(&broker);
+            } else if let Entry::Vacant(unreachable) = self.unreachable.entry(broker) {
+                unreachable.insert(now);
+                // A neighbour may forget it before this broker does, and is told again when it comes back.
+                self.withheld.insert(broker);
+                change.vanished.push(broker);
+            }
+        }
+        change
+    }
+
+    /// Forgets a broker.
+    pub(super) fn purge(&mut self, broker: BrokerId) {
+        if let Some(number) = self.link_states.numbers.get(broker) {
+            self.changed.remove(&number);
+        }
+        self.link_states.remove(broker);
+        self.link_states.numbers.give_up(broker);
+        self.forget_scope(broker);
+        self.unreachable.remove(&broker);
+        self.withheld.remove(&broker);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::LinkEnd;
+    use crate::routing::listing;
+
+    const ME: BrokerId = BrokerId(1);
+    const OTHER: BrokerId = BrokerId(2);
+    const STRANGER: BrokerId = BrokerId(3);
+
+    fn record(peer_id: &str, sequence: u64, sealed: bool) -> Arc<LinkState> {
+        let seal = sealed.then(|| vec![0].into());
+        let version = Version { incarnation: 1, sequence };
+        Arc::new(LinkState { peer_id: peer_id.into(), version, seal, ..listing(OTHER, vec![]) })
+    }
+
+    #[test]
+    fn who_can_sign_for_an_id_owns_it() {
+        let mut topology = Topology::new(ME, 10);
+        let new = Accepted::New { new_life: true, links_changed: true };
+        assert_eq!(topology.accept_link_state(record("liar", 9, false)), new);
+        assert!(matches!(topology.accept_link_state(record("owner", 1, false)), Accepted::Clash { .. }));
+        assert_eq!(topology.accept_link_state(record("owner", 1, true)), new);
+        for sealed in [false, true] {
+            assert!(matches!(topology.accept_link_state(record("liar", 10, sealed)), Accepted::Clash { .. }));
+        }
+    }
+
+    #[test]
+    fn a_seal_is_taken_in_later() {
+        let mut topology = Topology::new(ME, 10);
+        topology.accept_link_state(record("other", 1, false));
+        let same = Accepted::New { new_life: false, links_changed: false };
+        assert_eq!(topology.accept_link_state(record("other", 1, true)), same);
+        for sealed in [false, true] {
+            assert_eq!(topology.accept_link_state(record("other", 1, sealed)), Accepted::Old);
+        }
+    }
+
+    #[test]
+    fn nothing_waits_for_who_is_no_member() {
+        let mut topology = Topology::new(ME, 10);
+        let link = |neighbour| LinkEnd { neighbour, cost: 1, nonce: 1 };
+        topology.accept_link_state(Arc::new(listing(ME, vec![link(OTHER)])));
+        topology.accept_link_state(Arc::new(listing(OTHER, vec![link(ME), link(STRANGER)])));
+        topology.update_routes(Time(0));
+        let coming = |topology: &Topology| topology.about_to_be_reachable().collect::<Vec<_>>();
+        assert_eq!(coming(&topology), [STRANGER]);
+        topology.exclude(STRANGER);
+        assert_eq!(coming(&topology), []);
+        // It is let in after all.
+        topology.accept_link_state(Arc::new(listing(STRANGER, vec![link(OTHER)])));
+        assert!(!topology.is_outsider(STRANGER));
+    }
+}

@@ -1,0 +1,154 @@
+//! Counts a backlog again after its filter or cursor has changed, or after a part of the log was lost.
+//!
+//! One scan serves all subscriptions that need it. They open no events meanwhile, so the result is exact: the events that
+//! the scan finds, those that were open at its start and still are unacknowledged, and those appended since.
+
+use super::redelivery::{DISK_RETRY_DELAY, Due};
+use super::scan::{Outcome, Scan, Task};
+use super::{Entry, Then, What};
+use crate::broker::Broker;
+use crate::{After, Gap, Position, Time};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// The subscriptions whose backlogs have to be counted.
+#[derive(Debug, Default)]
+pub(super) struct Counting {
+    /// Those for the next scan, each with whether its cursor has moved. If not, a smaller backlog counts as discarded.
+    queued: BTreeMap<Arc<str>, bool>,
+    is_running: bool,
+    /// Replies that wait until a subscription's count is stored.
+    replies: BTreeMap<Arc<str>, Vec<Then>>,
+}
+
+/// One scan.
+#[derive(Debug)]
+pub(super) struct Count {
+    tallies: BTreeMap<Arc<str>, Tally>,
+    /// The end of the last range that the log did not have.
+    pub(super) lost: Option<Position>,
+}
+
+#[derive(Debug)]
+struct Tally {
+    is_moved: bool,
+    /// The events that were open at the start.
+    open: BTreeSet<Position>,
+    /// The subscription's `added` at the start.
+    added: u64,
+    found: u64,
+    oldest: Option<Time>,
+}
+
+impl Counting {
+    /// Takes the replies that wait, when the log has failed.
+    pub(super) fn take_replies(&mut self) -> impl Iterator<Item = Then> + use<> {
+        std::mem::take(&mut self.replies).into_values().flatten()
+    }
+}
+
+impl Broker {
+    /// Counts a subscription's backlog if it needs that, and invalidates a count of it that is under way.
+    pub(super) fn recount(&mut self, name: &Arc<str>, is_moved: bool) {
+        if self.needs_count(name) || self.storage.counting.is_running {
+            *self.storage.counting.queued.entry(name.clone()).or_default() |= is_moved;
+        }
+        if !self.needs_count(name) {
+            self.send_counted_replies(name);
+        }
+        self.count_backlogs();
+    }
+
+    /// Counts all backlogs that need it, after a restart or a loss.
+    pub(super) fn recount_all(&mut self) {
+        for (name, _) in self.storage.ledger.subscriptions.iter().filter(|(_, it)| it.details.needs_count) {
+            self.storage.counting.queued.insert(name.clone(), true);
+            if let Some(consumer) = self.storage.consumers.get_mut(name) {
+                consumer.is_live = false;
+            }
+        }
+        self.count_backlogs();
+    }
+
+    fn needs_count(&self, name: &str) -> bool {
+        self.storage.ledger.subscriptions.get(name).is_some_and(|it| it.details.needs_count)
+    }
+
+    /// Does something when a subscription's definition and the size of its backlog are stored.
+    pub(super) fn when_counted(&mut self, name: &Arc<str>, then: Then) {
+        match self.needs_count(name) {
+            true => self.storage.counting.replies.entry(name.clone()).or_default().push(then),
+            false => self.when_stored(then),
+        }
+    }
+
+    fn send_counted_replies(&mut self, name: &str) {
+        for then in self.storage.counting.replies.remove(name).unwrap_or_default() {
+            self.when_stored(then);
+        }
+    }
+
+    /// Starts a scan for the queued subscriptions, unless one is running.
+    pub(super) fn count_backlogs(&mut self) {
+        if self.storage.counting.is_running || self.storage.counting.queued.is_empty() {
+            return;
+        }
+        let end = self.storage.appended();
+        let (mut tallies, mut after) = (BTreeMap::new(), end);
+        for (name, is_moved) in std::mem::take(&mut self.storage.counting.queued) {
+            let Some(subscription) = self.storage.ledger.subscriptions.get(&name) else { continue };
+            if subscription.details.needs_count {
+                let consumer = self.storage.consumers.get(&name);
+                let open = consumer.into_iter().flat_map(|consumer| consumer.open_upto(end)).collect();
+                let oldest = consumer.and_then(|consumer| consumer.oldest());
+                after = after.min(subscription.cursor());
+                tallies.insert(name, Tally { is_moved, open, added: subscription.added, found: 0, oldest });
+            }
+        }
+        if !tallies.is_empty() {
+            self.storage.counting.is_running = true;
+            let task = Task::Count(Count { tallies, lost: None });
+            self.when_stored(Then::Scan(Box::new(Scan { after: After::Position(after), end, task })));
+        }
+    }
+
+    pub(super) fn visit_for_count(&mut self, count: &mut Count, entry: &Entry) {
+        for (name, _) in self.backlogs_with(entry) {
+            if let Some(tally) = count.tallies.get_mut(&name).filter(|tally| !tally.open.contains(&entry.at)) {
+                tally.found += 1;
+                tally.oldest.get_or_insert(entry.stored);
+            }
+        }
+    }
+
+    pub(super) fn finish_count(&mut self, count: Count, outcome: Outcome) {
+        if outcome == Outcome::Unreadable {
+            self.storage.counting.is_running = false;
+            for (name, tally) in count.tallies {
+                *self.storage.counting.queued.entry(name).or_default() |= tally.is_moved;
+            }
+            return self.do_later(self.now + DISK_RETRY_DELAY, &"".into(), Due::Count);
+        }
+        for (name, tally) in count.tallies {
+            // A subscription that has changed again is counted by the next scan.
+            let is_current = !self.storage.counting.queued.contains_key(&name);
+            let Some(subscription) = self.storage.ledger.subscriptions.get(&name).filter(|_| is_current) else {
+                continue;
+            };
+            let open = tally.open.iter().filter(|at| !subscription.done.has(**at)).count() as u64;
+            let waiting = tally.found + open + (subscription.added - tally.added);
+            let oldest = tally.oldest.or(Some(self.running())).filter(|_| waiting > 0);
+            let (cursor, shrinkage) = (subscription.cursor(), subscription.waiting.saturating_sub(waiting));
+            match count.lost.filter(|lost| *lost > cursor && shrinkage > 0) {
+                Some(lost) => self.record_gap(&name, Gap { after: self.own_id(cursor), until: self.own_id(lost) }),
+                None if tally.is_moved => {}
+                None => self.counters_ext.discarded += shrinkage,
+            }
+            self.append(&What::Counted { name: name.clone(), waiting, oldest }, None, Then::Nothing);
+            self.send_counted_replies(&name);
+            self.read_on(&name);
+        }
+        self.storage.counting.is_running = false;
+        self.count_backlogs();
+    }
+}

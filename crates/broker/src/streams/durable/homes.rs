@@ -1,0 +1,127 @@
+//! Which other brokers are the home of which durable subscription.
+//!
+//! A broker announces a name when it creates or deletes the subscription, and all its names to a broker that becomes
+//! reachable. The others remember the hashes in memory. That lets them refuse to create a second subscription while the home
+//! is unreachable, and lets two homes of one name find each other.
+//!
+//! An announcement is an ordinary [search](super::search) whose number has one of the two top bits set, and the name's
+//! hash in the rest. Release 0.1.1 answers it like any other search.
+
+use super::redelivery::Due;
+use crate::BrokerId;
+use crate::broker::Broker;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
+use std::sync::Arc;
+use std::time::Duration;
+use xxhash_rust::xxh3::xxh3_64;
+
+/// Marks a search by a broker that has the subscription.
+const IS_HOME: u64 = 1 << 63;
+/// Marks a search by a broker that has deleted it.
+const IS_DELETED: u64 = 1 << 62;
+const HASH_BITS: u64 = IS_DELETED - 1;
+
+/// The most names that are remembered of all other brokers together.
+const MAX_KNOWN: usize = 1 << 20;
+/// Names are announced in batches of this size, with this pause before each.
+const BATCH_SIZE: usize = 256;
+const BATCH_INTERVAL: Duration = Duration::from_millis(100);
+
+#[derive(Debug, Default)]
+pub(super) struct Homes {
+    /// The hashes of other brokers' names.
+    known: BTreeSet<(u64, BrokerId)>,
+    /// The brokers that are being told all names, each with the last name that it has got.
+    progress: BTreeMap<BrokerId, Option<Arc<str>>>,
+}
+
+fn hash_of(name: &str) -> u64 {
+    xxh3_64(name.as_bytes()) & HASH_BITS
+}
+
+/// Whether the number of a search marks an announcement.
+pub(super) fn is_announcement(number: u64) -> bool {
+    number > HASH_BITS
+}
+
+/// Whether an announcement says that its sender has the subscription.
+pub(super) fn is_claim(number: u64) -> bool {
+    number & IS_HOME != 0
+}
+
+impl Homes {
+    /// The other brokers that are known to have a subscription.
+    pub(super) fn of(&self, name: &str) -> impl Iterator<Item = BrokerId> {
+        let hash = hash_of(name);
+        self.known.range((hash, BrokerId(0))..=(hash, BrokerId(u64::MAX))).map(|(_, broker)| *broker)
+    }
+
+    pub(super) fn has_any(&self, broker: BrokerId) -> bool {
+        self.known.iter().any(|(_, home)| *home == broker)
+    }
+
+    /// Records whether a broker has a subscription.
+    pub(super) fn learn(&mut self, name: &str, broker: BrokerId, is_home: bool) {
+        self.set(hash_of(name), broker, is_home);
+    }
+
+    /// Takes in an announcement, or the answer to one if `answer` is set.
+    pub(super) fn on_announcement(&mut self, number: u64, broker: BrokerId, answer: Option<bool>) {
+        self.set(number & HASH_BITS, broker, answer.unwrap_or(is_claim(number)));
+    }
+
+    fn set(&mut self, hash: u64, broker: BrokerId, is_home: bool) {
+        if !is_home {
+            self.known.remove(&(hash, broker));
+        } else if self.known.len() < MAX_KNOWN {
+            self.known.insert((hash, broker));
+        }
+    }
+}
+
+impl Broker {
+    /// Tells all reachable brokers that a subscription exists here, or has been deleted.
+    pub(super) fn announce_home(&mut self, name: &str, exists: bool) {
+        let others = self.mesh.topology().reachable().filter(|broker| self.knows_streams(*broker)).collect();
+        self.send_search(if exists { IS_HOME } else { IS_DELETED } | hash_of(name), name, &others);
+    }
+
+    /// Starts to tell a broker that has become reachable all names.
+    pub(crate) fn announce_homes_to(&mut self, broker: BrokerId) {
+        if self.storage.ledger.subscriptions.is_empty() {
+            return;
+        }
+        if self.storage.homes.progress.is_empty() {
+            self.do_later(self.now + BATCH_INTERVAL, &"".into(), Due::Announce);
+        }
+        self.storage.homes.progress.insert(broker, None);
+    }
+
+    pub(super) fn announce_some_homes(&mut self) {
+        for (broker, last) in std::mem::take(&mut self.storage.homes.progress) {
+            if self.mesh.topology().route(broker).is_none() || !self.knows_streams(broker) {
+                continue;
+            }
+            let rest = (last.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
+            let names = self.storage.ledger.subscriptions.range::<Arc<str>, _>(rest).map(|(name, _)| name.clone());
+            let mut names: Vec<Arc<str>> = names.take(BATCH_SIZE).collect();
+            for name in &names {
+                self.send_search(IS_HOME | hash_of(name), name, &[broker].into());
+            }
+            if names.len() == BATCH_SIZE {
+                self.storage.homes.progress.insert(broker, names.pop());
+            }
+        }
+        if !self.storage.homes.progress.is_empty() {
+            self.do_later(self.now + BATCH_INTERVAL, &"".into(), Due::Announce);
+        }
+    }
+
+    /// The subscriptions of this broker that a reachable broker has too.
+    pub(super) fn second_homes(&self) -> Vec<(Arc<str>, BrokerId)> {
+        let is_reachable = |broker: &BrokerId| self.mesh.topology().route(*broker).is_some();
+        let rival = |name: &Arc<str>| Some((name.clone(), self.storage.homes.of(name).find(is_reachable)?));
+        self.storage.ledger.subscriptions.keys().filter_map(rival).collect()
+    }
+}

@@ -1,0 +1,542 @@
+//! What outlives a crash: durable events and durable subscriptions, in one log.
+//!
+//! The core does not touch the disk. It says what is to be appended ([`Output::Append`]), hears how far that is stored
+//! ([`Input::Stored`](crate::Input::Stored)), and asks for what it needs again ([`Output::Fetch`]). Nothing that is durable leaves
+//! the core, and no receipt for it, before it is stored.
+//!
+//! Everything stands in one log, in the order in which it happened, so that a crash never leaves two things that do not agree. A
+//! [`Ledger`] sums up what the log says; the core starts again with the last one and the entries behind it.
+
+mod acked;
+mod admin;
+mod backfill;
+mod consumer;
+mod counting;
+mod delivery;
+mod entry;
+mod history;
+mod homes;
+mod inspect;
+mod ledger;
+mod publishers;
+mod redelivery;
+mod retention;
+mod scan;
+mod search;
+mod sources;
+mod status;
+mod subscriptions;
+
+pub(crate) use entry::{Entry, What};
+pub(crate) use history::History;
+pub(crate) use search::is_about_search;
+
+use crate::broker::Broker;
+use crate::common::Wanted;
+use crate::interest::Asker;
+use crate::streams::{Answer, Origin, Stream};
+use crate::timers::Timer;
+use crate::{
+    After, BrokerId, ClientId, EventId, Fetched, Gap, Notice, Output, Position, Recovered, Refusal, Reply, ReplyExt,
+    RequestId, Time,
+};
+use backfill::Backfills;
+use consumer::Consumer;
+use counting::Counting;
+use enroute_filter::{Event, Filter};
+use homes::Homes;
+use ledger::Ledger;
+use redelivery::Due;
+use retention::Retention;
+use scan::Scan;
+use search::Searches;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How far the streams of others have been read is stored as often, for durable subscriptions that want few of them.
+const REACHED: Duration = Duration::from_secs(60);
+
+/// So much is read of the log at a time.
+const READ_BYTES: usize = 1 << 20;
+
+/// The log, as the core sees it.
+#[derive(Debug, Default)]
+pub(crate) struct Storage {
+    /// Whether there is a log; else nothing here is of use.
+    is_there: bool,
+    /// Why the log takes nothing more.
+    failed: Option<Arc<str>>,
+    ledger: Ledger,
+    /// All up to here is stored.
+    stored: Position,
+    /// All up to here was stored in earlier lives.
+    recovered: Position,
+    /// What is appended and not stored, in order, and what follows when it is.
+    unstored: VecDeque<(Position, Then)>,
+    /// Bytes of events among that.
+    unstored_bytes: usize,
+    /// What is being read from the log.
+    reads: BTreeMap<u64, Read>,
+    last_read: u64,
+    /// Whether something has been appended in this life.
+    has_begun: bool,
+    /// Whether there are durable subscriptions from earlier lives.
+    has_old_subscriptions: bool,
+    /// When those were placed that are of this life.
+    placed: BTreeMap<Arc<str>, Time>,
+    subscriptions: Wanted<Arc<str>>,
+    /// Who takes what durable subscriptions gather.
+    consumers: BTreeMap<Arc<str>, Consumer>,
+    /// What is to be done for them, and when.
+    due: BTreeSet<(Time, Arc<str>, Due)>,
+    /// Whether this incarnation has published a dead letter.
+    has_dead_letters: bool,
+    /// The events of each origin that were dropped for lack of room, and whose gap is not stored yet.
+    dropped: BTreeMap<BrokerId, Gap>,
+    searches: Searches,
+    /// Sources that are recorded when the log has begun.
+    unrecorded_sources: BTreeSet<BrokerId>,
+    homes: Homes,
+    counting: Counting,
+    retention: Retention,
+    backfills: Backfills,
+    /// Who publishes under a name.
+    publishing: BTreeMap<Arc<str>, ClientId>,
+    /// The same for each client that takes or publishes.
+    users: BTreeMap<ClientId, User>,
+}
+
+impl Storage {
+    /// The position of the last entry, stored or not.
+    fn appended(&self) -> Position {
+        self.unstored.back().map_or(self.stored, |(at, _)| *at)
+    }
+}
+
+/// What a client uses of the log.
+#[derive(Debug, Default)]
+struct User {
+    publishes_as: Option<Arc<str>>,
+    allows_sequence_gaps: bool,
+    /// Durable subscriptions that it takes, or took until another client did.
+    takes: BTreeSet<Arc<str>>,
+}
+
+/// What follows when something is stored.
+#[derive(Debug)]
+enum Then {
+    /// An event that was published here goes out, and its receipt.
+    Publish(ClientId, RequestId, Event, Vec<Arc<str>>),
+    /// A dead letter goes out.
+    DeadLetter(Event, Vec<Arc<str>>),
+    /// It had been published already, and only the receipt goes out.
+    Receipt(ClientId, RequestId),
+    /// An event with its id and age goes to the consumers of these subscriptions.
+    HandOver((EventId, Duration), Event, Vec<Arc<str>>),
+    /// A durable subscription is there, and is answered when it is in force.
+    Force(ClientId, RequestId, Arc<Filter>),
+    Reply(ClientId, RequestId, Reply),
+    ReplyExt(ClientId, RequestId, ReplyExt),
+    Gap(Gap),
+    Scan(Box<Scan>),
+    Nothing,
+}
+
+impl Then {
+    fn bytes(&self) -> usize {
+        match self {
+            Then::Publish(_, _, event, _) | Then::DeadLetter(event, _) | Then::HandOver(_, event, _) => {
+                event.as_bytes().len()
+            }
+            _ => 0,
+        }
+    }
+}
+
+/// For what something is read from the log.
+#[derive(Debug)]
+pub(crate) enum Read {
+    Answer(Answer),
+    /// The next entries of a durable subscription, or its open event at this position.
+    Subscription(Arc<str>, Option<Position>),
+    Scan(Box<Scan>),
+}
+
+/// What has been read.
+#[derive(Debug, Default)]
+pub(crate) struct Found {
+    pub(crate) entries: Vec<Entry>,
+    /// Whether nothing is behind them.
+    pub(crate) is_end: bool,
+    /// What the log has lost before them: up to where, and when the last of that was stored at the latest.
+    pub(crate) lost: Option<(Position, Time)>,
+}
+
+impl Broker {
+    /// There is a log, and this is what stands in it.
+    pub(crate) fn on_recovered(&mut self, recovered: Recovered) {
+        let Recovered { checkpoint, entries, stored, ran, away } = recovered;
+        let Some(ledger) = Ledger::from_checkpoint(&checkpoint) else {
+            let reason = "the log's checkpoint is of a newer version".to_owned();
+            return self.on_storage_failed(reason);
+        };
+        self.streams.begin_after(ran);
+        self.storage = Storage { is_there: true, ledger, stored, recovered: stored, ..Storage::default() };
+        self.begin_subscriptions();
+        for entry in entries {
+            match entry::read(&entry.bytes) {
+                Some((what, event)) => self.recover_entry((entry.at, Time(0) + entry.ran), &what, event.as_ref()),
+                None => self.tell_unreadable(entry.at),
+            }
+        }
+        self.storage.ledger.away += away;
+        for (&origin, &reached) in &self.storage.ledger.reached {
+            self.streams.read_after(origin, reached);
+        }
+        if !self.storage.subscriptions.is_empty() {
+            self.storage.has_old_subscriptions = true;
+            self.timers.set(Timer::Reached, Some(self.now + REACHED));
+        }
+        if self.storage.ledger.publishes {
+            self.go_on_behind(stored);
+            // Of what others want nothing is known but that it may be in the log.
+            self.widen_scope_to_anything();
+        }
+        self.recount_all();
+        let backfilling = self.storage.ledger.subscriptions.iter().filter(|(_, it)| it.details.backfill.is_some());
+        for name in backfilling.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
+            self.do_later(self.now + backfill::RESUME_DELAY, &name, Due::Backfill);
+        }
+    }
+
+    fn recover_entry(&mut self, (at, stored): (Position, Time), what: &What, event: Option<&Event>) {
+        match (what, event) {
+            (What::Published { .. }, Some(event)) => {
+                let names = self.storage.subscriptions.that_want(event);
+                self.count_waiting(&names, Some(stored));
+            }
+            (What::Backfilled { name, .. } | What::Redelivered { name, .. }, Some(_)) => {
+                self.count_waiting(std::slice::from_ref(name), Some(stored));
+            }
+            (What::Received { too_new, .. } | What::ReceivedLate { too_new, .. }, Some(event)) => {
+                let mut names = self.storage.subscriptions.that_want(event);
+                names.retain(|name| !too_new.contains(name));
+                self.count_waiting(&names, Some(stored));
+            }
+            (What::Subscribed { name, filter } | What::Defined { name, filter, .. }, _) => {
+                self.place_durable(name, &Arc::new(filter.clone()))
+            }
+            (What::Forgotten { name }, _) => self.remove_durable(name),
+            _ => {}
+        }
+        self.storage.ledger.apply(at, what, event);
+    }
+
+    fn tell_unreadable(&mut self, at: Position) {
+        let what = format!("entry {}.{} of its log", at.incarnation, at.number);
+        self.out.push(Output::Notice(Notice::Unreadable { broker: self.identity.id, what }));
+    }
+
+    /// Appends to the log; in each life first for how long the broker has been away, which is known only until something is
+    /// stored.
+    fn append(&mut self, what: &What, event: Option<&Event>, then: Then) {
+        if !std::mem::replace(&mut self.storage.has_begun, true) {
+            self.append(&What::Began { away: self.storage.ledger.away }, None, Then::Nothing);
+        }
+        let at = Position::from(self.next_event_id());
+        self.storage.ledger.apply(at, what, event);
+        // What is done to events is known at least while the broker lives.
+        if self.storage.failed.is_some() {
+            return;
+        }
+        self.storage.unstored_bytes += then.bytes();
+        self.storage.unstored.push_back((at, then));
+        self.out.push(Output::Append { at, entry: entry::to_bytes(what, event) });
+    }
+
+    /// Whether there is a log that has not failed.
+    fn check_log(&self) -> Result<(), Refusal> {
+        match &self.storage.failed {
+            Some(reason) => Err(Refusal::StorageFailed { reason: reason.to_string() }),
+            None if self.storage.is_there => Ok(()),
+            None => Err(Refusal::NothingStored),
+        }
+    }
+
+    /// Whether the log works and has room for `more` bytes of events.
+    fn check_storage(&self, more: usize) -> Result<(), Refusal> {
+        self.check_log()?;
+        let limit = self.config.stream_bytes;
+        if self.storage.unstored_bytes + more > limit {
+            Err(Refusal::Limit { what: "bytes of events that wait for the disk".into(), limit: limit as u64 })
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Whether what comes for durable subscriptions can be kept; what of it can be asked for again is not taken before.
+    pub(crate) fn may_store(&self) -> bool {
+        self.storage.unstored_bytes <= self.config.stream_bytes && !self.storage.retention.holds_back_sources()
+            || self.storage.failed.is_some()
+    }
+
+    /// The position of the last stored entry.
+    pub(crate) fn last_stored(&self) -> Position {
+        self.storage.stored
+    }
+
+    /// What all durable subscriptions want together.
+    pub(crate) fn wanted_durably(&self) -> Filter {
+        let subscriptions = self.storage.ledger.subscriptions.values();
+        let wanted = subscriptions.flat_map(|it| it.filter.conjunctions().iter().cloned());
+        Filter::any_of(wanted, &self.config.limits).unwrap_or_else(|_| Filter::always())
+    }
+
+    /// Whether much waits for the disk.
+    pub(crate) fn is_storing_much(&self) -> bool {
+        4 * self.storage.unstored_bytes > self.config.stream_bytes || self.storage.retention.holds_back_sources()
+    }
+
+    /// All up to a position is stored. `is_full` asks for a checkpoint.
+    pub(crate) fn on_stored(&mut self, upto: Position, is_full: bool) {
+        self.follow_stored(upto);
+        self.acknowledge_feed(1);
+        self.acknowledge_backfills();
+        self.record_sources();
+        if is_full {
+            let reached: Vec<_> = self.reached().collect();
+            self.storage.ledger.reached.extend(reached);
+            self.update_remote_homes();
+            self.refresh_sources();
+            self.out.push(Output::Checkpoint(self.storage.ledger.to_checkpoint()));
+        }
+    }
+
+    /// Does something when all that has been appended is stored, perhaps at once.
+    fn when_stored(&mut self, then: Then) {
+        match self.storage.unstored.back() {
+            Some((at, _)) => self.storage.unstored.push_back((*at, then)),
+            None => self.follow(self.storage.stored, then),
+        }
+    }
+
+    /// Does what had to wait until all up to a position is stored.
+    fn follow_stored(&mut self, upto: Position) {
+        while let Some((at, then)) = self.storage.unstored.pop_front_if(|(at, _)| *at <= upto) {
+            self.storage.stored = at;
+            self.storage.unstored_bytes -= then.bytes();
+            self.follow(at, then);
+        }
+    }
+
+    fn follow(&mut self, at: Position, then: Then) {
+        match then {
+            Then::Publish(client, request, event, names) => {
+                self.publish_stored(at, Some((client, request)), &event, &names);
+            }
+            Then::DeadLetter(event, names) => self.publish_stored(at, None, &event, &names),
+            Then::Receipt(client, request) => self.acknowledge_known((client, request)),
+            Then::HandOver(id, event, names) => self.hand_over(at, id, &event, &names),
+            // Nobody waits for the answer of a client that has gone meanwhile.
+            Then::Force(client, ..) if !self.storage.users.contains_key(&client) => {}
+            Then::Force(client, request, filter) => self.await_force(Asker::Client(client, request), filter),
+            Then::Reply(client, request, reply) => self.out.push(Output::Reply { client, request, reply }),
+            Then::ReplyExt(client, request, reply) => self.reply_ext(client, request, reply),
+            Then::Scan(scan) => self.continue_scan(scan),
+            Then::Gap(gap) => self.hand_gap_over(at, gap),
+            Then::Nothing => {}
+        }
+    }
+
+    /// The log takes nothing more. What waits for it is refused.
+    pub(crate) fn on_storage_failed(&mut self, reason: String) {
+        self.storage.failed = Some(reason.as_str().into());
+        self.storage.unstored_bytes = 0;
+        let unstored = std::mem::take(&mut self.storage.unstored).into_iter().map(|(_, then)| then);
+        for then in unstored.chain(self.storage.counting.take_replies()) {
+            match then {
+                Then::Force(client, ..) if !self.storage.users.contains_key(&client) => {}
+                Then::Publish(client, request, ..)
+                | Then::Receipt(client, request)
+                | Then::Force(client, request, _)
+                | Then::ReplyExt(client, request, _)
+                | Then::Reply(client, request, _) => {
+                    self.refuse(client, request, Refusal::StorageFailed { reason: reason.clone() });
+                }
+                Then::Gap(gap) => self.keep_gap(gap),
+                Then::HandOver((id, _), ..) => self.note_dropped(id),
+                Then::DeadLetter(..) | Then::Scan(_) | Then::Nothing => {}
+            }
+        }
+    }
+
+    /// Reads on in the log. Gives the number of the reading.
+    pub(crate) fn fetch(&mut self, purpose: Read, after: After) -> u64 {
+        self.fetch_bytes(purpose, after, READ_BYTES)
+    }
+
+    fn fetch_bytes(&mut self, purpose: Read, after: After, bytes: usize) -> u64 {
+        self.storage.last_read += 1;
+        let read = self.storage.last_read;
+        self.storage.reads.insert(read, purpose);
+        self.out.push(Output::Fetch { read, after, bytes });
+        read
+    }
+
+    /// Something has been read. What is stored, but not yet said to be, comes later.
+    pub(crate) fn on_fetched(&mut self, read: u64, fetched: Fetched) {
+        let Some(purpose) = self.storage.reads.remove(&read) else { return };
+        let (mut entries, last) = (Vec::with_capacity(fetched.entries.len()), self.storage.stored);
+        for entry in fetched.entries.into_iter().take_while(|entry| entry.at <= last) {
+            let stored = Time(0) + entry.ran;
+            match entry::read(&entry.bytes) {
+                Some((what, event)) => entries.push(Entry { at: entry.at, stored, what, event }),
+                None => {
+                    self.tell_unreadable(entry.at);
+                    entries.push(Entry {
+                        at: entry.at,
+                        stored,
+                        what: What::Missing(Gap {
+                            after: self.own_id(acked::before(entry.at)),
+                            until: self.own_id(entry.at),
+                        }),
+                        event: None,
+                    });
+                }
+            }
+        }
+        let stored = entries.first().map_or(self.running(), |entry| entry.stored);
+        let found = Found { entries, is_end: fetched.end, lost: fetched.lost.map(|lost| (lost, stored)) };
+        match purpose {
+            Read::Answer(answer) => self.on_found_for_reader(answer, &found),
+            Read::Subscription(name, needed) => self.on_found_for_durable(&name, read, needed, found),
+            Read::Scan(scan) => self.on_found_for_scan(scan, found),
+        }
+    }
+
+    /// Stores how far the streams of others have been read, since a durable subscription depends on it.
+    pub(crate) fn store_reached(&mut self) {
+        let stored = &self.storage.ledger.reached;
+        let reached: Vec<_> = self.reached().filter(|(origin, at)| stored.get(origin) != Some(at)).collect();
+        if !reached.is_empty() && self.storage.failed.is_none() {
+            self.append(&What::Reached(reached), None, Then::Nothing);
+        }
+        self.timers.set(Timer::Reached, Some(self.now + REACHED));
+    }
+
+    /// A stream is read to its end. If the log does not know it yet, a crash would make all that has been in it come for durable
+    /// subscriptions.
+    pub(crate) fn store_new_stream(&mut self, origin: Origin, reached: Position) {
+        let is_new = !self.storage.subscriptions.is_empty() && !self.storage.ledger.reached.contains_key(&origin);
+        if is_new && self.storage.failed.is_none() {
+            self.append(&What::Reached(vec![(origin, reached)]), None, Then::Nothing);
+        }
+    }
+
+    pub(crate) fn on_reached_due(&mut self) {
+        if !self.storage.subscriptions.is_empty() {
+            self.store_reached();
+        }
+    }
+
+    /// The incarnations that wrote the log, and its lost ranges.
+    pub(crate) fn log_history(&self) -> &History {
+        &self.storage.ledger.history
+    }
+
+    /// The time since an entry was stored, including the downtime that the wall clock has measured since then.
+    pub(crate) fn age_with_downtime(&self, at: Position, stored: Time) -> Duration {
+        let Ledger { away, history, .. } = &self.storage.ledger;
+        self.running().since(stored) + away.saturating_sub(history.downtime_before(at).unwrap_or(*away))
+    }
+
+    /// For how long somebody here has been interested in events, at the longest.
+    pub(crate) fn interested_since(&self) -> Duration {
+        match self.storage.has_old_subscriptions {
+            true => self.running().since(Time(0)) + self.storage.ledger.away,
+            false => self.now.since(self.streams.began()),
+        }
+    }
+
+    /// The names of the durable subscriptions that want an event.
+    pub(crate) fn durable_that_want(&mut self, event: &Event) -> Vec<String> {
+        self.storage.subscriptions.that_want(event).iter().map(ToString::to_string).collect()
+    }
+
+    pub(crate) fn has_durable_subscriptions(&self) -> bool {
+        !self.storage.subscriptions.is_empty()
+    }
+
+    /// An event has come; if a durable subscription wants it, it is stored. Says for how many.
+    pub(crate) fn keep_for_durable(&mut self, id: EventId, stream: Option<Stream>, event: &Event) -> usize {
+        self.keep_late_for_durable(id, stream, event, Time(u64::MAX), Duration::ZERO)
+    }
+
+    /// As [`Broker::keep_for_durable`], but not for subscriptions that are newer than the event, which was published at `latest`.
+    /// Its time to live counts from `age` ago.
+    pub(crate) fn keep_late_for_durable(
+        &mut self,
+        id: EventId,
+        stream: Option<Stream>,
+        event: &Event,
+        latest: Time,
+        age: Duration,
+    ) -> usize {
+        let matching = self.storage.subscriptions.that_want(event);
+        let is_excluded = |name: &Arc<str>| {
+            let subscription = self.storage.ledger.subscriptions.get(name);
+            self.storage.placed.get(name).is_some_and(|placed| *placed > latest)
+                || stream == Some(Stream::Durable) && subscription.is_some_and(|it| it.is_backfilled(id))
+        };
+        let (too_new, names): (Vec<_>, Vec<_>) = matching.into_iter().partition(is_excluded);
+        if names.is_empty() {
+            return 0;
+        }
+        // A durable event is fetched from its source again after a restart, and is not accepted before there is room.
+        let has_room =
+            self.check_storage(event.as_bytes().len()).is_ok() && !self.storage.retention.holds_back_sources();
+        if !has_room && stream != Some(Stream::Durable) {
+            self.counters.lost_overflow += 1;
+            self.note_dropped(id);
+            return 0;
+        }
+        if self.storage.failed.is_some() {
+            return 0;
+        }
+        self.report_dropped();
+        let what = match age {
+            Duration::ZERO => What::Received { id, stream, too_new },
+            _ => What::ReceivedLate { id, stream, too_new, age },
+        };
+        let count = names.len();
+        self.append_for(names, &what, (id, age), event);
+        count
+    }
+
+    /// Appends an event to the backlogs of some subscriptions.
+    fn append_for(&mut self, names: Vec<Arc<str>>, what: &What, (id, age): (EventId, Duration), event: &Event) {
+        self.count_waiting(&names, None);
+        self.append(what, Some(event), Then::HandOver((id, age), event.unshared(), names));
+    }
+
+    /// Reports the first event of an origin that is dropped for lack of room. Later ones are reported together.
+    fn note_dropped(&mut self, id: EventId) {
+        if let Some(gap) = self.storage.dropped.get_mut(&id.origin) {
+            gap.until = id;
+            return;
+        }
+        self.storage.dropped.insert(id.origin, Gap { after: id, until: id });
+        self.counters.gaps += 1;
+        self.keep_gap(Gap { after: EventId { sequence: id.sequence.saturating_sub(1), ..id }, until: id });
+        self.do_later(self.now + redelivery::DISK_RETRY_DELAY, &"".into(), Due::Dropped);
+    }
+
+    /// Stores a gap for the events that were dropped after the first one.
+    fn report_dropped(&mut self) {
+        for gap in std::mem::take(&mut self.storage.dropped).into_values().filter(|gap| gap.after != gap.until) {
+            self.counters.gaps += 1;
+            self.keep_gap(gap);
+        }
+    }
+}

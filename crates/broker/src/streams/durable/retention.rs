@@ -1,0 +1,293 @@
+//! Retention, as far as it concerns unacknowledged events.
+//!
+//! The driver decides when the oldest segment exceeds a limit. Before it may delete the segment, the core **sweeps** it:
+//! it reads the segment and counts each subscription's unacknowledged events. Under [`RetentionPolicy::Evict`] those are
+//! recorded as lost. Under [`RetentionPolicy::Refuse`] they keep the segment, and a full log refuses publishers. Either way,
+//! the cursors of subscriptions that had nothing in the segment move past it, so they see no false gap.
+
+use super::entry::Eviction;
+use super::ledger::Subscription;
+use super::scan::{Outcome, Scan, Task};
+use super::{Entry, Then, What};
+use crate::broker::Broker;
+use crate::common::is_over;
+use crate::{After, BrokerId, Gap, OutputExt, Position, Refusal, RejectionKind, RetentionPolicy, Time};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// A kept segment is swept again after this time, because its events may have expired.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
+
+/// Subscriptions, each with its last unacknowledged event in a segment.
+type Keepers = Vec<(Arc<str>, Position)>;
+
+#[derive(Debug, Default)]
+pub(super) struct Retention {
+    /// The end of the segment that is being swept.
+    sweeping: Option<Position>,
+    /// Whether that sweep counts events for eviction, so that consumers must not open any of them.
+    is_counting: bool,
+    /// The subscriptions that keep the oldest segment, and the time of that sweep.
+    keepers: Option<(Keepers, Time)>,
+    is_over_size: bool,
+    /// Whether the log exceeds its size limit and nothing may be deleted.
+    pub(super) is_full: bool,
+    /// The time of the last eviction, and a subscription that lost events then.
+    pub(super) last_eviction: Option<(Time, Arc<str>)>,
+}
+
+impl Retention {
+    /// The position up to which consumers must not open events at the moment.
+    pub(super) fn counting_upto(&self) -> Position {
+        self.sweeping.filter(|_| self.is_counting).unwrap_or_default()
+    }
+
+    /// Whether events from other brokers have to wait. They do only for local subscriptions: two full brokers that keep
+    /// events for each other would otherwise never read them.
+    pub(super) fn holds_back_sources(&self) -> bool {
+        self.is_full && self.keepers.as_ref().is_some_and(|(keepers, _)| !keepers.is_empty())
+    }
+
+    /// The cause of a full log, for a message.
+    pub(super) fn describe_keeper(&self) -> String {
+        match self.keepers.as_ref().and_then(|(keepers, _)| keepers.first()) {
+            Some((name, _)) => format!("the durable subscription '{name}' has not acknowledged its oldest events"),
+            None => "another broker, which may be down, has not received its oldest events".to_owned(),
+        }
+    }
+}
+
+/// One scan of a segment.
+#[derive(Debug)]
+pub(super) struct Sweep {
+    upto: Position,
+    /// The last entry that had been appended at the start.
+    started: Position,
+    tallies: BTreeMap<Arc<str>, Tally>,
+    /// The position of the last gap that is recorded in the segment.
+    last_missing: Position,
+    pub(super) has_unreadable: bool,
+}
+
+#[derive(Debug, Default)]
+struct Tally {
+    /// The events that were open at the start. They count only if they still are unacknowledged at the end.
+    open: BTreeSet<Position>,
+    found: u64,
+    last: Position,
+    expired: u64,
+    dead_letters: u64,
+}
+
+impl Broker {
+    /// Refuses a durable event while the log is full of unacknowledged ones.
+    pub(super) fn check_retention(&mut self) -> Result<(), Refusal> {
+        if !self.storage.retention.is_full {
+            return Ok(());
+        }
+        self.counters_ext.refused_log_full += 1;
+        Err(RejectionKind::LogFull.refusal(format_args!(
+            "the broker's log is full: {}, and retention_policy is \"refuse\"; publish again when they are consumed",
+            self.storage.retention.describe_keeper()
+        )))
+    }
+
+    /// Starts to keep events for a broker that has announced a durable subscription, also while it is unreachable.
+    pub(super) fn note_remote_home(&mut self, broker: BrokerId) {
+        let is_new = !self.storage.ledger.remote_homes.contains_key(&broker);
+        if is_new && self.config_ext.retention == RetentionPolicy::Refuse && self.check_log().is_ok() {
+            self.append(&What::RemoteHome(broker), None, Then::Nothing);
+        }
+    }
+
+    /// Records how far the reachable ones of those brokers have read. The next checkpoint stores it.
+    pub(super) fn update_remote_homes(&mut self) {
+        let mut homes = std::mem::take(&mut self.storage.ledger.remote_homes);
+        homes.retain(|broker, needs_after| {
+            let progress = self.progress_of(*broker);
+            if let Some(progress) = progress {
+                *needs_after = progress.min(self.storage.stored).max(*needs_after);
+            }
+            self.config_ext.retention == RetentionPolicy::Refuse
+                && (progress.is_none() || self.storage.homes.has_any(*broker))
+        });
+        self.storage.ledger.remote_homes = homes;
+    }
+
+    pub(crate) fn on_retention_due(&mut self, upto: Position, is_over_size: bool) {
+        let is_needed_elsewhere = self.is_needed_elsewhere(upto);
+        let retention = &mut self.storage.retention;
+        retention.is_over_size = is_over_size;
+        if retention.sweeping.is_some() || upto > self.storage.stored {
+            return;
+        }
+        let subscriptions = &self.storage.ledger.subscriptions;
+        let still_keeps =
+            |(name, last): &(Arc<str>, Position)| subscriptions.get(name).is_some_and(|it| it.cursor() < *last);
+        if let Some((keepers, swept)) = &mut retention.keepers {
+            keepers.retain(still_keeps);
+            if (is_needed_elsewhere || !keepers.is_empty()) && self.now < *swept + SWEEP_INTERVAL {
+                return self.set_log_full(is_over_size);
+            }
+        }
+        let is_evicting = self.config_ext.retention == RetentionPolicy::Evict;
+        let last_missing = self.storage.ledger.last_missing;
+        let may_lose = |it: &Subscription| {
+            let has_backlog = it.waiting > 0 || it.details.needs_count || it.cursor() < last_missing;
+            it.cursor() < upto && has_backlog || it.details.dead_letters > 0
+        };
+        let mut sweep = Sweep {
+            upto,
+            started: self.storage.appended(),
+            tallies: BTreeMap::new(),
+            last_missing: Position::default(),
+            has_unreadable: false,
+        };
+        let mut after = upto;
+        for (name, subscription) in self.storage.ledger.subscriptions.iter().filter(|(_, it)| may_lose(it)) {
+            let open = self.storage.consumers.get(name).into_iter().flat_map(|it| it.open_upto(upto)).collect();
+            sweep.tallies.insert(name.clone(), Tally { open, ..Tally::default() });
+            after = after.min(subscription.cursor());
+            if subscription.details.dead_letters > 0 {
+                after = after.min(subscription.details.redelivered_upto);
+            }
+        }
+        (self.storage.retention.sweeping, self.storage.retention.is_counting) = (Some(upto), is_evicting);
+        let after = After::Position(after.max(self.storage.ledger.evicted_upto));
+        self.continue_scan(Box::new(Scan { after, end: upto, task: Task::Sweep(sweep) }));
+    }
+
+    pub(super) fn visit_for_sweep(&mut self, sweep: &mut Sweep, entry: &Entry) {
+        match &entry.what {
+            What::Missing(_) => sweep.last_missing = entry.at,
+            What::DeadLettered { name, .. } => {
+                let subscription = self.storage.ledger.subscriptions.get(name);
+                let is_pending = subscription.is_some_and(|it| it.details.redelivered_upto < entry.at);
+                if let Some(tally) = sweep.tallies.get_mut(name) {
+                    tally.dead_letters += u64::from(is_pending);
+                }
+            }
+            _ => {
+                for (name, age) in self.backlogs_with(entry) {
+                    let Some(tally) = sweep.tallies.get_mut(&name).filter(|it| !it.open.contains(&entry.at)) else {
+                        continue;
+                    };
+                    match entry.event.as_ref().is_some_and(|event| is_over(event, age)) {
+                        true => tally.expired += 1,
+                        false => (tally.found, tally.last) = (tally.found + 1, entry.at),
+                    }
+                }
+            }
+        }
+    }
+
+    pub(super) fn finish_sweep(&mut self, sweep: Sweep, outcome: Outcome) {
+        self.storage.retention.sweeping = None;
+        // After a failed read, the driver's next reminder starts another sweep.
+        if outcome == Outcome::Complete && !self.has_moved_back(&sweep) {
+            let losses = self.losses_of(&sweep);
+            let keepers =
+                losses.iter().filter(|(loss, _)| loss.events > 0).map(|(loss, last)| (loss.name.clone(), *last));
+            let keepers: Vec<_> = keepers.collect();
+            let is_needed_elsewhere = self.is_needed_elsewhere(sweep.upto);
+            if self.config_ext.retention == RetentionPolicy::Refuse && (!keepers.is_empty() || is_needed_elsewhere) {
+                self.storage.retention.keepers = Some((keepers, self.now));
+                self.set_log_full(self.storage.retention.is_over_size);
+            } else {
+                self.evict(sweep.upto, losses.into_iter().map(|(loss, _)| loss).collect());
+            }
+        }
+        for name in self.storage.consumers.keys().cloned().collect::<Vec<_>>() {
+            self.read_on(&name);
+        }
+    }
+
+    /// Whether another broker may still need own events up to a position.
+    fn is_needed_elsewhere(&mut self, upto: Position) -> bool {
+        self.update_remote_homes();
+        let ledger = &self.storage.ledger;
+        let has_absent_home = ledger.remote_homes.values().any(|needs_after| *needs_after < upto);
+        ledger.publishes && (has_absent_home || self.has_reader_before(upto))
+    }
+
+    /// Whether a subscription that reaches into the segment was changed or moved during the sweep.
+    fn has_moved_back(&self, sweep: &Sweep) -> bool {
+        let mut subscriptions = self.storage.ledger.subscriptions.values();
+        subscriptions.any(|it| it.defined_at > sweep.started && it.cursor() < sweep.upto)
+    }
+
+    /// The effects of deleting the segment, each with the subscription's last unacknowledged event in it.
+    fn losses_of(&self, sweep: &Sweep) -> Vec<(Eviction, Position)> {
+        let loss_of = |(name, tally): (&Arc<str>, &Tally)| {
+            let subscription = self.storage.ledger.subscriptions.get(name)?;
+            let cursor = subscription.cursor();
+            let open: Vec<_> = tally.open.iter().copied().filter(|at| !subscription.done.has(*at)).collect();
+            let events = open.len() as u64 + if cursor < tally.last { tally.found } else { 0 };
+            let expired = if cursor < sweep.upto { tally.expired } else { 0 };
+            let has_gap = events > 0 || cursor < sweep.last_missing || sweep.has_unreadable && cursor < sweep.upto;
+            let gap = has_gap.then(|| Gap { after: self.own_id(cursor), until: self.own_id(sweep.upto) });
+            let loss = Eviction { name: name.clone(), events, expired, dead_letters: tally.dead_letters, gap };
+            let last = open.last().map_or(tally.last, |last| tally.last.max(*last));
+            (has_gap || expired + tally.dead_letters > 0).then_some((loss, last))
+        };
+        sweep.tallies.iter().filter_map(loss_of).collect()
+    }
+
+    /// Records the deletion and allows it. That does not wait for the disk, which may need the room.
+    fn evict(&mut self, upto: Position, losses: Vec<Eviction>) {
+        for Eviction { name, events, expired, dead_letters, gap } in &losses {
+            self.counters_ext.evicted += events;
+            self.counters_ext.expired += expired;
+            if let Some(gap) = gap {
+                self.counters.gaps += 1;
+                self.tell_consumers(name, *gap);
+            }
+            if events + dead_letters > 0 {
+                self.storage.retention.last_eviction = Some((self.now, name.clone()));
+                self.emit(OutputExt::Warning(format!(
+                    "retention deleted {events} unacknowledged events and {dead_letters} dead letters of the durable \
+                     subscription {name:?}"
+                )));
+            }
+        }
+        for consumer in self.storage.consumers.values_mut() {
+            consumer.discard_upto(upto, self.now);
+        }
+        if self.storage.ledger.subscriptions.is_empty() {
+            self.storage.ledger.evicted_upto = upto;
+        } else if upto > self.storage.ledger.evicted_upto {
+            self.append(&What::Evicted { upto, losses }, None, Then::Nothing);
+        }
+        self.emit(OutputExt::Release { upto });
+        self.storage.retention.keepers = None;
+        self.set_log_full(false);
+    }
+
+    fn set_log_full(&mut self, is_full: bool) {
+        let was_full = std::mem::replace(&mut self.storage.retention.is_full, is_full);
+        if is_full && !was_full {
+            let keeper = self.storage.retention.describe_keeper();
+            self.emit(OutputExt::Warning(format!("the log is full and refuses durable events: {keeper}")));
+        } else if was_full && !self.storage.retention.holds_back_sources() {
+            self.acknowledge_feed(1);
+            self.acknowledge_backfills();
+            self.report_dropped();
+        }
+    }
+
+    /// Records a range of the log that is lost through damage or a restore.
+    pub(crate) fn on_log_gap(&mut self, after: Position, until: Position) {
+        if self.storage.ledger.history.gaps.get(&after).is_none_or(|known| *known < until) {
+            self.counters.gaps += 1;
+            self.counters_ext.log_gaps += 1;
+            // The gap comes first: after a crash between the two entries, the driver reports the loss again.
+            self.keep_gap(Gap { after: self.own_id(after), until: self.own_id(until) });
+            self.append(&What::Lost { after, until }, None, Then::Nothing);
+            if self.storage.ledger.publishes {
+                self.resume_own_stream();
+            }
+            self.recount_all();
+        }
+    }
+}

@@ -1,0 +1,302 @@
+//! Who wants an event here: the subscriptions of clients and the filters of leaf brokers, in one matcher.
+
+use super::insertions::Matcher;
+use crate::common::Ahead;
+use crate::interest::Subscribed;
+use crate::{ClientId, LinkId, Time};
+use enroute_filter::{Conjunction, Event, Filter, RawText};
+use enroute_matcher::{Owner, Scratch, SubscriptionId};
+use enroute_tables::{Order, Pages, prefetch};
+use smallvec::SmallVec;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Index;
+use std::sync::Arc;
+
+/// As many subscriptions that match one event take no memory to be sorted.
+const FEW: usize = 16;
+/// So many subscriptions of a client have their list of names ready.
+const LISTED: usize = 1024;
+/// Later than any subscription was placed.
+pub(crate) const ANY_TIME: Time = Time(u64::MAX);
+
+/// A client's subscription.
+#[derive(Debug)]
+pub(crate) struct Subscription {
+    pub(crate) client: ClientId,
+    pub(crate) name: Name,
+    pub(crate) placed: Time,
+    pub(crate) filter: Filter,
+}
+
+/// A client's name for a subscription.
+#[derive(Debug)]
+pub(crate) enum Name {
+    /// As the list that a delivery has: mostly nothing else of the client's matches.
+    Listed(Arc<[Arc<str>; 1]>),
+    /// In less memory.
+    Bare(Arc<str>),
+}
+
+impl Name {
+    /// Of a client that has so many other subscriptions.
+    pub(crate) fn new(name: Arc<str>, others: usize) -> Name {
+        if others < LISTED { Name::Listed(Arc::new([name])) } else { Name::Bare(name) }
+    }
+
+    pub(crate) fn text(&self) -> &Arc<str> {
+        match self {
+            Name::Listed(list) => &list[0],
+            Name::Bare(name) => name,
+        }
+    }
+
+    #[inline]
+    fn alone(&self) -> Arc<[Arc<str>]> {
+        match self {
+            Name::Listed(list) => Arc::<[_; 1]>::clone(list),
+            Name::Bare(name) => Arc::new([name.clone()]),
+        }
+    }
+}
+
+/// Where a subscription stands. The place of one that has gone is used again.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Place(pub(crate) u32);
+
+impl Place {
+    /// Who owns its filter in the forest: above all numbers that the broker counts up.
+    pub(crate) fn in_forest(self) -> SubscriptionId {
+        SubscriptionId(1 << 63 | u64::from(self.0))
+    }
+
+    /// Even, and small: the matcher finds ids of 30 bits soonest.
+    fn in_matcher(self) -> SubscriptionId {
+        SubscriptionId(2 * u64::from(self.0))
+    }
+
+    /// None if the matcher's id is a leaf's.
+    fn of(id: SubscriptionId) -> Option<Place> {
+        id.0.is_multiple_of(2).then_some(Place((id.0 / 2) as u32))
+    }
+}
+
+/// The filters of leaves have the odd ids of the matcher.
+fn of_leaf(id: SubscriptionId) -> SubscriptionId {
+    SubscriptionId(2 * id.0 + 1)
+}
+
+/// Who gets an event.
+pub(crate) enum Receiver {
+    /// A client, for the subscriptions with these names, which are sorted.
+    Client(ClientId, Arc<[Arc<str>]>),
+    /// The leaf broker at the other end of a link. It may be named several times.
+    Leaf(LinkId),
+}
+
+/// See the [module's page](self).
+#[derive(Default)]
+pub(crate) struct Subscribers {
+    owners: Owners,
+    pub(crate) matcher: Matcher,
+    ahead: Ahead<Receiver>,
+    /// Room for the matcher's answer, kept from event to event.
+    matching: Vec<SubscriptionId>,
+}
+
+/// Whose the ids in the matcher are.
+#[derive(Default)]
+struct Owners {
+    subscriptions: Pages<Option<Subscription>>,
+    leaves: BTreeMap<SubscriptionId, LinkId>,
+}
+
+impl Owners {
+    /// None if the id is a leaf's.
+    fn subscription(&self, id: SubscriptionId) -> Option<&Subscription> {
+        self.subscriptions[Place::of(id)?.0].as_ref()
+    }
+
+    /// Who is behind what matches: each client once and in order, for what it had placed by `latest`.
+    fn receivers(&self, matching: &[SubscriptionId], latest: Time, mut each: impl FnMut(Receiver)) {
+        if let [only] = matching
+            && let Some(it) = self.subscription(*only).filter(|it| it.placed <= latest)
+        {
+            return each(Receiver::Client(it.client, it.name.alone()));
+        }
+        matching
+            .iter()
+            .filter(|id| id.0.is_multiple_of(2))
+            .for_each(|id| prefetch(&self.subscriptions[(id.0 / 2) as u32]));
+        // Each with the first bytes of its name, by which nearly all are sorted.
+        let mut names = SmallVec::<[_; FEW]>::with_capacity(matching.len());
+        for id in matching {
+            match self.subscription(*id) {
+                Some(it) if it.placed <= latest => names.push((it.client, 0, &it.name)),
+                Some(_) => {}
+                None => each(Receiver::Leaf(self.leaves[id])),
+            }
+        }
+        if names.len() > FEW {
+            // In steps, each of which waits for the memory of many names at a time.
+            let texts: Vec<&str> = names.iter().map(|(_, _, name)| &**name.text()).collect();
+            texts.iter().filter_map(|text| text.as_bytes().first()).for_each(prefetch);
+            names
+                .iter_mut()
+                .zip(texts)
+                .for_each(|((_, head, _), text)| *head = RawText::from(text).head().swap_bytes());
+        }
+        names.order_by(|a, b| (a.0, a.1).cmp(&(b.0, b.1)).then_with(|| a.2.text().cmp(b.2.text())));
+        for names in names.chunk_by(|one, other| one.0 == other.0) {
+            let all: Arc<[Arc<str>]> = match names {
+                [(_, _, only)] => only.alone(),
+                names => names.iter().map(|(_, _, name)| name.text().clone()).collect(),
+            };
+            each(Receiver::Client(names[0].0, all));
+        }
+    }
+}
+
+impl Index<Place> for Subscribers {
+    type Output = Subscription;
+
+    fn index(&self, place: Place) -> &Subscription {
+        self.owners.subscription(place.in_matcher()).expect("a subscription with a place has not been removed")
+    }
+}
+
+impl Subscribers {
+    /// How many filters there are, of clients and of leaves.
+    pub(crate) fn len(&self) -> usize {
+        self.matcher.len()
+    }
+
+    /// Asks the processor for what inserting these filters next will need.
+    pub(crate) fn expect(&self, filters: &[&Filter]) {
+        if !self.matcher.is_putting_off() {
+            let ids = self.owners.subscriptions.next_numbers().map(|place| Place(place).in_matcher());
+            self.matcher.at_hand().expect(ids.zip(filters.iter().copied()));
+        }
+    }
+
+    pub(crate) fn insert(&mut self, subscription: Subscription) -> Place {
+        let place = Place(self.owners.subscriptions.insert(None));
+        self.ahead.void();
+        self.matcher.insert(place.in_matcher(), Owner(subscription.client.0), &subscription.filter);
+        self.owners.subscriptions[place.0] = Some(subscription);
+        place
+    }
+
+    /// Gives what the forest has to forget before the next subscription comes.
+    pub(crate) fn remove(&mut self, place: Place) -> Subscribed {
+        self.ahead.void();
+        self.matcher.remove(place.in_matcher());
+        let subscriptions = &mut self.owners.subscriptions;
+        let subscription = subscriptions[place.0].take().expect("a subscription is removed once");
+        subscriptions.vacate(place.0);
+        if subscriptions.is_empty() {
+            *subscriptions = Pages::default();
+        }
+        (place.in_forest(), Arc::new(subscription.filter))
+    }
+
+    /// A leaf wants this, known by that id.
+    pub(crate) fn insert_of_leaf(&mut self, link: LinkId, id: SubscriptionId, conjunction: &Conjunction) {
+        self.ahead.void();
+        self.matcher.insert(of_leaf(id), Owner(link.0), &Filter::from(conjunction.clone()));
+        self.owners.leaves.insert(of_leaf(id), link);
+    }
+
+    /// A leaf does not want this any more.
+    pub(crate) fn remove_of_leaf(&mut self, id: SubscriptionId) {
+        self.ahead.void();
+        self.matcher.remove(of_leaf(id));
+        self.owners.leaves.remove(&of_leaf(id));
+    }
+
+    /// Who gets an event: each client once and in order, for what it had placed by `latest`.
+    pub(crate) fn receivers(&mut self, event: &Event, latest: Time, each: impl FnMut(Receiver)) {
+        match self.ahead.take(event).filter(|_| latest == ANY_TIME) {
+            Some(receivers) => receivers.into_iter().for_each(each),
+            None if self.len() == 0 => {}
+            None => {
+                self.matcher.index().matches(event, self.ahead.scratch(), &mut self.matching);
+                self.owners.receivers(&self.matching, latest, each);
+            }
+        }
+    }
+
+    /// Finds out by several threads who gets the events that come next.
+    pub(crate) fn look_ahead(&mut self, events: &[Event], threads: usize) {
+        let Subscribers { owners, matcher, ahead, .. } = self;
+        let matcher = &*matcher.index();
+        ahead.find(events, threads, |event: &Event, scratch: &mut Scratch, out: &mut Vec<Receiver>| {
+            let mut matching = Vec::new();
+            matcher.matches(event, scratch, &mut matching);
+            owners.receivers(&matching, ANY_TIME, |receiver| out.push(receiver));
+        });
+    }
+
+    /// How many events are answered ahead.
+    #[cfg(test)]
+    pub(crate) fn answered_ahead(&self) -> usize {
+        self.ahead.len()
+    }
+
+    pub(crate) fn expects_events(&self) -> bool {
+        self.ahead.expecting_pays(self.matcher.at_hand())
+    }
+
+    /// Asks the processor for what matching these events next will need.
+    pub(crate) fn expect_events(&mut self, events: &[&Event]) {
+        self.matcher.at_hand().expect_events(events, self.ahead.scratch());
+    }
+
+    pub(crate) fn looking_ahead_pays(&self) -> bool {
+        self.len() > 0 && self.ahead.pays()
+    }
+
+    /// The subscriptions that match an event, and the links to the leaf brokers that want it.
+    pub(crate) fn that_want(&mut self, event: &Event) -> (Vec<Place>, BTreeSet<LinkId>) {
+        let mut matching = Vec::new();
+        self.matcher.index().matches(event, &mut Scratch::default(), &mut matching);
+        let subscriptions = matching.iter().filter_map(|id| Place::of(*id)).collect();
+        (subscriptions, matching.iter().filter_map(|id| self.owners.leaves.get(id).copied()).collect())
+    }
+
+    /// Whether anybody here wants an event.
+    pub(crate) fn want(&mut self, event: &Event) -> bool {
+        self.matcher.index().matches(event, self.ahead.scratch(), &mut self.matching);
+        !self.matching.is_empty()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_client_is_named_once_with_its_names_in_order() {
+        let mut subscribers = Subscribers::default();
+        let name = |number: u64| Arc::<str>::from(format!("{}{number}", "é, ".repeat(number as usize % 7)));
+        let subscription = |number: u64| Subscription {
+            client: ClientId(number % 2),
+            name: Name::new(name(number), number as usize),
+            placed: Time(number),
+            filter: Filter::always(),
+        };
+        let places: Vec<Place> = (0..2_000).map(|number| subscribers.insert(subscription(number))).collect();
+        places[..500].iter().for_each(|place| drop(subscribers.remove(*place)));
+        (2_000..2_500).for_each(|number| _ = subscribers.insert(subscription(number)));
+        assert_eq!(subscribers.owners.subscriptions.bound(), 2_000, "places are used again");
+        subscribers.insert_of_leaf(LinkId(9), SubscriptionId(700), &Conjunction::always());
+
+        let (mut clients, mut leaves) = (Vec::new(), Vec::new());
+        subscribers.receivers(&Event::builder().build().expect("an event"), Time(2_399), |receiver| match receiver {
+            Receiver::Client(client, names) => clients.push((client.0, names.to_vec())),
+            Receiver::Leaf(link) => leaves.push(link),
+        });
+        let sorted = |client: u64| Vec::from_iter(BTreeSet::from_iter((500 + client..2_400).step_by(2).map(name)));
+        assert_eq!(clients, [(0, sorted(0)), (1, sorted(1))]);
+        assert_eq!(leaves, [LinkId(9)]);
+    }
+}

@@ -1,0 +1,394 @@
+//! The clients of this broker: their subscriptions and advertisements.
+
+mod index;
+mod insertions;
+mod names;
+
+pub(crate) use index::{ANY_TIME, Subscription};
+pub use insertions::Insertions;
+
+use crate::broker::Broker;
+use crate::common::Room;
+use crate::groups::is_marked;
+use crate::interest::{Asker, Interests, Subscribed};
+use crate::io::put;
+use crate::{ClientId, Command, Delivery, EventId, LinkId, Output, Refusal, Reply, RequestId, Time};
+use enroute_covering::RootChange;
+use enroute_filter::{Event, Filter};
+use enroute_matcher::SubscriptionId;
+use enroute_tables::{Order, prefetch_all};
+use index::{Name, Place, Receiver, Subscribers};
+use names::Names;
+use std::collections::{BTreeMap, VecDeque, btree_map};
+use std::sync::Arc;
+
+/// So many bytes of a filter are not counted: short filters are bounded by their number.
+const SHORT: usize = 256;
+/// Bytes beyond these that the filters of one client may have, and those of all. In memory each is some six bytes.
+const LONG: usize = 32 << 20;
+/// See [`LONG`].
+const LONG_OF_ALL: usize = 96 << 20;
+
+/// One client.
+#[derive(Debug, Default)]
+struct Client {
+    subscriptions: Names,
+    /// By name: the number under which the scope knows the advertisement, and its filter.
+    advertisements: BTreeMap<Arc<str>, (u64, Arc<Filter>)>,
+    /// Whether it publishes without having advertised.
+    publishes_anything: bool,
+    /// Whether it has published something, whatever it has advertised.
+    has_published: bool,
+    /// The [weight](weight_of) of its filters.
+    weight: usize,
+}
+
+impl Client {
+    fn names(&self) -> usize {
+        self.subscriptions.len() + self.advertisements.len()
+    }
+
+    fn may_publish(&self, event: &Event) -> bool {
+        self.advertisements.is_empty() || self.advertisements.values().any(|(_, filter)| filter.matches(event))
+    }
+}
+
+/// What a client that has gone wanted and might publish, as far as it is still to be forgotten.
+struct Leaving {
+    subscriptions: Box<dyn Iterator<Item = Place> + Send>,
+    advertisements: btree_map::IntoValues<Arc<str>, (u64, Arc<Filter>)>,
+    /// The [weight](weight_of) of one of its filters, on average.
+    weight: usize,
+}
+
+/// All clients, and the matcher over their subscriptions and what the leaf brokers below want.
+#[derive(Default)]
+pub(crate) struct Clients {
+    clients: BTreeMap<ClientId, Client>,
+    leaving: VecDeque<Leaving>,
+    pub(crate) subscribers: Subscribers,
+    /// Numbers durable subscriptions, replays, advertisements, and what leaves say.
+    last: u64,
+    /// The [weight](weight_of) of all clients' filters.
+    weight: usize,
+}
+
+impl Clients {
+    pub(crate) fn count(&self) -> usize {
+        self.clients.len()
+    }
+
+    /// How many subscriptions clients have, and how many advertisements.
+    pub(crate) fn filters(&self) -> (usize, usize) {
+        let (mut subscriptions, mut advertisements) = (0, 0);
+        for client in self.clients.values() {
+            subscriptions += client.subscriptions.len();
+            advertisements += client.advertisements.len();
+        }
+        (subscriptions, advertisements)
+    }
+
+    /// The last number given.
+    pub(crate) fn last_id(&mut self) -> &mut u64 {
+        &mut self.last
+    }
+
+    /// The clients that have a subscription since `latest` or longer.
+    pub(crate) fn subscribed_by(&self, latest: Time) -> Vec<ClientId> {
+        let is_old = |place: Place| self.subscribers[place].placed <= latest;
+        let subscribed = self.clients.iter().filter(|(_, client)| client.subscriptions.places().any(is_old));
+        subscribed.map(|(&client, _)| client).collect()
+    }
+
+    /// Delivers an event to the clients that want it, one delivery for each, for the subscriptions that were placed by
+    /// `latest`. Gives the links to the leaf brokers that want it.
+    pub(crate) fn deliver(&mut self, id: EventId, event: &Event, latest: Time, out: &mut Vec<Output>) -> Vec<LinkId> {
+        let mut leaves = Vec::new();
+        self.subscribers.receivers(
+            event,
+            latest,
+            #[inline(always)]
+            |receiver| match receiver {
+                Receiver::Client(client, _) if !self.leaving.is_empty() && !self.clients.contains_key(&client) => {}
+                Receiver::Client(client, subscriptions) => {
+                    let event = event.as_bytes().clone();
+                    put(out, || Output::Deliver { client, delivery: Delivery { id, event, subscriptions } });
+                }
+                Receiver::Leaf(link) => leaves.push(link),
+            },
+        );
+        if leaves.len() > 1 {
+            leaves.order();
+            leaves.dedup();
+        }
+        leaves
+    }
+
+    /// The subscriptions at these places, sorted, but for those of clients that have gone.
+    pub(crate) fn subscriptions_at(&self, places: &[Place]) -> Vec<&Subscription> {
+        let subscriptions = places.iter().map(|place| &self.subscribers[*place]);
+        let mut subscriptions: Vec<_> = subscriptions.filter(|it| self.clients.contains_key(&it.client)).collect();
+        subscriptions.order_by_key(|it| (it.client, it.name.text()));
+        subscriptions
+    }
+
+    /// All subscriptions of clients.
+    pub(crate) fn all_subscriptions(&self) -> impl Iterator<Item = &Subscription> {
+        self.clients.values().flat_map(|client| client.subscriptions.places()).map(|place| &self.subscribers[place])
+    }
+
+    /// A client's filters have become heavier or lighter.
+    fn weigh(&mut self, client: ClientId, more: usize, less: usize) {
+        let client = self.clients.entry(client).or_default();
+        client.weight = client.weight + more - less;
+        self.weight = self.weight + more - less;
+    }
+
+    fn insert_subscription(
+        &mut self,
+        client: ClientId,
+        name: &Arc<str>,
+        filter: &Arc<Filter>,
+        now: Time,
+        interests: &mut Interests,
+    ) -> RootChange {
+        let names = &mut self.clients.entry(client).or_default().subscriptions;
+        // What one replaces has a claim to older events, which the other takes over.
+        let placed = names.get(name, &self.subscribers).map_or(now, |replaced| self.subscribers[replaced].placed);
+        let subscription =
+            Subscription { client, name: Name::new(name.clone(), names.len()), placed, filter: Filter::clone(filter) };
+        let place = self.subscribers.insert(subscription);
+        let replaced = names.insert(name, place, &self.subscribers);
+        let replaced = replaced.map(|replaced| self.subscribers.remove(replaced));
+        interests.change(&[(place.in_forest(), filter.clone())], replaced.as_slice())
+    }
+}
+
+impl Broker {
+    /// A number for something that is not a client's ordinary subscription, and wants events like one.
+    pub(crate) fn new_subscription_id(&mut self) -> SubscriptionId {
+        self.clients.last += 1;
+        SubscriptionId(self.clients.last)
+    }
+
+    /// Such things are wanted now in place of others.
+    pub(crate) fn interest_replaced(&mut self, added: &[Subscribed], removed: &[Subscribed]) {
+        let roots = self.interests.change(added, removed);
+        self.clients_interest_changed(&roots);
+    }
+
+    /// So many subscriptions are best [expected](Broker::expect_subscriptions) at a time: what they need stays in the processor's cache.
+    pub const EXPECTED: usize = 32;
+
+    /// Asks the processor for what some subscriptions will need that a client places next. The outputs are the same without; they
+    /// come sooner among very many subscriptions.
+    pub fn expect_subscriptions(&mut self, client: ClientId, coming: &[(&str, &Filter)]) {
+        let Some(client) = self.clients.clients.get(&client) else { return };
+        coming.iter().for_each(|(name, _)| client.subscriptions.expect(name));
+        let filters: Vec<&Filter> = coming.iter().map(|(_, filter)| *filter).collect();
+        let conjunctions: Vec<_> = filters.iter().filter_map(|filter| filter.conjunctions().first()).collect();
+        // Another thread has decoded them, so they are not in this processor's cache.
+        let constraints = conjunctions.iter().flat_map(|conjunction| conjunction.constraints().iter().take(8));
+        constraints.for_each(|constraint| prefetch_all(std::slice::from_ref(constraint.test())));
+        self.clients.subscribers.expect(&filters);
+        self.interests.expect(&conjunctions);
+    }
+
+    pub(crate) fn on_client_connected(&mut self, client: ClientId) {
+        self.clients.clients.entry(client).or_default();
+    }
+
+    pub(crate) fn on_client_disconnected(&mut self, id: ClientId) {
+        self.drop_waits_of_client(id);
+        self.end_taking(id);
+        self.end_replays(id);
+        self.leave_groups(id);
+        let Some(client) = self.clients.clients.remove(&id) else { return };
+        self.clients.weight -= client.weight;
+        let weight = client.weight / client.names().max(1);
+        self.clients.leaving.push_back(Leaving {
+            subscriptions: Box::new(client.subscriptions.into_places()),
+            advertisements: client.advertisements.into_values(),
+            weight,
+        });
+        self.forget_wants();
+        if client.publishes_anything {
+            self.retire_anything();
+        }
+    }
+
+    /// Forgets as much as there is room for of what clients wanted and might publish that have gone.
+    pub(crate) fn forget_clients(&mut self, room: &mut Room) {
+        let (mut subscriptions, mut advertisements) = (Vec::new(), Vec::new());
+        while !room.is_full()
+            && let Some(leaving) = self.clients.leaving.front_mut()
+        {
+            if let Some(place) = leaving.subscriptions.next() {
+                let (id, filter) = self.clients.subscribers.remove(place);
+                room.take(filter.conjunctions().len(), leaving.weight);
+                subscriptions.push((id, filter));
+            } else if let Some((number, filter)) = leaving.advertisements.next() {
+                room.take(filter.conjunctions().len(), leaving.weight);
+                advertisements.push((number, filter));
+            } else {
+                self.clients.leaving.pop_front();
+            }
+        }
+        self.interest_replaced(&[], &subscriptions);
+        for (number, filter) in advertisements {
+            self.retire_advertisement(number, filter.conjunctions());
+        }
+    }
+
+    pub(crate) fn on_command(&mut self, client: ClientId, request: RequestId, command: Command) {
+        if let Err(refusal) = self.admit_client(client) {
+            return self.refuse(client, request, refusal);
+        }
+        match command {
+            Command::Subscribe { name, filter } => self.on_subscribe(client, request, name, filter),
+            Command::Unsubscribe { name } => self.on_unsubscribe(client, request, name),
+            Command::Advertise { name, filter } => self.on_advertise(client, request, name, filter),
+            Command::Unadvertise { name } => self.on_unadvertise(client, request, name),
+            Command::SubscribeDurably { name, filter, shared } => {
+                self.on_subscribe_durably((client, request), &name, filter, shared);
+            }
+            Command::Join { name, filter, sharing } => self.on_join((client, request), &name, filter, sharing),
+            Command::Acknowledge { name, upto } => self.on_acknowledge(client, request, &name, upto),
+            Command::Forget { name } => self.on_forget(client, request, &name),
+            Command::FindDurable { name } => self.on_find_durable(client, request, name),
+            Command::Publisher { name } => self.on_publisher(client, request, name),
+            Command::Replay { name, filter, since, after } => {
+                self.on_replay((client, name), request, filter, (since, after));
+            }
+            Command::Refuse { name, at, reason } => self.on_refuse((client, request), &name, at, &reason),
+            // The driver has the rules, if there are any, and keeps such questions to itself.
+            Command::ReloadAccess => {
+                self.out.push(Output::Reply { client, request, reply: Reply::Reloaded { rules: 0 } });
+            }
+        }
+    }
+
+    /// A client is known from its first command at the latest.
+    pub(crate) fn admit_client(&mut self, client: ClientId) -> Result<(), Refusal> {
+        let limit = self.config.clients;
+        if !self.clients.clients.contains_key(&client) && self.clients.count() >= limit {
+            return Err(Refusal::Limit { what: "clients of this broker".into(), limit: limit as u64 });
+        }
+        self.on_client_connected(client);
+        Ok(())
+    }
+
+    /// Whether a client may have one more filter, or this one in place of another.
+    fn admit_filter(&mut self, id: ClientId, filter: &Filter, replaced: Option<&Filter>) -> Result<(), Refusal> {
+        if is_marked(filter) {
+            return Err(Refusal::Reserved);
+        }
+        let client = &self.clients.clients[&id];
+        let (more, less) = (weight_of(filter), replaced.map_or(0, weight_of));
+        let names = client.names() + usize::from(replaced.is_none());
+        let [weight, of_all] = [client.weight, self.clients.weight].map(|weight| weight + more - less);
+        for (what, found, limit) in [
+            ("subscriptions and advertisements of one client", names, self.config.names_per_client),
+            ("bytes of one client's long filters", weight, LONG),
+            ("bytes of all clients' long filters", of_all, LONG_OF_ALL),
+        ] {
+            if found > limit && (replaced.is_none() || more > less) {
+                return Err(Refusal::Limit { what: what.into(), limit: limit as u64 });
+            }
+        }
+        self.clients.weigh(id, more, less);
+        Ok(())
+    }
+
+    fn on_subscribe(&mut self, id: ClientId, request: RequestId, name: Arc<str>, filter: Filter) {
+        let replaced = self.clients.clients[&id].subscriptions.get(&name, &self.clients.subscribers);
+        let replaced = replaced.map(|place| self.clients.subscribers[place].filter.clone());
+        if let Err(refusal) = self.admit_filter(id, &filter, replaced.as_ref()) {
+            return self.refuse(id, request, refusal);
+        }
+        let filter = Arc::new(filter);
+        let roots = self.clients.insert_subscription(id, &name, &filter, self.now, &mut self.interests);
+        self.clients_interest_changed(&roots);
+        self.ask_again_if_partial();
+        self.await_force(Asker::Client(id, request), filter);
+    }
+
+    fn on_unsubscribe(&mut self, id: ClientId, request: RequestId, name: Arc<str>) {
+        let Clients { clients, subscribers, .. } = &mut self.clients;
+        let Some(place) = clients.get_mut(&id).and_then(|client| client.subscriptions.remove(&name, subscribers))
+        else {
+            let ended =
+                self.end_replay(&(id, name.clone())) || self.leave_group(id, &name) || self.stop_taking(id, &name);
+            return match ended {
+                true => self.out.push(Output::Reply { client: id, request, reply: Reply::Withdrawn }),
+                false => self.refuse(id, request, Refusal::UnknownName { name }),
+            };
+        };
+        let removed = self.clients.subscribers.remove(place);
+        self.clients.weigh(id, 0, weight_of(&removed.1));
+        self.interest_replaced(&[], &[removed]);
+        self.out.push(Output::Reply { client: id, request, reply: Reply::Withdrawn });
+    }
+
+    fn on_advertise(&mut self, id: ClientId, request: RequestId, name: Arc<str>, filter: Filter) {
+        let replaced = self.clients.clients[&id].advertisements.get(&name).map(|(_, filter)| Arc::clone(filter));
+        if let Err(refusal) = self.admit_filter(id, &filter, replaced.as_deref()) {
+            return self.refuse(id, request, refusal);
+        }
+        self.clients.last += 1;
+        let (number, filter) = (self.clients.last, Arc::new(filter));
+        let client = self.clients.clients.entry(id).or_default();
+        let replaced = client.advertisements.insert(name, (number, filter.clone()));
+        let published_anything = std::mem::take(&mut client.publishes_anything);
+        self.widen_scope(number, filter.conjunctions());
+        if let Some((replaced, filter)) = replaced {
+            self.retire_advertisement(replaced, filter.conjunctions());
+        }
+        if published_anything {
+            self.retire_anything();
+        }
+        self.await_view(Asker::Client(id, request));
+    }
+
+    fn on_unadvertise(&mut self, id: ClientId, request: RequestId, name: Arc<str>) {
+        let advertisements = self.clients.clients.get_mut(&id).map(|client| &mut client.advertisements);
+        let Some((number, filter)) = advertisements.and_then(|advertisements| advertisements.remove(&name)) else {
+            return self.refuse(id, request, Refusal::UnknownName { name });
+        };
+        self.clients.weigh(id, 0, weight_of(&filter));
+        if self.clients.clients[&id].has_published {
+            self.retire_advertisement(number, filter.conjunctions());
+        } else {
+            self.drop_advertisement(number, filter.conjunctions());
+        }
+        self.out.push(Output::Reply { client: id, request, reply: Reply::Withdrawn });
+    }
+
+    /// Whether a client may publish this event; if so the scope allows for it from now on.
+    pub(crate) fn admit_event(&mut self, id: ClientId, event: &Event) -> Result<(), Refusal> {
+        if self.clients.clients.get(&id).is_some_and(|client| client.publishes_anything) {
+            return Ok(());
+        }
+        self.admit_client(id)?;
+        let client = self.clients.clients.entry(id).or_default();
+        if !client.may_publish(event) {
+            return Err(Refusal::NotAdvertised);
+        }
+        client.has_published = true;
+        if client.advertisements.is_empty() && !client.publishes_anything {
+            client.publishes_anything = true;
+            self.widen_scope_to_anything();
+        }
+        Ok(())
+    }
+
+    /// Answers a request with a refusal.
+    pub(crate) fn refuse(&mut self, client: ClientId, request: RequestId, refusal: Refusal) {
+        self.out.push(Output::Reply { client, request, reply: Reply::Refused(refusal) });
+    }
+}
+
+/// The bytes of a filter that count.
+fn weight_of(filter: &Filter) -> usize {
+    if filter.bytes_at_most() <= SHORT { 0 } else { filter.to_bytes().len().saturating_sub(SHORT) }
+}
