@@ -1,5 +1,6 @@
 //! The broker itself: its parts, the one entry point, and what follows from changes.
 
+use crate::envelope::is_parcel;
 use crate::events::Events;
 use crate::groups::Groups;
 use crate::interest::leaves::Leaves;
@@ -7,8 +8,8 @@ use crate::interest::uplink::Uplink;
 use crate::interest::{Interests, OwnFilters, RemoteFilters};
 use crate::requests::Requests;
 use crate::routing::Mesh;
+use crate::streams::Streams;
 use crate::streams::durable::Storage;
-use crate::streams::{Streams, is_parcel};
 use crate::subscribers::Clients;
 use crate::timers::{Timer, Timers};
 use crate::{

@@ -89,6 +89,7 @@
 mod broker;
 mod common;
 mod config;
+mod envelope;
 mod events;
 mod extension;
 mod groups;
@@ -107,13 +108,13 @@ pub use common::Room;
 pub use config::{Config, Identity};
 pub use enroute_covering::{Budget, MergingConfig};
 pub use enroute_protocol::*;
-pub use events::{event_of, without_event};
+pub use envelope::{event_of, group_event_of, invites_to, is_about_request, is_parcel, without_event};
 pub use extension::{ConfigExt, InputExt, OutputExt, RetentionPolicy};
-pub use groups::group_event_of;
+
 pub use interest::sync::receiver::Changes;
 pub use interest::{Bound, RemoteFilters, WatchId, is_revocation};
 pub use io::{After, Fetched, Input, Interested, LogEntry, Neighbour, Notice, Output, Recovered};
-pub use requests::is_about_request;
+
 pub use routing::{LONG_WAY, Members, cost_of};
-pub use streams::{invites_to, is_parcel};
+
 pub use subscribers::Insertions;

@@ -15,8 +15,9 @@
 //! there are too many.
 
 use crate::broker::Broker;
-use crate::events::{MAX_UP, Reached, Sent};
-use crate::{BrokerId, ClientId, EventFrame, EventId, LinkId, Output};
+use crate::envelope::{Heard, MAX_UP, ReplyKind, ReplyMessage};
+use crate::events::{Reached, Sent};
+use crate::{ClientId, EventId, LinkId, Output};
 use bytes::Bytes;
 use enroute_filter::Event;
 use smallvec::smallvec;
@@ -24,11 +25,6 @@ use std::collections::{BTreeMap, VecDeque};
 
 /// Requests that may be open; then the oldest are forgotten.
 const MOST: usize = 65_536;
-
-/// What is said about a request, as the distance of an id's last number from that of the request.
-const ANSWER: u64 = 1;
-const HEARD: u64 = 2;
-const MEMBER: u64 = 3;
 
 /// Who waits for answers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,43 +66,6 @@ impl Requests {
     }
 }
 
-/// The request that something is said about, and what; none if an event has this id.
-fn read_id(id: EventId) -> Option<(EventId, u64)> {
-    let about = EventId::of_request(id.origin, id.incarnation);
-    let word = id.sequence.checked_sub(about.sequence)?;
-    matches!(word, ANSWER | HEARD | MEMBER).then_some((about, word))
-}
-
-/// Whether a frame bears no event but something that is said about a request.
-pub fn is_about_request(id: EventId) -> bool {
-    read_id(id).is_some()
-}
-
-/// What is said of who has got a request.
-#[derive(Clone, Copy, Debug)]
-struct Heard {
-    /// So many may answer.
-    hearers: u32,
-    /// Whose word is still to come, less whose word this is.
-    unheard: u64,
-}
-
-impl Heard {
-    /// Some have got it at a broker, or in a group, of this number, which has sent it on.
-    fn at(number: u64, hearers: usize, sent: Sent) -> Heard {
-        Heard { hearers: u32::try_from(hearers).unwrap_or(u32::MAX), unheard: sent.sum.wrapping_sub(number) }
-    }
-
-    fn to_bytes(self) -> Bytes {
-        [&self.hearers.to_le_bytes()[..], &self.unheard.to_le_bytes()].concat().into()
-    }
-
-    fn read(body: &[u8]) -> Option<Heard> {
-        let (hearers, rest) = body.split_first_chunk()?;
-        Some(Heard { hearers: u32::from_le_bytes(*hearers), unheard: u64::from_le_bytes(*rest.first_chunk()?) })
-    }
-}
-
 impl Broker {
     /// The id of a request that is published here. Answers go to the core broker above.
     pub(crate) fn request_id(&mut self, token: u64) -> EventId {
@@ -128,68 +87,63 @@ impl Broker {
 
     /// A request has come from another broker, and has reached some here: the asker is told by how many it has been heard.
     pub(crate) fn tell_heard(&mut self, id: EventId, here: Reached) {
-        let heard = Heard::at(self.identity.id.0, here.hearers(), here.leaves);
-        self.send_back(id, HEARD, heard.to_bytes(), MAX_UP);
+        let heard = Heard::new(self.identity.id.0, here.hearers(), here.leaves.sum);
+        self.send_back(ReplyMessage { request: id, kind: ReplyKind::Responders, body: heard.to_bytes() }, MAX_UP);
     }
 
     /// A request was to be answered by a member of a group: one has got it, or none.
     pub(crate) fn tell_heard_by_member(&mut self, id: EventId, group: u64, members: usize) {
-        self.send_back(id, MEMBER, Heard::at(group, members, Sent::default()).to_bytes(), MAX_UP);
+        let body = Heard::new(group, members, 0).to_bytes();
+        self.send_back(ReplyMessage { request: id, kind: ReplyKind::GroupResponders, body }, MAX_UP);
     }
 
     /// A client answers a request. Says whether the answer goes to somebody who may still wait for it.
     pub(crate) fn answer_request(&mut self, to: EventId, event: &Event) -> bool {
-        to.is_request() && self.send_back(to, ANSWER, event.as_bytes().clone(), MAX_UP)
+        let answer = ReplyMessage { request: to, kind: ReplyKind::Answer, body: event.as_bytes().clone() };
+        to.is_request() && self.send_back(answer, MAX_UP)
     }
 
     /// Something is said about a request by somebody here or below; says whether there is a way back.
-    fn send_back(&mut self, about: EventId, word: u64, body: Bytes, hop_limit: u16) -> bool {
-        let id = EventId { sequence: about.sequence + word, ..about };
+    pub(crate) fn send_back(&mut self, reply: ReplyMessage, hop_limit: u16) -> bool {
+        let (id, about) = (reply.frame_id(), reply.request);
         if let Some(open) = self.requests.open.get_mut(&about) {
             // A leaf broker waits for the answer, and the core broker above for the word that somebody has got it.
-            if word == MEMBER
+            if reply.kind == ReplyKind::GroupResponders
                 && self.uplink.is_some()
-                && let Some(heard) = Heard::read(&body)
+                && let Some(heard) = Heard::read(&reply.body)
             {
                 open.silent += i64::from(heard.hearers);
-                self.send_word_up(id, Heard { hearers: 0, ..heard }.to_bytes(), hop_limit);
+                self.send_to_parent(id, Heard { hearers: 0, ..heard }.to_bytes(), hop_limit);
             } else {
-                self.hear(about, word, body);
+                self.hear(reply);
             }
             return true;
         }
         if self.uplink.is_some() {
-            return self.send_word_up(id, body, hop_limit);
+            return self.send_to_parent(id, reply.body, hop_limit);
         }
         let has_way = about.origin != self.identity.id && self.mesh.topology().route(about.origin).is_some();
         if has_way {
-            let (hop_limit, destinations) = (self.hop_limit(), smallvec![about.origin]);
-            self.split(EventFrame { hop_limit, destinations, id, event: body }, None);
+            self.send_to(smallvec![about.origin], id, reply.body);
         }
         has_way
     }
 
-    /// Something that is said about a request has come from a leaf broker.
-    pub(crate) fn on_word_from_leaf(&mut self, frame: EventFrame) {
-        if let (Some((about, word)), Some(hop_limit)) = (read_id(frame.id), frame.hop_limit.checked_sub(1)) {
-            self.send_back(about, word, frame.event, hop_limit);
-        }
-    }
-
     /// Something that is said about a request has come from where it was sent to.
-    pub(crate) fn on_word(&mut self, frame: &EventFrame) {
-        if let Some((about, word)) = read_id(frame.id) {
-            // A leaf broker's parent counts those beyond by itself, and says when all of them have answered.
-            if word == ANSWER && self.uplink.is_some() {
-                self.requests.open.get_mut(&about).into_iter().for_each(|open| open.silent += 1);
-            }
-            self.hear(about, word, frame.event.clone());
+    pub(crate) fn on_word(&mut self, reply: ReplyMessage) {
+        // A leaf broker's parent counts those beyond by itself, and says when all of them have answered.
+        if reply.kind == ReplyKind::Answer
+            && self.uplink.is_some()
+            && let Some(open) = self.requests.open.get_mut(&reply.request)
+        {
+            open.silent += 1;
         }
+        self.hear(reply);
     }
 
-    fn hear(&mut self, about: EventId, word: u64, body: Bytes) {
+    fn hear(&mut self, ReplyMessage { request: about, kind, body }: ReplyMessage) {
         let Some(open) = self.requests.open.get_mut(&about) else { return };
-        if word == ANSWER {
+        if kind == ReplyKind::Answer {
             let asker = open.asker;
             open.silent -= 1;
             if Event::from_bytes(body.clone(), &self.config.limits).is_ok() {
@@ -220,27 +174,15 @@ impl Broker {
             Asker::Client(client) => self.out.push(Output::Answer { client, to, event }),
             Asker::Leaf(link) => {
                 // One leaf broker has been asked, and nobody there or below is left.
-                let nobody = Heard::at(self.identity.id.0, 0, Sent::default());
-                let (word, body) = if event.is_empty() { (HEARD, nobody.to_bytes()) } else { (ANSWER, event) };
-                let id = EventId { sequence: to.sequence + word, ..to };
-                self.send_word_down(link, id, body);
+                let nobody = Heard::new(self.identity.id.0, 0, 0);
+                let (kind, body) = if event.is_empty() {
+                    (ReplyKind::Responders, nobody.to_bytes())
+                } else {
+                    (ReplyKind::Answer, event)
+                };
+                let reply = ReplyMessage { request: to, kind, body };
+                self.send_to_child(link, reply.frame_id(), reply.body);
             }
         }
-    }
-
-    fn send_word_down(&mut self, link: LinkId, id: EventId, event: Bytes) {
-        if let Some(leaf) = self.leaves.that_asks(link) {
-            let frame = EventFrame { hop_limit: 0, destinations: smallvec![leaf], id, event };
-            self.out.push(Output::Forward { link, frame });
-        }
-    }
-
-    fn send_word_up(&mut self, id: EventId, event: Bytes, hop_limit: u16) -> bool {
-        let parent: Option<(LinkId, BrokerId)> = self.uplink.as_ref().and_then(|uplink| uplink.parent_that_asks());
-        if let Some((link, parent)) = parent {
-            let frame = EventFrame { hop_limit, destinations: smallvec![parent], id, event };
-            self.out.push(Output::Forward { link, frame });
-        }
-        parent.is_some()
     }
 }

@@ -1,7 +1,7 @@
 //! What a broker says of itself when asked: plain numbers for people and programs.
 
 use crate::broker::Broker;
-use crate::interest::PARENT;
+use crate::envelope::reserved::PARENT;
 use crate::{BrokerId, BrokerStatus, ImperfectStatus, MergingStatus, PredicateStatus, RootStatus, Status};
 use enroute_covering::{Budget, MergingConfig, PredicateSummary, RootSummary};
 use std::fmt;

@@ -1,6 +1,6 @@
 //! All timers of the core, as plain values.
 
-use crate::streams::{Origin, Stream};
+use crate::envelope::{Origin, Stream};
 use crate::{BrokerId, LinkId, Time};
 use std::collections::{BTreeMap, BTreeSet};
 

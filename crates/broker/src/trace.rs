@@ -1,8 +1,8 @@
 //! Where an event would go, and why not elsewhere. Nothing is sent or counted.
 
 use crate::broker::Broker;
-use crate::groups::is_marked;
-use crate::interest::PARENT;
+use crate::envelope::is_marked;
+use crate::envelope::reserved::PARENT;
 use crate::interest::sync::receiver::FilterSet;
 use crate::status::in_short;
 use crate::subscribers::Subscription;

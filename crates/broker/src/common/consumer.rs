@@ -2,6 +2,7 @@
 //! acknowledge, and the end of an event's life.
 
 use crate::Position;
+use crate::envelope::reserved::attribute::TTL;
 use enroute_filter::{Event, Filter, ValueRef};
 use enroute_matcher::{Enindex, Owner, Scratch, SubscriptionId};
 use std::collections::{BTreeMap, VecDeque};
@@ -14,12 +15,9 @@ const UNACKNOWLEDGED: usize = 4_096;
 /// Bytes of these events.
 const UNACKNOWLEDGED_BYTES: usize = 16 << 20;
 
-/// For how many seconds an event is worth anything.
-const LIFE: &str = "enroute.ttl";
-
 /// Whether an event has outlived what it says of itself.
 pub(crate) fn is_over(event: &Event, age: Duration) -> bool {
-    let life = match event.get(LIFE) {
+    let life = match event.get(TTL) {
         Some(ValueRef::Int(seconds)) => seconds as f64,
         Some(ValueRef::Float(seconds)) => seconds,
         // Tables may make texts of numbers.

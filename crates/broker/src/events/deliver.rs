@@ -1,7 +1,7 @@
 //! Events at their destination: handed to the clients here, and to the leaf brokers below, that want them.
 
 use crate::broker::Broker;
-use crate::streams::{Stream, as_durable};
+use crate::envelope::{Stream, as_durable};
 use crate::subscribers::ANY_TIME;
 use crate::{EventFrame, EventId, LinkId, Output, Time};
 use enroute_filter::Event;

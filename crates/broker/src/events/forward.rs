@@ -7,12 +7,12 @@
 use super::deliver::Reached;
 use super::publish::FromBelow;
 use crate::broker::Broker;
-use crate::groups::is_share;
+use crate::envelope::Envelope;
+
 use crate::interest::uplink::Uplink;
 use crate::io::put;
-use crate::requests::is_about_request;
-use crate::streams::durable::is_about_search;
-use crate::streams::{Stream, is_parcel};
+
+use crate::envelope::Stream;
 use crate::subscribers::ANY_TIME;
 use crate::timers::Timer;
 use crate::{BrokerId, CloseReason, EventFrame, EventId, LinkId, Notice, Output, Time};
@@ -69,16 +69,14 @@ impl Broker {
         let from = self.mesh.count_event_received(link);
         if let Ok(index) = frame.destinations.binary_search(&self.identity.id) {
             frame.destinations.remove(index);
-            if is_about_request(frame.id) {
-                self.on_word(&frame);
-            } else if is_share(&frame.event) {
-                self.on_share(&frame);
-            } else if is_about_search(&frame.event) {
-                self.on_search(&frame);
-            } else if is_parcel(&frame.event) {
-                self.on_parcel(&frame);
-            } else {
-                self.arrive(frame.id, frame.event.clone());
+            match Envelope::read(&frame, &self.config.limits) {
+                Envelope::Event => self.arrive(frame.id, frame.event.clone()),
+                Envelope::Stream(message) => self.on_parcel(frame.id, message),
+                Envelope::Group(message) => self.on_share(frame.id.origin, message),
+                Envelope::Lookup(message) => self.on_search(frame.id.origin, message),
+                Envelope::Reply(reply) => self.on_word(reply),
+                Envelope::Malformed => self.counters.strays += 1,
+                Envelope::Unknown => self.tell_unknown(frame.id.origin),
             }
         }
         if frame.destinations.is_empty() {
@@ -121,22 +119,28 @@ impl Broker {
     /// leaf broker has seen before goes on up all the same, and a core broker does not see it twice.
     fn on_event_from_leaf(&mut self, link: LinkId, frame: EventFrame) {
         self.leaves.count_event_received(link);
-        if is_about_request(frame.id) {
-            return self.on_word_from_leaf(frame);
+        match Envelope::read(&frame, &self.config.limits) {
+            Envelope::Event => self.republish(link, &frame),
+            Envelope::Stream(message) => self.on_parcel_from_leaf(link, frame, message),
+            Envelope::Group(message) => self.on_share_from_leaf(link, message),
+            Envelope::Reply(reply) => {
+                if let Some(hop_limit) = frame.hop_limit.checked_sub(1) {
+                    self.send_back(reply, hop_limit);
+                }
+            }
+            Envelope::Malformed => {}
+            Envelope::Lookup(_) | Envelope::Unknown => self.tell_unknown(frame.id.origin),
         }
-        if is_share(&frame.event) {
-            return self.on_share_from_leaf(link, &frame);
-        }
-        if is_parcel(&frame.event) {
-            return self.on_parcel_from_leaf(link, frame);
-        }
+    }
+
+    fn republish(&mut self, link: LinkId, frame: &EventFrame) {
         let origin = frame.id.origin;
         // A leaf cannot speak for the core, but to have requests answered there. In a leaf broker, events may come round while paths
         // are being told.
         let of_core = self.uplink.is_none()
             && !frame.id.is_request()
             && (origin == self.identity.id || self.mesh.topology().route(origin).is_some());
-        match self.for_oneself(&frame) {
+        match self.for_oneself(frame) {
             // Whoever sends it may have been sent it by the one who lies.
             Some(_) if self.uplink.is_none() && self.leaves.is_claimed(link, frame.id) => self.counters.strays += 1,
             Some(event) if !of_core => {
@@ -178,14 +182,13 @@ impl Broker {
     /// An event has come down: it goes to those here and below that want it, unless it has been here before.
     fn on_event_from_parent(&mut self, link: LinkId, frame: EventFrame) {
         self.uplink.iter_mut().for_each(Uplink::count_event_received);
-        if is_about_request(frame.id) {
-            return self.on_word(&frame);
-        }
-        if is_share(&frame.event) {
-            return self.on_share(&frame);
-        }
-        if is_parcel(&frame.event) {
-            return self.on_parcel_from_parent(frame);
+        match Envelope::read(&frame, &self.config.limits) {
+            Envelope::Event => {}
+            Envelope::Stream(message) => return self.on_parcel_from_parent(frame, message),
+            Envelope::Group(message) => return self.on_share(frame.id.origin, message),
+            Envelope::Reply(reply) => return self.on_word(reply),
+            Envelope::Malformed => return self.counters.strays += 1,
+            Envelope::Lookup(_) | Envelope::Unknown => return self.tell_unknown(frame.id.origin),
         }
         let Some(event) = self.for_oneself(&frame) else { return self.on_bad_event(link) };
         if self.events.duplicates.is_new(frame.id, self.now, self.config.seen) {
@@ -288,5 +291,17 @@ impl Broker {
             self.counters.lost_no_path += lost.map_or(0, |frame| frame.destinations.len() as u64);
         }
         self.time_parked();
+    }
+
+    /// Sends a new frame to other core brokers. Returns the number of them for which it is parked.
+    #[inline]
+    pub(crate) fn send_to(&mut self, destinations: SmallVec<[BrokerId; 2]>, id: EventId, event: Bytes) -> usize {
+        self.split(EventFrame { hop_limit: self.hop_limit(), destinations, id, event }, None)
+    }
+
+    /// Sends an encoded control message to other core brokers.
+    pub(crate) fn send_control(&mut self, destinations: SmallVec<[BrokerId; 2]>, body: Bytes) {
+        let id = self.frame_id();
+        self.send_to(destinations, id, body);
     }
 }

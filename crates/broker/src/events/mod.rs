@@ -1,16 +1,14 @@
 //! Events: published, on their way, and delivered.
 
-mod carried;
 mod deliver;
 mod duplicates;
 mod forward;
 mod publish;
 
-pub use carried::{event_of, without_event};
 pub(crate) use deliver::{Reached, Sent};
 use duplicates::DuplicateWindow;
 use forward::Parked;
-pub(crate) use publish::MAX_UP;
+
 use publish::WaitingPublications;
 
 /// The events that are held here, and what is remembered of others.

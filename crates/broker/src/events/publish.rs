@@ -11,15 +11,12 @@
 
 use super::deliver::{Reached, Sent};
 use crate::broker::Broker;
+use crate::envelope::{MAX_UP, Stream, largest_event};
 use crate::interest::uplink::Uplink;
 use crate::io::put;
 use crate::requests::Asker;
-use crate::streams::{Stream, largest_event};
 use crate::timers::Timer;
-use crate::{
-    BrokerId, ClientId, EventFrame, EventId, LinkId, MAX_PATH, Mode, Output, Purpose, Receipt, Refusal, Reply,
-    RequestId, Time,
-};
+use crate::{BrokerId, ClientId, EventId, LinkId, Mode, Output, Purpose, Receipt, Refusal, Reply, RequestId, Time};
 use enroute_filter::Event;
 use smallvec::SmallVec;
 use std::collections::VecDeque;
@@ -47,10 +44,6 @@ pub(super) struct FromBelow {
     /// Whether it has been here, but not beyond: who was below is above now, and kept it.
     pub(super) again: bool,
 }
-
-/// How often an event may go from a leaf broker to its parent: while paths are being told, leaves may hang off each
-/// other in a circle.
-pub(crate) const MAX_UP: u16 = 2 * MAX_PATH as u16;
 
 /// A publication that waits.
 #[derive(Debug)]
@@ -302,8 +295,7 @@ impl Broker {
             sent.add(owner.0);
         }
         if !destinations.is_empty() {
-            let frame = EventFrame { hop_limit: self.hop_limit(), destinations, id, event: event.as_bytes().clone() };
-            sent.stuck = self.split(frame, None);
+            sent.stuck = self.send_to(destinations, id, event.as_bytes().clone());
         }
         sent
     }

@@ -2,15 +2,13 @@
 //!
 //! Near brokers come first, and among them each in turn by its members. One that has sent a share back is passed over for a moment.
 
-use super::mark::Mark;
 use super::order::{highest, key_of, number_of};
-use super::share::{Share, Word, largest_event};
 use crate::broker::Broker;
 use crate::common::Wanted;
+use crate::envelope::{Mark, Share, Word, largest_group_event};
 use crate::events::Sent;
 use crate::routing::{LONG_WAY, Route};
-use crate::{AnnouncedFilter, BrokerId, EventFrame, EventId, Time};
-use bytes::Bytes;
+use crate::{AnnouncedFilter, BrokerId, EventId, Time};
 use enroute_filter::{Event, Filter};
 use enroute_matcher::SubscriptionId;
 use smallvec::smallvec;
@@ -136,7 +134,7 @@ impl Broker {
                 key: None,
                 run: None,
             };
-            match event.as_bytes().len() <= largest_event() {
+            match event.as_bytes().len() <= largest_group_event() {
                 true => self.place(share, &places),
                 false => self.lose(&share),
             }
@@ -190,7 +188,7 @@ impl Broker {
         if broker == self.identity.id {
             return self.offer_share(share);
         }
-        self.send_share(broker, &share, Word::Give);
+        self.send_control(smallvec![broker], share.to_bytes(Word::Give));
     }
 
     pub(super) fn choose(
@@ -243,15 +241,5 @@ impl Broker {
             share.turns += 1;
             self.hold_share(share);
         }
-    }
-
-    /// Sends a share to another core broker.
-    pub(super) fn send_share(&mut self, to: BrokerId, share: &Share, word: Word) {
-        self.send_to_broker(to, share.to_bytes(word));
-    }
-
-    pub(super) fn send_to_broker(&mut self, to: BrokerId, event: Bytes) {
-        let (hop_limit, id) = (self.hop_limit(), self.frame_id());
-        self.split(EventFrame { hop_limit, destinations: smallvec![to], id, event }, None);
     }
 }

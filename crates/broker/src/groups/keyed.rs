@@ -18,10 +18,11 @@ use super::Taker;
 use super::choice::TURNS;
 use super::members::{LAST_WAIT, TICK};
 use super::queues::{DRAIN_TIMEOUT, InFlight, KeyId, KeyQueues, Place};
-use super::share::{MAX_UNWANTED, Probe, Run, Share, Ticket, Word};
 use crate::broker::Broker;
+use crate::envelope::{MAX_UNWANTED, Probe, Run, Share, Ticket, Word};
 use crate::timers::Timer;
 use crate::{BrokerId, Time};
+use smallvec::smallvec;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -127,7 +128,7 @@ impl Broker {
                 self.on_confirmation(from, &probe.ticket);
             }
         } else if !self.groups.keyed.inbound.contains(&key, id) {
-            self.send_to_broker(from, Probe { is_answer: true, ..probe }.to_bytes());
+            self.send_control(smallvec![from], Probe { is_answer: true, ..probe }.to_bytes());
         }
     }
 
@@ -225,11 +226,11 @@ impl Broker {
     /// Tells the sender of a share that it no longer holds its key.
     pub(super) fn confirm(&mut self, ticket: &Ticket) {
         if self.uplink.is_some() {
-            self.send_to_parent(ticket.to_bytes());
+            self.send_control_to_parent(ticket.to_bytes());
         } else if ticket.chooser == self.identity.id {
             self.on_confirmation(ticket.chooser, ticket);
         } else {
-            self.send_to_broker(ticket.chooser, ticket.to_bytes());
+            self.send_control(smallvec![ticket.chooser], ticket.to_bytes());
         }
     }
 
@@ -302,7 +303,7 @@ impl Broker {
         }
         for (holder, probe) in self.groups.keyed.outbound.due_probes(now) {
             if holder != own {
-                self.send_to_broker(holder, probe.to_bytes());
+                self.send_control(smallvec![holder], probe.to_bytes());
             }
         }
         for key in self.groups.keyed.outbound.idle_keys() {

@@ -1,17 +1,15 @@
 //! The part of the members' broker: who gets a share, and what waits until somebody has room.
 
-use super::mark::{MAX_NAMES, Mark, is_marked};
 use super::order::{highest, key_of, number_of};
-use super::share::{MAX_UNWANTED, Probe, Share, Ticket, Word};
 use super::{Key, Taker};
 use crate::broker::Broker;
+use crate::envelope::{GroupMessage, MAX_NAMES, MAX_UNWANTED, Mark, Share, Word, is_marked};
 use crate::interest::Asker;
 use crate::timers::Timer;
 use crate::{
-    AnnouncedFilter, ClientId, Delivery, EventFrame, GroupStatus, LinkId, Output, Position, Refusal, RequestId,
-    Sharing, Time,
+    AnnouncedFilter, BrokerId, ClientId, Delivery, GroupStatus, LinkId, Output, Position, Refusal, RequestId, Sharing,
+    Time,
 };
-use bytes::Bytes;
 use enroute_filter::{Event, Filter};
 use enroute_matcher::SubscriptionId;
 use enroute_tables::Order;
@@ -382,7 +380,10 @@ impl Broker {
         // So that a leaf broker gets as much for each member as a client does.
         member.served += 1_000_000 / u64::from(members);
         match taker {
-            Taker::Leaf(link) => self.send_share_down(link, &share),
+            Taker::Leaf(link) => {
+                let id = self.frame_id();
+                self.send_to_child(link, id, share.to_bytes(Word::Give));
+            }
             Taker::Client(client) => {
                 self.groups.given += 1;
                 let at = Position { incarnation: self.identity.incarnation, number: self.groups.given };
@@ -468,11 +469,12 @@ impl Broker {
     /// A share goes back to where it came from: to the parent, or to the broker that has chosen this one.
     pub(super) fn return_share(&mut self, share: Share, word: Word) {
         if self.uplink.is_some() {
-            self.send_share_up(&share, word);
+            let is_sent = self.send_control_to_parent(share.to_bytes(word));
+            self.counters.lost_shares += u64::from(!is_sent);
         } else if share.chooser == self.identity.id {
             self.choose_again(word, share);
         } else {
-            self.send_share(share.chooser, &share, word);
+            self.send_control(smallvec![share.chooser], share.to_bytes(word));
         }
     }
 
@@ -490,31 +492,28 @@ impl Broker {
     }
 
     /// A share has come over a link between core brokers, or from the parent.
-    pub(crate) fn on_share(&mut self, frame: &EventFrame) {
-        match Share::read(&frame.event, &self.config.limits) {
-            Some((Word::Give, share)) if !self.lets_in(share.chooser, &share.event) => {
+    pub(crate) fn on_share(&mut self, from: BrokerId, message: GroupMessage) {
+        match message {
+            GroupMessage::Share(Word::Give, share) if !self.lets_in(share.chooser, &share.event) => {
                 if share.run.is_some() {
                     self.confirm(&share.ticket());
                 }
                 self.end_share(&share);
             }
-            Some((Word::Give, share)) => self.offer_share(share),
-            Some((word, share)) => self.choose_again(word, share),
-            None => match Ticket::read(&frame.event) {
-                Some(ticket) => self.on_confirmation(frame.id.origin, &ticket),
-                None => match Probe::read(&frame.event) {
-                    Some(probe) => self.on_probe(frame.id.origin, probe),
-                    None => self.counters.strays += 1,
-                },
-            },
+            GroupMessage::Share(Word::Give, share) => self.offer_share(share),
+            GroupMessage::Share(word, share) => self.choose_again(word, share),
+            GroupMessage::Confirmation(ticket) => self.on_confirmation(from, &ticket),
+            GroupMessage::Probe(probe) => self.on_probe(from, probe),
         }
     }
 
     /// A share comes back from a leaf broker.
-    pub(crate) fn on_share_from_leaf(&mut self, link: LinkId, frame: &EventFrame) {
+    pub(crate) fn on_share_from_leaf(&mut self, link: LinkId, message: GroupMessage) {
         let taker = Taker::Leaf(link);
-        let Some((mut word, share)) = Share::read(&frame.event, &self.config.limits) else {
-            if let Some(key) = Ticket::read(&frame.event).and_then(|ticket| self.settle_inbound(taker, &ticket)) {
+        let GroupMessage::Share(mut word, share) = message else {
+            if let GroupMessage::Confirmation(ticket) = message
+                && let Some(key) = self.settle_inbound(taker, &ticket)
+            {
                 self.serve_key(&key);
             }
             return;
@@ -534,28 +533,6 @@ impl Broker {
         if let Some(share) = self.requeue_inbound(taker, word, share) {
             self.offer_share(share);
         }
-    }
-
-    fn send_share_down(&mut self, link: LinkId, share: &Share) {
-        if let Some(leaf) = self.leaves.that_asks(link) {
-            let (id, event) = (self.frame_id(), share.to_bytes(Word::Give));
-            let frame = EventFrame { hop_limit: 0, destinations: smallvec![leaf], id, event };
-            self.out.push(Output::Forward { link, frame });
-        }
-    }
-
-    fn send_share_up(&mut self, share: &Share, word: Word) {
-        self.counters.lost_shares += u64::from(!self.send_to_parent(share.to_bytes(word)));
-    }
-
-    /// Returns false if there is no parent.
-    pub(super) fn send_to_parent(&mut self, event: Bytes) -> bool {
-        let Some((link, parent)) = self.uplink.as_ref().and_then(|uplink| uplink.parent_that_asks()) else {
-            return false;
-        };
-        let frame = EventFrame { hop_limit: 0, destinations: smallvec![parent], id: self.frame_id(), event };
-        self.out.push(Output::Forward { link, frame });
-        true
     }
 
     /// A leaf wants some of this for members of groups there or below, or does not want it any more.

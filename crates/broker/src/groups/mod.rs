@@ -4,32 +4,27 @@
 //! **share** for the group goes there, and to one member. If no member has room for some time the share goes back, and the chooser
 //! chooses again. A share is in one place at a time and is never copied, so that no failure makes two of it.
 //!
-//! - [`mark`] says how brokers know of each other's members, [`share`] how shares travel.
+//! - The [envelope](crate::envelope) defines how brokers announce their members and how assignments travel.
 //! - [`order`] assigns the values of an ordering key to members, and [`keyed`] keeps their order when members change.
 //! - `choice.rs` is the chooser's part, `members.rs` the members' broker's.
 //! - A leaf broker is to its parent so many members. What is published at or below one goes up, and is shared out by the core.
 
 mod choice;
 mod keyed;
-mod mark;
+
 mod members;
 mod order;
 mod queues;
 mod rights;
-mod share;
-
-pub(crate) use mark::{is_marked, is_of_group, without_mark};
-pub use share::group_event_of;
-pub(crate) use share::{is_share, shared_event};
 
 use crate::broker::Broker;
 use crate::common::Wanted;
+use crate::envelope::{Mark, about};
 use crate::{Changes, ClientId, GroupStatus, LinkId};
 use choice::RemoteMembers;
 use enroute_covering::RootChange;
 use enroute_filter::{Conjunction, Event, Filter};
 use keyed::Keyed;
-use mark::Mark;
 use members::{Group, Wish};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -112,7 +107,7 @@ impl Broker {
                 (_, 0) => plain.removed.push(Arc::new(conjunction.clone())),
                 _ => {}
             }
-            let [before, now] = [before, now].map(mark::about);
+            let [before, now] = [before, now].map(about);
             if before != now {
                 let on = |members| mark(members).put_on(&conjunction).filter(|_| members > 0).map(Arc::new);
                 marked.added.extend(on(now));

@@ -1,6 +1,6 @@
 //! One queue for each value of a group's ordering key. See [`super::keyed`] for the rules that use them.
 
-use super::share::{Probe, Run, Share, Ticket};
+use crate::envelope::{Probe, Run, Share, Ticket};
 use crate::{EventId, Time};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;

@@ -5,13 +5,11 @@
 
 use crate::BrokerId;
 use crate::broker::Broker;
+use crate::envelope::reserved::attribute::REVOCATION_PREFIX;
 use enroute_filter::{Event, Filter};
 use enroute_matcher::Owner;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-
-/// Events that have only attributes whose names begin like this tell brokers who is out of the network. That is for all brokers.
-const REVOCATION: &str = "enroute.revocation";
 
 /// What a broker may publish and get, with its clients and the leaf brokers below it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,7 +35,7 @@ impl Bound {
 /// Whether an event only tells brokers who is out of the network, or asks for that.
 pub fn is_revocation(event: &Event) -> bool {
     let mut names = event.attributes().map(|(name, _)| name).peekable();
-    names.peek().is_some() && names.all(|name| name.starts_with(REVOCATION))
+    names.peek().is_some() && names.all(|name| name.starts_with(REVOCATION_PREFIX))
 }
 
 /// The bounds of all brokers that have one. They are not forgotten with what a broker says of itself: its events may come without that.

@@ -3,7 +3,7 @@
 
 use super::{Subscribed, announced};
 use crate::broker::Broker;
-use crate::groups::without_mark;
+use crate::envelope::without_mark;
 use crate::{AnnouncedFilter, Changes, LinkId};
 use enroute_covering::{Forest, Joined, Merging, MergingConfig, Part, PredicateSummary, RootChange};
 use enroute_filter::{Conjunction, Event};

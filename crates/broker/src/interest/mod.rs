@@ -20,7 +20,7 @@ pub use watch::WatchId;
 
 pub(crate) use filters::OwnFilters;
 pub(crate) use local::Source;
-pub(crate) use remote::PARENT;
+
 pub(crate) use scope::{MAX_BYTES, MAX_FILTERS};
 pub(crate) use sync::snapshot::WholeOf;
 pub(crate) use waits::Asker;

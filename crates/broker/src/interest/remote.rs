@@ -4,6 +4,7 @@ use super::bounds::Bounds;
 use super::filters::RemoteFilters;
 use crate::broker::Broker;
 use crate::common::Room;
+use crate::envelope::reserved::PARENT;
 use crate::interest::sync::receiver::{Received, Step, Taken};
 use crate::timers::Timer;
 use crate::{AnnouncedFilter, BrokerId, Interest, Notice, Output, Payload};
@@ -17,9 +18,6 @@ const FULL_SYNCS: u32 = 2;
 
 /// How long they rest.
 const REST: Duration = Duration::from_secs(60);
-
-/// In a leaf broker, what the parent tells of others' interest stands under this id, which no broker has.
-pub(crate) const PARENT: BrokerId = BrokerId(0);
 
 /// How far what one broker announces here has come.
 #[derive(Debug, Default)]

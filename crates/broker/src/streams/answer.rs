@@ -1,12 +1,13 @@
 //! A source's answers to the questions of its readers: from memory, or from the log when memory does not reach back so far. The log of a
 //! leaf broker's stream is there.
 
-use super::parcel::{Age, Parcel, Step, Then};
 use super::positions::Probe;
 use super::source::{Kept, Standing};
-use super::{AGAIN, FOREVER, Origin, Stream};
+use super::{AGAIN, FOREVER};
 use crate::broker::Broker;
 use crate::common::is_over;
+use crate::envelope::{Age, Parcel, Step, Then};
+use crate::envelope::{Origin, Stream};
 use crate::streams::durable::{Entry, Found, Read, What};
 use crate::{After, BrokerId, Position, Time};
 use bytes::Bytes;

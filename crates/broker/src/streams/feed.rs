@@ -6,10 +6,11 @@
 //!
 //! Durable events that the leaf's other subscriptions want come down besides, and count only for these.
 
-use super::parcel::{FeedRequest, Parcel};
 use super::replay::Target;
-use super::{FOREVER, Origin, Stream, event_id, gap_between};
+use super::{FOREVER, event_id, gap_between};
 use crate::broker::Broker;
+use crate::envelope::{FeedRequest, Parcel};
+use crate::envelope::{Origin, Stream};
 use crate::timers::Timer;
 use crate::{BrokerId, ClientId, EventId, Gap, Position, Time};
 use bytes::Bytes;
@@ -92,8 +93,7 @@ impl Broker {
         let has_positions = self.streams.readings.contains_key(&self.own(Stream::Durable));
         let since = if has_positions { self.first_contact_span() } else { self.interested_since().min(FOREVER) };
         let parcel = Parcel::Feed(FeedRequest { feed: self.feed(), since, after, filter });
-        let id = self.frame_id();
-        self.send_parcel_up(id, parcel.to_bytes(Stream::Durable, None));
+        self.send_parcel_up(parcel.to_bytes(Stream::Durable, None));
     }
 
     /// An event has come for the durable subscriptions here.
@@ -161,8 +161,7 @@ impl Broker {
         if came >= acknowledged + least && !self.is_storing_much() {
             self.streams.feed.acknowledged = came;
             let upto = Position { number: came, ..self.feed() };
-            let id = self.frame_id();
-            self.send_parcel_up(id, Parcel::Taken { upto }.to_bytes(Stream::Durable, None));
+            self.send_parcel_up(Parcel::Taken { upto }.to_bytes(Stream::Durable, None));
         }
     }
 

@@ -11,18 +11,18 @@
 //! 4. On the way up a live event is handed to those who want it there, as any event is. All else passes unread.
 
 use super::answer::Page;
-use super::parcel::{Age, Parcel, Step, Then};
 use super::relay::{Relayed, is_relay};
 use super::source::{Kept, Reader, Source};
-use super::{AGAIN, Answer, Origin, Stream};
+use super::{AGAIN, Answer};
 use crate::broker::Broker;
 use crate::common::is_over;
-use crate::events::MAX_UP;
+use crate::envelope::reserved::BARRIER_INCARNATION;
+use crate::envelope::{Age, MAX_UP, Origin, Parcel, Step, Stream, StreamEnvelope, Then};
+
 use crate::timers::Timer;
-use crate::{BrokerId, ClientId, EventFrame, EventId, LinkId, Output, Position, Time};
+use crate::{BrokerId, ClientId, EventFrame, EventId, LinkId, Position, Time};
 use bytes::Bytes;
 use enroute_filter::{Event, Filter};
-use smallvec::smallvec;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
@@ -40,7 +40,7 @@ const LOST: Duration = Duration::from_secs(30);
 /// No stream has this position, so the question is passed to the leaf. Release 0.1.1 answers it at once, without events.
 /// The number keeps a barrier from sharing the answer to an earlier one.
 pub(super) fn barrier(number: u64) -> Position {
-    Position { incarnation: u64::MAX, number }
+    Position { incarnation: BARRIER_INCARNATION, number }
 }
 
 /// See the module's page.
@@ -52,7 +52,7 @@ pub(super) struct Below {
     questions: BTreeMap<u64, Question>,
     asked: u64,
     /// What this broker has sent to itself.
-    pub(super) loopback: VecDeque<EventFrame>,
+    pub(super) loopback: VecDeque<(EventId, Bytes)>,
     /// Counts the offers of a leaf broker.
     offers: u64,
     /// Whether its streams have been offered by the present way up.
@@ -113,15 +113,14 @@ impl Broker {
                 let same_delay = unsent[index..].iter().take_while(|next| waited(next) == delay);
                 announced = same_delay.last().map_or(at, |last| last.at);
                 let step = Step { at: announced, ..Step::of_downtime(Position::default(), delay) };
-                let id = self.frame_id();
-                self.send_parcel_up(id, Parcel::Step(step).to_bytes(stream, None));
+                self.send_parcel_up(Parcel::Step(step).to_bytes(stream, None));
             }
             let id = EventId { origin: self.identity.id, incarnation: at.incarnation, sequence: at.number };
             if is_old {
                 self.send_event_up(id, MAX_UP, event);
             } else {
                 let parcel = Parcel::Live { previous, event: event.as_bytes().clone() };
-                self.send_parcel_up(id, parcel.to_bytes(stream, None));
+                self.send_stream_frame_up(id, parcel.to_bytes(stream, None));
             }
             previous = at;
         }
@@ -133,30 +132,32 @@ impl Broker {
         self.streams.below.offers += 1;
         let number = self.streams.below.offers << 32;
         let invitation = Position { incarnation: self.identity.incarnation, number };
-        let id = self.frame_id();
-        self.send_parcel_up(id, Parcel::Offer { invitation, head }.to_bytes(stream, None));
+        self.send_parcel_up(Parcel::Offer { invitation, head }.to_bytes(stream, None));
     }
 
     /// A word about a stream has come down: for this leaf broker, for one below, or an event for whoever wants it.
-    pub(crate) fn on_parcel_from_parent(&mut self, frame: EventFrame) {
+    pub(crate) fn on_parcel_from_parent(&mut self, frame: EventFrame, message: StreamEnvelope) {
         let from = frame.id.origin;
-        match Parcel::read(&frame.event) {
-            Some((_, Some(leaf), _)) if leaf != self.identity.id => self.send_down(leaf, frame.id, frame.event),
-            Some((stream, None, Parcel::Live { event, .. })) => self.on_durable_from_parent(stream, frame.id, event),
-            Some((_, _, Parcel::Fed { feed, number, age, event })) if is_relay(feed) => {
+        let StreamEnvelope { stream, named, parcel } = message;
+        if let Some(leaf) = named.filter(|leaf| *leaf != self.identity.id) {
+            return self.send_down(leaf, frame.id, frame.event);
+        }
+        match parcel {
+            Parcel::Live { event, .. } if named.is_none() => self.on_durable_from_parent(stream, frame.id, event),
+            Parcel::Fed { feed, number, age, event } if is_relay(feed) => {
                 self.on_relayed(feed, number, Relayed::Fed { id: frame.id, age, event });
             }
-            Some((_, _, Parcel::Missing { feed, number, after })) if is_relay(feed) => {
+            Parcel::Missing { feed, number, after } if is_relay(feed) => {
                 self.on_relayed(feed, number, Relayed::Missing { after, until: frame.id });
             }
-            Some((_, _, Parcel::RelayStatus { feed, number, is_caught_up })) => {
+            Parcel::RelayStatus { feed, number, is_caught_up } => {
                 self.on_relayed(feed, number, Relayed::Status { is_caught_up });
             }
-            Some((_, _, Parcel::Fed { feed, number, age, event })) => {
+            Parcel::Fed { feed, number, age, event } => {
                 self.on_fed(frame.id, (feed, number), age, event);
             }
-            Some((_, _, Parcel::Missing { feed, number, after })) => self.on_missing((feed, number), after, frame.id),
-            Some((stream, _, Parcel::Replay { question, after, .. })) if after == barrier(after.number) => {
+            Parcel::Missing { feed, number, after } => self.on_missing((feed, number), after, frame.id),
+            Parcel::Replay { question, after, .. } if after == barrier(after.number) => {
                 let own = self.own(stream);
                 // The replay repeats a barrier that gets no answer.
                 if self.streams.sources[own].sent_up >= self.streams.sources[own].head() {
@@ -165,13 +166,12 @@ impl Broker {
                     self.send_parcel(from, own, &Parcel::Replayed(step));
                 }
             }
-            Some((stream, _, Parcel::Replay { question, after, since, filter })) => {
+            Parcel::Replay { question, after, since, filter } => {
                 let own = self.own(stream);
                 self.streams.sources[own].note_backlog(after, self.now);
                 self.answer_replay((from, own), question, (after, since), filter);
             }
-            Some(_) => self.counters.strays += 1,
-            None => self.tell_unknown(from),
+            _ => self.counters.strays += 1,
         }
     }
 }
@@ -184,10 +184,10 @@ impl Broker {
     }
 
     /// A word about a stream has come up.
-    pub(crate) fn on_parcel_from_leaf(&mut self, link: LinkId, frame: EventFrame) {
+    pub(crate) fn on_parcel_from_leaf(&mut self, link: LinkId, frame: EventFrame, message: StreamEnvelope) {
         let leaf = frame.id.origin;
         let of_core = leaf == self.identity.id || self.uplink.is_none() && self.mesh.topology().route(leaf).is_some();
-        let Some((stream, named, parcel)) = Parcel::read(&frame.event) else { return self.tell_unknown(leaf) };
+        let StreamEnvelope { stream, named, parcel } = message;
         // Whoever invents leaf brokers takes no memory by it.
         let links = &self.streams.below.links;
         let is_too_many = links.len() >= self.config.brokers && !links.contains_key(&leaf);
@@ -313,10 +313,8 @@ impl Broker {
     }
 
     pub(super) fn send_down(&mut self, leaf: BrokerId, id: EventId, body: Bytes) {
-        let link = self.link_to_source(leaf);
-        if let Some((link, below)) = link.and_then(|link| Some((link, self.leaves.that_asks(link)?))) {
-            let frame = EventFrame { hop_limit: 0, destinations: smallvec![below], id, event: body };
-            self.out.push(Output::Forward { link, frame });
+        if let Some(link) = self.link_to_source(leaf) {
+            self.send_to_child(link, id, body);
         }
     }
 
@@ -326,8 +324,8 @@ impl Broker {
         let gone: Vec<BrokerId> = links.filter(|(_, by)| **by == link).map(|(leaf, _)| *leaf).collect();
         for leaf in gone {
             self.stop_speaking(leaf);
-            let (id, away) = (self.frame_id(), Parcel::Away { invitation: Position::default() });
-            self.send_parcel_up(id, away.to_bytes(Stream::Durable, Some(leaf)));
+            let away = Parcel::Away { invitation: Position::default() };
+            self.send_parcel_up(away.to_bytes(Stream::Durable, Some(leaf)));
         }
     }
 
@@ -359,8 +357,11 @@ impl Broker {
         if !self.has_loopback() {
             return false;
         }
-        let said = std::mem::take(&mut self.streams.below.loopback);
-        said.iter().for_each(|frame| self.on_parcel(frame));
+        for (id, body) in std::mem::take(&mut self.streams.below.loopback) {
+            if let Some(message) = Parcel::read(&body) {
+                self.on_parcel(id, message);
+            }
+        }
         true
     }
 }

@@ -29,7 +29,7 @@ mod answer;
 pub(crate) mod durable;
 mod feed;
 mod leaf_proxy;
-mod parcel;
+
 mod positions;
 mod reader;
 mod relay;
@@ -38,21 +38,19 @@ mod source;
 mod unreachable;
 
 pub(crate) use answer::Answer;
-pub(crate) use parcel::{PARCEL, as_durable, largest_event, take_event};
-pub use parcel::{invites_to, is_parcel};
 
 use crate::broker::Broker;
+use crate::envelope::reserved::LAST_CONTROL_SEQUENCE;
+use crate::envelope::{Origin, Parcel, Stream, StreamEnvelope};
 use crate::routing::ScopeView;
 use crate::timers::Timers;
-use crate::{BrokerId, EventFrame, EventId, Gap, Notice, Output, Position, ReliableStatus, Time};
+use crate::{BrokerId, EventId, Gap, Notice, Output, Position, ReliableStatus, Time};
 use feed::Feed;
 use leaf_proxy::Below;
-use parcel::Parcel;
-pub(crate) use reader::Origin;
+
 use reader::Reading;
 use relay::Relays;
 use replay::Replays;
-use serde::{Deserialize, Serialize};
 use smallvec::smallvec;
 use source::Source;
 use std::collections::{BTreeMap, BTreeSet};
@@ -79,19 +77,6 @@ fn gap_between(source: BrokerId, before: Position, resume: Position) -> Gap {
     // The source has gone back, and it is not known where the two histories part.
     let until = Position { incarnation: before.incarnation.saturating_add(1).min(u64::MAX - 1), number: 0 };
     Gap { after: event_id(source, Position::default()), until: event_id(source, until) }
-}
-
-/// What a broker publishes with the same promise.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) enum Stream {
-    /// It lives as long as the broker.
-    Reliable,
-    /// It is in the log, and goes on when the broker starts again.
-    Durable,
-}
-
-impl Stream {
-    pub(crate) const ALL: [Stream; 2] = [Stream::Reliable, Stream::Durable];
 }
 
 /// The own streams, and those of leaf brokers that this one speaks for. One that is not there is empty.
@@ -217,9 +202,8 @@ impl Broker {
     }
 
     /// Something about a stream has come from another broker. If that is a leaf broker's, it is named.
-    pub(crate) fn on_parcel(&mut self, frame: &EventFrame) {
-        let from = frame.id.origin;
-        let Some((stream, named, parcel)) = Parcel::read(&frame.event) else { return self.tell_unknown(from) };
+    pub(crate) fn on_parcel(&mut self, id: EventId, StreamEnvelope { stream, named, parcel }: StreamEnvelope) {
+        let from = id.origin;
         let theirs = (named.unwrap_or(from), stream);
         let asked = (named.unwrap_or(self.identity.id), stream);
         let is_asked = matches!(parcel, Parcel::Ask { .. } | Parcel::Taken { .. } | Parcel::Replay { .. });
@@ -238,7 +222,7 @@ impl Broker {
             Parcel::Ask { invitation, question, after, since } => {
                 self.on_question((from, asked), invitation, question, (after, since));
             }
-            Parcel::Live { previous, event } => self.on_live_event(frame.id, stream, previous, event),
+            Parcel::Live { previous, event } => self.on_live_event(id, stream, previous, event),
             Parcel::Step(step) => self.on_step(theirs, step),
             Parcel::Taken { upto } => self.on_taken(from, asked, upto),
             Parcel::Replay { question, after, since, filter } => {
@@ -257,7 +241,7 @@ impl Broker {
         }
     }
 
-    fn tell_unknown(&mut self, broker: BrokerId) {
+    pub(crate) fn tell_unknown(&mut self, broker: BrokerId) {
         let what = "an unknown stream message, which a newer release may have sent".into();
         self.out.push(Output::Notice(Notice::Unreadable { broker, what }));
     }
@@ -289,22 +273,21 @@ impl Broker {
     /// An id for a frame that bears no new event: no event has it.
     pub(crate) fn frame_id(&mut self) -> EventId {
         self.streams.frames += 1;
-        let sequence = u64::MAX - self.streams.frames;
+        let sequence = LAST_CONTROL_SEQUENCE - self.streams.frames;
         EventId { origin: self.identity.id, incarnation: self.identity.incarnation, sequence }
     }
 
     fn send_to_one(&mut self, to: BrokerId, id: EventId, (source, stream): Origin, parcel: &Parcel) {
         if self.uplink.is_some() {
-            self.send_parcel_up(id, parcel.to_bytes(stream, Some(to)));
+            self.send_stream_frame_up(id, parcel.to_bytes(stream, Some(to)));
             return;
         }
         let leaf = (source != self.identity.id && source != to).then_some(source);
-        let (hop_limit, event) = (self.hop_limit(), parcel.to_bytes(stream, leaf));
-        let frame = EventFrame { hop_limit, destinations: smallvec![to], id, event };
+        let body = parcel.to_bytes(stream, leaf);
         if to == self.identity.id {
-            self.streams.below.loopback.push_back(frame);
+            self.streams.below.loopback.push_back((id, body));
         } else if self.mesh.topology().route(to).is_some() {
-            self.split(frame, None);
+            self.send_to(smallvec![to], id, body);
         }
     }
 }

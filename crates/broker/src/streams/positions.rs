@@ -2,12 +2,13 @@
 //!
 //! A position names an incarnation and a number in it. After a restore from an older copy, with an emptied data
 //! directory, or beside a clone, a reader can hold a position that this log never had. A repaired log also has ranges
-//! that are known to be lost. Both get a [`Then::Lost`](super::parcel::Then::Lost) step, which leads to the position
+//! that are known to be lost. Both get a [`Then::Lost`](crate::envelope::Then::Lost) step, which leads to the position
 //! where the log continues. That position is lower than the reader's if the source's clock has gone back as well.
 
-use super::parcel::{Age, Then};
-use super::{Answer, Stream};
+use super::Answer;
 use crate::broker::Broker;
+use crate::envelope::Stream;
+use crate::envelope::{Age, Then};
 use crate::streams::durable::{Found, Read};
 use crate::{After, BrokerId, Position};
 use std::ops::Bound::{Excluded, Unbounded};

@@ -1,8 +1,8 @@
 //! A reader: how far the streams of others have been read, and the questions that follow from doubt.
 
-use super::parcel::{Age, Parcel, Step, Then};
-use super::{AGAIN, AGAIN_MAX, FOREVER, Stream, gap_between};
+use super::{AGAIN, AGAIN_MAX, FOREVER, gap_between};
 use crate::broker::Broker;
+use crate::envelope::{Age, Origin, Parcel, Step, Stream, Then};
 use crate::timers::Timer;
 use crate::{BrokerId, EventId, Notice, Output, Position, Time};
 use bytes::Bytes;
@@ -13,9 +13,6 @@ use std::time::Duration;
 const TAKEN: Duration = Duration::from_millis(200);
 /// It is said at once when so many bytes have come.
 const TAKEN_BYTES: usize = 1 << 20;
-
-/// A stream of another broker.
-pub(crate) type Origin = (BrokerId, Stream);
 
 /// How far the stream of one source has been read.
 #[derive(Debug)]

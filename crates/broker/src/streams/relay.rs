@@ -7,19 +7,19 @@
 //! If there is no path, or the core broker is too old to answer, the relay reports the sources as unreachable.
 //! It then gets new durable events as they pass, and a later relay skips those.
 
-use super::parcel::{Age, FeedRequest, Parcel};
 use super::replay::{Key, Target};
-use super::{Stream, event_id, gap_between};
+use super::{event_id, gap_between};
 use crate::broker::Broker;
-use crate::groups::is_marked;
+use crate::envelope::Stream;
+use crate::envelope::is_marked;
+use crate::envelope::reserved::FIRST_RELAY_NUMBER;
+use crate::envelope::{Age, FeedRequest, Parcel};
 use crate::{BrokerId, ClientId, EventId, Gap, Output, Position, Time};
 use bytes::Bytes;
 use enroute_filter::{Event, Filter};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Relays are numbered from here, and feeds from 1.
-const FIRST_NUMBER: u64 = 1 << 63;
 /// The most relays that a core broker runs for one leaf.
 const MAX_RELAYS: usize = 1_024;
 /// A relay that has not caught up is requested again after this long without a message.
@@ -99,7 +99,7 @@ impl Relay {
 
 /// Whether a message belongs to a relay, and not to the feed.
 pub(super) fn is_relay(feed: Position) -> bool {
-    feed.number >= FIRST_NUMBER
+    feed.number >= FIRST_RELAY_NUMBER
 }
 
 /// The key of a relay among the core broker's replays.
@@ -113,12 +113,7 @@ impl Broker {
         self.streams.replays.replays.get_mut(key)?.relay.as_mut()
     }
 
-    fn send_relay_parcel(&mut self, parcel: &Parcel) {
-        let id = self.frame_id();
-        self.send_parcel_up(id, parcel.to_bytes(Stream::Durable, None));
-    }
-
-    fn relay_id(&self, number: u64) -> Position {
+    fn own_position(&self, number: u64) -> Position {
         Position { incarnation: self.identity.incarnation, number }
     }
 
@@ -137,7 +132,7 @@ impl Broker {
         let since = replay.reaches_back(self.now) + self.config.publish_wait;
         let filter = Filter::clone(&replay.filter);
         let Some(relay) = &mut replay.relay else { return };
-        let number = FIRST_NUMBER + self.streams.relays.requests;
+        let number = FIRST_RELAY_NUMBER + self.streams.relays.requests;
         self.streams.relays.requests += 1;
         self.streams.relays.keys.insert(number, key.clone());
         let previous = std::mem::replace(&mut relay.number, number);
@@ -145,7 +140,8 @@ impl Broker {
         (relay.received, relay.acknowledged, relay.downtime) = (0, 0, Duration::ZERO);
         let after = relay.reached.iter().map(|(source, at)| (*source, *at)).collect();
         self.cancel_relay(previous);
-        self.send_relay_parcel(&Parcel::Relay(FeedRequest { feed: self.relay_id(number), since, after, filter }));
+        let request = FeedRequest { feed: self.own_position(number), since, after, filter };
+        self.send_parcel_up(Parcel::Relay(request).to_bytes(Stream::Durable, None));
         self.check_replay_soon(key);
     }
 
@@ -156,13 +152,9 @@ impl Broker {
 
     fn cancel_relay(&mut self, number: u64) {
         if self.streams.relays.keys.remove(&number).is_some() {
-            let (feed, filter) = (self.relay_id(number), Filter::never());
-            self.send_relay_parcel(&Parcel::Relay(FeedRequest {
-                feed,
-                since: Duration::ZERO,
-                after: Vec::new(),
-                filter,
-            }));
+            let (feed, filter) = (self.own_position(number), Filter::never());
+            let request = FeedRequest { feed, since: Duration::ZERO, after: Vec::new(), filter };
+            self.send_parcel_up(Parcel::Relay(request).to_bytes(Stream::Durable, None));
         }
     }
 
@@ -222,7 +214,8 @@ impl Broker {
         if relay.received >= relay.acknowledged + at_least {
             (relay.acknowledged, relay.active_at) = (relay.received, self.now);
             let (feed, number) = (relay.number, relay.received);
-            self.send_relay_parcel(&Parcel::RelayTaken { feed: self.relay_id(feed), number });
+            let ack = Parcel::RelayTaken { feed: self.own_position(feed), number };
+            self.send_parcel_up(ack.to_bytes(Stream::Durable, None));
             self.check_replay_soon(key);
         }
     }

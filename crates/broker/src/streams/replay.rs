@@ -9,12 +9,13 @@
 //! brings the events of other sources. A source that is a leaf broker must first answer a [`barrier`].
 
 use super::leaf_proxy::barrier;
-use super::parcel::{Age, Parcel, Step, Then};
 use super::reader::Reading;
 use super::relay::Relay;
-use super::{AGAIN, AGAIN_MAX, FOREVER, Stream, event_id, gap_between};
+use super::{AGAIN, AGAIN_MAX, FOREVER, event_id, gap_between};
 use crate::broker::Broker;
 use crate::common::{Wanted, Window};
+use crate::envelope::Stream;
+use crate::envelope::{Age, Parcel, Step, Then};
 use crate::interest::Asker;
 use crate::timers::Timer;
 use crate::{BrokerId, ClientId, Delivery, EventId, Gap, Output, OutputExt, Position, RequestId, Time};
@@ -564,7 +565,7 @@ impl Broker {
         self.send_down(leaf, id, parcel.to_bytes(Stream::Durable, Some(leaf)));
     }
 
-    /// Sends a leaf a message without an event: a position to continue after, or one of the [marks](super::parcel) at 0.0.
+    /// Sends a leaf a message without an event: a position to continue after, or one of the [marks](crate::envelope) at 0.0.
     fn send_mark(&mut self, key: &Key, id: EventId, age: Duration) {
         self.send_to_feed(key, id, 0, |feed, number| Parcel::Fed { feed, number, age, event: Bytes::new() });
     }

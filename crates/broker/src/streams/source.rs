@@ -3,11 +3,11 @@
 //! The stream of a leaf broker has its source there, and a broker of the core that [speaks for it](super::leaf_proxy). What is said here of
 //! sources holds for that one too.
 
-use super::parcel::{Parcel, Step, Then};
-use super::{AGAIN, AGAIN_MAX, Origin, Stream};
+use super::{AGAIN, AGAIN_MAX};
 use crate::broker::Broker;
+use crate::envelope::{Origin, Parcel, Step, Stream, Then};
 use crate::timers::Timer;
-use crate::{BrokerId, EventFrame, EventId, Position, ReliableStatus, Time};
+use crate::{BrokerId, EventId, Position, ReliableStatus, Time};
 use bytes::Bytes;
 use enroute_filter::Event;
 use smallvec::SmallVec;
@@ -374,8 +374,7 @@ impl Broker {
             }
         }
         if !plain.is_empty() {
-            let (hop_limit, event) = (self.hop_limit(), event.as_bytes().clone());
-            self.split(EventFrame { hop_limit, destinations: plain, id, event }, None);
+            self.send_to(plain, id, event.as_bytes().clone());
         }
         wanted.len()
     }

@@ -3,8 +3,9 @@
 //! A reader cannot know whether a source published anything after their last contact, so it reports a gap without an
 //! end. It keeps its position: if the source returns, the events still arrive, once and in order.
 
-use super::{Origin, Stream, event_id};
+use super::event_id;
 use crate::broker::Broker;
+use crate::envelope::{Origin, Stream};
 use crate::timers::Timer;
 use crate::{Gap, Output, Position};
 

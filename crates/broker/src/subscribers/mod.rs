@@ -9,7 +9,7 @@ pub use insertions::Insertions;
 
 use crate::broker::Broker;
 use crate::common::Room;
-use crate::groups::is_marked;
+use crate::envelope::is_marked;
 use crate::interest::{Asker, Interests, Subscribed};
 use crate::io::put;
 use crate::{ClientId, Command, Delivery, EventId, LinkId, Output, Refusal, Reply, RequestId, Time};

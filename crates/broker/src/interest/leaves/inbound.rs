@@ -6,7 +6,7 @@
 use super::Leaf;
 use crate::broker::Broker;
 use crate::common::Room;
-use crate::groups::is_of_group;
+use crate::envelope::is_of_group;
 use crate::interest::Asker;
 use crate::interest::Source;
 use crate::interest::sync::receiver::Taken;

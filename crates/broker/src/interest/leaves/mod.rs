@@ -10,9 +10,11 @@ pub(crate) use quench::DeferredAck;
 use crate::broker::Broker;
 use crate::interest::sync::receiver::{FilterSet, Received};
 use crate::routing::{LinkCounts, ScopeView};
-use crate::{AnnouncedFilter, BrokerId, EventId, LeafMessage, LeafStatus, LinkId, Message, Output, Time};
+use crate::{AnnouncedFilter, BrokerId, EventFrame, EventId, LeafMessage, LeafStatus, LinkId, Message, Output, Time};
+use bytes::Bytes;
 use enroute_filter::Filter;
 use quench::{Quench, Quenched};
+use smallvec::smallvec;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
@@ -185,6 +187,14 @@ impl Broker {
         if let Some(leaf) = self.leaves.by_link.get_mut(&link) {
             leaf.counts.control_sent += 1;
             self.out.push(Output::Send { link, message: Message::Leaf(message) });
+        }
+    }
+
+    /// Sends an encoded control message or reply to the leaf broker on a link, unless that broker is too old to know it.
+    pub(crate) fn send_to_child(&mut self, link: LinkId, id: EventId, event: Bytes) {
+        if let Some(leaf) = self.leaves.that_asks(link) {
+            let frame = EventFrame { hop_limit: 0, destinations: smallvec![leaf], id, event };
+            self.out.push(Output::Forward { link, frame });
         }
     }
 }

@@ -8,7 +8,7 @@
 //! revoked when it no longer is.
 
 use crate::broker::Broker;
-use crate::groups::{is_of_group, without_mark};
+use crate::envelope::{is_of_group, without_mark};
 use crate::interest::Source;
 use crate::interest::deadlines::Patience;
 use crate::interest::sync::sender::Told;

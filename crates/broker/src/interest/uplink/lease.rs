@@ -2,7 +2,7 @@
 //! the lease says for how long that can be relied on. See [`leaves`](crate::interest::leaves) for the other side.
 
 use crate::broker::Broker;
-use crate::interest::PARENT;
+use crate::envelope::reserved::PARENT;
 use crate::interest::leaves::DeferredAck;
 use crate::interest::sync::receiver::Taken;
 use crate::timers::Timer;

@@ -2,7 +2,8 @@
 
 use super::Uplink;
 use crate::broker::Broker;
-use crate::events::{MAX_UP, Sent};
+use crate::envelope::MAX_UP;
+use crate::events::Sent;
 use crate::{EventFrame, EventId, Output};
 use bytes::Bytes;
 use enroute_filter::Event;
@@ -47,19 +48,24 @@ impl Broker {
         self.uplink.as_ref().is_some_and(|uplink| uplink.parent_that_asks().is_some() && !uplink.path().is_empty())
     }
 
-    /// Sends up a word about a stream, if there is a way to the core. Says whether it was sent.
-    pub(crate) fn send_parcel_up(&mut self, id: EventId, parcel: Bytes) -> bool {
-        self.forward_up(EventFrame { hop_limit: MAX_UP, destinations: SmallVec::new(), id, event: parcel })
+    /// Sends a stream message to the core, if there is a path to it.
+    pub(crate) fn send_parcel_up(&mut self, parcel: Bytes) {
+        let id = self.frame_id();
+        self.send_stream_frame_up(id, parcel);
+    }
+
+    /// As [`Broker::send_parcel_up`], for a message that has the id of its event.
+    pub(crate) fn send_stream_frame_up(&mut self, id: EventId, event: Bytes) {
+        self.forward_up(EventFrame { hop_limit: MAX_UP, destinations: SmallVec::new(), id, event });
     }
 
     /// Sends a frame to the parent if that has a way to the core and knows what it is.
-    pub(crate) fn forward_up(&mut self, frame: EventFrame) -> bool {
+    pub(crate) fn forward_up(&mut self, frame: EventFrame) {
         let parent = self.uplink.as_mut().and_then(|uplink| uplink.parent.as_mut());
-        let Some(parent) = parent.filter(|it| it.attached && it.asks && !it.path.is_empty()) else { return false };
+        let Some(parent) = parent.filter(|it| it.attached && it.asks && !it.path.is_empty()) else { return };
         parent.counts.events_sent += 1;
         let frame = EventFrame { destinations: smallvec![parent.id], ..frame };
         self.out.push(Output::Forward { link: parent.link, frame });
-        true
     }
 
     /// Sends up what was kept.
@@ -90,5 +96,22 @@ impl Broker {
         if let Some(uplink) = &mut self.uplink {
             self.counters.lost_kept += uplink.outgoing.bound(events, bytes);
         }
+    }
+
+    /// Sends an encoded control message or reply to the parent. Returns false if there is none, or it is too old to know it.
+    pub(crate) fn send_to_parent(&mut self, id: EventId, event: Bytes, hop_limit: u16) -> bool {
+        let Some((link, parent)) = self.uplink.as_ref().and_then(Uplink::parent_that_asks) else { return false };
+        let frame = EventFrame { hop_limit, destinations: smallvec![parent], id, event };
+        self.out.push(Output::Forward { link, frame });
+        true
+    }
+
+    /// Sends the parent a control message that it does not forward. Returns false if there is no parent.
+    pub(crate) fn send_control_to_parent(&mut self, body: Bytes) -> bool {
+        if self.uplink.as_ref().and_then(Uplink::parent_that_asks).is_none() {
+            return false;
+        }
+        let id = self.frame_id();
+        self.send_to_parent(id, body, 0)
     }
 }

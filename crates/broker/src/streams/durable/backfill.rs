@@ -9,7 +9,8 @@
 
 use super::{Then, What};
 use crate::broker::Broker;
-use crate::streams::{Origin, Stream};
+use crate::envelope::reserved::LAST_BACKFILL_CLIENT;
+use crate::envelope::{Origin, Stream};
 use crate::{BrokerId, ClientId, EventId, Output, Position, RequestId, Time};
 use enroute_filter::{Event, Filter};
 use std::collections::{BTreeMap, BTreeSet};
@@ -61,7 +62,7 @@ impl Broker {
     }
 
     pub(crate) fn is_backfill(&self, client: ClientId) -> bool {
-        u64::MAX - client.0 < self.storage.backfills.started
+        LAST_BACKFILL_CLIENT - client.0 < self.storage.backfills.started
     }
 
     /// Starts the replay that a subscription's ledger asks for, if it asks for one and none runs. With
@@ -85,7 +86,7 @@ impl Broker {
         // The subscription reads this broker's own events straight from the log.
         after.extend(self.storage.ledger.publishes.then(|| self.own_id(self.storage.stored)));
         let filter = Filter::clone(&subscription.filter);
-        let client = ClientId(u64::MAX - self.storage.backfills.started);
+        let client = ClientId(LAST_BACKFILL_CLIENT - self.storage.backfills.started);
         self.storage.backfills.started += 1;
         let backfill = Backfill {
             name: name.clone(),

@@ -3,7 +3,7 @@
 //! An entry is a [`What`] in bincode, followed by the event if it has one. Released variants never change, and new ones
 //! are added at the end.
 
-use crate::streams::{Origin, Stream};
+use crate::envelope::{Origin, Stream};
 use crate::{BrokerId, EventId, Gap, Position, Time};
 use bincode::config::{Configuration, Limit, LittleEndian, Varint};
 use bytes::Bytes;

@@ -10,17 +10,14 @@
 use super::redelivery::Due;
 use crate::BrokerId;
 use crate::broker::Broker;
+use crate::envelope::reserved::{DELETED_BIT, HOME_BIT};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
 use xxhash_rust::xxh3::xxh3_64;
 
-/// Marks a search by a broker that has the subscription.
-const IS_HOME: u64 = 1 << 63;
-/// Marks a search by a broker that has deleted it.
-const IS_DELETED: u64 = 1 << 62;
-const HASH_BITS: u64 = IS_DELETED - 1;
+const HASH_BITS: u64 = DELETED_BIT - 1;
 
 /// The most names that are remembered of all other brokers together.
 const MAX_KNOWN: usize = 1 << 20;
@@ -47,7 +44,7 @@ pub(super) fn is_announcement(number: u64) -> bool {
 
 /// Whether an announcement says that its sender has the subscription.
 pub(super) fn is_claim(number: u64) -> bool {
-    number & IS_HOME != 0
+    number & HOME_BIT != 0
 }
 
 impl Homes {
@@ -84,7 +81,7 @@ impl Broker {
     /// Tells all reachable brokers that a subscription exists here, or has been deleted.
     pub(super) fn announce_home(&mut self, name: &str, exists: bool) {
         let others = self.mesh.topology().reachable().filter(|broker| self.knows_streams(*broker)).collect();
-        self.send_search(if exists { IS_HOME } else { IS_DELETED } | hash_of(name), name, &others);
+        self.send_search(if exists { HOME_BIT } else { DELETED_BIT } | hash_of(name), name, &others);
     }
 
     /// Starts to tell a broker that has become reachable all names.
@@ -107,7 +104,7 @@ impl Broker {
             let names = self.storage.ledger.subscriptions.range::<Arc<str>, _>(rest).map(|(name, _)| name.clone());
             let mut names: Vec<Arc<str>> = names.take(BATCH_SIZE).collect();
             for name in &names {
-                self.send_search(IS_HOME | hash_of(name), name, &[broker].into());
+                self.send_search(HOME_BIT | hash_of(name), name, &[broker].into());
             }
             if names.len() == BATCH_SIZE {
                 self.storage.homes.progress.insert(broker, names.pop());

@@ -6,7 +6,7 @@ use super::scan::{Outcome, Scan, Task};
 use super::{Entry, Read, Then, What};
 use crate::broker::Broker;
 use crate::common::is_over;
-use crate::streams::Stream;
+use crate::envelope::Stream;
 use crate::{
     After, ClientId, EventId, Gap, PeekedEvent, Position, Refusal, RejectionKind, Reply, ReplyExt, RequestId,
     StartPosition, Time,

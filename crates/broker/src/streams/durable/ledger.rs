@@ -6,7 +6,7 @@
 use super::acked::{Done, before};
 use super::entry::{Entry, Eviction, Reach, Seek, Settings, What, decode, encode};
 use super::history::History;
-use crate::streams::{Origin, Stream};
+use crate::envelope::{Origin, Stream};
 use crate::{BrokerId, EventId, Gap, Position, Time, chain_digest};
 use bytes::Bytes;
 use enroute_filter::{Event, Filter};

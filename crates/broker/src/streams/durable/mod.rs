@@ -29,12 +29,12 @@ mod subscriptions;
 
 pub(crate) use entry::{Entry, What};
 pub(crate) use history::History;
-pub(crate) use search::is_about_search;
 
 use crate::broker::Broker;
 use crate::common::Wanted;
+use crate::envelope::{Origin, Stream};
 use crate::interest::Asker;
-use crate::streams::{Answer, Origin, Stream};
+use crate::streams::Answer;
 use crate::timers::Timer;
 use crate::{
     After, BrokerId, ClientId, EventId, Fetched, Gap, Notice, Output, Position, Recovered, Refusal, Reply, ReplyExt,

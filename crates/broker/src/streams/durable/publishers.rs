@@ -3,7 +3,7 @@
 
 use super::{Then, What};
 use crate::broker::Broker;
-use crate::streams::{Stream, largest_event};
+use crate::envelope::{Stream, largest_event};
 use crate::subscribers::ANY_TIME;
 use crate::{
     ClientId, EventId, Output, Position, ProducerInfo, Receipt, Refusal, RejectionKind, Reply, ReplyExt, RequestId,

@@ -6,21 +6,13 @@
 
 use super::{Then, What};
 use crate::broker::Broker;
-use crate::streams::largest_event;
+use crate::envelope::largest_event;
+use crate::envelope::reserved::attribute::{EVENT, FAILED, ORIGINAL_PREFIX, REASON};
 use crate::timers::Timer;
 use crate::{ClientId, EventId, Output, Position, Refusal, Reply, RequestId, Time};
 use enroute_filter::{Event, Limits};
 use std::sync::Arc;
 use std::time::Duration;
-
-/// The attribute of a dead letter that names its subscription.
-const FAILED: &str = "enroute.failed";
-/// The attribute with the last consumer's reason.
-const REASON: &str = "enroute.reason";
-/// The attribute with the id of the original event.
-const EVENT: &str = "enroute.event";
-/// The prefix of the original attributes, so that the original subscribers do not match the dead letter.
-const ORIGINAL_PREFIX: &str = "failed.";
 
 const MAX_REASON_BYTES: usize = 256;
 

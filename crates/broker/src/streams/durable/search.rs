@@ -2,23 +2,17 @@
 //!
 //! Clients that ask at several brokers at once, before there is one, are to end up at the same: a broker that has told its client that
 //! there is none counts as having it soon. Of two that ask each other at the same time that is the one with the lower id.
-//!
-//! Both words are the bodies of event frames, which brokers on the way do not look into: the byte that all [parcels](crate::is_parcel) begin
-//! with, a byte for the kind, and the number of the question in eight bytes; then the name, or a byte with the answer.
 
 use super::homes::{is_announcement, is_claim};
 use crate::broker::Broker;
-use crate::streams::PARCEL;
+use crate::envelope::{Location, LookupMessage};
+
 use crate::timers::Timer;
-use crate::{BrokerId, ClientId, EventFrame, Home, Output, Refusal, RejectionKind, Reply, RequestId, Time};
-use bytes::Bytes;
+use crate::{BrokerId, ClientId, Home, Output, Refusal, RejectionKind, Reply, RequestId, Time};
 use smallvec::smallvec;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
-
-const WHERE: u8 = 80;
-const ANSWER: u8 = 81;
 
 /// Who has not answered by then is asked once more.
 const PATIENCE: Duration = Duration::from_secs(2);
@@ -43,23 +37,6 @@ struct Search {
     found: [Vec<BrokerId>; 2],
     until: Time,
     is_last_try: bool,
-}
-
-/// What a broker answers.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Answer {
-    No,
-    Here,
-    Soon,
-}
-
-fn word(kind: u8, number: u64, rest: &[u8]) -> Bytes {
-    [&[PARCEL, kind], &number.to_le_bytes()[..], rest].concat().into()
-}
-
-/// Whether the body of an event frame is about a search.
-pub(crate) fn is_about_search(body: &[u8]) -> bool {
-    matches!(body, [PARCEL, WHERE | ANSWER, ..])
 }
 
 impl Searches {
@@ -114,48 +91,49 @@ impl Broker {
 
     pub(super) fn send_search(&mut self, number: u64, name: &str, to: &BTreeSet<BrokerId>) {
         if !to.is_empty() && self.uplink.is_none() {
-            let (destinations, event) = (to.iter().copied().collect(), word(WHERE, number, name.as_bytes()));
-            let (id, hop_limit) = (self.frame_id(), self.hop_limit());
-            self.split(EventFrame { hop_limit, destinations, id, event }, None);
+            let query = LookupMessage::Query { number, name: name.into() };
+            self.send_control(to.iter().copied().collect(), query.to_bytes());
         }
     }
 
     /// Another broker asks, or has answered.
-    pub(crate) fn on_search(&mut self, frame: &EventFrame) {
-        let from = frame.id.origin;
-        let Some((&number, rest)) = frame.event[2..].split_first_chunk() else { return self.counters.strays += 1 };
-        let number = u64::from_le_bytes(number);
-        let is_here = rest == [Answer::Here as u8];
-        if is_announcement(number) {
-            self.storage.homes.on_announcement(number, from, (frame.event[1] == ANSWER).then_some(is_here));
-            if frame.event[1] == WHERE && is_claim(number) {
-                self.note_remote_home(from);
+    pub(crate) fn on_search(&mut self, from: BrokerId, message: LookupMessage) {
+        match message {
+            LookupMessage::Query { number, name } => {
+                if is_announcement(number) {
+                    self.storage.homes.on_announcement(number, from, None);
+                }
+                if is_claim(number) {
+                    self.note_remote_home(from);
+                }
+                let answer = LookupMessage::Answer { number, location: self.whether_here(&name, from) };
+                self.send_control(smallvec![from], answer.to_bytes());
             }
+            LookupMessage::Answer { number, location } if is_announcement(number) => {
+                self.storage.homes.on_announcement(number, from, Some(location == Location::Here))
+            }
+            LookupMessage::Answer { number, location } => self.on_location(from, number, location),
         }
-        if frame.event[1] == WHERE {
-            let answer = std::str::from_utf8(rest).map_or(Answer::No, |name| self.whether_here(name, from));
-            let (id, hop_limit) = (self.frame_id(), self.hop_limit());
-            let event = word(ANSWER, number, &[answer as u8]);
-            self.split(EventFrame { hop_limit, destinations: smallvec![from], id, event }, None);
-            return;
-        }
+    }
+
+    fn on_location(&mut self, from: BrokerId, number: u64, location: Location) {
         let Some(search) = self.storage.searches.open.get_mut(&number) else { return };
         let Some(silent) = &mut search.silent else { return };
         if !silent.remove(&from) {
             return;
         }
-        self.storage.homes.learn(&search.name, from, is_here);
-        match rest {
-            [answer] if *answer == Answer::Here as u8 => search.found[0].push(from),
-            [answer] if *answer == Answer::Soon as u8 => search.found[1].push(from),
-            _ => {}
+        self.storage.homes.learn(&search.name, from, location == Location::Here);
+        match location {
+            Location::Here => search.found[0].push(from),
+            Location::Soon => search.found[1].push(from),
+            Location::No => {}
         }
         if silent.is_empty() {
             self.end_search(number);
         }
     }
 
-    fn whether_here(&self, name: &str, asker: BrokerId) -> Answer {
+    fn whether_here(&self, name: &str, asker: BrokerId) -> Location {
         let open = &self.storage.searches.open;
         // Who has been answered by the asker knows that this is not the place; the asker will hear that it is here.
         let goes_first = |search: &Search| match &search.silent {
@@ -163,15 +141,15 @@ impl Broker {
             None => false,
         };
         if !self.storage.is_there {
-            Answer::No
+            Location::No
         } else if self.storage.ledger.subscriptions.contains_key(name) {
-            Answer::Here
+            Location::Here
         } else if self.storage.searches.expects(name, self.now)
             || open.values().any(|search| *search.name == *name && goes_first(search))
         {
-            Answer::Soon
+            Location::Soon
         } else {
-            Answer::No
+            Location::No
         }
     }
 

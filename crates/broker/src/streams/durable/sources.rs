@@ -5,7 +5,7 @@
 
 use super::{Then, What};
 use crate::broker::Broker;
-use crate::streams::Stream;
+use crate::envelope::Stream;
 use crate::{BrokerId, Position};
 use std::time::Duration;
 

@@ -3,15 +3,13 @@
 //! A filter of a group has one more constraint, on an attribute that no event has. So brokers that do not know groups hold it, and
 //! nothing matches it. The attribute's name says which group it is, at which broker, and how many members want this.
 
+use super::reserved::attribute::{GROUP_PREFIX, INTERNAL_PREFIX};
 use crate::{AnnouncedFilter, BrokerId};
 use enroute_filter::{Conjunction, Constraint, Filter, Test};
 use std::sync::Arc;
 
-/// No attribute that people use begins like this, and it is the first in every order.
-const BEGIN: &str = "\u{1}group\u{1}";
-
 /// Bytes that the names of a group and of the attribute that orders it may have together.
-pub(super) const MAX_NAMES: usize = 200;
+pub(crate) const MAX_NAMES: usize = 200;
 
 /// Members of a group at one broker.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -22,29 +20,29 @@ pub(crate) struct Mark {
     pub(crate) members: u32,
     /// The attribute whose values each go to one member.
     pub(crate) by: Option<Arc<str>>,
-    /// Whether the broker confirms [keyed](super::keyed) shares. It is written as a leading zero of `members`, which
+    /// Whether the broker confirms [keyed](crate::groups) shares. It is written as a leading zero of `members`, which
     /// brokers of release 0.1.1 read as the same number.
     pub(crate) confirms: bool,
 }
 
 impl Mark {
     /// A filter of the group, as it is announced.
-    pub(super) fn put_on(&self, conjunction: &Conjunction) -> Option<Conjunction> {
+    pub(crate) fn put_on(&self, conjunction: &Conjunction) -> Option<Conjunction> {
         let Mark { group, broker, members, by, confirms } = self;
         let (flag, by) = (if *confirms { "0" } else { "" }, by.as_deref().unwrap_or_default());
-        let name = format!("{BEGIN}{broker}\u{1}{flag}{members}\u{1}{by}\u{1}{group}");
+        let name = format!("{GROUP_PREFIX}{broker}\u{1}{flag}{members}\u{1}{by}\u{1}{group}");
         let mark = Constraint::new(name, Test::Present);
         Conjunction::new(conjunction.constraints().iter().cloned().chain([mark]))
     }
 
     /// The mark of an announced filter, and the filter without it; none if it is no group's.
-    pub(super) fn take_off(filter: &AnnouncedFilter) -> Option<(Mark, Conjunction)> {
+    pub(crate) fn take_off(filter: &AnnouncedFilter) -> Option<(Mark, Conjunction)> {
         if !is_of_group(filter) {
             return None;
         }
         let conjunction = filter.conjunction().ok()?;
         let (first, rest) = conjunction.constraints().split_first()?;
-        let mut parts = first.attribute().strip_prefix(BEGIN)?.splitn(4, '\u{1}');
+        let mut parts = first.attribute().strip_prefix(GROUP_PREFIX)?.splitn(4, '\u{1}');
         let broker = BrokerId(u64::from_str_radix(parts.next()?, 16).ok()?);
         let count = parts.next()?;
         let (members, confirms) = (count.parse().ok()?, count.starts_with('0'));
@@ -56,8 +54,8 @@ impl Mark {
 
 /// Whether a filter that has been announced is of a group: mostly it is not, and need not be read to see that.
 pub(crate) fn is_of_group(filter: &AnnouncedFilter) -> bool {
-    let begin = &filter.0[..filter.0.len().min(BEGIN.len() + 16)];
-    begin.windows(BEGIN.len()).any(|bytes| bytes == BEGIN.as_bytes())
+    let begin = &filter.0[..filter.0.len().min(GROUP_PREFIX.len() + 16)];
+    begin.windows(GROUP_PREFIX.len()).any(|bytes| bytes == GROUP_PREFIX.as_bytes())
 }
 
 /// What a filter that has been announced lets through, whoever it is for.
@@ -68,11 +66,11 @@ pub(crate) fn without_mark(filter: &AnnouncedFilter) -> Conjunction {
 /// Whether a client pretends to be a broker.
 pub(crate) fn is_marked(filter: &Filter) -> bool {
     let mut firsts = filter.conjunctions().iter().filter_map(|conjunction| conjunction.constraints().first());
-    firsts.any(|first| first.attribute().starts_with('\u{1}'))
+    firsts.any(|first| first.attribute().starts_with(INTERNAL_PREFIX))
 }
 
 /// So many members are told of for as many as there are: not each one that comes or goes is news to everybody.
-pub(super) fn about(members: usize) -> u32 {
+pub(crate) fn about(members: usize) -> u32 {
     let members = u32::try_from(members).unwrap_or(u32::MAX);
     let dropped = (u32::BITS - members.leading_zeros()).saturating_sub(3);
     members >> dropped << dropped

@@ -5,23 +5,20 @@
 //! A byte that no event begins with, a byte for the kind, then the numbers of the kind with eight bytes each,
 //! little-endian, then the event, if there is one. A [`Position`] is two numbers.
 //!
-//! | kind | numbers |
+//! | [kind](super::reserved::stream_kind) | numbers |
 //! | --- | --- |
-//! | 0 invitation | invitation |
-//! | 1 question | invitation, question, after, microseconds |
-//! | 2 live event | previous |
-//! | 3 to 6 step: on, more, live, lost | question, previous, at, microseconds |
-//! | 7 taken | upto |
-//! | 8 question of a replay | question, after, microseconds; then the filter |
-//! | 9 to 12 step of a replay | as other steps |
-//! | 13 offer | invitation, head |
-//! | 14 away | invitation |
-//! | 72 feed | feed, microseconds, how many sources; of each its id and a position; then the filter |
-//! | 73 fed | feed, number, microseconds |
-//! | 74 missing | feed, after, number |
-//! | 75 relay | as feed |
-//! | 76 relay taken | feed, number |
-//! | 77 relay status | feed, number, 1 if it has caught up |
+//! | invite, away | invitation |
+//! | fetch | invitation, request, after, microseconds |
+//! | live | previous |
+//! | fetch response, replay response | request, previous, at, microseconds |
+//! | ack | upto |
+//! | replay | request, after, microseconds; then the filter |
+//! | offer | invitation, head |
+//! | feed, relay | feed, microseconds, number of sources; the id and position of each; then the filter |
+//! | feed event | feed, number, microseconds |
+//! | feed gap | feed, after, number |
+//! | relay ack | feed, number |
+//! | relay status | feed, number, 1 if the relay has caught up |
 //!
 //! These are about the stream of reliable events; 16 is added to the kind for that of durable ones. If 32 is added, a broker's id follows in
 //! eight bytes: that of the leaf broker whose stream this is about, or of whom a leaf broker speaks to.
@@ -37,19 +34,14 @@
 //! | fed, from the leaf itself | The leaf has been sent a position for every reachable source. |
 //! | missing | The source is unreachable. |
 
-use super::Stream;
+use super::reserved::CONTROL_MARKER;
+use super::reserved::stream_kind::*;
 use crate::{BrokerId, EventFrame, Position};
 use bytes::Bytes;
 use enroute_filter::{Event, Filter, Limit};
+use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
-
-/// No event begins with it. Kinds 64 to 67 are about [groups](crate::groups), 80 and 81 about searches for durable subscriptions.
-pub(crate) const PARCEL: u8 = 0xe5;
-/// Added to the kind of what is about durable events.
-const DURABLE: u8 = 16;
-/// Added to the kind where a broker is named.
-const NAMED: u8 = 32;
 
 /// The most bytes before an event.
 const HEADER: usize = 2 + 8 * 8;
@@ -67,13 +59,13 @@ pub(crate) fn as_durable(event: &Event) -> Bytes {
 
 /// Whether the body of an event frame is no event but what two brokers have to say about a stream of events.
 pub fn is_parcel(body: &[u8]) -> bool {
-    body.first() == Some(&PARCEL)
+    body.first() == Some(&CONTROL_MARKER)
 }
 
 /// If it is the first word that a broker hears of the reliable events of another one: of which one, and in which life.
 pub fn invites_to(frame: &EventFrame) -> Option<(BrokerId, u64)> {
     match Parcel::read(&frame.event)? {
-        (Stream::Reliable, named, Parcel::Invite { invitation }) => {
+        StreamEnvelope { stream: Stream::Reliable, named, parcel: Parcel::Invite { invitation } } => {
             Some((named.unwrap_or(frame.id.origin), invitation.incarnation))
         }
         _ => None,
@@ -82,7 +74,7 @@ pub fn invites_to(frame: &EventFrame) -> Option<(BrokerId, u64)> {
 
 /// The event that a word about a stream brings, and the same word without it: who gets that goes on behind the event.
 pub(crate) fn take_event(body: &Bytes) -> Option<(Bytes, Bytes)> {
-    let (stream, named, mut parcel) = Parcel::read(body)?;
+    let StreamEnvelope { stream, named, mut parcel } = Parcel::read(body)?;
     let event = match &mut parcel {
         Parcel::Live { event, .. } | Parcel::Fed { event, .. } => event,
         Parcel::Step(step) | Parcel::Replayed(step) => &mut step.event,
@@ -92,40 +84,65 @@ pub(crate) fn take_event(body: &Bytes) -> Option<(Bytes, Bytes)> {
     Some((event, parcel.to_bytes(stream, named)))
 }
 
+/// What a broker publishes with the same promise.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) enum Stream {
+    /// It lives as long as the broker.
+    Reliable,
+    /// It is in the log, and goes on when the broker starts again.
+    Durable,
+}
+
+impl Stream {
+    pub(crate) const ALL: [Stream; 2] = [Stream::Reliable, Stream::Durable];
+}
+
+/// A stream of another broker.
+pub(crate) type Origin = (BrokerId, Stream);
+
+/// A stream message with the stream that it concerns.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct StreamEnvelope {
+    pub(crate) stream: Stream,
+    /// The leaf broker that owns the stream, or the broker that a leaf addresses.
+    pub(crate) named: Option<BrokerId>,
+    pub(crate) parcel: Parcel,
+}
+
 /// The time since an event was published.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Age {
+pub(crate) struct Age {
     /// The part during which its source was running. A monotonic clock measures it, so it is never too long.
-    pub(super) running: Duration,
+    pub(crate) running: Duration,
     /// The part during which its source was down. The wall clock measures it, so it can be wrong either way.
     /// The time that an event waited at an offline leaf counts here too.
-    pub(super) downtime: Duration,
+    pub(crate) downtime: Duration,
 }
 
 impl Age {
-    pub(super) fn running(running: Duration) -> Age {
+    pub(crate) fn running(running: Duration) -> Age {
         Age { running, downtime: Duration::ZERO }
     }
 
-    pub(super) fn total(self) -> Duration {
+    pub(crate) fn total(self) -> Duration {
         self.running.saturating_add(self.downtime)
     }
 }
 
 /// A leaf broker's request for the durable events that match a filter.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct FeedRequest {
+pub(crate) struct FeedRequest {
     /// Identifies the request.
-    pub(super) feed: Position,
+    pub(crate) feed: Position,
     /// How far to reach back for the sources that `after` does not name.
-    pub(super) since: Duration,
-    pub(super) after: Vec<(BrokerId, Position)>,
-    pub(super) filter: Filter,
+    pub(crate) since: Duration,
+    pub(crate) after: Vec<(BrokerId, Position)>,
+    pub(crate) filter: Filter,
 }
 
 /// What follows a step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Then {
+pub(crate) enum Then {
     /// The next step of the same answer.
     On,
     /// Nothing until the reader asks for more.
@@ -142,32 +159,32 @@ impl Then {
 
 /// From one position to the next: there is nothing for the reader in between.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Step {
+pub(crate) struct Step {
     /// The question that this answers.
-    pub(super) question: Position,
-    pub(super) previous: Position,
-    pub(super) at: Position,
+    pub(crate) question: Position,
+    pub(crate) previous: Position,
+    pub(crate) at: Position,
     /// How long ago the event was published.
-    pub(super) age: Duration,
-    pub(super) then: Then,
+    pub(crate) age: Duration,
+    pub(crate) then: Then,
     /// The event at this position, if it is for the reader; else empty.
-    pub(super) event: Bytes,
+    pub(crate) event: Bytes,
 }
 
 impl Step {
     /// A step that leads nowhere, and announces the source's downtime since the following events.
-    pub(super) fn of_downtime(question: Position, downtime: Duration) -> Step {
+    pub(crate) fn of_downtime(question: Position, downtime: Duration) -> Step {
         let nowhere = Position::default();
         Step { question, previous: nowhere, at: nowhere, age: downtime, then: Then::On, event: Bytes::new() }
     }
 
     /// The inverse of [`Step::of_downtime`].
-    pub(super) fn downtime(&self) -> Option<Duration> {
+    pub(crate) fn downtime(&self) -> Option<Duration> {
         (self.at == Position::default() && self.then == Then::On).then_some(self.age)
     }
 
     /// Whether a reader at this position takes the step. A gap can lead back to a lower position.
-    pub(super) fn follows(&self, reached: Position) -> bool {
+    pub(crate) fn follows(&self, reached: Position) -> bool {
         let leads_back = self.then == Then::Lost && self.previous == reached && self.at < reached;
         leads_back || (self.previous <= reached && reached < self.at)
     }
@@ -175,7 +192,7 @@ impl Step {
 
 /// See the module's page.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Parcel {
+pub(crate) enum Parcel {
     /// The source has a stream, and the reader has not asked for it yet.
     Invite { invitation: Position },
     /// The reader asks for all that is for it after a position; at first contact for what was published since that long.
@@ -211,75 +228,78 @@ pub(super) enum Parcel {
 
 impl Parcel {
     /// About the stream of the broker that is named, or else of whoever says or is told this.
-    pub(super) fn to_bytes(&self, stream: Stream, named: Option<BrokerId>) -> Bytes {
-        let head = Head { named, of: if stream == Stream::Durable { DURABLE } else { 0 } };
+    pub(crate) fn to_bytes(&self, stream: Stream, named: Option<BrokerId>) -> Bytes {
+        let head = Head { named, of: if stream == Stream::Durable { DURABLE_FLAG } else { 0 } };
         match self {
-            Parcel::Invite { invitation } => head.write(0, &[*invitation], [], &[]),
+            Parcel::Invite { invitation } => head.write(INVITE, &[*invitation], [], &[]),
             Parcel::Ask { invitation, question, after, since } => {
-                head.write(1, &[*invitation, *question, *after], [micros(*since)], &[])
+                head.write(FETCH, &[*invitation, *question, *after], [micros(*since)], &[])
             }
-            Parcel::Live { previous, event } => head.write(2, &[*previous], [], event),
-            Parcel::Step(step) => head.write_step(3, step),
-            Parcel::Taken { upto } => head.write(7, &[*upto], [], &[]),
+            Parcel::Live { previous, event } => head.write(LIVE, &[*previous], [], event),
+            Parcel::Step(step) => head.write_step(FETCH_RESPONSE, step),
+            Parcel::Taken { upto } => head.write(ACK, &[*upto], [], &[]),
             Parcel::Replay { question, after, since, filter } => {
-                head.write(8, &[*question, *after], [micros(*since)], &filter.to_bytes())
+                head.write(REPLAY, &[*question, *after], [micros(*since)], &filter.to_bytes())
             }
-            Parcel::Replayed(step) => head.write_step(9, step),
-            Parcel::Offer { invitation, head: upto } => head.write(13, &[*invitation, *upto], [], &[]),
-            Parcel::Away { invitation } => head.write(14, &[*invitation], [], &[]),
-            Parcel::Feed(request) => head.write_request(72, request),
-            Parcel::Relay(request) => head.write_request(75, request),
-            Parcel::RelayTaken { feed, number } => head.write(76, &[*feed], [*number], &[]),
+            Parcel::Replayed(step) => head.write_step(REPLAY_RESPONSE, step),
+            Parcel::Offer { invitation, head: upto } => head.write(OFFER, &[*invitation, *upto], [], &[]),
+            Parcel::Away { invitation } => head.write(AWAY, &[*invitation], [], &[]),
+            Parcel::Feed(request) => head.write_request(FEED, request),
+            Parcel::Relay(request) => head.write_request(RELAY, request),
+            Parcel::RelayTaken { feed, number } => head.write(RELAY_ACK, &[*feed], [*number], &[]),
             Parcel::RelayStatus { feed, number, is_caught_up } => {
-                head.write(77, &[*feed], [*number, u64::from(*is_caught_up)], &[])
+                head.write(RELAY_STATUS, &[*feed], [*number, u64::from(*is_caught_up)], &[])
             }
-            Parcel::Fed { feed, number, age, event } => head.write(73, &[*feed], [*number, micros(*age)], event),
-            Parcel::Missing { feed, number, after } => head.write(74, &[*feed, *after], [*number], &[]),
+            Parcel::Fed { feed, number, age, event } => {
+                head.write(FEED_EVENT, &[*feed], [*number, micros(*age)], event)
+            }
+            Parcel::Missing { feed, number, after } => head.write(FEED_GAP, &[*feed, *after], [*number], &[]),
         }
     }
 
     /// None if it is of a kind that is not known here, or cut short.
-    pub(super) fn read(body: &Bytes) -> Option<(Stream, Option<BrokerId>, Parcel)> {
+    pub(crate) fn read(body: &Bytes) -> Option<StreamEnvelope> {
         let kind = *body.get(1)?;
-        let stream = if kind & DURABLE == 0 { Stream::Reliable } else { Stream::Durable };
+        let stream = if kind & DURABLE_FLAG == 0 { Stream::Reliable } else { Stream::Durable };
         let mut rest = body.slice(2..);
         let mut number = || {
             let bytes = rest.first_chunk::<8>().copied()?;
             rest = rest.slice(8..);
             Some(u64::from_le_bytes(bytes))
         };
-        let named = if kind & NAMED == 0 { None } else { Some(BrokerId(number()?)) };
+        let named = if kind & NAMED_FLAG == 0 { None } else { Some(BrokerId(number()?)) };
         let mut position = || Some(Position { incarnation: number()?, number: number()? });
-        let parcel = match kind & !(DURABLE | NAMED) {
-            0 => Parcel::Invite { invitation: position()? },
-            1 => Parcel::Ask {
+        let parcel = match kind & !(DURABLE_FLAG | NAMED_FLAG) {
+            INVITE => Parcel::Invite { invitation: position()? },
+            FETCH => Parcel::Ask {
                 invitation: position()?,
                 question: position()?,
                 after: position()?,
                 since: Duration::from_micros(number()?),
             },
-            2 => Parcel::Live { previous: position()?, event: rest },
-            kind @ (3..=6 | 9..=12) => {
+            LIVE => Parcel::Live { previous: position()?, event: rest },
+            kind @ (FETCH_RESPONSE..ACK | REPLAY_RESPONSE..OFFER) => {
+                let first = if kind < REPLAY_RESPONSE { FETCH_RESPONSE } else { REPLAY_RESPONSE };
                 let step = Step {
                     question: position()?,
                     previous: position()?,
                     at: position()?,
                     age: Duration::from_micros(number()?),
-                    then: Then::ALL[usize::from((kind - 3) % 6)],
+                    then: Then::ALL[usize::from(kind - first)],
                     event: rest,
                 };
-                if kind < 9 { Parcel::Step(step) } else { Parcel::Replayed(step) }
+                if first == FETCH_RESPONSE { Parcel::Step(step) } else { Parcel::Replayed(step) }
             }
-            7 => Parcel::Taken { upto: position()? },
-            8 => Parcel::Replay {
+            ACK => Parcel::Taken { upto: position()? },
+            REPLAY => Parcel::Replay {
                 question: position()?,
                 after: position()?,
                 since: Duration::from_micros(number()?),
                 filter: Arc::new(Filter::from_bytes(&rest).ok()?),
             },
-            13 => Parcel::Offer { invitation: position()?, head: position()? },
-            14 => Parcel::Away { invitation: position()? },
-            kind @ (72 | 75) => {
+            OFFER => Parcel::Offer { invitation: position()?, head: position()? },
+            AWAY => Parcel::Away { invitation: position()? },
+            kind @ (FEED | RELAY) => {
                 let (feed, since) = (position()?, Duration::from_micros(number()?));
                 let count = number()?;
                 // Each takes 24 bytes, so that the body bounds them.
@@ -289,20 +309,20 @@ impl Parcel {
                     after.push((source, Position { incarnation, number: number()? }));
                 }
                 let request = FeedRequest { feed, since, after, filter: Filter::from_bytes(&rest).ok()? };
-                if kind == 72 { Parcel::Feed(request) } else { Parcel::Relay(request) }
+                if kind == FEED { Parcel::Feed(request) } else { Parcel::Relay(request) }
             }
-            73 => {
+            FEED_EVENT => {
                 Parcel::Fed { feed: position()?, number: number()?, age: Duration::from_micros(number()?), event: rest }
             }
-            74 => {
+            FEED_GAP => {
                 let (feed, after) = (position()?, position()?);
                 Parcel::Missing { feed, number: number()?, after }
             }
-            76 => Parcel::RelayTaken { feed: position()?, number: number()? },
-            77 => Parcel::RelayStatus { feed: position()?, number: number()?, is_caught_up: number()? != 0 },
+            RELAY_ACK => Parcel::RelayTaken { feed: position()?, number: number()? },
+            RELAY_STATUS => Parcel::RelayStatus { feed: position()?, number: number()?, is_caught_up: number()? != 0 },
             _ => return None,
         };
-        Some((stream, named, parcel))
+        Some(StreamEnvelope { stream, named, parcel })
     }
 }
 
@@ -316,7 +336,7 @@ impl Head {
     /// Positions, more numbers, and what is left.
     fn write(&self, kind: u8, positions: &[Position], more: impl IntoIterator<Item = u64>, rest: &[u8]) -> Bytes {
         let mut bytes = Vec::with_capacity(HEADER + rest.len());
-        bytes.extend([PARCEL, kind + self.of + if self.named.is_some() { NAMED } else { 0 }]);
+        bytes.extend([CONTROL_MARKER, kind + self.of + if self.named.is_some() { NAMED_FLAG } else { 0 }]);
         let numbers = positions.iter().flat_map(|position| [position.incarnation, position.number]);
         let named = self.named.map(|broker| broker.0).into_iter();
         named.chain(numbers).chain(more).for_each(|number| bytes.extend(number.to_le_bytes()));
@@ -373,10 +393,10 @@ mod tests {
             for named in [None, Some(BrokerId(7))] {
                 let bytes = parcel.to_bytes(stream, named);
                 assert!(is_parcel(&bytes));
-                assert_eq!(Parcel::read(&bytes), Some((stream, named, parcel.clone())));
+                assert_eq!(Parcel::read(&bytes), Some(StreamEnvelope { stream, named, parcel: parcel.clone() }));
                 (0..18).for_each(|length| assert_eq!(Parcel::read(&bytes.slice(..length)), None));
             }
         }
-        assert_eq!(Parcel::read(&Bytes::from_static(&[PARCEL, 15, 0, 0, 0, 0, 0, 0, 0, 0])), None);
+        assert_eq!(Parcel::read(&Bytes::from_static(&[CONTROL_MARKER, 15, 0, 0, 0, 0, 0, 0, 0, 0])), None);
     }
 }

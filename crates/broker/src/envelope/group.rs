@@ -7,38 +7,30 @@
 //! that chooses, and the one that it has chosen; all these of eight bytes; how often it has, one byte; the length of the group's name,
 //! one byte, and the name; how many brokers have said that nobody there wants it, one byte, and these, eight bytes each; then the event.
 //!
-//! A [keyed](super::keyed) share that is to be confirmed has its own two kinds, and eight bytes of the key's hash before
+//! A [keyed](crate::groups) share that is to be confirmed has its own two kinds, and eight bytes of the key's hash before
 //! the event. A confirmation has the id of the event, the chooser, and then the group's name. A probe and
 //! its answer have the key's hash, and then the bytes of a confirmation.
 
-use crate::streams::PARCEL;
-use crate::{BrokerId, EventId, streams};
+use super::reserved::CONTROL_MARKER;
+use super::reserved::group_kind::*;
+use crate::{BrokerId, EventId};
 use bytes::Bytes;
 use enroute_filter::{Event, Limits};
 use std::sync::Arc;
 
-const GIVE: u8 = 64;
-const FULL: u8 = 65;
-const GONE: u8 = 66;
-const UNWANTED: u8 = 67;
-const START_RUN: u8 = 68;
-const CONTINUE_RUN: u8 = 69;
-const CONFIRMATION: u8 = 70;
-const PROBE: u8 = 71;
-const ABSENT: u8 = 72;
 /// The most brokers that [`Share::unwanted_at`] has room for in a frame.
-pub(super) const MAX_UNWANTED: usize = 64;
+pub(crate) const MAX_UNWANTED: usize = 64;
 /// Bytes before the name.
 const HEAD: usize = 2 + 5 * 8 + 2;
 
 /// Bytes that an event for a group may have: with all that stands before it, it still fits a frame.
-pub(super) fn largest_event() -> usize {
-    streams::largest_event() - 1_024
+pub(crate) fn largest_group_event() -> usize {
+    super::largest_event() - 1_024
 }
 
 /// What is to become of a share.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Word {
+pub(crate) enum Word {
     /// It is for a member here.
     Give,
     /// It comes back, since no member has had room.
@@ -51,7 +43,7 @@ pub(super) enum Word {
 
 /// A run is a sequence of shares of one key that a sender gives to one holder without interruption.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Run {
+pub(crate) enum Run {
     /// No earlier share of the key is in flight.
     Start,
     /// Earlier shares of the key are in flight to the same holder.
@@ -60,21 +52,21 @@ pub(super) enum Run {
 
 /// Identifies a share without its event. On the wire it is the confirmation of that share.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Ticket {
-    pub(super) id: EventId,
-    pub(super) group: Arc<str>,
-    pub(super) chooser: BrokerId,
+pub(crate) struct Ticket {
+    pub(crate) id: EventId,
+    pub(crate) group: Arc<str>,
+    pub(crate) chooser: BrokerId,
 }
 
 impl Ticket {
-    pub(super) fn to_bytes(&self) -> Bytes {
+    pub(crate) fn to_bytes(&self) -> Bytes {
         let EventId { origin, incarnation, sequence } = self.id;
         let numbers = [origin.0, incarnation, sequence, self.chooser.0].into_iter().flat_map(u64::to_le_bytes);
-        [PARCEL, CONFIRMATION].into_iter().chain(numbers).chain(self.group.bytes()).collect()
+        [CONTROL_MARKER, CONFIRMATION].into_iter().chain(numbers).chain(self.group.bytes()).collect()
     }
 
-    pub(super) fn read(body: &[u8]) -> Option<Ticket> {
-        let (numbers, name) = body.strip_prefix(&[PARCEL, CONFIRMATION])?.split_at_checked(4 * 8)?;
+    pub(crate) fn read(body: &[u8]) -> Option<Ticket> {
+        let (numbers, name) = body.strip_prefix(&[CONTROL_MARKER, CONFIRMATION])?.split_at_checked(4 * 8)?;
         let numbers: [[u8; 8]; 4] = numbers.as_chunks().0.try_into().ok()?;
         let [origin, incarnation, sequence, chooser] = numbers.map(u64::from_le_bytes);
         let id = EventId { origin: BrokerId(origin), incarnation, sequence };
@@ -84,21 +76,21 @@ impl Ticket {
 
 /// The chooser's question whether a broker still has a share, or that broker's answer that it does not.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Probe {
-    pub(super) ticket: Ticket,
+pub(crate) struct Probe {
+    pub(crate) ticket: Ticket,
     /// The hash of the share's ordering key.
-    pub(super) key: u64,
-    pub(super) is_answer: bool,
+    pub(crate) key: u64,
+    pub(crate) is_answer: bool,
 }
 
 impl Probe {
-    pub(super) fn to_bytes(&self) -> Bytes {
+    pub(crate) fn to_bytes(&self) -> Bytes {
         let kind = if self.is_answer { ABSENT } else { PROBE };
-        [PARCEL, kind].into_iter().chain(self.key.to_le_bytes()).chain(self.ticket.to_bytes()).collect()
+        [CONTROL_MARKER, kind].into_iter().chain(self.key.to_le_bytes()).chain(self.ticket.to_bytes()).collect()
     }
 
-    pub(super) fn read(body: &[u8]) -> Option<Probe> {
-        let [PARCEL, kind @ (PROBE | ABSENT), rest @ ..] = body else { return None };
+    pub(crate) fn read(body: &[u8]) -> Option<Probe> {
+        let [CONTROL_MARKER, kind @ (PROBE | ABSENT), rest @ ..] = body else { return None };
         let (key, ticket) = rest.split_first_chunk()?;
         Some(Probe { ticket: Ticket::read(ticket)?, key: u64::from_le_bytes(*key), is_answer: *kind == ABSENT })
     }
@@ -107,29 +99,29 @@ impl Probe {
 /// An event for one member of a group. There is one of it in the whole network: it moves, and is never copied.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Share {
-    pub(super) id: EventId,
-    pub(super) group: Arc<str>,
+    pub(crate) id: EventId,
+    pub(crate) group: Arc<str>,
     /// The broker that has chosen where it goes, and chooses again if it comes back.
-    pub(super) chooser: BrokerId,
+    pub(crate) chooser: BrokerId,
     /// The broker that it has chosen last.
-    pub(super) chosen: BrokerId,
+    pub(crate) chosen: BrokerId,
     /// How often it has.
-    pub(super) turns: u8,
+    pub(crate) turns: u8,
     /// Brokers whose members want less than others could be told: not this event.
-    pub(super) unwanted_at: Vec<BrokerId>,
-    pub(super) event: Event,
+    pub(crate) unwanted_at: Vec<BrokerId>,
+    pub(crate) event: Event,
     /// The hash of the event's value of the ordering key, if the group has one.
-    pub(super) key: Option<u64>,
+    pub(crate) key: Option<u64>,
     /// Set if the sender waits for a confirmation.
-    pub(super) run: Option<Run>,
+    pub(crate) run: Option<Run>,
 }
 
 impl Share {
-    pub(super) fn ticket(&self) -> Ticket {
+    pub(crate) fn ticket(&self) -> Ticket {
         Ticket { id: self.id, group: self.group.clone(), chooser: self.chooser }
     }
 
-    pub(super) fn to_bytes(&self, word: Word) -> Bytes {
+    pub(crate) fn to_bytes(&self, word: Word) -> Bytes {
         let keyed = self.run.zip(self.key).filter(|_| word == Word::Give);
         let kind = match word {
             Word::Give => match keyed {
@@ -144,7 +136,7 @@ impl Share {
         let name = self.group.as_bytes();
         let event = self.event.as_bytes();
         let mut bytes = Vec::with_capacity(HEAD + name.len() + event.len());
-        bytes.extend([PARCEL, kind]);
+        bytes.extend([CONTROL_MARKER, kind]);
         let EventId { origin, incarnation, sequence } = self.id;
         let numbers = [origin.0, incarnation, sequence, self.chooser.0, self.chosen.0];
         numbers.iter().for_each(|number| bytes.extend(number.to_le_bytes()));
@@ -158,14 +150,14 @@ impl Share {
     }
 
     /// None if it is something else, or no event.
-    pub(super) fn read(body: &Bytes, limits: &Limits) -> Option<(Word, Share)> {
+    pub(crate) fn read(body: &Bytes, limits: &Limits) -> Option<(Word, Share)> {
         let (word, run) = match body.first_chunk()? {
-            [PARCEL, GIVE] => (Word::Give, None),
-            [PARCEL, START_RUN] => (Word::Give, Some(Run::Start)),
-            [PARCEL, CONTINUE_RUN] => (Word::Give, Some(Run::Continue)),
-            [PARCEL, FULL] => (Word::Full, None),
-            [PARCEL, GONE] => (Word::Gone, None),
-            [PARCEL, UNWANTED] => (Word::Unwanted, None),
+            [CONTROL_MARKER, GIVE] => (Word::Give, None),
+            [CONTROL_MARKER, START_RUN] => (Word::Give, Some(Run::Start)),
+            [CONTROL_MARKER, CONTINUE_RUN] => (Word::Give, Some(Run::Continue)),
+            [CONTROL_MARKER, FULL] => (Word::Full, None),
+            [CONTROL_MARKER, GONE] => (Word::Gone, None),
+            [CONTROL_MARKER, UNWANTED] => (Word::Unwanted, None),
             _ => return None,
         };
         let number = |place: usize| Some(u64::from_le_bytes(*body.get(2 + 8 * place..)?.first_chunk()?));
@@ -186,19 +178,26 @@ impl Share {
     }
 }
 
-/// The event of a share.
-pub(crate) fn shared_event(body: &Bytes, limits: &Limits) -> Option<Event> {
-    Share::read(body, limits).map(|(_, share)| share.event)
+/// A message of the group protocol.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum GroupMessage {
+    Share(Word, Share),
+    Confirmation(Ticket),
+    Probe(Probe),
+}
+
+impl GroupMessage {
+    pub(super) fn read(body: &Bytes, limits: &Limits) -> Option<GroupMessage> {
+        let assignment = Share::read(body, limits).map(|(word, share)| GroupMessage::Share(word, share));
+        assignment
+            .or_else(|| Ticket::read(body).map(GroupMessage::Confirmation))
+            .or_else(|| Probe::read(body).map(GroupMessage::Probe))
+    }
 }
 
 /// The id, the group and the event in the body of a frame that carries an event to a group member, or returns it.
 pub fn group_event_of(body: &Bytes, limits: &Limits) -> Option<(EventId, Arc<str>, Event)> {
     Share::read(body, limits).map(|(_, share)| (share.id, share.group, share.event))
-}
-
-/// Whether a frame bears a share, or a confirmation or probe for one.
-pub(crate) fn is_share(body: &[u8]) -> bool {
-    matches!(body, [PARCEL, GIVE..=ABSENT, ..])
 }
 
 #[cfg(test)]
@@ -227,10 +226,9 @@ mod tests {
             .map(|run| (Word::Give, Share { key: Some(5), run: Some(run), ..share.clone() }));
         for (word, share) in plain.into_iter().chain(keyed) {
             let bytes = share.to_bytes(word);
-            assert!(is_share(&bytes) && crate::is_parcel(&bytes));
             assert_eq!(Share::read(&bytes, &limits), Some((word, share.clone())));
             (0..bytes.len()).for_each(|length| assert_eq!(Share::read(&bytes.slice(..length), &limits), None));
         }
-        assert_eq!(Share::read(&Bytes::from_static(&[PARCEL, 0]), &limits), None);
+        assert_eq!(Share::read(&Bytes::from_static(&[CONTROL_MARKER, 0]), &limits), None);
     }
 }

@@ -1,0 +1,125 @@
+//! Every reserved byte, name, number and bit of the core.
+//!
+//! These values let new kinds of data pass through older brokers, which forward them without decoding them. They are on
+//! the wire or in the log, so none of them may change or be reused.
+//!
+//! # Control messages in event frames
+//!
+//! The body starts with [`CONTROL_MARKER`], and its second byte is the kind.
+//!
+//! | kinds | protocol |
+//! | --- | --- |
+//! | 0 to 14; also with 16, 32 or 48 added | [streams](stream_kind) |
+//! | 64 to 72 | [groups](group_kind) |
+//! | 80, 81 | [lookups](lookup_kind) |
+//! | 88 to 93, 120 to 125 | feeds and relays: the stream kinds 72 to 77, which always have the durable flag |
+//!
+//! # Numbers that no event or client has
+//!
+//! | value | meaning |
+//! | --- | --- |
+//! | the sequence of a request's id, plus 1 to 3 | a [reply](reply_kind) to that request |
+//! | sequences counting down from [`LAST_CONTROL_SEQUENCE`] | the id of a frame that carries no new event |
+//! | position 0.0 | downtime, or an unreachable source; see the [stream messages](super::stream) |
+//! | incarnation [`BARRIER_INCARNATION`] | a replay's barrier at a leaf broker |
+//! | feed numbers from [`FIRST_RELAY_NUMBER`] | a relay, not a feed |
+//! | lookup numbers with [`HOME_BIT`] or [`DELETED_BIT`] | an announcement, not a query |
+//! | client ids counting down from [`LAST_BACKFILL_CLIENT`] | the replay of a backfill |
+//! | a leaf's broker id as a client id | the feed and the relays of that leaf |
+//! | broker id [`PARENT`] | at a leaf broker, the rest of the network |
+//!
+//! # Defined by `enroute-protocol`
+//!
+//! Clients and drivers need these too: the capability bits in the [start nonce](crate::start_nonce), the
+//! [ids of requests](crate::EventId::of_request), and the end of a [gap without an end](crate::Gap::unreachable).
+
+use crate::BrokerId;
+
+/// First byte of a control message. No encoded event starts with it.
+pub(crate) const CONTROL_MARKER: u8 = 0xe5;
+
+/// Kinds of stream message.
+pub(super) mod stream_kind {
+    pub(crate) const INVITE: u8 = 0;
+    pub(crate) const FETCH: u8 = 1;
+    pub(crate) const LIVE: u8 = 2;
+    /// The first of four kinds, one for each status of a fetch response.
+    pub(crate) const FETCH_RESPONSE: u8 = 3;
+    pub(crate) const ACK: u8 = 7;
+    pub(crate) const REPLAY: u8 = 8;
+    /// The first of four kinds, as for [`FETCH_RESPONSE`].
+    pub(crate) const REPLAY_RESPONSE: u8 = 9;
+    pub(crate) const OFFER: u8 = 13;
+    pub(crate) const AWAY: u8 = 14;
+    pub(crate) const FEED: u8 = 72;
+    pub(crate) const FEED_EVENT: u8 = 73;
+    pub(crate) const FEED_GAP: u8 = 74;
+    pub(crate) const RELAY: u8 = 75;
+    pub(crate) const RELAY_ACK: u8 = 76;
+    pub(crate) const RELAY_STATUS: u8 = 77;
+    /// Added to the kind of a message about the durable stream.
+    pub(crate) const DURABLE_FLAG: u8 = 16;
+    /// Added to the kind if a broker id follows.
+    pub(crate) const NAMED_FLAG: u8 = 32;
+}
+
+/// Kinds of group message.
+pub(super) mod group_kind {
+    pub(crate) const GIVE: u8 = 64;
+    pub(crate) const FULL: u8 = 65;
+    pub(crate) const GONE: u8 = 66;
+    pub(crate) const UNWANTED: u8 = 67;
+    pub(crate) const START_RUN: u8 = 68;
+    pub(crate) const CONTINUE_RUN: u8 = 69;
+    pub(crate) const CONFIRMATION: u8 = 70;
+    pub(crate) const PROBE: u8 = 71;
+    pub(crate) const ABSENT: u8 = 72;
+}
+
+/// Kinds of lookup message.
+pub(super) mod lookup_kind {
+    pub(crate) const QUERY: u8 = 80;
+    pub(crate) const ANSWER: u8 = 81;
+}
+
+/// Kinds of reply, as the distance of the frame's sequence from that of the request.
+pub(super) mod reply_kind {
+    pub(crate) const ANSWER: u64 = 1;
+    pub(crate) const RESPONDERS: u64 = 2;
+    pub(crate) const GROUP_RESPONDERS: u64 = 3;
+}
+
+/// Control frames count their sequences down from here, while events count up from 1.
+pub(crate) const LAST_CONTROL_SEQUENCE: u64 = u64::MAX;
+/// The incarnation of a barrier's position. No stream has it.
+pub(crate) const BARRIER_INCARNATION: u64 = u64::MAX;
+/// Relays are numbered from here, and feeds from 1.
+pub(crate) const FIRST_RELAY_NUMBER: u64 = 1 << 63;
+/// Marks a lookup by a broker that has the durable subscription.
+pub(crate) const HOME_BIT: u64 = 1 << 63;
+/// Marks a lookup by a broker that has deleted the durable subscription.
+pub(crate) const DELETED_BIT: u64 = 1 << 62;
+/// Backfills count their client ids down from here, which no driver reaches.
+pub(crate) const LAST_BACKFILL_CLIENT: u64 = u64::MAX;
+/// A leaf broker stores the subscriptions of the rest of the network under this id, which no broker has.
+pub(crate) const PARENT: BrokerId = BrokerId(0);
+
+/// Reserved attribute names.
+pub(crate) mod attribute {
+    /// Clients may not filter on an attribute that starts with this character. It sorts before all others.
+    pub(crate) const INTERNAL_PREFIX: char = '\u{1}';
+    /// Starts the attribute that marks the announced filter of a group.
+    pub(crate) const GROUP_PREFIX: &str = "\u{1}group\u{1}";
+    /// An event whose attributes all start with this is a revocation, which every broker may send and receive.
+    pub(crate) const REVOCATION_PREFIX: &str = "enroute.revocation";
+    /// The event's time to live, in seconds.
+    pub(crate) const TTL: &str = "enroute.ttl";
+    /// The subscription in which a dead letter failed.
+    pub(crate) const FAILED: &str = "enroute.failed";
+    /// The reason that the last consumer of a dead letter gave.
+    pub(crate) const REASON: &str = "enroute.reason";
+    /// The id of a dead letter's original event.
+    pub(crate) const EVENT: &str = "enroute.event";
+    /// Prefixes the original attributes of a dead letter, so that the original subscribers do not match it.
+    pub(crate) const ORIGINAL_PREFIX: &str = "failed.";
+}
