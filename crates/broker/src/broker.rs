@@ -1,22 +1,24 @@
 //! The broker itself: its parts, the one entry point, and what follows from changes.
 
-use crate::envelope::is_parcel;
-use crate::events::Events;
+use crate::common::{EVENTS, PREFETCH_BATCH, PublicationQueue};
+use crate::context::{DuplicateWindow, Ids, Timer, Timers};
+use crate::envelope::reserved::PARENT;
 use crate::groups::Groups;
-use crate::interest::leaves::Leaves;
-use crate::interest::uplink::Uplink;
-use crate::interest::{Interests, OwnFilters, RemoteFilters};
+use crate::interest::{Interests, Leaves, OwnFilters, RemoteFilters, Uplink, WatchId};
+use crate::pipeline::Publisher;
 use crate::requests::Requests;
 use crate::routing::Mesh;
 use crate::streams::Streams;
 use crate::streams::durable::Storage;
 use crate::subscribers::Clients;
-use crate::timers::{Timer, Timers};
 use crate::{
-    BrokerId, CloseReason, Config, ConfigExt, Counters, CountersExt, EventFrame, Identity, Input, LeafMessage, LinkId,
-    LinkState, Message, Neighbour, Output, OutputExt, Purpose, Role, Time,
+    BrokerId, ClientId, Config, ConfigExt, Counters, CountersExt, Identity, Input, InputExt, Insertions, Interested,
+    LinkId, LinkState, Members, Mode, Neighbour, Output, OutputExt, Purpose, Time,
 };
+use enroute_filter::{Event, Filter};
+use std::borrow::Cow;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// A broker without sockets, clock or randomness of its own: see [`Broker::handle`].
 pub struct Broker {
@@ -41,7 +43,12 @@ pub struct Broker {
     /// None in a core broker.
     pub(crate) uplink: Option<Uplink>,
 
-    pub(crate) events: Events,
+    /// Best-effort publications that wait for a complete view of the subscriptions of other brokers.
+    pub(crate) waiting: PublicationQueue<Publisher>,
+    pub(crate) ids: Ids,
+    pub(crate) duplicates: DuplicateWindow,
+    pub(crate) began: Time,
+    pub(crate) ran: Duration,
     pub(crate) requests: Requests,
     pub(crate) groups: Groups,
     pub(crate) streams: Streams,
@@ -69,10 +76,14 @@ impl Broker {
             interests: Interests::new(config.merging, filters),
             leaves: Leaves::default(),
             uplink: config.leaf.then(Uplink::new),
-            events: Events::default(),
+            waiting: PublicationQueue::default(),
+            ids: Ids::default(),
+            duplicates: DuplicateWindow::default(),
+            began: now,
+            ran: Duration::ZERO,
             requests: Requests::default(),
             groups: Groups::default(),
-            streams: Streams::new(now),
+            streams: Streams::default(),
             storage: Storage::default(),
             identity,
             config,
@@ -117,16 +128,6 @@ impl Broker {
         std::mem::swap(&mut self.out, out);
     }
 
-    /// As [`Broker::handle`], with a function in place of an input.
-    pub(crate) fn handle_with(&mut self, now: Time, out: &mut Vec<Output>, handle: impl FnOnce(&mut Broker)) {
-        self.now = self.now.max(now);
-        std::mem::swap(&mut self.out, out);
-        self.on_timers();
-        handle(self);
-        self.settle_all();
-        std::mem::swap(&mut self.out, out);
-    }
-
     /// As [`Broker::handle`] with one input after the other, which takes less time. Stops early when `out` has a few dozen outputs. Says how
     /// many inputs it has taken.
     #[inline]
@@ -146,183 +147,182 @@ impl Broker {
         taken
     }
 
-    #[cfg_attr(not(enroute_small), inline(always))]
-    fn take_in(&mut self, input: Input) {
-        // Nothing more goes over a link that is gone, also not what is due.
-        let gone = matches!(input, Input::LinkDown { .. });
-        if !gone {
-            self.on_timers();
+    /// Sets the extension of the configuration, and enables [`OutputExt`]. Call it before the first input.
+    pub fn configure(&mut self, config: ConfigExt) {
+        self.config_ext = config;
+        self.out_ext.get_or_insert_default();
+    }
+
+    /// As [`Broker::handle`], for an extension input.
+    pub fn handle_ext(&mut self, input: InputExt, now: Time, out: &mut Vec<Output>) {
+        self.out_ext.get_or_insert_default();
+        self.now = self.now.max(now);
+        std::mem::swap(&mut self.out, out);
+        self.take_in_ext(input);
+        std::mem::swap(&mut self.out, out);
+    }
+
+    /// Takes the extension outputs since the last call, in order.
+    #[inline]
+    pub fn take_outputs_ext(&mut self) -> Vec<OutputExt> {
+        self.out_ext.as_mut().map(std::mem::take).unwrap_or_default()
+    }
+
+    /// So many subscriptions are best [expected](Broker::expect_subscriptions) at a time: what they need stays in the processor's cache.
+    pub const EXPECTED: usize = PREFETCH_BATCH;
+
+    /// Whether it pays to [look ahead](Broker::look_ahead) at so many inputs.
+    pub fn may_look_ahead(&self, inputs: usize) -> bool {
+        inputs >= 2 * EVENTS
+            && (self.clients.subscribers.looking_ahead_pays() || self.interests.remote().looking_ahead_pays())
+    }
+
+    /// Matches the events of inputs that will be handled next, by several threads. The outputs are the same without; they come sooner where
+    /// events are compared with very many filters, and processors have nothing else to do.
+    pub fn look_ahead(&mut self, inputs: &[Input], threads: usize) {
+        let published: Vec<Event> = inputs.iter().filter_map(published_by).cloned().collect();
+        self.interests.look_ahead(&published, threads);
+        let event = |input| published_by(input).cloned().or_else(|| self.arriving(input));
+        let events: Vec<Event> = inputs.iter().filter_map(event).collect();
+        self.clients.subscribers.look_ahead(&events, threads);
+    }
+
+    /// Whether it pays to [expect events](Broker::expect_events).
+    pub fn expects_events(&self) -> bool {
+        self.clients.subscribers.expects_events() || self.interests.remote().expects_events()
+    }
+
+    /// Asks the processor for what matching the events of a few dozen inputs will need. The outputs are the same without.
+    pub fn expect_events(&mut self, inputs: &[Input]) {
+        if self.interests.remote().expects_events() {
+            self.interests.expect_events(&inputs.iter().filter_map(published_by).collect::<Vec<_>>());
         }
-        match input {
-            Input::LinkUp { link, neighbour } => self.on_link_up(link, neighbour),
-            Input::LinkDown { link, unsent } => self.on_link_down(link, unsent),
-            Input::RoundTrip { link, took } => self.on_round_trip(link, took),
-            Input::Addresses(addresses) => {
-                self.identity.addresses = addresses;
-                self.links_changed();
-            }
-            Input::Message { link, message } => self.on_message(link, message),
-            Input::Event { link, frame } => self.on_event(link, frame),
-            Input::ClientConnected { client } => self.on_client_connected(client),
-            Input::ClientDisconnected { client } => self.on_client_disconnected(client),
-            Input::Command { client, request, command } => self.on_command(client, request, command),
-            Input::Publish { client, request, event } => {
-                self.on_publish((client, request), Purpose::default(), event);
-            }
-            Input::PublishAs { client, request, purpose, event } => {
-                self.on_publish((client, request), purpose, event);
-            }
-            Input::Recovered(recovered) => self.on_recovered(recovered),
-            Input::Stored { upto, is_full } => self.on_stored(upto, is_full),
-            Input::Fetched { read, fetched } => self.on_fetched(read, fetched),
-            Input::StorageFailed { reason } => self.on_storage_failed(reason),
-            Input::PeersTried => self.on_peers_tried(),
-            Input::Outsider(broker) => self.on_outsider(broker),
-            Input::Bound { broker, bound } => self.on_bound(broker, bound),
-            Input::Timer => {}
-        }
-        if gone {
-            self.on_timers();
-        }
-        // Most events leave nothing to do.
-        if !self.mesh.is_settled() || !self.interests.is_settled() || self.has_loopback() || self.has_backfills() {
-            self.settle_all();
+        if self.clients.subscribers.expects_events() {
+            let event = |input| published_by(input).map(Cow::Borrowed).or_else(|| self.arriving(input).map(Cow::Owned));
+            let events: Vec<Cow<'_, Event>> = inputs.iter().filter_map(event).collect();
+            self.clients.subscribers.expect_events(&events.iter().map(|event| &**event).collect::<Vec<_>>());
         }
     }
 
-    fn settle_all(&mut self) {
-        self.settle();
-        while self.take_loopback() || self.take_backfill_outputs() {
-            self.settle();
-        }
-        self.send_batches();
+    /// The event that comes here by a link.
+    fn arriving(&self, input: &Input) -> Option<Event> {
+        let Input::Event { frame, .. } = input else { return None };
+        let is_here = frame.destinations.contains(&self.identity.id);
+        is_here.then(|| Event::from_bytes(frame.event.clone(), &self.config.limits).ok()).flatten()
     }
 
-    fn on_timers(&mut self) {
-        while let Some(timer) = self.timers.pop(self.now) {
-            self.on_timer(timer);
-        }
-        self.remind_readers();
-    }
-
-    #[cold]
-    fn on_link_up(&mut self, id: LinkId, neighbour: Neighbour) {
-        match neighbour.role {
-            Role::Core => self.on_core_up(id, neighbour),
-            Role::Leaf => self.on_leaf_up(id, neighbour),
-            Role::Parent => self.on_parent_up(id, neighbour),
+    /// Puts off a third of what placing subscriptions takes, until [`Broker::take_insertions`]. The outputs are the same without. They come
+    /// sooner where dozens of subscriptions come together, and a processor has nothing else to do.
+    pub fn put_off_insertions(&mut self) {
+        if !cfg!(enroute_small) {
+            self.clients.subscribers.matcher.put_off.get_or_insert_default();
         }
     }
 
-    #[cold]
-    fn on_link_down(&mut self, id: LinkId, unsent: Vec<EventFrame>) {
-        if self.is_uplink(id) {
-            self.forget_parent();
-            return self.queue_unsent(unsent);
-        }
-        if self.leaves.has_link(id) {
-            // What has to do with streams is asked for again.
-            self.counters.lost_with_leaf += unsent.iter().filter(|frame| !is_parcel(&frame.event)).count() as u64;
-            return self.forget_leaf(id);
-        }
-        self.forget_link(id);
-        if self.uplink.is_some() {
-            // Of a link that was closed here. What was on its way up, not down, still is.
-            let up = unsent.into_iter().filter(|frame| frame.hop_limit > 0).collect();
-            return self.queue_unsent(up);
-        }
-        // The tables first, so that the events find their new way.
-        self.settle();
-        for frame in unsent {
-            self.split(frame, None);
+    /// What was put off, for another thread. Nothing more is put off then. It waits until what was taken last is done.
+    pub fn take_insertions(&mut self) -> Option<Insertions> {
+        if cfg!(enroute_small) { None } else { self.clients.subscribers.matcher.lend() }
+    }
+
+    /// Asks the processor for what some subscriptions will need that a client places next. The outputs are the same without; they
+    /// come sooner among very many subscriptions.
+    pub fn expect_subscriptions(&mut self, client: ClientId, coming: &[(&str, &Filter)]) {
+        self.prefetch_subscriptions(client, coming);
+    }
+
+    /// The nonce of the link to a neighbour, as both ends list it.
+    pub fn link_nonce(&self, neighbour: BrokerId) -> Option<u64> {
+        self.nonce_of_link(neighbour)
+    }
+
+    /// Tells the latest incarnation that another broker can have at `now`: the Unix time in milliseconds, and as much
+    /// more as clocks may differ by. Later ones are refused in unsigned records.
+    ///
+    /// To be called before the first input, and again every minute or when the clock has been set. The limit moves on
+    /// with the time by itself and never falls, so that a clock that is set back shuts out nobody. A driver without a
+    /// usable clock never calls this.
+    pub fn set_latest_incarnation(&mut self, latest: u64, now: Time) {
+        self.limit_incarnations(latest, now)
+    }
+
+    /// In a core broker that has said and heard nothing yet: has all its links at once and in sync, and is not starting
+    /// any more. Returns the link state that says so; when all brokers have theirs, [`Broker::know_settled`] must
+    /// follow.
+    pub fn link_settled(&mut self, links: impl IntoIterator<Item = (LinkId, Neighbour)>) -> Option<&Arc<LinkState>> {
+        self.link_at_once(links)
+    }
+
+    /// Changes [`Config::gather`](crate::Config::gather). A simulation turns batching off while it builds a converged network.
+    pub fn gather_for(&mut self, time: Duration) {
+        self.config.gather = time;
+    }
+
+    /// Knows all members of the network at once, itself among them, and the ways to them. Most of what it holds of
+    /// them, it shares with the others that begin with these, until that changes.
+    pub fn know_settled(&mut self, members: &Members) {
+        self.know_members(members);
+        self.view_changed_throughout();
+    }
+
+    /// Begins to watch a filter; the first answer comes with the next [`Broker::take_watched`].
+    pub fn watch(&mut self, watch: WatchId, filter: Filter) {
+        self.add_watch(watch, filter)
+    }
+
+    /// Forgets a watched filter.
+    pub fn unwatch(&mut self, watch: WatchId) {
+        self.remove_watch(watch)
+    }
+
+    /// The answers that have changed since they were last taken: whether anybody may want some event that matches the
+    /// filter. It is no only for a filter within the scope, since beyond that others do not say what they want. To be
+    /// asked after one input or several; costs nothing if nothing has changed.
+    pub fn take_watched(&mut self) -> Vec<(WatchId, Interested)> {
+        self.take_watch_updates()
+    }
+
+    /// Whether anybody wants an event, should it be published here now: a client or leaf here, or somebody beyond.
+    /// `now` is as for [`Broker::handle`].
+    ///
+    /// Costs what matching the event costs.
+    pub fn interested(&mut self, event: &Event, now: Time) -> Interested {
+        self.now = self.now.max(now);
+        let wanted = self.clients.subscribers.want(event)
+            || self.groups.want(event)
+            || (self.relies_on_others() && !self.interests.interested(event).is_empty());
+        if wanted {
+            Interested::Yes
+        } else if self.has_event_in_scope(event) && self.view_is_complete() {
+            Interested::No
+        } else {
+            Interested::Unknown
         }
     }
 
-    /// Closes a link, and forgets who was at its other end.
-    pub(crate) fn close(&mut self, link: LinkId, reason: CloseReason) {
-        self.out.push(Output::CloseLink { link, reason });
-        if self.is_uplink(link) {
-            self.forget_parent();
-        } else if !self.forget_link(link) {
-            self.forget_leaf(link);
-        }
+    /// Where what goes to another broker goes next, and the sum of the link costs of the whole path; none without a
+    /// path.
+    pub fn route_to(&self, broker: BrokerId) -> Option<(BrokerId, u64)> {
+        self.mesh.topology().route(broker).map(|route| (route.next_hop, route.distance.cost))
     }
 
-    #[inline(never)]
-    fn on_message(&mut self, link: LinkId, message: Message) {
-        if !self.mesh.count_control_received(link) && !matches!(message, Message::Leaf(_)) {
-            return self.on_misplaced(link);
-        }
-        match message {
-            Message::Offer { held, last } => self.on_offer(link, held, last),
-            Message::Synced => self.on_synced(link),
-            Message::SyncedAck => self.on_synced_ack(link),
-            Message::LinkState(record) => self.on_link_state(link, record),
-            Message::Scope(record) => self.on_scope(link, record),
-            Message::Routed(batch) => self.on_batch(batch),
-            Message::Leaf(message) => self.on_leaf_message(link, message),
-        }
+    /// How many filters of other brokers are held here, and how many have been told others, each as often as there are
+    /// brokers.
+    pub fn interest_held_and_told(&self) -> [u64; 2] {
+        [self.interests.remote().total(), self.interests.announcements().total_told()]
     }
 
-    fn on_leaf_message(&mut self, link: LinkId, message: LeafMessage) {
-        if self.is_uplink(link) {
-            self.on_message_from_parent(link, message);
-        } else if self.leaves.has_link(link) {
-            self.on_message_from_leaf(link, message);
-        } else if self.mesh.has_link(link) {
-            self.close(link, CloseReason::Violation("a leaf message on a link between core brokers".into()));
-        }
+    /// How many filters of clients and of other brokers an event is matched against.
+    pub fn filter_count(&self) -> u64 {
+        let remote = self.interests.remote();
+        self.clients.subscribers.len() as u64 + remote.total() + remote.count(PARENT)
     }
+}
 
-    /// What core brokers say to each other has come over another link, or was under way on one that is closed: then the
-    /// sync of the next link brings what it said.
-    fn on_misplaced(&mut self, link: LinkId) {
-        if self.is_uplink(link) || self.leaves.has_link(link) {
-            self.close(link, CloseReason::Violation("a core message on a link between leaf and parent".into()));
-        }
-    }
-
-    #[cold]
-    fn on_timer(&mut self, timer: Timer) {
-        match timer {
-            Timer::Started => self.end_start(),
-            Timer::FloodLinkState => self.flood_link_state(),
-            Timer::Jump => self.on_jump_due(),
-            Timer::OfferAgain(link) => self.on_offer_again_due(link),
-            Timer::Resend(broker) => self.resend(broker),
-            Timer::SendBatch(link) => self.on_batch_due(link),
-            Timer::Resync(broker) => self.on_resync_due(broker),
-            Timer::Unreachable(_) => self.check_waits(),
-            Timer::Purge(broker) => self.purge(broker),
-            Timer::Publish => self.publish_waiting(),
-            Timer::Answer => self.on_answers_due(),
-            Timer::Park => self.on_parked_due(),
-            Timer::Narrow => self.on_narrow(),
-            Timer::TellScope => self.tell_scope(),
-            Timer::Lease(link) => self.on_lease_over(link),
-            Timer::ForgetWants => self.forget_wants(),
-            Timer::Renew => self.renew(),
-            Timer::LeaseEnd => self.end_lease(),
-            Timer::AnnounceUp => self.announce_up(),
-            Timer::Keep(origin) => self.on_keep_due(origin),
-            Timer::Room => self.publish_waiting_for_room(),
-            Timer::Ask(broker, stream) => self.ask((broker, stream)),
-            Timer::Taken(broker, stream) => self.say_taken((broker, stream)),
-            Timer::Replay(question) => self.on_replay_due(question),
-            Timer::Replays => self.on_replays_due(),
-            Timer::GiveUp(origin) => self.on_give_up_due(origin),
-            Timer::Feed => self.restart_feed(),
-            Timer::Reached => self.on_reached_due(),
-            Timer::Search => self.on_search_due(),
-            Timer::Tries => self.on_tries_due(),
-            Timer::Path => self.on_path_overdue(),
-            Timer::Shares => self.on_shares_due(),
-        }
-    }
-
-    /// Draws the consequences of all changes, each once.
-    fn settle(&mut self) {
-        self.settle_mesh();
-        self.settle_interest();
+/// The event that is published, if it is matched at once.
+fn published_by(input: &Input) -> Option<&Event> {
+    match input {
+        Input::Publish { event, .. }
+        | Input::PublishAs { purpose: Purpose::Event(Mode::BestEffort | Mode::Reliable), event, .. } => Some(event),
+        _ => None,
     }
 }

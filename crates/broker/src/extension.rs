@@ -4,8 +4,7 @@
 //! A driver opts in with [`Broker::configure`]. It then passes each [`InputExt`] to [`Broker::handle_ext`], and drains
 //! [`Broker::take_outputs_ext`] after it has dispatched the ordinary outputs of any input.
 
-use crate::broker::Broker;
-use crate::{ClientId, CommandExt, LinkId, Output, Position, ReplyExt, RequestId, StatusExt, Time};
+use crate::{ClientId, CommandExt, LinkId, Position, ReplyExt, RequestId};
 use enroute_filter::Filter;
 use serde::{Deserialize, Serialize};
 
@@ -98,52 +97,4 @@ pub enum OutputExt {
     },
     /// Log a warning for the operator.
     Warning(String),
-}
-
-impl Broker {
-    /// Sets the extension of the configuration, and enables [`OutputExt`]. Call it before the first input.
-    pub fn configure(&mut self, config: ConfigExt) {
-        self.config_ext = config;
-        self.out_ext.get_or_insert_default();
-    }
-
-    /// As [`Broker::handle`], for an extension input.
-    pub fn handle_ext(&mut self, input: InputExt, now: Time, out: &mut Vec<Output>) {
-        self.out_ext.get_or_insert_default();
-        self.handle_with(now, out, |broker| match input {
-            InputExt::Command { client, request, command, readable } => {
-                let admitted = broker.admit_client(client);
-                let done = admitted.and_then(|()| broker.on_command_ext((client, request), command, readable.as_ref()));
-                if let Err(refusal) = done {
-                    broker.refuse(client, request, refusal);
-                }
-            }
-            InputExt::LeafRights { link, readable } => broker.on_leaf_rights(link, readable),
-            InputExt::RetentionDue { upto, is_over_size } => broker.on_retention_due(upto, is_over_size),
-            InputExt::LogGap { after, until } => broker.on_log_gap(after, until),
-        });
-    }
-
-    /// Takes the extension outputs since the last call, in order.
-    #[inline]
-    pub fn take_outputs_ext(&mut self) -> Vec<OutputExt> {
-        self.out_ext.as_mut().map(std::mem::take).unwrap_or_default()
-    }
-
-    /// The extension of [`Broker::status`]. It takes time in proportion to the number of durable subscriptions.
-    /// Ages are those at the last input, so pass [`Input::Timer`](crate::Input::Timer) first.
-    pub fn status_ext(&self) -> StatusExt {
-        let mut status = StatusExt::default();
-        status.counters = self.counters_ext;
-        self.add_storage_status(&mut status);
-        status
-    }
-
-    /// Emits an extension output. A driver that has not opted in would never drain it, so it gets none.
-    pub(crate) fn emit(&mut self, output: OutputExt) {
-        let is_internal = matches!(output, OutputExt::Dropped { client, .. } if self.is_backfill(client));
-        if let Some(out) = self.out_ext.as_mut().filter(|_| !is_internal) {
-            out.push(output);
-        }
-    }
 }

@@ -87,32 +87,33 @@
 //! The files of `tests/transcripts` show all this message by message.
 
 mod broker;
+mod commands;
 mod common;
 mod config;
+mod context;
+mod dispatch;
 mod envelope;
-mod events;
 mod extension;
 mod groups;
 mod interest;
 mod io;
+mod pipeline;
 mod requests;
 mod routing;
 mod status;
 mod streams;
 mod subscribers;
-mod timers;
 mod trace;
 
 pub use broker::Broker;
-pub use common::Room;
+pub use common::{Bound, Room, is_revocation};
 pub use config::{Config, Identity};
 pub use enroute_covering::{Budget, MergingConfig};
 pub use enroute_protocol::*;
 pub use envelope::{event_of, group_event_of, invites_to, is_about_request, is_parcel, without_event};
 pub use extension::{ConfigExt, InputExt, OutputExt, RetentionPolicy};
 
-pub use interest::sync::receiver::Changes;
-pub use interest::{Bound, RemoteFilters, WatchId, is_revocation};
+pub use interest::{Changes, RemoteFilters, WatchId};
 pub use io::{After, Fetched, Input, Interested, LogEntry, Neighbour, Notice, Output, Recovered};
 
 pub use routing::{LONG_WAY, Members, cost_of};

@@ -16,7 +16,9 @@
 
 use crate::broker::Broker;
 use crate::envelope::{Heard, MAX_UP, ReplyKind, ReplyMessage};
-use crate::events::{Reached, Sent};
+use crate::routing::Sent;
+use crate::subscribers::Reached;
+
 use crate::{ClientId, EventId, LinkId, Output};
 use bytes::Bytes;
 use enroute_filter::Event;
@@ -67,12 +69,6 @@ impl Requests {
 }
 
 impl Broker {
-    /// The id of a request that is published here. Answers go to the core broker above.
-    pub(crate) fn request_id(&mut self, token: u64) -> EventId {
-        let above = self.uplink.as_ref().and_then(|uplink| uplink.path().last().copied());
-        EventId::of_request(above.unwrap_or(self.identity.id), token)
-    }
-
     /// A request has been published: so many have got it here, and it has been sent to others.
     pub(crate) fn await_answers(&mut self, id: EventId, (hearers, sent): (usize, Sent), complete: bool) {
         // Who has not said what it wants may want it, and so may those beyond a parent that cannot be asked.

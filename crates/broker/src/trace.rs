@@ -3,46 +3,23 @@
 use crate::broker::Broker;
 use crate::envelope::is_marked;
 use crate::envelope::reserved::PARENT;
-use crate::interest::sync::receiver::FilterSet;
+use crate::interest::FilterSet;
 use crate::status::in_short;
 use crate::subscribers::Subscription;
-use crate::{BrokerId, BrokerTrace, LinkId, SubscriptionTrace, Time, Trace, Verdict};
+use crate::{BrokerId, BrokerTrace, LinkId, SubscriptionTrace, Verdict};
 use enroute_filter::{Conjunction, Event, Filter, Test, Timestamp, Value, ValueRef, ValueSet};
 use std::collections::BTreeSet;
 use std::fmt::Display;
 
 /// Conjunctions that are looked through for those that match or come close: of clients here, and as many of other brokers.
-const COMPARED: usize = 1 << 14;
+pub(super) const COMPARED: usize = 1 << 14;
 /// Subscriptions that do not match, and are told.
 const CLOSE: usize = 10;
 /// Subscriptions, and brokers, that are told.
 const LISTED: usize = 10_000;
 
 impl Broker {
-    /// Where an event would go if it were published here now. `now` is as for [`Broker::handle`].
-    ///
-    /// Costs what matching the event costs, and looking through some 30,000 filters at most for those that come close.
-    pub fn trace(&mut self, event: &Event, now: Time) -> Trace {
-        self.now = self.now.max(now);
-        let brokers = self.mesh.topology().brokers().count() + self.leaves.interests().count();
-        let mut here = Judge { event, left: COMPARED, brokers: 0 };
-        let mut judge = Judge { event, left: COMPARED, brokers };
-        let (places, links) = self.clients.subscribers.that_want(event);
-        let subscriptions =
-            here.subscriptions(self.clients.subscriptions_at(&places), self.clients.all_subscriptions());
-        let wanting = self.interests.interested(event).iter().map(|owner| BrokerId(owner.0)).collect();
-        Trace {
-            complete: self.has_event_in_scope(event) && self.view_is_complete_for(event),
-            subscriptions,
-            durable: self.durable_that_want(event),
-            groups: self.groups_that_want(event),
-            brokers: self.trace_brokers(&wanting, &mut judge),
-            leaves: self.trace_leaves(&links, &mut judge),
-            parent: self.trace_parent(&wanting, &mut judge),
-        }
-    }
-
-    fn trace_brokers(&self, wanting: &BTreeSet<BrokerId>, judge: &mut Judge<'_>) -> Vec<BrokerTrace> {
+    pub(super) fn trace_brokers(&self, wanting: &BTreeSet<BrokerId>, judge: &mut Judge<'_>) -> Vec<BrokerTrace> {
         let others = self.mesh.topology().brokers().filter(|&broker| broker != self.identity.id).take(LISTED);
         let trace = |id: BrokerId| {
             let filters = self.interests.remote().filters_of(id).map(|filter| filter.or_always());
@@ -55,7 +32,7 @@ impl Broker {
         others.map(trace).collect()
     }
 
-    fn trace_leaves(&self, wanting: &BTreeSet<LinkId>, judge: &mut Judge<'_>) -> Vec<BrokerTrace> {
+    pub(super) fn trace_leaves(&self, wanting: &BTreeSet<LinkId>, judge: &mut Judge<'_>) -> Vec<BrokerTrace> {
         let trace = |(link, id, filters): (LinkId, BrokerId, &FilterSet)| {
             let verdict = judge.broker(wanting.contains(&link), filters.iter().map(|(filter, _)| filter.or_always()));
             BrokerTrace { id: id.to_string(), path: vec![id.to_string()], verdict }
@@ -63,18 +40,8 @@ impl Broker {
         self.leaves.interests().take(LISTED).map(trace).collect()
     }
 
-    /// The brokers on the way to another one, itself last; none if there is no way.
-    fn path_to(&self, broker: BrokerId) -> Vec<String> {
-        let topology = self.mesh.topology();
-        let last = topology.route(broker).map(|_| broker);
-        let back = std::iter::successors(last, |&at| topology.before(at)).take_while(|&at| at != self.identity.id);
-        let mut path: Vec<String> = back.map(|at| at.to_string()).collect();
-        path.reverse();
-        path
-    }
-
     /// Without a lease all goes up, whoever wants it.
-    fn trace_parent(&self, wanting: &BTreeSet<BrokerId>, judge: &mut Judge<'_>) -> Option<BrokerTrace> {
+    pub(super) fn trace_parent(&self, wanting: &BTreeSet<BrokerId>, judge: &mut Judge<'_>) -> Option<BrokerTrace> {
         let id = self.uplink.as_ref()?.parent()?.to_string();
         let filters = self.interests.remote().filters_of(PARENT).map(|filter| filter.or_always());
         let verdict = judge.broker(!self.is_leased() || wanting.contains(&PARENT), filters);
@@ -83,12 +50,12 @@ impl Broker {
 }
 
 /// Says why an event is wanted or not, as long as that does not take too long.
-struct Judge<'e> {
-    event: &'e Event,
+pub(super) struct Judge<'e> {
+    pub(super) event: &'e Event,
     /// Conjunctions that may still be looked at.
-    left: usize,
+    pub(super) left: usize,
     /// Brokers that are still to be judged. Each has its share of what is left, and one at least.
-    brokers: usize,
+    pub(super) brokers: usize,
 }
 
 /// How far a conjunction is from matching: how much of it does not hold, and then by how much. The latter is the bits of a float, which from 0
@@ -128,7 +95,7 @@ impl Judge<'_> {
     }
 
     /// All that match, and some that come close.
-    fn subscriptions<'a>(
+    pub(super) fn subscriptions<'a>(
         &mut self,
         matching: Vec<&Subscription>,
         all: impl Iterator<Item = &'a Subscription>,

@@ -1,9 +1,15 @@
 //! Data structures that several subsystems use. None of them knows a subsystem.
 
+mod backoff;
 mod batch_match;
+mod bound;
 mod cleanup;
 mod consumer;
+mod publications;
 
-pub(crate) use batch_match::Ahead;
+pub(crate) use backoff::{Backoff, INITIAL_RETRY_DELAY};
+pub(crate) use batch_match::{Ahead, EVENTS, PREFETCH_BATCH};
+pub use bound::{Bound, is_revocation};
 pub use cleanup::Room;
 pub(crate) use consumer::{Wanted, Window, is_over};
+pub(crate) use publications::PublicationQueue;

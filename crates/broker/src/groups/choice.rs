@@ -6,7 +6,8 @@ use super::order::{highest, key_of, number_of};
 use crate::broker::Broker;
 use crate::common::Wanted;
 use crate::envelope::{Mark, Share, Word, largest_group_event};
-use crate::events::Sent;
+use crate::routing::Sent;
+
 use crate::routing::{LONG_WAY, Route};
 use crate::{AnnouncedFilter, BrokerId, EventId, Time};
 use enroute_filter::{Event, Filter};

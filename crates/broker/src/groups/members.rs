@@ -3,9 +3,9 @@
 use super::order::{highest, key_of, number_of};
 use super::{Key, Taker};
 use crate::broker::Broker;
+use crate::context::Timer;
 use crate::envelope::{GroupMessage, MAX_NAMES, MAX_UNWANTED, Mark, Share, Word, is_marked};
-use crate::interest::Asker;
-use crate::timers::Timer;
+use crate::interest::{Asker, Wish};
 use crate::{
     AnnouncedFilter, BrokerId, ClientId, Delivery, GroupStatus, LinkId, Output, Position, Refusal, RequestId, Sharing,
     Time,
@@ -47,20 +47,6 @@ pub(super) struct Group {
     waiting_bytes: usize,
     /// Events that members here have acknowledged.
     done: u64,
-}
-
-/// What some members want.
-#[derive(Clone, Debug)]
-pub(super) struct Wish {
-    /// The part of `requested` that they may read.
-    pub(super) filter: Filter,
-    pub(super) requested: Filter,
-    /// Whether they confirm keyed shares.
-    confirms: bool,
-    /// How many they are.
-    pub(super) members: usize,
-    /// The attribute that orders their events.
-    pub(super) by: Option<Arc<str>>,
 }
 
 /// A client, or a leaf broker that has members.

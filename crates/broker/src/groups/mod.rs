@@ -19,13 +19,11 @@ mod rights;
 
 use crate::broker::Broker;
 use crate::common::Wanted;
-use crate::envelope::{Mark, about};
 use crate::{Changes, ClientId, GroupStatus, LinkId};
 use choice::RemoteMembers;
-use enroute_covering::RootChange;
-use enroute_filter::{Conjunction, Event, Filter};
+use enroute_filter::{Event, Filter};
 use keyed::Keyed;
-use members::{Group, Wish};
+use members::Group;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -40,17 +38,13 @@ enum Taker {
 /// A filter of a member: its group, whose it is, and a number that tells several apart.
 type Key = (Arc<str>, Taker, u64);
 
-/// What is told of members: their group, the attribute that orders it, and what they want.
-type Told = (Arc<str>, Option<Arc<str>>, Conjunction);
-
 /// All that is known of groups.
 #[derive(Debug, Default)]
 pub(crate) struct Groups {
     here: BTreeMap<Arc<str>, Group>,
     /// What the members here want.
     wanted: Wanted<Key>,
-    /// How many members here want what, by group; this is told others.
-    wishes: BTreeMap<Told, usize>,
+
     remote_members: RemoteMembers,
     /// Counts what members here have been given.
     given: u64,
@@ -60,11 +54,6 @@ pub(crate) struct Groups {
 }
 
 impl Groups {
-    /// What the members here want.
-    pub(crate) fn filters(&self) -> impl Iterator<Item = &Conjunction> {
-        self.wishes.keys().map(|(_, _, conjunction)| conjunction)
-    }
-
     /// Whether a member anywhere wants an event.
     pub(crate) fn want(&mut self, event: &Event) -> bool {
         !self.wanted.that_want(event).is_empty() || self.remote_members.wants(event)
@@ -89,34 +78,6 @@ impl Groups {
 }
 
 impl Broker {
-    /// A member has a filter more or less, which so many others have too.
-    fn wish(&mut self, group: &Arc<str>, Wish { filter, members, by, .. }: &Wish, is_more: bool) {
-        let (mut marked, mut plain) = (RootChange::default(), RootChange::default());
-        let (broker, confirms) = (self.identity.id, by.is_some());
-        let mark = |members| Mark { group: group.clone(), broker, members, by: by.clone(), confirms };
-        for conjunction in filter.conjunctions().iter().map(Conjunction::without_formulas) {
-            let wish = self.groups.wishes.entry((group.clone(), by.clone(), conjunction.clone())).or_default();
-            let before = std::mem::replace(wish, if is_more { *wish + members } else { wish.saturating_sub(*members) });
-            let now = *wish;
-            if now == 0 {
-                self.groups.wishes.remove(&(group.clone(), by.clone(), conjunction.clone()));
-            }
-            match (before, now) {
-                (0, 0) => {}
-                (0, _) => plain.added.push(Arc::new(conjunction.clone())),
-                (_, 0) => plain.removed.push(Arc::new(conjunction.clone())),
-                _ => {}
-            }
-            let [before, now] = [before, now].map(about);
-            if before != now {
-                let on = |members| mark(members).put_on(&conjunction).filter(|_| members > 0).map(Arc::new);
-                marked.added.extend(on(now));
-                marked.removed.extend(on(before));
-            }
-        }
-        self.tell_groups(&marked, &plain);
-    }
-
     /// What other brokers want has changed, and perhaps what members of groups there do.
     pub(crate) fn note_members(&mut self, changes: &Changes) {
         let before = self.groups.remote_members.count();

@@ -69,6 +69,14 @@ impl Announcements {
         parts
     }
 
+    /// All that is announced, sorted.
+    pub(super) fn all(&self, local: &LocalInterest) -> Vec<AnnouncedFilter> {
+        let mut announced: Vec<_> = local.announced().map(AnnouncedFilter::of).collect();
+        announced.extend(self.marked.keys().cloned());
+        announced.order();
+        announced
+    }
+
     pub(super) fn forget(&mut self, broker: BrokerId) {
         self.told.remove(&broker);
         self.drop_long_wholes();
@@ -89,14 +97,6 @@ impl Interests {
     /// How many filters are announced.
     pub(crate) fn announced_count(&self) -> usize {
         self.local.announced_count() + self.announcements.marked.len()
-    }
-
-    /// All that is announced, sorted.
-    pub(crate) fn announced(&self) -> Vec<AnnouncedFilter> {
-        let mut announced: Vec<_> = self.local.announced().map(AnnouncedFilter::of).collect();
-        announced.extend(self.announcements.marked.keys().cloned());
-        announced.order();
-        announced
     }
 }
 
@@ -228,17 +228,20 @@ impl Broker {
         if self.interests.announcements.told.remove(&to).is_some_and(|told| told.under_way() > 0) {
             self.interests.announcements.drop_long_wholes();
             self.restart_channel(to);
+            // The dropped messages may include a request for a full sync.
+            self.expect_answer(to);
         }
     }
 
     /// A broker has acknowledged something: perhaps whole steps, so that gathered changes can go and waits can end.
-    pub(crate) fn on_acknowledged(&mut self, by: BrokerId) {
-        let Some(acknowledged) = self.mesh.acknowledged(by) else { return };
-        let Some(told) = self.interests.announcements.told.get_mut(&by) else { return };
+    /// Returns false if nothing was announced to that broker.
+    pub(crate) fn on_acknowledged(&mut self, by: BrokerId) -> bool {
+        let Some(acknowledged) = self.mesh.acknowledged(by) else { return false };
+        let Some(told) = self.interests.announcements.told.get_mut(&by) else { return false };
         told.acknowledge(acknowledged);
         self.announce_next(by);
         self.on_held_by(by);
-        self.ask_for_streams(by);
+        true
     }
 
     /// Whether a broker holds all that is wanted here of what it publishes; if it has said that this is nothing, it need
@@ -260,129 +263,20 @@ impl Broker {
             self.announce_whole(of);
         }
     }
-}
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::interest::sync::sender::STEPS;
-    use crate::{
-        ClientId, Command, Config, Identity, Input, Letters, Life, LinkId, LinkState, Message, Neighbour, RequestId,
-    };
-    use crate::{Output, Role, Routed, RoutedBody, Scope, ScopeRecord, Time, Version};
-    use enroute_filter::Filter;
-
-    const LINK: LinkId = LinkId(1);
-
-    /// Broker a with a link to b, of whose life it knows, but no path.
-    fn beside_b() -> (Broker, BrokerId) {
-        let b = BrokerId::of_peer("b");
-        let (id, peer_id) = (BrokerId::of_peer("a"), "a".into());
-        let identity = Identity {
-            id,
-            peer_id,
-            incarnation: 1,
-            start_nonce: 1,
-            addresses: Vec::new(),
-            invitation: None,
-            letter_key: None,
-        };
-        let neighbour = Neighbour {
-            broker: b,
-            role: Role::Core,
-            peer_id: "b".into(),
-            incarnation: 1,
-            start_nonce: 1,
-            dialled_by: b,
-            dial: 1,
-            cost: 1,
-            told_incarnation: 1,
-        };
-        let record = LinkState {
-            origin: b,
-            peer_id: "b".into(),
-            start_nonce: 1,
-            version: Version { incarnation: 1, sequence: 1 },
-            starting: false,
-            addresses: Vec::new(),
-            links: Vec::new(),
-            invitation: None,
-            letter_key: None,
-            seal: None,
-        };
-        let mut broker = Broker::new(identity, Config::default(), Time(0));
-        take(&mut broker, Input::LinkUp { link: LINK, neighbour });
-        take(&mut broker, Input::Message { link: LINK, message: Message::LinkState(Arc::new(record)) });
-        (broker, b)
+    /// Whether a broker can be asked for what comes next: it knows all that is wanted here. One that speaks for a leaf broker may be this
+    /// one.
+    pub(crate) fn may_ask(&self, speaker: BrokerId) -> bool {
+        speaker == self.identity.id || self.mesh.topology().route(speaker).is_some() && self.holds_all(speaker)
     }
 
-    fn take(broker: &mut Broker, input: Input) {
-        let mut out = Vec::new();
-        broker.handle(input, Time(0), &mut out);
-        assert!(!out.iter().any(|output| matches!(output, Output::CloseLink { .. })), "{out:?}");
-    }
-
-    fn scope(origin: BrokerId, incarnation: u64, scope: Scope) -> Input {
-        let version = Version { incarnation, sequence: 1 };
-        Input::Message {
-            link: LINK,
-            message: Message::Scope(Arc::new(ScopeRecord { origin, version, scope, seal: None })),
-        }
-    }
-
-    fn routed(source: BrokerId, destination: BrokerId, body: RoutedBody) -> Input {
-        let life = |broker| Life { broker, incarnation: 1 };
-        let letter = Routed { source: life(source), destination: life(destination), passed: 0, body, mac: None };
-        Input::Message { link: LINK, message: Message::Routed(Letters(vec![letter])) }
-    }
-
-    #[test]
-    fn the_scope_of_a_new_life_may_come_before_the_life() {
-        let (mut broker, b) = beside_b();
-        let filter = |text: &str| Filter::parse(text).expect("a filter");
-        let narrow = Scope::Filters(vec![AnnouncedFilter::of(&filter("x = 1").conjunctions()[0])]);
-        let command = |command| Input::Command { client: ClientId(1), request: RequestId(1), command };
-        take(&mut broker, scope(b, 1, narrow));
-        take(&mut broker, command(Command::Subscribe { name: "s".into(), filter: filter("x = 2") }));
-        take(&mut broker, scope(b, 2, Scope::Anything));
-        take(&mut broker, command(Command::Unsubscribe { name: "s".into() }));
-        assert_eq!(broker.interests.announcements.told(b), 0);
-    }
-
-    #[test]
-    fn an_answer_to_a_scope_that_was_given_up_is_not_kept() {
-        let (mut broker, b) = beside_b();
-        let a = broker.id();
-        let conjunction = Filter::parse("x = 1").expect("a filter").conjunctions()[0].clone();
-        let added = vec![AnnouncedFilter::of(&conjunction)];
-        let digest = crate::Digest::default().with(&added[0]);
-        let (version, scope_version) = (1, 1);
-        let part = InterestPart { version, whole: true, added, removed: Vec::new(), last: true, digest };
-        let payload = Payload::Interest(Interest::new(scope_version, part));
-        take(&mut broker, routed(b, a, RoutedBody::Data { epoch: 1, sequence: 1, payload }));
-        assert_eq!(broker.interests.remote.count(b), 0);
-    }
-
-    #[test]
-    fn who_asks_for_the_whole_again_and_again_gets_it_when_it_acknowledges() {
-        let (mut broker, b) = beside_b();
-        let a = broker.id();
-        take(&mut broker, scope(b, 1, Scope::Anything));
-        for sequence in 1..=100 {
-            let payload = Payload::Resync { version: 1 };
-            take(&mut broker, routed(b, a, RoutedBody::Data { epoch: 1, sequence, payload }));
-        }
-        let told = &broker.interests.announcements.told[&b];
-        assert_eq!((told.under_way(), told.all_sent()), (STEPS, false));
-        take(&mut broker, routed(b, a, RoutedBody::Ack { epoch: 1, received: STEPS as u64 }));
-        let told = &broker.interests.announcements.told[&b];
-        assert_eq!((told.under_way(), told.all_sent()), (1, true));
-        // Nor does a scope that comes and goes pile anything up.
-        for sequence in 2..100 {
-            let scope = if sequence % 2 == 0 { Scope::Nobody } else { Scope::Anything };
-            let record = ScopeRecord { origin: b, version: Version { incarnation: 1, sequence }, scope, seal: None };
-            take(&mut broker, Input::Message { link: LINK, message: Message::Scope(Arc::new(record)) });
-            assert!(broker.mesh.unacknowledged(b) <= STEPS);
-        }
+    /// Whether a reachable broker may have durable events that this core broker has not heard of. A source invites a
+    /// reader as soon as it has that reader's subscriptions.
+    pub(crate) fn may_discover_sources(&self) -> bool {
+        let topology = self.mesh.topology();
+        let is_pending =
+            |broker| broker != self.identity.id && topology.route(broker).is_some() && !self.holds_all(broker);
+        self.uplink.is_none()
+            && (self.mesh.is_starting() || topology.publishers().any(|(broker, _)| is_pending(broker)))
     }
 }

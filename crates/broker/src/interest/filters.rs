@@ -1,9 +1,8 @@
 //! Where the filters of other brokers stand, and which brokers an event matches.
 
-use crate::common::Ahead;
-use crate::common::Room;
+use crate::common::{Ahead, PREFETCH_BATCH, Room};
 use crate::interest::sync::receiver::{Changes, FilterSet, Step};
-use crate::{AnnouncedFilter, Broker, BrokerId};
+use crate::{AnnouncedFilter, BrokerId};
 use enroute_filter::{Event, Filter};
 use enroute_matcher::{Enindex, Owner, Scratch};
 use std::collections::{BTreeMap, VecDeque};
@@ -102,7 +101,7 @@ impl RemoteFilters for OwnFilters {
         let set = self.sets.entry(origin).or_default();
         let changes = set.change(Step { whole, added, removed }, &mut self.last_id);
         self.ahead.void();
-        for some in changes.added.chunks(Broker::EXPECTED) {
+        for some in changes.added.chunks(PREFETCH_BATCH) {
             let filters: Vec<_> = some.iter().map(|(filter, id)| (*id, Filter::from(filter.or_always()))).collect();
             self.matcher.expect(filters.iter().map(|(id, filter)| (*id, filter)));
             filters.iter().for_each(|(id, filter)| _ = self.matcher.insert(*id, Owner(origin.0), filter));

@@ -171,14 +171,14 @@ impl Broker {
     }
 
     /// What the rest of the network wants has changed.
-    pub(crate) fn remote_interest_changed(&mut self, changes: &Changes) {
-        self.note_members(changes);
+    pub(crate) fn remote_interest_changed(&mut self, changes: Changes) {
         if self.leaves.are_quenched() || !self.interests.watches.is_empty() {
             let all =
                 |list: &[(AnnouncedFilter, _)]| list.iter().map(|(filter, _)| Arc::new(without_mark(filter))).collect();
             let change = RootChange { added: all(&changes.added), removed: all(&changes.removed) };
             self.tell_interest(Source::Remote, &change, &RootChange::default());
         }
+        self.interests.changes.remote.push(changes);
     }
 
     /// Events have shown that the same roots should be announced otherwise.

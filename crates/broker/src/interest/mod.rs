@@ -2,26 +2,31 @@
 
 mod announce;
 mod bounds;
-pub(crate) mod deadlines;
+mod deadlines;
 mod filters;
-pub(crate) mod leaves;
+mod leaves;
 mod local;
+mod members;
 mod remote;
 mod scope;
-pub(crate) mod sync;
-pub(crate) mod uplink;
+mod sync;
+mod uplink;
 mod view;
 mod waits;
 mod watch;
 
-pub use bounds::{Bound, is_revocation};
 pub use filters::RemoteFilters;
+pub(crate) use leaves::{DeferredAck, LeafUpdate, Leaves};
+use members::MemberCounts;
+pub(crate) use members::Wish;
+pub use sync::receiver::Changes;
+pub(crate) use sync::receiver::FilterSet;
+pub(crate) use uplink::Uplink;
 pub use watch::WatchId;
 
 pub(crate) use filters::OwnFilters;
 pub(crate) use local::Source;
 
-pub(crate) use scope::{MAX_BYTES, MAX_FILTERS};
 pub(crate) use sync::snapshot::WholeOf;
 pub(crate) use waits::Asker;
 
@@ -52,7 +57,26 @@ pub(crate) struct Interests {
     view: View,
     waits: Waits,
     watches: Watches,
+    members: MemberCounts,
     unsettled: Unsettled,
+    changes: InterestChanges,
+}
+
+/// The results of the last calls that concern higher layers. The dispatcher [takes](Interests::take_changes) them.
+#[derive(Debug, Default)]
+pub(crate) struct InterestChanges {
+    /// Whether the filters of all other brokers were dropped, before the changes in `remote`.
+    pub(crate) is_remote_cleared: bool,
+    /// Changes of the filters of other brokers, in order. They include those of group members.
+    pub(crate) remote: Vec<Changes>,
+    /// Brokers without whose acknowledgement a subscription was confirmed. Their streams may have skipped events.
+    pub(crate) unconfirmed: Vec<BrokerId>,
+}
+
+impl InterestChanges {
+    fn is_empty(&self) -> bool {
+        !self.is_remote_cleared && self.remote.is_empty() && self.unconfirmed.is_empty()
+    }
 }
 
 /// What has changed and has consequences that are still to be drawn, once, at the end of an input.
@@ -71,7 +95,12 @@ impl Interests {
     #[inline]
     pub(crate) fn is_settled(&self) -> bool {
         let Unsettled { view, scopes, merging } = self.unsettled;
-        !view && !scopes && !merging
+        !view && !scopes && !merging && self.changes.is_empty()
+    }
+
+    /// Takes the results that concern higher layers, if there are any.
+    pub(crate) fn take_changes(&mut self) -> Option<InterestChanges> {
+        (!self.changes.is_empty()).then(|| std::mem::take(&mut self.changes))
     }
 
     /// None yet. `filters` is where those of others will stand.
@@ -85,7 +114,9 @@ impl Interests {
             view: View::default(),
             waits: Waits::default(),
             watches: Watches::default(),
+            members: MemberCounts::new(),
             unsettled: Unsettled::default(),
+            changes: InterestChanges::default(),
         }
     }
 
@@ -129,15 +160,6 @@ impl Interests {
         self.local.expect(conjunctions);
     }
 
-    /// A leaf wants some of this, and does not want the rest any more.
-    pub(crate) fn change_of_leaf(
-        &mut self,
-        added: &[(Arc<Conjunction>, SubscriptionId)],
-        removed: &[(Arc<Conjunction>, SubscriptionId)],
-    ) -> RootChange {
-        self.local.change_of_leaf(added, removed)
-    }
-
     /// An event has been matched here: merging learns from it.
     pub(crate) fn observe(&mut self, event: &Event) {
         self.unsettled.merging |= self.local.observe(event);
@@ -161,11 +183,6 @@ impl Interests {
     /// The reachable brokers that have not said what they want of what may be published here.
     pub(crate) fn silent(&self) -> impl Iterator<Item = BrokerId> {
         self.view.silent()
-    }
-
-    /// Forgets what a broker has been told.
-    pub(crate) fn forget_told(&mut self, broker: BrokerId) {
-        self.announcements.forget(broker);
     }
 
     /// Forgets the parts of a step whose other parts will not come: their channel has begun anew.
@@ -203,8 +220,9 @@ fn announced(filter: &Filter) -> Cow<'_, [Conjunction]> {
 }
 
 impl Broker {
-    /// Draws the consequences of changes that concern interest, each once.
-    pub(crate) fn settle_interest(&mut self) {
+    /// Announces what merging has learnt, and answers the requests that no longer wait. Returns whether the view may have
+    /// changed, so that waiting publications and leases have to be checked.
+    pub(crate) fn settle_interest(&mut self) -> bool {
         if std::mem::take(&mut self.interests.unsettled.merging) {
             self.announce_as_learnt();
         }
@@ -215,13 +233,32 @@ impl Broker {
         }
         if view {
             self.interests.watches.mark_stale();
-            self.publish_waiting();
-            self.judge_leases(false);
         }
+        view
     }
 
     /// Scopes of others have changed, or who can be reached.
     pub(crate) fn scopes_changed(&mut self) {
         self.interests.unsettled.scopes = true;
+    }
+
+    /// Forgets the announcements to a broker and the acknowledgements that it is owed, because its channel was dropped.
+    /// The broker's next incarnation would take those acknowledgements for its own.
+    pub(crate) fn on_channel_dropped(&mut self, broker: BrokerId) {
+        self.leaves.forget_deferred_acks(broker);
+        self.interests.announcements.forget(broker);
+    }
+
+    /// Starts a full sync with a broker whose channel has dropped all unacknowledged messages.
+    pub(crate) fn on_channel_restarted(&mut self, broker: BrokerId) {
+        self.expect_answer(broker);
+        self.interests.announcements.forget(broker);
+        self.announce_whole(broker);
+    }
+
+    /// Such things are wanted now in place of others.
+    pub(crate) fn interest_replaced(&mut self, added: &[Subscribed], removed: &[Subscribed]) {
+        let roots = self.interests.change(added, removed);
+        self.clients_interest_changed(&roots);
     }
 }

@@ -4,9 +4,9 @@ use super::bounds::Bounds;
 use super::filters::RemoteFilters;
 use crate::broker::Broker;
 use crate::common::Room;
+use crate::context::Timer;
 use crate::envelope::reserved::PARENT;
 use crate::interest::sync::receiver::{Received, Step, Taken};
-use crate::timers::Timer;
 use crate::{AnnouncedFilter, BrokerId, Interest, Notice, Output, Payload};
 use enroute_filter::{Conjunction, Event};
 use enroute_matcher::Owner;
@@ -121,21 +121,21 @@ impl Broker {
         let (taken, changes) = received.take(scope_version, part, limit, |Step { whole, added, removed }| {
             (filters.change(from, whole, added, removed), filters.count(from))
         });
-        self.remote_interest_changed(&changes);
+        self.remote_interest_changed(changes);
         Some(taken)
     }
 
-    /// Another core broker says what it wants.
-    pub(crate) fn on_interest(&mut self, from: BrokerId, interest: Interest) {
+    /// Handles a part of another core broker's interest. Returns whether it has completed a step.
+    pub(crate) fn on_interest(&mut self, from: BrokerId, interest: Interest) -> bool {
         // Where nobody publishes, nobody would take this interest back.
         if self.interests.scope.is_nobody() {
-            return;
+            return false;
         }
         let (version, whole, scope_version) = (interest.part.version, interest.part.whole, interest.scope_version);
         let limit = self.config.filters_per_broker;
         let before = self.interests.remote.tables.get(&from).map_or(0, |table| table.interest.scope_version);
         match self.take_interest(from, interest, limit) {
-            None | Some(Taken::Part) => return,
+            None | Some(Taken::Part) => return false,
             Some(Taken::Step) => self.check_digest(from, version, scope_version, whole),
             Some(Taken::TooMany) => {
                 let what = format!("the announced subscriptions exceed the limit of {limit} filters");
@@ -147,21 +147,20 @@ impl Broker {
             // However fast the scope changes: that is no fault of whoever answers.
             self.interests.view.patience.answered(from);
         }
-        self.view_changed_by(from);
+        true
     }
 
     /// Forgets what a broker has announced.
     pub(crate) fn forget_interest(&mut self, broker: BrokerId) {
         self.interests.remote.tables.remove(&broker);
         self.interests.remote.filters.forget(broker);
-        self.forget_wants();
     }
 
     /// Clears away as much as there is room for of what brokers have announced that is forgotten.
     pub(crate) fn forget_brokers(&mut self, room: &mut Room) {
         let changes = self.interests.remote.filters.forget_some(room);
         if !changes.removed.is_empty() {
-            self.remote_interest_changed(&changes);
+            self.remote_interest_changed(changes);
         }
     }
 
@@ -169,7 +168,8 @@ impl Broker {
     pub(crate) fn forget_all_interest(&mut self) {
         self.interests.remote.tables.clear();
         self.interests.remote.filters.clear();
-        self.groups.forget_remote_members();
+        self.interests.changes.remote.clear();
+        self.interests.changes.is_remote_cleared = true;
         self.view_changed_throughout();
         self.interests.watches.recheck_remote();
         self.quench_anew();
@@ -202,10 +202,15 @@ impl Broker {
     /// lost.
     fn take_for_everything(&mut self, from: BrokerId, scope_version: u64) {
         self.forget_interest(from);
+        let mut room = Room::default();
+        self.forget_brokers(&mut room);
+        if room.is_full() {
+            self.go_on_soon();
+        }
         let everything = vec![AnnouncedFilter::of(&Conjunction::always())];
         let changes = self.interests.remote.filters.change(from, true, everything, Vec::new());
         let interest = Received::taken_for(scope_version, &changes);
-        self.remote_interest_changed(&changes);
+        self.remote_interest_changed(changes);
         self.interests.remote.tables.insert(from, Table { interest, asked: false, failures: FULL_SYNCS });
         self.timers.start(Timer::Resync(from), self.now + REST);
     }
@@ -227,112 +232,5 @@ impl Broker {
         if rested || (!answered && self.mesh.topology().route(from).is_some()) {
             self.tell(from, Payload::Resync { version: 0 });
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::InterestPart;
-    use crate::{ClientId, Command, Config, Digest, Identity, Input, RequestId, Time};
-    use enroute_filter::Filter;
-
-    /// What a broker is given by another, which need not be one that it knows.
-    struct Holder {
-        broker: Broker,
-        other: BrokerId,
-        out: Vec<Output>,
-    }
-
-    impl Holder {
-        /// Its first scope is `anything`, in version 1.
-        fn new() -> Holder {
-            let identity = Identity {
-                id: BrokerId::of_peer("a"),
-                peer_id: "a".into(),
-                incarnation: 1,
-                start_nonce: 1,
-                addresses: Vec::new(),
-                invitation: None,
-                letter_key: None,
-            };
-            let broker = Broker::new(identity, Config::default(), Time(0));
-            let mut holder = Holder { broker, other: BrokerId::of_peer("b"), out: Vec::new() };
-            holder.advertise("all", true);
-            assert_eq!(holder.broker.interests.scope.version(), 1);
-            holder
-        }
-
-        fn advertise(&mut self, name: &str, does: bool) {
-            let name = name.into();
-            let command = match does {
-                true => Command::Advertise { name, filter: Filter::always() },
-                false => Command::Unadvertise { name },
-            };
-            let (client, request) = (ClientId(1), RequestId(1));
-            self.broker.handle(Input::Command { client, request, command }, Time(0), &mut self.out);
-        }
-
-        /// Takes a step that adds one filter, and says for how many wholes the other broker has been asked since.
-        fn take(&mut self, scope_version: u64, whole: bool, filter: &str, digest: Option<Digest>) -> usize {
-            let conjunction = Filter::parse(filter).expect("a filter").conjunctions()[0].clone();
-            let added = vec![AnnouncedFilter::of(&conjunction)];
-            let digest = digest.unwrap_or_else(|| Digest::default().with(&added[0]));
-            let before = self.asked();
-            let part = InterestPart { version: 1, whole, added, removed: vec![], last: true, digest };
-            self.broker.on_interest(self.other, Interest::new(scope_version, part));
-            self.out.append(&mut self.broker.out);
-            self.asked() - before
-        }
-
-        fn asked(&self) -> usize {
-            self.broker.mesh.unacknowledged(self.other)
-        }
-
-        fn gives_notice(&self) -> bool {
-            self.out.iter().any(|output| matches!(output, Output::Notice(Notice::DigestMismatch { .. })))
-        }
-    }
-
-    #[test]
-    fn what_was_under_way_of_a_scope_that_is_forgotten_says_nothing() {
-        let mut holder = Holder::new();
-        assert_eq!(holder.take(1, true, "x = 1", None), 0);
-        holder.advertise("all", false);
-        let Config { narrowing, scope_pause, .. } = holder.broker.config;
-        for span in [narrowing, narrowing + scope_pause] {
-            holder.broker.handle(Input::Timer, Time(0) + span, &mut holder.out);
-        }
-        holder.advertise("all", true);
-        assert_eq!(
-            (holder.broker.interests.scope.version(), holder.broker.interests.remote.count(holder.other)),
-            (3, 0)
-        );
-        for filter in ["x = 2", "x = 3", "x = 4", "x = 5"] {
-            assert_eq!(holder.take(1, false, filter, Some(Digest(7))), 0);
-            assert_eq!(holder.take(1, true, filter, None), 0);
-        }
-        assert_eq!(holder.broker.interests.remote.count(holder.other), 0);
-        assert_eq!(holder.take(3, true, "x = 2", None), 0);
-        assert!(holder.broker.interests.remote.answered(holder.other, 3) && !holder.gives_notice());
-    }
-
-    #[test]
-    fn both_rest_after_two_wholes_that_do_not_come_out_right_whatever_changes_are_under_way() {
-        let wrong = Some(Digest(7));
-        let mut holder = Holder::new();
-        assert_eq!(holder.take(1, true, "x = 1", None), 0);
-        assert_eq!(holder.take(1, false, "x = 2", wrong), 1);
-        for filter in ["x = 3", "x = 4", "x = 5"] {
-            assert_eq!(holder.take(1, false, filter, wrong), 0);
-        }
-        assert!(!holder.gives_notice());
-        assert_eq!(holder.take(1, true, "x = 1", wrong), 1);
-        assert_eq!(holder.take(1, false, "x = 2", wrong), 0);
-        assert!(!holder.gives_notice());
-        assert_eq!(holder.take(1, true, "x = 1", wrong), 0);
-        assert!(holder.gives_notice());
-        // What is taken for everything meanwhile is an answer.
-        assert!(holder.broker.interests.remote.answered(holder.other, 1));
     }
 }

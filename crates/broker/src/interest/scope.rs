@@ -4,22 +4,17 @@
 //! told. What a client withdraws that has published nothing leaves the scope at once.
 
 use crate::broker::Broker;
+use crate::context::Timer;
 use crate::interest::deadlines::Patience;
 use crate::interest::uplink::Uplink;
 use crate::routing::ScopeView;
-use crate::timers::Timer;
+use crate::routing::{MAX_BYTES, MAX_FILTERS};
 use crate::{AnnouncedFilter, Message, Scope, ScopeRecord, Time, Version};
 use enroute_covering::Forest;
 use enroute_filter::Conjunction;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
-
-/// Filters in a scope; with more it is simply "anything".
-pub(crate) const MAX_FILTERS: usize = 256;
-
-/// Bytes of filters in a scope, likewise.
-pub(crate) const MAX_BYTES: usize = 128 << 10;
 
 /// Parts of the scope that may wait to be given up; beyond, the oldest go early.
 const MAX_RETIRING: usize = 65_536;
@@ -185,8 +180,8 @@ impl Broker {
     /// Gives up the parts of the scope that have not been needed for long enough. A leaf broker needs them all as long
     /// as it keeps events, and any broker while it keeps some for readers: others would say nothing of what they want of
     /// these.
-    pub(crate) fn on_narrow(&mut self) {
-        if self.keeps_stream() || self.uplink.as_ref().is_some_and(Uplink::has_queued_events) {
+    pub(crate) fn on_narrow(&mut self, keeps_stream: bool) {
+        if keeps_stream || self.uplink.as_ref().is_some_and(Uplink::has_queued_events) {
             return self.timers.set(Timer::Narrow, Some(self.now + self.config.publish_wait));
         }
         for _ in 0..GIVEN_UP_AT_A_TIME {

@@ -196,7 +196,7 @@ impl Broker {
         } else {
             self.interests.view.silent.remove(&broker);
         }
-        self.invite(broker);
+
         self.view_changed();
     }
 

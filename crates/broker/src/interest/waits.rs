@@ -2,11 +2,11 @@
 //! advertisement when every reachable broker has said what it wants of it. Either is answered in bounded time.
 
 use crate::broker::Broker;
+use crate::context::Timer;
 use crate::interest::deadlines::Patience;
 use crate::interest::uplink::Uplink;
 use crate::routing::ScopeView;
-use crate::timers::Timer;
-use crate::{BrokerId, ClientId, LeafMessage, LinkId, Output, Reply, RequestId, Time};
+use crate::{BrokerId, ClientId, LeafMessage, LinkId, Reply, RequestId, Time};
 use enroute_filter::Filter;
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -264,7 +264,6 @@ impl Broker {
             patience.leave(broker, self.now);
         }
         self.leaves.leave(broker, self.now);
-        self.doubt_streams(broker);
     }
 
     /// Ends the waits that missed only a broker which holds what they are for.
@@ -314,13 +313,11 @@ impl Broker {
             brokers = in_force;
             missing.extend(not_yet);
         }
-        for &broker in &missing {
-            self.doubt_streams(broker);
-        }
+        self.interests.changes.unconfirmed.extend(&missing);
         match wait.asker {
             Asker::Client(client, request) => {
                 let reply = if missing.is_empty() { Reply::InForce { brokers } } else { Reply::Partial { missing } };
-                self.out.push(Output::Reply { client, request, reply });
+                self.reply(client, request, reply);
             }
             Asker::Leaf { link, step } => self.send_to_leaf(link, LeafMessage::Held { step, brokers, missing }),
         }

@@ -6,10 +6,9 @@
 
 use super::local::Source;
 use crate::broker::Broker;
-use crate::routing::ScopeView;
-use crate::{AnnouncedFilter, Interested, Time};
-use enroute_covering::{covers, overlaps};
-use enroute_filter::{Conjunction, Event, Filter};
+use crate::{AnnouncedFilter, Interested};
+use enroute_covering::overlaps;
+use enroute_filter::{Conjunction, Filter};
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
 
@@ -77,22 +76,20 @@ fn overlaps_any<'a>(filter: &Filter, mut conjunctions: impl Iterator<Item = &'a 
 }
 
 impl Broker {
-    /// Begins to watch a filter; the first answer comes with the next [`Broker::take_watched`].
-    pub fn watch(&mut self, watch: WatchId, filter: Filter) {
+    /// See [`Broker::watch`](crate::Broker::watch).
+    pub(crate) fn add_watch(&mut self, watch: WatchId, filter: Filter) {
         let watched = Watched { filter, local: None, remote: None, told: None };
         self.interests.watches.watched.insert(watch, watched);
         self.interests.watches.mark_stale();
     }
 
-    /// Forgets a watched filter.
-    pub fn unwatch(&mut self, watch: WatchId) {
+    /// See [`Broker::unwatch`](crate::Broker::unwatch).
+    pub(crate) fn remove_watch(&mut self, watch: WatchId) {
         self.interests.watches.watched.remove(&watch);
     }
 
-    /// The answers that have changed since they were last taken: whether anybody may want some event that matches the
-    /// filter. It is no only for a filter within the scope, since beyond that others do not say what they want. To be
-    /// asked after one input or several; costs nothing if nothing has changed.
-    pub fn take_watched(&mut self) -> Vec<(WatchId, Interested)> {
+    /// See [`Broker::take_watched`](crate::Broker::take_watched).
+    pub(crate) fn take_watch_updates(&mut self) -> Vec<(WatchId, Interested)> {
         if !std::mem::take(&mut self.interests.watches.stale) {
             return Vec::new();
         }
@@ -118,53 +115,15 @@ impl Broker {
         answers
     }
 
-    /// Whether anybody wants an event, should it be published here now: a client or leaf here, or somebody beyond.
-    /// `now` is as for [`Broker::handle`].
-    ///
-    /// Costs what matching the event costs.
-    pub fn interested(&mut self, event: &Event, now: Time) -> Interested {
-        self.now = self.now.max(now);
-        let wanted = self.clients.subscribers.want(event)
-            || self.groups.want(event)
-            || (self.relies_on_others() && !self.interests.interested(event).is_empty());
-        if wanted {
-            Interested::Yes
-        } else if self.has_event_in_scope(event) && self.view_is_complete() {
-            Interested::No
-        } else {
-            Interested::Unknown
-        }
-    }
-
     /// Whether what is held of others' interest holds: a leaf broker needs a lease for that.
-    fn relies_on_others(&self) -> bool {
+    pub(crate) fn relies_on_others(&self) -> bool {
         self.uplink.is_none() || self.is_leased()
     }
 
     fn is_wanted_here(&self, filter: &Filter) -> bool {
         overlaps_any(filter, self.interests.local.clients().unsorted_roots())
             || overlaps_any_announced(filter, self.leaves.filters())
-            || overlaps_any(filter, self.groups.filters())
-    }
-
-    /// Whether everything that matches a filter is within the scope that others know.
-    fn has_in_scope(&self, filter: &Filter) -> bool {
-        match self.mesh.topology().scope(self.identity.id) {
-            ScopeView::Nobody => false,
-            ScopeView::Anything => true,
-            ScopeView::Filters(roots) => {
-                filter.conjunctions().iter().all(|own| roots.iter().any(|root| covers(root, own)))
-            }
-        }
-    }
-
-    /// Whether an event is within the scope that others know.
-    pub(crate) fn has_event_in_scope(&self, event: &Event) -> bool {
-        match self.mesh.topology().scope(self.identity.id) {
-            ScopeView::Nobody => false,
-            ScopeView::Anything => true,
-            ScopeView::Filters(roots) => roots.iter().any(|root| root.matches(event)),
-        }
+            || overlaps_any(filter, self.member_filters())
     }
 }
 

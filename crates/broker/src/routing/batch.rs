@@ -5,7 +5,8 @@
 //! ([`Letters`]).
 
 use crate::broker::Broker;
-use crate::timers::Timer;
+use crate::context::Timer;
+use crate::routing::Control;
 use crate::{Letters, LinkId, MAX_LETTERS, MAX_LETTERS_BYTES, Message, Routed, Time};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -141,18 +142,17 @@ impl Broker {
         self.mesh.unsettled.batches.insert(link);
     }
 
-    pub(crate) fn on_batch(&mut self, messages: Letters) {
-        for mut message in messages.0 {
-            if message.destination.broker == self.identity.id {
-                // What claims to be from here may be from anywhere; who has passed it on is not to blame.
-                if message.source.broker != self.identity.id {
-                    self.on_control(message);
-                }
-            } else if message.passed < MOST_PASSED {
-                message.passed += 1;
-                self.forward_control(message);
-            }
+    /// Forwards a routed message, or passes it to its channel if it is addressed to this broker.
+    pub(crate) fn on_routed(&mut self, mut message: Routed) -> Option<Control> {
+        if message.destination.broker == self.identity.id {
+            // A message that names this broker as its source is forged, but the neighbour that forwarded it is not to blame.
+            return if message.source.broker == self.identity.id { None } else { self.on_control(message) };
         }
+        if message.passed < MOST_PASSED {
+            message.passed += 1;
+            self.forward_control(message);
+        }
+        None
     }
 }
 

@@ -7,8 +7,8 @@
 //! receiver changes.
 
 use crate::broker::Broker;
-use crate::interest::leaves::DeferredAck;
-use crate::timers::Timer;
+
+use crate::context::Timer;
 use crate::{BrokerId, Life, Payload, Routed, RoutedBody};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -144,6 +144,19 @@ impl Channel {
     }
 }
 
+/// The result of a routed message, as far as it concerns other subsystems.
+#[derive(Debug)]
+pub(crate) enum Control {
+    /// Payloads are ready, in order. The caller handles them and then acknowledges `received`.
+    Data { epoch: u64, received: u64, is_new_epoch: bool, payloads: Vec<Payload> },
+    /// The sender has acknowledged more messages.
+    Acknowledged,
+    /// The sender asked for a new epoch, so all unacknowledged messages to it were dropped.
+    Restarted,
+    /// The sender acknowledged an epoch that another broker with this identity must have opened.
+    Impersonated,
+}
+
 impl Broker {
     /// Sends a message on the channel to `to`, which must be known, and says its sequence.
     pub(crate) fn tell(&mut self, to: BrokerId, payload: Payload) -> u64 {
@@ -168,8 +181,7 @@ impl Broker {
         self.mesh.last_epoch += 1;
         let epoch = self.mesh.last_epoch;
         self.channel(with).begin_own(epoch);
-        // A request for the whole of its interest may be among what is dropped.
-        self.expect_answer(with);
+
         self.timers.set(Timer::Resend(with), None);
     }
 
@@ -219,88 +231,67 @@ impl Broker {
     }
 
     /// Control for this broker, from another one.
-    pub(super) fn on_control(&mut self, message: Routed) {
+    pub(super) fn on_control(&mut self, message: Routed) -> Option<Control> {
         let from = message.source.broker;
         // Words of another life, or of one not heard of yet: dropped, and sent again if they still hold.
         let present = message.destination.incarnation == self.identity.incarnation
             && self.mesh.topology.incarnation(from) == Some(message.source.incarnation);
         if !present {
-            return;
+            return None;
         }
         match message.body {
             RoutedBody::Data { epoch, sequence, payload } => self.on_data(from, epoch, sequence, payload),
             RoutedBody::Ack { epoch, received } => self.on_ack(from, epoch, received),
-            RoutedBody::Restart { epoch } => {
-                if self.channel(from).epoch == epoch {
-                    self.restart_channel(from);
-                    // Steps under way on the old channel will never be acknowledged.
-                    self.interests.forget_told(from);
-                    self.announce_whole(from);
-                }
-            }
+            RoutedBody::Restart { epoch } => (self.channel(from).epoch == epoch).then(|| {
+                self.restart_channel(from);
+                Control::Restarted
+            }),
         }
     }
 
-    fn on_data(&mut self, from: BrokerId, epoch: u64, sequence: u64, payload: Payload) {
+    fn on_data(&mut self, from: BrokerId, epoch: u64, sequence: u64, payload: Payload) -> Option<Control> {
         let channel = self.channel(from);
         if epoch < channel.their_epoch {
-            return;
+            return None;
         }
-        if epoch > channel.their_epoch {
+        let is_new_epoch = epoch > channel.their_epoch;
+        if is_new_epoch {
             if sequence != 1 {
                 self.send_routed(from, RoutedBody::Restart { epoch });
-                return;
+                return None;
             }
             channel.begin_theirs(epoch);
-            self.interests.discard_partial_step(from);
         }
-        let channel = self.channel(from);
-        let ready = channel.receive(sequence, payload);
-        let received = channel.received;
-        for payload in ready {
-            match payload {
-                Payload::Interest(interest) => self.on_interest(from, interest),
-                Payload::Resync { version: _ } => {
-                    self.counters.resyncs += 1;
-                    self.announce_whole(from);
-                }
-                Payload::Detach(detach) => self.on_detach(detach, false),
-            }
-        }
-        self.ack_when_leaves_hold(DeferredAck::Channel { to: from, epoch, received });
+        let payloads = channel.receive(sequence, payload);
+        Some(Control::Data { epoch, received: channel.received, is_new_epoch, payloads })
     }
 
-    fn on_ack(&mut self, from: BrokerId, epoch: u64, received: u64) {
+    fn on_ack(&mut self, from: BrokerId, epoch: u64, received: u64) -> Option<Control> {
         let channel = self.channel(from);
         if epoch > channel.epoch {
-            // Somebody else has begun that channel under this broker's name, over which nothing is heard any more that
-            // this one says.
-            return self.on_impersonated(self.identity.incarnation);
+            return Some(Control::Impersonated);
         }
         if channel.epoch != epoch || !channel.acknowledge(received) {
-            return;
+            return None;
         }
         channel.wait_as_usual();
         self.timers.set(Timer::Resend(from), None);
         self.send_window(from);
-        self.on_acknowledged(from);
+        Some(Control::Acknowledged)
     }
 
-    /// Forgets the channel with a broker, and what it was still to be told of its messages: its next life would take
-    /// that for its own.
+    /// Forgets the channel with a broker.
     pub(crate) fn drop_channel(&mut self, with: BrokerId) {
         self.mesh.channels.remove(&with);
-        self.leaves.forget_deferred_acks(with);
+
         self.timers.set(Timer::Resend(with), None);
     }
 
     /// The way to a broker is new or another one: what went down with the old one goes out again at once.
-    pub(super) fn on_path_changed(&mut self, to: BrokerId) {
+    pub(crate) fn on_path_changed(&mut self, to: BrokerId) {
         if let Some(channel) = self.mesh.channels.get_mut(&to) {
             channel.wait_as_usual();
             self.resend(to);
         }
-        self.expect_answer(to);
-        self.ask_for_streams(to);
     }
 }

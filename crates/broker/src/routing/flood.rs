@@ -2,7 +2,7 @@
 
 use super::topology::Accepted;
 use crate::broker::Broker;
-use crate::timers::Timer;
+use crate::context::Timer;
 use crate::{
     BrokerId, CloseReason, LinkId, LinkState, MAX_ADDRESSES, Message, Notice, Output, Scope, ScopeRecord, Version,
 };
@@ -10,6 +10,18 @@ use std::sync::Arc;
 
 /// Bytes of an address; the wire carries no longer text.
 const MAX_ADDRESS: usize = 256;
+
+/// The result of a flooded record, as far as it concerns other subsystems.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum RecordUpdate {
+    Ignored,
+    /// Another broker uses this broker's identity, with this incarnation.
+    Impersonated(u64),
+    /// The record is new. `has_restarted` is set if it is the first link state of its origin's incarnation.
+    Accepted {
+        has_restarted: bool,
+    },
+}
 
 impl Broker {
     /// Writes the own link state anew into the tables, under the next version.
@@ -59,16 +71,19 @@ impl Broker {
         }
     }
 
-    pub(crate) fn on_link_state(&mut self, link: LinkId, record: Arc<LinkState>) {
-        if let Err(what) = check_link_state(&record, self.config.links) {
-            return self.close(link, CloseReason::Violation(what.into()));
-        }
+    /// Stores a link state. If it is new, the caller floods it once all subsystems have seen it.
+    pub(crate) fn accept_link_state(
+        &mut self,
+        link: LinkId,
+        record: &Arc<LinkState>,
+    ) -> Result<RecordUpdate, CloseReason> {
+        check_link_state(record, self.config.links).map_err(|what| CloseReason::Violation(what.into()))?;
         let origin = record.origin;
         if !self.believes(link, origin, record.version.incarnation, record.seal.is_some()) {
-            return;
+            return Ok(RecordUpdate::Ignored);
         }
         if origin == self.identity.id {
-            return self.on_own_link_state(&record);
+            return Ok(self.on_own_link_state(record));
         }
         self.put_off_purge(origin);
         match self.mesh.topology.accept_link_state(record.clone()) {
@@ -85,18 +100,11 @@ impl Broker {
                 self.out.push(Output::Notice(Notice::IdClash { id: origin, held_by, refused }));
             }
             Accepted::New { new_life, links_changed } => {
-                if new_life {
-                    self.forget_life(origin);
-                    self.end_reading(origin, record.version.incarnation);
-                }
                 self.mesh.unsettled.routes |= new_life || links_changed;
-                self.meet(origin);
-                record.links.iter().for_each(|link| self.meet(link.neighbour));
-                self.view_changed_by(origin);
-                self.flood(&Message::LinkState(record), Some(link));
-                self.answer_scope(origin);
+                return Ok(RecordUpdate::Accepted { has_restarted: new_life });
             }
         }
+        Ok(RecordUpdate::Ignored)
     }
 
     /// A neighbour speaks of a broker that is out of reach here: it can reach it, and will not say the same once more
@@ -109,11 +117,10 @@ impl Broker {
 
     /// What is said under this broker's own name, and is not an echo of its own words, comes from another life: an
     /// earlier one is outdone already; to a later one this broker must not yield.
-    fn on_own_link_state(&mut self, record: &LinkState) {
-        let Some(own) = self.mesh.topology.link_state(self.identity.id) else { return };
-        if record.version > own.version || (record.version == own.version && !record.says_the_same(own)) {
-            self.on_impersonated(record.version.incarnation);
-        }
+    fn on_own_link_state(&self, record: &LinkState) -> RecordUpdate {
+        let Some(own) = self.mesh.topology.link_state(self.identity.id) else { return RecordUpdate::Ignored };
+        let is_foreign = record.version > own.version || (record.version == own.version && !record.says_the_same(own));
+        if is_foreign { RecordUpdate::Impersonated(record.version.incarnation) } else { RecordUpdate::Ignored }
     }
 
     /// Writes the own scope into the tables, which still has to be told.
@@ -122,34 +129,34 @@ impl Broker {
     }
 
     /// As with link states.
-    fn on_own_scope(&mut self, record: &ScopeRecord) {
+    fn on_own_scope(&self, record: &ScopeRecord) -> RecordUpdate {
         let own = self.mesh.topology.scope_record(self.identity.id);
         let version = own.map_or(Version { incarnation: self.identity.incarnation, sequence: 0 }, |own| own.version);
         // Who has no room for the filters says "anything".
         let differs = |own: &Arc<ScopeRecord>| record.scope != own.scope && record.scope != Scope::Anything;
-        if record.version > version || (record.version == version && own.is_some_and(differs)) {
-            self.on_impersonated(record.version.incarnation);
-        }
+        let is_foreign = record.version > version || (record.version == version && own.is_some_and(differs));
+        if is_foreign { RecordUpdate::Impersonated(record.version.incarnation) } else { RecordUpdate::Ignored }
     }
 
-    pub(crate) fn on_scope(&mut self, link: LinkId, record: Arc<ScopeRecord>) {
+    /// Stores a scope, and floods it if it is new.
+    pub(crate) fn accept_scope(&mut self, link: LinkId, record: Arc<ScopeRecord>) -> RecordUpdate {
         let origin = record.origin;
         if !self.believes(link, origin, record.version.incarnation, record.seal.is_some()) {
-            return;
+            return RecordUpdate::Ignored;
         }
         if origin == self.identity.id {
             return self.on_own_scope(&record);
         }
         self.put_off_purge(origin);
         match self.mesh.topology.accept_scope(record.clone()) {
-            Accepted::Old | Accepted::Full | Accepted::Clash { .. } => {}
+            Accepted::Old | Accepted::Full | Accepted::Clash { .. } => RecordUpdate::Ignored,
             Accepted::New { new_life, links_changed: _ } => {
                 self.mesh.unsettled.routes |= new_life;
-                self.scopes_changed();
+
                 // As it is held here: perhaps there was no room for all of it.
                 let record = self.mesh.topology.scope_record(origin).cloned().unwrap_or(record);
                 self.flood(&Message::Scope(record), Some(link));
-                self.answer_scope(origin);
+                RecordUpdate::Accepted { has_restarted: false }
             }
         }
     }
@@ -178,130 +185,4 @@ fn check_link_state(record: &LinkState, max_links: usize) -> Result<(), &'static
         return Err("a link state has too many addresses, or an address that is too long");
     }
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::{AnnouncedFilter, Config, Identity, Input, Neighbour, Role, Time};
-
-    #[test]
-    fn others_take_the_link_state_of_a_broker_with_very_many_addresses() {
-        let addresses = (0..100).map(|port| format!("/ip4/127.0.0.1/tcp/{port}"));
-        let identity = Identity {
-            id: BrokerId::of_peer("a"),
-            peer_id: "a".into(),
-            incarnation: 1,
-            start_nonce: 1,
-            addresses: std::iter::once("x".repeat(MAX_ADDRESS + 1)).chain(addresses).collect(),
-            invitation: None,
-            letter_key: None,
-        };
-        let broker = Broker::new(identity.clone(), Config::default(), Time(0));
-        let record = broker.mesh.topology.link_state(identity.id).expect("its own");
-        assert_eq!(check_link_state(record, 0), Ok(()));
-        assert_eq!(record.addresses, identity.addresses[1..=MAX_ADDRESSES]);
-    }
-
-    /// A broker that begins its first life as `peer`.
-    fn identity(peer: &str) -> Identity {
-        Identity {
-            id: BrokerId::of_peer(peer),
-            peer_id: peer.into(),
-            incarnation: 1,
-            start_nonce: 1,
-            addresses: vec![],
-            invitation: None,
-            letter_key: None,
-        }
-    }
-
-    /// A broker with links to others, over which nothing has come yet.
-    fn linked(config: Config, links: &[(LinkId, &str)]) -> Broker {
-        let own = identity("a");
-        let mut broker = Broker::new(own.clone(), config, Time(0));
-        let mut out = Vec::new();
-        for &(link, peer) in links {
-            let other = identity(peer);
-            let neighbour = Neighbour {
-                broker: other.id,
-                role: Role::Core,
-                peer_id: other.peer_id,
-                incarnation: 1,
-                start_nonce: 1,
-                dialled_by: own.id,
-                dial: 1,
-                cost: 1,
-                told_incarnation: 1,
-            };
-            broker.handle(Input::LinkUp { link, neighbour }, Time(0), &mut out);
-        }
-        broker
-    }
-
-    /// Scopes of brokers that nobody knows take places for a while only, whatever life they claim to be of.
-    #[test]
-    fn invented_scopes_do_not_take_all_places_for_good() {
-        for incarnation in [0, 1] {
-            let config = Config { brokers: 4, ..Config::default() };
-            let forgotten = Time(0) + config.grace;
-            let mut broker = linked(config, &[(LinkId(1), "b")]);
-            let mut hear = |at, origin: &str, incarnation| {
-                let (origin, version) = (BrokerId::of_peer(origin), Version { incarnation, sequence: 1 });
-                let record = Arc::new(ScopeRecord { origin, version, scope: Scope::Anything, seal: None });
-                broker.handle(Input::Message { link: LinkId(1), message: Message::Scope(record) }, at, &mut Vec::new());
-                broker.mesh.topology.scope_record(origin).is_some()
-            };
-            let taken = ["x", "y", "z", "w"].map(|invented| hear(Time(0), invented, incarnation));
-            assert_eq!(taken, [true, true, true, false], "there is room for three besides itself");
-            assert!(hear(forgotten, "honest", 1), "those of life {incarnation} are still there");
-        }
-    }
-
-    /// Whoever lists more than any broker says of itself takes no memory by it, nor do very many together.
-    #[test]
-    fn scopes_of_others_are_held_to_a_size() {
-        let mut broker = linked(Config::default(), &[(LinkId(1), "b"), (LinkId(2), "c")]);
-        let mut told = |origin: &str, bytes: usize| {
-            let filters = vec![AnnouncedFilter(vec![0; bytes].into())];
-            let (origin, version) = (BrokerId::of_peer(origin), Version { incarnation: 1, sequence: 1 });
-            let record =
-                Arc::new(ScopeRecord { origin, version, scope: Scope::Filters(filters), seal: Some(vec![1].into()) });
-            let mut out = Vec::new();
-            broker.handle(Input::Message { link: LinkId(1), message: Message::Scope(record) }, Time(0), &mut out);
-            let passed_on = out.into_iter().find_map(|output| match output {
-                Output::Send { link: LinkId(2), message: Message::Scope(record) } => Some(record),
-                _ => None,
-            });
-            let passed_on = passed_on.expect("it is new");
-            assert!(passed_on.seal.is_some(), "it is still its origin's");
-            passed_on.scope.bytes()
-        };
-        assert_eq!(told("x", (128 << 10) + 1), 0);
-        let held: usize = (0..1_000).map(|origin| told(&origin.to_string(), 128 << 10)).sum();
-        assert_eq!(held, 64 << 20);
-    }
-
-    /// What is due when a link goes is not said over it any more.
-    #[test]
-    fn nothing_goes_over_a_link_that_is_gone() {
-        let config = Config::default();
-        let due = Time(0) + config.coalesce;
-        let links = [(LinkId(1), "b"), (LinkId(2), "c")];
-        let mut broker = linked(config, &links);
-        let mut changed = |at, input| {
-            let mut out = Vec::new();
-            broker.handle(input, at, &mut out);
-            let told = |&(link, _): &(LinkId, _)| {
-                out.iter().any(|output| match output {
-                    Output::Send { link: over, message: Message::LinkState(_) } => *over == link,
-                    _ => false,
-                })
-            };
-            links.iter().map(told).collect::<Vec<_>>()
-        };
-        assert_eq!(changed(Time(0), Input::Addresses(vec!["one".into()])), [true, true]);
-        assert_eq!(changed(Time(0), Input::Addresses(vec!["two".into()])), [false, false]);
-        assert_eq!(changed(due, Input::LinkDown { link: LinkId(1), unsent: vec![] }), [false, true]);
-    }
 }

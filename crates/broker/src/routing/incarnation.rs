@@ -8,7 +8,7 @@
 //! clock was once far ahead has to keep its high incarnation, because the positions in its log must ascend.
 
 use crate::broker::Broker;
-use crate::timers::Timer;
+use crate::context::Timer;
 use crate::{BrokerId, LinkId, Notice, Output, Time};
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -50,13 +50,8 @@ impl Lives {
 }
 
 impl Broker {
-    /// Tells the latest incarnation that another broker can have at `now`: the Unix time in milliseconds, and as much
-    /// more as clocks may differ by. Later ones are refused in unsigned records.
-    ///
-    /// To be called before the first input, and again every minute or when the clock has been set. The limit moves on
-    /// with the time by itself and never falls, so that a clock that is set back shuts out nobody. A driver without a
-    /// usable clock never calls this.
-    pub fn set_latest_incarnation(&mut self, latest: u64, now: Time) {
+    /// See [`Broker::set_latest_incarnation`](crate::Broker::set_latest_incarnation).
+    pub(crate) fn limit_incarnations(&mut self, latest: u64, now: Time) {
         if self.mesh.lives.latest.is_none() || latest > self.mesh.lives.latest(now) {
             self.mesh.lives.latest = Some((now, latest));
         }
@@ -67,15 +62,10 @@ impl Broker {
         incarnation <= self.mesh.lives.latest(self.now)
     }
 
-    /// Whether an incarnation is acceptable from the broker that has it.
-    pub(crate) fn accepts_authenticated(&self, incarnation: u64) -> bool {
-        incarnation <= LAST
-    }
-
     /// Whether what a neighbour passes on is of a life that can have begun. If not, it is forgotten, and the neighbour
     /// is asked again later.
     pub(super) fn believes(&mut self, link: LinkId, origin: BrokerId, incarnation: u64, is_signed: bool) -> bool {
-        if self.can_have_begun(incarnation) || (is_signed && self.accepts_authenticated(incarnation)) {
+        if self.can_have_begun(incarnation) || (is_signed && accepts_authenticated(incarnation)) {
             return true;
         }
         if self.timers.start(Timer::OfferAgain(link), self.now + OFFER_AGAIN) {
@@ -91,59 +81,41 @@ impl Broker {
         }
     }
 
-    /// Another life speaks under this broker's name, which must not yield to it.
-    pub(super) fn on_impersonated(&mut self, incarnation: u64) {
+    /// Another broker uses this identity. Returns an incarnation to [jump above](Broker::jump_above) now, if any.
+    pub(crate) fn note_impersonation(&mut self, incarnation: u64) -> Option<u64> {
         let Lives { jumps, above, .. } = &mut self.mesh.lives;
         while jumps.pop_front_if(|at| self.now.since(*at) > JUMPS_WITHIN).is_some() {}
         if jumps.len() < JUMPS {
-            return self.jump_above(incarnation);
+            return Some(incarnation);
         }
         *above = (*above).max(Some(incarnation));
         if self.timers.start(Timer::Jump, self.now + PAUSE) {
             self.out.push(Output::IdentityInUse);
         }
+        None
     }
 
-    /// Forgets all that was said by, and to, an earlier life of a broker.
-    pub(super) fn forget_life(&mut self, broker: BrokerId) {
-        self.drop_channel(broker);
-        self.interests.forget_told(broker);
-        self.forget_interest(broker);
-        self.forget_reader(broker);
-        self.timers.set(Timer::Resync(broker), None);
-        self.view_changed_by(broker);
+    /// Ends the pause between jumps. Returns an incarnation to jump above, if one is still in the way.
+    pub(crate) fn take_delayed_jump(&mut self) -> Option<u64> {
+        self.mesh.lives.above.take().filter(|&above| above >= self.identity.incarnation)
     }
 
-    /// The pause before another jump is over.
-    pub(crate) fn on_jump_due(&mut self) {
-        if let Some(above) = self.mesh.lives.above.take().filter(|&above| above >= self.identity.incarnation) {
-            self.jump_above(above);
-        }
-    }
-
-    /// Begins a life above another one that speaks under this broker's name, and says everything again.
-    fn jump_above(&mut self, incarnation: u64) {
+    /// Starts an incarnation above that of an impersonator. Returns the brokers whose channels were dropped.
+    pub(crate) fn jump_above(&mut self, incarnation: u64) -> Vec<BrokerId> {
         self.mesh.lives.jumps.push_back(self.now);
         let incarnation = incarnation + 1;
         self.identity.incarnation = incarnation;
+        self.ids.last_event = 0;
         self.out.push(Output::StoreIncarnation(incarnation));
         self.out.push(Output::Notice(Notice::Impersonated { incarnation }));
-        let others: Vec<BrokerId> = self.mesh.channels.keys().copied().collect();
-        for broker in others {
+        let peers: Vec<BrokerId> = self.mesh.channels.keys().copied().collect();
+        for &broker in &peers {
             self.drop_channel(broker);
-            self.interests.forget_told(broker);
         }
-        self.forget_all_interest();
-        self.forget_readers();
-        self.events.begin_life();
         self.mesh.link_state_sequence = 0;
         self.renew_link_state();
         self.flood_link_state();
-        self.tell_scope_anew();
-        let publishers: Vec<BrokerId> = self.mesh.topology.publishers().map(|(broker, _)| broker).collect();
-        for broker in publishers {
-            self.answer_scope(broker);
-        }
+        peers
     }
 }
 
@@ -152,4 +124,9 @@ pub(crate) fn not_begun(incarnation: u64) -> String {
     format!(
         "incarnation {incarnation} is ahead of this broker's clock: one of the clocks is wrong, or the message is forged"
     )
+}
+
+/// Whether an incarnation is acceptable from the broker that has it.
+pub(crate) fn accepts_authenticated(incarnation: u64) -> bool {
+    incarnation <= LAST
 }

@@ -7,7 +7,7 @@
 
 use super::batch::ControlBatch;
 use super::cost::{Cost, DAMPING, Effect};
-use super::incarnation::not_begun;
+use super::incarnation::{accepts_authenticated, not_begun};
 use crate::broker::Broker;
 use crate::{BrokerId, CloseReason, Held, LinkEnd, LinkId, LinkStatus, Message, Neighbour, Output, Version};
 use enroute_tables::Order;
@@ -163,12 +163,13 @@ fn clash(held_by: Arc<str>, refused: &Neighbour) -> CloseReason {
 }
 
 impl Broker {
-    /// The nonce of the link to a neighbour, as both ends list it.
-    pub fn link_nonce(&self, neighbour: BrokerId) -> Option<u64> {
+    /// See [`Broker::link_nonce`](crate::Broker::link_nonce).
+    pub(crate) fn nonce_of_link(&self, neighbour: BrokerId) -> Option<u64> {
         self.mesh.links.get(self.mesh.links.to(neighbour)?).map(|link| link.nonce)
     }
 
-    pub(crate) fn on_core_up(&mut self, id: LinkId, neighbour: Neighbour) {
+    /// Handles a new connection to a core broker. Returns whether it has become the link to that neighbour.
+    pub(crate) fn on_core_up(&mut self, id: LinkId, neighbour: Neighbour) -> bool {
         if let Err(reason) = self.admit(&neighbour) {
             // So that it can begin a later life, or finds out that there is another broker with its identity.
             if let (CloseReason::OldIncarnation, Some(held)) =
@@ -177,7 +178,7 @@ impl Broker {
                 self.out.push(Output::Send { link: id, message: Message::LinkState(held.clone()) });
             }
             self.out.push(Output::CloseLink { link: id, reason });
-            return;
+            return false;
         }
         let broker = neighbour.broker;
         let (mut same_lives, mut cost) = (false, None);
@@ -185,7 +186,7 @@ impl Broker {
             let older = &self.mesh.links.links[&older_id];
             if !newer_wins(&older.neighbour, &neighbour) {
                 self.out.push(Output::CloseLink { link: id, reason: CloseReason::Duplicate });
-                return;
+                return false;
             }
             same_lives = older.neighbour.incarnation == neighbour.incarnation
                 && older.neighbour.start_nonce == neighbour.start_nonce
@@ -197,6 +198,7 @@ impl Broker {
         // A link that replaces one between the same lives keeps its place in the tables: no link goes down for it.
         self.use_link(id, neighbour, same_lives, cost);
         self.offer(id);
+        true
     }
 
     /// A link to a core broker is gone; what was to go over it next goes another way when the tables know.
@@ -220,17 +222,22 @@ impl Broker {
         let broker = neighbour.broker;
         let me = (self.identity.id, neighbour.told_incarnation, self.identity.start_nonce);
         let nonce = link_nonce([me, (broker, neighbour.incarnation, neighbour.start_nonce)]);
-        let is_bound = self.interests.bounds().of(broker).is_some();
+        let is_bound = self.mesh.bounded.contains(&broker);
         let mut link = Link::new(neighbour, nonce, in_sync, is_bound);
         link.cost = cost.unwrap_or(link.cost);
         self.mesh.links.links.insert(id, link);
         self.mesh.links.by_neighbour.insert(broker, id);
-        self.meet(broker);
+
         self.links_changed();
     }
 
     /// A broker has a bound now, or has none any more.
     pub(crate) fn bind_link(&mut self, broker: BrokerId, is_bound: bool) {
+        if is_bound {
+            self.mesh.bounded.insert(broker);
+        } else {
+            self.mesh.bounded.remove(&broker);
+        }
         let link = self.mesh.links.to(broker).and_then(|link| self.mesh.links.get_mut(link));
         if let Some(link) = link.filter(|link| link.is_bound != is_bound) {
             link.is_bound = is_bound;
@@ -251,7 +258,7 @@ impl Broker {
     }
 
     fn admit(&self, neighbour: &Neighbour) -> Result<(), CloseReason> {
-        if self.uplink.is_some() {
+        if self.config.leaf {
             return Err(CloseReason::Violation(
                 "a leaf broker accepts no links from core brokers, and connects only to its parent".into(),
             ));
@@ -265,7 +272,7 @@ impl Broker {
         if BrokerId::of_peer(&neighbour.peer_id) != neighbour.broker {
             return Err(CloseReason::Violation("the broker id is not the hash of the peer id".into()));
         }
-        if !self.accepts_authenticated(neighbour.incarnation) {
+        if !accepts_authenticated(neighbour.incarnation) {
             return Err(CloseReason::Violation(not_begun(neighbour.incarnation)));
         }
         if self.mesh.links.links.len() >= self.config.links {
@@ -291,16 +298,15 @@ impl Broker {
         }
     }
 
-    pub(crate) fn on_offer(&mut self, id: LinkId, held: Vec<Held>, last: bool) {
+    pub(crate) fn on_offer(&mut self, id: LinkId, held: Vec<Held>, last: bool) -> Result<(), CloseReason> {
         let capacity = self.config.brokers;
-        let Some(link) = self.mesh.links.get_mut(id) else { return };
+        let Some(link) = self.mesh.links.get_mut(id) else { return Ok(()) };
         link.offered.extend(held.into_iter().map(|held| (held.origin, (held.links, held.scope))));
         if link.offered.len() > capacity {
-            self.close(id, CloseReason::Violation(format!("the peer offered records of more than {capacity} brokers")));
-            return;
+            return Err(CloseReason::Violation(format!("the peer offered records of more than {capacity} brokers")));
         }
         if !last {
-            return;
+            return Ok(());
         }
         let offered = std::mem::take(&mut link.offered);
         self.mesh.topology.withhold_unreachable();
@@ -314,13 +320,12 @@ impl Broker {
             }
         }
         self.send(id, Message::Synced);
+        Ok(())
     }
 
     /// The own links have changed, or a link's state of sync.
     pub(crate) fn links_changed(&mut self) {
         self.mesh.unsettled.links = true;
-        // Who is at the other end may be about to become reachable.
-        self.view_changed();
     }
 
     pub(crate) fn on_synced(&mut self, id: LinkId) {

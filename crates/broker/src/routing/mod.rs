@@ -5,6 +5,7 @@ mod batch;
 mod channel;
 mod cost;
 mod flood;
+mod forward;
 mod incarnation;
 mod links;
 mod numbers;
@@ -19,14 +20,17 @@ pub use cost::cost_of;
 pub use links::LONG_WAY;
 pub use settled::Members;
 
-pub(crate) use channel::WINDOW;
-pub(crate) use incarnation::not_begun;
+pub(crate) use channel::{Control, WINDOW};
+pub(crate) use flood::RecordUpdate;
+pub(crate) use forward::Sent;
+pub(crate) use incarnation::{accepts_authenticated, not_begun};
 pub(crate) use links::LinkCounts;
 pub(crate) use paths::Route;
-pub(crate) use topology::{ScopeView, Topology};
+pub(crate) use topology::{MAX_BYTES, MAX_FILTERS, RouteChange, ScopeView, Topology};
 
 use crate::{BrokerId, LinkId, LinkStatus, Routed, Time};
 use channel::Channel;
+use forward::Parked;
 use incarnation::Lives;
 use links::Links;
 use std::collections::{BTreeMap, BTreeSet};
@@ -49,6 +53,9 @@ pub(crate) struct Mesh {
     channels: BTreeMap<BrokerId, Channel>,
     last_epoch: u64,
     unsettled: Unsettled,
+    parked: Parked,
+    /// The brokers that have a [`Bound`](crate::Bound). Routes avoid them.
+    bounded: BTreeSet<BrokerId>,
 }
 
 /// What has changed and has consequences that are still to be drawn, once, at the end of an input.
@@ -86,6 +93,8 @@ impl Mesh {
             channels: BTreeMap::new(),
             last_epoch: 0,
             unsettled: Unsettled::default(),
+            parked: Parked::default(),
+            bounded: BTreeSet::new(),
         }
     }
 

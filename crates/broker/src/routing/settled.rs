@@ -3,10 +3,9 @@
 
 use super::records::Records;
 use crate::broker::Broker;
-use crate::timers::Timer;
+use crate::context::Timer;
 use crate::{LinkId, LinkState, Neighbour};
 use std::sync::Arc;
-use std::time::Duration;
 
 /// The link states of all brokers of a network at rest.
 #[derive(Clone, Debug, Default)]
@@ -24,10 +23,11 @@ impl Members {
 }
 
 impl Broker {
-    /// In a core broker that has said and heard nothing yet: has all its links at once and in sync, and is not starting
-    /// any more. Returns the link state that says so; when all brokers have theirs, [`Broker::know_settled`] must
-    /// follow.
-    pub fn link_settled(&mut self, links: impl IntoIterator<Item = (LinkId, Neighbour)>) -> Option<&Arc<LinkState>> {
+    /// See [`Broker::link_settled`](crate::Broker::link_settled).
+    pub(crate) fn link_at_once(
+        &mut self,
+        links: impl IntoIterator<Item = (LinkId, Neighbour)>,
+    ) -> Option<&Arc<LinkState>> {
         for (link, neighbour) in links {
             self.use_link(link, neighbour, true, None);
         }
@@ -37,17 +37,9 @@ impl Broker {
         self.mesh.topology.link_state(self.identity.id)
     }
 
-    /// Changes [`Config::gather`](crate::Config::gather): nothing is to gather while all that is told from end to end
-    /// is there at once.
-    pub fn gather_for(&mut self, time: Duration) {
-        self.config.gather = time;
-    }
-
-    /// Knows all members of the network at once, itself among them, and the ways to them. Most of what it holds of
-    /// them, it shares with the others that begin with these, until that changes.
-    pub fn know_settled(&mut self, members: &Members) {
+    /// See [`Broker::know_settled`](crate::Broker::know_settled).
+    pub(crate) fn know_members(&mut self, members: &Members) {
         self.mesh.topology.begin(members.0.clone(), self.now);
         (self.mesh.unsettled.links, self.mesh.unsettled.routes) = (false, false);
-        self.view_changed_throughout();
     }
 }

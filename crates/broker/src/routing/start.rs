@@ -3,8 +3,8 @@
 
 use super::links::Link;
 use crate::broker::Broker;
-use crate::interest::uplink::Uplink;
-use crate::timers::Timer;
+
+use crate::context::Timer;
 
 impl Broker {
     /// Begins with oneself alone.
@@ -17,29 +17,22 @@ impl Broker {
     /// Every configured peer has been dialled.
     pub(crate) fn on_peers_tried(&mut self) {
         self.mesh.peers_tried = true;
-        self.end_start_if_ready();
     }
 
-    /// Every configured peer has been tried, and every link is in sync and in the topology: before the neighbour has
-    /// listed it too, those behind it would not be waited for. A leaf broker is not about to be taken in.
-    pub(super) fn end_start_if_ready(&mut self) {
-        if !self.mesh.starting {
-            return;
-        }
+    /// Whether the start phase can end: every configured peer has been dialled, and every link is in sync and in the
+    /// topology. Until the neighbour lists a link too, publications would not wait for the brokers behind it.
+    pub(crate) fn is_ready_to_start(&self) -> bool {
         let stands = |link: &Link| link.in_sync() && self.mesh.topology.route(link.neighbour.broker).is_some();
-        let attaching = self.uplink.as_ref().is_some_and(Uplink::is_attaching);
-        if self.mesh.peers_tried && !attaching && self.mesh.links.iter().all(|(_, link)| stands(link)) {
-            self.end_start();
-        }
+        self.mesh.starting && self.mesh.peers_tried && self.mesh.links.iter().all(|(_, link)| stands(link))
     }
 
-    pub(crate) fn end_start(&mut self) {
-        if std::mem::take(&mut self.mesh.starting) {
+    /// Ends the start phase. Returns false if it had ended already.
+    pub(crate) fn leave_start_phase(&mut self) -> bool {
+        let was_starting = std::mem::take(&mut self.mesh.starting);
+        if was_starting {
             self.timers.set(Timer::Started, None);
             self.links_changed();
-            self.view_changed();
-            self.begin_searches();
-            self.watch_stored_sources();
         }
+        was_starting
     }
 }

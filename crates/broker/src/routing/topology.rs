@@ -2,7 +2,7 @@
 
 use super::paths::{Before, Route, Routes};
 use super::records::Records;
-use crate::interest::{MAX_BYTES, MAX_FILTERS};
+
 use crate::{AnnouncedFilter, BrokerId, Held, LinkState, Scope, ScopeRecord, Time, Version};
 use enroute_covering::overlaps;
 use enroute_filter::{Conjunction, Filter};
@@ -11,6 +11,11 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+/// Filters in a scope; with more it is simply "anything".
+pub(crate) const MAX_FILTERS: usize = 256;
+
+/// Bytes of filters in a scope, likewise.
+pub(crate) const MAX_BYTES: usize = 128 << 10;
 /// Bytes that the scopes of all others may take together. Whoever comes when that is full may publish anything, as far
 /// as is known here.
 const MAX_SCOPES: usize = 64 << 20;
@@ -105,13 +110,13 @@ pub(super) enum Accepted {
 
 /// How reachability changed with a new computation of the routes.
 #[derive(Debug, Default)]
-pub(super) struct RouteChange {
+pub(crate) struct RouteChange {
     /// Brokers that there is a path to now, and was none.
-    pub(super) appeared: Vec<BrokerId>,
+    pub(crate) appeared: Vec<BrokerId>,
     /// Brokers that there was a path to, and is none now.
-    pub(super) vanished: Vec<BrokerId>,
+    pub(crate) vanished: Vec<BrokerId>,
     /// Brokers whose path begins with another neighbour than before.
-    pub(super) moved: Vec<BrokerId>,
+    pub(crate) moved: Vec<BrokerId>,
 }
 
 /// The network as this broker knows it. Of each broker it holds the link state and the route to it, in arrays; of those

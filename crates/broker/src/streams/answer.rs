@@ -1,13 +1,12 @@
 //! A source's answers to the questions of its readers: from memory, or from the log when memory does not reach back so far. The log of a
 //! leaf broker's stream is there.
 
+use super::FOREVER;
 use super::positions::Probe;
 use super::source::{Kept, Standing};
-use super::{AGAIN, FOREVER};
 use crate::broker::Broker;
-use crate::common::is_over;
-use crate::envelope::{Age, Parcel, Step, Then};
-use crate::envelope::{Origin, Stream};
+use crate::common::{Backoff, INITIAL_RETRY_DELAY, is_over};
+use crate::envelope::{Age, Origin, Parcel, Step, Stream, Then};
 use crate::streams::durable::{Entry, Found, Read, What};
 use crate::{After, BrokerId, Position, Time};
 use bytes::Bytes;
@@ -90,7 +89,7 @@ impl Broker {
             return;
         }
         reader.question = question;
-        reader.again = AGAIN;
+        reader.again = Backoff::INITIAL;
         reader.take(after);
         reader.leave_behind();
         let answer = Answer::new((from, origin), question, None, after);
@@ -223,7 +222,7 @@ impl Broker {
             let standing = if then == Then::Live { Standing::Live } else { Standing::Behind };
             reader.answered(at, bytes, standing);
         }
-        self.streams.reminders.set((to, origin), Some(self.now + AGAIN));
+        self.streams.reminders.set((to, origin), Some(self.now + INITIAL_RETRY_DELAY));
     }
 
     fn is_superseded(&self, answer: &Answer) -> bool {

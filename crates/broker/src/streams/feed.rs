@@ -9,9 +9,9 @@
 use super::replay::Target;
 use super::{FOREVER, event_id, gap_between};
 use crate::broker::Broker;
+use crate::context::Timer;
 use crate::envelope::{FeedRequest, Parcel};
 use crate::envelope::{Origin, Stream};
-use crate::timers::Timer;
 use crate::{BrokerId, ClientId, EventId, Gap, Position, Time};
 use bytes::Bytes;
 use enroute_filter::{Event, Filter};

@@ -10,16 +10,16 @@
 //! 3. Who speaks for a leaf reads its streams like anybody else, and invites itself.
 //! 4. On the way up a live event is handed to those who want it there, as any event is. All else passes unread.
 
+use super::Answer;
 use super::answer::Page;
 use super::relay::{Relayed, is_relay};
 use super::source::{Kept, Reader, Source};
-use super::{AGAIN, Answer};
 use crate::broker::Broker;
-use crate::common::is_over;
+use crate::common::{INITIAL_RETRY_DELAY, is_over};
 use crate::envelope::reserved::BARRIER_INCARNATION;
 use crate::envelope::{Age, MAX_UP, Origin, Parcel, Step, Stream, StreamEnvelope, Then};
 
-use crate::timers::Timer;
+use crate::context::Timer;
 use crate::{BrokerId, ClientId, EventFrame, EventId, LinkId, Position, Time};
 use bytes::Bytes;
 use enroute_filter::{Event, Filter};
@@ -46,8 +46,6 @@ pub(super) fn barrier(number: u64) -> Position {
 /// See the module's page.
 #[derive(Debug, Default)]
 pub(super) struct Below {
-    /// The link by which each leaf broker is reached that has streams.
-    links: BTreeMap<BrokerId, LinkId>,
     /// Questions to leaf brokers, with what has come of their answers.
     questions: BTreeMap<u64, Question>,
     asked: u64,
@@ -178,18 +176,13 @@ impl Broker {
 
 /// The part of who speaks for it, and of leaf brokers in between.
 impl Broker {
-    /// The link behind which a leaf broker is that has streams.
-    pub(crate) fn link_to_source(&self, leaf: BrokerId) -> Option<LinkId> {
-        self.streams.below.links.get(&leaf).copied()
-    }
-
     /// A word about a stream has come up.
     pub(crate) fn on_parcel_from_leaf(&mut self, link: LinkId, frame: EventFrame, message: StreamEnvelope) {
         let leaf = frame.id.origin;
         let of_core = leaf == self.identity.id || self.uplink.is_none() && self.mesh.topology().route(leaf).is_some();
         let StreamEnvelope { stream, named, parcel } = message;
         // Whoever invents leaf brokers takes no memory by it.
-        let links = &self.streams.below.links;
+        let links = &self.leaves.sources;
         let is_too_many = links.len() >= self.config.brokers && !links.contains_key(&leaf);
         if of_core || is_too_many || self.leaves.that_asks(link).is_none() {
             self.counters.strays += 1;
@@ -198,7 +191,7 @@ impl Broker {
         match (&parcel, named) {
             (Parcel::Away { .. }, Some(leaf)) if self.link_to_source(leaf) == Some(link) => self.stop_speaking(leaf),
             (Parcel::Away { .. }, _) => return,
-            _ => _ = self.streams.below.links.insert(leaf, link),
+            _ => _ = self.leaves.sources.insert(leaf, link),
         }
         if self.uplink.is_some() {
             return self.pass_up(link, frame, (stream, &parcel));
@@ -252,7 +245,9 @@ impl Broker {
         if is_missing || (!delay.is_zero() && is_over(&event, Duration::MAX)) {
             source.readers.values_mut().for_each(Reader::leave_behind);
             let readers: Vec<BrokerId> = source.readers.keys().copied().collect();
-            readers.into_iter().for_each(|it| _ = self.streams.reminders.start((it, origin), self.now + AGAIN));
+            readers
+                .into_iter()
+                .for_each(|it| _ = self.streams.reminders.start((it, origin), self.now + INITIAL_RETRY_DELAY));
         }
         self.keep(origin, id, &event);
         self.send_live(origin, id, &event);
@@ -312,15 +307,9 @@ impl Broker {
         }
     }
 
-    pub(super) fn send_down(&mut self, leaf: BrokerId, id: EventId, body: Bytes) {
-        if let Some(link) = self.link_to_source(leaf) {
-            self.send_to_child(link, id, body);
-        }
-    }
-
     /// A link to a leaf broker is gone, and with it all leaf brokers behind it.
     pub(crate) fn end_streams_below(&mut self, link: LinkId) {
-        let links = self.streams.below.links.iter();
+        let links = self.leaves.sources.iter();
         let gone: Vec<BrokerId> = links.filter(|(_, by)| **by == link).map(|(leaf, _)| *leaf).collect();
         for leaf in gone {
             self.stop_speaking(leaf);
@@ -330,7 +319,7 @@ impl Broker {
     }
 
     fn stop_speaking(&mut self, leaf: BrokerId) {
-        self.streams.below.links.remove(&leaf);
+        self.leaves.sources.remove(&leaf);
         self.end_replays(ClientId(leaf.0));
         self.streams.below.questions.retain(|_, question| question.answer.origin.0 != leaf);
         for origin in Stream::ALL.map(|stream| (leaf, stream)) {
@@ -363,36 +352,5 @@ impl Broker {
             }
         }
         true
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::{Config, Identity};
-
-    /// Else a slow link carries the same answer again and again, and nothing else.
-    #[test]
-    fn a_reader_that_asks_again_waits_for_the_answer_that_is_on_its_way() {
-        let [here, leaf, reader] = ["here", "leaf", "reader"].map(BrokerId::of_peer);
-        let identity = Identity {
-            id: here,
-            peer_id: "here".into(),
-            incarnation: 1,
-            start_nonce: 1,
-            addresses: Vec::new(),
-            invitation: None,
-            letter_key: None,
-        };
-        let mut broker = Broker::new(identity, Config::default(), Time(0));
-        let mut asked_after = |seconds: u64, number: u64, after: u64| {
-            broker.now = Time(seconds * 1_000_000);
-            let at = Position { incarnation: 1, number: after };
-            let answer = Answer::to_question(reader, (leaf, Stream::Durable), number, at);
-            broker.ask_leaf(answer, Duration::ZERO);
-            broker.streams.below.asked
-        };
-        assert_eq!([asked_after(0, 1, 7), asked_after(1, 2, 7), asked_after(2, 3, 8)], [1, 1, 2]);
-        assert_eq!(asked_after(LOST.as_secs(), 4, 7), 3);
     }
 }

@@ -31,6 +31,7 @@ mod feed;
 mod leaf_proxy;
 
 mod positions;
+mod publish;
 mod reader;
 mod relay;
 mod replay;
@@ -40,11 +41,11 @@ mod unreachable;
 pub(crate) use answer::Answer;
 
 use crate::broker::Broker;
-use crate::envelope::reserved::LAST_CONTROL_SEQUENCE;
+use crate::common::PublicationQueue;
+use crate::context::Timers;
 use crate::envelope::{Origin, Parcel, Stream, StreamEnvelope};
 use crate::routing::ScopeView;
-use crate::timers::Timers;
-use crate::{BrokerId, EventId, Gap, Notice, Output, Position, ReliableStatus, Time};
+use crate::{BrokerId, ClientId, EventId, Gap, Position, ReliableStatus, RequestId, Time};
 use feed::Feed;
 use leaf_proxy::Below;
 
@@ -56,11 +57,6 @@ use source::Source;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Index, IndexMut};
 use std::time::Duration;
-
-/// What may be missing is asked for again after this, and then after twice as long, up to [`AGAIN_MAX`].
-const AGAIN: Duration = Duration::from_millis(500);
-/// See [`AGAIN`].
-const AGAIN_MAX: Duration = Duration::from_secs(5);
 
 /// A time span that reaches back before every event. Brokers of all releases can add to it without overflow.
 const FOREVER: Duration = Duration::from_secs(1 << 32);
@@ -111,12 +107,8 @@ impl IndexMut<Origin> for Sources {
 }
 
 /// The streams that this broker hands out, and how far those of others have been read.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Streams {
-    /// When this broker began.
-    began: Time,
-    /// For how long it had run before that, in all its lives that the log knows of.
-    ran: Duration,
     sources: Sources,
     below: Below,
     feed: Feed,
@@ -124,43 +116,17 @@ pub(crate) struct Streams {
     /// The streams of leaf brokers by who speaks for them.
     spoken_for: BTreeSet<(BrokerId, Origin)>,
     replays: Replays,
+    /// Reliable publications that wait until readers have acknowledged enough of the stream.
+    for_room: PublicationQueue<(ClientId, RequestId)>,
     relays: Relays,
     /// When readers are reminded of what they have not taken.
     reminders: Timers<(BrokerId, Origin)>,
-    /// Counts the frames that carry no new event.
-    frames: u64,
 }
 
 impl Streams {
-    /// Of a broker that begins now.
-    pub(crate) fn new(now: Time) -> Streams {
-        Streams {
-            began: now,
-            ran: Duration::ZERO,
-            sources: Sources::default(),
-            below: Below::default(),
-            feed: Feed::default(),
-            readings: BTreeMap::new(),
-            spoken_for: BTreeSet::new(),
-            replays: Replays::default(),
-            relays: Relays::default(),
-            reminders: Timers::default(),
-            frames: 0,
-        }
-    }
-
-    pub(crate) fn began(&self) -> Time {
-        self.began
-    }
-
     /// When the next reader is to be reminded.
     pub(crate) fn next_reminder(&self) -> Option<Time> {
         self.reminders.next()
-    }
-
-    /// The log says for how long this broker had run before it began this time.
-    pub(crate) fn begin_after(&mut self, ran: Duration) {
-        self.ran = ran;
     }
 
     /// All of a stream has been read up to a position, in an earlier life.
@@ -170,18 +136,9 @@ impl Streams {
 }
 
 impl Broker {
-    /// For how long this broker has run, in all its lives that the log knows of.
-    pub(crate) fn running(&self) -> Time {
-        Time(0) + self.streams.ran + self.now.since(self.streams.began)
-    }
-
     /// Whether some durable subscriptions are older than this run of the broker.
     fn has_subscriptions_from_earlier_runs(&self) -> bool {
-        self.interested_since() > self.now.since(self.streams.began)
-    }
-
-    fn own(&self, stream: Stream) -> Origin {
-        (self.identity.id, stream)
+        self.interested_since() > self.now.since(self.began)
     }
 
     /// The own durable events are in the log up to a position.
@@ -241,11 +198,6 @@ impl Broker {
         }
     }
 
-    pub(crate) fn tell_unknown(&mut self, broker: BrokerId) {
-        let what = "an unknown stream message, which a newer release may have sent".into();
-        self.out.push(Output::Notice(Notice::Unreadable { broker, what }));
-    }
-
     pub(crate) fn reliable_status(&self) -> ReliableStatus {
         let in_reach = |broker: &BrokerId| self.mesh.topology().route(*broker).is_some();
         // Where nobody publishes any more and nothing is kept, there is nothing to ask for until that changes.
@@ -259,22 +211,10 @@ impl Broker {
         ReliableStatus { asking, behind: reliable.behind + durable.behind, ..reliable }
     }
 
-    /// Whether a broker knows streams.
-    pub(crate) fn knows_streams(&self, broker: BrokerId) -> bool {
-        self.mesh.topology().link_state(broker).is_some_and(|record| record.is_reliable())
-    }
-
     /// Sends something that is no new event to one broker, if there is a path; who lacks it asks.
     fn send_parcel(&mut self, to: BrokerId, origin: Origin, parcel: &Parcel) {
         let id = self.frame_id();
         self.send_to_one(to, id, origin, parcel);
-    }
-
-    /// An id for a frame that bears no new event: no event has it.
-    pub(crate) fn frame_id(&mut self) -> EventId {
-        self.streams.frames += 1;
-        let sequence = LAST_CONTROL_SEQUENCE - self.streams.frames;
-        EventId { origin: self.identity.id, incarnation: self.identity.incarnation, sequence }
     }
 
     fn send_to_one(&mut self, to: BrokerId, id: EventId, (source, stream): Origin, parcel: &Parcel) {

@@ -92,7 +92,7 @@ impl Broker {
 
     /// Losses are found at startup, so the lost events are at least as old as this run.
     fn age_of_log_gaps(&self) -> Age {
-        Age::running(self.now.since(self.streams.began()))
+        Age::running(self.now.since(self.began))
     }
 
     /// Ends an answer if a lost range lies before `next`, and returns whether it did. The reader's next request starts

@@ -1,9 +1,10 @@
 //! A reader: how far the streams of others have been read, and the questions that follow from doubt.
 
-use super::{AGAIN, AGAIN_MAX, FOREVER, gap_between};
+use super::{FOREVER, gap_between};
 use crate::broker::Broker;
+use crate::common::Backoff;
+use crate::context::Timer;
 use crate::envelope::{Age, Origin, Parcel, Step, Stream, Then};
-use crate::timers::Timer;
 use crate::{BrokerId, EventId, Notice, Output, Position, Time};
 use bytes::Bytes;
 use enroute_filter::Event;
@@ -32,7 +33,7 @@ pub(super) struct Reading {
     /// Answers to earlier questions do not count.
     valid: u64,
     /// When the next question follows if no answer comes.
-    again: Duration,
+    again: Backoff,
     /// Bytes since it was last said what has been taken.
     bytes: usize,
     /// The source's downtime for the following events, and the question whose answer announced it.
@@ -56,7 +57,7 @@ impl Reading {
             in_doubt: true,
             asked: 0,
             valid: 1,
-            again: AGAIN,
+            again: Backoff::INITIAL,
             bytes: 0,
             downtime: Default::default(),
             lower_invitation: None,
@@ -96,7 +97,7 @@ impl Reading {
     fn doubt(&mut self) {
         self.in_doubt = true;
         self.valid = self.asked + 1;
-        self.again = AGAIN;
+        self.again = Backoff::INITIAL;
     }
 }
 
@@ -243,12 +244,6 @@ impl Broker {
         self.check_waiting_replays();
     }
 
-    /// Whether a broker can be asked for what comes next: it knows all that is wanted here. One that speaks for a leaf broker may be this
-    /// one.
-    pub(super) fn may_ask(&self, speaker: BrokerId) -> bool {
-        speaker == self.identity.id || self.mesh.topology().route(speaker).is_some() && self.holds_all(speaker)
-    }
-
     /// Asks a source for what comes next, if that is in doubt and the source knows all that is wanted here; if not, the
     /// question follows when it does.
     pub(crate) fn ask(&mut self, origin: Origin) {
@@ -261,8 +256,7 @@ impl Broker {
         };
         reading.asked += 1;
         let question = Position { incarnation: self.identity.incarnation, number: reading.asked };
-        let (invitation, after, again) = (reading.invitation, reading.reached, reading.again);
-        reading.again = (again * 2).min(AGAIN_MAX);
+        let (invitation, after, again) = (reading.invitation, reading.reached, reading.again.advance());
         self.timers.set(Timer::Ask(source, stream), Some(self.now + again));
         self.send_parcel(speaker, origin, &Parcel::Ask { invitation, question, after, since });
     }
@@ -307,7 +301,7 @@ impl Broker {
         let is_next = step.follows(before);
         if is_next {
             reading.reached = step.at;
-            reading.again = AGAIN;
+            reading.again = Backoff::INITIAL;
             let downtime = if reading.downtime.0 == step.question { reading.downtime.1 } else { Duration::ZERO };
             let (latest, age) = (self.published_by(step.age), Age { running: step.age, downtime });
             if step.then == Then::Lost {
@@ -371,16 +365,10 @@ impl Broker {
         self.streams.readings.iter().map(|(&origin, reading)| (origin, reading.reached))
     }
 
-    /// When an event was published at the latest that is said to be so old: the way here took some time, and clocks
-    /// differ in their pace by far less than one in a hundred.
-    pub(super) fn published_by(&self, age: Duration) -> Time {
-        Time(self.now.0.saturating_sub((age - age / 100).as_micros() as u64))
-    }
-
     /// Delivers an event to the subscriptions here that are as old as it is. What is older than this life of the broker is for
     /// durable ones only, but for what has just been missed: leaf brokers may have had it before, and do not remember for long.
     fn take_event(&mut self, id: EventId, stream: Stream, event: Bytes, latest: Time, age: Age) {
-        let is_old = latest < self.streams.began() && self.now.since(latest) >= self.config.seen;
+        let is_old = latest < self.began && self.now.since(latest) >= self.config.seen;
         match Event::from_bytes(event, &self.config.limits) {
             // It counts as read, so that it is not asked for again.
             Ok(event) if !self.lets_in(self.speaker_for((id.origin, stream)), &event) => {}
@@ -390,7 +378,7 @@ impl Broker {
                 durable += self.hand_late_to_replays(id, Some(stream), &event, age);
                 if let Some(mut reached) = reached {
                     reached.durable = durable;
-                    self.count_arrival(reached);
+                    self.count_arrival(reached.total());
                 }
             }
             Err(error) => {

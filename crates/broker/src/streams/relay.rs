@@ -113,10 +113,6 @@ impl Broker {
         self.streams.replays.replays.get_mut(key)?.relay.as_mut()
     }
 
-    fn own_position(&self, number: u64) -> Position {
-        Position { incarnation: self.identity.incarnation, number }
-    }
-
     /// Requests all relays again, because the path has changed.
     pub(super) fn request_relays(&mut self) {
         let keys: Vec<Key> = self.streams.relays.keys.values().cloned().collect();

@@ -11,13 +11,12 @@
 use super::leaf_proxy::barrier;
 use super::reader::Reading;
 use super::relay::Relay;
-use super::{AGAIN, AGAIN_MAX, FOREVER, event_id, gap_between};
+use super::{FOREVER, event_id, gap_between};
 use crate::broker::Broker;
-use crate::common::{Wanted, Window};
-use crate::envelope::Stream;
-use crate::envelope::{Age, Parcel, Step, Then};
+use crate::common::{Backoff, Wanted, Window};
+use crate::context::Timer;
+use crate::envelope::{Age, Parcel, Step, Stream, Then};
 use crate::interest::Asker;
-use crate::timers::Timer;
 use crate::{BrokerId, ClientId, Delivery, EventId, Gap, Output, OutputExt, Position, RequestId, Time};
 use bytes::Bytes;
 use enroute_filter::{Event, Filter};
@@ -108,7 +107,7 @@ struct Progress {
     reached: Position,
     /// The open question.
     question: Option<u64>,
-    again: Duration,
+    again: Backoff,
     is_live: bool,
     /// How far this broker had read the source at the last answer.
     passed: Position,
@@ -135,7 +134,7 @@ impl Progress {
         Progress {
             reached,
             question: None,
-            again: AGAIN,
+            again: Backoff::INITIAL,
             is_live: false,
             passed: Position::default(),
             downtime: Duration::ZERO,
@@ -269,14 +268,14 @@ impl Broker {
         replays.asked += 1;
         (progress.question, progress.downtime) = (Some(replays.asked), Duration::ZERO);
         replays.questions.insert(replays.asked, (key.clone(), source));
-        let (number, again) = (replays.asked, progress.again);
+        let (number, again) = (replays.asked, progress.again.advance());
         progress.barrier = match progress.barrier {
             _ if !needs_barrier => Barrier::Done,
             Barrier::NotSent => Barrier::Sent(self.now),
             unchanged => unchanged,
         };
         let after = if progress.barrier == Barrier::Done { progress.reached } else { barrier(number) };
-        progress.again = (again * 2).min(AGAIN_MAX);
+
         self.timers.set(Timer::Replay(number), Some(self.now + again));
         // The source measures the window from the question's arrival, which is within `again` if the answer counts.
         // Events that the margin adds are skipped here.
@@ -336,7 +335,7 @@ impl Broker {
         let Some(progress) = replay.sources.get_mut(&source) else { return };
         if progress.barrier != Barrier::Done {
             if matches!(step.then, Then::More | Then::Live) {
-                (progress.barrier, progress.again) = (Barrier::Done, AGAIN);
+                (progress.barrier, progress.again) = (Barrier::Done, Backoff::INITIAL);
                 self.close_question(number);
                 self.ask_back(&key, source);
             }
@@ -351,7 +350,7 @@ impl Broker {
             return self.on_replay_due(number);
         }
         if step.follows(before) {
-            (progress.reached, progress.again) = (step.at, AGAIN);
+            (progress.reached, progress.again) = (step.at, Backoff::INITIAL);
             let (id, age) = (event_id(source, step.at), Age { running: step.age, downtime: progress.downtime });
             let is_too_old = progress.is_before_window && age.total() > window;
             progress.is_before_window &= is_too_old || step.event.is_empty();
@@ -386,7 +385,7 @@ impl Broker {
                 (progress.is_before_window, progress.is_reported) = (false, false);
             }
             if is_all && !progress.is_live {
-                return self.timers.set(Timer::Replay(question), Some(self.now + progress.again));
+                return self.timers.set(Timer::Replay(question), Some(self.now + progress.again.delay()));
             }
             self.close_question(question);
             self.ask_back(key, source);
@@ -421,16 +420,6 @@ impl Broker {
             Target::Feed(leaf, _) => self.send_mark(key, event_id(leaf, Position::default()), Duration::ZERO),
             Target::Relay(..) => self.send_relay_status(key, true),
         }
-    }
-
-    /// Whether a reachable broker may have durable events that this core broker has not heard of. A source invites a
-    /// reader as soon as it has that reader's subscriptions.
-    fn may_discover_sources(&self) -> bool {
-        let topology = self.mesh.topology();
-        let is_pending =
-            |broker| broker != self.identity.id && topology.route(broker).is_some() && !self.holds_all(broker);
-        self.uplink.is_none()
-            && (self.mesh.is_starting() || topology.publishers().any(|(broker, _)| is_pending(broker)))
     }
 
     pub(super) fn check_replay_soon(&mut self, key: &Key) {
@@ -475,7 +464,7 @@ impl Broker {
     }
 
     fn report_replay_drops(&mut self, client: ClientId, events: u64) {
-        if events > 0 {
+        if events > 0 && !self.is_backfill(client) {
             self.emit(OutputExt::Dropped { client, events });
         }
     }

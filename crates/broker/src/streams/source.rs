@@ -3,10 +3,10 @@
 //! The stream of a leaf broker has its source there, and a broker of the core that [speaks for it](super::leaf_proxy). What is said here of
 //! sources holds for that one too.
 
-use super::{AGAIN, AGAIN_MAX};
 use crate::broker::Broker;
+use crate::common::{Backoff, INITIAL_RETRY_DELAY};
+use crate::context::Timer;
 use crate::envelope::{Origin, Parcel, Step, Stream, Then};
-use crate::timers::Timer;
 use crate::{BrokerId, EventId, Position, ReliableStatus, Time};
 use bytes::Bytes;
 use enroute_filter::Event;
@@ -56,7 +56,7 @@ pub(super) struct Reader {
     taken: Position,
     /// What it had taken when it was last reminded, or could have been.
     reminded: Position,
-    pub(super) again: Duration,
+    pub(super) again: Backoff,
     /// Bytes sent up to `mark` that may not be taken, and those sent after that.
     untaken: [usize; 2],
     mark: Position,
@@ -72,7 +72,7 @@ impl Reader {
             sent: start,
             taken: start,
             reminded: start,
-            again: AGAIN,
+            again: Backoff::INITIAL,
             untaken: [0, 0],
             mark: start,
         }
@@ -341,7 +341,7 @@ impl Broker {
         for broker in silent.into_iter().filter(|broker| *broker != self.identity.id) {
             if let Some(reader) = self.streams.sources[origin].readers.get_mut(&broker) {
                 reader.leave_behind();
-                self.streams.reminders.start((broker, origin), self.now + AGAIN);
+                self.streams.reminders.start((broker, origin), self.now + INITIAL_RETRY_DELAY);
             }
         }
     }
@@ -370,7 +370,7 @@ impl Broker {
                 }
                 let parcel = Parcel::Live { previous, event: event.as_bytes().clone() };
                 self.send_to_one(broker, id, origin, &parcel);
-                self.streams.reminders.start((broker, origin), self.now + AGAIN);
+                self.streams.reminders.start((broker, origin), self.now + INITIAL_RETRY_DELAY);
             }
         }
         if !plain.is_empty() {
@@ -383,11 +383,6 @@ impl Broker {
     pub(crate) fn invite(&mut self, broker: BrokerId) {
         let origins: SmallVec<[Origin; 2]> = self.streams.sources.origins().collect();
         origins.into_iter().for_each(|origin| self.invite_to(origin, broker));
-    }
-
-    /// Whether a broker can be a reader. Of leaf brokers' streams, whoever speaks for them is one itself.
-    fn reads_streams(&self, broker: BrokerId) -> bool {
-        broker == self.identity.id || self.knows_streams(broker)
     }
 
     pub(super) fn invite_to(&mut self, origin: Origin, broker: BrokerId) {
@@ -445,8 +440,8 @@ impl Broker {
         let Some(reader) = readers.get_mut(&broker).filter(|reader| reader.is_due()) else { return };
         if reader.standing == Standing::Live && reader.taken > reader.reminded {
             reader.reminded = reader.taken;
-            reader.again = AGAIN;
-            self.streams.reminders.start((broker, origin), self.now + AGAIN);
+            reader.again = Backoff::INITIAL;
+            self.streams.reminders.start((broker, origin), self.now + INITIAL_RETRY_DELAY);
         } else {
             self.remind(origin, broker);
         }
@@ -463,8 +458,7 @@ impl Broker {
             Standing::Behind => step(Then::More),
             Standing::Live => step(Then::On),
         };
-        let again = reader.again;
-        reader.again = (again * 2).min(AGAIN_MAX);
+        let again = reader.again.advance();
         self.streams.reminders.set((broker, origin), Some(self.now + again));
         self.send_parcel(broker, origin, &parcel);
     }
@@ -503,7 +497,7 @@ impl Broker {
             let (question, previous) = (reader.question, reader.sent);
             reader.sent(upto, 0);
             let step = Step { question, previous, at: upto, age: Duration::ZERO, then: Then::On, event: Bytes::new() };
-            self.streams.reminders.start((broker, origin), self.now + AGAIN);
+            self.streams.reminders.start((broker, origin), self.now + INITIAL_RETRY_DELAY);
             self.send_parcel(broker, origin, &Parcel::Step(step));
         }
     }

@@ -5,8 +5,8 @@
 
 use super::event_id;
 use crate::broker::Broker;
+use crate::context::Timer;
 use crate::envelope::{Origin, Stream};
-use crate::timers::Timer;
 use crate::{Gap, Output, Position};
 
 impl Broker {

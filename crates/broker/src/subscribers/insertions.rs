@@ -5,7 +5,7 @@
 //!
 //! A small node puts nothing off. It says so in each function, so that the compiler leaves the code out.
 
-use crate::broker::Broker;
+use crate::common::PREFETCH_BATCH;
 use enroute_filter::Filter;
 use enroute_matcher::{Enindex, Owner, SubscriptionId};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -19,7 +19,7 @@ pub(crate) struct Matcher {
     index: Enindex,
     lent: Option<Insertions>,
     /// What is put off behind that which is lent. None if nothing is to be put off.
-    put_off: Option<Vec<Insertion>>,
+    pub(crate) put_off: Option<Vec<Insertion>>,
     len: usize,
 }
 
@@ -41,7 +41,7 @@ impl Insertions {
 }
 
 fn insert_all(index: &mut Enindex, insertions: &mut Vec<Insertion>) {
-    for some in insertions.chunks(Broker::EXPECTED) {
+    for some in insertions.chunks(PREFETCH_BATCH) {
         index.expect(some.iter().map(|(id, _, filter)| (*id, filter)));
         some.iter().for_each(|(id, owner, filter)| _ = index.insert(*id, *owner, filter));
     }
@@ -98,27 +98,12 @@ impl Matcher {
         self.len -= usize::from(self.index().remove(id));
     }
 
-    fn lend(&mut self) -> Option<Insertions> {
+    pub(crate) fn lend(&mut self) -> Option<Insertions> {
         let insertions = self.put_off.take().filter(|insertions| !insertions.is_empty())?;
         self.take_back();
         let work = Arc::new(Mutex::new((std::mem::take(&mut self.index), insertions)));
         self.lent = Some(Insertions(Arc::clone(&work)));
         Some(Insertions(work))
-    }
-}
-
-impl Broker {
-    /// Puts off a third of what placing subscriptions takes, until [`Broker::take_insertions`]. The outputs are the same without. They come
-    /// sooner where dozens of subscriptions come together, and a processor has nothing else to do.
-    pub fn put_off_insertions(&mut self) {
-        if !cfg!(enroute_small) {
-            self.clients.subscribers.matcher.put_off.get_or_insert_default();
-        }
-    }
-
-    /// What was put off, for another thread. Nothing more is put off then. It waits until what was taken last is done.
-    pub fn take_insertions(&mut self) -> Option<Insertions> {
-        if cfg!(enroute_small) { None } else { self.clients.subscribers.matcher.lend() }
     }
 }
 

@@ -1,21 +1,22 @@
 //! The clients of this broker: their subscriptions and advertisements.
 
+mod deliver;
 mod index;
 mod insertions;
 mod names;
 
+pub(crate) use deliver::Reached;
 pub(crate) use index::{ANY_TIME, Subscription};
 pub use insertions::Insertions;
 
 use crate::broker::Broker;
 use crate::common::Room;
 use crate::envelope::is_marked;
-use crate::interest::{Asker, Interests, Subscribed};
+use crate::interest::{Asker, Interests};
 use crate::io::put;
-use crate::{ClientId, Command, Delivery, EventId, LinkId, Output, Refusal, Reply, RequestId, Time};
+use crate::{ClientId, Delivery, EventId, LinkId, Output, Refusal, Reply, RequestId, Time};
 use enroute_covering::RootChange;
 use enroute_filter::{Event, Filter};
-use enroute_matcher::SubscriptionId;
 use enroute_tables::{Order, prefetch_all};
 use index::{Name, Place, Receiver, Subscribers};
 use names::Names;
@@ -67,8 +68,7 @@ pub(crate) struct Clients {
     clients: BTreeMap<ClientId, Client>,
     leaving: VecDeque<Leaving>,
     pub(crate) subscribers: Subscribers,
-    /// Numbers durable subscriptions, replays, advertisements, and what leaves say.
-    last: u64,
+
     /// The [weight](weight_of) of all clients' filters.
     weight: usize,
 }
@@ -86,11 +86,6 @@ impl Clients {
             advertisements += client.advertisements.len();
         }
         (subscriptions, advertisements)
-    }
-
-    /// The last number given.
-    pub(crate) fn last_id(&mut self) -> &mut u64 {
-        &mut self.last
     }
 
     /// The clients that have a subscription since `latest` or longer.
@@ -165,45 +160,13 @@ impl Clients {
 }
 
 impl Broker {
-    /// A number for something that is not a client's ordinary subscription, and wants events like one.
-    pub(crate) fn new_subscription_id(&mut self) -> SubscriptionId {
-        self.clients.last += 1;
-        SubscriptionId(self.clients.last)
-    }
-
-    /// Such things are wanted now in place of others.
-    pub(crate) fn interest_replaced(&mut self, added: &[Subscribed], removed: &[Subscribed]) {
-        let roots = self.interests.change(added, removed);
-        self.clients_interest_changed(&roots);
-    }
-
-    /// So many subscriptions are best [expected](Broker::expect_subscriptions) at a time: what they need stays in the processor's cache.
-    pub const EXPECTED: usize = 32;
-
-    /// Asks the processor for what some subscriptions will need that a client places next. The outputs are the same without; they
-    /// come sooner among very many subscriptions.
-    pub fn expect_subscriptions(&mut self, client: ClientId, coming: &[(&str, &Filter)]) {
-        let Some(client) = self.clients.clients.get(&client) else { return };
-        coming.iter().for_each(|(name, _)| client.subscriptions.expect(name));
-        let filters: Vec<&Filter> = coming.iter().map(|(_, filter)| *filter).collect();
-        let conjunctions: Vec<_> = filters.iter().filter_map(|filter| filter.conjunctions().first()).collect();
-        // Another thread has decoded them, so they are not in this processor's cache.
-        let constraints = conjunctions.iter().flat_map(|conjunction| conjunction.constraints().iter().take(8));
-        constraints.for_each(|constraint| prefetch_all(std::slice::from_ref(constraint.test())));
-        self.clients.subscribers.expect(&filters);
-        self.interests.expect(&conjunctions);
-    }
-
     pub(crate) fn on_client_connected(&mut self, client: ClientId) {
         self.clients.clients.entry(client).or_default();
     }
 
-    pub(crate) fn on_client_disconnected(&mut self, id: ClientId) {
-        self.drop_waits_of_client(id);
-        self.end_taking(id);
-        self.end_replays(id);
-        self.leave_groups(id);
-        let Some(client) = self.clients.clients.remove(&id) else { return };
+    /// Removes a client, and queues its filters for garbage collection. Returns false if it is not known.
+    pub(crate) fn remove_client(&mut self, id: ClientId) -> bool {
+        let Some(client) = self.clients.clients.remove(&id) else { return false };
         self.clients.weight -= client.weight;
         let weight = client.weight / client.names().max(1);
         self.clients.leaving.push_back(Leaving {
@@ -211,10 +174,10 @@ impl Broker {
             advertisements: client.advertisements.into_values(),
             weight,
         });
-        self.forget_wants();
         if client.publishes_anything {
             self.retire_anything();
         }
+        true
     }
 
     /// Forgets as much as there is room for of what clients wanted and might publish that have gone.
@@ -237,34 +200,6 @@ impl Broker {
         self.interest_replaced(&[], &subscriptions);
         for (number, filter) in advertisements {
             self.retire_advertisement(number, filter.conjunctions());
-        }
-    }
-
-    pub(crate) fn on_command(&mut self, client: ClientId, request: RequestId, command: Command) {
-        if let Err(refusal) = self.admit_client(client) {
-            return self.refuse(client, request, refusal);
-        }
-        match command {
-            Command::Subscribe { name, filter } => self.on_subscribe(client, request, name, filter),
-            Command::Unsubscribe { name } => self.on_unsubscribe(client, request, name),
-            Command::Advertise { name, filter } => self.on_advertise(client, request, name, filter),
-            Command::Unadvertise { name } => self.on_unadvertise(client, request, name),
-            Command::SubscribeDurably { name, filter, shared } => {
-                self.on_subscribe_durably((client, request), &name, filter, shared);
-            }
-            Command::Join { name, filter, sharing } => self.on_join((client, request), &name, filter, sharing),
-            Command::Acknowledge { name, upto } => self.on_acknowledge(client, request, &name, upto),
-            Command::Forget { name } => self.on_forget(client, request, &name),
-            Command::FindDurable { name } => self.on_find_durable(client, request, name),
-            Command::Publisher { name } => self.on_publisher(client, request, name),
-            Command::Replay { name, filter, since, after } => {
-                self.on_replay((client, name), request, filter, (since, after));
-            }
-            Command::Refuse { name, at, reason } => self.on_refuse((client, request), &name, at, &reason),
-            // The driver has the rules, if there are any, and keeps such questions to itself.
-            Command::ReloadAccess => {
-                self.out.push(Output::Reply { client, request, reply: Reply::Reloaded { rules: 0 } });
-            }
         }
     }
 
@@ -300,7 +235,7 @@ impl Broker {
         Ok(())
     }
 
-    fn on_subscribe(&mut self, id: ClientId, request: RequestId, name: Arc<str>, filter: Filter) {
+    pub(crate) fn on_subscribe(&mut self, id: ClientId, request: RequestId, name: Arc<str>, filter: Filter) {
         let replaced = self.clients.clients[&id].subscriptions.get(&name, &self.clients.subscribers);
         let replaced = replaced.map(|place| self.clients.subscribers[place].filter.clone());
         if let Err(refusal) = self.admit_filter(id, &filter, replaced.as_ref()) {
@@ -313,30 +248,25 @@ impl Broker {
         self.await_force(Asker::Client(id, request), filter);
     }
 
-    fn on_unsubscribe(&mut self, id: ClientId, request: RequestId, name: Arc<str>) {
+    /// Removes a plain subscription. Returns false if the client has none of that name.
+    pub(crate) fn unsubscribe(&mut self, id: ClientId, name: &str) -> bool {
         let Clients { clients, subscribers, .. } = &mut self.clients;
-        let Some(place) = clients.get_mut(&id).and_then(|client| client.subscriptions.remove(&name, subscribers))
-        else {
-            let ended =
-                self.end_replay(&(id, name.clone())) || self.leave_group(id, &name) || self.stop_taking(id, &name);
-            return match ended {
-                true => self.out.push(Output::Reply { client: id, request, reply: Reply::Withdrawn }),
-                false => self.refuse(id, request, Refusal::UnknownName { name }),
-            };
+        let Some(place) = clients.get_mut(&id).and_then(|client| client.subscriptions.remove(name, subscribers)) else {
+            return false;
         };
         let removed = self.clients.subscribers.remove(place);
         self.clients.weigh(id, 0, weight_of(&removed.1));
         self.interest_replaced(&[], &[removed]);
-        self.out.push(Output::Reply { client: id, request, reply: Reply::Withdrawn });
+        true
     }
 
-    fn on_advertise(&mut self, id: ClientId, request: RequestId, name: Arc<str>, filter: Filter) {
+    pub(crate) fn on_advertise(&mut self, id: ClientId, request: RequestId, name: Arc<str>, filter: Filter) {
         let replaced = self.clients.clients[&id].advertisements.get(&name).map(|(_, filter)| Arc::clone(filter));
         if let Err(refusal) = self.admit_filter(id, &filter, replaced.as_deref()) {
             return self.refuse(id, request, refusal);
         }
-        self.clients.last += 1;
-        let (number, filter) = (self.clients.last, Arc::new(filter));
+        self.ids.last_filter += 1;
+        let (number, filter) = (self.ids.last_filter, Arc::new(filter));
         let client = self.clients.clients.entry(id).or_default();
         let replaced = client.advertisements.insert(name, (number, filter.clone()));
         let published_anything = std::mem::take(&mut client.publishes_anything);
@@ -350,7 +280,7 @@ impl Broker {
         self.await_view(Asker::Client(id, request));
     }
 
-    fn on_unadvertise(&mut self, id: ClientId, request: RequestId, name: Arc<str>) {
+    pub(crate) fn on_unadvertise(&mut self, id: ClientId, request: RequestId, name: Arc<str>) {
         let advertisements = self.clients.clients.get_mut(&id).map(|client| &mut client.advertisements);
         let Some((number, filter)) = advertisements.and_then(|advertisements| advertisements.remove(&name)) else {
             return self.refuse(id, request, Refusal::UnknownName { name });
@@ -382,9 +312,17 @@ impl Broker {
         Ok(())
     }
 
-    /// Answers a request with a refusal.
-    pub(crate) fn refuse(&mut self, client: ClientId, request: RequestId, refusal: Refusal) {
-        self.out.push(Output::Reply { client, request, reply: Reply::Refused(refusal) });
+    /// Prefetches the memory that inserting these subscriptions will need.
+    pub(crate) fn prefetch_subscriptions(&mut self, client: ClientId, coming: &[(&str, &Filter)]) {
+        let Some(client) = self.clients.clients.get(&client) else { return };
+        coming.iter().for_each(|(name, _)| client.subscriptions.expect(name));
+        let filters: Vec<&Filter> = coming.iter().map(|(_, filter)| *filter).collect();
+        let conjunctions: Vec<_> = filters.iter().filter_map(|filter| filter.conjunctions().first()).collect();
+        // Another thread has decoded them, so they are not in this processor's cache.
+        let constraints = conjunctions.iter().flat_map(|conjunction| conjunction.constraints().iter().take(8));
+        constraints.for_each(|constraint| prefetch_all(std::slice::from_ref(constraint.test())));
+        self.clients.subscribers.expect(&filters);
+        self.interests.expect(&conjunctions);
     }
 }
 

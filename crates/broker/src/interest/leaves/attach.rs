@@ -6,6 +6,7 @@
 use super::Leaf;
 use crate::broker::Broker;
 use crate::interest::sync::receiver::{FilterSet, Received};
+use crate::routing::accepts_authenticated;
 use crate::routing::{LinkCounts, ScopeView, not_begun};
 use crate::{
     Attach, BrokerId, CloseReason, Detach, LeafMessage, LinkId, MAX_PATH, Neighbour, Output, Payload, is_reliable,
@@ -22,7 +23,7 @@ impl Broker {
             CloseReason::Oneself
         } else if BrokerId::of_peer(&neighbour.peer_id) != neighbour.broker {
             CloseReason::Violation("the broker id is not the hash of the peer id".into())
-        } else if !self.accepts_authenticated(neighbour.incarnation) {
+        } else if !accepts_authenticated(neighbour.incarnation) {
             CloseReason::Violation(not_begun(neighbour.incarnation))
         } else if self.leaves.by_link.len() >= limit {
             CloseReason::Full { limit: limit as u64 }
@@ -49,60 +50,42 @@ impl Broker {
         self.out.push(Output::CloseLink { link, reason });
     }
 
-    pub(crate) fn on_message_from_leaf(&mut self, link: LinkId, message: LeafMessage) {
-        let Some(leaf) = self.leaves.by_link.get_mut(&link) else { return };
+    /// Counts a message from a leaf, and checks that the leaf attaches first and only once.
+    pub(crate) fn check_leaf_message(&mut self, link: LinkId, message: &LeafMessage) -> Result<(), CloseReason> {
+        let Some(leaf) = self.leaves.by_link.get_mut(&link) else { return Ok(()) };
         leaf.counts.control_received += 1;
         if leaf.epoch.is_some() == matches!(message, LeafMessage::Attach(_)) {
-            let what = "the leaf sent a message before it attached, or attached twice";
-            return self.close(link, CloseReason::Violation(what.into()));
+            return Err(CloseReason::Violation("the leaf sent a message before it attached, or attached twice".into()));
         }
-        match message {
-            LeafMessage::Attach(attach) => self.on_attach(link, attach),
-            LeafMessage::Interest(interest) => self.on_leaf_interest(link, interest),
-            LeafMessage::Held { step, brokers: _, missing: _ } => self.on_leaf_holds(link, step),
-            LeafMessage::Scope { version, scope } => self.on_leaf_scope(link, version, &scope),
-            LeafMessage::Renew { number } => self.on_renew(link, number),
-            LeafMessage::Detach(detach) if detach.path.len() <= MAX_PATH => self.on_detach(detach, true),
-            LeafMessage::Detach(_) | LeafMessage::Path(_) | LeafMessage::Lease { .. } | LeafMessage::Revoke => {
-                let what = "the leaf sent a message that only a parent may send, or a path that is too long";
-                self.close(link, CloseReason::Violation(what.into()));
+        Ok(())
+    }
+
+    /// Checks whether a leaf may attach. Returns the link of its earlier attachment, which the caller must close first.
+    pub(crate) fn check_attach(&self, link: LinkId, attach: &Attach) -> Result<Option<LinkId>, CloseReason> {
+        let path = self.live_path();
+        let Some(leaf) = self.leaves.by_link.get(&link) else { return Ok(None) };
+        match self.leaves.to(leaf.id) {
+            _ if attach.previous.len() > MAX_PATH => {
+                Err(CloseReason::Violation(format!("the leaf's path is longer than {MAX_PATH} brokers")))
             }
+            _ if path.is_empty() => Err(CloseReason::NoPath),
+            _ if path.contains(&leaf.id) => Err(CloseReason::Cycle),
+            _ if path.len() >= MAX_PATH => Err(CloseReason::Full { limit: MAX_PATH as u64 }),
+            Some(held) if !self.is_earlier(held, leaf.incarnation, attach.epoch) => Err(CloseReason::Moved),
+            earlier => Ok(earlier),
         }
     }
 
-    fn on_attach(&mut self, link: LinkId, attach: Attach) {
-        let path = self.live_path();
-        let Some(leaf) = self.leaves.by_link.get_mut(&link) else { return };
-        let (id, incarnation, epoch) = (leaf.id, leaf.incarnation, attach.epoch);
-        let refusal = if attach.previous.len() > MAX_PATH {
-            Some(CloseReason::Violation(format!("the leaf's path is longer than {MAX_PATH} brokers")))
-        } else if path.is_empty() {
-            Some(CloseReason::NoPath)
-        } else if path.contains(&id) {
-            Some(CloseReason::Cycle)
-        } else if path.len() >= MAX_PATH {
-            Some(CloseReason::Full { limit: MAX_PATH as u64 })
-        } else {
-            None
-        };
-        if let Some(reason) = refusal {
-            return self.close(link, reason);
-        }
-        if let Some(held) = self.leaves.to(id) {
-            if !self.is_earlier(held, incarnation, epoch) {
-                return self.close(link, CloseReason::Moved);
-            }
-            self.let_go(held);
-        }
-        if let Some(leaf) = self.leaves.by_link.get_mut(&link) {
-            (leaf.epoch, leaf.table) = (Some(epoch), attach.table as usize);
-            leaf.only_here = attach.previous.is_empty();
-        }
-        self.leaves.attached.insert(id, link);
-        self.send_to_leaf(link, LeafMessage::Path(path));
-        if attach.previous.first().is_some_and(|&old| old != self.identity.id) {
-            self.on_detach(Detach { leaf: id, incarnation, epoch, path: attach.previous }, true);
-        }
+    /// Attaches a leaf. Returns the notice for its previous parent, if that was another broker.
+    pub(crate) fn attach_leaf(&mut self, link: LinkId, attach: Attach) -> Option<Detach> {
+        let leaf = self.leaves.by_link.get_mut(&link)?;
+        (leaf.epoch, leaf.table) = (Some(attach.epoch), attach.table as usize);
+        leaf.only_here = attach.previous.is_empty();
+        let detach =
+            Detach { leaf: leaf.id, incarnation: leaf.incarnation, epoch: attach.epoch, path: attach.previous };
+        self.leaves.attached.insert(detach.leaf, link);
+        self.send_to_leaf(link, LeafMessage::Path(self.live_path()));
+        detach.path.first().is_some_and(|&old| old != self.identity.id).then_some(detach)
     }
 
     /// The own path to the core, oneself first; empty if there is none.
@@ -128,22 +111,14 @@ impl Broker {
         self.leaves.by_link.get(&link).and_then(attachment).is_some_and(|held| held < (incarnation, epoch))
     }
 
-    /// A leaf is attached elsewhere; what it had sent before still counts.
-    fn let_go(&mut self, link: LinkId) {
-        self.close(link, CloseReason::Moved);
-        self.leaves.note_moved(link);
+    /// The link of an attachment that a leaf's move has superseded.
+    pub(crate) fn superseded_link(&self, detach: &Detach) -> Option<LinkId> {
+        self.leaves.to(detach.leaf).filter(|link| self.is_earlier(*link, detach.incarnation, detach.epoch))
     }
 
-    /// A leaf has moved. Goes up until it meets the old path, or over the core to where that ends, and down along it.
-    pub(crate) fn on_detach(&mut self, detach: Detach, from_below: bool) {
-        if !self.can_have_begun(detach.incarnation) {
-            return;
-        }
-        if let Some(link) = self.leaves.to(detach.leaf)
-            && self.is_earlier(link, detach.incarnation, detach.epoch)
-        {
-            self.let_go(link);
-        }
+    /// Forwards the notice of a leaf's move: up until it meets the old path, or across the core to the end of that path,
+    /// and then down along it.
+    pub(crate) fn forward_detach(&mut self, detach: Detach, from_below: bool) {
         match detach.path.iter().position(|&broker| broker == self.identity.id) {
             Some(0) => {}
             Some(place) => {

@@ -7,65 +7,76 @@ use super::Leaf;
 use crate::broker::Broker;
 use crate::common::Room;
 use crate::envelope::is_of_group;
-use crate::interest::Asker;
-use crate::interest::Source;
 use crate::interest::sync::receiver::Taken;
 use crate::interest::sync::sender::MOST_STEPS;
+use crate::interest::{Changes, Source};
 use crate::routing::ScopeView;
-use crate::{AnnouncedFilter, CloseReason, Interest, LinkId, Scope};
+use crate::{AnnouncedFilter, BrokerId, CloseReason, Interest, LinkId, Scope};
 use enroute_covering::RootChange;
-use enroute_filter::{Conjunction, Filter};
+use enroute_filter::Conjunction;
 use enroute_matcher::SubscriptionId;
 use std::sync::Arc;
 
+/// A change of a leaf's filters, which the matcher and the groups have to apply too.
+#[derive(Debug)]
+pub(crate) struct LeafUpdate {
+    pub(crate) link: LinkId,
+    /// All changed filters, including those of group members.
+    pub(crate) changes: Changes,
+    /// The decoded conjunctions of plain subscriptions that were added.
+    pub(crate) added: Vec<Known>,
+    pub(crate) removed: Vec<Known>,
+    /// The step that is complete and has to be acknowledged, if any, or the leaf's violation of the protocol.
+    pub(crate) outcome: Result<Option<u64>, CloseReason>,
+}
+
+/// A leaf whose link is gone, and whose scope is still to be released.
+#[derive(Debug)]
+pub(crate) struct RemovedLeaf {
+    pub(crate) id: BrokerId,
+    scope_number: u64,
+    scope: ScopeView,
+}
+
 impl Broker {
-    pub(super) fn on_leaf_interest(&mut self, link: LinkId, interest: Interest) {
+    /// Applies a part of a leaf's interest, and announces the result.
+    pub(crate) fn on_leaf_interest(&mut self, link: LinkId, interest: Interest) -> Option<LeafUpdate> {
         let Interest { scope_version, part } = interest;
         let step = part.version;
         let limit = self.config.filters_per_broker;
-        let Some(Leaf { interest: received, filters, .. }) = self.leaves.by_link.get_mut(&link) else { return };
-        let last_id = self.clients.last_id();
+        let Leaf { interest: received, filters, .. } = self.leaves.by_link.get_mut(&link)?;
+        let last_id = &mut self.ids.last_filter;
         let (taken, changes) =
             received.take(scope_version, part, limit, |step| (filters.change(step, last_id), filters.len()));
         let is_right = taken == Taken::Part || received.right;
         let [added, removed] = [&changes.added, &changes.removed].map(|filters| read_all(filters));
         let readable = changes.added.iter().filter(|(filter, _)| !is_of_group(filter)).count() == added.len();
         let good = readable && is_right && self.interests.asked_by_leaf(link) < MOST_STEPS;
-        // First, so that what is told of members is judged by what the leaf wants besides.
-        self.change_leaf_interest(link, added, removed);
-        self.note_members_of_leaf(link, &changes.added, true);
-        self.note_members_of_leaf(link, &changes.removed, false);
-        if taken == Taken::TooMany {
-            let what = format!("the announced subscriptions exceed the limit of {limit} filters");
-            return self.close(link, CloseReason::Violation(what));
-        }
-        if !good {
-            let what =
-                "the leaf's subscription update is malformed, fails its digest, or did not wait for an acknowledgement";
-            return self.close(link, CloseReason::Violation(what.into()));
-        }
-        if taken == Taken::Step {
-            let everything = Arc::new(Filter::always());
-            self.await_force(Asker::Leaf { link, step }, everything);
-        }
+        self.change_leaf_interest(link, &added, &removed);
+        let outcome = match taken {
+            Taken::TooMany => Err(format!("the announced subscriptions exceed the limit of {limit} filters")),
+            _ if !good => Err(
+                "the leaf's subscription update is malformed, fails its digest, or did not wait for an acknowledgement"
+                    .into(),
+            ),
+            _ => Ok((taken == Taken::Step).then_some(step)),
+        };
+        Some(LeafUpdate { link, changes, added, removed, outcome: outcome.map_err(CloseReason::Violation) })
     }
 
-    fn change_leaf_interest(&mut self, link: LinkId, added: Vec<Known>, removed: Vec<Known>) {
-        added.iter().for_each(|(conjunction, id)| self.clients.subscribers.insert_of_leaf(link, *id, conjunction));
-        removed.iter().for_each(|(_, id)| self.clients.subscribers.remove_of_leaf(*id));
-        let roots = self.interests.change_of_leaf(&added, &removed);
-        let [added, removed] = [added, removed].map(|known| known.into_iter().map(|(it, _)| it).collect());
+    fn change_leaf_interest(&mut self, link: LinkId, added: &[Known], removed: &[Known]) {
+        let roots = self.interests.local.change_of_leaf(added, removed);
+        let [added, removed] = [added, removed].map(|known| known.iter().map(|(it, _)| it.clone()).collect());
         self.tell_interest(Source::Leaf(link), &RootChange { added, removed }, &roots);
         self.settle_soon();
     }
 
-    pub(super) fn on_leaf_scope(&mut self, link: LinkId, version: u64, scope: &Scope) {
-        *self.clients.last_id() += 1;
-        let number = *self.clients.last_id();
-        let Some(leaf) = self.leaves.by_link.get_mut(&link) else { return };
+    pub(crate) fn on_leaf_scope(&mut self, link: LinkId, version: u64, scope: &Scope) -> Result<(), CloseReason> {
+        self.ids.last_filter += 1;
+        let number = self.ids.last_filter;
+        let Some(leaf) = self.leaves.by_link.get_mut(&link) else { return Ok(()) };
         if version <= leaf.scope_version {
-            return self
-                .close(link, CloseReason::Violation("the leaf's advertised filters have an outdated version".into()));
+            return Err(CloseReason::Violation("the leaf's advertised filters have an outdated version".into()));
         }
         leaf.scope_version = version;
         let scope = ScopeView::read(scope);
@@ -73,33 +84,35 @@ impl Broker {
         let number_before = std::mem::replace(&mut leaf.scope_number, number);
         self.replace_scope_of_leaf((number_before, &before), (number, &scope));
         self.quench(link, version);
+        Ok(())
     }
 
-    /// A leaf is gone, with all it wanted.
-    pub(crate) fn forget_leaf(&mut self, link: LinkId) {
-        let Some(leaf) = self.leaves.remove(link) else { return };
+    /// Removes the leaf on a link, and queues its filters for garbage collection. [`Broker::release_scope`] must follow.
+    pub(crate) fn remove_leaf(&mut self, link: LinkId) -> Option<RemovedLeaf> {
+        let Leaf { id, filters, scope, scope_number, .. } = self.leaves.remove(link)?;
         self.drop_waits_of_leaf(link);
-        self.end_streams_below(link);
-        self.on_gone(leaf.id);
-        self.leaves.forgotten.push_back((link, leaf.filters));
-        self.forget_wants();
+        self.on_gone(id);
+        self.leaves.forgotten.push_back((link, filters));
+        Some(RemovedLeaf { id, scope_number, scope })
+    }
+
+    /// Releases the scope of a removed leaf, and the acknowledgements that waited for it.
+    pub(crate) fn release_scope(&mut self, leaf: &RemovedLeaf) {
         self.retire_scope_of_leaf(leaf.scope_number, &leaf.scope);
         self.on_quenching_ended();
         self.scopes_changed();
     }
 
-    /// Forgets as much as there is room for of what leaves wanted that are gone.
-    pub(crate) fn forget_leaves(&mut self, room: &mut Room) {
-        while !room.is_full()
-            && let Some((link, mut filters)) = self.leaves.forgotten.pop_front()
-        {
-            let some = filters.take_some(room);
-            if filters.len() > 0 {
-                self.leaves.forgotten.push_front((link, filters));
-            }
-            self.change_leaf_interest(link, Vec::new(), read_all(&some));
-            self.note_members_of_leaf(link, &some, false);
+    /// Removes as many filters of one removed leaf as the budget allows.
+    pub(crate) fn forget_some_of_leaf(&mut self, room: &mut Room) -> Option<LeafUpdate> {
+        let (link, mut filters) = self.leaves.forgotten.pop_front_if(|_| !room.is_full())?;
+        let changes = Changes { added: Vec::new(), removed: filters.take_some(room) };
+        if filters.len() > 0 {
+            self.leaves.forgotten.push_front((link, filters));
         }
+        let removed = read_all(&changes.removed);
+        self.change_leaf_interest(link, &[], &removed);
+        Some(LeafUpdate { link, changes, added: Vec::new(), removed, outcome: Ok(None) })
     }
 }
 

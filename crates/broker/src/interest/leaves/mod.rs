@@ -5,6 +5,7 @@ mod attach;
 mod inbound;
 mod quench;
 
+pub(crate) use inbound::LeafUpdate;
 pub(crate) use quench::DeferredAck;
 
 use crate::broker::Broker;
@@ -54,6 +55,8 @@ pub(crate) struct Leaves {
     /// What leaves wanted that are gone, as far as it is still to be forgotten.
     forgotten: VecDeque<(LinkId, FilterSet)>,
     quench: Quench,
+    /// The link that leads to each leaf broker below that has streams, at any depth.
+    pub(crate) sources: BTreeMap<BrokerId, LinkId>,
 }
 
 impl Leaf {
@@ -174,7 +177,8 @@ impl Leaves {
         Some(leaf)
     }
 
-    fn note_moved(&mut self, link: LinkId) {
+    /// Keeps accepting the events that a leaf sent over a link before it moved.
+    pub(crate) fn note_moved(&mut self, link: LinkId) {
         self.moved.insert(link);
         if self.moved.len() > MAX_MOVED {
             self.moved.pop_first();
@@ -195,6 +199,18 @@ impl Broker {
         if let Some(leaf) = self.leaves.that_asks(link) {
             let frame = EventFrame { hop_limit: 0, destinations: smallvec![leaf], id, event };
             self.out.push(Output::Forward { link, frame });
+        }
+    }
+
+    /// The link behind which a leaf broker is that has streams.
+    pub(crate) fn link_to_source(&self, leaf: BrokerId) -> Option<LinkId> {
+        self.leaves.sources.get(&leaf).copied()
+    }
+
+    /// Sends a stream message towards a leaf broker below.
+    pub(crate) fn send_down(&mut self, leaf: BrokerId, id: EventId, body: Bytes) {
+        if let Some(link) = self.link_to_source(leaf) {
+            self.send_to_child(link, id, body);
         }
     }
 }

@@ -8,6 +8,7 @@
 //! revoked when it no longer is.
 
 use crate::broker::Broker;
+use crate::context::Timer;
 use crate::envelope::{is_of_group, without_mark};
 use crate::interest::Source;
 use crate::interest::deadlines::Patience;
@@ -15,7 +16,6 @@ use crate::interest::sync::sender::Told;
 use crate::interest::uplink::Uplink;
 use crate::routing::ScopeView;
 use crate::routing::WINDOW;
-use crate::timers::Timer;
 use crate::{AnnouncedFilter, BrokerId, Interest, LeafMessage, LinkId, RoutedBody, Time};
 use enroute_covering::RootChange;
 use enroute_filter::Conjunction;
@@ -129,7 +129,7 @@ impl Broker {
         };
         self.interests.local().clients().unsorted_roots().for_each(&mut add);
         self.leaves.filters().filter(|filter| !is_of_group(filter)).for_each(|filter| add(&filter.or_always()));
-        self.groups.filters().for_each(&mut add);
+        self.member_filters().for_each(&mut add);
         self.interests.remote().filters().for_each(|filter| add(&without_mark(&filter)));
         self.leaves.quench.wanted = Some(wanted);
     }
@@ -208,7 +208,7 @@ impl Broker {
     }
 
     /// A quenched leaf holds a step.
-    pub(super) fn on_leaf_holds(&mut self, link: LinkId, step: u64) {
+    pub(crate) fn on_leaf_holds(&mut self, link: LinkId, step: u64) {
         let Some(leaf) = self.leaves.by_link.get_mut(&link) else { return };
         let id = leaf.id;
         let Some(quenched) = &mut leaf.quenched else { return };
@@ -259,7 +259,7 @@ impl Broker {
         self.leaves.by_link.values().filter_map(|leaf| leaf.quenched.as_ref()).all(|it| it.holds(version, self.now))
     }
 
-    pub(super) fn on_renew(&mut self, link: LinkId, number: u64) {
+    pub(crate) fn on_renew(&mut self, link: LinkId, number: u64) {
         let now = self.now;
         if let Some(quenched) = self.leaves.by_link.get_mut(&link).and_then(|leaf| leaf.quenched.as_mut()) {
             quenched.asked = Some((number, now));

@@ -1,7 +1,7 @@
 //! What a leaf tells its parent: the interest and the scope of all that hangs here and below.
 
 use crate::broker::Broker;
-use crate::timers::Timer;
+use crate::context::Timer;
 use crate::{BrokerId, Interest, LeafMessage, LinkId, Scope};
 use std::time::Duration;
 
@@ -19,7 +19,9 @@ impl Broker {
         let number = uplink.told.next_number();
         let pressing_at = uplink.told_at + GATHERING;
         let pressing = pressing_at <= self.now;
-        let Some(step) = uplink.told.next_step(number, pressing, || self.interests.announced()) else {
+        let Some(step) =
+            uplink.told.next_step(number, pressing, || self.interests.announcements.all(&self.interests.local))
+        else {
             let gathers = !uplink.told.all_sent() && !pressing;
             return self.timers.set(Timer::AnnounceUp, gathers.then_some(pressing_at));
         };
@@ -33,7 +35,7 @@ impl Broker {
     }
 
     /// The parent, and all beyond that it concerns, hold a step of the own interest.
-    pub(super) fn on_held(&mut self, step: u64, brokers: u32, missing: Vec<BrokerId>) {
+    pub(crate) fn on_held(&mut self, step: u64, brokers: u32, missing: Vec<BrokerId>) {
         let Some(uplink) = &mut self.uplink else { return };
         uplink.told.acknowledge(step);
         uplink.brokers = brokers.saturating_add(1);

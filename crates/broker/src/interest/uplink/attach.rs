@@ -6,10 +6,19 @@
 
 use super::Parent;
 use crate::broker::Broker;
+use crate::context::Timer;
 use crate::interest::sync::sender::Told;
 use crate::routing::LinkCounts;
-use crate::timers::Timer;
 use crate::{Attach, BrokerId, CloseReason, LeafMessage, LinkId, MAX_PATH, Neighbour, Output, is_reliable};
+
+/// The result of a path message from the parent.
+#[derive(Debug, Default)]
+pub(crate) struct PathChange {
+    /// Whether the parent has just accepted this leaf.
+    pub(crate) has_attached: bool,
+    /// Whether there is a path to the core.
+    pub(crate) has_path: bool,
+}
 
 impl Broker {
     /// A dial to an uplink has succeeded: asks to be taken in, if no other one is in use.
@@ -37,31 +46,20 @@ impl Broker {
         self.send_up(LeafMessage::Attach(attach));
     }
 
-    pub(crate) fn on_message_from_parent(&mut self, link: LinkId, message: LeafMessage) {
-        let Some(parent) = self.uplink.as_mut().and_then(|uplink| uplink.parent.as_mut()) else { return };
+    /// Counts a message from the parent, and checks that its first one accepts this leaf.
+    pub(crate) fn check_parent_message(&mut self, message: &LeafMessage) -> Result<(), CloseReason> {
+        let Some(parent) = self.uplink.as_mut().and_then(|uplink| uplink.parent.as_mut()) else { return Ok(()) };
         parent.counts.control_received += 1;
-        match message {
-            LeafMessage::Path(path) => self.on_path(link, path),
-            _ if !parent.attached => {
-                let what = "the parent sent a message before it accepted the leaf";
-                self.close(link, CloseReason::Violation(what.into()));
-            }
-            LeafMessage::Interest(interest) => self.on_interest_from_parent(link, interest),
-            LeafMessage::Held { step, brokers, missing } => self.on_held(step, brokers, missing),
-            LeafMessage::Lease { number, lasts_us } => self.on_lease(number, lasts_us),
-            LeafMessage::Revoke => self.end_lease(),
-            LeafMessage::Detach(detach) if detach.path.len() <= MAX_PATH => self.on_detach(detach, false),
-            LeafMessage::Detach(_) | LeafMessage::Attach(_) | LeafMessage::Scope { .. } | LeafMessage::Renew { .. } => {
-                let what = "the parent sent a message that only a leaf may send, or a path that is too long";
-                self.close(link, CloseReason::Violation(what.into()));
-            }
+        if !parent.attached && !matches!(message, LeafMessage::Path(_)) {
+            return Err(CloseReason::Violation("the parent sent a message before it accepted the leaf".into()));
         }
+        Ok(())
     }
 
-    fn on_path(&mut self, link: LinkId, path: Vec<BrokerId>) {
+    pub(crate) fn on_path(&mut self, path: Vec<BrokerId>) -> Result<PathChange, CloseReason> {
         let own = self.identity.id;
-        let Some(uplink) = &mut self.uplink else { return };
-        let Some(parent) = &mut uplink.parent else { return };
+        let Some(uplink) = &mut self.uplink else { return Ok(PathChange::default()) };
+        let Some(parent) = &mut uplink.parent else { return Ok(PathChange::default()) };
         let refusal = if path.len() > MAX_PATH || path.first().is_some_and(|&first| first != parent.id) {
             Some(CloseReason::Violation("the parent's path is too long, or does not start with the parent".into()))
         } else if path.contains(&own) {
@@ -72,7 +70,7 @@ impl Broker {
             None
         };
         if let Some(reason) = refusal {
-            return self.close(link, reason);
+            return Err(reason);
         }
         let lost = path.is_empty();
         if !lost {
@@ -80,15 +78,14 @@ impl Broker {
             uplink.cut_off = false;
         }
         parent.path = path;
-        if !std::mem::replace(&mut parent.attached, true) {
+        let has_attached = !std::mem::replace(&mut parent.attached, true);
+        if has_attached {
             self.on_attached();
         }
         let deadline = lost.then_some(self.now + self.config.path_wait);
         self.timers.set(Timer::Path, deadline);
         self.tell_path();
-        if !lost {
-            self.begin_streams_up();
-        }
+        Ok(PathChange { has_attached, has_path: !lost })
     }
 
     /// A parent has taken this leaf in: it is told everything.
@@ -97,34 +94,31 @@ impl Broker {
         if !self.interests.scope().is_nobody() {
             self.tell_scope_up();
         }
-        self.end_start();
+
         self.view_changed();
         self.scopes_changed();
-        self.time_publications();
     }
 
-    /// There has been no way up for long enough: another parent than the present one may have a path, and whoever waits
-    /// for an answer is told that there is none.
-    pub(crate) fn on_path_overdue(&mut self) {
-        let Some(uplink) = &mut self.uplink else { return };
+    /// Stops waiting for a path to the core. Returns the link to the parent, which the caller closes because another
+    /// parent may have a path.
+    pub(crate) fn give_up_path(&mut self) -> Option<LinkId> {
+        let uplink = self.uplink.as_mut()?;
         uplink.cut_off = true;
-        if let Some(link) = uplink.attached().map(|parent| parent.link) {
-            self.close(link, CloseReason::NoPath);
-        }
-        self.check_waits();
+        uplink.attached().map(|parent| parent.link)
     }
 
     /// The uplink is gone. What others want stays until the next parent says it anew, but is not relied on.
-    pub(crate) fn forget_parent(&mut self) {
-        let Some(uplink) = &mut self.uplink else { return };
+    /// Returns the id of the former parent.
+    pub(crate) fn forget_parent(&mut self) -> Option<BrokerId> {
+        let uplink = self.uplink.as_mut()?;
         let had_path = !uplink.path().is_empty();
-        let parent = uplink.parent.take();
+        let parent = uplink.parent.take()?.id;
         uplink.told = Told::default();
         uplink.told.tell_whole(0);
         uplink.missing.clear();
         uplink.lease.questions.clear();
         self.interests.lose_parent();
-        parent.into_iter().for_each(|parent| self.on_gone(parent.id));
+        self.on_gone(parent);
         self.timers.set(Timer::Renew, None);
         self.end_lease();
         self.view_changed();
@@ -133,5 +127,6 @@ impl Broker {
             self.timers.set(Timer::Path, Some(self.now + self.config.path_wait));
             self.tell_path();
         }
+        Some(parent)
     }
 }

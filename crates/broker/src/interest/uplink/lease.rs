@@ -2,10 +2,10 @@
 //! the lease says for how long that can be relied on. See [`leaves`](crate::interest::leaves) for the other side.
 
 use crate::broker::Broker;
+use crate::context::Timer;
 use crate::envelope::reserved::PARENT;
 use crate::interest::leaves::DeferredAck;
 use crate::interest::sync::receiver::Taken;
-use crate::timers::Timer;
 use crate::{CloseReason, Interest, LeafMessage, LinkId, Time};
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -24,15 +24,16 @@ pub(super) struct Lease {
 }
 
 impl Broker {
-    pub(super) fn on_interest_from_parent(&mut self, link: LinkId, interest: Interest) {
+    pub(crate) fn on_interest_from_parent(&mut self, link: LinkId, interest: Interest) -> Result<(), CloseReason> {
         let (scope_version, step) = (interest.scope_version, interest.part.version);
         // What stands for too much to be told is one filter itself.
         let limit = self.config.leaf_table.max(1) as usize;
         match self.take_interest(PARENT, interest, limit) {
             // What is forgotten is not acknowledged either: the parent forgets that step when it hears of the scope, and counts anew.
-            None | Some(Taken::Part) => return,
+            None | Some(Taken::Part) => return Ok(()),
             Some(Taken::Step) if self.interests.remote().answered(PARENT, scope_version) => {
-                return self.ack_when_leaves_hold(DeferredAck::Uplink { link, step });
+                self.ack_when_leaves_hold(DeferredAck::Uplink { link, step });
+                return Ok(());
             }
             // It stays for the next parent, though it is wrong: all that goes by it must go by the same.
             Some(Taken::Step) => {}
@@ -40,7 +41,7 @@ impl Broker {
             Some(Taken::TooMany) => self.forget_all_interest(),
         }
         let what = "the parent's subscription update fails its digest, or exceeds this leaf's filter limit";
-        self.close(link, CloseReason::Violation(what.into()));
+        Err(CloseReason::Violation(what.into()))
     }
 
     /// Asks for a lease, and goes on asking.
@@ -62,17 +63,18 @@ impl Broker {
     }
 
     /// The interest can be relied on, from the time that the question was sent: the parent reckons from later.
-    pub(super) fn on_lease(&mut self, number: u64, lasts_us: u64) {
-        let Some(lease) = self.uplink.as_mut().map(|uplink| &mut uplink.lease) else { return };
-        let Some(place) = lease.questions.iter().position(|&(asked, _)| asked == number) else { return };
-        let Some((_, sent)) = lease.questions.drain(..=place).next_back() else { return };
+    /// Returns whether the lease is valid.
+    pub(crate) fn on_lease(&mut self, number: u64, lasts_us: u64) -> bool {
+        let Some(lease) = self.uplink.as_mut().map(|uplink| &mut uplink.lease) else { return false };
+        let Some(place) = lease.questions.iter().position(|&(asked, _)| asked == number) else { return false };
+        let Some((_, sent)) = lease.questions.drain(..=place).next_back() else { return false };
         let until = sent + Duration::from_micros(lasts_us).min(self.config.lease_margin);
-        if until <= self.now || !self.interests.remote().answered(PARENT, self.interests.scope().version()) {
-            return;
+        if until <= self.now || !self.interests.remote.answered(PARENT, self.interests.scope.version()) {
+            return false;
         }
         let renewed = std::mem::replace(&mut lease.until, until) > self.now;
         self.timers.set(Timer::LeaseEnd, Some(until));
-        self.send_streams_up();
+
         if renewed {
             self.judge_leases(true);
         } else {
@@ -80,6 +82,7 @@ impl Broker {
             parent.into_iter().for_each(|parent| self.interests.answered(parent));
             self.view_changed();
         }
+        true
     }
 
     /// The interest cannot be relied on any more, until the next lease.

@@ -3,7 +3,8 @@
 use super::Uplink;
 use crate::broker::Broker;
 use crate::envelope::MAX_UP;
-use crate::events::Sent;
+use crate::routing::Sent;
+
 use crate::{EventFrame, EventId, Output};
 use bytes::Bytes;
 use enroute_filter::Event;
@@ -27,7 +28,7 @@ impl Broker {
             self.counters.lost_hop_limit += 1;
             return sent;
         };
-        if uplink.lease.until > self.now && self.interests.interested(event).is_empty() {
+        if uplink.lease.until > self.now && self.interests.remote.interested(event, &self.interests.bounds).is_empty() {
             self.counters.quenched += 1;
             return sent;
         }
@@ -70,11 +71,9 @@ impl Broker {
 
     /// Sends up what was kept.
     pub(crate) fn send_queued(&mut self) {
-        let take = |broker: &mut Broker| {
-            let uplink = broker.uplink.as_mut().filter(|uplink| uplink.attached().is_some())?;
-            uplink.outgoing.pop()
-        };
-        while let Some((id, hop_limit, event)) = take(self) {
+        while let Some(uplink) = self.uplink.as_mut().filter(|uplink| uplink.attached().is_some())
+            && let Some((id, hop_limit, event)) = uplink.outgoing.pop()
+        {
             self.send_event_up(id, hop_limit, &event);
         }
     }
@@ -113,5 +112,11 @@ impl Broker {
         }
         let id = self.frame_id();
         self.send_to_parent(id, body, 0)
+    }
+
+    /// The id of a request that is published here. Answers go to the core broker above.
+    pub(crate) fn request_id(&self, token: u64) -> EventId {
+        let above = self.uplink.as_ref().and_then(|uplink| uplink.path().last().copied());
+        EventId::of_request(above.unwrap_or(self.identity.id), token)
     }
 }

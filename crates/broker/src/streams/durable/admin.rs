@@ -6,8 +6,8 @@ use super::inspect::{Caller, Located};
 use super::subscriptions::check_readable;
 use crate::broker::Broker;
 use crate::{
-    Attachment, ClientId, CommandExt, DurableCommand, DurableOptions, FilterChange, Output, OutputExt, Refusal,
-    RejectionKind, Reply, ReplyExt, RequestId, StartPosition, guard_dead_letters,
+    Attachment, ClientId, CommandExt, DurableCommand, DurableOptions, FilterChange, Refusal, RejectionKind, Reply,
+    ReplyExt, RequestId, StartPosition, guard_dead_letters,
 };
 use enroute_covering::filter_covers;
 use enroute_filter::Filter;
@@ -62,7 +62,7 @@ impl Broker {
             CommandExt::DeleteProducer { name } => self.delete_producer(client, request, name)?,
             CommandExt::AllowSequenceGaps => {
                 self.storage.users.entry(client).or_default().allows_sequence_gaps = true;
-                self.out.push(Output::Reply { client, request, reply: Reply::Stored });
+                self.reply(client, request, Reply::Stored);
             }
             _ => return Err(unsupported()),
         }
@@ -159,9 +159,5 @@ impl Broker {
         };
         let message = format!("the durable subscription '{}' already exists {difference}", caller.name);
         Err(RejectionKind::AlreadyExists.refusal(message))
-    }
-
-    pub(super) fn reply_ext(&mut self, client: ClientId, request: RequestId, reply: ReplyExt) {
-        self.emit(OutputExt::Reply { client, request, reply });
     }
 }

@@ -209,10 +209,6 @@ impl Broker {
         self.out.extend(clients.map(|client| Output::Gap { client, gap }));
     }
 
-    pub(super) fn own_id(&self, at: Position) -> EventId {
-        EventId { origin: self.identity.id, incarnation: at.incarnation, sequence: at.number }
-    }
-
     /// Delivers an event that has just been stored to those of these subscriptions that have caught up.
     pub(super) fn hand_over(
         &mut self,
@@ -242,7 +238,7 @@ impl Broker {
         let is_here =
             self.acknowledge_replay(&(client, name.clone()), upto) || self.acknowledge_share(client, name, upto);
         if is_here {
-            return self.out.push(Output::Reply { client, request, reply: Reply::Stored });
+            return self.reply(client, request, Reply::Stored);
         }
         if let Err(refusal) = self.check_durable(name) {
             return self.refuse(client, request, refusal);

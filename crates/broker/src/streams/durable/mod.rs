@@ -32,10 +32,10 @@ pub(crate) use history::History;
 
 use crate::broker::Broker;
 use crate::common::Wanted;
+use crate::context::Timer;
 use crate::envelope::{Origin, Stream};
 use crate::interest::Asker;
 use crate::streams::Answer;
-use crate::timers::Timer;
 use crate::{
     After, BrokerId, ClientId, EventId, Fetched, Gap, Notice, Output, Position, Recovered, Refusal, Reply, ReplyExt,
     RequestId, Time,
@@ -181,7 +181,7 @@ impl Broker {
             let reason = "the log's checkpoint is of a newer version".to_owned();
             return self.on_storage_failed(reason);
         };
-        self.streams.begin_after(ran);
+        self.ran = ran;
         self.storage = Storage { is_there: true, ledger, stored, recovered: stored, ..Storage::default() };
         self.begin_subscriptions();
         for entry in entries {
@@ -191,7 +191,7 @@ impl Broker {
             }
         }
         self.storage.ledger.away += away;
-        for (&origin, &reached) in &self.storage.ledger.reached {
+        for (origin, reached) in self.storage.ledger.reached.clone() {
             self.streams.read_after(origin, reached);
         }
         if !self.storage.subscriptions.is_empty() {
@@ -341,7 +341,7 @@ impl Broker {
             // Nobody waits for the answer of a client that has gone meanwhile.
             Then::Force(client, ..) if !self.storage.users.contains_key(&client) => {}
             Then::Force(client, request, filter) => self.await_force(Asker::Client(client, request), filter),
-            Then::Reply(client, request, reply) => self.out.push(Output::Reply { client, request, reply }),
+            Then::Reply(client, request, reply) => self.reply(client, request, reply),
             Then::ReplyExt(client, request, reply) => self.reply_ext(client, request, reply),
             Then::Scan(scan) => self.continue_scan(scan),
             Then::Gap(gap) => self.hand_gap_over(at, gap),
@@ -455,7 +455,7 @@ impl Broker {
     pub(crate) fn interested_since(&self) -> Duration {
         match self.storage.has_old_subscriptions {
             true => self.running().since(Time(0)) + self.storage.ledger.away,
-            false => self.now.since(self.streams.began()),
+            false => self.now.since(self.began),
         }
     }
 

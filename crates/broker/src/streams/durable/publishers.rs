@@ -5,9 +5,7 @@ use super::{Then, What};
 use crate::broker::Broker;
 use crate::envelope::{Stream, largest_event};
 use crate::subscribers::ANY_TIME;
-use crate::{
-    ClientId, EventId, Output, Position, ProducerInfo, Receipt, Refusal, RejectionKind, Reply, ReplyExt, RequestId,
-};
+use crate::{ClientId, EventId, Position, ProducerInfo, Receipt, Refusal, RejectionKind, Reply, ReplyExt, RequestId};
 use enroute_filter::Event;
 use std::sync::Arc;
 use std::time::Duration;
@@ -136,6 +134,6 @@ impl Broker {
     pub(super) fn acknowledge_known(&mut self, (client, request): (ClientId, RequestId)) {
         let id = EventId { origin: self.identity.id, incarnation: self.identity.incarnation, sequence: 0 };
         let receipt = Receipt { id, destinations: 0, complete: true };
-        self.out.push(Output::Reply { client, request, reply: Reply::Published(receipt) });
+        self.reply(client, request, Reply::Published(receipt));
     }
 }

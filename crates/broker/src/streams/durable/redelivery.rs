@@ -6,10 +6,10 @@
 
 use super::{Then, What};
 use crate::broker::Broker;
+use crate::context::Timer;
 use crate::envelope::largest_event;
 use crate::envelope::reserved::attribute::{EVENT, FAILED, ORIGINAL_PREFIX, REASON};
-use crate::timers::Timer;
-use crate::{ClientId, EventId, Output, Position, Refusal, Reply, RequestId, Time};
+use crate::{ClientId, EventId, Position, Refusal, Reply, RequestId, Time};
 use enroute_filter::{Event, Limits};
 use std::sync::Arc;
 use std::time::Duration;
@@ -59,7 +59,7 @@ impl Broker {
             Some(backoff) => self.do_later(self.now + backoff, name, Due::Again(at)),
             None => {}
         }
-        self.out.push(Output::Reply { client, request, reply: Reply::Stored });
+        self.reply(client, request, Reply::Stored);
         self.read_on(name);
     }
 

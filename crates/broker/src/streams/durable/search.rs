@@ -7,8 +7,8 @@ use super::homes::{is_announcement, is_claim};
 use crate::broker::Broker;
 use crate::envelope::{Location, LookupMessage};
 
-use crate::timers::Timer;
-use crate::{BrokerId, ClientId, Home, Output, Refusal, RejectionKind, Reply, RequestId, Time};
+use crate::context::Timer;
+use crate::{BrokerId, ClientId, Home, Refusal, RejectionKind, Reply, RequestId, Time};
 use smallvec::smallvec;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -202,7 +202,7 @@ impl Broker {
         if reply == Reply::Home(None) && self.storage.is_there {
             expected.insert(name, now + PATIENCE);
         }
-        self.out.push(Output::Reply { client, request, reply });
+        self.reply(client, request, reply);
     }
 
     /// A client has gone that may have looked for something.

@@ -2,37 +2,11 @@
 
 use crate::broker::Broker;
 use crate::envelope::{Stream, as_durable};
-use crate::subscribers::ANY_TIME;
+use crate::routing::Sent;
+
 use crate::{EventFrame, EventId, LinkId, Output, Time};
 use enroute_filter::Event;
 use smallvec::smallvec;
-
-/// Where copies of an event have gone.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Sent {
-    /// How many there are.
-    pub(crate) copies: usize,
-    /// How many of them have no way to go at the moment.
-    pub(crate) stuck: usize,
-    /// The numbers of their receivers, summed up: if each of these is taken away once, 0 is left.
-    pub(crate) sum: u64,
-}
-
-impl Sent {
-    /// A copy goes to a broker or a group of this number.
-    pub(crate) fn add(&mut self, receiver: u64) {
-        self.copies += 1;
-        self.sum = self.sum.wrapping_add(receiver);
-    }
-
-    pub(crate) fn and(self, other: Sent) -> Sent {
-        Sent {
-            copies: self.copies + other.copies,
-            stuck: self.stuck + other.stuck,
-            sum: self.sum.wrapping_add(other.sum),
-        }
-    }
-}
 
 /// Whom an event has reached here.
 #[derive(Clone, Copy, Debug, Default)]
@@ -50,23 +24,14 @@ impl Reached {
     pub(crate) fn hearers(&self) -> usize {
         self.clients + self.durable
     }
+
+    /// The number of recipients of all kinds.
+    pub(crate) fn total(&self) -> usize {
+        self.hearers() + self.leaves.copies
+    }
 }
 
 impl Broker {
-    /// Hands an event to the clients and the leaves that want it, but not back to where it came from.
-    pub(super) fn deliver(&mut self, id: EventId, event: &Event, from: Option<LinkId>) -> Reached {
-        let durable = match self.is_gathering() {
-            true => self.keep_for_durable(id, None, event) + self.hand_to_replays(id, None, event),
-            false => 0,
-        };
-        Reached { durable, ..self.deliver_late((id, None), event, from, ANY_TIME) }
-    }
-
-    /// Whether anybody here takes events that must not be missed.
-    fn is_gathering(&self) -> bool {
-        self.has_durable_subscriptions() || self.has_replays()
-    }
-
     /// As [`Broker::deliver`], but not to subscriptions that are newer than the event, which was published at `latest`. It may be of a
     /// stream.
     pub(crate) fn deliver_late(
@@ -99,10 +64,5 @@ impl Broker {
             self.out.push(Output::Forward { link, frame });
         }
         reached
-    }
-
-    pub(crate) fn count_arrival(&mut self, reached: Reached) {
-        self.counters.arrived += 1;
-        self.counters.unwanted += u64::from(reached.clients + reached.leaves.copies + reached.durable == 0);
     }
 }

@@ -1,0 +1,146 @@
+//! Client commands, and the status and trace of the broker. Each command goes to the subsystem that owns it.
+
+use crate::envelope::reserved::PARENT;
+use crate::status::{ROOTS, predicate_status, root_status};
+use crate::trace::{COMPARED, Judge};
+use crate::{BrokerId, ClientId, Command, Refusal, Reply, RequestId, Status, StatusExt, Time, Trace};
+use enroute_filter::Event;
+use std::sync::Arc;
+
+use crate::broker::Broker;
+
+impl Broker {
+    pub(super) fn on_command(&mut self, client: ClientId, request: RequestId, command: Command) {
+        if let Err(refusal) = self.admit_client(client) {
+            return self.refuse(client, request, refusal);
+        }
+        match command {
+            Command::Subscribe { name, filter } => self.on_subscribe(client, request, name, filter),
+            Command::Unsubscribe { name } => self.on_unsubscribe(client, request, name),
+            Command::Advertise { name, filter } => self.on_advertise(client, request, name, filter),
+            Command::Unadvertise { name } => self.on_unadvertise(client, request, name),
+            Command::SubscribeDurably { name, filter, shared } => {
+                self.on_subscribe_durably((client, request), &name, filter, shared);
+            }
+            Command::Join { name, filter, sharing } => self.on_join((client, request), &name, filter, sharing),
+            Command::Acknowledge { name, upto } => self.on_acknowledge(client, request, &name, upto),
+            Command::Forget { name } => self.on_forget(client, request, &name),
+            Command::FindDurable { name } => self.on_find_durable(client, request, name),
+            Command::Publisher { name } => self.on_publisher(client, request, name),
+            Command::Replay { name, filter, since, after } => {
+                self.on_replay((client, name), request, filter, (since, after));
+            }
+            Command::Refuse { name, at, reason } => self.on_refuse((client, request), &name, at, &reason),
+            // The driver has the rules, if there are any, and keeps such questions to itself.
+            Command::ReloadAccess => {
+                self.reply(client, request, Reply::Reloaded { rules: 0 });
+            }
+        }
+    }
+
+    fn on_unsubscribe(&mut self, client: ClientId, request: RequestId, name: Arc<str>) {
+        let has_ended = self.unsubscribe(client, &name)
+            || self.end_replay(&(client, name.clone()))
+            || self.leave_group(client, &name)
+            || self.stop_taking(client, &name);
+        self.reply(
+            client,
+            request,
+            if has_ended { Reply::Withdrawn } else { Reply::Refused(Refusal::UnknownName { name }) },
+        );
+    }
+
+    pub(super) fn on_client_disconnected(&mut self, client: ClientId) {
+        self.drop_waits_of_client(client);
+        self.end_taking(client);
+        self.end_replays(client);
+        self.leave_groups(client);
+        if self.remove_client(client) {
+            self.forget_wants();
+        }
+    }
+
+    /// A picture of the state. O(links + brokers + their links), and some milliseconds for the predicates of a large
+    /// forest.
+    pub fn status(&mut self) -> Status {
+        Status {
+            brokers: self.mesh.topology().brokers().map(|broker| self.broker_status(broker)).collect(),
+            unsigned: self.mesh.topology().unsigned(),
+            ..self.own_status()
+        }
+    }
+
+    /// As [`Broker::status`], but without what is known of other brokers.
+    pub fn own_status(&mut self) -> Status {
+        Status {
+            predicates: self.interests.local().predicates().into_iter().map(predicate_status).collect(),
+            roots: self.interests.local().clients().largest_roots(ROOTS).iter().flatten().map(root_status).collect(),
+            ..self.brief_status()
+        }
+    }
+
+    /// As [`Broker::own_status`], but without what the forest is made of, which takes time.
+    pub fn brief_status(&mut self) -> Status {
+        let (subscriptions, advertisements) = self.clients.filters();
+        Status {
+            id: self.identity.id.to_string(),
+            peer_id: self.identity.peer_id.to_string(),
+            incarnation: self.identity.incarnation,
+            starting: self.mesh.is_starting(),
+            complete: self.view_is_complete(),
+            links: self.mesh.status(),
+            brokers: Vec::new(),
+            unsigned: 0,
+            clients: self.clients.count() as u64,
+            leaves: self.leaves.status(),
+            uplink: self.uplink.as_ref().map(|uplink| uplink.status(self.interests.remote().count(PARENT))),
+            subscriptions: subscriptions as u64,
+            forest_nodes: self.interests.local().clients().len() as u64,
+            forest_roots: self.interests.local().root_count() as u64,
+            announced: self.interests.announced_count() as u64,
+            merging: self.merging_status(),
+            predicates: Vec::new(),
+            roots: Vec::new(),
+            advertisements: advertisements as u64,
+            scope: self.mesh.topology().scope(self.identity.id).describe(),
+            waiting_publications: (self.waiting.len() + self.waiting_for_room()) as u64,
+            parked_events: self.parked_events() as u64,
+            reliable: self.reliable_status(),
+            durable: self.durable_status(),
+            groups: self.groups.status(),
+            counters: self.counters,
+        }
+    }
+
+    /// The extension of [`Broker::status`]. It takes time in proportion to the number of durable subscriptions.
+    /// Ages are those at the last input, so pass [`Input::Timer`](crate::Input::Timer) first.
+    pub fn status_ext(&self) -> StatusExt {
+        let mut status = StatusExt::default();
+        status.counters = self.counters_ext;
+        self.add_storage_status(&mut status);
+        status
+    }
+
+    /// Where an event would go if it were published here now. `now` is as for [`Broker::handle`].
+    ///
+    /// Costs what matching the event costs, and looking through some 30,000 filters at most for those that come close.
+    pub fn trace(&mut self, event: &Event, now: Time) -> Trace {
+        self.now = self.now.max(now);
+        let brokers = self.mesh.topology().brokers().count() + self.leaves.interests().count();
+        let mut here = Judge { event, left: COMPARED, brokers: 0 };
+        let mut judge = Judge { event, left: COMPARED, brokers };
+        let (places, links) = self.clients.subscribers.that_want(event);
+        let subscriptions =
+            here.subscriptions(self.clients.subscriptions_at(&places), self.clients.all_subscriptions());
+        let wanting = self.interests.interested(event).iter().map(|owner| BrokerId(owner.0)).collect();
+        Trace {
+            complete: self.has_event_in_scope(event) && self.view_is_complete_for(event),
+            subscriptions,
+            durable: self.durable_that_want(event),
+            groups: self.groups_that_want(event),
+            brokers: self.trace_brokers(&wanting, &mut judge),
+            leaves: self.trace_leaves(&links, &mut judge),
+            parent: self.trace_parent(&wanting, &mut judge),
+        }
+    }
+}

@@ -1,0 +1,140 @@
+//! The state that every subsystem uses: identity, configuration, time, timers, counters, ids and outputs.
+
+mod duplicates;
+mod timers;
+
+use crate::envelope::reserved::LAST_CONTROL_SEQUENCE;
+use crate::envelope::{Origin, Stream};
+use crate::io::put;
+use crate::{
+    BrokerId, ClientId, EventId, Notice, Output, OutputExt, Position, Receipt, Refusal, Reply, ReplyExt, RequestId,
+    Time,
+};
+pub(crate) use duplicates::DuplicateWindow;
+use enroute_matcher::SubscriptionId;
+use std::time::Duration;
+pub(crate) use timers::{Timer, Timers};
+
+use crate::broker::Broker;
+
+/// The counters from which the broker draws ids.
+#[derive(Debug, Default)]
+pub(crate) struct Ids {
+    /// The sequence of the last event or log entry in this incarnation.
+    pub(crate) last_event: u64,
+    /// The number of frames that carried no new event.
+    control_frames: u64,
+    /// The last id of a durable subscription, replay, advertisement or filter of a leaf broker.
+    pub(crate) last_filter: u64,
+}
+
+impl Broker {
+    /// Emits an extension output. A driver that has not opted in would never drain it, so it gets none.
+    pub(crate) fn emit(&mut self, output: OutputExt) {
+        if let Some(out) = &mut self.out_ext {
+            out.push(output);
+        }
+    }
+
+    /// Answers a client's request.
+    pub(crate) fn reply(&mut self, client: ClientId, request: RequestId, reply: Reply) {
+        self.out.push(Output::Reply { client, request, reply });
+    }
+
+    pub(crate) fn reply_ext(&mut self, client: ClientId, request: RequestId, reply: ReplyExt) {
+        self.emit(OutputExt::Reply { client, request, reply });
+    }
+
+    /// Answers a request with a refusal.
+    pub(crate) fn refuse(&mut self, client: ClientId, request: RequestId, refusal: Refusal) {
+        self.reply(client, request, Reply::Refused(refusal));
+    }
+
+    /// A number for something that is not a client's ordinary subscription, and wants events like one.
+    pub(crate) fn new_subscription_id(&mut self) -> SubscriptionId {
+        self.ids.last_filter += 1;
+        SubscriptionId(self.ids.last_filter)
+    }
+
+    /// Acknowledges a publication.
+    pub(crate) fn give_receipt(
+        &mut self,
+        (client, request): (ClientId, RequestId),
+        id: EventId,
+        destinations: usize,
+        complete: bool,
+    ) {
+        self.counters.published += 1;
+        self.counters.published_incomplete += u64::from(!complete);
+        let receipt = Receipt { id, destinations: destinations as u32, complete };
+        put(&mut self.out, || Output::Reply { client, request, reply: Reply::Published(receipt) });
+    }
+
+    pub(crate) fn next_event_id(&mut self) -> EventId {
+        self.ids.last_event += 1;
+        let (origin, incarnation) = (self.identity.id, self.identity.incarnation);
+        let id = EventId { origin, incarnation, sequence: self.ids.last_event };
+        self.note_own(id);
+        id
+    }
+
+    /// What a leaf broker publishes may come back down when the uplink has changed.
+    pub(crate) fn note_own(&mut self, id: EventId) {
+        if self.config.leaf {
+            self.is_new_event(id);
+        }
+    }
+
+    /// Records the id of an event that came from a leaf or a parent. Returns false if it is a duplicate.
+    pub(crate) fn is_new_event(&mut self, id: EventId) -> bool {
+        self.duplicates.is_new(id, self.now, self.config.seen)
+    }
+
+    /// An id for a frame that bears no new event: no event has it.
+    pub(crate) fn frame_id(&mut self) -> EventId {
+        self.ids.control_frames += 1;
+        let sequence = LAST_CONTROL_SEQUENCE - self.ids.control_frames;
+        EventId { origin: self.identity.id, incarnation: self.identity.incarnation, sequence }
+    }
+
+    /// For how long this broker has run, in all its lives that the log knows of.
+    pub(crate) fn running(&self) -> Time {
+        Time(0) + self.ran + self.now.since(self.began)
+    }
+
+    pub(crate) fn own(&self, stream: Stream) -> Origin {
+        (self.identity.id, stream)
+    }
+
+    pub(crate) fn tell_unknown(&mut self, broker: BrokerId) {
+        let what = "an unknown stream message, which a newer release may have sent".into();
+        self.out.push(Output::Notice(Notice::Unreadable { broker, what }));
+    }
+
+    /// The id of the own durable event at a position.
+    pub(crate) fn own_id(&self, at: Position) -> EventId {
+        EventId { origin: self.identity.id, incarnation: at.incarnation, sequence: at.number }
+    }
+
+    /// A position in the current incarnation.
+    pub(crate) fn own_position(&self, number: u64) -> Position {
+        Position { incarnation: self.identity.incarnation, number }
+    }
+
+    /// When an event was published at the latest that is said to be so old: the way here took some time, and clocks
+    /// differ in their pace by far less than one in a hundred.
+    pub(crate) fn published_by(&self, age: Duration) -> Time {
+        Time(self.now.0.saturating_sub((age - age / 100).as_micros() as u64))
+    }
+
+    /// There is more to forget, or to complete. Not in this moment, which lasts until all that is due has been done.
+    pub(crate) fn go_on_soon(&mut self) {
+        self.timers.start(Timer::ForgetWants, self.now + Duration::from_micros(1));
+    }
+
+    /// Counts an event that has arrived from another broker.
+    pub(crate) fn count_arrival(&mut self, recipients: usize) {
+        self.counters.arrived += 1;
+        self.counters.unwanted += u64::from(recipients == 0);
+    }
+}

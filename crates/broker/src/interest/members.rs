@@ -1,0 +1,61 @@
+//! Announces the filters of the group members at and below this broker.
+
+use crate::envelope::{Mark, about};
+use enroute_covering::RootChange;
+use enroute_filter::{Conjunction, Filter};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use crate::broker::Broker;
+
+/// What some members want.
+#[derive(Clone, Debug)]
+pub(crate) struct Wish {
+    /// The part of `requested` that they may read.
+    pub(crate) filter: Filter,
+    pub(crate) requested: Filter,
+    /// Whether they confirm keyed shares.
+    pub(crate) confirms: bool,
+    /// How many they are.
+    pub(crate) members: usize,
+    /// The attribute that orders their events.
+    pub(crate) by: Option<Arc<str>>,
+}
+
+/// The number of members for each group, ordering key and conjunction.
+pub(super) type MemberCounts = BTreeMap<(Arc<str>, Option<Arc<str>>, Conjunction), usize>;
+
+impl Broker {
+    /// A member has a filter more or less, which so many others have too.
+    pub(crate) fn wish(&mut self, group: &Arc<str>, Wish { filter, members, by, .. }: &Wish, is_more: bool) {
+        let (mut marked, mut plain) = (RootChange::default(), RootChange::default());
+        let (broker, confirms) = (self.identity.id, by.is_some());
+        let mark = |members| Mark { group: group.clone(), broker, members, by: by.clone(), confirms };
+        for conjunction in filter.conjunctions().iter().map(Conjunction::without_formulas) {
+            let wish = self.interests.members.entry((group.clone(), by.clone(), conjunction.clone())).or_default();
+            let before = std::mem::replace(wish, if is_more { *wish + members } else { wish.saturating_sub(*members) });
+            let now = *wish;
+            if now == 0 {
+                self.interests.members.remove(&(group.clone(), by.clone(), conjunction.clone()));
+            }
+            match (before, now) {
+                (0, 0) => {}
+                (0, _) => plain.added.push(Arc::new(conjunction.clone())),
+                (_, 0) => plain.removed.push(Arc::new(conjunction.clone())),
+                _ => {}
+            }
+            let [before, now] = [before, now].map(about);
+            if before != now {
+                let on = |members| mark(members).put_on(&conjunction).filter(|_| members > 0).map(Arc::new);
+                marked.added.extend(on(now));
+                marked.removed.extend(on(before));
+            }
+        }
+        self.tell_groups(&marked, &plain);
+    }
+
+    /// The conjunctions of all members.
+    pub(super) fn member_filters(&self) -> impl Iterator<Item = &Conjunction> {
+        self.interests.members.keys().map(|(_, _, conjunction)| conjunction)
+    }
+}

@@ -1,0 +1,327 @@
+//! The path of an event through the subsystems: publication, arrival and forwarding.
+//!
+//! An event is matched once, at its publisher's broker, against the own subscriptions and against what all others want, and then
+//! only follows its destinations.
+//!
+//! While the [view](crate::interest) of what others want is not complete for the first of them, publications wait, in
+//! order; one that has waited for [`Config::publish_wait`](crate::Config) goes out all the same and its receipt says
+//! so. The brokers it waited for are not waited for again until they answer; a scope that is still to be told is, for
+//! it soon will be.
+//!
+//! What a leaf broker cannot match against all that others want goes up, unless it has a lease that says that nobody
+//! wants it.
+
+use crate::broker::Broker;
+use crate::envelope::{Envelope, MAX_UP};
+use crate::interest::Uplink;
+use crate::routing::Sent;
+use crate::subscribers::Reached;
+use crate::{CloseReason, EventFrame, Notice};
+use bytes::Bytes;
+
+use crate::context::Timer;
+use crate::requests::Asker;
+use crate::{BrokerId, ClientId, EventId, LinkId, Mode, Output, Purpose, Receipt, Refusal, Reply, RequestId};
+use enroute_filter::Event;
+use smallvec::SmallVec;
+
+/// Who has published an event, as far as this broker knows.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Publisher {
+    /// An own client, which waits for the receipt.
+    Client(ClientId, RequestId),
+    /// An own client that has drawn this token, and waits for answers too.
+    Asker(ClientId, RequestId, u64),
+    /// Somebody below a leaf broker.
+    Leaf(FromBelow),
+}
+
+/// What comes with an event from a leaf broker below.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct FromBelow {
+    /// The link to the leaf.
+    pub(super) link: LinkId,
+    /// The id that it got where it was published.
+    pub(super) id: EventId,
+    /// How often it may go further up.
+    pub(super) hop_limit: u16,
+    /// Whether it has been here, but not beyond: who was below is above now, and kept it.
+    pub(super) again: bool,
+}
+
+impl Broker {
+    pub(crate) fn on_publish(&mut self, (client, request): (ClientId, RequestId), purpose: Purpose, event: Event) {
+        if let Purpose::Answer(to) = purpose {
+            let receipt = Receipt { id: to, destinations: self.answer_request(to, &event).into(), complete: true };
+            return self.reply(client, request, Reply::Published(receipt));
+        }
+        if let Err(refusal) = self.admit_event(client, &event) {
+            return self.refuse(client, request, refusal);
+        }
+        let publisher = Publisher::Client(client, request);
+        let published = match purpose {
+            Purpose::Event(Mode::Reliable) => self.publish_when_there_is_room((client, request), &event),
+            Purpose::Event(Mode::Durable) => self.publish_durably((client, request), None, &event),
+            Purpose::Numbered(number) => self.publish_durably((client, request), Some(number), &event),
+            Purpose::Request(token) => self.publish_when_complete(Publisher::Asker(client, request, token), event),
+            Purpose::Event(_) | Purpose::Answer(_) => self.publish_when_complete(publisher, event),
+        };
+        if let Err(refusal) = published {
+            self.refuse(client, request, refusal);
+        }
+    }
+
+    /// Gives a client its receipt.
+    fn acknowledge(&mut self, publisher: Publisher, id: EventId, destinations: usize, complete: bool) {
+        if let Publisher::Client(client, request) | Publisher::Asker(client, request, _) = publisher {
+            self.give_receipt((client, request), id, destinations, complete);
+        }
+    }
+
+    /// Publishes an event that has come up from a leaf.
+    pub(super) fn publish_from_leaf(&mut self, from: FromBelow, event: Event) {
+        if self.publish_when_complete(Publisher::Leaf(from), event).is_err() {
+            self.counters.lost_overflow += 1;
+        }
+    }
+
+    fn publish_when_complete(&mut self, publisher: Publisher, event: Event) -> Result<(), Refusal> {
+        if self.waiting.is_empty() && self.may_publish_now(&event) {
+            self.publish(publisher, &event);
+            return Ok(());
+        }
+        self.waiting.push(publisher, &event, self.now, &self.config)?;
+        self.time_publications();
+        Ok(())
+    }
+
+    pub(crate) fn time_publications(&mut self) {
+        let waiting = self.waiting.deadline();
+        let keeps = self.uplink.as_ref().is_some_and(|uplink| uplink.parent().is_some() && uplink.has_queued_events());
+        let awaited = if waiting.is_some() || keeps { self.answers_awaited_until() } else { None };
+        self.timers.set(Timer::Publish, waiting.into_iter().chain(awaited).min());
+    }
+
+    /// The events that wait here on their way up: those come up from leaves for the view to be complete, then those
+    /// kept for an uplink. A crash now would lose them; what own clients have published and got no receipt for is not
+    /// among them.
+    pub fn waiting_to_go_up(&self) -> impl Iterator<Item = EventId> {
+        let from_below = self.waiting.publishers().filter_map(|publisher| match publisher {
+            Publisher::Client(..) | Publisher::Asker(..) => None,
+            Publisher::Leaf(from) => Some(from.id),
+        });
+        from_below.chain(self.uplink.iter().flat_map(Uplink::queued_events))
+    }
+
+    /// Publishes what waits, as far as the view or the time it has waited allows.
+    pub(crate) fn publish_waiting(&mut self) {
+        if self.waiting.is_empty() && self.uplink.is_none() {
+            return;
+        }
+        // What is kept was let go before, so that a scope that holds it has been told.
+        if !self.waits_for_answers() {
+            self.send_queued();
+        }
+        while let Some((event, deadline)) = self.waiting.front() {
+            if self.now < deadline && !self.may_publish_now(&event) {
+                break;
+            }
+            let Some(publisher) = self.waiting.pop() else { break };
+            self.publish(publisher, &event);
+        }
+        self.time_publications();
+    }
+
+    fn publish(&mut self, publisher: Publisher, event: &Event) {
+        let complete = self.view_is_complete_for(event);
+        self.begin_request(publisher);
+        let (id, hop_limit, here) = match publisher {
+            Publisher::Client(..) => {
+                let id = self.next_event_id();
+                (id, MAX_UP, self.deliver(id, event, None))
+            }
+            Publisher::Asker(_, _, token) => {
+                let id = self.request_id(token);
+                self.note_own(id);
+                (id, MAX_UP, self.deliver(id, event, None))
+            }
+            Publisher::Leaf(FromBelow { id, hop_limit, again: true, .. }) => (id, hop_limit, Reached::default()),
+            Publisher::Leaf(FromBelow { link, id, hop_limit, again: false }) => {
+                (id, hop_limit, self.deliver(id, event, Some(link)))
+            }
+        };
+        let beyond = match &self.uplink {
+            None => self.send_to_interested(id, event).and(self.share_out(id, event)),
+            Some(_) => self.send_event_up(id, hop_limit, event),
+        };
+        let sent = here.leaves.and(beyond);
+        self.acknowledge(publisher, id, sent.copies - sent.stuck, complete);
+        if id.is_request() {
+            self.await_answers(id, (here.hearers(), sent), complete);
+        }
+    }
+
+    /// If it is a request, answers are for the client or leaf that it has come from. They may come before it has been sent to all.
+    fn begin_request(&mut self, publisher: Publisher) {
+        match publisher {
+            Publisher::Asker(client, _, token) => {
+                let id = self.request_id(token);
+                self.requests.begin(id, Asker::Client(client));
+            }
+            Publisher::Leaf(from) if from.id.is_request() && !from.again => {
+                self.requests.begin(from.id, Asker::Leaf(from.link));
+            }
+            Publisher::Client(..) | Publisher::Leaf(_) => {}
+        }
+    }
+
+    /// Sends an event to the core brokers that want it, and says to which.
+    fn send_to_interested(&mut self, id: EventId, event: &Event) -> Sent {
+        let (mut destinations, mut sent) = (SmallVec::new(), Sent::default());
+        for owner in self.interests.interested(event) {
+            destinations.push(BrokerId(owner.0));
+            sent.add(owner.0);
+        }
+        if !destinations.is_empty() {
+            sent.stuck = self.send_to(destinations, id, event.as_bytes().clone());
+        }
+        sent
+    }
+
+    pub(crate) fn on_event(&mut self, link: LinkId, frame: EventFrame) {
+        if self.leaves.may_send(link) {
+            self.on_event_from_leaf(link, frame);
+        } else if self.is_uplink(link) {
+            self.on_event_from_parent(link, frame);
+        } else if self.uplink.is_some() || self.leaves.has_link(link) {
+            // Of an attachment that is over, or not yet made.
+            self.counters.strays += 1;
+        } else {
+            self.on_event_from_core(link, frame);
+        }
+    }
+
+    fn on_event_from_core(&mut self, link: LinkId, mut frame: EventFrame) {
+        let from = self.mesh.count_event_received(link);
+        if let Ok(index) = frame.destinations.binary_search(&self.identity.id) {
+            frame.destinations.remove(index);
+            match Envelope::read(&frame, &self.config.limits) {
+                Envelope::Event => self.arrive(frame.id, frame.event.clone()),
+                Envelope::Stream(message) => self.on_parcel(frame.id, message),
+                Envelope::Group(message) => self.on_share(frame.id.origin, message),
+                Envelope::Lookup(message) => self.on_search(frame.id.origin, message),
+                Envelope::Reply(reply) => self.on_word(reply),
+                Envelope::Malformed => self.counters.strays += 1,
+                Envelope::Unknown => self.tell_unknown(frame.id.origin),
+            }
+        }
+        if frame.destinations.is_empty() {
+            return;
+        }
+        match frame.hop_limit.checked_sub(1) {
+            Some(hop_limit) => {
+                frame.hop_limit = hop_limit;
+                self.split(frame, from);
+            }
+            None => self.counters.lost_hop_limit += frame.destinations.len() as u64,
+        }
+    }
+
+    /// An event is at its destination: only here is it looked into.
+    fn arrive(&mut self, id: EventId, event: Bytes) {
+        match Event::from_bytes(event, &self.config.limits) {
+            Ok(event) => {
+                self.arrive_here(id, &event);
+            }
+            Err(error) => {
+                let what = format!("event {id}: {error}");
+                self.out.push(Output::Notice(Notice::Unreadable { broker: id.origin, what }));
+            }
+        }
+    }
+
+    fn arrive_here(&mut self, id: EventId, event: &Event) {
+        let mut reached = Reached::default();
+        if self.lets_in(id.origin, event) {
+            reached = self.deliver(id, event, None);
+            self.count_arrival(reached.total());
+        }
+        if id.is_request() {
+            self.tell_heard(id, reached);
+        }
+    }
+
+    /// An event has come up: it is published here too. Of each event there is one copy on its way up anywhere; what a
+    /// leaf broker has seen before goes on up all the same, and a core broker does not see it twice.
+    fn on_event_from_leaf(&mut self, link: LinkId, frame: EventFrame) {
+        self.leaves.count_event_received(link);
+        match Envelope::read(&frame, &self.config.limits) {
+            Envelope::Event => self.republish(link, &frame),
+            Envelope::Stream(message) => self.on_parcel_from_leaf(link, frame, message),
+            Envelope::Group(message) => self.on_share_from_leaf(link, message),
+            Envelope::Reply(reply) => {
+                if let Some(hop_limit) = frame.hop_limit.checked_sub(1) {
+                    self.send_back(reply, hop_limit);
+                }
+            }
+            Envelope::Malformed => {}
+            Envelope::Lookup(_) | Envelope::Unknown => self.tell_unknown(frame.id.origin),
+        }
+    }
+
+    fn republish(&mut self, link: LinkId, frame: &EventFrame) {
+        let origin = frame.id.origin;
+        // A leaf cannot speak for the core, but to have requests answered there. In a leaf broker, events may come round while paths
+        // are being told.
+        let of_core = self.uplink.is_none()
+            && !frame.id.is_request()
+            && (origin == self.identity.id || self.mesh.topology().route(origin).is_some());
+        match self.for_oneself(frame) {
+            // Whoever sends it may have been sent it by the one who lies.
+            Some(_) if self.uplink.is_none() && self.leaves.is_claimed(link, frame.id) => self.counters.strays += 1,
+            Some(event) if !of_core => {
+                let again = !self.is_new_event(frame.id);
+                if again && self.uplink.is_none() {
+                    self.counters.seen_again += 1;
+                } else {
+                    let hop_limit = frame.hop_limit;
+                    self.publish_from_leaf(FromBelow { link, id: frame.id, hop_limit, again }, event);
+                }
+            }
+            Some(_) | None => self.on_bad_event(link),
+        }
+    }
+
+    /// An event has come down: it goes to those here and below that want it, unless it has been here before.
+    fn on_event_from_parent(&mut self, link: LinkId, frame: EventFrame) {
+        if let Some(uplink) = &mut self.uplink {
+            uplink.count_event_received();
+        }
+        match Envelope::read(&frame, &self.config.limits) {
+            Envelope::Event => {}
+            Envelope::Stream(message) => return self.on_parcel_from_parent(frame, message),
+            Envelope::Group(message) => return self.on_share(frame.id.origin, message),
+            Envelope::Reply(reply) => return self.on_word(reply),
+            Envelope::Malformed => return self.counters.strays += 1,
+            Envelope::Lookup(_) | Envelope::Unknown => return self.tell_unknown(frame.id.origin),
+        }
+        let Some(event) = self.for_oneself(&frame) else { return self.on_bad_event(link) };
+        if self.is_new_event(frame.id) {
+            self.arrive_here(frame.id, &event);
+        } else {
+            self.counters.seen_again += 1;
+        }
+    }
+
+    /// The event of a frame that comes from a leaf or parent, if it is one and for this broker.
+    fn for_oneself(&self, frame: &EventFrame) -> Option<Event> {
+        let event = Event::from_bytes(frame.event.clone(), &self.config.limits).ok()?;
+        (frame.destinations[..] == [self.identity.id]).then_some(event)
+    }
+
+    fn on_bad_event(&mut self, link: LinkId) {
+        let what =
+            "an event is malformed, is addressed to another broker, or falsely names a core broker as its origin";
+        self.close(link, CloseReason::Violation(what.into()));
+    }
+}

@@ -1,0 +1,171 @@
+//! Forwarding: a frame is split by the next hops of its destinations, and parked while a destination has none.
+//!
+//! Each destination of an event is in exactly one copy of it. Routing tables that disagree while routes change can
+//! therefore cause a detour, but never a duplicate.
+
+use crate::context::Timer;
+use crate::io::put;
+use crate::{BrokerId, EventFrame, EventId, LinkId, Output, Time};
+use bytes::Bytes;
+use smallvec::SmallVec;
+use std::collections::{BTreeMap, VecDeque};
+
+use crate::broker::Broker;
+
+/// What a parked event is reckoned to take besides its bytes and its destinations.
+const PARKED_OVERHEAD: usize = 128;
+
+/// An event for which there is no next hop, or only the neighbour it came from.
+#[derive(Debug)]
+struct ParkedEvent {
+    frame: EventFrame,
+    deadline: Time,
+}
+
+/// Events that wait for the tables to change, in order.
+#[derive(Debug, Default)]
+pub(super) struct Parked {
+    events: VecDeque<ParkedEvent>,
+    /// Sum of the reckoned sizes of `events`.
+    bytes: usize,
+}
+
+/// What a parked event is reckoned to take: of many small ones, or of one with many destinations, the event is the
+/// least.
+fn parked_size(frame: &EventFrame) -> usize {
+    frame.event.len() + frame.destinations.len() * size_of::<BrokerId>() + PARKED_OVERHEAD
+}
+
+/// Where copies of an event have gone.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Sent {
+    /// How many there are.
+    pub(crate) copies: usize,
+    /// How many of them have no way to go at the moment.
+    pub(crate) stuck: usize,
+    /// The numbers of their receivers, summed up: if each of these is taken away once, 0 is left.
+    pub(crate) sum: u64,
+}
+
+impl Sent {
+    /// A copy goes to a broker or a group of this number.
+    pub(crate) fn add(&mut self, receiver: u64) {
+        self.copies += 1;
+        self.sum = self.sum.wrapping_add(receiver);
+    }
+
+    pub(crate) fn and(self, other: Sent) -> Sent {
+        Sent {
+            copies: self.copies + other.copies,
+            stuck: self.stuck + other.stuck,
+            sum: self.sum.wrapping_add(other.sum),
+        }
+    }
+}
+
+impl Broker {
+    /// Sends a new frame to other core brokers. Returns the number of them for which it is parked.
+    #[inline]
+    pub(crate) fn send_to(&mut self, destinations: SmallVec<[BrokerId; 2]>, id: EventId, event: Bytes) -> usize {
+        self.split(EventFrame { hop_limit: self.hop_limit(), destinations, id, event }, None)
+    }
+
+    /// Sends an encoded control message to other core brokers.
+    pub(crate) fn send_control(&mut self, destinations: SmallVec<[BrokerId; 2]>, body: Bytes) {
+        let id = self.frame_id();
+        self.send_to(destinations, id, body);
+    }
+
+    /// Sends an event to the next hops of its destinations, a copy each. What has none, or only the neighbour the event
+    /// came `from`, is parked until the tables change; gives how many destinations that is.
+    #[inline]
+    pub(crate) fn split(&mut self, frame: EventFrame, from: Option<BrokerId>) -> usize {
+        // Mostly all go the same way: then the frame goes on as it is.
+        let mut links = frame.destinations.iter().map(|&destination| self.mesh.link_towards(destination, from));
+        if let Some(Some(first)) = links.next()
+            && links.all(|link| link == Some(first))
+        {
+            self.send_copy(first, frame);
+            return 0;
+        }
+        let Some(stuck) = self.send_copies(frame, from) else { return 0 };
+        let count = stuck.destinations.len();
+        self.park(stuck);
+        count
+    }
+
+    /// Sends the copies that can be sent; gives what is left.
+    fn send_copies(&mut self, frame: EventFrame, from: Option<BrokerId>) -> Option<EventFrame> {
+        let mut copies: BTreeMap<LinkId, SmallVec<[BrokerId; 2]>> = BTreeMap::new();
+        let mut stuck = SmallVec::new();
+        for &destination in &frame.destinations {
+            match self.mesh.link_towards(destination, from) {
+                Some(link) => copies.entry(link).or_default().push(destination),
+                None => stuck.push(destination),
+            }
+        }
+        for (link, destinations) in copies {
+            self.send_copy(link, EventFrame { destinations, ..frame.clone() });
+        }
+        (!stuck.is_empty()).then_some(EventFrame { destinations: stuck, ..frame })
+    }
+
+    #[inline]
+    fn send_copy(&mut self, link: LinkId, frame: EventFrame) {
+        self.mesh.count_event_sent(link);
+        self.counters.forwarded += 1;
+        put(&mut self.out, || Output::Forward { link, frame });
+    }
+
+    fn park(&mut self, mut frame: EventFrame) {
+        let size = parked_size(&frame);
+        if self.mesh.parked.bytes + size > self.config.waiting_bytes {
+            self.counters.lost_overflow += frame.destinations.len() as u64;
+            return;
+        }
+        self.mesh.parked.bytes += size;
+        // The bytes may be a piece of a much larger read, which would be kept as a whole.
+        frame.event = Bytes::copy_from_slice(&frame.event);
+        self.mesh.parked.events.push_back(ParkedEvent { frame, deadline: self.now + self.config.park });
+        self.time_parked();
+    }
+
+    fn time_parked(&mut self) {
+        self.timers.set(Timer::Park, self.mesh.parked.events.front().map(|parked| parked.deadline));
+    }
+
+    /// The tables have changed: tries all parked events again, in order. They may now go back to where they came from:
+    /// that neighbour, if its tables have not changed yet, parks them in turn.
+    pub(crate) fn unpark(&mut self) {
+        for mut parked in std::mem::take(&mut self.mesh.parked.events) {
+            self.mesh.parked.bytes -= parked_size(&parked.frame);
+            if let Some(stuck) = self.send_copies(parked.frame, None) {
+                self.mesh.parked.bytes += parked_size(&stuck);
+                parked.frame = stuck;
+                self.mesh.parked.events.push_back(parked);
+            }
+        }
+        self.time_parked();
+    }
+
+    /// The first parked events have waited long enough. If the tables still lead back to where an event came from, then
+    /// it is that neighbour's tables that have changed since: it goes back. Without any path it is lost.
+    pub(crate) fn on_parked_due(&mut self) {
+        while let Some(parked) = self.mesh.parked.events.pop_front_if(|parked| parked.deadline <= self.now) {
+            self.mesh.parked.bytes -= parked_size(&parked.frame);
+            let lost = self.send_copies(parked.frame, None);
+            self.counters.lost_no_path += lost.map_or(0, |frame| frame.destinations.len() as u64);
+        }
+        self.time_parked();
+    }
+
+    /// No way is longer than there are brokers, whatever fails meanwhile; and some more for turns on the way.
+    pub(crate) fn hop_limit(&self) -> u16 {
+        u16::try_from(self.mesh.topology().len()).unwrap_or(u16::MAX).saturating_add(16)
+    }
+
+    /// The number of frames that wait for a next hop.
+    pub(crate) fn parked_events(&self) -> usize {
+        self.mesh.parked.events.len()
+    }
+}
