@@ -1,7 +1,7 @@
 //! The broker itself: its parts, the one entry point, and what follows from changes.
 
 use crate::common::{EVENTS, PREFETCH_BATCH, PublicationQueue};
-use crate::context::{DuplicateWindow, Ids, Timer, Timers};
+use crate::context::{Context, Timer};
 use crate::envelope::reserved::PARENT;
 use crate::groups::Groups;
 use crate::interest::{Interests, Leaves, OwnFilters, RemoteFilters, Uplink, WatchId};
@@ -12,8 +12,8 @@ use crate::streams::Streams;
 use crate::streams::durable::Storage;
 use crate::subscribers::Clients;
 use crate::{
-    BrokerId, ClientId, Config, ConfigExt, Counters, CountersExt, Identity, Input, InputExt, Insertions, Interested,
-    LinkId, LinkState, Members, Mode, Neighbour, Output, OutputExt, Purpose, Time,
+    BrokerId, ClientId, Config, ConfigExt, Identity, Input, InputExt, Insertions, Interested, LinkId, LinkState,
+    Members, Mode, Neighbour, Output, OutputExt, Purpose, Time,
 };
 use enroute_filter::{Event, Filter};
 use std::borrow::Cow;
@@ -22,37 +22,18 @@ use std::time::Duration;
 
 /// A broker without sockets, clock or randomness of its own: see [`Broker::handle`].
 pub struct Broker {
-    pub(crate) identity: Identity,
-    pub(crate) config: Config,
-    pub(crate) config_ext: ConfigExt,
-    pub(crate) now: Time,
-    pub(crate) timers: Timers,
-    pub(crate) counters: Counters,
-    pub(crate) counters_ext: CountersExt,
-    /// What is to be done about the present input. Empty between two inputs.
-    pub(crate) out: Vec<Output>,
-    /// `None` while the driver has not opted in to extensions.
-    pub(crate) out_ext: Option<Vec<OutputExt>>,
-
+    pub(crate) cx: Context,
     pub(crate) mesh: Mesh,
-
-    pub(crate) clients: Clients,
     pub(crate) interests: Interests,
-
     pub(crate) leaves: Leaves,
-    /// None in a core broker.
     pub(crate) uplink: Option<Uplink>,
-
-    /// Best-effort publications that wait for a complete view of the subscriptions of other brokers.
-    pub(crate) waiting: PublicationQueue<Publisher>,
-    pub(crate) ids: Ids,
-    pub(crate) duplicates: DuplicateWindow,
-    pub(crate) began: Time,
-    pub(crate) ran: Duration,
+    pub(crate) clients: Clients,
     pub(crate) requests: Requests,
     pub(crate) groups: Groups,
     pub(crate) streams: Streams,
     pub(crate) storage: Storage,
+    /// Best-effort publications that wait for a complete view of the subscriptions of other brokers.
+    pub(crate) waiting: PublicationQueue<Publisher>,
 }
 
 impl Broker {
@@ -63,44 +44,36 @@ impl Broker {
 
     /// As [`Broker::new`], with a place for the filters of other brokers, in which there are none yet.
     pub fn with_filters(identity: Identity, config: Config, now: Time, filters: Box<dyn RemoteFilters>) -> Broker {
+        let mesh = Mesh::new(identity.id, config.brokers);
+        let interests = Interests::new(config.merging, filters);
+        let uplink = config.leaf.then(Uplink::new);
+        let mut cx = Context::new(identity, config, now);
+        cx.timers.set(Timer::Path, cx.config.leaf.then_some(now + cx.config.path_wait));
         let mut broker = Broker {
-            now,
-            timers: Timers::default(),
-            counters: Counters::default(),
-            counters_ext: CountersExt::default(),
-            config_ext: ConfigExt::default(),
-            out: Vec::new(),
-            out_ext: None,
-            mesh: Mesh::new(identity.id, config.brokers),
-            clients: Clients::default(),
-            interests: Interests::new(config.merging, filters),
+            cx,
+            mesh,
+            interests,
             leaves: Leaves::default(),
-            uplink: config.leaf.then(Uplink::new),
-            waiting: PublicationQueue::default(),
-            ids: Ids::default(),
-            duplicates: DuplicateWindow::default(),
-            began: now,
-            ran: Duration::ZERO,
+            uplink,
+            clients: Clients::default(),
             requests: Requests::default(),
             groups: Groups::default(),
             streams: Streams::default(),
             storage: Storage::default(),
-            identity,
-            config,
+            waiting: PublicationQueue::default(),
         };
-        broker.timers.set(Timer::Path, broker.config.leaf.then_some(now + broker.config.path_wait));
         broker.begin_start();
         broker
     }
 
     /// The own id.
     pub fn id(&self) -> BrokerId {
-        self.identity.id
+        self.cx.identity.id
     }
 
     /// The present incarnation, for hellos; it may grow while the broker lives.
     pub fn incarnation(&self) -> u64 {
-        self.identity.incarnation
+        self.cx.identity.incarnation
     }
 
     /// The link states of all brokers that are known, this one among them, in order of their ids, each with whether
@@ -116,16 +89,16 @@ impl Broker {
 
     /// When [`Input::Timer`] is wanted next, if nothing else happens before.
     pub fn wake_at(&self) -> Option<Time> {
-        self.timers.next().into_iter().chain(self.streams.next_reminder()).min()
+        self.cx.timers.next().into_iter().chain(self.streams.next_reminder()).min()
     }
 
     /// Takes in one thing that happened at `now`, which never runs backwards, and appends to `out` what is to be done,
     /// in order. The same inputs at the same times give the same outputs.
     pub fn handle(&mut self, input: Input, now: Time, out: &mut Vec<Output>) {
-        self.now = self.now.max(now);
-        std::mem::swap(&mut self.out, out);
+        self.cx.now = self.cx.now.max(now);
+        std::mem::swap(&mut self.cx.out, out);
         self.take_in(input);
-        std::mem::swap(&mut self.out, out);
+        std::mem::swap(&mut self.cx.out, out);
     }
 
     /// As [`Broker::handle`] with one input after the other, which takes less time. Stops early when `out` has a few dozen outputs. Says how
@@ -133,39 +106,39 @@ impl Broker {
     #[inline]
     pub fn handle_some(&mut self, inputs: impl Iterator<Item = Input>, now: Time, out: &mut Vec<Output>) -> usize {
         const ENOUGH: usize = 64;
-        self.now = self.now.max(now);
-        std::mem::swap(&mut self.out, out);
+        self.cx.now = self.cx.now.max(now);
+        std::mem::swap(&mut self.cx.out, out);
         let mut taken = 0;
         for input in inputs {
             self.take_in(input);
             taken += 1;
-            if self.out.len() >= ENOUGH {
+            if self.cx.out.len() >= ENOUGH {
                 break;
             }
         }
-        std::mem::swap(&mut self.out, out);
+        std::mem::swap(&mut self.cx.out, out);
         taken
     }
 
     /// Sets the extension of the configuration, and enables [`OutputExt`]. Call it before the first input.
     pub fn configure(&mut self, config: ConfigExt) {
-        self.config_ext = config;
-        self.out_ext.get_or_insert_default();
+        self.cx.config_ext = config;
+        self.cx.out_ext.get_or_insert_default();
     }
 
     /// As [`Broker::handle`], for an extension input.
     pub fn handle_ext(&mut self, input: InputExt, now: Time, out: &mut Vec<Output>) {
-        self.out_ext.get_or_insert_default();
-        self.now = self.now.max(now);
-        std::mem::swap(&mut self.out, out);
+        self.cx.out_ext.get_or_insert_default();
+        self.cx.now = self.cx.now.max(now);
+        std::mem::swap(&mut self.cx.out, out);
         self.take_in_ext(input);
-        std::mem::swap(&mut self.out, out);
+        std::mem::swap(&mut self.cx.out, out);
     }
 
     /// Takes the extension outputs since the last call, in order.
     #[inline]
     pub fn take_outputs_ext(&mut self) -> Vec<OutputExt> {
-        self.out_ext.as_mut().map(std::mem::take).unwrap_or_default()
+        self.cx.out_ext.as_mut().map(std::mem::take).unwrap_or_default()
     }
 
     /// So many subscriptions are best [expected](Broker::expect_subscriptions) at a time: what they need stays in the processor's cache.
@@ -207,8 +180,8 @@ impl Broker {
     /// The event that comes here by a link.
     fn arriving(&self, input: &Input) -> Option<Event> {
         let Input::Event { frame, .. } = input else { return None };
-        let is_here = frame.destinations.contains(&self.identity.id);
-        is_here.then(|| Event::from_bytes(frame.event.clone(), &self.config.limits).ok()).flatten()
+        let is_here = frame.destinations.contains(&self.cx.identity.id);
+        is_here.then(|| Event::from_bytes(frame.event.clone(), &self.cx.config.limits).ok()).flatten()
     }
 
     /// Puts off a third of what placing subscriptions takes, until [`Broker::take_insertions`]. The outputs are the same without. They come
@@ -254,7 +227,7 @@ impl Broker {
 
     /// Changes [`Config::gather`](crate::Config::gather). A simulation turns batching off while it builds a converged network.
     pub fn gather_for(&mut self, time: Duration) {
-        self.config.gather = time;
+        self.cx.config.gather = time;
     }
 
     /// Knows all members of the network at once, itself among them, and the ways to them. Most of what it holds of
@@ -286,7 +259,7 @@ impl Broker {
     ///
     /// Costs what matching the event costs.
     pub fn interested(&mut self, event: &Event, now: Time) -> Interested {
-        self.now = self.now.max(now);
+        self.cx.now = self.cx.now.max(now);
         let wanted = self.clients.subscribers.want(event)
             || self.groups.want(event)
             || (self.relies_on_others() && !self.interests.interested(event).is_empty());

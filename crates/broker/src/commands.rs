@@ -12,7 +12,7 @@ use crate::broker::Broker;
 impl Broker {
     pub(super) fn on_command(&mut self, client: ClientId, request: RequestId, command: Command) {
         if let Err(refusal) = self.admit_client(client) {
-            return self.refuse(client, request, refusal);
+            return self.cx.refuse(client, request, refusal);
         }
         match command {
             Command::Subscribe { name, filter } => self.on_subscribe(client, request, name, filter),
@@ -33,7 +33,7 @@ impl Broker {
             Command::Refuse { name, at, reason } => self.on_refuse((client, request), &name, at, &reason),
             // The driver has the rules, if there are any, and keeps such questions to itself.
             Command::ReloadAccess => {
-                self.reply(client, request, Reply::Reloaded { rules: 0 });
+                self.cx.reply(client, request, Reply::Reloaded { rules: 0 });
             }
         }
     }
@@ -43,7 +43,7 @@ impl Broker {
             || self.end_replay(&(client, name.clone()))
             || self.leave_group(client, &name)
             || self.stop_taking(client, &name);
-        self.reply(
+        self.cx.reply(
             client,
             request,
             if has_ended { Reply::Withdrawn } else { Reply::Refused(Refusal::UnknownName { name }) },
@@ -83,9 +83,9 @@ impl Broker {
     pub fn brief_status(&mut self) -> Status {
         let (subscriptions, advertisements) = self.clients.filters();
         Status {
-            id: self.identity.id.to_string(),
-            peer_id: self.identity.peer_id.to_string(),
-            incarnation: self.identity.incarnation,
+            id: self.cx.identity.id.to_string(),
+            peer_id: self.cx.identity.peer_id.to_string(),
+            incarnation: self.cx.identity.incarnation,
             starting: self.mesh.is_starting(),
             complete: self.view_is_complete(),
             links: self.mesh.status(),
@@ -102,13 +102,13 @@ impl Broker {
             predicates: Vec::new(),
             roots: Vec::new(),
             advertisements: advertisements as u64,
-            scope: self.mesh.topology().scope(self.identity.id).describe(),
+            scope: self.mesh.topology().scope(self.cx.identity.id).describe(),
             waiting_publications: (self.waiting.len() + self.waiting_for_room()) as u64,
             parked_events: self.parked_events() as u64,
             reliable: self.reliable_status(),
             durable: self.durable_status(),
             groups: self.groups.status(),
-            counters: self.counters,
+            counters: self.cx.counters,
         }
     }
 
@@ -116,7 +116,7 @@ impl Broker {
     /// Ages are those at the last input, so pass [`Input::Timer`](crate::Input::Timer) first.
     pub fn status_ext(&self) -> StatusExt {
         let mut status = StatusExt::default();
-        status.counters = self.counters_ext;
+        status.counters = self.cx.counters_ext;
         self.add_storage_status(&mut status);
         status
     }
@@ -125,7 +125,7 @@ impl Broker {
     ///
     /// Costs what matching the event costs, and looking through some 30,000 filters at most for those that come close.
     pub fn trace(&mut self, event: &Event, now: Time) -> Trace {
-        self.now = self.now.max(now);
+        self.cx.now = self.cx.now.max(now);
         let brokers = self.mesh.topology().brokers().count() + self.leaves.interests().count();
         let mut here = Judge { event, left: COMPARED, brokers: 0 };
         let mut judge = Judge { event, left: COMPARED, brokers };

@@ -29,7 +29,7 @@ impl Broker {
             Input::LinkDown { link, unsent } => self.on_link_down(link, unsent),
             Input::RoundTrip { link, took } => self.on_round_trip(link, took),
             Input::Addresses(addresses) => {
-                self.identity.addresses = addresses;
+                self.cx.identity.addresses = addresses;
                 self.links_changed();
             }
             Input::Message { link, message } => self.on_message(link, message),
@@ -68,7 +68,7 @@ impl Broker {
     }
 
     fn on_timers(&mut self) {
-        while let Some(timer) = self.timers.pop(self.now) {
+        while let Some(timer) = self.cx.timers.pop(self.cx.now) {
             self.on_timer(timer);
             self.apply_interest_changes();
         }
@@ -134,7 +134,7 @@ impl Broker {
         }
         if self.leaves.has_link(id) {
             // What has to do with streams is asked for again.
-            self.counters.lost_with_leaf += unsent.iter().filter(|frame| !is_parcel(&frame.event)).count() as u64;
+            self.cx.counters.lost_with_leaf += unsent.iter().filter(|frame| !is_parcel(&frame.event)).count() as u64;
             return self.on_leaf_gone(id);
         }
         self.forget_link(id);
@@ -157,7 +157,7 @@ impl Broker {
                 let admitted = self.admit_client(client);
                 let done = admitted.and_then(|()| self.on_command_ext((client, request), command, readable.as_ref()));
                 if let Err(refusal) = done {
-                    self.refuse(client, request, refusal);
+                    self.cx.refuse(client, request, refusal);
                 }
             }
             InputExt::LeafRights { link, readable } => self.on_leaf_rights(link, readable),
@@ -215,7 +215,7 @@ impl Broker {
     pub(super) fn forget_wants(&mut self) {
         if !self.interests.local().is_settled() {
             self.settle_forests();
-            return self.go_on_soon();
+            return self.cx.go_on_soon();
         }
         let mut room = Room::default();
         self.forget_clients(&mut room);
@@ -225,7 +225,7 @@ impl Broker {
         self.forget_brokers(&mut room);
         self.apply_interest_changes();
         if room.is_full() {
-            self.go_on_soon();
+            self.cx.go_on_soon();
         }
     }
 
@@ -259,7 +259,7 @@ impl Broker {
 
     /// Closes a link, and forgets the broker at its other end.
     pub(super) fn close(&mut self, link: LinkId, reason: CloseReason) {
-        self.out.push(Output::CloseLink { link, reason });
+        self.cx.out.push(Output::CloseLink { link, reason });
         if self.is_uplink(link) {
             self.on_parent_gone();
         } else if !self.forget_link(link) {
@@ -361,7 +361,7 @@ impl Broker {
                 }
             }
             Control::Restarted => self.on_channel_restarted(from),
-            Control::Impersonated => self.on_impersonated(self.identity.incarnation),
+            Control::Impersonated => self.on_impersonated(self.cx.identity.incarnation),
         }
     }
 
@@ -375,7 +375,7 @@ impl Broker {
                 }
             }
             Payload::Resync { .. } => {
-                self.counters.resyncs += 1;
+                self.cx.counters.resyncs += 1;
                 self.announce_whole(from);
             }
             Payload::Detach(detach) => self.on_detach(detach, false),
@@ -418,7 +418,7 @@ impl Broker {
         self.forget_interest(broker);
         self.forget_wants();
         self.forget_reader(broker);
-        self.timers.set(Timer::Resync(broker), None);
+        self.cx.timers.set(Timer::Resync(broker), None);
         self.on_peer_changed(broker);
     }
 

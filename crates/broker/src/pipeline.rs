@@ -53,10 +53,10 @@ impl Broker {
     pub(crate) fn on_publish(&mut self, (client, request): (ClientId, RequestId), purpose: Purpose, event: Event) {
         if let Purpose::Answer(to) = purpose {
             let receipt = Receipt { id: to, destinations: self.answer_request(to, &event).into(), complete: true };
-            return self.reply(client, request, Reply::Published(receipt));
+            return self.cx.reply(client, request, Reply::Published(receipt));
         }
         if let Err(refusal) = self.admit_event(client, &event) {
-            return self.refuse(client, request, refusal);
+            return self.cx.refuse(client, request, refusal);
         }
         let publisher = Publisher::Client(client, request);
         let published = match purpose {
@@ -67,21 +67,21 @@ impl Broker {
             Purpose::Event(_) | Purpose::Answer(_) => self.publish_when_complete(publisher, event),
         };
         if let Err(refusal) = published {
-            self.refuse(client, request, refusal);
+            self.cx.refuse(client, request, refusal);
         }
     }
 
     /// Gives a client its receipt.
     fn acknowledge(&mut self, publisher: Publisher, id: EventId, destinations: usize, complete: bool) {
         if let Publisher::Client(client, request) | Publisher::Asker(client, request, _) = publisher {
-            self.give_receipt((client, request), id, destinations, complete);
+            self.cx.give_receipt((client, request), id, destinations, complete);
         }
     }
 
     /// Publishes an event that has come up from a leaf.
     pub(super) fn publish_from_leaf(&mut self, from: FromBelow, event: Event) {
         if self.publish_when_complete(Publisher::Leaf(from), event).is_err() {
-            self.counters.lost_overflow += 1;
+            self.cx.counters.lost_overflow += 1;
         }
     }
 
@@ -90,7 +90,7 @@ impl Broker {
             self.publish(publisher, &event);
             return Ok(());
         }
-        self.waiting.push(publisher, &event, self.now, &self.config)?;
+        self.waiting.push(publisher, &event, self.cx.now, &self.cx.config)?;
         self.time_publications();
         Ok(())
     }
@@ -99,7 +99,7 @@ impl Broker {
         let waiting = self.waiting.deadline();
         let keeps = self.uplink.as_ref().is_some_and(|uplink| uplink.parent().is_some() && uplink.has_queued_events());
         let awaited = if waiting.is_some() || keeps { self.answers_awaited_until() } else { None };
-        self.timers.set(Timer::Publish, waiting.into_iter().chain(awaited).min());
+        self.cx.timers.set(Timer::Publish, waiting.into_iter().chain(awaited).min());
     }
 
     /// The events that wait here on their way up: those come up from leaves for the view to be complete, then those
@@ -123,7 +123,7 @@ impl Broker {
             self.send_queued();
         }
         while let Some((event, deadline)) = self.waiting.front() {
-            if self.now < deadline && !self.may_publish_now(&event) {
+            if self.cx.now < deadline && !self.may_publish_now(&event) {
                 break;
             }
             let Some(publisher) = self.waiting.pop() else { break };
@@ -137,12 +137,12 @@ impl Broker {
         self.begin_request(publisher);
         let (id, hop_limit, here) = match publisher {
             Publisher::Client(..) => {
-                let id = self.next_event_id();
+                let id = self.cx.next_event_id();
                 (id, MAX_UP, self.deliver(id, event, None))
             }
             Publisher::Asker(_, _, token) => {
                 let id = self.request_id(token);
-                self.note_own(id);
+                self.cx.note_own(id);
                 (id, MAX_UP, self.deliver(id, event, None))
             }
             Publisher::Leaf(FromBelow { id, hop_limit, again: true, .. }) => (id, hop_limit, Reached::default()),
@@ -195,7 +195,7 @@ impl Broker {
             self.on_event_from_parent(link, frame);
         } else if self.uplink.is_some() || self.leaves.has_link(link) {
             // Of an attachment that is over, or not yet made.
-            self.counters.strays += 1;
+            self.cx.counters.strays += 1;
         } else {
             self.on_event_from_core(link, frame);
         }
@@ -203,16 +203,16 @@ impl Broker {
 
     fn on_event_from_core(&mut self, link: LinkId, mut frame: EventFrame) {
         let from = self.mesh.count_event_received(link);
-        if let Ok(index) = frame.destinations.binary_search(&self.identity.id) {
+        if let Ok(index) = frame.destinations.binary_search(&self.cx.identity.id) {
             frame.destinations.remove(index);
-            match Envelope::read(&frame, &self.config.limits) {
+            match Envelope::read(&frame, &self.cx.config.limits) {
                 Envelope::Event => self.arrive(frame.id, frame.event.clone()),
                 Envelope::Stream(message) => self.on_parcel(frame.id, message),
                 Envelope::Group(message) => self.on_share(frame.id.origin, message),
                 Envelope::Lookup(message) => self.on_search(frame.id.origin, message),
                 Envelope::Reply(reply) => self.on_word(reply),
-                Envelope::Malformed => self.counters.strays += 1,
-                Envelope::Unknown => self.tell_unknown(frame.id.origin),
+                Envelope::Malformed => self.cx.counters.strays += 1,
+                Envelope::Unknown => self.cx.tell_unknown(frame.id.origin),
             }
         }
         if frame.destinations.is_empty() {
@@ -223,19 +223,19 @@ impl Broker {
                 frame.hop_limit = hop_limit;
                 self.split(frame, from);
             }
-            None => self.counters.lost_hop_limit += frame.destinations.len() as u64,
+            None => self.cx.counters.lost_hop_limit += frame.destinations.len() as u64,
         }
     }
 
     /// An event is at its destination: only here is it looked into.
     fn arrive(&mut self, id: EventId, event: Bytes) {
-        match Event::from_bytes(event, &self.config.limits) {
+        match Event::from_bytes(event, &self.cx.config.limits) {
             Ok(event) => {
                 self.arrive_here(id, &event);
             }
             Err(error) => {
                 let what = format!("event {id}: {error}");
-                self.out.push(Output::Notice(Notice::Unreadable { broker: id.origin, what }));
+                self.cx.out.push(Output::Notice(Notice::Unreadable { broker: id.origin, what }));
             }
         }
     }
@@ -244,7 +244,7 @@ impl Broker {
         let mut reached = Reached::default();
         if self.lets_in(id.origin, event) {
             reached = self.deliver(id, event, None);
-            self.count_arrival(reached.total());
+            self.cx.count_arrival(reached.total());
         }
         if id.is_request() {
             self.tell_heard(id, reached);
@@ -255,7 +255,7 @@ impl Broker {
     /// leaf broker has seen before goes on up all the same, and a core broker does not see it twice.
     fn on_event_from_leaf(&mut self, link: LinkId, frame: EventFrame) {
         self.leaves.count_event_received(link);
-        match Envelope::read(&frame, &self.config.limits) {
+        match Envelope::read(&frame, &self.cx.config.limits) {
             Envelope::Event => self.republish(link, &frame),
             Envelope::Stream(message) => self.on_parcel_from_leaf(link, frame, message),
             Envelope::Group(message) => self.on_share_from_leaf(link, message),
@@ -265,7 +265,7 @@ impl Broker {
                 }
             }
             Envelope::Malformed => {}
-            Envelope::Lookup(_) | Envelope::Unknown => self.tell_unknown(frame.id.origin),
+            Envelope::Lookup(_) | Envelope::Unknown => self.cx.tell_unknown(frame.id.origin),
         }
     }
 
@@ -275,14 +275,14 @@ impl Broker {
         // are being told.
         let of_core = self.uplink.is_none()
             && !frame.id.is_request()
-            && (origin == self.identity.id || self.mesh.topology().route(origin).is_some());
+            && (origin == self.cx.identity.id || self.mesh.topology().route(origin).is_some());
         match self.for_oneself(frame) {
             // Whoever sends it may have been sent it by the one who lies.
-            Some(_) if self.uplink.is_none() && self.leaves.is_claimed(link, frame.id) => self.counters.strays += 1,
+            Some(_) if self.uplink.is_none() && self.leaves.is_claimed(link, frame.id) => self.cx.counters.strays += 1,
             Some(event) if !of_core => {
-                let again = !self.is_new_event(frame.id);
+                let again = !self.cx.is_new_event(frame.id);
                 if again && self.uplink.is_none() {
-                    self.counters.seen_again += 1;
+                    self.cx.counters.seen_again += 1;
                 } else {
                     let hop_limit = frame.hop_limit;
                     self.publish_from_leaf(FromBelow { link, id: frame.id, hop_limit, again }, event);
@@ -297,26 +297,26 @@ impl Broker {
         if let Some(uplink) = &mut self.uplink {
             uplink.count_event_received();
         }
-        match Envelope::read(&frame, &self.config.limits) {
+        match Envelope::read(&frame, &self.cx.config.limits) {
             Envelope::Event => {}
             Envelope::Stream(message) => return self.on_parcel_from_parent(frame, message),
             Envelope::Group(message) => return self.on_share(frame.id.origin, message),
             Envelope::Reply(reply) => return self.on_word(reply),
-            Envelope::Malformed => return self.counters.strays += 1,
-            Envelope::Lookup(_) | Envelope::Unknown => return self.tell_unknown(frame.id.origin),
+            Envelope::Malformed => return self.cx.counters.strays += 1,
+            Envelope::Lookup(_) | Envelope::Unknown => return self.cx.tell_unknown(frame.id.origin),
         }
         let Some(event) = self.for_oneself(&frame) else { return self.on_bad_event(link) };
-        if self.is_new_event(frame.id) {
+        if self.cx.is_new_event(frame.id) {
             self.arrive_here(frame.id, &event);
         } else {
-            self.counters.seen_again += 1;
+            self.cx.counters.seen_again += 1;
         }
     }
 
     /// The event of a frame that comes from a leaf or parent, if it is one and for this broker.
     fn for_oneself(&self, frame: &EventFrame) -> Option<Event> {
-        let event = Event::from_bytes(frame.event.clone(), &self.config.limits).ok()?;
-        (frame.destinations[..] == [self.identity.id]).then_some(event)
+        let event = Event::from_bytes(frame.event.clone(), &self.cx.config.limits).ok()?;
+        (frame.destinations[..] == [self.cx.identity.id]).then_some(event)
     }
 
     fn on_bad_event(&mut self, link: LinkId) {

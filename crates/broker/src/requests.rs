@@ -83,7 +83,7 @@ impl Broker {
 
     /// A request has come from another broker, and has reached some here: the asker is told by how many it has been heard.
     pub(crate) fn tell_heard(&mut self, id: EventId, here: Reached) {
-        let heard = Heard::new(self.identity.id.0, here.hearers(), here.leaves.sum);
+        let heard = Heard::new(self.cx.identity.id.0, here.hearers(), here.leaves.sum);
         self.send_back(ReplyMessage { request: id, kind: ReplyKind::Responders, body: heard.to_bytes() }, MAX_UP);
     }
 
@@ -118,7 +118,7 @@ impl Broker {
         if self.uplink.is_some() {
             return self.send_to_parent(id, reply.body, hop_limit);
         }
-        let has_way = about.origin != self.identity.id && self.mesh.topology().route(about.origin).is_some();
+        let has_way = about.origin != self.cx.identity.id && self.mesh.topology().route(about.origin).is_some();
         if has_way {
             self.send_to(smallvec![about.origin], id, reply.body);
         }
@@ -142,7 +142,7 @@ impl Broker {
         if kind == ReplyKind::Answer {
             let asker = open.asker;
             open.silent -= 1;
-            if Event::from_bytes(body.clone(), &self.config.limits).is_ok() {
+            if Event::from_bytes(body.clone(), &self.cx.config.limits).is_ok() {
                 self.give_answer(asker, about, body);
             }
         } else if let Some(heard) = Heard::read(&body) {
@@ -167,10 +167,10 @@ impl Broker {
     /// Hands an answer on, or without one that there will be no more.
     fn give_answer(&mut self, asker: Asker, to: EventId, event: Bytes) {
         match asker {
-            Asker::Client(client) => self.out.push(Output::Answer { client, to, event }),
+            Asker::Client(client) => self.cx.out.push(Output::Answer { client, to, event }),
             Asker::Leaf(link) => {
                 // One leaf broker has been asked, and nobody there or below is left.
-                let nobody = Heard::new(self.identity.id.0, 0, 0);
+                let nobody = Heard::new(self.cx.identity.id.0, 0, 0);
                 let (kind, body) = if event.is_empty() {
                     (ReplyKind::Responders, nobody.to_bytes())
                 } else {

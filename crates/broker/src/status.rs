@@ -34,7 +34,7 @@ pub(super) fn root_status(summary: &RootSummary) -> RootStatus {
 
 impl Broker {
     pub(super) fn merging_status(&self) -> Option<MergingStatus> {
-        let MergingConfig { perfect, imperfect } = self.config.merging;
+        let MergingConfig { perfect, imperfect } = self.cx.config.merging;
         let budget = |Budget { filters, false_interest }| ImperfectStatus {
             filters: filters as u64,
             false_interest,
@@ -49,7 +49,7 @@ impl Broker {
         BrokerStatus {
             id: broker.to_string(),
             peer_id: record.map_or(String::new(), |record| record.peer_id.to_string()),
-            reachable: route.is_some() || broker == self.identity.id,
+            reachable: route.is_some() || broker == self.cx.identity.id,
             next_hop: route.map(|route| route.next_hop.to_string()),
             parent: self.mesh.topology().before(broker).map(|parent| parent.to_string()),
             distance: route.map_or(0, |route| route.distance.cost),

@@ -20,7 +20,7 @@ const LISTED: usize = 10_000;
 
 impl Broker {
     pub(super) fn trace_brokers(&self, wanting: &BTreeSet<BrokerId>, judge: &mut Judge<'_>) -> Vec<BrokerTrace> {
-        let others = self.mesh.topology().brokers().filter(|&broker| broker != self.identity.id).take(LISTED);
+        let others = self.mesh.topology().brokers().filter(|&broker| broker != self.cx.identity.id).take(LISTED);
         let trace = |id: BrokerId| {
             let filters = self.interests.remote().filters_of(id).map(|filter| filter.or_always());
             let verdict = match self.interests.bounds().of(id).filter(|bound| !bound.may_get(judge.event)) {

@@ -28,7 +28,7 @@ struct Origin {
 
 /// What has been seen.
 #[derive(Debug, Default)]
-pub(crate) struct DuplicateWindow {
+pub(super) struct DuplicateWindow {
     origins: BTreeMap<Life, Origin>,
     by_age: BTreeSet<(Time, Life)>,
     words: usize,

@@ -7,15 +7,35 @@ use crate::envelope::reserved::LAST_CONTROL_SEQUENCE;
 use crate::envelope::{Origin, Stream};
 use crate::io::put;
 use crate::{
-    BrokerId, ClientId, EventId, Notice, Output, OutputExt, Position, Receipt, Refusal, Reply, ReplyExt, RequestId,
-    Time,
+    BrokerId, ClientId, Config, ConfigExt, Counters, CountersExt, EventId, Identity, Notice, Output, OutputExt,
+    Position, Receipt, Refusal, Reply, ReplyExt, RequestId, Time,
 };
-pub(crate) use duplicates::DuplicateWindow;
+use duplicates::DuplicateWindow;
 use enroute_matcher::SubscriptionId;
 use std::time::Duration;
 pub(crate) use timers::{Timer, Timers};
 
-use crate::broker::Broker;
+/// See the [module documentation](self).
+#[derive(Debug)]
+pub(crate) struct Context {
+    pub(crate) identity: Identity,
+    pub(crate) config: Config,
+    pub(crate) config_ext: ConfigExt,
+    pub(crate) now: Time,
+    /// The time at which this process started the broker.
+    pub(crate) began: Time,
+    /// The running time of all earlier incarnations that the log knows.
+    pub(crate) ran: Duration,
+    pub(crate) timers: Timers,
+    pub(crate) counters: Counters,
+    pub(crate) counters_ext: CountersExt,
+    /// The outputs of the current input. It is empty between inputs.
+    pub(crate) out: Vec<Output>,
+    /// `None` until the driver has opted in to extensions.
+    pub(crate) out_ext: Option<Vec<OutputExt>>,
+    pub(crate) ids: Ids,
+    duplicates: DuplicateWindow,
+}
 
 /// The counters from which the broker draws ids.
 #[derive(Debug, Default)]
@@ -28,7 +48,25 @@ pub(crate) struct Ids {
     pub(crate) last_filter: u64,
 }
 
-impl Broker {
+impl Context {
+    pub(crate) fn new(identity: Identity, config: Config, now: Time) -> Context {
+        Context {
+            identity,
+            config,
+            config_ext: ConfigExt::default(),
+            now,
+            began: now,
+            ran: Duration::ZERO,
+            timers: Timers::default(),
+            counters: Counters::default(),
+            counters_ext: CountersExt::default(),
+            out: Vec::new(),
+            out_ext: None,
+            ids: Ids::default(),
+            duplicates: DuplicateWindow::default(),
+        }
+    }
+
     /// Emits an extension output. A driver that has not opted in would never drain it, so it gets none.
     pub(crate) fn emit(&mut self, output: OutputExt) {
         if let Some(out) = &mut self.out_ext {

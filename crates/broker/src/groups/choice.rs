@@ -121,7 +121,7 @@ impl Broker {
 
     fn share_out_to_groups(&mut self, id: EventId, event: &Event) -> Sent {
         let mut sent = Sent::default();
-        let (own, places) = (self.identity.id, self.places(event));
+        let (own, places) = (self.cx.identity.id, self.places(event));
         for (group, places) in places {
             sent.add(number_of(&group));
             let share = Share {
@@ -153,7 +153,7 @@ impl Broker {
         let mut places: BTreeMap<Arc<str>, Places> = BTreeMap::new();
         for (group, taker) in self.groups.readers_that_want(event) {
             let (members, by) = self.groups.here.get(&group).map_or((0, None), |it| it.members_of(taker));
-            places.entry(group).or_default().add(self.identity.id, members, by);
+            places.entry(group).or_default().add(self.cx.identity.id, members, by);
         }
         for (Mark { group, broker, members, by, confirms }, _) in self.groups.remote_members.wanted.that_want(event) {
             let may_get = self.interests.bounds().may_get(broker, event);
@@ -186,7 +186,7 @@ impl Broker {
 
     pub(super) fn send_to_chosen(&mut self, broker: BrokerId, mut share: Share) {
         (share.turns, share.chosen) = (share.turns + 1, broker);
-        if broker == self.identity.id {
+        if broker == self.cx.identity.id {
             return self.offer_share(share);
         }
         self.send_control(smallvec![broker], share.to_bytes(Word::Give));
@@ -197,7 +197,7 @@ impl Broker {
         Share { group, event, .. }: &Share,
         Places { members, by, .. }: &Places,
     ) -> Option<BrokerId> {
-        let now = self.now;
+        let now = self.cx.now;
         self.groups.remote_members.full.retain(|_, until| *until > now);
         let full = |broker: &BrokerId| self.groups.remote_members.full.get(&(group.clone(), *broker)).copied();
         // Members at brokers with bounds are no farther than others.
@@ -224,11 +224,11 @@ impl Broker {
         match word {
             Word::Unwanted => share.unwanted_at.push(share.chosen),
             Word::Give | Word::Full | Word::Gone => {
-                let until = self.now + FULL * u32::from(share.turns);
+                let until = self.cx.now + FULL * u32::from(share.turns);
                 self.groups.remote_members.full.insert((share.group.clone(), share.chosen), until);
             }
         }
-        if let Some(in_flight) = self.groups.keyed.outbound.settle(share.id, &share.group, share.chosen, self.now) {
+        if let Some(in_flight) = self.groups.keyed.outbound.settle(share.id, &share.group, share.chosen, self.cx.now) {
             return self.requeue_outbound(in_flight, word, share);
         }
         let places = self.places_for(&share);

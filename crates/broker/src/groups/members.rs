@@ -186,15 +186,15 @@ impl Broker {
         let exceeded = limits.into_iter().find(|(_, found, limit)| found > limit);
         if let Some((what, _, limit)) = exceeded {
             let refusal = Refusal::Limit { what: what.into(), limit: limit as u64 };
-            return self.refuse(client, request, refusal);
+            return self.cx.refuse(client, request, refusal);
         }
         if is_marked(&filter) || name.contains(char::is_control) {
-            return self.refuse(client, request, Refusal::Reserved);
+            return self.cx.refuse(client, request, Refusal::Reserved);
         }
         let (taker, at_once) = (Taker::Client(client), usize::from(sharing.at_once.max(1)));
         // Who joins again still has what it has in hand.
         let before = self.numbers_of(name, taker);
-        let number = self.new_subscription_id().0;
+        let number = self.cx.new_subscription_id().0;
         let wish = Wish { filter: filter.clone(), requested: filter.clone(), confirms: true, members: 1, by };
         self.add_wish(name, taker, (number, wish), at_once);
         before.into_iter().for_each(|number| self.remove_wish(name, taker, number));
@@ -211,7 +211,7 @@ impl Broker {
 
     /// A member has a filter more, under a number of its own.
     fn add_wish(&mut self, name: &Arc<str>, taker: Taker, (number, wish): (u64, Wish), at_once: usize) {
-        let id: SubscriptionId = self.new_subscription_id();
+        let id: SubscriptionId = self.cx.new_subscription_id();
         let key: Key = (name.clone(), taker, number);
         self.groups.wanted.insert(id, key, &Arc::new(wish.filter.clone()));
         let group = self.groups.here.entry(name.clone()).or_default();
@@ -263,7 +263,7 @@ impl Broker {
         let names: Vec<Arc<str>> = self.groups.here.iter().filter_map(is_member).collect();
         for name in names {
             let lost = self.end_member(&name, taker);
-            self.counters.lost_with_member += lost.len() as u64;
+            self.cx.counters.lost_with_member += lost.len() as u64;
             for (_, share) in lost {
                 self.settle_inbound(taker, &share.ticket());
             }
@@ -293,9 +293,9 @@ impl Broker {
         };
         if let Some(key) = group.key_for(&share.event, &takers) {
             self.offer_keyed(key, Share { key: Some(key), ..share });
-        } else if let Some(taker) = group.ready(&takers, self.now) {
+        } else if let Some(taker) = group.ready(&takers, self.cx.now) {
             self.give(taker, share);
-        } else if group.waiting_bytes + share.event.as_bytes().len() > self.config.waiting_bytes / 4 {
+        } else if group.waiting_bytes + share.event.as_bytes().len() > self.cx.config.waiting_bytes / 4 {
             self.return_share(share, Word::Full);
         } else {
             self.hold_share(share);
@@ -314,8 +314,8 @@ impl Broker {
         let group = self.groups.here.entry(share.group.clone()).or_default();
         let turns = u32::from(share.turns.max(1));
         let wait = FIRST_WAIT * 4_u32.pow(turns.min(TURNS) - 1);
-        group.put(self.now + wait.min(LAST_WAIT), share);
-        self.timers.start(Timer::Shares, self.now + TICK);
+        group.put(self.cx.now + wait.min(LAST_WAIT), share);
+        self.cx.timers.start(Timer::Shares, self.cx.now + TICK);
     }
 
     /// Somebody elsewhere has joined groups: what waits here for want of members has somewhere to go.
@@ -367,17 +367,17 @@ impl Broker {
         member.served += 1_000_000 / u64::from(members);
         match taker {
             Taker::Leaf(link) => {
-                let id = self.frame_id();
+                let id = self.cx.frame_id();
                 self.send_to_child(link, id, share.to_bytes(Word::Give));
             }
             Taker::Client(client) => {
                 self.groups.given += 1;
-                let at = Position { incarnation: self.identity.incarnation, number: self.groups.given };
+                let at = Position { incarnation: self.cx.identity.incarnation, number: self.groups.given };
                 let (id, group, event) = (share.id, number_of(&share.group), share.event.as_bytes().clone());
                 let delivery = Delivery { id, event, subscriptions: [share.group.clone()].into() };
                 member.in_hand.push_back((at, share));
-                self.counters.delivered += 1;
-                self.out.push(Output::DeliverDurably {
+                self.cx.counters.delivered += 1;
+                self.cx.out.push(Output::DeliverDurably {
                     client,
                     at,
                     delivery,
@@ -415,7 +415,7 @@ impl Broker {
 
     /// Gives members what waits, in its order, as far as they have room.
     fn serve(&mut self, name: &Arc<str>) {
-        let (now, mut place) = (self.now, 0);
+        let (now, mut place) = (self.cx.now, 0);
         while place < LOOKED_AT
             && let Some(group) = self.groups.here.get(name)
             && group.members.values().any(|member| member.has_room(now))
@@ -435,7 +435,7 @@ impl Broker {
 
     /// Shares that have waited for long enough go back.
     pub(crate) fn on_shares_due(&mut self) {
-        let now = self.now;
+        let now = self.cx.now;
         let mut due = Vec::new();
         for group in self.groups.here.values_mut() {
             for (until, share) in group.take_waiting() {
@@ -448,7 +448,7 @@ impl Broker {
         due.into_iter().for_each(|share| self.return_share(share, Word::Full));
         self.forget_empty_groups();
         if self.tick_keyed() || self.groups.here.values().any(|group| !group.waiting.is_empty()) {
-            self.timers.start(Timer::Shares, now + TICK);
+            self.cx.timers.start(Timer::Shares, now + TICK);
         }
     }
 
@@ -456,8 +456,8 @@ impl Broker {
     pub(super) fn return_share(&mut self, share: Share, word: Word) {
         if self.uplink.is_some() {
             let is_sent = self.send_control_to_parent(share.to_bytes(word));
-            self.counters.lost_shares += u64::from(!is_sent);
-        } else if share.chooser == self.identity.id {
+            self.cx.counters.lost_shares += u64::from(!is_sent);
+        } else if share.chooser == self.cx.identity.id {
             self.choose_again(word, share);
         } else {
             self.send_control(smallvec![share.chooser], share.to_bytes(word));
@@ -466,7 +466,7 @@ impl Broker {
 
     /// No member anywhere takes a share, though some want it.
     pub(super) fn lose(&mut self, share: &Share) {
-        self.counters.lost_shares += 1;
+        self.cx.counters.lost_shares += 1;
         self.end_share(share);
     }
 
@@ -511,7 +511,7 @@ impl Broker {
             }
             _ => {
                 word = Word::Full;
-                let until = self.now + LEAF_FULL;
+                let until = self.cx.now + LEAF_FULL;
                 let member = self.groups.here.get_mut(&share.group).and_then(|group| group.members.get_mut(&taker));
                 member.into_iter().for_each(|member| member.full_until = until);
             }

@@ -50,7 +50,7 @@ impl Broker {
             // The new filter is announced first, so that the part that both have is never withdrawn.
             self.wish(name, &new, true);
             self.wish(name, &old, false);
-            let (id, key) = (self.new_subscription_id(), (name.clone(), taker, number));
+            let (id, key) = (self.cx.new_subscription_id(), (name.clone(), taker, number));
             self.groups.wanted.remove(&key);
             self.groups.wanted.insert(id, key, &Arc::new(new.filter.clone()));
             if let Some(group) = self.groups.here.get_mut(name) {

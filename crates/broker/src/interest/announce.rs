@@ -259,7 +259,7 @@ impl Broker {
         let version = self.mesh.topology().scope_version(of).sequence;
         let answered = self.interests.announcements.told.get(&of).is_some_and(|told| told.scope_version == version);
         let known = self.mesh.topology().incarnation(of) == Some(self.mesh.topology().scope_version(of).incarnation);
-        if !answered && known && of != self.identity.id {
+        if !answered && known && of != self.cx.identity.id {
             self.announce_whole(of);
         }
     }
@@ -267,7 +267,7 @@ impl Broker {
     /// Whether a broker can be asked for what comes next: it knows all that is wanted here. One that speaks for a leaf broker may be this
     /// one.
     pub(crate) fn may_ask(&self, speaker: BrokerId) -> bool {
-        speaker == self.identity.id || self.mesh.topology().route(speaker).is_some() && self.holds_all(speaker)
+        speaker == self.cx.identity.id || self.mesh.topology().route(speaker).is_some() && self.holds_all(speaker)
     }
 
     /// Whether a reachable broker may have durable events that this core broker has not heard of. A source invites a
@@ -275,7 +275,7 @@ impl Broker {
     pub(crate) fn may_discover_sources(&self) -> bool {
         let topology = self.mesh.topology();
         let is_pending =
-            |broker| broker != self.identity.id && topology.route(broker).is_some() && !self.holds_all(broker);
+            |broker| broker != self.cx.identity.id && topology.route(broker).is_some() && !self.holds_all(broker);
         self.uplink.is_none()
             && (self.mesh.is_starting() || topology.publishers().any(|(broker, _)| is_pending(broker)))
     }

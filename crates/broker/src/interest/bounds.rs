@@ -47,7 +47,7 @@ impl Broker {
     /// Whether an event may come from the broker that answers for it. One that may not is counted, and nobody here gets it.
     pub(crate) fn lets_in(&mut self, from: BrokerId, event: &Event) -> bool {
         let is_permitted = self.interests.bounds.of(from).is_none_or(|bound| bound.may_publish(event));
-        self.counters.not_permitted += u64::from(!is_permitted);
+        self.cx.counters.not_permitted += u64::from(!is_permitted);
         is_permitted
     }
 }

@@ -144,7 +144,7 @@ impl Broker {
     /// Sees to it that what a change leaves to be done is done.
     pub(crate) fn settle_soon(&mut self) {
         if !self.interests.local.is_settled() {
-            self.go_on_soon();
+            self.cx.go_on_soon();
         }
     }
 

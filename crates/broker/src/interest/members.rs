@@ -29,7 +29,7 @@ impl Broker {
     /// A member has a filter more or less, which so many others have too.
     pub(crate) fn wish(&mut self, group: &Arc<str>, Wish { filter, members, by, .. }: &Wish, is_more: bool) {
         let (mut marked, mut plain) = (RootChange::default(), RootChange::default());
-        let (broker, confirms) = (self.identity.id, by.is_some());
+        let (broker, confirms) = (self.cx.identity.id, by.is_some());
         let mark = |members| Mark { group: group.clone(), broker, members, by: by.clone(), confirms };
         for conjunction in filter.conjunctions().iter().map(Conjunction::without_formulas) {
             let wish = self.interests.members.entry((group.clone(), by.clone(), conjunction.clone())).or_default();

@@ -132,14 +132,14 @@ impl Broker {
             return false;
         }
         let (version, whole, scope_version) = (interest.part.version, interest.part.whole, interest.scope_version);
-        let limit = self.config.filters_per_broker;
+        let limit = self.cx.config.filters_per_broker;
         let before = self.interests.remote.tables.get(&from).map_or(0, |table| table.interest.scope_version);
         match self.take_interest(from, interest, limit) {
             None | Some(Taken::Part) => return false,
             Some(Taken::Step) => self.check_digest(from, version, scope_version, whole),
             Some(Taken::TooMany) => {
                 let what = format!("the announced subscriptions exceed the limit of {limit} filters");
-                self.out.push(Output::Notice(Notice::Unreadable { broker: from, what }));
+                self.cx.out.push(Output::Notice(Notice::Unreadable { broker: from, what }));
                 self.take_for_everything(from, scope_version);
             }
         }
@@ -181,7 +181,7 @@ impl Broker {
         let Some(table) = self.interests.remote.tables.get_mut(&from) else { return };
         if table.interest.right {
             (table.asked, table.failures) = (false, 0);
-            self.timers.set(Timer::Resync(from), None);
+            self.cx.timers.set(Timer::Resync(from), None);
             return;
         }
         // Changes that were under way before the whole that it has been asked for cannot come out right.
@@ -193,7 +193,7 @@ impl Broker {
             table.asked = true;
             self.tell(from, Payload::Resync { version });
         } else {
-            self.out.push(Output::Notice(Notice::DigestMismatch { broker: from }));
+            self.cx.out.push(Output::Notice(Notice::DigestMismatch { broker: from }));
             self.take_for_everything(from, scope_version);
         }
     }
@@ -205,21 +205,21 @@ impl Broker {
         let mut room = Room::default();
         self.forget_brokers(&mut room);
         if room.is_full() {
-            self.go_on_soon();
+            self.cx.go_on_soon();
         }
         let everything = vec![AnnouncedFilter::of(&Conjunction::always())];
         let changes = self.interests.remote.filters.change(from, true, everything, Vec::new());
         let interest = Received::taken_for(scope_version, &changes);
         self.remote_interest_changed(changes);
         self.interests.remote.tables.insert(from, Table { interest, asked: false, failures: FULL_SYNCS });
-        self.timers.start(Timer::Resync(from), self.now + REST);
+        self.cx.timers.start(Timer::Resync(from), self.cx.now + REST);
     }
 
     /// There is a path to a broker again. If it does not say soon what it wants, it is asked: it may have been
     /// forgotten here and not know it.
     pub(crate) fn expect_answer(&mut self, from: BrokerId) {
         if !self.interests.scope.is_nobody() && !self.interests.remote.answered(from, self.interests.scope.version()) {
-            self.timers.start(Timer::Resync(from), self.now + 2 * self.config.resend);
+            self.cx.timers.start(Timer::Resync(from), self.cx.now + 2 * self.cx.config.resend);
         }
     }
 

@@ -167,14 +167,14 @@ impl Broker {
     }
 
     fn retire(&mut self, part: Part) {
-        let at = self.now + self.config.narrowing;
+        let at = self.cx.now + self.cx.config.narrowing;
         self.interests.scope.retiring.push_back((at, part));
         if self.interests.scope.retiring.len() > MAX_RETIRING
             && let Some((_, oldest)) = self.interests.scope.retiring.pop_front()
         {
             self.interests.scope.give_up(&oldest);
         }
-        self.timers.set(Timer::Narrow, self.interests.scope.retiring.front().map(|&(at, _)| at));
+        self.cx.timers.set(Timer::Narrow, self.interests.scope.retiring.front().map(|&(at, _)| at));
     }
 
     /// Gives up the parts of the scope that have not been needed for long enough. A leaf broker needs them all as long
@@ -182,15 +182,17 @@ impl Broker {
     /// these.
     pub(crate) fn on_narrow(&mut self, keeps_stream: bool) {
         if keeps_stream || self.uplink.as_ref().is_some_and(Uplink::has_queued_events) {
-            return self.timers.set(Timer::Narrow, Some(self.now + self.config.publish_wait));
+            return self.cx.timers.set(Timer::Narrow, Some(self.cx.now + self.cx.config.publish_wait));
         }
         for _ in 0..GIVEN_UP_AT_A_TIME {
-            let Some((_, part)) = self.interests.scope.retiring.pop_front_if(|(at, _)| *at <= self.now) else { break };
+            let Some((_, part)) = self.interests.scope.retiring.pop_front_if(|(at, _)| *at <= self.cx.now) else {
+                break;
+            };
             self.interests.scope.give_up(&part);
         }
         // What is left of those that are due is not given up in this moment, which lasts until all that is due has been done.
-        let soon = self.now + Duration::from_micros(1);
-        self.timers.set(Timer::Narrow, self.interests.scope.retiring.front().map(|&(at, _)| at.max(soon)));
+        let soon = self.cx.now + Duration::from_micros(1);
+        self.cx.timers.set(Timer::Narrow, self.interests.scope.retiring.front().map(|&(at, _)| at.max(soon)));
         self.tell_scope();
     }
 
@@ -198,9 +200,9 @@ impl Broker {
     pub(crate) fn tell_scope(&mut self) {
         let present = self.interests.scope.present();
         let changed = present != self.interests.scope.told;
-        let due = self.interests.scope.told_at.map_or(self.now, |at| at + self.config.scope_pause);
-        let pending = changed && due > self.now;
-        self.timers.set(Timer::TellScope, pending.then_some(due));
+        let due = self.interests.scope.told_at.map_or(self.cx.now, |at| at + self.cx.config.scope_pause);
+        let pending = changed && due > self.cx.now;
+        self.cx.timers.set(Timer::TellScope, pending.then_some(due));
         if std::mem::replace(&mut self.interests.scope.pending, pending) != pending {
             self.view_changed();
         }
@@ -213,10 +215,10 @@ impl Broker {
     /// Tells the own scope to all, under a new version.
     pub(crate) fn tell_scope_anew(&mut self) {
         self.interests.scope.sequence += 1;
-        self.interests.scope.told_at = Some(self.now);
-        let version = Version { incarnation: self.identity.incarnation, sequence: self.interests.scope.sequence };
+        self.interests.scope.told_at = Some(self.cx.now);
+        let version = Version { incarnation: self.cx.identity.incarnation, sequence: self.interests.scope.sequence };
         let scope = self.interests.scope.told.clone();
-        let record = Arc::new(ScopeRecord { origin: self.identity.id, version, scope, seal: None });
+        let record = Arc::new(ScopeRecord { origin: self.cx.identity.id, version, scope, seal: None });
         self.take_own_scope(record.clone());
         if self.interests.scope.is_nobody() {
             self.interests.scope.forgotten_with = self.interests.scope.sequence;

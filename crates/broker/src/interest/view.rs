@@ -49,7 +49,7 @@ impl Broker {
     /// O(these), and O(all brokers) where nobody publishes: of a scope that has not been told nobody says anything.
     pub(super) fn unanswered(&self) -> BTreeSet<BrokerId> {
         if let Some(uplink) = &self.uplink {
-            let above = uplink.path().first().copied().unwrap_or(self.identity.id);
+            let above = uplink.path().first().copied().unwrap_or(self.cx.identity.id);
             return if self.is_leased() { BTreeSet::new() } else { BTreeSet::from([above]) };
         }
         let mut unanswered = if self.interests.scope.is_nobody() {
@@ -69,7 +69,7 @@ impl Broker {
         let listed = listed.filter(|&broker| !self.mesh.topology().is_outsider(broker));
         let coming = self.mesh.neighbours().chain(listed);
         let coming =
-            coming.filter(|&broker| broker != self.identity.id && self.mesh.topology().route(broker).is_none());
+            coming.filter(|&broker| broker != self.cx.identity.id && self.mesh.topology().route(broker).is_none());
         self.mesh.topology().reachable().filter(|&broker| !self.has_answered(broker)).chain(coming).collect()
     }
 
@@ -124,7 +124,7 @@ impl Broker {
     #[inline]
     fn judge_answers(&mut self) -> Missing {
         match self.interests.view.missing {
-            Some(missing) if missing.until.is_none_or(|until| until > self.now) => missing,
+            Some(missing) if missing.until.is_none_or(|until| until > self.cx.now) => missing,
             Some(_) | None => self.judge_answers_anew(),
         }
     }
@@ -135,7 +135,7 @@ impl Broker {
         // Of what nobody publishes here nobody is asked; an event comes all the same if a leaf below has kept it for
         // long.
         let until = match any && !self.interests.scope.is_nobody() {
-            _ if self.mesh.is_starting() => Some(self.now + self.config.starting),
+            _ if self.mesh.is_starting() => Some(self.cx.now + self.cx.config.starting),
             true => self.first_awaited(),
             false => None,
         };
@@ -147,7 +147,7 @@ impl Broker {
     /// Until when one of those is waited for who have not answered, if any is. A leaf broker without a path to the core
     /// goes on without one.
     fn first_awaited(&mut self) -> Option<Time> {
-        let (now, end) = (self.now, self.now + self.config.publish_wait);
+        let (now, end) = (self.cx.now, self.cx.now + self.cx.config.publish_wait);
         let mut coming: Vec<BrokerId> = self.coming().collect();
         coming.extend(self.uplink.as_ref().and_then(|uplink| uplink.path().first()));
         let View { silent, patience, .. } = &mut self.interests.view;
@@ -180,7 +180,7 @@ impl Broker {
     /// then nothing that its clients want is in force before it is known here: publications do not wait for it.
     pub(crate) fn meet(&mut self, broker: BrokerId) {
         if self.keeps_the_silent() && !self.mesh.is_starting() && !self.interests.scope.is_pending() {
-            self.interests.view.patience.meet(broker, self.now);
+            self.interests.view.patience.meet(broker, self.cx.now);
         }
     }
 
@@ -192,7 +192,7 @@ impl Broker {
         }
         if self.keeps_the_silent() && self.mesh.topology().route(broker).is_some() && !answered {
             self.interests.view.silent.insert(broker);
-            self.interests.view.patience.wait_for(broker, self.now, self.now + self.config.publish_wait);
+            self.interests.view.patience.wait_for(broker, self.cx.now, self.cx.now + self.cx.config.publish_wait);
         } else {
             self.interests.view.silent.remove(&broker);
         }
@@ -206,7 +206,7 @@ impl Broker {
         if self.keeps_the_silent() {
             self.interests.view.silent =
                 self.mesh.topology().reachable().filter(|&broker| !self.has_answered(broker)).collect();
-            let (now, end) = (self.now, self.now + self.config.publish_wait);
+            let (now, end) = (self.cx.now, self.cx.now + self.cx.config.publish_wait);
             self.interests
                 .view
                 .silent

@@ -113,11 +113,11 @@ impl Broker {
     /// Answers a subscription when it is in force.
     pub(crate) fn await_force(&mut self, asker: Asker, filter: Arc<Filter>) {
         let wait = match asker {
-            Asker::Client(..) => self.config.subscribe_wait,
+            Asker::Client(..) => self.cx.config.subscribe_wait,
             // So that a leaf hears who is missing before its own wait runs out.
-            Asker::Leaf { .. } => self.config.subscribe_wait * 3 / 4,
+            Asker::Leaf { .. } => self.cx.config.subscribe_wait * 3 / 4,
         };
-        let deadline = self.now + wait;
+        let deadline = self.cx.now + wait;
         let version = self.interests.announcements.version;
         let is_held = !self.mesh.is_starting() && self.lacking(&filter, version).next().is_none();
         let wait = Wait { asker, deadline, until: Until::Held { filter, version, missing: BTreeSet::new() } };
@@ -131,7 +131,7 @@ impl Broker {
 
     /// Answers an advertisement when others have said what they want of it.
     pub(crate) fn await_view(&mut self, asker: Asker) {
-        let deadline = self.now + self.config.publish_wait;
+        let deadline = self.cx.now + self.cx.config.publish_wait;
         let until = Until::Complete { scope_version: self.interests.scope.version() };
         let number = self.interests.waits.insert(Wait { asker, deadline, until });
         self.check_wait(number);
@@ -139,7 +139,7 @@ impl Broker {
     }
 
     fn time_answers(&mut self) {
-        self.timers.set(Timer::Answer, self.interests.waits.deadlines.first().map(|&(at, _)| at));
+        self.cx.timers.set(Timer::Answer, self.interests.waits.deadlines.first().map(|&(at, _)| at));
     }
 
     /// A client is gone: nobody waits for its answers.
@@ -184,7 +184,7 @@ impl Broker {
                 let missing: BTreeSet<BrokerId> = self.lacking(filter, *version).collect();
                 let is_there = |broker: &&BrokerId| self.mesh.topology().unreachable_since(**broker).is_none();
                 for &broker in missing.iter().filter(is_there) {
-                    self.interests.waits.patience.wait_for(broker, self.now, deadline);
+                    self.interests.waits.patience.wait_for(broker, self.cx.now, deadline);
                 }
                 let over = self.ends_with(&missing);
                 self.interests.waits.set_missing(number, missing);
@@ -203,16 +203,16 @@ impl Broker {
     /// brokers, leaves that rely on what they hold, and for a leaf broker the uplink, which speaks for all beyond. A
     /// leaf broker without an uplink is missing itself.
     fn lacking(&self, filter: &Filter, version: u64) -> impl Iterator<Item = BrokerId> {
-        let above = self.uplink.as_ref().map(|uplink| uplink.parent().unwrap_or(self.identity.id));
+        let above = self.uplink.as_ref().map(|uplink| uplink.parent().unwrap_or(self.cx.identity.id));
         let all = self.concerned(filter).chain(self.leaves.concerned(filter)).chain(above);
         all.filter(move |&broker| !self.holds(broker, version))
     }
 
     /// Whether a wait is over that misses these: none of them is waited for any more.
     fn ends_with(&self, missing: &BTreeSet<BrokerId>) -> bool {
-        let is_awaited = |broker: BrokerId| match broker == self.identity.id {
+        let is_awaited = |broker: BrokerId| match broker == self.cx.identity.id {
             true => self.waits_for_uplink(),
-            false => !self.interests.waits.patience.is_over(broker, self.now),
+            false => !self.interests.waits.patience.is_over(broker, self.cx.now),
         };
         !self.mesh.is_starting() && !missing.iter().any(|&broker| is_awaited(broker))
     }
@@ -229,7 +229,7 @@ impl Broker {
 
     /// Whether another broker holds the interest of this version, or does not rely on what it holds.
     fn holds(&self, broker: BrokerId, version: u64) -> bool {
-        if let Some(holds) = self.leaves.holds(broker, version, self.now) {
+        if let Some(holds) = self.leaves.holds(broker, version, self.cx.now) {
             return holds;
         }
         match &self.uplink {
@@ -244,10 +244,10 @@ impl Broker {
     fn concerned(&self, filter: &Filter) -> impl Iterator<Item = BrokerId> {
         let in_reach = |broker: BrokerId| match self.mesh.topology().unreachable_since(broker) {
             None => true,
-            Some(since) => self.now < since + self.config.unreachable,
+            Some(since) => self.cx.now < since + self.cx.config.unreachable,
         };
         let concerned = move |&(broker, scope): &(BrokerId, &ScopeView)| {
-            broker != self.identity.id && in_reach(broker) && scope.overlaps_any(filter)
+            broker != self.cx.identity.id && in_reach(broker) && scope.overlaps_any(filter)
         };
         self.mesh.topology().publishers().filter(concerned).map(|(broker, _)| broker)
     }
@@ -261,9 +261,9 @@ impl Broker {
     /// A broker, leaf or parent has gone away: its time does not run while it is not there.
     pub(crate) fn on_gone(&mut self, broker: BrokerId) {
         for patience in [&mut self.interests.waits.patience, &mut self.interests.view.patience] {
-            patience.leave(broker, self.now);
+            patience.leave(broker, self.cx.now);
         }
-        self.leaves.leave(broker, self.now);
+        self.leaves.leave(broker, self.cx.now);
     }
 
     /// Ends the waits that missed only a broker which holds what they are for.
@@ -317,7 +317,7 @@ impl Broker {
         match wait.asker {
             Asker::Client(client, request) => {
                 let reply = if missing.is_empty() { Reply::InForce { brokers } } else { Reply::Partial { missing } };
-                self.reply(client, request, reply);
+                self.cx.reply(client, request, reply);
             }
             Asker::Leaf { link, step } => self.send_to_leaf(link, LeafMessage::Held { step, brokers, missing }),
         }
@@ -326,7 +326,7 @@ impl Broker {
     /// Answers all whose time is up.
     pub(crate) fn on_answers_due(&mut self) {
         while let Some(&(at, number)) = self.interests.waits.deadlines.first()
-            && at <= self.now
+            && at <= self.cx.now
         {
             self.answer(number);
         }

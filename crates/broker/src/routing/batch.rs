@@ -125,14 +125,14 @@ impl Broker {
 
     /// Sends what has gathered for links, or leaves it for a moment for what follows.
     pub(crate) fn send_batches(&mut self) {
-        let (now, gather) = (self.now, self.config.gather);
+        let (now, gather) = (self.cx.now, self.cx.config.gather);
         while let Some(id) = self.mesh.unsettled.batches.pop_first() {
             let Some(due) = self.mesh.links.get_mut(id).map(|link| link.batch.due(now, gather)) else { continue };
             if due <= now {
-                self.timers.set(Timer::SendBatch(id), None);
+                self.cx.timers.set(Timer::SendBatch(id), None);
                 self.send_batch(id);
             } else {
-                self.timers.set(Timer::SendBatch(id), Some(due));
+                self.cx.timers.set(Timer::SendBatch(id), Some(due));
             }
         }
     }
@@ -144,9 +144,9 @@ impl Broker {
 
     /// Forwards a routed message, or passes it to its channel if it is addressed to this broker.
     pub(crate) fn on_routed(&mut self, mut message: Routed) -> Option<Control> {
-        if message.destination.broker == self.identity.id {
+        if message.destination.broker == self.cx.identity.id {
             // A message that names this broker as its source is forged, but the neighbour that forwarded it is not to blame.
-            return if message.source.broker == self.identity.id { None } else { self.on_control(message) };
+            return if message.source.broker == self.cx.identity.id { None } else { self.on_control(message) };
         }
         if message.passed < MOST_PASSED {
             message.passed += 1;

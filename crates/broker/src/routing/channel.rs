@@ -182,7 +182,7 @@ impl Broker {
         let epoch = self.mesh.last_epoch;
         self.channel(with).begin_own(epoch);
 
-        self.timers.set(Timer::Resend(with), None);
+        self.cx.timers.set(Timer::Resend(with), None);
     }
 
     fn send_window(&mut self, to: BrokerId) {
@@ -193,38 +193,38 @@ impl Broker {
     }
 
     fn time_resend(&mut self, to: BrokerId) {
-        let (first, now) = (self.config.resend, self.now);
+        let (first, now) = (self.cx.config.resend, self.cx.now);
         let pending = self.channel(to).pending.as_mut().filter(|pending| pending.under_way > 0);
         let wait = pending.map(|pending| {
             pending.wait = pending.wait.max(first);
             pending.wait
         });
         match wait {
-            None => self.timers.set(Timer::Resend(to), None),
-            Some(wait) => _ = self.timers.start(Timer::Resend(to), now + wait),
+            None => self.cx.timers.set(Timer::Resend(to), None),
+            Some(wait) => _ = self.cx.timers.start(Timer::Resend(to), now + wait),
         }
     }
 
     /// Sends again all that is under way to a broker, if there is a path; [`Broker::on_path_changed`] sees to it
     /// otherwise.
     pub(crate) fn resend(&mut self, to: BrokerId) {
-        self.timers.set(Timer::Resend(to), None);
+        self.cx.timers.set(Timer::Resend(to), None);
         let Some(channel) = self.mesh.channels.get_mut(&to) else { return };
         if channel.under_way() == 0 || self.mesh.topology.route(to).is_none() {
             return;
         }
         if let Some(pending) = &mut channel.pending {
-            pending.wait = (pending.wait * 2).clamp(self.config.resend, self.config.resend_max);
+            pending.wait = (pending.wait * 2).clamp(self.cx.config.resend, self.cx.config.resend_max);
         }
         for body in channel.bodies(0) {
-            self.counters.resent += 1;
+            self.cx.counters.resent += 1;
             self.send_routed(to, body);
         }
         self.time_resend(to);
     }
 
     pub(crate) fn send_routed(&mut self, destination: BrokerId, body: RoutedBody) {
-        let source = Life { broker: self.identity.id, incarnation: self.identity.incarnation };
+        let source = Life { broker: self.cx.identity.id, incarnation: self.cx.identity.incarnation };
         let incarnation = self.mesh.topology.incarnation(destination).unwrap_or(0);
         let destination = Life { broker: destination, incarnation };
         self.forward_control(Routed { source, destination, passed: 0, body, mac: None });
@@ -234,7 +234,7 @@ impl Broker {
     pub(super) fn on_control(&mut self, message: Routed) -> Option<Control> {
         let from = message.source.broker;
         // Words of another life, or of one not heard of yet: dropped, and sent again if they still hold.
-        let present = message.destination.incarnation == self.identity.incarnation
+        let present = message.destination.incarnation == self.cx.identity.incarnation
             && self.mesh.topology.incarnation(from) == Some(message.source.incarnation);
         if !present {
             return None;
@@ -275,7 +275,7 @@ impl Broker {
             return None;
         }
         channel.wait_as_usual();
-        self.timers.set(Timer::Resend(from), None);
+        self.cx.timers.set(Timer::Resend(from), None);
         self.send_window(from);
         Some(Control::Acknowledged)
     }
@@ -284,7 +284,7 @@ impl Broker {
     pub(crate) fn drop_channel(&mut self, with: BrokerId) {
         self.mesh.channels.remove(&with);
 
-        self.timers.set(Timer::Resend(with), None);
+        self.cx.timers.set(Timer::Resend(with), None);
     }
 
     /// The way to a broker is new or another one: what went down with the old one goes out again at once.

@@ -27,17 +27,17 @@ impl Broker {
     /// Writes the own link state anew into the tables, under the next version.
     pub(super) fn renew_link_state(&mut self) {
         self.mesh.link_state_sequence += 1;
-        let version = Version { incarnation: self.identity.incarnation, sequence: self.mesh.link_state_sequence };
+        let version = Version { incarnation: self.cx.identity.incarnation, sequence: self.mesh.link_state_sequence };
         let record = LinkState {
-            origin: self.identity.id,
-            peer_id: self.identity.peer_id.clone(),
-            start_nonce: self.identity.start_nonce,
+            origin: self.cx.identity.id,
+            peer_id: self.cx.identity.peer_id.clone(),
+            start_nonce: self.cx.identity.start_nonce,
             version,
             starting: self.mesh.starting,
-            addresses: tellable(&self.identity.addresses),
+            addresses: tellable(&self.cx.identity.addresses),
             links: self.mesh.links.listed(),
-            invitation: self.identity.invitation.clone(),
-            letter_key: self.identity.letter_key,
+            invitation: self.cx.identity.invitation.clone(),
+            letter_key: self.cx.identity.letter_key,
             seal: None,
         };
         self.mesh.topology.accept_link_state(Arc::new(record));
@@ -46,27 +46,27 @@ impl Broker {
 
     /// Tells a change of the own links or addresses: a first one at once, those that follow soon after together.
     pub(super) fn update_link_state(&mut self) {
-        let unchanged = self.mesh.topology.link_state(self.identity.id).is_some_and(|told| {
+        let unchanged = self.mesh.topology.link_state(self.cx.identity.id).is_some_and(|told| {
             told.starting == self.mesh.starting
                 && told.links == self.mesh.links.listed()
-                && told.addresses == tellable(&self.identity.addresses)
+                && told.addresses == tellable(&self.cx.identity.addresses)
         });
         if unchanged {
             return;
         }
         self.renew_link_state();
         match self.mesh.flooded_at {
-            Some(at) if self.now < at + self.config.coalesce => {
-                self.timers.start(Timer::FloodLinkState, at + self.config.coalesce);
+            Some(at) if self.cx.now < at + self.cx.config.coalesce => {
+                self.cx.timers.start(Timer::FloodLinkState, at + self.cx.config.coalesce);
             }
             Some(_) | None => self.flood_link_state(),
         }
     }
 
     pub(crate) fn flood_link_state(&mut self) {
-        self.timers.set(Timer::FloodLinkState, None);
-        self.mesh.flooded_at = Some(self.now);
-        if let Some(record) = self.mesh.topology.link_state(self.identity.id).cloned() {
+        self.cx.timers.set(Timer::FloodLinkState, None);
+        self.mesh.flooded_at = Some(self.cx.now);
+        if let Some(record) = self.mesh.topology.link_state(self.cx.identity.id).cloned() {
             self.flood(&Message::LinkState(record), None);
         }
     }
@@ -77,12 +77,12 @@ impl Broker {
         link: LinkId,
         record: &Arc<LinkState>,
     ) -> Result<RecordUpdate, CloseReason> {
-        check_link_state(record, self.config.links).map_err(|what| CloseReason::Violation(what.into()))?;
+        check_link_state(record, self.cx.config.links).map_err(|what| CloseReason::Violation(what.into()))?;
         let origin = record.origin;
         if !self.believes(link, origin, record.version.incarnation, record.seal.is_some()) {
             return Ok(RecordUpdate::Ignored);
         }
-        if origin == self.identity.id {
+        if origin == self.cx.identity.id {
             return Ok(self.on_own_link_state(record));
         }
         self.put_off_purge(origin);
@@ -91,13 +91,13 @@ impl Broker {
             Accepted::Full => {
                 let what = format!(
                     "a link state record, because the limit of {} known brokers is reached",
-                    self.config.brokers
+                    self.cx.config.brokers
                 );
-                self.out.push(Output::Notice(Notice::Unreadable { broker: origin, what }));
+                self.cx.out.push(Output::Notice(Notice::Unreadable { broker: origin, what }));
             }
             Accepted::Clash { held_by } => {
                 let refused = record.peer_id.clone();
-                self.out.push(Output::Notice(Notice::IdClash { id: origin, held_by, refused }));
+                self.cx.out.push(Output::Notice(Notice::IdClash { id: origin, held_by, refused }));
             }
             Accepted::New { new_life, links_changed } => {
                 self.mesh.unsettled.routes |= new_life || links_changed;
@@ -111,14 +111,14 @@ impl Broker {
     /// when this broker can too. So nothing is forgotten before the links in between are in sync.
     fn put_off_purge(&mut self, broker: BrokerId) {
         if self.mesh.topology.unreachable_since(broker).is_some() {
-            self.timers.set(Timer::Purge(broker), Some(self.now + self.config.grace));
+            self.cx.timers.set(Timer::Purge(broker), Some(self.cx.now + self.cx.config.grace));
         }
     }
 
     /// What is said under this broker's own name, and is not an echo of its own words, comes from another life: an
     /// earlier one is outdone already; to a later one this broker must not yield.
     fn on_own_link_state(&self, record: &LinkState) -> RecordUpdate {
-        let Some(own) = self.mesh.topology.link_state(self.identity.id) else { return RecordUpdate::Ignored };
+        let Some(own) = self.mesh.topology.link_state(self.cx.identity.id) else { return RecordUpdate::Ignored };
         let is_foreign = record.version > own.version || (record.version == own.version && !record.says_the_same(own));
         if is_foreign { RecordUpdate::Impersonated(record.version.incarnation) } else { RecordUpdate::Ignored }
     }
@@ -130,8 +130,8 @@ impl Broker {
 
     /// As with link states.
     fn on_own_scope(&self, record: &ScopeRecord) -> RecordUpdate {
-        let own = self.mesh.topology.scope_record(self.identity.id);
-        let version = own.map_or(Version { incarnation: self.identity.incarnation, sequence: 0 }, |own| own.version);
+        let own = self.mesh.topology.scope_record(self.cx.identity.id);
+        let version = own.map_or(Version { incarnation: self.cx.identity.incarnation, sequence: 0 }, |own| own.version);
         // Who has no room for the filters says "anything".
         let differs = |own: &Arc<ScopeRecord>| record.scope != own.scope && record.scope != Scope::Anything;
         let is_foreign = record.version > version || (record.version == version && own.is_some_and(differs));
@@ -144,7 +144,7 @@ impl Broker {
         if !self.believes(link, origin, record.version.incarnation, record.seal.is_some()) {
             return RecordUpdate::Ignored;
         }
-        if origin == self.identity.id {
+        if origin == self.cx.identity.id {
             return self.on_own_scope(&record);
         }
         self.put_off_purge(origin);

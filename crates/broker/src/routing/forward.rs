@@ -72,7 +72,7 @@ impl Broker {
 
     /// Sends an encoded control message to other core brokers.
     pub(crate) fn send_control(&mut self, destinations: SmallVec<[BrokerId; 2]>, body: Bytes) {
-        let id = self.frame_id();
+        let id = self.cx.frame_id();
         self.send_to(destinations, id, body);
     }
 
@@ -113,25 +113,25 @@ impl Broker {
     #[inline]
     fn send_copy(&mut self, link: LinkId, frame: EventFrame) {
         self.mesh.count_event_sent(link);
-        self.counters.forwarded += 1;
-        put(&mut self.out, || Output::Forward { link, frame });
+        self.cx.counters.forwarded += 1;
+        put(&mut self.cx.out, || Output::Forward { link, frame });
     }
 
     fn park(&mut self, mut frame: EventFrame) {
         let size = parked_size(&frame);
-        if self.mesh.parked.bytes + size > self.config.waiting_bytes {
-            self.counters.lost_overflow += frame.destinations.len() as u64;
+        if self.mesh.parked.bytes + size > self.cx.config.waiting_bytes {
+            self.cx.counters.lost_overflow += frame.destinations.len() as u64;
             return;
         }
         self.mesh.parked.bytes += size;
         // The bytes may be a piece of a much larger read, which would be kept as a whole.
         frame.event = Bytes::copy_from_slice(&frame.event);
-        self.mesh.parked.events.push_back(ParkedEvent { frame, deadline: self.now + self.config.park });
+        self.mesh.parked.events.push_back(ParkedEvent { frame, deadline: self.cx.now + self.cx.config.park });
         self.time_parked();
     }
 
     fn time_parked(&mut self) {
-        self.timers.set(Timer::Park, self.mesh.parked.events.front().map(|parked| parked.deadline));
+        self.cx.timers.set(Timer::Park, self.mesh.parked.events.front().map(|parked| parked.deadline));
     }
 
     /// The tables have changed: tries all parked events again, in order. They may now go back to where they came from:
@@ -151,10 +151,10 @@ impl Broker {
     /// The first parked events have waited long enough. If the tables still lead back to where an event came from, then
     /// it is that neighbour's tables that have changed since: it goes back. Without any path it is lost.
     pub(crate) fn on_parked_due(&mut self) {
-        while let Some(parked) = self.mesh.parked.events.pop_front_if(|parked| parked.deadline <= self.now) {
+        while let Some(parked) = self.mesh.parked.events.pop_front_if(|parked| parked.deadline <= self.cx.now) {
             self.mesh.parked.bytes -= parked_size(&parked.frame);
             let lost = self.send_copies(parked.frame, None);
-            self.counters.lost_no_path += lost.map_or(0, |frame| frame.destinations.len() as u64);
+            self.cx.counters.lost_no_path += lost.map_or(0, |frame| frame.destinations.len() as u64);
         }
         self.time_parked();
     }

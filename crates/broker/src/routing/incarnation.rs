@@ -59,7 +59,7 @@ impl Broker {
 
     /// Whether a broker can be in that life.
     pub(crate) fn can_have_begun(&self, incarnation: u64) -> bool {
-        incarnation <= self.mesh.lives.latest(self.now)
+        incarnation <= self.mesh.lives.latest(self.cx.now)
     }
 
     /// Whether what a neighbour passes on is of a life that can have begun. If not, it is forgotten, and the neighbour
@@ -68,8 +68,8 @@ impl Broker {
         if self.can_have_begun(incarnation) || (is_signed && accepts_authenticated(incarnation)) {
             return true;
         }
-        if self.timers.start(Timer::OfferAgain(link), self.now + OFFER_AGAIN) {
-            self.out.push(Output::Notice(Notice::Unreadable { broker: origin, what: not_begun(incarnation) }));
+        if self.cx.timers.start(Timer::OfferAgain(link), self.cx.now + OFFER_AGAIN) {
+            self.cx.out.push(Output::Notice(Notice::Unreadable { broker: origin, what: not_begun(incarnation) }));
         }
         false
     }
@@ -84,30 +84,30 @@ impl Broker {
     /// Another broker uses this identity. Returns an incarnation to [jump above](Broker::jump_above) now, if any.
     pub(crate) fn note_impersonation(&mut self, incarnation: u64) -> Option<u64> {
         let Lives { jumps, above, .. } = &mut self.mesh.lives;
-        while jumps.pop_front_if(|at| self.now.since(*at) > JUMPS_WITHIN).is_some() {}
+        while jumps.pop_front_if(|at| self.cx.now.since(*at) > JUMPS_WITHIN).is_some() {}
         if jumps.len() < JUMPS {
             return Some(incarnation);
         }
         *above = (*above).max(Some(incarnation));
-        if self.timers.start(Timer::Jump, self.now + PAUSE) {
-            self.out.push(Output::IdentityInUse);
+        if self.cx.timers.start(Timer::Jump, self.cx.now + PAUSE) {
+            self.cx.out.push(Output::IdentityInUse);
         }
         None
     }
 
     /// Ends the pause between jumps. Returns an incarnation to jump above, if one is still in the way.
     pub(crate) fn take_delayed_jump(&mut self) -> Option<u64> {
-        self.mesh.lives.above.take().filter(|&above| above >= self.identity.incarnation)
+        self.mesh.lives.above.take().filter(|&above| above >= self.cx.identity.incarnation)
     }
 
     /// Starts an incarnation above that of an impersonator. Returns the brokers whose channels were dropped.
     pub(crate) fn jump_above(&mut self, incarnation: u64) -> Vec<BrokerId> {
-        self.mesh.lives.jumps.push_back(self.now);
+        self.mesh.lives.jumps.push_back(self.cx.now);
         let incarnation = incarnation + 1;
-        self.identity.incarnation = incarnation;
-        self.ids.last_event = 0;
-        self.out.push(Output::StoreIncarnation(incarnation));
-        self.out.push(Output::Notice(Notice::Impersonated { incarnation }));
+        self.cx.identity.incarnation = incarnation;
+        self.cx.ids.last_event = 0;
+        self.cx.out.push(Output::StoreIncarnation(incarnation));
+        self.cx.out.push(Output::Notice(Notice::Impersonated { incarnation }));
         let peers: Vec<BrokerId> = self.mesh.channels.keys().copied().collect();
         for &broker in &peers {
             self.drop_channel(broker);

@@ -175,9 +175,9 @@ impl Broker {
             if let (CloseReason::OldIncarnation, Some(held)) =
                 (&reason, self.mesh.topology.link_state(neighbour.broker))
             {
-                self.out.push(Output::Send { link: id, message: Message::LinkState(held.clone()) });
+                self.cx.out.push(Output::Send { link: id, message: Message::LinkState(held.clone()) });
             }
-            self.out.push(Output::CloseLink { link: id, reason });
+            self.cx.out.push(Output::CloseLink { link: id, reason });
             return false;
         }
         let broker = neighbour.broker;
@@ -185,7 +185,7 @@ impl Broker {
         if let Some(older_id) = self.mesh.links.to(broker) {
             let older = &self.mesh.links.links[&older_id];
             if !newer_wins(&older.neighbour, &neighbour) {
-                self.out.push(Output::CloseLink { link: id, reason: CloseReason::Duplicate });
+                self.cx.out.push(Output::CloseLink { link: id, reason: CloseReason::Duplicate });
                 return false;
             }
             same_lives = older.neighbour.incarnation == neighbour.incarnation
@@ -193,7 +193,7 @@ impl Broker {
                 && older.neighbour.told_incarnation == neighbour.told_incarnation
                 && older.in_sync();
             cost = self.take_link_away(older_id).filter(|_| same_lives).map(|older| older.cost);
-            self.out.push(Output::CloseLink { link: older_id, reason: CloseReason::Duplicate });
+            self.cx.out.push(Output::CloseLink { link: older_id, reason: CloseReason::Duplicate });
         }
         // A link that replaces one between the same lives keeps its place in the tables: no link goes down for it.
         self.use_link(id, neighbour, same_lives, cost);
@@ -220,7 +220,7 @@ impl Broker {
     /// A connection becomes the link to its neighbour.
     pub(super) fn use_link(&mut self, id: LinkId, neighbour: Neighbour, in_sync: bool, cost: Option<Cost>) {
         let broker = neighbour.broker;
-        let me = (self.identity.id, neighbour.told_incarnation, self.identity.start_nonce);
+        let me = (self.cx.identity.id, neighbour.told_incarnation, self.cx.identity.start_nonce);
         let nonce = link_nonce([me, (broker, neighbour.incarnation, neighbour.start_nonce)]);
         let is_bound = self.mesh.bounded.contains(&broker);
         let mut link = Link::new(neighbour, nonce, in_sync, is_bound);
@@ -247,27 +247,27 @@ impl Broker {
 
     /// Takes in how long something took to the other end and back.
     pub(crate) fn on_round_trip(&mut self, id: LinkId, took: Duration) {
-        let may_change = self.mesh.cost_changed_at.is_none_or(|at| self.now.since(at) >= DAMPING);
-        let Some(link) = self.mesh.links.get_mut(id).filter(|_| self.config.measured) else { return };
-        match link.cost.measure(took, self.now, may_change) {
+        let may_change = self.mesh.cost_changed_at.is_none_or(|at| self.cx.now.since(at) >= DAMPING);
+        let Some(link) = self.mesh.links.get_mut(id).filter(|_| self.cx.config.measured) else { return };
+        match link.cost.measure(took, self.cx.now, may_change) {
             Effect::Same => return,
             Effect::Known => {}
-            Effect::Changed => self.mesh.cost_changed_at = Some(self.now),
+            Effect::Changed => self.mesh.cost_changed_at = Some(self.cx.now),
         }
         self.links_changed();
     }
 
     fn admit(&self, neighbour: &Neighbour) -> Result<(), CloseReason> {
-        if self.config.leaf {
+        if self.cx.config.leaf {
             return Err(CloseReason::Violation(
                 "a leaf broker accepts no links from core brokers, and connects only to its parent".into(),
             ));
         }
-        if neighbour.broker == self.identity.id && neighbour.peer_id == self.identity.peer_id {
+        if neighbour.broker == self.cx.identity.id && neighbour.peer_id == self.cx.identity.peer_id {
             return Err(CloseReason::Oneself);
         }
-        if neighbour.broker == self.identity.id {
-            return Err(clash(self.identity.peer_id.clone(), neighbour));
+        if neighbour.broker == self.cx.identity.id {
+            return Err(clash(self.cx.identity.peer_id.clone(), neighbour));
         }
         if BrokerId::of_peer(&neighbour.peer_id) != neighbour.broker {
             return Err(CloseReason::Violation("the broker id is not the hash of the peer id".into()));
@@ -275,10 +275,10 @@ impl Broker {
         if !accepts_authenticated(neighbour.incarnation) {
             return Err(CloseReason::Violation(not_begun(neighbour.incarnation)));
         }
-        if self.mesh.links.links.len() >= self.config.links {
+        if self.mesh.links.links.len() >= self.cx.config.links {
             return Err(CloseReason::Violation(format!(
                 "this broker has reached its limit of {} links",
-                self.config.links
+                self.cx.config.links
             )));
         }
         match self.mesh.topology.link_state(neighbour.broker) {
@@ -299,7 +299,7 @@ impl Broker {
     }
 
     pub(crate) fn on_offer(&mut self, id: LinkId, held: Vec<Held>, last: bool) -> Result<(), CloseReason> {
-        let capacity = self.config.brokers;
+        let capacity = self.cx.config.brokers;
         let Some(link) = self.mesh.links.get_mut(id) else { return Ok(()) };
         link.offered.extend(held.into_iter().map(|held| (held.origin, (held.links, held.scope))));
         if link.offered.len() > capacity {
@@ -358,7 +358,7 @@ impl Broker {
         if let Some(link) = self.mesh.links.get_mut(link) {
             link.counts.control_sent += 1;
         }
-        self.out.push(Output::Send { link, message });
+        self.cx.out.push(Output::Send { link, message });
     }
 
     /// Sends a message to all neighbours but the one it came from.

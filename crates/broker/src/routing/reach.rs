@@ -34,14 +34,14 @@ impl Broker {
         if !std::mem::take(&mut self.mesh.unsettled.routes) {
             return None;
         }
-        let change = self.mesh.topology.update_routes(self.now);
+        let change = self.mesh.topology.update_routes(self.cx.now);
         for &broker in &change.vanished {
-            self.timers.set(Timer::Unreachable(broker), Some(self.now + self.config.unreachable));
-            self.timers.set(Timer::Purge(broker), Some(self.now + self.config.grace));
+            self.cx.timers.set(Timer::Unreachable(broker), Some(self.cx.now + self.cx.config.unreachable));
+            self.cx.timers.set(Timer::Purge(broker), Some(self.cx.now + self.cx.config.grace));
         }
         for &broker in &change.appeared {
-            self.timers.set(Timer::Unreachable(broker), None);
-            self.timers.set(Timer::Purge(broker), None);
+            self.cx.timers.set(Timer::Unreachable(broker), None);
+            self.cx.timers.set(Timer::Purge(broker), None);
         }
         Some(change)
     }
@@ -65,7 +65,7 @@ impl Broker {
     pub(crate) fn purge(&mut self, broker: BrokerId) {
         self.mesh.topology.purge(broker);
 
-        self.timers.set(Timer::Unreachable(broker), None);
+        self.cx.timers.set(Timer::Unreachable(broker), None);
     }
 
     /// Whether a broker knows streams.
@@ -77,7 +77,7 @@ impl Broker {
     pub(crate) fn path_to(&self, broker: BrokerId) -> Vec<String> {
         let topology = self.mesh.topology();
         let last = topology.route(broker).map(|_| broker);
-        let back = std::iter::successors(last, |&at| topology.before(at)).take_while(|&at| at != self.identity.id);
+        let back = std::iter::successors(last, |&at| topology.before(at)).take_while(|&at| at != self.cx.identity.id);
         let mut path: Vec<String> = back.map(|at| at.to_string()).collect();
         path.reverse();
         path
@@ -85,7 +85,7 @@ impl Broker {
 
     /// Whether everything that matches a filter is within the scope that others know.
     pub(crate) fn has_in_scope(&self, filter: &Filter) -> bool {
-        match self.mesh.topology().scope(self.identity.id) {
+        match self.mesh.topology().scope(self.cx.identity.id) {
             ScopeView::Nobody => false,
             ScopeView::Anything => true,
             ScopeView::Filters(roots) => {
@@ -96,7 +96,7 @@ impl Broker {
 
     /// Whether an event is within the scope that others know.
     pub(crate) fn has_event_in_scope(&self, event: &Event) -> bool {
-        match self.mesh.topology().scope(self.identity.id) {
+        match self.mesh.topology().scope(self.cx.identity.id) {
             ScopeView::Nobody => false,
             ScopeView::Anything => true,
             ScopeView::Filters(roots) => roots.iter().any(|root| root.matches(event)),
@@ -105,6 +105,6 @@ impl Broker {
 
     /// Whether a broker can be a reader. Of leaf brokers' streams, whoever speaks for them is one itself.
     pub(crate) fn reads_streams(&self, broker: BrokerId) -> bool {
-        broker == self.identity.id || self.knows_streams(broker)
+        broker == self.cx.identity.id || self.knows_streams(broker)
     }
 }

@@ -32,14 +32,14 @@ impl Broker {
             self.use_link(link, neighbour, true, None);
         }
         (self.mesh.starting, self.mesh.peers_tried) = (false, true);
-        self.timers.set(Timer::Started, None);
+        self.cx.timers.set(Timer::Started, None);
         self.renew_link_state();
-        self.mesh.topology.link_state(self.identity.id)
+        self.mesh.topology.link_state(self.cx.identity.id)
     }
 
     /// See [`Broker::know_settled`](crate::Broker::know_settled).
     pub(crate) fn know_members(&mut self, members: &Members) {
-        self.mesh.topology.begin(members.0.clone(), self.now);
+        self.mesh.topology.begin(members.0.clone(), self.cx.now);
         (self.mesh.unsettled.links, self.mesh.unsettled.routes) = (false, false);
     }
 }

@@ -9,9 +9,9 @@ use crate::context::Timer;
 impl Broker {
     /// Begins with oneself alone.
     pub(crate) fn begin_start(&mut self) {
-        self.timers.set(Timer::Started, Some(self.now + self.config.starting));
+        self.cx.timers.set(Timer::Started, Some(self.cx.now + self.cx.config.starting));
         self.renew_link_state();
-        self.mesh.topology.update_routes(self.now);
+        self.mesh.topology.update_routes(self.cx.now);
     }
 
     /// Every configured peer has been dialled.
@@ -30,7 +30,7 @@ impl Broker {
     pub(crate) fn leave_start_phase(&mut self) -> bool {
         let was_starting = std::mem::take(&mut self.mesh.starting);
         if was_starting {
-            self.timers.set(Timer::Started, None);
+            self.cx.timers.set(Timer::Started, None);
             self.links_changed();
         }
         was_starting

@@ -138,18 +138,18 @@ impl Streams {
 impl Broker {
     /// Whether some durable subscriptions are older than this run of the broker.
     fn has_subscriptions_from_earlier_runs(&self) -> bool {
-        self.interested_since() > self.now.since(self.began)
+        self.interested_since() > self.cx.now.since(self.cx.began)
     }
 
     /// The own durable events are in the log up to a position.
     pub(crate) fn go_on_behind(&mut self, stored: Position) {
-        let (own, running) = (self.own(Stream::Durable), self.running());
+        let (own, running) = (self.cx.own(Stream::Durable), self.cx.running());
         self.streams.sources[own].gone = Some((stored, running));
     }
 
     /// Offers this broker's durable stream even if the log has no event of it, so that its readers get a gap.
     pub(crate) fn resume_own_stream(&mut self) {
-        let own = self.own(Stream::Durable);
+        let own = self.cx.own(Stream::Durable);
         if self.streams.sources[own].gone.is_none() {
             self.go_on_behind(self.last_stored());
             self.move_past_log_gaps();
@@ -162,7 +162,7 @@ impl Broker {
     pub(crate) fn on_parcel(&mut self, id: EventId, StreamEnvelope { stream, named, parcel }: StreamEnvelope) {
         let from = id.origin;
         let theirs = (named.unwrap_or(from), stream);
-        let asked = (named.unwrap_or(self.identity.id), stream);
+        let asked = (named.unwrap_or(self.cx.identity.id), stream);
         let is_asked = matches!(parcel, Parcel::Ask { .. } | Parcel::Taken { .. } | Parcel::Replay { .. });
         if is_asked && named.is_some() && self.streams.sources[asked].gone.is_none() {
             if let Parcel::Ask { invitation, .. } = parcel {
@@ -170,7 +170,7 @@ impl Broker {
             }
             return;
         }
-        if matches!(parcel, Parcel::Ask { .. }) && asked == self.own(Stream::Durable) {
+        if matches!(parcel, Parcel::Ask { .. }) && asked == self.cx.own(Stream::Durable) {
             // The reader knows a stream that this log does not: it was restored from before the stream's first event.
             self.resume_own_stream();
         }
@@ -194,7 +194,7 @@ impl Broker {
             | Parcel::Missing { .. }
             | Parcel::Relay(_)
             | Parcel::RelayTaken { .. }
-            | Parcel::RelayStatus { .. } => self.counters.strays += 1,
+            | Parcel::RelayStatus { .. } => self.cx.counters.strays += 1,
         }
     }
 
@@ -207,13 +207,13 @@ impl Broker {
             reading.asks() && in_reach(&speaker) && publishes(speaker)
         };
         let asking = self.streams.readings.iter().filter(asking).count() as u64;
-        let [reliable, durable] = Stream::ALL.map(|stream| self.streams.sources[self.own(stream)].status(in_reach));
+        let [reliable, durable] = Stream::ALL.map(|stream| self.streams.sources[self.cx.own(stream)].status(in_reach));
         ReliableStatus { asking, behind: reliable.behind + durable.behind, ..reliable }
     }
 
     /// Sends something that is no new event to one broker, if there is a path; who lacks it asks.
     fn send_parcel(&mut self, to: BrokerId, origin: Origin, parcel: &Parcel) {
-        let id = self.frame_id();
+        let id = self.cx.frame_id();
         self.send_to_one(to, id, origin, parcel);
     }
 
@@ -222,9 +222,9 @@ impl Broker {
             self.send_stream_frame_up(id, parcel.to_bytes(stream, Some(to)));
             return;
         }
-        let leaf = (source != self.identity.id && source != to).then_some(source);
+        let leaf = (source != self.cx.identity.id && source != to).then_some(source);
         let body = parcel.to_bytes(stream, leaf);
-        if to == self.identity.id {
+        if to == self.cx.identity.id {
             self.streams.below.loopback.push_back((id, body));
         } else if self.mesh.topology().route(to).is_some() {
             self.send_to(smallvec![to], id, body);

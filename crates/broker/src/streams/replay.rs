@@ -174,7 +174,7 @@ impl Broker {
         (since, after): (Duration, Vec<(BrokerId, Position)>),
     ) -> Arc<Filter> {
         let filter = Arc::new(filter);
-        let id = self.new_subscription_id();
+        let id = self.cx.new_subscription_id();
         let replaced = self.streams.replays.wanted.insert(id, key.clone(), &filter);
         // A leaf's own interest covers its feed. A relay must not go live before the sources know its filter.
         if !target.is_feed() {
@@ -188,7 +188,7 @@ impl Broker {
             sources.remove(&leaf);
         }
         let relay = self.uplink.is_some().then(|| {
-            let others = sources.extract_if(.., |source, _| *source != self.identity.id);
+            let others = sources.extract_if(.., |source, _| *source != self.cx.identity.id);
             let positions = others.map(|(source, progress)| (source, progress.reached));
             Relay::after(positions.filter(|(_, at)| *at != Position::default()).collect())
         });
@@ -197,7 +197,7 @@ impl Broker {
             relay,
             filter: filter.clone(),
             since: since.min(FOREVER),
-            placed: self.now,
+            placed: self.cx.now,
             sources,
             window: Window::default(),
             handed: 0,
@@ -213,11 +213,11 @@ impl Broker {
 
     /// The brokers that have published durable events, as far as is known here.
     pub(super) fn durable_sources(&self) -> impl Iterator<Item = BrokerId> {
-        let own = self.streams.sources[self.own(Stream::Durable)].gone.map(|_| self.identity.id);
+        let own = self.streams.sources[self.cx.own(Stream::Durable)].gone.map(|_| self.cx.identity.id);
         let others = self.streams.readings.keys().filter(|(_, stream)| *stream == Stream::Durable);
         let is_unmet = |source: &BrokerId| !self.streams.readings.contains_key(&(*source, Stream::Durable));
         let others = others.map(|(source, _)| *source).chain(self.remembered_sources().filter(is_unmet));
-        own.into_iter().chain(others.filter(|source| *source != self.identity.id))
+        own.into_iter().chain(others.filter(|source| *source != self.cx.identity.id))
     }
 
     /// A source that was not known has durable events.
@@ -245,7 +245,7 @@ impl Broker {
 
     fn is_in_reach(&self, source: BrokerId) -> bool {
         let speaker = self.speaker_for((source, Stream::Durable));
-        if speaker != self.identity.id {
+        if speaker != self.cx.identity.id {
             return self.mesh.topology().route(speaker).is_some();
         }
         // A leaf broker's stream may still have to be offered here.
@@ -260,7 +260,7 @@ impl Broker {
         let Some(replay) = replays.replays.get_mut(key).filter(|replay| may_ask && replay.window.has_room()) else {
             return;
         };
-        let (window, is_feed) = (replay.reaches_back(self.now), replay.target.is_feed());
+        let (window, is_feed) = (replay.reaches_back(self.cx.now), replay.target.is_feed());
         let filter = replay.filter.clone();
         let needs_barrier = speaker != source && !is_feed && !replay.is_caught_up;
         let idle = |it: &&mut Progress| !it.is_live && it.question.is_none();
@@ -271,17 +271,17 @@ impl Broker {
         let (number, again) = (replays.asked, progress.again.advance());
         progress.barrier = match progress.barrier {
             _ if !needs_barrier => Barrier::Done,
-            Barrier::NotSent => Barrier::Sent(self.now),
+            Barrier::NotSent => Barrier::Sent(self.cx.now),
             unchanged => unchanged,
         };
         let after = if progress.barrier == Barrier::Done { progress.reached } else { barrier(number) };
 
-        self.timers.set(Timer::Replay(number), Some(self.now + again));
+        self.cx.timers.set(Timer::Replay(number), Some(self.cx.now + again));
         // The source measures the window from the question's arrival, which is within `again` if the answer counts.
         // Events that the margin adds are skipped here.
-        let since = if is_feed || source == self.identity.id { window } else { window + again };
-        let question = Position { incarnation: self.identity.incarnation, number };
-        match speaker == self.identity.id {
+        let since = if is_feed || source == self.cx.identity.id { window } else { window + again };
+        let question = Position { incarnation: self.cx.identity.incarnation, number };
+        match speaker == self.cx.identity.id {
             true => self.answer_replay((speaker, origin), question, (after, since), filter),
             false => self.send_parcel(speaker, origin, &Parcel::Replay { question, after, since, filter }),
         }
@@ -305,7 +305,7 @@ impl Broker {
     fn expire_barrier(&mut self, key: &Key, source: BrokerId) {
         let progress = self.streams.replays.replays.get_mut(key).and_then(|replay| replay.sources.get_mut(&source));
         if let Some(progress) = progress
-            && matches!(progress.barrier, Barrier::Sent(at) if self.now.since(at) >= self.config.subscribe_wait)
+            && matches!(progress.barrier, Barrier::Sent(at) if self.cx.now.since(at) >= self.cx.config.subscribe_wait)
         {
             progress.barrier = Barrier::Done;
             self.tell_unreachable(key, source);
@@ -313,7 +313,7 @@ impl Broker {
     }
 
     fn close_question(&mut self, question: u64) -> Option<(Key, BrokerId)> {
-        self.timers.set(Timer::Replay(question), None);
+        self.cx.timers.set(Timer::Replay(question), None);
         let (key, source) = self.streams.replays.questions.remove(&question)?;
         let progress = self.streams.replays.replays.get_mut(&key)?.sources.get_mut(&source)?;
         progress.question = None;
@@ -324,14 +324,15 @@ impl Broker {
     pub(super) fn on_replayed(&mut self, step: Step) {
         let Position { incarnation, number } = step.question;
         let replays = &mut self.streams.replays;
-        let Some((key, source)) = replays.questions.get(&number).filter(|_| incarnation == self.identity.incarnation)
+        let Some((key, source)) =
+            replays.questions.get(&number).filter(|_| incarnation == self.cx.identity.incarnation)
         else {
             return;
         };
         let (key, source) = (key.clone(), *source);
         let Some(replay) = replays.replays.get_mut(&key) else { return };
         // No wall clock decides what durable subscriptions get.
-        let window = if replay.target.is_feed() { Duration::MAX } else { replay.reaches_back(self.now) };
+        let window = if replay.target.is_feed() { Duration::MAX } else { replay.reaches_back(self.cx.now) };
         let Some(progress) = replay.sources.get_mut(&source) else { return };
         if progress.barrier != Barrier::Done {
             if matches!(step.then, Then::More | Then::Live) {
@@ -360,7 +361,7 @@ impl Broker {
                 self.tell_gap_back(&key, before, id);
             } else if step.event.is_empty() {
                 self.send_mark(&key, id, Duration::ZERO);
-            } else if let Ok(event) = Event::from_bytes(step.event, &self.config.limits)
+            } else if let Ok(event) = Event::from_bytes(step.event, &self.cx.config.limits)
                 && self.lets_in(self.speaker_for((source, Stream::Durable)), &event)
             {
                 self.hand_back(&key, id, &event, (true, age));
@@ -385,7 +386,7 @@ impl Broker {
                 (progress.is_before_window, progress.is_reported) = (false, false);
             }
             if is_all && !progress.is_live {
-                return self.timers.set(Timer::Replay(question), Some(self.now + progress.again.delay()));
+                return self.cx.timers.set(Timer::Replay(question), Some(self.cx.now + progress.again.delay()));
             }
             self.close_question(question);
             self.ask_back(key, source);
@@ -400,7 +401,7 @@ impl Broker {
         if replay.sources.iter().any(lags) || replay.relay.as_ref().is_some_and(|relay| !relay.is_done) {
             return;
         }
-        if self.now < replay.placed + self.config.subscribe_wait && self.may_discover_sources() {
+        if self.cx.now < replay.placed + self.cx.config.subscribe_wait && self.may_discover_sources() {
             return self.check_replay_soon(key);
         }
         // Durable subscriptions wait for a source until it is given up.
@@ -416,7 +417,7 @@ impl Broker {
             replay.is_caught_up = true;
         }
         match target {
-            Target::Client => self.out.push(Output::CaughtUp { client: key.0, name: key.1.clone() }),
+            Target::Client => self.cx.out.push(Output::CaughtUp { client: key.0, name: key.1.clone() }),
             Target::Feed(leaf, _) => self.send_mark(key, event_id(leaf, Position::default()), Duration::ZERO),
             Target::Relay(..) => self.send_relay_status(key, true),
         }
@@ -424,7 +425,7 @@ impl Broker {
 
     pub(super) fn check_replay_soon(&mut self, key: &Key) {
         self.streams.replays.waiting.insert(key.clone());
-        self.timers.start(Timer::Replays, self.now + CHECK_INTERVAL);
+        self.cx.timers.start(Timer::Replays, self.cx.now + CHECK_INTERVAL);
     }
 
     /// Checks the replays that have not caught up, because a source may have become unreachable.
@@ -459,13 +460,13 @@ impl Broker {
     pub(super) fn count_dropped(&mut self, key: &Key, events: u64) {
         let Some(replay) = self.streams.replays.replays.get_mut(key) else { return };
         replay.dropped += events;
-        self.counters.lost_overflow += events;
+        self.cx.counters.lost_overflow += events;
         self.check_replay_soon(key);
     }
 
     fn report_replay_drops(&mut self, client: ClientId, events: u64) {
         if events > 0 && !self.is_backfill(client) {
-            self.emit(OutputExt::Dropped { client, events });
+            self.cx.emit(OutputExt::Dropped { client, events });
         }
     }
 
@@ -535,9 +536,9 @@ impl Broker {
             });
         }
         let at = replay.hand(key, event.len());
-        self.counters.delivered += 1;
+        self.cx.counters.delivered += 1;
         let delivery = Delivery { id, event, subscriptions: [key.1.clone()].into() };
-        self.out.push(Output::DeliverDurably { client: key.0, at, delivery, durable, age: age.total(), tries: 0 });
+        self.cx.out.push(Output::DeliverDurably { client: key.0, at, delivery, durable, age: age.total(), tries: 0 });
     }
 
     /// Sends the next numbered message of a feed or relay. Does nothing for the replay of a client.
@@ -596,7 +597,7 @@ impl Broker {
         let replays = self.streams.replays.replays.iter();
         let concerned = replays.filter(|(_, replay)| replay.target == Target::Client && replay.placed <= latest);
         let clients: BTreeSet<ClientId> = concerned.map(|((client, _), _)| *client).collect();
-        self.out.extend(clients.iter().map(|&client| Output::Gap { client, gap }));
+        self.cx.out.extend(clients.iter().map(|&client| Output::Gap { client, gap }));
         !clients.is_empty()
     }
 
@@ -616,7 +617,7 @@ impl Broker {
         let (reached, nowhere) = (progress.reached, Position::default());
         match replay.target {
             Target::Client => {
-                self.out.push(Output::Gap { client: key.0, gap: Gap::unreachable(event_id(source, reached)) });
+                self.cx.out.push(Output::Gap { client: key.0, gap: Gap::unreachable(event_id(source, reached)) });
             }
             // A leaf of release 0.1.1 would misread the mark for a source of which it has no position.
             Target::Feed(..) if reached == nowhere => return false,
@@ -635,8 +636,8 @@ impl Broker {
             return self.send_to_feed(key, until, 0, |feed, number| Parcel::Missing { feed, number, after });
         }
         // A time window that merely starts before retention is not a loss for the operator.
-        self.counters.gaps += u64::from(after != Position::default());
-        self.out.push(Output::Gap { client: key.0, gap: gap_between(until.origin, after, until.into()) });
+        self.cx.counters.gaps += u64::from(after != Position::default());
+        self.cx.out.push(Output::Gap { client: key.0, gap: gap_between(until.origin, after, until.into()) });
     }
 
     /// The client has dealt with what it got up to a position, and has room for more. False if there is no such subscription.
@@ -667,7 +668,7 @@ impl Broker {
         }
         for question in replay.sources.into_values().filter_map(|progress| progress.question) {
             self.streams.replays.questions.remove(&question);
-            self.timers.set(Timer::Replay(question), None);
+            self.cx.timers.set(Timer::Replay(question), None);
         }
     }
 

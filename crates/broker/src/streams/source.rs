@@ -27,7 +27,7 @@ const BACKLOG_TIMEOUT: Duration = Duration::from_secs(30);
 #[derive(Clone, Debug)]
 pub(super) struct Kept {
     pub(super) at: Position,
-    /// In the broker's [running time](Broker::running).
+    /// In the broker's [running time](Context::running).
     pub(super) published: Time,
     /// The time that the event waited at its leaf broker before `published`.
     pub(super) delay: Duration,
@@ -225,14 +225,14 @@ impl Source {
 impl Broker {
     /// Whether events are kept for readers: then nothing of the scope that they need is given up.
     pub(crate) fn keeps_stream(&self) -> bool {
-        let [reliable, durable] = Stream::ALL.map(|stream| &self.streams.sources[self.own(stream)]);
+        let [reliable, durable] = Stream::ALL.map(|stream| &self.streams.sources[self.cx.own(stream)]);
         !reliable.events.is_empty() || durable.gone.is_some()
     }
 
     /// The position up to which a broker has all durable events of this one that it wants, if it reads them live.
     /// That is the highest possible position if it lacks nothing.
     pub(crate) fn progress_of(&self, broker: BrokerId) -> Option<Position> {
-        let source = &self.streams.sources[self.own(Stream::Durable)];
+        let source = &self.streams.sources[self.cx.own(Stream::Durable)];
         let reader = source.readers.get(&broker).filter(|reader| reader.standing == Standing::Live)?;
         self.mesh.topology().route(broker)?;
         Some(if reader.is_due() { reader.taken } else { Position { incarnation: u64::MAX, number: u64::MAX } })
@@ -241,18 +241,18 @@ impl Broker {
     /// Whether a known reader may still need durable events of this broker at or before a position. A reader is known
     /// until it has been unreachable for [`Config::grace`](crate::Config).
     pub(crate) fn has_reader_before(&self, upto: Position) -> bool {
-        let source = &self.streams.sources[self.own(Stream::Durable)];
+        let source = &self.streams.sources[self.cx.own(Stream::Durable)];
         let upto = upto.min(source.head());
         if self.uplink.is_some() {
             let (needed, expires) = source.backlog;
-            return source.sent_up < upto || (needed < upto && self.now < expires);
+            return source.sent_up < upto || (needed < upto && self.cx.now < expires);
         }
         source.readers.values().any(|reader| reader.is_due() && reader.taken < upto)
     }
 
     /// Makes room for a reliable event by forgetting what all readers in reach have taken. False if that is not enough.
     pub(crate) fn make_room(&mut self, event: &Event) -> bool {
-        let (own, most) = (self.own(Stream::Reliable), self.config.stream_bytes);
+        let (own, most) = (self.cx.own(Stream::Reliable), self.cx.config.stream_bytes);
         while self.streams.sources[own].bytes + event.as_bytes().len() > most {
             let source = &self.streams.sources[own];
             let Some(oldest) = source.events.front().map(|kept| kept.at) else { return true };
@@ -271,14 +271,14 @@ impl Broker {
     /// Readers have been waited for long enough: all that is kept may go for what comes. So one that never takes anything
     /// holds publishers up once, not with each event.
     pub(crate) fn stop_waiting_for_readers(&mut self) {
-        let own = self.own(Stream::Reliable);
+        let own = self.cx.own(Stream::Reliable);
         let source = &mut self.streams.sources[own];
         source.taken = source.head();
     }
 
     /// Up to where all readers in reach have taken what is for them of the reliable events.
     fn taken_by_all(&self) -> Position {
-        let source = &self.streams.sources[self.own(Stream::Reliable)];
+        let source = &self.streams.sources[self.cx.own(Stream::Reliable)];
         let in_reach = source.readers.iter().filter(|(broker, _)| self.mesh.topology().route(**broker).is_some());
         let taken = in_reach.map(|(_, reader)| if reader.is_due() { reader.taken } else { source.head() });
         taken.min().unwrap_or(source.head())
@@ -287,7 +287,7 @@ impl Broker {
     /// Keeps an event that has just been published, whatever must go for it, and sends it to the live readers that want
     /// it. To brokers that do not know streams it goes as any event. Says to how many it went.
     pub(crate) fn publish_in_stream(&mut self, stream: Stream, id: EventId, event: &Event) -> usize {
-        let own = self.own(stream);
+        let own = self.cx.own(stream);
         if self.streams.sources[own].gone.is_none() {
             self.begin_stream(stream);
         }
@@ -300,9 +300,9 @@ impl Broker {
 
     /// Keeps an event of a stream for those who will ask for it.
     pub(super) fn keep(&mut self, origin: Origin, id: EventId, event: &Event) {
-        let (published, bytes) = (self.running(), event.as_bytes().len());
+        let (published, bytes) = (self.cx.running(), event.as_bytes().len());
         let source = &mut self.streams.sources[origin];
-        let most = if source.life.is_some() { OF_A_LEAF } else { self.config.stream_bytes };
+        let most = if source.life.is_some() { OF_A_LEAF } else { self.cx.config.stream_bytes };
         while source.bytes + bytes > most && !source.events.is_empty() {
             source.forget_oldest();
         }
@@ -312,18 +312,18 @@ impl Broker {
         let source = &mut self.streams.sources[origin];
         source.bytes += bytes;
         // A durable event has had its own memory since it was to be stored.
-        let has_own = origin == (self.identity.id, Stream::Durable);
+        let has_own = origin == (self.cx.identity.id, Stream::Durable);
         let event = if has_own { event.clone() } else { event.unshared() };
         let delay = source.delay_of(id.into());
         source.events.push_back(Kept { at: id.into(), published, delay, event });
-        self.timers.start(Timer::Keep(origin), self.now + self.config.stream_age / 2);
+        self.cx.timers.start(Timer::Keep(origin), self.cx.now + self.cx.config.stream_age / 2);
     }
 
     /// The first event of the own stream is published: others are invited.
     fn begin_stream(&mut self, stream: Stream) {
-        let own = self.own(stream);
-        let beginning = Position { incarnation: self.identity.incarnation, number: 0 };
-        self.streams.sources[own].gone = Some((beginning, self.running()));
+        let own = self.cx.own(stream);
+        let beginning = Position { incarnation: self.cx.identity.incarnation, number: 0 };
+        self.streams.sources[own].gone = Some((beginning, self.cx.running()));
         self.invite_all(own);
     }
 
@@ -338,10 +338,10 @@ impl Broker {
             false => self.streams.sources[origin].readers.keys().copied().collect(),
             true => self.interests.silent().collect(),
         };
-        for broker in silent.into_iter().filter(|broker| *broker != self.identity.id) {
+        for broker in silent.into_iter().filter(|broker| *broker != self.cx.identity.id) {
             if let Some(reader) = self.streams.sources[origin].readers.get_mut(&broker) {
                 reader.leave_behind();
-                self.streams.reminders.start((broker, origin), self.now + INITIAL_RETRY_DELAY);
+                self.streams.reminders.start((broker, origin), self.cx.now + INITIAL_RETRY_DELAY);
             }
         }
     }
@@ -351,8 +351,8 @@ impl Broker {
         self.leave_the_silent_behind(origin, event);
         let wanted = self.interests.interested(event).iter().map(|owner| BrokerId(owner.0));
         let mut wanted: SmallVec<[BrokerId; 4]> = wanted.collect();
-        if origin.0 != self.identity.id {
-            wanted.push(self.identity.id);
+        if origin.0 != self.cx.identity.id {
+            wanted.push(self.cx.identity.id);
         }
         let mut plain = SmallVec::new();
         for &broker in &wanted {
@@ -370,7 +370,7 @@ impl Broker {
                 }
                 let parcel = Parcel::Live { previous, event: event.as_bytes().clone() };
                 self.send_to_one(broker, id, origin, &parcel);
-                self.streams.reminders.start((broker, origin), self.now + INITIAL_RETRY_DELAY);
+                self.streams.reminders.start((broker, origin), self.cx.now + INITIAL_RETRY_DELAY);
             }
         }
         if !plain.is_empty() {
@@ -387,12 +387,12 @@ impl Broker {
 
     pub(super) fn invite_to(&mut self, origin: Origin, broker: BrokerId) {
         let has_begun = self.streams.sources[origin].gone.is_some();
-        let is_known = broker == self.identity.id || self.is_known_what_wants(broker);
+        let is_known = broker == self.cx.identity.id || self.is_known_what_wants(broker);
         if !has_begun || !is_known || !self.reads_streams(broker) {
             return;
         }
         let source = &mut self.streams.sources[origin];
-        let incarnation = source.life.unwrap_or(self.identity.incarnation);
+        let incarnation = source.life.unwrap_or(self.cx.identity.incarnation);
         if !source.readers.contains_key(&broker) {
             source.invited += 1;
             source.readers.insert(broker, Reader::new(Position { incarnation, number: source.invited }));
@@ -416,8 +416,8 @@ impl Broker {
         let origins: SmallVec<[Origin; 2]> = self.streams.sources.origins().collect();
         for origin in origins {
             self.forget_readers_of(origin);
-            if origin.0 != self.identity.id {
-                self.invite_to(origin, self.identity.id);
+            if origin.0 != self.cx.identity.id {
+                self.invite_to(origin, self.cx.identity.id);
             }
         }
     }
@@ -430,7 +430,7 @@ impl Broker {
 
     /// Repeats what readers have not taken or not answered, if it is time.
     pub(crate) fn remind_readers(&mut self) {
-        while let Some((broker, origin)) = self.streams.reminders.pop(self.now) {
+        while let Some((broker, origin)) = self.streams.reminders.pop(self.cx.now) {
             self.on_reminder_due(broker, origin);
         }
     }
@@ -441,7 +441,7 @@ impl Broker {
         if reader.standing == Standing::Live && reader.taken > reader.reminded {
             reader.reminded = reader.taken;
             reader.again = Backoff::INITIAL;
-            self.streams.reminders.start((broker, origin), self.now + INITIAL_RETRY_DELAY);
+            self.streams.reminders.start((broker, origin), self.cx.now + INITIAL_RETRY_DELAY);
         } else {
             self.remind(origin, broker);
         }
@@ -459,7 +459,7 @@ impl Broker {
             Standing::Live => step(Then::On),
         };
         let again = reader.again.advance();
-        self.streams.reminders.set((broker, origin), Some(self.now + again));
+        self.streams.reminders.set((broker, origin), Some(self.cx.now + again));
         self.send_parcel(broker, origin, &parcel);
     }
 
@@ -474,13 +474,13 @@ impl Broker {
     /// Half the time that events are kept is over: what is older than that time is forgotten.
     pub(crate) fn on_keep_due(&mut self, origin: Origin) {
         self.tell_the_quiet(origin);
-        let (age, now) = (self.config.stream_age, self.running());
+        let (age, now) = (self.cx.config.stream_age, self.cx.running());
         let source = &mut self.streams.sources[origin];
         while source.events.front().is_some_and(|kept| now.since(kept.published) >= age) {
             source.forget_oldest();
         }
         if !source.events.is_empty() {
-            self.timers.set(Timer::Keep(origin), Some(self.now + age / 2));
+            self.cx.timers.set(Timer::Keep(origin), Some(self.cx.now + age / 2));
         }
     }
 
@@ -497,7 +497,7 @@ impl Broker {
             let (question, previous) = (reader.question, reader.sent);
             reader.sent(upto, 0);
             let step = Step { question, previous, at: upto, age: Duration::ZERO, then: Then::On, event: Bytes::new() };
-            self.streams.reminders.start((broker, origin), self.now + INITIAL_RETRY_DELAY);
+            self.streams.reminders.start((broker, origin), self.cx.now + INITIAL_RETRY_DELAY);
             self.send_parcel(broker, origin, &Parcel::Step(step));
         }
     }

@@ -43,16 +43,16 @@ impl Broker {
     ) -> Reached {
         self.interests.observe(event);
         let from = from.or_else(|| self.link_to_source(id.origin));
-        let before = self.out.len();
-        let mut leaves = self.clients.deliver(id, event, latest, &mut self.out);
-        let mut reached = Reached { clients: self.out.len() - before, ..Reached::default() };
-        self.counters.delivered += reached.clients as u64;
+        let before = self.cx.out.len();
+        let mut leaves = self.clients.deliver(id, event, latest, &mut self.cx.out);
+        let mut reached = Reached { clients: self.cx.out.len() - before, ..Reached::default() };
+        self.cx.counters.delivered += reached.clients as u64;
         if leaves.is_empty() {
             return reached;
         }
         // What a leaf wanted that is gone may still be there.
         leaves.retain(|&link| Some(link) != from && self.leaves.has_link(link));
-        self.counters.forwarded += leaves.len() as u64;
+        self.cx.counters.forwarded += leaves.len() as u64;
         for link in leaves {
             let Some(leaf) = self.leaves.count_event_sent(link) else { continue };
             reached.leaves.add(leaf.0);
@@ -61,7 +61,7 @@ impl Broker {
                 _ => event.as_bytes().clone(),
             };
             let frame = EventFrame { hop_limit: 0, destinations: smallvec![leaf], id, event };
-            self.out.push(Output::Forward { link, frame });
+            self.cx.out.push(Output::Forward { link, frame });
         }
         reached
     }

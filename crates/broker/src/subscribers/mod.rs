@@ -205,7 +205,7 @@ impl Broker {
 
     /// A client is known from its first command at the latest.
     pub(crate) fn admit_client(&mut self, client: ClientId) -> Result<(), Refusal> {
-        let limit = self.config.clients;
+        let limit = self.cx.config.clients;
         if !self.clients.clients.contains_key(&client) && self.clients.count() >= limit {
             return Err(Refusal::Limit { what: "clients of this broker".into(), limit: limit as u64 });
         }
@@ -223,7 +223,7 @@ impl Broker {
         let names = client.names() + usize::from(replaced.is_none());
         let [weight, of_all] = [client.weight, self.clients.weight].map(|weight| weight + more - less);
         for (what, found, limit) in [
-            ("subscriptions and advertisements of one client", names, self.config.names_per_client),
+            ("subscriptions and advertisements of one client", names, self.cx.config.names_per_client),
             ("bytes of one client's long filters", weight, LONG),
             ("bytes of all clients' long filters", of_all, LONG_OF_ALL),
         ] {
@@ -239,10 +239,10 @@ impl Broker {
         let replaced = self.clients.clients[&id].subscriptions.get(&name, &self.clients.subscribers);
         let replaced = replaced.map(|place| self.clients.subscribers[place].filter.clone());
         if let Err(refusal) = self.admit_filter(id, &filter, replaced.as_ref()) {
-            return self.refuse(id, request, refusal);
+            return self.cx.refuse(id, request, refusal);
         }
         let filter = Arc::new(filter);
-        let roots = self.clients.insert_subscription(id, &name, &filter, self.now, &mut self.interests);
+        let roots = self.clients.insert_subscription(id, &name, &filter, self.cx.now, &mut self.interests);
         self.clients_interest_changed(&roots);
         self.ask_again_if_partial();
         self.await_force(Asker::Client(id, request), filter);
@@ -263,10 +263,10 @@ impl Broker {
     pub(crate) fn on_advertise(&mut self, id: ClientId, request: RequestId, name: Arc<str>, filter: Filter) {
         let replaced = self.clients.clients[&id].advertisements.get(&name).map(|(_, filter)| Arc::clone(filter));
         if let Err(refusal) = self.admit_filter(id, &filter, replaced.as_deref()) {
-            return self.refuse(id, request, refusal);
+            return self.cx.refuse(id, request, refusal);
         }
-        self.ids.last_filter += 1;
-        let (number, filter) = (self.ids.last_filter, Arc::new(filter));
+        self.cx.ids.last_filter += 1;
+        let (number, filter) = (self.cx.ids.last_filter, Arc::new(filter));
         let client = self.clients.clients.entry(id).or_default();
         let replaced = client.advertisements.insert(name, (number, filter.clone()));
         let published_anything = std::mem::take(&mut client.publishes_anything);
@@ -283,7 +283,7 @@ impl Broker {
     pub(crate) fn on_unadvertise(&mut self, id: ClientId, request: RequestId, name: Arc<str>) {
         let advertisements = self.clients.clients.get_mut(&id).map(|client| &mut client.advertisements);
         let Some((number, filter)) = advertisements.and_then(|advertisements| advertisements.remove(&name)) else {
-            return self.refuse(id, request, Refusal::UnknownName { name });
+            return self.cx.refuse(id, request, Refusal::UnknownName { name });
         };
         self.clients.weigh(id, 0, weight_of(&filter));
         if self.clients.clients[&id].has_published {
@@ -291,7 +291,7 @@ impl Broker {
         } else {
             self.drop_advertisement(number, filter.conjunctions());
         }
-        self.out.push(Output::Reply { client: id, request, reply: Reply::Withdrawn });
+        self.cx.out.push(Output::Reply { client: id, request, reply: Reply::Withdrawn });
     }
 
     /// Whether a client may publish this event; if so the scope allows for it from now on.

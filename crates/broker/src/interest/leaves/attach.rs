@@ -18,8 +18,8 @@ const MAX_DETACHES: usize = 64;
 impl Broker {
     /// A leaf has dialled; it is taken in when it asks for it.
     pub(crate) fn on_leaf_up(&mut self, link: LinkId, neighbour: Neighbour) {
-        let limit = self.config.leaves;
-        let reason = if neighbour.broker == self.identity.id {
+        let limit = self.cx.config.leaves;
+        let reason = if neighbour.broker == self.cx.identity.id {
             CloseReason::Oneself
         } else if BrokerId::of_peer(&neighbour.peer_id) != neighbour.broker {
             CloseReason::Violation("the broker id is not the hash of the peer id".into())
@@ -47,7 +47,7 @@ impl Broker {
             self.leaves.by_link.insert(link, leaf);
             return;
         };
-        self.out.push(Output::CloseLink { link, reason });
+        self.cx.out.push(Output::CloseLink { link, reason });
     }
 
     /// Counts a message from a leaf, and checks that the leaf attaches first and only once.
@@ -85,15 +85,15 @@ impl Broker {
             Detach { leaf: leaf.id, incarnation: leaf.incarnation, epoch: attach.epoch, path: attach.previous };
         self.leaves.attached.insert(detach.leaf, link);
         self.send_to_leaf(link, LeafMessage::Path(self.live_path()));
-        detach.path.first().is_some_and(|&old| old != self.identity.id).then_some(detach)
+        detach.path.first().is_some_and(|&old| old != self.cx.identity.id).then_some(detach)
     }
 
     /// The own path to the core, oneself first; empty if there is none.
     fn live_path(&self) -> Vec<BrokerId> {
         match &self.uplink {
-            None => vec![self.identity.id],
+            None => vec![self.cx.identity.id],
             Some(uplink) if uplink.path().is_empty() => Vec::new(),
-            Some(uplink) => [&[self.identity.id], uplink.path()].concat(),
+            Some(uplink) => [&[self.cx.identity.id], uplink.path()].concat(),
         }
     }
 
@@ -119,7 +119,7 @@ impl Broker {
     /// Forwards the notice of a leaf's move: up until it meets the old path, or across the core to the end of that path,
     /// and then down along it.
     pub(crate) fn forward_detach(&mut self, detach: Detach, from_below: bool) {
-        match detach.path.iter().position(|&broker| broker == self.identity.id) {
+        match detach.path.iter().position(|&broker| broker == self.cx.identity.id) {
             Some(0) => {}
             Some(place) => {
                 if let Some(link) = self.leaves.to(detach.path[place - 1]) {

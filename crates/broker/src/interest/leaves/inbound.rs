@@ -43,9 +43,9 @@ impl Broker {
     pub(crate) fn on_leaf_interest(&mut self, link: LinkId, interest: Interest) -> Option<LeafUpdate> {
         let Interest { scope_version, part } = interest;
         let step = part.version;
-        let limit = self.config.filters_per_broker;
+        let limit = self.cx.config.filters_per_broker;
         let Leaf { interest: received, filters, .. } = self.leaves.by_link.get_mut(&link)?;
-        let last_id = &mut self.ids.last_filter;
+        let last_id = &mut self.cx.ids.last_filter;
         let (taken, changes) =
             received.take(scope_version, part, limit, |step| (filters.change(step, last_id), filters.len()));
         let is_right = taken == Taken::Part || received.right;
@@ -72,8 +72,8 @@ impl Broker {
     }
 
     pub(crate) fn on_leaf_scope(&mut self, link: LinkId, version: u64, scope: &Scope) -> Result<(), CloseReason> {
-        self.ids.last_filter += 1;
-        let number = self.ids.last_filter;
+        self.cx.ids.last_filter += 1;
+        let number = self.cx.ids.last_filter;
         let Some(leaf) = self.leaves.by_link.get_mut(&link) else { return Ok(()) };
         if version <= leaf.scope_version {
             return Err(CloseReason::Violation("the leaf's advertised filters have an outdated version".into()));

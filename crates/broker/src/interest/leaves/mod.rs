@@ -190,7 +190,7 @@ impl Broker {
     pub(crate) fn send_to_leaf(&mut self, link: LinkId, message: LeafMessage) {
         if let Some(leaf) = self.leaves.by_link.get_mut(&link) {
             leaf.counts.control_sent += 1;
-            self.out.push(Output::Send { link, message: Message::Leaf(message) });
+            self.cx.out.push(Output::Send { link, message: Message::Leaf(message) });
         }
     }
 
@@ -198,7 +198,7 @@ impl Broker {
     pub(crate) fn send_to_child(&mut self, link: LinkId, id: EventId, event: Bytes) {
         if let Some(leaf) = self.leaves.that_asks(link) {
             let frame = EventFrame { hop_limit: 0, destinations: smallvec![leaf], id, event };
-            self.out.push(Output::Forward { link, frame });
+            self.cx.out.push(Output::Forward { link, frame });
         }
     }
 

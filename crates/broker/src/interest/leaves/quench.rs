@@ -199,7 +199,7 @@ impl Broker {
         });
         let Some(step) = step else { return };
         told.sent(number, step.since);
-        patience.wait_for(leaf.id, self.now, self.now + 2 * self.config.lease_margin);
+        patience.wait_for(leaf.id, self.cx.now, self.cx.now + 2 * self.cx.config.lease_margin);
         let scope_version = told.scope_version;
         for part in step.parts {
             self.send_to_leaf(link, LeafMessage::Interest(Interest::new(scope_version, part)));
@@ -215,7 +215,7 @@ impl Broker {
         quenched.told.acknowledge(step);
         self.leaves.quench.patience.answered(id);
         if quenched.told.under_way() > 0 {
-            self.leaves.quench.patience.wait_for(id, self.now, self.now + 2 * self.config.lease_margin);
+            self.leaves.quench.patience.wait_for(id, self.cx.now, self.cx.now + 2 * self.cx.config.lease_margin);
         }
         self.tell_quenched_next(link);
         self.judge_lease(link, false);
@@ -256,11 +256,11 @@ impl Broker {
     }
 
     fn leaves_hold(&self, version: u64) -> bool {
-        self.leaves.by_link.values().filter_map(|leaf| leaf.quenched.as_ref()).all(|it| it.holds(version, self.now))
+        self.leaves.by_link.values().filter_map(|leaf| leaf.quenched.as_ref()).all(|it| it.holds(version, self.cx.now))
     }
 
     pub(crate) fn on_renew(&mut self, link: LinkId, number: u64) {
-        let now = self.now;
+        let now = self.cx.now;
         if let Some(quenched) = self.leaves.by_link.get_mut(&link).and_then(|leaf| leaf.quenched.as_mut()) {
             quenched.asked = Some((number, now));
             self.judge_lease(link, false);
@@ -281,16 +281,16 @@ impl Broker {
         let own = self.uplink.as_ref().map(Uplink::lease_until);
         let Some(leaf) = self.leaves.by_link.get_mut(&link) else { return };
         // Those who wait for a leaf must not wait for ever for one that renews its lease and acknowledges nothing.
-        let stalled = self.leaves.quench.patience.is_over(leaf.id, self.now);
+        let stalled = self.leaves.quench.patience.is_over(leaf.id, self.cx.now);
         let Some(quenched) = &mut leaf.quenched else { return };
         if complete && quenched.told.all_sent() && !stalled {
             let put_off = own.is_some() && quenched.granted && !renewed;
             let Some((number, asked_at)) = quenched.asked.take_if(|_| !put_off) else { return };
             // No longer than the own one: whoever gave that reckons with nobody below.
-            let lasts = own.map_or(self.config.lease, |until| until.since(asked_at));
+            let lasts = own.map_or(self.cx.config.lease, |until| until.since(asked_at));
             quenched.granted = true;
-            quenched.until = self.now + self.config.lease_margin;
-            self.timers.set(Timer::Lease(link), Some(quenched.until));
+            quenched.until = self.cx.now + self.cx.config.lease_margin;
+            self.cx.timers.set(Timer::Lease(link), Some(quenched.until));
             let lasts_us = u64::try_from(lasts.as_micros()).unwrap_or(u64::MAX);
             self.send_to_leaf(link, LeafMessage::Lease { number, lasts_us });
         } else if !complete && std::mem::take(&mut quenched.granted) {

@@ -18,15 +18,15 @@ impl Broker {
         }
         let number = uplink.told.next_number();
         let pressing_at = uplink.told_at + GATHERING;
-        let pressing = pressing_at <= self.now;
+        let pressing = pressing_at <= self.cx.now;
         let Some(step) =
             uplink.told.next_step(number, pressing, || self.interests.announcements.all(&self.interests.local))
         else {
             let gathers = !uplink.told.all_sent() && !pressing;
-            return self.timers.set(Timer::AnnounceUp, gathers.then_some(pressing_at));
+            return self.cx.timers.set(Timer::AnnounceUp, gathers.then_some(pressing_at));
         };
         uplink.told.sent(number, step.since);
-        uplink.told_at = self.now;
+        uplink.told_at = self.cx.now;
         let scope_version = uplink.told.scope_version;
         for part in step.parts {
             self.send_up(LeafMessage::Interest(Interest::new(scope_version, part)));

@@ -25,7 +25,7 @@ impl Broker {
     pub(crate) fn on_parent_up(&mut self, link: LinkId, neighbour: Neighbour) {
         let reason = match &self.uplink {
             None => Some(CloseReason::Violation("a core broker has no uplink".into())),
-            Some(_) if neighbour.broker == self.identity.id => Some(CloseReason::Oneself),
+            Some(_) if neighbour.broker == self.cx.identity.id => Some(CloseReason::Oneself),
             Some(_) if BrokerId::of_peer(&neighbour.peer_id) != neighbour.broker => {
                 Some(CloseReason::Violation("the broker id is not the hash of the peer id".into()))
             }
@@ -33,10 +33,10 @@ impl Broker {
             Some(_) => None,
         };
         if let Some(reason) = reason {
-            self.out.push(Output::CloseLink { link, reason });
+            self.cx.out.push(Output::CloseLink { link, reason });
             return;
         }
-        let table = self.config.leaf_table;
+        let table = self.cx.config.leaf_table;
         let Some(uplink) = &mut self.uplink else { return };
         uplink.epoch += 1;
         let attach = Attach { epoch: uplink.epoch, previous: uplink.previous.clone(), table };
@@ -57,7 +57,7 @@ impl Broker {
     }
 
     pub(crate) fn on_path(&mut self, path: Vec<BrokerId>) -> Result<PathChange, CloseReason> {
-        let own = self.identity.id;
+        let own = self.cx.identity.id;
         let Some(uplink) = &mut self.uplink else { return Ok(PathChange::default()) };
         let Some(parent) = &mut uplink.parent else { return Ok(PathChange::default()) };
         let refusal = if path.len() > MAX_PATH || path.first().is_some_and(|&first| first != parent.id) {
@@ -82,8 +82,8 @@ impl Broker {
         if has_attached {
             self.on_attached();
         }
-        let deadline = lost.then_some(self.now + self.config.path_wait);
-        self.timers.set(Timer::Path, deadline);
+        let deadline = lost.then_some(self.cx.now + self.cx.config.path_wait);
+        self.cx.timers.set(Timer::Path, deadline);
         self.tell_path();
         Ok(PathChange { has_attached, has_path: !lost })
     }
@@ -119,12 +119,12 @@ impl Broker {
         uplink.lease.questions.clear();
         self.interests.lose_parent();
         self.on_gone(parent);
-        self.timers.set(Timer::Renew, None);
+        self.cx.timers.set(Timer::Renew, None);
         self.end_lease();
         self.view_changed();
         self.scopes_changed();
         if had_path {
-            self.timers.set(Timer::Path, Some(self.now + self.config.path_wait));
+            self.cx.timers.set(Timer::Path, Some(self.cx.now + self.cx.config.path_wait));
             self.tell_path();
         }
         Some(parent)

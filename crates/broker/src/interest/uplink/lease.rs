@@ -27,7 +27,7 @@ impl Broker {
     pub(crate) fn on_interest_from_parent(&mut self, link: LinkId, interest: Interest) -> Result<(), CloseReason> {
         let (scope_version, step) = (interest.scope_version, interest.part.version);
         // What stands for too much to be told is one filter itself.
-        let limit = self.config.leaf_table.max(1) as usize;
+        let limit = self.cx.config.leaf_table.max(1) as usize;
         match self.take_interest(PARENT, interest, limit) {
             // What is forgotten is not acknowledged either: the parent forgets that step when it hears of the scope, and counts anew.
             None | Some(Taken::Part) => return Ok(()),
@@ -46,7 +46,7 @@ impl Broker {
 
     /// Asks for a lease, and goes on asking.
     pub(crate) fn renew(&mut self) {
-        let now = self.now;
+        let now = self.cx.now;
         let publishes = !self.interests.scope().is_nobody();
         let Some(uplink) = self.uplink.as_mut().filter(|uplink| publishes && uplink.attached().is_some()) else {
             return;
@@ -59,7 +59,7 @@ impl Broker {
             lease.questions.pop_front();
         }
         self.send_up(LeafMessage::Renew { number });
-        self.timers.set(Timer::Renew, Some(now + self.config.lease / 4));
+        self.cx.timers.set(Timer::Renew, Some(now + self.cx.config.lease / 4));
     }
 
     /// The interest can be relied on, from the time that the question was sent: the parent reckons from later.
@@ -68,12 +68,12 @@ impl Broker {
         let Some(lease) = self.uplink.as_mut().map(|uplink| &mut uplink.lease) else { return false };
         let Some(place) = lease.questions.iter().position(|&(asked, _)| asked == number) else { return false };
         let Some((_, sent)) = lease.questions.drain(..=place).next_back() else { return false };
-        let until = sent + Duration::from_micros(lasts_us).min(self.config.lease_margin);
-        if until <= self.now || !self.interests.remote.answered(PARENT, self.interests.scope.version()) {
+        let until = sent + Duration::from_micros(lasts_us).min(self.cx.config.lease_margin);
+        if until <= self.cx.now || !self.interests.remote.answered(PARENT, self.interests.scope.version()) {
             return false;
         }
-        let renewed = std::mem::replace(&mut lease.until, until) > self.now;
-        self.timers.set(Timer::LeaseEnd, Some(until));
+        let renewed = std::mem::replace(&mut lease.until, until) > self.cx.now;
+        self.cx.timers.set(Timer::LeaseEnd, Some(until));
 
         if renewed {
             self.judge_leases(true);
@@ -89,13 +89,13 @@ impl Broker {
     pub(crate) fn end_lease(&mut self) {
         if let Some(uplink) = &mut self.uplink {
             uplink.lease.until = Time::default();
-            self.timers.set(Timer::LeaseEnd, None);
+            self.cx.timers.set(Timer::LeaseEnd, None);
             self.view_changed();
         }
     }
 
     /// Whether this leaf knows what others want of what is published here and below.
     pub(crate) fn is_leased(&self) -> bool {
-        self.uplink.as_ref().is_some_and(|uplink| uplink.lease.until > self.now)
+        self.uplink.as_ref().is_some_and(|uplink| uplink.lease.until > self.cx.now)
     }
 }

@@ -174,7 +174,7 @@ impl Broker {
     pub(crate) fn send_up(&mut self, message: LeafMessage) {
         if let Some(parent) = self.uplink.as_mut().and_then(|uplink| uplink.parent.as_mut()) {
             parent.counts.control_sent += 1;
-            self.out.push(Output::Send { link: parent.link, message: Message::Leaf(message) });
+            self.cx.out.push(Output::Send { link: parent.link, message: Message::Leaf(message) });
         }
     }
 

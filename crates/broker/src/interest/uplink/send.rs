@@ -25,18 +25,20 @@ impl Broker {
             return sent;
         };
         let Some(hop_limit) = hop_limit.checked_sub(1) else {
-            self.counters.lost_hop_limit += 1;
+            self.cx.counters.lost_hop_limit += 1;
             return sent;
         };
-        if uplink.lease.until > self.now && self.interests.remote.interested(event, &self.interests.bounds).is_empty() {
-            self.counters.quenched += 1;
+        if uplink.lease.until > self.cx.now
+            && self.interests.remote.interested(event, &self.interests.bounds).is_empty()
+        {
+            self.cx.counters.quenched += 1;
             return sent;
         }
         parent.counts.events_sent += 1;
-        self.counters.forwarded += 1;
+        self.cx.counters.forwarded += 1;
         let frame = EventFrame { hop_limit, destinations: smallvec![parent.id], id, event: event.as_bytes().clone() };
         sent.add(parent.id.0);
-        self.out.push(Output::Forward { link: parent.link, frame });
+        self.cx.out.push(Output::Forward { link: parent.link, frame });
         sent
     }
 
@@ -51,7 +53,7 @@ impl Broker {
 
     /// Sends a stream message to the core, if there is a path to it.
     pub(crate) fn send_parcel_up(&mut self, parcel: Bytes) {
-        let id = self.frame_id();
+        let id = self.cx.frame_id();
         self.send_stream_frame_up(id, parcel);
     }
 
@@ -66,7 +68,7 @@ impl Broker {
         let Some(parent) = parent.filter(|it| it.attached && it.asks && !it.path.is_empty()) else { return };
         parent.counts.events_sent += 1;
         let frame = EventFrame { destinations: smallvec![parent.id], ..frame };
-        self.out.push(Output::Forward { link: parent.link, frame });
+        self.cx.out.push(Output::Forward { link: parent.link, frame });
     }
 
     /// Sends up what was kept.
@@ -81,7 +83,7 @@ impl Broker {
     /// Events of which no byte has gone up with the last uplink wait for the next one.
     pub(crate) fn queue_unsent(&mut self, unsent: Vec<EventFrame>) {
         for frame in unsent.into_iter().rev().filter(|frame| !frame.id.is_request()) {
-            let event = Event::from_bytes(frame.event, &self.config.limits);
+            let event = Event::from_bytes(frame.event, &self.cx.config.limits);
             if let (Some(uplink), Ok(event)) = (&mut self.uplink, event) {
                 uplink.outgoing.put_back((frame.id, frame.hop_limit, event));
             }
@@ -91,9 +93,9 @@ impl Broker {
     }
 
     fn bound_queue(&mut self) {
-        let (events, bytes) = (self.config.kept_events, self.config.kept_bytes);
+        let (events, bytes) = (self.cx.config.kept_events, self.cx.config.kept_bytes);
         if let Some(uplink) = &mut self.uplink {
-            self.counters.lost_kept += uplink.outgoing.bound(events, bytes);
+            self.cx.counters.lost_kept += uplink.outgoing.bound(events, bytes);
         }
     }
 
@@ -101,7 +103,7 @@ impl Broker {
     pub(crate) fn send_to_parent(&mut self, id: EventId, event: Bytes, hop_limit: u16) -> bool {
         let Some((link, parent)) = self.uplink.as_ref().and_then(Uplink::parent_that_asks) else { return false };
         let frame = EventFrame { hop_limit, destinations: smallvec![parent], id, event };
-        self.out.push(Output::Forward { link, frame });
+        self.cx.out.push(Output::Forward { link, frame });
         true
     }
 
@@ -110,13 +112,13 @@ impl Broker {
         if self.uplink.as_ref().and_then(Uplink::parent_that_asks).is_none() {
             return false;
         }
-        let id = self.frame_id();
+        let id = self.cx.frame_id();
         self.send_to_parent(id, body, 0)
     }
 
     /// The id of a request that is published here. Answers go to the core broker above.
     pub(crate) fn request_id(&self, token: u64) -> EventId {
         let above = self.uplink.as_ref().and_then(|uplink| uplink.path().last().copied());
-        EventId::of_request(above.unwrap_or(self.identity.id), token)
+        EventId::of_request(above.unwrap_or(self.cx.identity.id), token)
     }
 }

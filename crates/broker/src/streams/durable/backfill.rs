@@ -79,12 +79,12 @@ impl Broker {
         if self.storage.backfills.running.values().any(|backfill| backfill.name == *name) {
             return;
         }
-        let passed = (self.running().since(Time(0)) + self.storage.ledger.away).saturating_sub(reach.measured_at);
+        let passed = (self.cx.running().since(Time(0)) + self.storage.ledger.away).saturating_sub(reach.measured_at);
         let since = reach.since.map_or(FOREVER, |since| since.min(FOREVER) + passed);
         let id = |(&origin, at): (_, &Position)| EventId { origin, incarnation: at.incarnation, sequence: at.number };
         let mut after: Vec<EventId> = subscription.details.backfilled.iter().map(id).collect();
         // The subscription reads this broker's own events straight from the log.
-        after.extend(self.storage.ledger.publishes.then(|| self.own_id(self.storage.stored)));
+        after.extend(self.storage.ledger.publishes.then(|| self.cx.own_id(self.storage.stored)));
         let filter = Filter::clone(&subscription.filter);
         let client = ClientId(LAST_BACKFILL_CLIENT - self.storage.backfills.started);
         self.storage.backfills.started += 1;
@@ -110,7 +110,7 @@ impl Broker {
         if let Some((client, _)) = stopped {
             self.drop_waits_of_client(client);
             self.end_replay(&(client, name.clone()));
-            self.out.retain(|output| client_of(output) != Some(client));
+            self.cx.out.retain(|output| client_of(output) != Some(client));
         }
     }
 
@@ -121,7 +121,7 @@ impl Broker {
             return false;
         }
         let is_ours = |output: &mut Output| client_of(output).is_some_and(|client| running.contains_key(&client));
-        let outputs: Vec<Output> = self.out.extract_if(.., is_ours).collect();
+        let outputs: Vec<Output> = self.cx.out.extract_if(.., is_ours).collect();
         let has_outputs = !outputs.is_empty();
         for output in outputs {
             let backfill = client_of(&output).and_then(|client| self.storage.backfills.running.get_mut(&client));
@@ -131,8 +131,8 @@ impl Broker {
                 Output::DeliverDurably { at, delivery, durable, age, .. } => {
                     backfill.unacknowledged = Some(at);
                     backfill.has_source_returned |= durable && backfill.unreachable.contains(&delivery.id.origin);
-                    let is_remote = durable && delivery.id.origin != self.identity.id;
-                    if is_remote && let Ok(event) = Event::from_bytes(delivery.event, &self.config.limits) {
+                    let is_remote = durable && delivery.id.origin != self.cx.identity.id;
+                    if is_remote && let Ok(event) = Event::from_bytes(delivery.event, &self.cx.config.limits) {
                         let what = What::Backfilled { name: name.clone(), id: delivery.id, age };
                         self.append_for(vec![name], &what, (delivery.id, age), &event);
                     }
@@ -150,7 +150,7 @@ impl Broker {
                         details.and_then(|it| it.backfill.as_ref()).is_some_and(|it| it.since.is_none());
                     // "The start" is the oldest event that was retained at the request. Nothing before it is missing.
                     let is_before_start = is_from_start && gap.after.incarnation == 0 && is_old;
-                    if gap.until.origin != self.identity.id && !is_before_start {
+                    if gap.until.origin != self.cx.identity.id && !is_before_start {
                         self.record_gap(&name, gap);
                     }
                 }

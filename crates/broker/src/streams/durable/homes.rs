@@ -90,7 +90,7 @@ impl Broker {
             return;
         }
         if self.storage.homes.progress.is_empty() {
-            self.do_later(self.now + BATCH_INTERVAL, &"".into(), Due::Announce);
+            self.do_later(self.cx.now + BATCH_INTERVAL, &"".into(), Due::Announce);
         }
         self.storage.homes.progress.insert(broker, None);
     }
@@ -111,7 +111,7 @@ impl Broker {
             }
         }
         if !self.storage.homes.progress.is_empty() {
-            self.do_later(self.now + BATCH_INTERVAL, &"".into(), Due::Announce);
+            self.do_later(self.cx.now + BATCH_INTERVAL, &"".into(), Due::Announce);
         }
     }
 

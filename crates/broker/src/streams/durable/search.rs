@@ -48,16 +48,16 @@ impl Searches {
 impl Broker {
     /// A client wants to know which other broker has a durable subscription. Leaf brokers keep theirs to themselves.
     pub(crate) fn on_find_durable(&mut self, client: ClientId, request: RequestId, name: Arc<str>) {
-        let starting = if self.mesh.is_starting() { self.config.starting } else { Duration::ZERO };
-        let until = self.now + starting + PATIENCE;
+        let starting = if self.mesh.is_starting() { self.cx.config.starting } else { Duration::ZERO };
+        let until = self.cx.now + starting + PATIENCE;
         let search =
             Search { client, request, name, silent: None, found: Default::default(), until, is_last_try: false };
         // Answers to an earlier life of this broker are for none of these.
         let searches = &mut self.storage.searches;
-        searches.last = searches.last.max(self.identity.incarnation) + 1;
+        searches.last = searches.last.max(self.cx.identity.incarnation) + 1;
         let number = searches.last;
         searches.open.insert(number, search);
-        self.timers.start(Timer::Search, until);
+        self.cx.timers.start(Timer::Search, until);
         if !self.mesh.is_starting() {
             self.ask_all(number);
         }
@@ -73,7 +73,7 @@ impl Broker {
         let Some(Search { name, .. }) = self.storage.searches.open.get(&number) else { return };
         let is_here = self.uplink.is_some()
             || self.storage.ledger.subscriptions.contains_key(name)
-            || self.storage.searches.expects(name, self.now) && self.storage.homes.of(name).next().is_none();
+            || self.storage.searches.expects(name, self.cx.now) && self.storage.homes.of(name).next().is_none();
         let others = self.mesh.topology().reachable().filter(|broker| !is_here && self.knows_streams(*broker));
         let others: BTreeSet<BrokerId> = others.collect();
         self.ask_where(number, others);
@@ -137,14 +137,14 @@ impl Broker {
         let open = &self.storage.searches.open;
         // Who has been answered by the asker knows that this is not the place; the asker will hear that it is here.
         let goes_first = |search: &Search| match &search.silent {
-            Some(silent) => !silent.contains(&asker) || self.identity.id < asker,
+            Some(silent) => !silent.contains(&asker) || self.cx.identity.id < asker,
             None => false,
         };
         if !self.storage.is_there {
             Location::No
         } else if self.storage.ledger.subscriptions.contains_key(name) {
             Location::Here
-        } else if self.storage.searches.expects(name, self.now)
+        } else if self.storage.searches.expects(name, self.cx.now)
             || open.values().any(|search| *search.name == *name && goes_first(search))
         {
             Location::Soon
@@ -154,7 +154,7 @@ impl Broker {
     }
 
     pub(crate) fn on_search_due(&mut self) {
-        let due = self.storage.searches.open.iter().filter(|(_, search)| search.until <= self.now);
+        let due = self.storage.searches.open.iter().filter(|(_, search)| search.until <= self.cx.now);
         let due: Vec<u64> = due.map(|(number, _)| *number).collect();
         for number in due {
             let Some(search) = self.storage.searches.open.get_mut(&number) else { continue };
@@ -163,12 +163,12 @@ impl Broker {
             if is_last_try || silent.is_empty() || !search.found[0].is_empty() {
                 self.end_search(number);
             } else {
-                search.until = self.now + PATIENCE;
+                search.until = self.cx.now + PATIENCE;
                 self.ask_where(number, silent);
             }
         }
         let next = self.storage.searches.open.values().map(|search| search.until).min();
-        self.timers.set(Timer::Search, next);
+        self.cx.timers.set(Timer::Search, next);
     }
 
     fn end_search(&mut self, number: u64) {
@@ -197,12 +197,12 @@ impl Broker {
                 Reply::Refused(Refusal::SeveralHomes { name: name.clone(), brokers })
             }
         };
-        let (now, expected) = (self.now, &mut self.storage.searches.expected);
+        let (now, expected) = (self.cx.now, &mut self.storage.searches.expected);
         expected.retain(|_, until| *until > now);
         if reply == Reply::Home(None) && self.storage.is_there {
             expected.insert(name, now + PATIENCE);
         }
-        self.reply(client, request, reply);
+        self.cx.reply(client, request, reply);
     }
 
     /// A client has gone that may have looked for something.
