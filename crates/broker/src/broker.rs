@@ -7,7 +7,7 @@ use crate::groups::Groups;
 use crate::interest::{Interests, Leaves, OwnFilters, RemoteFilters, Uplink, WatchId};
 use crate::pipeline::Publisher;
 use crate::requests::Requests;
-use crate::routing::Mesh;
+use crate::routing::Router;
 use crate::streams::Streams;
 use crate::streams::durable::Storage;
 use crate::subscribers::Clients;
@@ -23,7 +23,7 @@ use std::time::Duration;
 /// A broker without sockets, clock or randomness of its own: see [`Broker::handle`].
 pub struct Broker {
     pub(crate) cx: Context,
-    pub(crate) mesh: Mesh,
+    pub(crate) router: Router,
     pub(crate) interests: Interests,
     pub(crate) leaves: Leaves,
     pub(crate) uplink: Option<Uplink>,
@@ -44,14 +44,14 @@ impl Broker {
 
     /// As [`Broker::new`], with a place for the filters of other brokers, in which there are none yet.
     pub fn with_filters(identity: Identity, config: Config, now: Time, filters: Box<dyn RemoteFilters>) -> Broker {
-        let mesh = Mesh::new(identity.id, config.brokers);
+        let router = Router::new(identity.id, config.brokers);
         let interests = Interests::new(config.merging, filters);
         let uplink = config.leaf.then(Uplink::new);
         let mut cx = Context::new(identity, config, now);
         cx.timers.set(Timer::Path, cx.config.leaf.then_some(now + cx.config.path_wait));
         let mut broker = Broker {
             cx,
-            mesh,
+            router,
             interests,
             leaves: Leaves::default(),
             uplink,
@@ -62,7 +62,7 @@ impl Broker {
             storage: Storage::default(),
             waiting: PublicationQueue::default(),
         };
-        broker.begin_start();
+        broker.router.begin_start(&mut broker.cx);
         broker
     }
 
@@ -79,12 +79,12 @@ impl Broker {
     /// The link states of all brokers that are known, this one among them, in order of their ids, each with whether
     /// there is a path to it. A driver that chooses neighbours by itself chooses from these.
     pub fn members(&self) -> impl Iterator<Item = (&Arc<LinkState>, bool)> {
-        self.mesh.topology().link_states()
+        self.router.topology().link_states()
     }
 
     /// What a broker has last said of itself, if it is known.
     pub fn link_state(&self, of: BrokerId) -> Option<&Arc<LinkState>> {
-        self.mesh.topology().link_state(of)
+        self.router.topology().link_state(of)
     }
 
     /// When [`Input::Timer`] is wanted next, if nothing else happens before.
@@ -205,7 +205,7 @@ impl Broker {
 
     /// The nonce of the link to a neighbour, as both ends list it.
     pub fn link_nonce(&self, neighbour: BrokerId) -> Option<u64> {
-        self.nonce_of_link(neighbour)
+        self.router.nonce_of_link(neighbour)
     }
 
     /// Tells the latest incarnation that another broker can have at `now`: the Unix time in milliseconds, and as much
@@ -215,14 +215,14 @@ impl Broker {
     /// with the time by itself and never falls, so that a clock that is set back shuts out nobody. A driver without a
     /// usable clock never calls this.
     pub fn set_latest_incarnation(&mut self, latest: u64, now: Time) {
-        self.limit_incarnations(latest, now)
+        self.router.limit_incarnations(latest, now)
     }
 
     /// In a core broker that has said and heard nothing yet: has all its links at once and in sync, and is not starting
     /// any more. Returns the link state that says so; when all brokers have theirs, [`Broker::know_settled`] must
     /// follow.
     pub fn link_settled(&mut self, links: impl IntoIterator<Item = (LinkId, Neighbour)>) -> Option<&Arc<LinkState>> {
-        self.link_at_once(links)
+        self.router.link_at_once(links, &mut self.cx)
     }
 
     /// Changes [`Config::gather`](crate::Config::gather). A simulation turns batching off while it builds a converged network.
@@ -233,7 +233,7 @@ impl Broker {
     /// Knows all members of the network at once, itself among them, and the ways to them. Most of what it holds of
     /// them, it shares with the others that begin with these, until that changes.
     pub fn know_settled(&mut self, members: &Members) {
-        self.know_members(members);
+        self.router.know_members(members, &self.cx);
         self.view_changed_throughout();
     }
 
@@ -265,7 +265,7 @@ impl Broker {
             || (self.relies_on_others() && !self.interests.interested(event).is_empty());
         if wanted {
             Interested::Yes
-        } else if self.has_event_in_scope(event) && self.view_is_complete() {
+        } else if self.router.has_event_in_scope(event, &self.cx) && self.view_is_complete() {
             Interested::No
         } else {
             Interested::Unknown
@@ -275,7 +275,7 @@ impl Broker {
     /// Where what goes to another broker goes next, and the sum of the link costs of the whole path; none without a
     /// path.
     pub fn route_to(&self, broker: BrokerId) -> Option<(BrokerId, u64)> {
-        self.mesh.topology().route(broker).map(|route| (route.next_hop, route.distance.cost))
+        self.router.topology().route(broker).map(|route| (route.next_hop, route.distance.cost))
     }
 
     /// How many filters of other brokers are held here, and how many have been told others, each as often as there are

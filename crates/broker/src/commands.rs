@@ -64,8 +64,8 @@ impl Broker {
     /// forest.
     pub fn status(&mut self) -> Status {
         Status {
-            brokers: self.mesh.topology().brokers().map(|broker| self.broker_status(broker)).collect(),
-            unsigned: self.mesh.topology().unsigned(),
+            brokers: self.router.topology().brokers().map(|broker| self.broker_status(broker)).collect(),
+            unsigned: self.router.topology().unsigned(),
             ..self.own_status()
         }
     }
@@ -86,9 +86,9 @@ impl Broker {
             id: self.cx.identity.id.to_string(),
             peer_id: self.cx.identity.peer_id.to_string(),
             incarnation: self.cx.identity.incarnation,
-            starting: self.mesh.is_starting(),
+            starting: self.router.is_starting(),
             complete: self.view_is_complete(),
-            links: self.mesh.status(),
+            links: self.router.status(),
             brokers: Vec::new(),
             unsigned: 0,
             clients: self.clients.count() as u64,
@@ -102,9 +102,9 @@ impl Broker {
             predicates: Vec::new(),
             roots: Vec::new(),
             advertisements: advertisements as u64,
-            scope: self.mesh.topology().scope(self.cx.identity.id).describe(),
+            scope: self.router.topology().scope(self.cx.identity.id).describe(),
             waiting_publications: (self.waiting.len() + self.waiting_for_room()) as u64,
-            parked_events: self.parked_events() as u64,
+            parked_events: self.router.parked_events() as u64,
             reliable: self.reliable_status(),
             durable: self.durable_status(),
             groups: self.groups.status(),
@@ -126,7 +126,7 @@ impl Broker {
     /// Costs what matching the event costs, and looking through some 30,000 filters at most for those that come close.
     pub fn trace(&mut self, event: &Event, now: Time) -> Trace {
         self.cx.now = self.cx.now.max(now);
-        let brokers = self.mesh.topology().brokers().count() + self.leaves.interests().count();
+        let brokers = self.router.topology().brokers().count() + self.leaves.interests().count();
         let mut here = Judge { event, left: COMPARED, brokers: 0 };
         let mut judge = Judge { event, left: COMPARED, brokers };
         let (places, links) = self.clients.subscribers.that_want(event);
@@ -134,7 +134,7 @@ impl Broker {
             here.subscriptions(self.clients.subscriptions_at(&places), self.clients.all_subscriptions());
         let wanting = self.interests.interested(event).iter().map(|owner| BrokerId(owner.0)).collect();
         Trace {
-            complete: self.has_event_in_scope(event) && self.view_is_complete_for(event),
+            complete: self.router.has_event_in_scope(event, &self.cx) && self.view_is_complete_for(event),
             subscriptions,
             durable: self.durable_that_want(event),
             groups: self.groups_that_want(event),

@@ -27,10 +27,10 @@ impl Broker {
         match input {
             Input::LinkUp { link, neighbour } => self.on_link_up(link, neighbour),
             Input::LinkDown { link, unsent } => self.on_link_down(link, unsent),
-            Input::RoundTrip { link, took } => self.on_round_trip(link, took),
+            Input::RoundTrip { link, took } => self.router.on_round_trip(link, took, &self.cx),
             Input::Addresses(addresses) => {
                 self.cx.identity.addresses = addresses;
-                self.links_changed();
+                self.router.links_changed();
             }
             Input::Message { link, message } => self.on_message(link, message),
             Input::Event { link, frame } => self.on_event(link, frame),
@@ -48,11 +48,11 @@ impl Broker {
             Input::Fetched { read, fetched } => self.on_fetched(read, fetched),
             Input::StorageFailed { reason } => self.on_storage_failed(reason),
             Input::PeersTried => {
-                self.on_peers_tried();
+                self.router.on_peers_tried();
                 self.end_start_if_ready();
             }
             Input::Outsider(broker) => {
-                self.on_outsider(broker);
+                self.router.on_outsider(broker);
                 self.view_changed();
             }
             Input::Bound { broker, bound } => self.on_bound(broker, bound),
@@ -62,7 +62,7 @@ impl Broker {
             self.on_timers();
         }
         // Most events leave nothing to do.
-        if !self.mesh.is_settled() || !self.interests.is_settled() || self.has_loopback() || self.has_backfills() {
+        if !self.router.is_settled() || !self.interests.is_settled() || self.has_loopback() || self.has_backfills() {
             self.settle_all();
         }
     }
@@ -79,25 +79,25 @@ impl Broker {
     fn on_timer(&mut self, timer: Timer) {
         match timer {
             Timer::Started => self.end_start(),
-            Timer::FloodLinkState => self.flood_link_state(),
+            Timer::FloodLinkState => self.router.flood_link_state(&mut self.cx),
             Timer::Jump => {
-                if let Some(incarnation) = self.take_delayed_jump() {
+                if let Some(incarnation) = self.router.take_delayed_jump(&self.cx) {
                     self.restart_above(incarnation);
                 }
             }
-            Timer::OfferAgain(link) => self.on_offer_again_due(link),
-            Timer::Resend(broker) => self.resend(broker),
-            Timer::SendBatch(link) => self.on_batch_due(link),
+            Timer::OfferAgain(link) => self.router.on_offer_again_due(link, &mut self.cx),
+            Timer::Resend(broker) => self.router.resend(broker, &mut self.cx),
+            Timer::SendBatch(link) => self.router.on_batch_due(link),
             Timer::Resync(broker) => self.on_resync_due(broker),
             Timer::Unreachable(_) => self.check_waits(),
             Timer::Purge(broker) => {
-                self.purge(broker);
+                self.router.purge(broker, &mut self.cx);
                 self.forget_incarnation(broker);
                 self.scopes_changed();
             }
             Timer::Publish => self.publish_waiting(),
             Timer::Answer => self.on_answers_due(),
-            Timer::Park => self.on_parked_due(),
+            Timer::Park => self.router.on_parked_due(&mut self.cx),
             Timer::Narrow => self.on_narrow(self.keeps_stream()),
             Timer::TellScope => self.tell_scope(),
             Timer::Lease(link) => self.on_lease_over(link),
@@ -137,7 +137,7 @@ impl Broker {
             self.cx.counters.lost_with_leaf += unsent.iter().filter(|frame| !is_parcel(&frame.event)).count() as u64;
             return self.on_leaf_gone(id);
         }
-        self.forget_link(id);
+        self.router.forget_link(id);
         if self.uplink.is_some() {
             // Of a link that was closed here. What was on its way up, not down, still is.
             let up = unsent.into_iter().filter(|frame| frame.hop_limit > 0).collect();
@@ -146,7 +146,7 @@ impl Broker {
         // The tables first, so that the events find their new way.
         self.settle();
         for frame in unsent {
-            self.split(frame, None);
+            self.router.split(frame, None, &mut self.cx);
         }
     }
 
@@ -172,23 +172,23 @@ impl Broker {
         while self.take_loopback() || self.take_backfill_outputs() {
             self.settle();
         }
-        self.send_batches();
+        self.router.send_batches(&mut self.cx);
     }
 
     /// Applies the consequences that are deferred to the end of an input, so that many changes cause each only once.
     fn settle(&mut self) {
         self.apply_interest_changes();
-        while self.has_stale_routes() {
+        while self.router.has_stale_routes() {
             // A new neighbour may be about to become reachable.
-            if self.update_own_links() {
+            if self.router.update_own_links(&mut self.cx) {
                 self.view_changed();
             }
-            if let Some(change) = self.update_routes() {
+            if let Some(change) = self.router.update_routes(&mut self.cx) {
                 self.on_routes_changed(&change);
             }
             self.end_start_if_ready();
         }
-        self.reroute_control();
+        self.router.reroute_control(&mut self.cx);
         let has_view_changed = self.settle_interest();
         self.apply_interest_changes();
         if has_view_changed {
@@ -230,13 +230,13 @@ impl Broker {
     }
 
     fn end_start_if_ready(&mut self) {
-        if self.is_ready_to_start() && !self.uplink.as_ref().is_some_and(Uplink::is_attaching) {
+        if self.router.is_ready_to_start() && !self.uplink.as_ref().is_some_and(Uplink::is_attaching) {
             self.end_start();
         }
     }
 
     fn end_start(&mut self) {
-        if self.leave_start_phase() {
+        if self.router.leave_start_phase(&mut self.cx) {
             self.view_changed();
             self.begin_searches();
             self.watch_stored_sources();
@@ -248,7 +248,7 @@ impl Broker {
         let broker = neighbour.broker;
         match neighbour.role {
             Role::Core => {
-                if self.on_core_up(link, neighbour) {
+                if self.router.on_core_up(link, neighbour, &mut self.cx) {
                     self.meet(broker);
                 }
             }
@@ -262,14 +262,14 @@ impl Broker {
         self.cx.out.push(Output::CloseLink { link, reason });
         if self.is_uplink(link) {
             self.on_parent_gone();
-        } else if !self.forget_link(link) {
+        } else if !self.router.forget_link(link) {
             self.on_leaf_gone(link);
         }
     }
 
     #[inline(never)]
     fn on_message(&mut self, link: LinkId, message: Message) {
-        let result = match (self.mesh.count_control_received(link), message) {
+        let result = match (self.router.count_control_received(link), message) {
             (true, message) => self.on_core_message(link, message),
             (false, Message::Leaf(message)) if self.is_uplink(link) => self.on_message_from_parent(link, message),
             (false, Message::Leaf(message)) if self.leaves.has_link(link) => self.on_message_from_leaf(link, message),
@@ -289,15 +289,15 @@ impl Broker {
 impl Broker {
     fn on_core_message(&mut self, link: LinkId, message: Message) -> Result<(), CloseReason> {
         match message {
-            Message::Offer { held, last } => self.on_offer(link, held, last)?,
-            Message::Synced => self.on_synced(link),
-            Message::SyncedAck => self.on_synced_ack(link),
+            Message::Offer { held, last } => self.router.on_offer(link, held, last, &mut self.cx)?,
+            Message::Synced => self.router.on_synced(link, &mut self.cx),
+            Message::SyncedAck => self.router.on_synced_ack(link),
             Message::LinkState(record) => self.on_link_state(link, record)?,
             Message::Scope(record) => self.on_scope(link, record),
             Message::Routed(batch) => {
                 for message in batch.0 {
                     let from = message.source.broker;
-                    if let Some(control) = self.on_routed(message) {
+                    if let Some(control) = self.router.on_routed(message, &mut self.cx) {
                         self.on_channel(from, control);
                     }
                 }
@@ -311,7 +311,7 @@ impl Broker {
 
     fn on_link_state(&mut self, link: LinkId, record: Arc<LinkState>) -> Result<(), CloseReason> {
         let origin = record.origin;
-        match self.accept_link_state(link, &record)? {
+        match self.router.accept_link_state(link, &record, &mut self.cx)? {
             RecordUpdate::Ignored => {}
             RecordUpdate::Impersonated(incarnation) => self.on_impersonated(incarnation),
             RecordUpdate::Accepted { has_restarted } => {
@@ -324,7 +324,7 @@ impl Broker {
                     self.meet(link.neighbour);
                 }
                 self.on_peer_changed(origin);
-                self.flood(&Message::LinkState(record), Some(link));
+                self.router.flood(&Message::LinkState(record), Some(link), &mut self.cx);
                 self.answer_scope(origin);
             }
         }
@@ -333,7 +333,7 @@ impl Broker {
 
     fn on_scope(&mut self, link: LinkId, record: Arc<ScopeRecord>) {
         let origin = record.origin;
-        match self.accept_scope(link, record) {
+        match self.router.accept_scope(link, record, &mut self.cx) {
             RecordUpdate::Ignored => {}
             RecordUpdate::Impersonated(incarnation) => self.on_impersonated(incarnation),
             RecordUpdate::Accepted { .. } => {
@@ -391,18 +391,18 @@ impl Broker {
             self.doubt_streams(broker);
         }
         for &broker in &change.appeared {
-            self.send_withheld_records(broker);
+            self.router.send_withheld_records(broker, &mut self.cx);
             self.answer_scope(broker);
             self.announce_homes_to(broker);
         }
         for &broker in change.appeared.iter().chain(&change.moved) {
-            self.on_path_changed(broker);
+            self.router.on_path_changed(broker, &mut self.cx);
             self.expect_answer(broker);
             self.ask_for_streams(broker);
         }
         self.scopes_changed();
         self.view_changed();
-        self.unpark();
+        self.router.unpark(&mut self.cx);
     }
 
     /// A broker's interest, reachability or start phase may have changed.
@@ -413,7 +413,7 @@ impl Broker {
 
     /// Forgets all state that was shared with a broker which has restarted or was purged.
     fn forget_incarnation(&mut self, broker: BrokerId) {
-        self.drop_channel(broker);
+        self.router.drop_channel(broker, &mut self.cx);
         self.on_channel_dropped(broker);
         self.forget_interest(broker);
         self.forget_wants();
@@ -423,20 +423,20 @@ impl Broker {
     }
 
     fn on_impersonated(&mut self, incarnation: u64) {
-        if let Some(incarnation) = self.note_impersonation(incarnation) {
+        if let Some(incarnation) = self.router.note_impersonation(incarnation, &mut self.cx) {
             self.restart_above(incarnation);
         }
     }
 
     /// Starts an incarnation above that of an impersonator, and announces everything again.
     fn restart_above(&mut self, incarnation: u64) {
-        for broker in self.jump_above(incarnation) {
+        for broker in self.router.jump_above(incarnation, &mut self.cx) {
             self.on_channel_dropped(broker);
         }
         self.forget_all_interest();
         self.forget_readers();
         self.tell_scope_anew();
-        let publishers: Vec<BrokerId> = self.mesh.topology().publishers().map(|(broker, _)| broker).collect();
+        let publishers: Vec<BrokerId> = self.router.topology().publishers().map(|(broker, _)| broker).collect();
         for broker in publishers {
             self.answer_scope(broker);
         }
@@ -518,7 +518,7 @@ impl Broker {
 
     /// A leaf has attached to another parent.
     fn on_detach(&mut self, detach: Detach, from_below: bool) {
-        if !self.can_have_begun(detach.incarnation) {
+        if !self.router.can_have_begun(detach.incarnation, &self.cx) {
             return;
         }
         if let Some(link) = self.superseded_link(&detach) {

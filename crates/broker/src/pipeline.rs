@@ -183,7 +183,7 @@ impl Broker {
             sent.add(owner.0);
         }
         if !destinations.is_empty() {
-            sent.stuck = self.send_to(destinations, id, event.as_bytes().clone());
+            sent.stuck = self.router.send_to(destinations, id, event.as_bytes().clone(), &mut self.cx);
         }
         sent
     }
@@ -202,7 +202,7 @@ impl Broker {
     }
 
     fn on_event_from_core(&mut self, link: LinkId, mut frame: EventFrame) {
-        let from = self.mesh.count_event_received(link);
+        let from = self.router.count_event_received(link);
         if let Ok(index) = frame.destinations.binary_search(&self.cx.identity.id) {
             frame.destinations.remove(index);
             match Envelope::read(&frame, &self.cx.config.limits) {
@@ -221,7 +221,7 @@ impl Broker {
         match frame.hop_limit.checked_sub(1) {
             Some(hop_limit) => {
                 frame.hop_limit = hop_limit;
-                self.split(frame, from);
+                self.router.split(frame, from, &mut self.cx);
             }
             None => self.cx.counters.lost_hop_limit += frame.destinations.len() as u64,
         }
@@ -275,7 +275,7 @@ impl Broker {
         // are being told.
         let of_core = self.uplink.is_none()
             && !frame.id.is_request()
-            && (origin == self.cx.identity.id || self.mesh.topology().route(origin).is_some());
+            && (origin == self.cx.identity.id || self.router.topology().route(origin).is_some());
         match self.for_oneself(frame) {
             // Whoever sends it may have been sent it by the one who lies.
             Some(_) if self.uplink.is_none() && self.leaves.is_claimed(link, frame.id) => self.cx.counters.strays += 1,

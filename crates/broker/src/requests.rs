@@ -118,9 +118,9 @@ impl Broker {
         if self.uplink.is_some() {
             return self.send_to_parent(id, reply.body, hop_limit);
         }
-        let has_way = about.origin != self.cx.identity.id && self.mesh.topology().route(about.origin).is_some();
+        let has_way = about.origin != self.cx.identity.id && self.router.topology().route(about.origin).is_some();
         if has_way {
-            self.send_to(smallvec![about.origin], id, reply.body);
+            self.router.send_to(smallvec![about.origin], id, reply.body, &mut self.cx);
         }
         has_way
     }

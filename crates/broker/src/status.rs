@@ -44,18 +44,18 @@ impl Broker {
     }
 
     pub(super) fn broker_status(&self, broker: BrokerId) -> BrokerStatus {
-        let record = self.mesh.topology().link_state(broker);
-        let route = self.mesh.topology().route(broker);
+        let record = self.router.topology().link_state(broker);
+        let route = self.router.topology().route(broker);
         BrokerStatus {
             id: broker.to_string(),
             peer_id: record.map_or(String::new(), |record| record.peer_id.to_string()),
             reachable: route.is_some() || broker == self.cx.identity.id,
             next_hop: route.map(|route| route.next_hop.to_string()),
-            parent: self.mesh.topology().before(broker).map(|parent| parent.to_string()),
+            parent: self.router.topology().before(broker).map(|parent| parent.to_string()),
             distance: route.map_or(0, |route| route.distance.cost),
             neighbours: record.iter().flat_map(|record| &record.links).map(|link| link.neighbour.to_string()).collect(),
             addresses: record.map_or(Vec::new(), |record| record.addresses.clone()),
-            scope: self.mesh.topology().scope(broker).describe(),
+            scope: self.router.topology().scope(broker).describe(),
             interest: self.interests.remote().count(broker),
             announced: self.interests.announcements().told(broker),
         }

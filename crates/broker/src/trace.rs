@@ -20,14 +20,14 @@ const LISTED: usize = 10_000;
 
 impl Broker {
     pub(super) fn trace_brokers(&self, wanting: &BTreeSet<BrokerId>, judge: &mut Judge<'_>) -> Vec<BrokerTrace> {
-        let others = self.mesh.topology().brokers().filter(|&broker| broker != self.cx.identity.id).take(LISTED);
+        let others = self.router.topology().brokers().filter(|&broker| broker != self.cx.identity.id).take(LISTED);
         let trace = |id: BrokerId| {
             let filters = self.interests.remote().filters_of(id).map(|filter| filter.or_always());
             let verdict = match self.interests.bounds().of(id).filter(|bound| !bound.may_get(judge.event)) {
                 Some(bound) => judge.broker(false, bound.subscribe.conjunctions().iter().cloned()),
                 None => judge.broker(wanting.contains(&id), filters),
             };
-            BrokerTrace { id: id.to_string(), path: self.path_to(id), verdict }
+            BrokerTrace { id: id.to_string(), path: self.router.path_to(id, &self.cx), verdict }
         };
         others.map(trace).collect()
     }

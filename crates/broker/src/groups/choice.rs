@@ -157,7 +157,7 @@ impl Broker {
         }
         for (Mark { group, broker, members, by, confirms }, _) in self.groups.remote_members.wanted.that_want(event) {
             let may_get = self.interests.bounds().may_get(broker, event);
-            if may_get && self.mesh.topology().route(broker).is_some() {
+            if may_get && self.router.topology().route(broker).is_some() {
                 let places = places.entry(group).or_default();
                 places.add(broker, members, by);
                 places.confirming.extend(confirms.then_some(broker));
@@ -189,7 +189,7 @@ impl Broker {
         if broker == self.cx.identity.id {
             return self.offer_share(share);
         }
-        self.send_control(smallvec![broker], share.to_bytes(Word::Give));
+        self.router.send_control(smallvec![broker], share.to_bytes(Word::Give), &mut self.cx);
     }
 
     pub(super) fn choose(
@@ -202,7 +202,7 @@ impl Broker {
         let full = |broker: &BrokerId| self.groups.remote_members.full.get(&(group.clone(), *broker)).copied();
         // Members at brokers with bounds are no farther than others.
         let cost = |route: &Route| route.distance.cost % u64::from(LONG_WAY);
-        let distance = |broker: &BrokerId| self.mesh.topology().route(*broker).map_or(0, cost);
+        let distance = |broker: &BrokerId| self.router.topology().route(*broker).map_or(0, cost);
         let free = members.keys().filter(|broker| full(broker).is_none()).copied();
         let free: Vec<(BrokerId, u64)> = free.map(|broker| (broker, distance(&broker))).collect();
         let Some(nearest) = free.iter().map(|(_, distance)| *distance).min() else {

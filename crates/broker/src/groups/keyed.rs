@@ -128,7 +128,7 @@ impl Broker {
                 self.on_confirmation(from, &probe.ticket);
             }
         } else if !self.groups.keyed.inbound.contains(&key, id) {
-            self.send_control(smallvec![from], Probe { is_answer: true, ..probe }.to_bytes());
+            self.router.send_control(smallvec![from], Probe { is_answer: true, ..probe }.to_bytes(), &mut self.cx);
         }
     }
 
@@ -230,7 +230,7 @@ impl Broker {
         } else if ticket.chooser == self.cx.identity.id {
             self.on_confirmation(ticket.chooser, ticket);
         } else {
-            self.send_control(smallvec![ticket.chooser], ticket.to_bytes());
+            self.router.send_control(smallvec![ticket.chooser], ticket.to_bytes(), &mut self.cx);
         }
     }
 
@@ -292,7 +292,7 @@ impl Broker {
     }
 
     fn tick_outbound(&mut self) {
-        let (now, own, topology) = (self.cx.now, self.cx.identity.id, self.mesh.topology());
+        let (now, own, topology) = (self.cx.now, self.cx.identity.id, self.router.topology());
         self.groups.keyed.outbound.tick(now, |broker| broker == own || topology.route(broker).is_some());
         for key in self.groups.keyed.outbound.expired_keys(now) {
             while let Some(share) = self.groups.keyed.outbound.pop_expired(&key, now) {
@@ -301,7 +301,7 @@ impl Broker {
         }
         for (holder, probe) in self.groups.keyed.outbound.due_probes(now) {
             if holder != own {
-                self.send_control(smallvec![holder], probe.to_bytes());
+                self.router.send_control(smallvec![holder], probe.to_bytes(), &mut self.cx);
             }
         }
         for key in self.groups.keyed.outbound.idle_keys() {

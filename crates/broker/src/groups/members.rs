@@ -460,7 +460,7 @@ impl Broker {
         } else if share.chooser == self.cx.identity.id {
             self.choose_again(word, share);
         } else {
-            self.send_control(smallvec![share.chooser], share.to_bytes(word));
+            self.router.send_control(smallvec![share.chooser], share.to_bytes(word), &mut self.cx);
         }
     }
 

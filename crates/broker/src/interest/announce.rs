@@ -138,7 +138,7 @@ impl Broker {
         for (conjunction, is_added) in added.chain(change.removed.iter().map(|conjunction| (conjunction, false))) {
             let filter = LazyCell::new(|| AnnouncedFilter::of(conjunction));
             for (&broker, told) in &mut self.interests.announcements.told {
-                if self.mesh.topology().scope(broker).overlaps(conjunction) {
+                if self.router.topology().scope(broker).overlaps(conjunction) {
                     told.gather(&filter, is_added, version);
                 }
             }
@@ -156,10 +156,10 @@ impl Broker {
 
     /// Tells a broker all that its scope wants, from nothing, if it publishes and not too much is under way.
     pub(crate) fn announce_whole(&mut self, to: BrokerId) {
-        if matches!(self.mesh.topology().scope(to), ScopeView::Nobody) {
+        if matches!(self.router.topology().scope(to), ScopeView::Nobody) {
             return self.withdraw_announcement(to);
         }
-        let scope_version = self.mesh.topology().scope_version(to).sequence;
+        let scope_version = self.router.topology().scope_version(to).sequence;
         self.interests.announcements.told.entry(to).or_default().tell_whole(scope_version);
         self.announce_next(to);
     }
@@ -174,7 +174,7 @@ impl Broker {
         let Interests { local, announcements, .. } = &mut self.interests;
         let Announcements { version, marked, told, last, whole_as_of, long } = announcements;
         let Some(told) = told.get_mut(&to) else { return false };
-        let scope = self.mesh.topology().scope(to);
+        let scope = self.router.topology().scope(to);
         let wants_all = *scope == ScopeView::Anything;
         let mut whole = Vec::new();
         if told.may_tell_whole() {
@@ -197,7 +197,7 @@ impl Broker {
         *whole_as_of = (wants_all && step.since == 0).then_some(*version);
         let mut last_sequence = 0;
         for part in self.interests.announcements.share(step.parts) {
-            last_sequence = self.tell(to, Payload::Interest(Interest { scope_version, part }));
+            last_sequence = self.router.tell(to, Payload::Interest(Interest { scope_version, part }), &mut self.cx);
         }
         if let Some(told) = self.interests.announcements.told.get_mut(&to) {
             told.sent(last_sequence, step.since);
@@ -207,7 +207,7 @@ impl Broker {
 
     /// Goes on with a whole that is too long to be told at once, as far as the channel lets its parts go.
     fn tell_long_whole(&mut self, to: BrokerId) {
-        while self.mesh.unacknowledged(to) < WINDOW
+        while self.router.unacknowledged(to) < WINDOW
             && let Announcements { told, long, .. } = &mut self.interests.announcements
             && let Some(told) = told.get_mut(&to)
             && let Some((of, number)) = told.long_whole()
@@ -215,7 +215,7 @@ impl Broker {
         {
             told.sent_part(&part);
             let (scope_version, last) = (told.scope_version, part.last);
-            let sequence = self.tell(to, Payload::Interest(Interest { scope_version, part }));
+            let sequence = self.router.tell(to, Payload::Interest(Interest { scope_version, part }), &mut self.cx);
             if last && let Some(told) = self.interests.announcements.told.get_mut(&to) {
                 told.sent(sequence, 0);
                 self.interests.announcements.drop_long_wholes();
@@ -227,7 +227,7 @@ impl Broker {
     fn withdraw_announcement(&mut self, to: BrokerId) {
         if self.interests.announcements.told.remove(&to).is_some_and(|told| told.under_way() > 0) {
             self.interests.announcements.drop_long_wholes();
-            self.restart_channel(to);
+            self.router.restart_channel(to, &mut self.cx);
             // The dropped messages may include a request for a full sync.
             self.expect_answer(to);
         }
@@ -236,7 +236,7 @@ impl Broker {
     /// A broker has acknowledged something: perhaps whole steps, so that gathered changes can go and waits can end.
     /// Returns false if nothing was announced to that broker.
     pub(crate) fn on_acknowledged(&mut self, by: BrokerId) -> bool {
-        let Some(acknowledged) = self.mesh.acknowledged(by) else { return false };
+        let Some(acknowledged) = self.router.acknowledged(by) else { return false };
         let Some(told) = self.interests.announcements.told.get_mut(&by) else { return false };
         told.acknowledge(acknowledged);
         self.announce_next(by);
@@ -248,7 +248,7 @@ impl Broker {
     /// not.
     pub(crate) fn holds_all(&self, broker: BrokerId) -> bool {
         let Announcements { version, .. } = self.interests.announcements;
-        let topology = self.mesh.topology();
+        let topology = self.router.topology();
         let scope_version = topology.scope_version(broker);
         let publishes_nothing = scope_version != Version::default() && *topology.scope(broker) == ScopeView::Nobody;
         publishes_nothing || self.interests.announcements.holds(broker, version, scope_version.sequence)
@@ -256,9 +256,10 @@ impl Broker {
 
     /// Tells a broker the whole if its present scope has not been answered.
     pub(crate) fn answer_scope(&mut self, of: BrokerId) {
-        let version = self.mesh.topology().scope_version(of).sequence;
+        let version = self.router.topology().scope_version(of).sequence;
         let answered = self.interests.announcements.told.get(&of).is_some_and(|told| told.scope_version == version);
-        let known = self.mesh.topology().incarnation(of) == Some(self.mesh.topology().scope_version(of).incarnation);
+        let known =
+            self.router.topology().incarnation(of) == Some(self.router.topology().scope_version(of).incarnation);
         if !answered && known && of != self.cx.identity.id {
             self.announce_whole(of);
         }
@@ -267,16 +268,16 @@ impl Broker {
     /// Whether a broker can be asked for what comes next: it knows all that is wanted here. One that speaks for a leaf broker may be this
     /// one.
     pub(crate) fn may_ask(&self, speaker: BrokerId) -> bool {
-        speaker == self.cx.identity.id || self.mesh.topology().route(speaker).is_some() && self.holds_all(speaker)
+        speaker == self.cx.identity.id || self.router.topology().route(speaker).is_some() && self.holds_all(speaker)
     }
 
     /// Whether a reachable broker may have durable events that this core broker has not heard of. A source invites a
     /// reader as soon as it has that reader's subscriptions.
     pub(crate) fn may_discover_sources(&self) -> bool {
-        let topology = self.mesh.topology();
+        let topology = self.router.topology();
         let is_pending =
             |broker| broker != self.cx.identity.id && topology.route(broker).is_some() && !self.holds_all(broker);
         self.uplink.is_none()
-            && (self.mesh.is_starting() || topology.publishers().any(|(broker, _)| is_pending(broker)))
+            && (self.router.is_starting() || topology.publishers().any(|(broker, _)| is_pending(broker)))
     }
 }

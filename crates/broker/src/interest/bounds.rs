@@ -36,7 +36,7 @@ impl Bounds {
 impl Broker {
     /// Others are to hold a broker to this from now on, or to nothing.
     pub(crate) fn on_bound(&mut self, broker: BrokerId, bound: Option<Arc<Bound>>) {
-        self.bind_link(broker, bound.is_some());
+        self.router.bind_link(broker, bound.is_some());
         let bounds = &mut self.interests.bounds.0;
         match bound {
             Some(bound) => _ = bounds.insert(broker, bound),

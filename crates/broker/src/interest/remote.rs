@@ -191,7 +191,7 @@ impl Broker {
         table.failures += u32::from(whole);
         if table.failures < FULL_SYNCS {
             table.asked = true;
-            self.tell(from, Payload::Resync { version });
+            self.router.tell(from, Payload::Resync { version }, &mut self.cx);
         } else {
             self.cx.out.push(Output::Notice(Notice::DigestMismatch { broker: from }));
             self.take_for_everything(from, scope_version);
@@ -229,8 +229,8 @@ impl Broker {
             self.interests.remote.tables.get_mut(&from).is_some_and(|table| std::mem::take(&mut table.failures) > 0);
         let answered =
             self.interests.scope.is_nobody() || self.interests.remote.answered(from, self.interests.scope.version());
-        if rested || (!answered && self.mesh.topology().route(from).is_some()) {
-            self.tell(from, Payload::Resync { version: 0 });
+        if rested || (!answered && self.router.topology().route(from).is_some()) {
+            self.router.tell(from, Payload::Resync { version: 0 }, &mut self.cx);
         }
     }
 }

@@ -219,14 +219,14 @@ impl Broker {
         let version = Version { incarnation: self.cx.identity.incarnation, sequence: self.interests.scope.sequence };
         let scope = self.interests.scope.told.clone();
         let record = Arc::new(ScopeRecord { origin: self.cx.identity.id, version, scope, seal: None });
-        self.take_own_scope(record.clone());
+        self.router.take_own_scope(record.clone());
         if self.interests.scope.is_nobody() {
             self.interests.scope.forgotten_with = self.interests.scope.sequence;
             self.forget_all_interest();
             // Nobody need answer any more, so that nobody can show to be back.
             self.interests.view.patience = Patience::default();
         }
-        self.flood(&Message::Scope(record), None);
+        self.router.flood(&Message::Scope(record), None, &mut self.cx);
         self.tell_scope_up();
         self.view_changed_throughout();
     }

@@ -53,7 +53,7 @@ impl Broker {
             return if self.is_leased() { BTreeSet::new() } else { BTreeSet::from([above]) };
         }
         let mut unanswered = if self.interests.scope.is_nobody() {
-            self.mesh.topology().reachable().collect()
+            self.router.topology().reachable().collect()
         } else {
             self.interests.view.silent.clone()
         };
@@ -64,25 +64,25 @@ impl Broker {
 
     /// What [`Broker::unanswered`] must be, found by looking through all.
     fn unanswered_by_search(&self) -> BTreeSet<BrokerId> {
-        let listed = self.mesh.topology().link_states().filter(|(_, in_reach)| *in_reach);
+        let listed = self.router.topology().link_states().filter(|(_, in_reach)| *in_reach);
         let listed = listed.flat_map(|(record, _)| record.links.iter().map(|link| link.neighbour));
-        let listed = listed.filter(|&broker| !self.mesh.topology().is_outsider(broker));
-        let coming = self.mesh.neighbours().chain(listed);
+        let listed = listed.filter(|&broker| !self.router.topology().is_outsider(broker));
+        let coming = self.router.neighbours().chain(listed);
         let coming =
-            coming.filter(|&broker| broker != self.cx.identity.id && self.mesh.topology().route(broker).is_none());
-        self.mesh.topology().reachable().filter(|&broker| !self.has_answered(broker)).chain(coming).collect()
+            coming.filter(|&broker| broker != self.cx.identity.id && self.router.topology().route(broker).is_none());
+        self.router.topology().reachable().filter(|&broker| !self.has_answered(broker)).chain(coming).collect()
     }
 
     /// Whether a broker is not starting and has answered the present scope.
     fn has_answered(&self, broker: BrokerId) -> bool {
-        let starting = self.mesh.topology().link_state(broker).is_some_and(|record| record.starting);
+        let starting = self.router.topology().link_state(broker).is_some_and(|record| record.starting);
         !starting && self.interests.remote.answered(broker, self.interests.scope.version())
     }
 
     /// The brokers about to be reachable; some perhaps more than once.
     fn coming(&self) -> impl Iterator<Item = BrokerId> {
-        let linked = self.mesh.neighbours().filter(|&neighbour| self.mesh.topology().route(neighbour).is_none());
-        linked.chain(self.mesh.topology().about_to_be_reachable())
+        let linked = self.router.neighbours().filter(|&neighbour| self.router.topology().route(neighbour).is_none());
+        linked.chain(self.router.topology().about_to_be_reachable())
     }
 
     /// Whether every reachable broker has said what it wants of all that may be published here.
@@ -108,7 +108,7 @@ impl Broker {
     /// Whether others know that an event may be published here: it is within the scope that was told, or that is the
     /// present one.
     pub(crate) fn is_told_of(&self, event: &Event) -> bool {
-        !self.interests.scope.is_pending() || self.has_event_in_scope(event)
+        !self.interests.scope.is_pending() || self.router.has_event_in_scope(event, &self.cx)
     }
 
     /// Whether answers to the scope that was told are waited for.
@@ -131,11 +131,11 @@ impl Broker {
 
     #[cold]
     fn judge_answers_anew(&mut self) -> Missing {
-        let any = self.mesh.is_starting() || !self.is_all_answered();
+        let any = self.router.is_starting() || !self.is_all_answered();
         // Of what nobody publishes here nobody is asked; an event comes all the same if a leaf below has kept it for
         // long.
         let until = match any && !self.interests.scope.is_nobody() {
-            _ if self.mesh.is_starting() => Some(self.cx.now + self.cx.config.starting),
+            _ if self.router.is_starting() => Some(self.cx.now + self.cx.config.starting),
             true => self.first_awaited(),
             false => None,
         };
@@ -162,7 +162,7 @@ impl Broker {
             return self.is_leased();
         }
         let silent = match self.interests.scope.is_nobody() {
-            true => self.mesh.topology().reachable().next().is_some(),
+            true => self.router.topology().reachable().next().is_some(),
             false => !self.interests.view.silent.is_empty(),
         };
         let all = !silent && self.coming().next().is_none();
@@ -179,7 +179,7 @@ impl Broker {
     /// A broker is linked, or others speak of it. If it is a stranger, and what may be published here has been told,
     /// then nothing that its clients want is in force before it is known here: publications do not wait for it.
     pub(crate) fn meet(&mut self, broker: BrokerId) {
-        if self.keeps_the_silent() && !self.mesh.is_starting() && !self.interests.scope.is_pending() {
+        if self.keeps_the_silent() && !self.router.is_starting() && !self.interests.scope.is_pending() {
             self.interests.view.patience.meet(broker, self.cx.now);
         }
     }
@@ -190,7 +190,7 @@ impl Broker {
         if answered {
             self.interests.view.patience.answered(broker);
         }
-        if self.keeps_the_silent() && self.mesh.topology().route(broker).is_some() && !answered {
+        if self.keeps_the_silent() && self.router.topology().route(broker).is_some() && !answered {
             self.interests.view.silent.insert(broker);
             self.interests.view.patience.wait_for(broker, self.cx.now, self.cx.now + self.cx.config.publish_wait);
         } else {
@@ -205,7 +205,7 @@ impl Broker {
         self.interests.view.silent.clear();
         if self.keeps_the_silent() {
             self.interests.view.silent =
-                self.mesh.topology().reachable().filter(|&broker| !self.has_answered(broker)).collect();
+                self.router.topology().reachable().filter(|&broker| !self.has_answered(broker)).collect();
             let (now, end) = (self.cx.now, self.cx.now + self.cx.config.publish_wait);
             self.interests
                 .view

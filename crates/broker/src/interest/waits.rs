@@ -119,7 +119,7 @@ impl Broker {
         };
         let deadline = self.cx.now + wait;
         let version = self.interests.announcements.version;
-        let is_held = !self.mesh.is_starting() && self.lacking(&filter, version).next().is_none();
+        let is_held = !self.router.is_starting() && self.lacking(&filter, version).next().is_none();
         let wait = Wait { asker, deadline, until: Until::Held { filter, version, missing: BTreeSet::new() } };
         if is_held {
             return self.answer_as_it_is(wait);
@@ -182,7 +182,7 @@ impl Broker {
         let over = match &wait.until {
             Until::Held { filter, version, .. } => {
                 let missing: BTreeSet<BrokerId> = self.lacking(filter, *version).collect();
-                let is_there = |broker: &&BrokerId| self.mesh.topology().unreachable_since(**broker).is_none();
+                let is_there = |broker: &&BrokerId| self.router.topology().unreachable_since(**broker).is_none();
                 for &broker in missing.iter().filter(is_there) {
                     self.interests.waits.patience.wait_for(broker, self.cx.now, deadline);
                 }
@@ -214,7 +214,7 @@ impl Broker {
             true => self.waits_for_uplink(),
             false => !self.interests.waits.patience.is_over(broker, self.cx.now),
         };
-        !self.mesh.is_starting() && !missing.iter().any(|&broker| is_awaited(broker))
+        !self.router.is_starting() && !missing.iter().any(|&broker| is_awaited(broker))
     }
 
     /// Whether this is a leaf broker that has been without a way up for a short while only.
@@ -234,22 +234,24 @@ impl Broker {
         }
         match &self.uplink {
             Some(uplink) => uplink.holds(broker, version),
-            None => {
-                self.interests.announcements.holds(broker, version, self.mesh.topology().scope_version(broker).sequence)
-            }
+            None => self.interests.announcements.holds(
+                broker,
+                version,
+                self.router.topology().scope_version(broker).sequence,
+            ),
         }
     }
 
     /// The brokers whose scope overlaps the filter, but for those long out of reach.
     fn concerned(&self, filter: &Filter) -> impl Iterator<Item = BrokerId> {
-        let in_reach = |broker: BrokerId| match self.mesh.topology().unreachable_since(broker) {
+        let in_reach = |broker: BrokerId| match self.router.topology().unreachable_since(broker) {
             None => true,
             Some(since) => self.cx.now < since + self.cx.config.unreachable,
         };
         let concerned = move |&(broker, scope): &(BrokerId, &ScopeView)| {
             broker != self.cx.identity.id && in_reach(broker) && scope.overlaps_any(filter)
         };
-        self.mesh.topology().publishers().filter(concerned).map(|(broker, _)| broker)
+        self.router.topology().publishers().filter(concerned).map(|(broker, _)| broker)
     }
 
     /// A broker holds more than before.
@@ -301,7 +303,7 @@ impl Broker {
     fn answer_as_it_is(&mut self, wait: Wait) {
         let here = match &wait.until {
             Until::Held { filter, .. } => self.concerned(filter).count(),
-            Until::Complete { .. } => self.mesh.topology().reachable().count(),
+            Until::Complete { .. } => self.router.topology().reachable().count(),
         };
         let mut missing: Vec<BrokerId> = match wait.until {
             Until::Held { missing, .. } => missing.into_iter().collect(),

@@ -102,7 +102,7 @@ impl Broker {
             let remote = *remote.get_or_insert_with(|| overlaps_any_announced(filter, self.interests.remote.filters()));
             let answer = if local || (remote && self.relies_on_others()) {
                 Interested::Yes
-            } else if complete && self.has_in_scope(filter) {
+            } else if complete && self.router.has_in_scope(filter, &self.cx) {
                 Interested::No
             } else {
                 Interested::Unknown

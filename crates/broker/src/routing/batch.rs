@@ -4,7 +4,8 @@
 //! have said, the rest waits for a moment for what follows: what messages have in common then goes over the link once
 //! ([`Letters`]).
 
-use crate::broker::Broker;
+use super::Router;
+use crate::context::Context;
 use crate::context::Timer;
 use crate::routing::Control;
 use crate::{Letters, LinkId, MAX_LETTERS, MAX_LETTERS_BYTES, Message, Routed, Time};
@@ -98,59 +99,59 @@ struct Added {
     part: Option<(usize, usize)>,
 }
 
-impl Broker {
+impl Router {
     /// Sends a message towards its destination. Without a next hop it is dropped: its source sends it again.
-    pub(super) fn forward_control(&mut self, message: Routed) {
-        let route = self.mesh.topology.route(message.destination.broker);
-        let Some(id) = route.and_then(|route| self.mesh.links.to(route.next_hop)) else { return };
-        let Some(batch) = self.mesh.links.get(id).map(|link| &link.batch) else { return };
+    pub(super) fn forward_control(&mut self, message: Routed, cx: &mut Context) {
+        let route = self.topology.route(message.destination.broker);
+        let Some(id) = route.and_then(|route| self.links.to(route.next_hop)) else { return };
+        let Some(batch) = self.links.get(id).map(|link| &link.batch) else { return };
         let mut more = batch.added_by(&message);
         if !batch.has_room_for(&more) {
-            self.send_batch(id);
+            self.send_batch(id, cx);
             more = ControlBatch::default().added_by(&message);
         }
-        if let Some(link) = self.mesh.links.get_mut(id) {
+        if let Some(link) = self.links.get_mut(id) {
             link.batch.push(message, more);
-            self.mesh.unsettled.batches.insert(id);
+            self.unsettled.batches.insert(id);
         }
     }
 
     /// Sends what has gathered for a link.
-    fn send_batch(&mut self, id: LinkId) {
-        let messages = self.mesh.links.get_mut(id).map(|link| link.batch.take()).unwrap_or_default();
+    fn send_batch(&mut self, id: LinkId, cx: &mut Context) {
+        let messages = self.links.get_mut(id).map(|link| link.batch.take()).unwrap_or_default();
         if !messages.0.is_empty() {
-            self.send(id, Message::Routed(messages));
+            self.send(id, Message::Routed(messages), cx);
         }
     }
 
     /// Sends what has gathered for links, or leaves it for a moment for what follows.
-    pub(crate) fn send_batches(&mut self) {
-        let (now, gather) = (self.cx.now, self.cx.config.gather);
-        while let Some(id) = self.mesh.unsettled.batches.pop_first() {
-            let Some(due) = self.mesh.links.get_mut(id).map(|link| link.batch.due(now, gather)) else { continue };
+    pub(crate) fn send_batches(&mut self, cx: &mut Context) {
+        let (now, gather) = (cx.now, cx.config.gather);
+        while let Some(id) = self.unsettled.batches.pop_first() {
+            let Some(due) = self.links.get_mut(id).map(|link| link.batch.due(now, gather)) else { continue };
             if due <= now {
-                self.cx.timers.set(Timer::SendBatch(id), None);
-                self.send_batch(id);
+                cx.timers.set(Timer::SendBatch(id), None);
+                self.send_batch(id, cx);
             } else {
-                self.cx.timers.set(Timer::SendBatch(id), Some(due));
+                cx.timers.set(Timer::SendBatch(id), Some(due));
             }
         }
     }
 
     /// The time of gathering for a link is over.
     pub(crate) fn on_batch_due(&mut self, link: LinkId) {
-        self.mesh.unsettled.batches.insert(link);
+        self.unsettled.batches.insert(link);
     }
 
     /// Forwards a routed message, or passes it to its channel if it is addressed to this broker.
-    pub(crate) fn on_routed(&mut self, mut message: Routed) -> Option<Control> {
-        if message.destination.broker == self.cx.identity.id {
+    pub(crate) fn on_routed(&mut self, mut message: Routed, cx: &mut Context) -> Option<Control> {
+        if message.destination.broker == cx.identity.id {
             // A message that names this broker as its source is forged, but the neighbour that forwarded it is not to blame.
-            return if message.source.broker == self.cx.identity.id { None } else { self.on_control(message) };
+            return if message.source.broker == cx.identity.id { None } else { self.on_control(message, cx) };
         }
         if message.passed < MOST_PASSED {
             message.passed += 1;
-            self.forward_control(message);
+            self.forward_control(message, cx);
         }
         None
     }

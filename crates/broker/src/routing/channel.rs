@@ -6,8 +6,8 @@
 //! that rely on it have; the sender sends again what is not acknowledged in time, and at once when the way to the
 //! receiver changes.
 
-use crate::broker::Broker;
-
+use super::Router;
+use crate::context::Context;
 use crate::context::Timer;
 use crate::{BrokerId, Life, Payload, Routed, RoutedBody};
 use std::collections::{BTreeMap, VecDeque};
@@ -157,99 +157,106 @@ pub(crate) enum Control {
     Impersonated,
 }
 
-impl Broker {
+impl Router {
     /// Sends a message on the channel to `to`, which must be known, and says its sequence.
-    pub(crate) fn tell(&mut self, to: BrokerId, payload: Payload) -> u64 {
+    pub(crate) fn tell(&mut self, to: BrokerId, payload: Payload, cx: &mut Context) -> u64 {
         let sequence = self.channel(to).push(payload);
-        self.send_window(to);
+        self.send_window(to, cx);
         sequence
     }
 
     /// The channel with a broker, begun if there is none with its present life.
     fn channel(&mut self, with: BrokerId) -> &mut Channel {
-        let incarnation = self.mesh.topology.incarnation(with).unwrap_or(0);
-        let channel = self.mesh.channels.entry(with).or_default();
+        let incarnation = self.topology.incarnation(with).unwrap_or(0);
+        let channel = self.channels.entry(with).or_default();
         if channel.epoch == 0 || channel.incarnation != incarnation {
-            self.mesh.last_epoch += 1;
-            *channel = Channel { incarnation, epoch: self.mesh.last_epoch, ..Channel::default() };
+            self.last_epoch += 1;
+            *channel = Channel { incarnation, epoch: self.last_epoch, ..Channel::default() };
         }
         channel
     }
 
     /// Begins the sending half of a channel anew; what it carried has to be told again.
-    pub(crate) fn restart_channel(&mut self, with: BrokerId) {
-        self.mesh.last_epoch += 1;
-        let epoch = self.mesh.last_epoch;
+    pub(crate) fn restart_channel(&mut self, with: BrokerId, cx: &mut Context) {
+        self.last_epoch += 1;
+        let epoch = self.last_epoch;
         self.channel(with).begin_own(epoch);
 
-        self.cx.timers.set(Timer::Resend(with), None);
+        cx.timers.set(Timer::Resend(with), None);
     }
 
-    fn send_window(&mut self, to: BrokerId) {
+    fn send_window(&mut self, to: BrokerId, cx: &mut Context) {
         for body in self.channel(to).next_messages() {
-            self.send_routed(to, body);
+            self.send_routed(to, body, cx);
         }
-        self.time_resend(to);
+        self.time_resend(to, cx);
     }
 
-    fn time_resend(&mut self, to: BrokerId) {
-        let (first, now) = (self.cx.config.resend, self.cx.now);
+    fn time_resend(&mut self, to: BrokerId, cx: &mut Context) {
+        let (first, now) = (cx.config.resend, cx.now);
         let pending = self.channel(to).pending.as_mut().filter(|pending| pending.under_way > 0);
         let wait = pending.map(|pending| {
             pending.wait = pending.wait.max(first);
             pending.wait
         });
         match wait {
-            None => self.cx.timers.set(Timer::Resend(to), None),
-            Some(wait) => _ = self.cx.timers.start(Timer::Resend(to), now + wait),
+            None => cx.timers.set(Timer::Resend(to), None),
+            Some(wait) => _ = cx.timers.start(Timer::Resend(to), now + wait),
         }
     }
 
-    /// Sends again all that is under way to a broker, if there is a path; [`Broker::on_path_changed`] sees to it
+    /// Sends again all that is under way to a broker, if there is a path; [`Router::on_path_changed`] sees to it
     /// otherwise.
-    pub(crate) fn resend(&mut self, to: BrokerId) {
-        self.cx.timers.set(Timer::Resend(to), None);
-        let Some(channel) = self.mesh.channels.get_mut(&to) else { return };
-        if channel.under_way() == 0 || self.mesh.topology.route(to).is_none() {
+    pub(crate) fn resend(&mut self, to: BrokerId, cx: &mut Context) {
+        cx.timers.set(Timer::Resend(to), None);
+        let Some(channel) = self.channels.get_mut(&to) else { return };
+        if channel.under_way() == 0 || self.topology.route(to).is_none() {
             return;
         }
         if let Some(pending) = &mut channel.pending {
-            pending.wait = (pending.wait * 2).clamp(self.cx.config.resend, self.cx.config.resend_max);
+            pending.wait = (pending.wait * 2).clamp(cx.config.resend, cx.config.resend_max);
         }
         for body in channel.bodies(0) {
-            self.cx.counters.resent += 1;
-            self.send_routed(to, body);
+            cx.counters.resent += 1;
+            self.send_routed(to, body, cx);
         }
-        self.time_resend(to);
+        self.time_resend(to, cx);
     }
 
-    pub(crate) fn send_routed(&mut self, destination: BrokerId, body: RoutedBody) {
-        let source = Life { broker: self.cx.identity.id, incarnation: self.cx.identity.incarnation };
-        let incarnation = self.mesh.topology.incarnation(destination).unwrap_or(0);
+    pub(crate) fn send_routed(&mut self, destination: BrokerId, body: RoutedBody, cx: &mut Context) {
+        let source = Life { broker: cx.identity.id, incarnation: cx.identity.incarnation };
+        let incarnation = self.topology.incarnation(destination).unwrap_or(0);
         let destination = Life { broker: destination, incarnation };
-        self.forward_control(Routed { source, destination, passed: 0, body, mac: None });
+        self.forward_control(Routed { source, destination, passed: 0, body, mac: None }, cx);
     }
 
     /// Control for this broker, from another one.
-    pub(super) fn on_control(&mut self, message: Routed) -> Option<Control> {
+    pub(super) fn on_control(&mut self, message: Routed, cx: &mut Context) -> Option<Control> {
         let from = message.source.broker;
         // Words of another life, or of one not heard of yet: dropped, and sent again if they still hold.
-        let present = message.destination.incarnation == self.cx.identity.incarnation
-            && self.mesh.topology.incarnation(from) == Some(message.source.incarnation);
+        let present = message.destination.incarnation == cx.identity.incarnation
+            && self.topology.incarnation(from) == Some(message.source.incarnation);
         if !present {
             return None;
         }
         match message.body {
-            RoutedBody::Data { epoch, sequence, payload } => self.on_data(from, epoch, sequence, payload),
-            RoutedBody::Ack { epoch, received } => self.on_ack(from, epoch, received),
+            RoutedBody::Data { epoch, sequence, payload } => self.on_data(from, epoch, sequence, payload, cx),
+            RoutedBody::Ack { epoch, received } => self.on_ack(from, epoch, received, cx),
             RoutedBody::Restart { epoch } => (self.channel(from).epoch == epoch).then(|| {
-                self.restart_channel(from);
+                self.restart_channel(from, cx);
                 Control::Restarted
             }),
         }
     }
 
-    fn on_data(&mut self, from: BrokerId, epoch: u64, sequence: u64, payload: Payload) -> Option<Control> {
+    fn on_data(
+        &mut self,
+        from: BrokerId,
+        epoch: u64,
+        sequence: u64,
+        payload: Payload,
+        cx: &mut Context,
+    ) -> Option<Control> {
         let channel = self.channel(from);
         if epoch < channel.their_epoch {
             return None;
@@ -257,7 +264,7 @@ impl Broker {
         let is_new_epoch = epoch > channel.their_epoch;
         if is_new_epoch {
             if sequence != 1 {
-                self.send_routed(from, RoutedBody::Restart { epoch });
+                self.send_routed(from, RoutedBody::Restart { epoch }, cx);
                 return None;
             }
             channel.begin_theirs(epoch);
@@ -266,7 +273,7 @@ impl Broker {
         Some(Control::Data { epoch, received: channel.received, is_new_epoch, payloads })
     }
 
-    fn on_ack(&mut self, from: BrokerId, epoch: u64, received: u64) -> Option<Control> {
+    fn on_ack(&mut self, from: BrokerId, epoch: u64, received: u64, cx: &mut Context) -> Option<Control> {
         let channel = self.channel(from);
         if epoch > channel.epoch {
             return Some(Control::Impersonated);
@@ -275,23 +282,23 @@ impl Broker {
             return None;
         }
         channel.wait_as_usual();
-        self.cx.timers.set(Timer::Resend(from), None);
-        self.send_window(from);
+        cx.timers.set(Timer::Resend(from), None);
+        self.send_window(from, cx);
         Some(Control::Acknowledged)
     }
 
     /// Forgets the channel with a broker.
-    pub(crate) fn drop_channel(&mut self, with: BrokerId) {
-        self.mesh.channels.remove(&with);
+    pub(crate) fn drop_channel(&mut self, with: BrokerId, cx: &mut Context) {
+        self.channels.remove(&with);
 
-        self.cx.timers.set(Timer::Resend(with), None);
+        cx.timers.set(Timer::Resend(with), None);
     }
 
     /// The way to a broker is new or another one: what went down with the old one goes out again at once.
-    pub(crate) fn on_path_changed(&mut self, to: BrokerId) {
-        if let Some(channel) = self.mesh.channels.get_mut(&to) {
+    pub(crate) fn on_path_changed(&mut self, to: BrokerId, cx: &mut Context) {
+        if let Some(channel) = self.channels.get_mut(&to) {
             channel.wait_as_usual();
-            self.resend(to);
+            self.resend(to, cx);
         }
     }
 }

@@ -1,7 +1,8 @@
 //! Flooded records: link states and scopes, from their origin to all.
 
+use super::Router;
 use super::topology::Accepted;
-use crate::broker::Broker;
+use crate::context::Context;
 use crate::context::Timer;
 use crate::{
     BrokerId, CloseReason, LinkId, LinkState, MAX_ADDRESSES, Message, Notice, Output, Scope, ScopeRecord, Version,
@@ -23,51 +24,51 @@ pub(crate) enum RecordUpdate {
     },
 }
 
-impl Broker {
+impl Router {
     /// Writes the own link state anew into the tables, under the next version.
-    pub(super) fn renew_link_state(&mut self) {
-        self.mesh.link_state_sequence += 1;
-        let version = Version { incarnation: self.cx.identity.incarnation, sequence: self.mesh.link_state_sequence };
+    pub(super) fn renew_link_state(&mut self, cx: &Context) {
+        self.link_state_sequence += 1;
+        let version = Version { incarnation: cx.identity.incarnation, sequence: self.link_state_sequence };
         let record = LinkState {
-            origin: self.cx.identity.id,
-            peer_id: self.cx.identity.peer_id.clone(),
-            start_nonce: self.cx.identity.start_nonce,
+            origin: cx.identity.id,
+            peer_id: cx.identity.peer_id.clone(),
+            start_nonce: cx.identity.start_nonce,
             version,
-            starting: self.mesh.starting,
-            addresses: tellable(&self.cx.identity.addresses),
-            links: self.mesh.links.listed(),
-            invitation: self.cx.identity.invitation.clone(),
-            letter_key: self.cx.identity.letter_key,
+            starting: self.starting,
+            addresses: tellable(&cx.identity.addresses),
+            links: self.links.listed(),
+            invitation: cx.identity.invitation.clone(),
+            letter_key: cx.identity.letter_key,
             seal: None,
         };
-        self.mesh.topology.accept_link_state(Arc::new(record));
-        self.mesh.unsettled.routes = true;
+        self.topology.accept_link_state(Arc::new(record));
+        self.unsettled.routes = true;
     }
 
     /// Tells a change of the own links or addresses: a first one at once, those that follow soon after together.
-    pub(super) fn update_link_state(&mut self) {
-        let unchanged = self.mesh.topology.link_state(self.cx.identity.id).is_some_and(|told| {
-            told.starting == self.mesh.starting
-                && told.links == self.mesh.links.listed()
-                && told.addresses == tellable(&self.cx.identity.addresses)
+    pub(super) fn update_link_state(&mut self, cx: &mut Context) {
+        let unchanged = self.topology.link_state(cx.identity.id).is_some_and(|told| {
+            told.starting == self.starting
+                && told.links == self.links.listed()
+                && told.addresses == tellable(&cx.identity.addresses)
         });
         if unchanged {
             return;
         }
-        self.renew_link_state();
-        match self.mesh.flooded_at {
-            Some(at) if self.cx.now < at + self.cx.config.coalesce => {
-                self.cx.timers.start(Timer::FloodLinkState, at + self.cx.config.coalesce);
+        self.renew_link_state(cx);
+        match self.flooded_at {
+            Some(at) if cx.now < at + cx.config.coalesce => {
+                cx.timers.start(Timer::FloodLinkState, at + cx.config.coalesce);
             }
-            Some(_) | None => self.flood_link_state(),
+            Some(_) | None => self.flood_link_state(cx),
         }
     }
 
-    pub(crate) fn flood_link_state(&mut self) {
-        self.cx.timers.set(Timer::FloodLinkState, None);
-        self.mesh.flooded_at = Some(self.cx.now);
-        if let Some(record) = self.mesh.topology.link_state(self.cx.identity.id).cloned() {
-            self.flood(&Message::LinkState(record), None);
+    pub(crate) fn flood_link_state(&mut self, cx: &mut Context) {
+        cx.timers.set(Timer::FloodLinkState, None);
+        self.flooded_at = Some(cx.now);
+        if let Some(record) = self.topology.link_state(cx.identity.id).cloned() {
+            self.flood(&Message::LinkState(record), None, cx);
         }
     }
 
@@ -76,31 +77,30 @@ impl Broker {
         &mut self,
         link: LinkId,
         record: &Arc<LinkState>,
+        cx: &mut Context,
     ) -> Result<RecordUpdate, CloseReason> {
-        check_link_state(record, self.cx.config.links).map_err(|what| CloseReason::Violation(what.into()))?;
+        check_link_state(record, cx.config.links).map_err(|what| CloseReason::Violation(what.into()))?;
         let origin = record.origin;
-        if !self.believes(link, origin, record.version.incarnation, record.seal.is_some()) {
+        if !self.believes(link, origin, record.version.incarnation, record.seal.is_some(), cx) {
             return Ok(RecordUpdate::Ignored);
         }
-        if origin == self.cx.identity.id {
-            return Ok(self.on_own_link_state(record));
+        if origin == cx.identity.id {
+            return Ok(self.on_own_link_state(record, cx));
         }
-        self.put_off_purge(origin);
-        match self.mesh.topology.accept_link_state(record.clone()) {
+        self.put_off_purge(origin, cx);
+        match self.topology.accept_link_state(record.clone()) {
             Accepted::Old => {}
             Accepted::Full => {
-                let what = format!(
-                    "a link state record, because the limit of {} known brokers is reached",
-                    self.cx.config.brokers
-                );
-                self.cx.out.push(Output::Notice(Notice::Unreadable { broker: origin, what }));
+                let what =
+                    format!("a link state record, because the limit of {} known brokers is reached", cx.config.brokers);
+                cx.out.push(Output::Notice(Notice::Unreadable { broker: origin, what }));
             }
             Accepted::Clash { held_by } => {
                 let refused = record.peer_id.clone();
-                self.cx.out.push(Output::Notice(Notice::IdClash { id: origin, held_by, refused }));
+                cx.out.push(Output::Notice(Notice::IdClash { id: origin, held_by, refused }));
             }
             Accepted::New { new_life, links_changed } => {
-                self.mesh.unsettled.routes |= new_life || links_changed;
+                self.unsettled.routes |= new_life || links_changed;
                 return Ok(RecordUpdate::Accepted { has_restarted: new_life });
             }
         }
@@ -109,29 +109,29 @@ impl Broker {
 
     /// A neighbour speaks of a broker that is out of reach here: it can reach it, and will not say the same once more
     /// when this broker can too. So nothing is forgotten before the links in between are in sync.
-    fn put_off_purge(&mut self, broker: BrokerId) {
-        if self.mesh.topology.unreachable_since(broker).is_some() {
-            self.cx.timers.set(Timer::Purge(broker), Some(self.cx.now + self.cx.config.grace));
+    fn put_off_purge(&self, broker: BrokerId, cx: &mut Context) {
+        if self.topology.unreachable_since(broker).is_some() {
+            cx.timers.set(Timer::Purge(broker), Some(cx.now + cx.config.grace));
         }
     }
 
     /// What is said under this broker's own name, and is not an echo of its own words, comes from another life: an
     /// earlier one is outdone already; to a later one this broker must not yield.
-    fn on_own_link_state(&self, record: &LinkState) -> RecordUpdate {
-        let Some(own) = self.mesh.topology.link_state(self.cx.identity.id) else { return RecordUpdate::Ignored };
+    fn on_own_link_state(&self, record: &LinkState, cx: &Context) -> RecordUpdate {
+        let Some(own) = self.topology.link_state(cx.identity.id) else { return RecordUpdate::Ignored };
         let is_foreign = record.version > own.version || (record.version == own.version && !record.says_the_same(own));
         if is_foreign { RecordUpdate::Impersonated(record.version.incarnation) } else { RecordUpdate::Ignored }
     }
 
     /// Writes the own scope into the tables, which still has to be told.
     pub(crate) fn take_own_scope(&mut self, record: Arc<ScopeRecord>) {
-        self.mesh.topology.accept_scope(record);
+        self.topology.accept_scope(record);
     }
 
     /// As with link states.
-    fn on_own_scope(&self, record: &ScopeRecord) -> RecordUpdate {
-        let own = self.mesh.topology.scope_record(self.cx.identity.id);
-        let version = own.map_or(Version { incarnation: self.cx.identity.incarnation, sequence: 0 }, |own| own.version);
+    fn on_own_scope(&self, record: &ScopeRecord, cx: &Context) -> RecordUpdate {
+        let own = self.topology.scope_record(cx.identity.id);
+        let version = own.map_or(Version { incarnation: cx.identity.incarnation, sequence: 0 }, |own| own.version);
         // Who has no room for the filters says "anything".
         let differs = |own: &Arc<ScopeRecord>| record.scope != own.scope && record.scope != Scope::Anything;
         let is_foreign = record.version > version || (record.version == version && own.is_some_and(differs));
@@ -139,23 +139,23 @@ impl Broker {
     }
 
     /// Stores a scope, and floods it if it is new.
-    pub(crate) fn accept_scope(&mut self, link: LinkId, record: Arc<ScopeRecord>) -> RecordUpdate {
+    pub(crate) fn accept_scope(&mut self, link: LinkId, record: Arc<ScopeRecord>, cx: &mut Context) -> RecordUpdate {
         let origin = record.origin;
-        if !self.believes(link, origin, record.version.incarnation, record.seal.is_some()) {
+        if !self.believes(link, origin, record.version.incarnation, record.seal.is_some(), cx) {
             return RecordUpdate::Ignored;
         }
-        if origin == self.cx.identity.id {
-            return self.on_own_scope(&record);
+        if origin == cx.identity.id {
+            return self.on_own_scope(&record, cx);
         }
-        self.put_off_purge(origin);
-        match self.mesh.topology.accept_scope(record.clone()) {
+        self.put_off_purge(origin, cx);
+        match self.topology.accept_scope(record.clone()) {
             Accepted::Old | Accepted::Full | Accepted::Clash { .. } => RecordUpdate::Ignored,
             Accepted::New { new_life, links_changed: _ } => {
-                self.mesh.unsettled.routes |= new_life;
+                self.unsettled.routes |= new_life;
 
                 // As it is held here: perhaps there was no room for all of it.
-                let record = self.mesh.topology.scope_record(origin).cloned().unwrap_or(record);
-                self.flood(&Message::Scope(record), Some(link));
+                let record = self.topology.scope_record(origin).cloned().unwrap_or(record);
+                self.flood(&Message::Scope(record), Some(link), cx);
                 RecordUpdate::Accepted { has_restarted: false }
             }
         }

@@ -3,14 +3,14 @@
 //! Each destination of an event is in exactly one copy of it. Routing tables that disagree while routes change can
 //! therefore cause a detour, but never a duplicate.
 
+use super::Router;
+use crate::context::Context;
 use crate::context::Timer;
 use crate::io::put;
 use crate::{BrokerId, EventFrame, EventId, LinkId, Output, Time};
 use bytes::Bytes;
 use smallvec::SmallVec;
 use std::collections::{BTreeMap, VecDeque};
-
-use crate::broker::Broker;
 
 /// What a parked event is reckoned to take besides its bytes and its destinations.
 const PARKED_OVERHEAD: usize = 128;
@@ -63,109 +63,115 @@ impl Sent {
     }
 }
 
-impl Broker {
+impl Router {
     /// Sends a new frame to other core brokers. Returns the number of them for which it is parked.
     #[inline]
-    pub(crate) fn send_to(&mut self, destinations: SmallVec<[BrokerId; 2]>, id: EventId, event: Bytes) -> usize {
-        self.split(EventFrame { hop_limit: self.hop_limit(), destinations, id, event }, None)
+    pub(crate) fn send_to(
+        &mut self,
+        destinations: SmallVec<[BrokerId; 2]>,
+        id: EventId,
+        event: Bytes,
+        cx: &mut Context,
+    ) -> usize {
+        self.split(EventFrame { hop_limit: self.hop_limit(), destinations, id, event }, None, cx)
     }
 
     /// Sends an encoded control message to other core brokers.
-    pub(crate) fn send_control(&mut self, destinations: SmallVec<[BrokerId; 2]>, body: Bytes) {
-        let id = self.cx.frame_id();
-        self.send_to(destinations, id, body);
+    pub(crate) fn send_control(&mut self, destinations: SmallVec<[BrokerId; 2]>, body: Bytes, cx: &mut Context) {
+        let id = cx.frame_id();
+        self.send_to(destinations, id, body, cx);
     }
 
     /// Sends an event to the next hops of its destinations, a copy each. What has none, or only the neighbour the event
     /// came `from`, is parked until the tables change; gives how many destinations that is.
     #[inline]
-    pub(crate) fn split(&mut self, frame: EventFrame, from: Option<BrokerId>) -> usize {
+    pub(crate) fn split(&mut self, frame: EventFrame, from: Option<BrokerId>, cx: &mut Context) -> usize {
         // Mostly all go the same way: then the frame goes on as it is.
-        let mut links = frame.destinations.iter().map(|&destination| self.mesh.link_towards(destination, from));
+        let mut links = frame.destinations.iter().map(|&destination| self.link_towards(destination, from));
         if let Some(Some(first)) = links.next()
             && links.all(|link| link == Some(first))
         {
-            self.send_copy(first, frame);
+            self.send_copy(first, frame, cx);
             return 0;
         }
-        let Some(stuck) = self.send_copies(frame, from) else { return 0 };
+        let Some(stuck) = self.send_copies(frame, from, cx) else { return 0 };
         let count = stuck.destinations.len();
-        self.park(stuck);
+        self.park(stuck, cx);
         count
     }
 
     /// Sends the copies that can be sent; gives what is left.
-    fn send_copies(&mut self, frame: EventFrame, from: Option<BrokerId>) -> Option<EventFrame> {
+    fn send_copies(&mut self, frame: EventFrame, from: Option<BrokerId>, cx: &mut Context) -> Option<EventFrame> {
         let mut copies: BTreeMap<LinkId, SmallVec<[BrokerId; 2]>> = BTreeMap::new();
         let mut stuck = SmallVec::new();
         for &destination in &frame.destinations {
-            match self.mesh.link_towards(destination, from) {
+            match self.link_towards(destination, from) {
                 Some(link) => copies.entry(link).or_default().push(destination),
                 None => stuck.push(destination),
             }
         }
         for (link, destinations) in copies {
-            self.send_copy(link, EventFrame { destinations, ..frame.clone() });
+            self.send_copy(link, EventFrame { destinations, ..frame.clone() }, cx);
         }
         (!stuck.is_empty()).then_some(EventFrame { destinations: stuck, ..frame })
     }
 
     #[inline]
-    fn send_copy(&mut self, link: LinkId, frame: EventFrame) {
-        self.mesh.count_event_sent(link);
-        self.cx.counters.forwarded += 1;
-        put(&mut self.cx.out, || Output::Forward { link, frame });
+    fn send_copy(&mut self, link: LinkId, frame: EventFrame, cx: &mut Context) {
+        self.count_event_sent(link);
+        cx.counters.forwarded += 1;
+        put(&mut cx.out, || Output::Forward { link, frame });
     }
 
-    fn park(&mut self, mut frame: EventFrame) {
+    fn park(&mut self, mut frame: EventFrame, cx: &mut Context) {
         let size = parked_size(&frame);
-        if self.mesh.parked.bytes + size > self.cx.config.waiting_bytes {
-            self.cx.counters.lost_overflow += frame.destinations.len() as u64;
+        if self.parked.bytes + size > cx.config.waiting_bytes {
+            cx.counters.lost_overflow += frame.destinations.len() as u64;
             return;
         }
-        self.mesh.parked.bytes += size;
+        self.parked.bytes += size;
         // The bytes may be a piece of a much larger read, which would be kept as a whole.
         frame.event = Bytes::copy_from_slice(&frame.event);
-        self.mesh.parked.events.push_back(ParkedEvent { frame, deadline: self.cx.now + self.cx.config.park });
-        self.time_parked();
+        self.parked.events.push_back(ParkedEvent { frame, deadline: cx.now + cx.config.park });
+        self.time_parked(cx);
     }
 
-    fn time_parked(&mut self) {
-        self.cx.timers.set(Timer::Park, self.mesh.parked.events.front().map(|parked| parked.deadline));
+    fn time_parked(&self, cx: &mut Context) {
+        cx.timers.set(Timer::Park, self.parked.events.front().map(|parked| parked.deadline));
     }
 
     /// The tables have changed: tries all parked events again, in order. They may now go back to where they came from:
     /// that neighbour, if its tables have not changed yet, parks them in turn.
-    pub(crate) fn unpark(&mut self) {
-        for mut parked in std::mem::take(&mut self.mesh.parked.events) {
-            self.mesh.parked.bytes -= parked_size(&parked.frame);
-            if let Some(stuck) = self.send_copies(parked.frame, None) {
-                self.mesh.parked.bytes += parked_size(&stuck);
+    pub(crate) fn unpark(&mut self, cx: &mut Context) {
+        for mut parked in std::mem::take(&mut self.parked.events) {
+            self.parked.bytes -= parked_size(&parked.frame);
+            if let Some(stuck) = self.send_copies(parked.frame, None, cx) {
+                self.parked.bytes += parked_size(&stuck);
                 parked.frame = stuck;
-                self.mesh.parked.events.push_back(parked);
+                self.parked.events.push_back(parked);
             }
         }
-        self.time_parked();
+        self.time_parked(cx);
     }
 
     /// The first parked events have waited long enough. If the tables still lead back to where an event came from, then
     /// it is that neighbour's tables that have changed since: it goes back. Without any path it is lost.
-    pub(crate) fn on_parked_due(&mut self) {
-        while let Some(parked) = self.mesh.parked.events.pop_front_if(|parked| parked.deadline <= self.cx.now) {
-            self.mesh.parked.bytes -= parked_size(&parked.frame);
-            let lost = self.send_copies(parked.frame, None);
-            self.cx.counters.lost_no_path += lost.map_or(0, |frame| frame.destinations.len() as u64);
+    pub(crate) fn on_parked_due(&mut self, cx: &mut Context) {
+        while let Some(parked) = self.parked.events.pop_front_if(|parked| parked.deadline <= cx.now) {
+            self.parked.bytes -= parked_size(&parked.frame);
+            let lost = self.send_copies(parked.frame, None, cx);
+            cx.counters.lost_no_path += lost.map_or(0, |frame| frame.destinations.len() as u64);
         }
-        self.time_parked();
+        self.time_parked(cx);
     }
 
     /// No way is longer than there are brokers, whatever fails meanwhile; and some more for turns on the way.
     pub(crate) fn hop_limit(&self) -> u16 {
-        u16::try_from(self.mesh.topology().len()).unwrap_or(u16::MAX).saturating_add(16)
+        u16::try_from(self.topology().len()).unwrap_or(u16::MAX).saturating_add(16)
     }
 
     /// The number of frames that wait for a next hop.
     pub(crate) fn parked_events(&self) -> usize {
-        self.mesh.parked.events.len()
+        self.parked.events.len()
     }
 }

@@ -7,7 +7,8 @@
 //! A signed record and an authenticated neighbour speak for themselves, so the clock does not limit them. A broker whose
 //! clock was once far ahead has to keep its high incarnation, because the positions in its log must ascend.
 
-use crate::broker::Broker;
+use super::Router;
+use crate::context::Context;
 use crate::context::Timer;
 use crate::{BrokerId, LinkId, Notice, Output, Time};
 use std::collections::VecDeque;
@@ -49,72 +50,79 @@ impl Lives {
     }
 }
 
-impl Broker {
+impl Router {
     /// See [`Broker::set_latest_incarnation`](crate::Broker::set_latest_incarnation).
     pub(crate) fn limit_incarnations(&mut self, latest: u64, now: Time) {
-        if self.mesh.lives.latest.is_none() || latest > self.mesh.lives.latest(now) {
-            self.mesh.lives.latest = Some((now, latest));
+        if self.lives.latest.is_none() || latest > self.lives.latest(now) {
+            self.lives.latest = Some((now, latest));
         }
     }
 
     /// Whether a broker can be in that life.
-    pub(crate) fn can_have_begun(&self, incarnation: u64) -> bool {
-        incarnation <= self.mesh.lives.latest(self.cx.now)
+    pub(crate) fn can_have_begun(&self, incarnation: u64, cx: &Context) -> bool {
+        incarnation <= self.lives.latest(cx.now)
     }
 
     /// Whether what a neighbour passes on is of a life that can have begun. If not, it is forgotten, and the neighbour
     /// is asked again later.
-    pub(super) fn believes(&mut self, link: LinkId, origin: BrokerId, incarnation: u64, is_signed: bool) -> bool {
-        if self.can_have_begun(incarnation) || (is_signed && accepts_authenticated(incarnation)) {
+    pub(super) fn believes(
+        &self,
+        link: LinkId,
+        origin: BrokerId,
+        incarnation: u64,
+        is_signed: bool,
+        cx: &mut Context,
+    ) -> bool {
+        if self.can_have_begun(incarnation, cx) || (is_signed && accepts_authenticated(incarnation)) {
             return true;
         }
-        if self.cx.timers.start(Timer::OfferAgain(link), self.cx.now + OFFER_AGAIN) {
-            self.cx.out.push(Output::Notice(Notice::Unreadable { broker: origin, what: not_begun(incarnation) }));
+        if cx.timers.start(Timer::OfferAgain(link), cx.now + OFFER_AGAIN) {
+            cx.out.push(Output::Notice(Notice::Unreadable { broker: origin, what: not_begun(incarnation) }));
         }
         false
     }
 
     /// The pause before a neighbour is asked again is over.
-    pub(crate) fn on_offer_again_due(&mut self, link: LinkId) {
-        if self.mesh.has_link(link) {
-            self.offer(link);
+    pub(crate) fn on_offer_again_due(&mut self, link: LinkId, cx: &mut Context) {
+        if self.has_link(link) {
+            self.offer(link, cx);
         }
     }
 
-    /// Another broker uses this identity. Returns an incarnation to [jump above](Broker::jump_above) now, if any.
-    pub(crate) fn note_impersonation(&mut self, incarnation: u64) -> Option<u64> {
-        let Lives { jumps, above, .. } = &mut self.mesh.lives;
-        while jumps.pop_front_if(|at| self.cx.now.since(*at) > JUMPS_WITHIN).is_some() {}
+    /// Another broker uses this identity. Returns an incarnation to [jump above](Router::jump_above) now, if any.
+    pub(crate) fn note_impersonation(&mut self, incarnation: u64, cx: &mut Context) -> Option<u64> {
+        let Lives { jumps, above, .. } = &mut self.lives;
+        while jumps.pop_front_if(|at| cx.now.since(*at) > JUMPS_WITHIN).is_some() {}
         if jumps.len() < JUMPS {
             return Some(incarnation);
         }
         *above = (*above).max(Some(incarnation));
-        if self.cx.timers.start(Timer::Jump, self.cx.now + PAUSE) {
-            self.cx.out.push(Output::IdentityInUse);
+        if cx.timers.start(Timer::Jump, cx.now + PAUSE) {
+            cx.out.push(Output::IdentityInUse);
         }
         None
     }
 
     /// Ends the pause between jumps. Returns an incarnation to jump above, if one is still in the way.
-    pub(crate) fn take_delayed_jump(&mut self) -> Option<u64> {
-        self.mesh.lives.above.take().filter(|&above| above >= self.cx.identity.incarnation)
+    pub(crate) fn take_delayed_jump(&mut self, cx: &Context) -> Option<u64> {
+        self.lives.above.take().filter(|&above| above >= cx.identity.incarnation)
     }
 
     /// Starts an incarnation above that of an impersonator. Returns the brokers whose channels were dropped.
-    pub(crate) fn jump_above(&mut self, incarnation: u64) -> Vec<BrokerId> {
-        self.mesh.lives.jumps.push_back(self.cx.now);
+    pub(crate) fn jump_above(&mut self, incarnation: u64, cx: &mut Context) -> Vec<BrokerId> {
+        self.lives.jumps.push_back(cx.now);
         let incarnation = incarnation + 1;
-        self.cx.identity.incarnation = incarnation;
-        self.cx.ids.last_event = 0;
-        self.cx.out.push(Output::StoreIncarnation(incarnation));
-        self.cx.out.push(Output::Notice(Notice::Impersonated { incarnation }));
-        let peers: Vec<BrokerId> = self.mesh.channels.keys().copied().collect();
+        cx.identity.incarnation = incarnation;
+        cx.ids.last_event = 0;
+        cx.out.push(Output::StoreIncarnation(incarnation));
+        cx.out.push(Output::Notice(Notice::Impersonated { incarnation }));
+        let peers: Vec<BrokerId> = self.channels.keys().copied().collect();
         for &broker in &peers {
-            self.drop_channel(broker);
+            self.drop_channel(broker, cx);
         }
-        self.mesh.link_state_sequence = 0;
-        self.renew_link_state();
-        self.flood_link_state();
+        self.link_state_sequence = 0;
+        self.renew_link_state(cx);
+        self.flood_link_state(cx);
         peers
     }
 }

@@ -5,10 +5,11 @@
 //! a broker has both, the two hold the same and it lists the link in its link state. The edge exists when both ends
 //! list it.
 
+use super::Router;
 use super::batch::ControlBatch;
 use super::cost::{Cost, DAMPING, Effect};
 use super::incarnation::{accepts_authenticated, not_begun};
-use crate::broker::Broker;
+use crate::context::Context;
 use crate::{BrokerId, CloseReason, Held, LinkEnd, LinkId, LinkStatus, Message, Neighbour, Output, Version};
 use enroute_tables::Order;
 use std::collections::BTreeMap;
@@ -162,30 +163,28 @@ fn clash(held_by: Arc<str>, refused: &Neighbour) -> CloseReason {
     CloseReason::IdClash { id: refused.broker, held_by, refused: refused.peer_id.clone() }
 }
 
-impl Broker {
+impl Router {
     /// See [`Broker::link_nonce`](crate::Broker::link_nonce).
     pub(crate) fn nonce_of_link(&self, neighbour: BrokerId) -> Option<u64> {
-        self.mesh.links.get(self.mesh.links.to(neighbour)?).map(|link| link.nonce)
+        self.links.get(self.links.to(neighbour)?).map(|link| link.nonce)
     }
 
     /// Handles a new connection to a core broker. Returns whether it has become the link to that neighbour.
-    pub(crate) fn on_core_up(&mut self, id: LinkId, neighbour: Neighbour) -> bool {
-        if let Err(reason) = self.admit(&neighbour) {
+    pub(crate) fn on_core_up(&mut self, id: LinkId, neighbour: Neighbour, cx: &mut Context) -> bool {
+        if let Err(reason) = self.admit(&neighbour, cx) {
             // So that it can begin a later life, or finds out that there is another broker with its identity.
-            if let (CloseReason::OldIncarnation, Some(held)) =
-                (&reason, self.mesh.topology.link_state(neighbour.broker))
-            {
-                self.cx.out.push(Output::Send { link: id, message: Message::LinkState(held.clone()) });
+            if let (CloseReason::OldIncarnation, Some(held)) = (&reason, self.topology.link_state(neighbour.broker)) {
+                cx.out.push(Output::Send { link: id, message: Message::LinkState(held.clone()) });
             }
-            self.cx.out.push(Output::CloseLink { link: id, reason });
+            cx.out.push(Output::CloseLink { link: id, reason });
             return false;
         }
         let broker = neighbour.broker;
         let (mut same_lives, mut cost) = (false, None);
-        if let Some(older_id) = self.mesh.links.to(broker) {
-            let older = &self.mesh.links.links[&older_id];
+        if let Some(older_id) = self.links.to(broker) {
+            let older = &self.links.links[&older_id];
             if !newer_wins(&older.neighbour, &neighbour) {
-                self.cx.out.push(Output::CloseLink { link: id, reason: CloseReason::Duplicate });
+                cx.out.push(Output::CloseLink { link: id, reason: CloseReason::Duplicate });
                 return false;
             }
             same_lives = older.neighbour.incarnation == neighbour.incarnation
@@ -193,18 +192,18 @@ impl Broker {
                 && older.neighbour.told_incarnation == neighbour.told_incarnation
                 && older.in_sync();
             cost = self.take_link_away(older_id).filter(|_| same_lives).map(|older| older.cost);
-            self.cx.out.push(Output::CloseLink { link: older_id, reason: CloseReason::Duplicate });
+            cx.out.push(Output::CloseLink { link: older_id, reason: CloseReason::Duplicate });
         }
         // A link that replaces one between the same lives keeps its place in the tables: no link goes down for it.
-        self.use_link(id, neighbour, same_lives, cost);
-        self.offer(id);
+        self.use_link(id, neighbour, same_lives, cost, cx);
+        self.offer(id, cx);
         true
     }
 
     /// A link to a core broker is gone; what was to go over it next goes another way when the tables know.
     fn take_link_away(&mut self, id: LinkId) -> Option<Link> {
-        let mut link = self.mesh.links.remove(id)?;
-        self.mesh.unsettled.stray.append(&mut link.batch.take().0);
+        let mut link = self.links.remove(id)?;
+        self.unsettled.stray.append(&mut link.batch.take().0);
         Some(link)
     }
 
@@ -218,15 +217,22 @@ impl Broker {
     }
 
     /// A connection becomes the link to its neighbour.
-    pub(super) fn use_link(&mut self, id: LinkId, neighbour: Neighbour, in_sync: bool, cost: Option<Cost>) {
+    pub(super) fn use_link(
+        &mut self,
+        id: LinkId,
+        neighbour: Neighbour,
+        in_sync: bool,
+        cost: Option<Cost>,
+        cx: &Context,
+    ) {
         let broker = neighbour.broker;
-        let me = (self.cx.identity.id, neighbour.told_incarnation, self.cx.identity.start_nonce);
+        let me = (cx.identity.id, neighbour.told_incarnation, cx.identity.start_nonce);
         let nonce = link_nonce([me, (broker, neighbour.incarnation, neighbour.start_nonce)]);
-        let is_bound = self.mesh.bounded.contains(&broker);
+        let is_bound = self.bounded.contains(&broker);
         let mut link = Link::new(neighbour, nonce, in_sync, is_bound);
         link.cost = cost.unwrap_or(link.cost);
-        self.mesh.links.links.insert(id, link);
-        self.mesh.links.by_neighbour.insert(broker, id);
+        self.links.links.insert(id, link);
+        self.links.by_neighbour.insert(broker, id);
 
         self.links_changed();
     }
@@ -234,11 +240,11 @@ impl Broker {
     /// A broker has a bound now, or has none any more.
     pub(crate) fn bind_link(&mut self, broker: BrokerId, is_bound: bool) {
         if is_bound {
-            self.mesh.bounded.insert(broker);
+            self.bounded.insert(broker);
         } else {
-            self.mesh.bounded.remove(&broker);
+            self.bounded.remove(&broker);
         }
-        let link = self.mesh.links.to(broker).and_then(|link| self.mesh.links.get_mut(link));
+        let link = self.links.to(broker).and_then(|link| self.links.get_mut(link));
         if let Some(link) = link.filter(|link| link.is_bound != is_bound) {
             link.is_bound = is_bound;
             self.links_changed();
@@ -246,28 +252,28 @@ impl Broker {
     }
 
     /// Takes in how long something took to the other end and back.
-    pub(crate) fn on_round_trip(&mut self, id: LinkId, took: Duration) {
-        let may_change = self.mesh.cost_changed_at.is_none_or(|at| self.cx.now.since(at) >= DAMPING);
-        let Some(link) = self.mesh.links.get_mut(id).filter(|_| self.cx.config.measured) else { return };
-        match link.cost.measure(took, self.cx.now, may_change) {
+    pub(crate) fn on_round_trip(&mut self, id: LinkId, took: Duration, cx: &Context) {
+        let may_change = self.cost_changed_at.is_none_or(|at| cx.now.since(at) >= DAMPING);
+        let Some(link) = self.links.get_mut(id).filter(|_| cx.config.measured) else { return };
+        match link.cost.measure(took, cx.now, may_change) {
             Effect::Same => return,
             Effect::Known => {}
-            Effect::Changed => self.mesh.cost_changed_at = Some(self.cx.now),
+            Effect::Changed => self.cost_changed_at = Some(cx.now),
         }
         self.links_changed();
     }
 
-    fn admit(&self, neighbour: &Neighbour) -> Result<(), CloseReason> {
-        if self.cx.config.leaf {
+    fn admit(&self, neighbour: &Neighbour, cx: &Context) -> Result<(), CloseReason> {
+        if cx.config.leaf {
             return Err(CloseReason::Violation(
                 "a leaf broker accepts no links from core brokers, and connects only to its parent".into(),
             ));
         }
-        if neighbour.broker == self.cx.identity.id && neighbour.peer_id == self.cx.identity.peer_id {
+        if neighbour.broker == cx.identity.id && neighbour.peer_id == cx.identity.peer_id {
             return Err(CloseReason::Oneself);
         }
-        if neighbour.broker == self.cx.identity.id {
-            return Err(clash(self.cx.identity.peer_id.clone(), neighbour));
+        if neighbour.broker == cx.identity.id {
+            return Err(clash(cx.identity.peer_id.clone(), neighbour));
         }
         if BrokerId::of_peer(&neighbour.peer_id) != neighbour.broker {
             return Err(CloseReason::Violation("the broker id is not the hash of the peer id".into()));
@@ -275,32 +281,38 @@ impl Broker {
         if !accepts_authenticated(neighbour.incarnation) {
             return Err(CloseReason::Violation(not_begun(neighbour.incarnation)));
         }
-        if self.mesh.links.links.len() >= self.cx.config.links {
+        if self.links.links.len() >= cx.config.links {
             return Err(CloseReason::Violation(format!(
                 "this broker has reached its limit of {} links",
-                self.cx.config.links
+                cx.config.links
             )));
         }
-        match self.mesh.topology.link_state(neighbour.broker) {
+        match self.topology.link_state(neighbour.broker) {
             Some(held) if held.peer_id != neighbour.peer_id => Err(clash(held.peer_id.clone(), neighbour)),
             Some(held) if held.version.incarnation > neighbour.incarnation => Err(CloseReason::OldIncarnation),
             Some(_) | None => Ok(()),
         }
     }
 
-    pub(super) fn offer(&mut self, link: LinkId) {
-        let held = self.mesh.topology.offer();
+    pub(super) fn offer(&mut self, link: LinkId, cx: &mut Context) {
+        let held = self.topology.offer();
         let parts = held.len().div_ceil(OFFER_PART).max(1);
         for part in 0..parts {
             let from = part * OFFER_PART;
             let held = held[from..held.len().min(from + OFFER_PART)].to_vec();
-            self.send(link, Message::Offer { held, last: part + 1 == parts });
+            self.send(link, Message::Offer { held, last: part + 1 == parts }, cx);
         }
     }
 
-    pub(crate) fn on_offer(&mut self, id: LinkId, held: Vec<Held>, last: bool) -> Result<(), CloseReason> {
-        let capacity = self.cx.config.brokers;
-        let Some(link) = self.mesh.links.get_mut(id) else { return Ok(()) };
+    pub(crate) fn on_offer(
+        &mut self,
+        id: LinkId,
+        held: Vec<Held>,
+        last: bool,
+        cx: &mut Context,
+    ) -> Result<(), CloseReason> {
+        let capacity = cx.config.brokers;
+        let Some(link) = self.links.get_mut(id) else { return Ok(()) };
         link.offered.extend(held.into_iter().map(|held| (held.origin, (held.links, held.scope))));
         if link.offered.len() > capacity {
             return Err(CloseReason::Violation(format!("the peer offered records of more than {capacity} brokers")));
@@ -309,63 +321,63 @@ impl Broker {
             return Ok(());
         }
         let offered = std::mem::take(&mut link.offered);
-        self.mesh.topology.withhold_unreachable();
-        for held in self.mesh.topology.offer() {
+        self.topology.withhold_unreachable();
+        for held in self.topology.offer() {
             let (links, scope) = offered.get(&held.origin).copied().unwrap_or_default();
             if held.links > links {
-                self.send_link_state(id, held.origin);
+                self.send_link_state(id, held.origin, cx);
             }
             if held.scope > scope {
-                self.send_scope(id, held.origin);
+                self.send_scope(id, held.origin, cx);
             }
         }
-        self.send(id, Message::Synced);
+        self.send(id, Message::Synced, cx);
         Ok(())
     }
 
     /// The own links have changed, or a link's state of sync.
     pub(crate) fn links_changed(&mut self) {
-        self.mesh.unsettled.links = true;
+        self.unsettled.links = true;
     }
 
-    pub(crate) fn on_synced(&mut self, id: LinkId) {
-        let Some(link) = self.mesh.links.get_mut(id) else { return };
+    pub(crate) fn on_synced(&mut self, id: LinkId, cx: &mut Context) {
+        let Some(link) = self.links.get_mut(id) else { return };
         link.they_synced = true;
-        self.send(id, Message::SyncedAck);
+        self.send(id, Message::SyncedAck, cx);
         self.links_changed();
     }
 
     pub(crate) fn on_synced_ack(&mut self, id: LinkId) {
-        let Some(link) = self.mesh.links.get_mut(id) else { return };
+        let Some(link) = self.links.get_mut(id) else { return };
         link.we_synced = true;
         self.links_changed();
     }
 
-    pub(super) fn send_link_state(&mut self, link: LinkId, origin: BrokerId) {
-        if let Some(record) = self.mesh.topology.link_state(origin).cloned() {
-            self.send(link, Message::LinkState(record));
+    pub(super) fn send_link_state(&mut self, link: LinkId, origin: BrokerId, cx: &mut Context) {
+        if let Some(record) = self.topology.link_state(origin).cloned() {
+            self.send(link, Message::LinkState(record), cx);
         }
     }
 
-    pub(super) fn send_scope(&mut self, link: LinkId, origin: BrokerId) {
-        if let Some(record) = self.mesh.topology.scope_record(origin).cloned() {
-            self.send(link, Message::Scope(record));
+    pub(super) fn send_scope(&mut self, link: LinkId, origin: BrokerId, cx: &mut Context) {
+        if let Some(record) = self.topology.scope_record(origin).cloned() {
+            self.send(link, Message::Scope(record), cx);
         }
     }
 
     /// Sends and counts a control message.
-    pub(super) fn send(&mut self, link: LinkId, message: Message) {
-        if let Some(link) = self.mesh.links.get_mut(link) {
+    pub(super) fn send(&mut self, link: LinkId, message: Message, cx: &mut Context) {
+        if let Some(link) = self.links.get_mut(link) {
             link.counts.control_sent += 1;
         }
-        self.cx.out.push(Output::Send { link, message });
+        cx.out.push(Output::Send { link, message });
     }
 
     /// Sends a message to all neighbours but the one it came from.
-    pub(crate) fn flood(&mut self, message: &Message, from: Option<LinkId>) {
-        for link in self.mesh.links.ids() {
+    pub(crate) fn flood(&mut self, message: &Message, from: Option<LinkId>, cx: &mut Context) {
+        for link in self.links.ids() {
             if Some(link) != from {
-                self.send(link, message.clone());
+                self.send(link, message.clone(), cx);
             }
         }
     }

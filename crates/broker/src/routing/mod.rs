@@ -37,7 +37,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// What a broker knows of the mesh. Other rooms read it, and change it by methods of the broker.
 #[derive(Debug)]
-pub(crate) struct Mesh {
+pub(crate) struct Router {
     links: Links,
     topology: Topology,
     /// Whether this broker still counts as starting.
@@ -71,7 +71,7 @@ struct Unsettled {
     stray: Vec<Routed>,
 }
 
-impl Mesh {
+impl Router {
     /// Whether no consequence is still to be drawn.
     #[inline]
     pub(crate) fn is_settled(&self) -> bool {
@@ -80,8 +80,8 @@ impl Mesh {
     }
 
     /// Of a broker that knows itself alone, and at most so many.
-    pub(crate) fn new(me: BrokerId, brokers: usize) -> Mesh {
-        Mesh {
+    pub(crate) fn new(me: BrokerId, brokers: usize) -> Router {
+        Router {
             links: Links::default(),
             topology: Topology::new(me, brokers),
             starting: true,

@@ -1,8 +1,9 @@
 //! Brokers that begin in the middle of a network at rest, as a start from nothing would have left them: for simulations
 //! of networks whose start from nothing takes longer than what is to be seen in them.
 
+use super::Router;
 use super::records::Records;
-use crate::broker::Broker;
+use crate::context::Context;
 use crate::context::Timer;
 use crate::{LinkId, LinkState, Neighbour};
 use std::sync::Arc;
@@ -22,24 +23,25 @@ impl Members {
     }
 }
 
-impl Broker {
+impl Router {
     /// See [`Broker::link_settled`](crate::Broker::link_settled).
     pub(crate) fn link_at_once(
         &mut self,
         links: impl IntoIterator<Item = (LinkId, Neighbour)>,
+        cx: &mut Context,
     ) -> Option<&Arc<LinkState>> {
         for (link, neighbour) in links {
-            self.use_link(link, neighbour, true, None);
+            self.use_link(link, neighbour, true, None, cx);
         }
-        (self.mesh.starting, self.mesh.peers_tried) = (false, true);
-        self.cx.timers.set(Timer::Started, None);
-        self.renew_link_state();
-        self.mesh.topology.link_state(self.cx.identity.id)
+        (self.starting, self.peers_tried) = (false, true);
+        cx.timers.set(Timer::Started, None);
+        self.renew_link_state(cx);
+        self.topology.link_state(cx.identity.id)
     }
 
     /// See [`Broker::know_settled`](crate::Broker::know_settled).
-    pub(crate) fn know_members(&mut self, members: &Members) {
-        self.mesh.topology.begin(members.0.clone(), self.cx.now);
-        (self.mesh.unsettled.links, self.mesh.unsettled.routes) = (false, false);
+    pub(crate) fn know_members(&mut self, members: &Members, cx: &Context) {
+        self.topology.begin(members.0.clone(), cx.now);
+        (self.unsettled.links, self.unsettled.routes) = (false, false);
     }
 }

@@ -180,7 +180,7 @@ impl Broker {
     pub(crate) fn on_parcel_from_leaf(&mut self, link: LinkId, frame: EventFrame, message: StreamEnvelope) {
         let leaf = frame.id.origin;
         let of_core =
-            leaf == self.cx.identity.id || self.uplink.is_none() && self.mesh.topology().route(leaf).is_some();
+            leaf == self.cx.identity.id || self.uplink.is_none() && self.router.topology().route(leaf).is_some();
         let StreamEnvelope { stream, named, parcel } = message;
         // Whoever invents leaf brokers takes no memory by it.
         let links = &self.leaves.sources;

@@ -199,9 +199,9 @@ impl Broker {
     }
 
     pub(crate) fn reliable_status(&self) -> ReliableStatus {
-        let in_reach = |broker: &BrokerId| self.mesh.topology().route(*broker).is_some();
+        let in_reach = |broker: &BrokerId| self.router.topology().route(*broker).is_some();
         // Where nobody publishes any more and nothing is kept, there is nothing to ask for until that changes.
-        let publishes = |broker: BrokerId| *self.mesh.topology().scope(broker) != ScopeView::Nobody;
+        let publishes = |broker: BrokerId| *self.router.topology().scope(broker) != ScopeView::Nobody;
         let asking = |(origin, reading): &(&Origin, &Reading)| {
             let speaker = reading.speaker().unwrap_or(origin.0);
             reading.asks() && in_reach(&speaker) && publishes(speaker)
@@ -226,8 +226,8 @@ impl Broker {
         let body = parcel.to_bytes(stream, leaf);
         if to == self.cx.identity.id {
             self.streams.below.loopback.push_back((id, body));
-        } else if self.mesh.topology().route(to).is_some() {
-            self.send_to(smallvec![to], id, body);
+        } else if self.router.topology().route(to).is_some() {
+            self.router.send_to(smallvec![to], id, body, &mut self.cx);
         }
     }
 }

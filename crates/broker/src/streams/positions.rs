@@ -28,7 +28,7 @@ impl Broker {
         let origin = (source, Stream::Durable);
         match self.streams.readings.get(&origin).and_then(|reading| reading.speaker()) {
             Some(speaker) if speaker == self.cx.identity.id => self.streams.sources[origin].gone.is_some(),
-            Some(speaker) => self.mesh.topology().route(speaker).is_some(),
+            Some(speaker) => self.router.topology().route(speaker).is_some(),
             None => false,
         }
     }

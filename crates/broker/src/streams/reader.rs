@@ -105,7 +105,7 @@ impl Broker {
     /// A source has a stream, and says so itself or by another broker. A new invitation means that it has forgotten what it knew of this
     /// broker.
     pub(super) fn on_invitation(&mut self, origin: Origin, speaker: BrokerId, invitation: Position) {
-        let present = self.mesh.topology().incarnation(origin.0);
+        let present = self.router.topology().incarnation(origin.0);
         // Its link state may come later.
         self.end_reading(origin.0, invitation.incarnation);
         if !self.streams.readings.contains_key(&origin) && self.streams.readings.len() >= 2 * self.cx.config.brokers {

@@ -246,7 +246,7 @@ impl Broker {
     fn is_in_reach(&self, source: BrokerId) -> bool {
         let speaker = self.speaker_for((source, Stream::Durable));
         if speaker != self.cx.identity.id {
-            return self.mesh.topology().route(speaker).is_some();
+            return self.router.topology().route(speaker).is_some();
         }
         // A leaf broker's stream may still have to be offered here.
         source == speaker || self.streams.sources[(source, Stream::Durable)].gone.is_some()

@@ -234,7 +234,7 @@ impl Broker {
     pub(crate) fn progress_of(&self, broker: BrokerId) -> Option<Position> {
         let source = &self.streams.sources[self.cx.own(Stream::Durable)];
         let reader = source.readers.get(&broker).filter(|reader| reader.standing == Standing::Live)?;
-        self.mesh.topology().route(broker)?;
+        self.router.topology().route(broker)?;
         Some(if reader.is_due() { reader.taken } else { Position { incarnation: u64::MAX, number: u64::MAX } })
     }
 
@@ -279,7 +279,7 @@ impl Broker {
     /// Up to where all readers in reach have taken what is for them of the reliable events.
     fn taken_by_all(&self) -> Position {
         let source = &self.streams.sources[self.cx.own(Stream::Reliable)];
-        let in_reach = source.readers.iter().filter(|(broker, _)| self.mesh.topology().route(**broker).is_some());
+        let in_reach = source.readers.iter().filter(|(broker, _)| self.router.topology().route(**broker).is_some());
         let taken = in_reach.map(|(_, reader)| if reader.is_due() { reader.taken } else { source.head() });
         taken.min().unwrap_or(source.head())
     }
@@ -328,7 +328,7 @@ impl Broker {
     }
 
     pub(super) fn invite_all(&mut self, origin: Origin) {
-        let others: Vec<BrokerId> = self.mesh.topology().reachable().collect();
+        let others: Vec<BrokerId> = self.router.topology().reachable().collect();
         others.into_iter().for_each(|broker| self.invite_to(origin, broker));
     }
 
@@ -357,7 +357,7 @@ impl Broker {
         let mut plain = SmallVec::new();
         for &broker in &wanted {
             let Some(reader) = self.streams.sources[origin].readers.get_mut(&broker) else {
-                if !self.reads_streams(broker) {
+                if !self.router.reads_streams(broker, &self.cx) {
                     plain.push(broker);
                 }
                 continue;
@@ -374,7 +374,7 @@ impl Broker {
             }
         }
         if !plain.is_empty() {
-            self.send_to(plain, id, event.as_bytes().clone());
+            self.router.send_to(plain, id, event.as_bytes().clone(), &mut self.cx);
         }
         wanted.len()
     }
@@ -388,7 +388,7 @@ impl Broker {
     pub(super) fn invite_to(&mut self, origin: Origin, broker: BrokerId) {
         let has_begun = self.streams.sources[origin].gone.is_some();
         let is_known = broker == self.cx.identity.id || self.is_known_what_wants(broker);
-        if !has_begun || !is_known || !self.reads_streams(broker) {
+        if !has_begun || !is_known || !self.router.reads_streams(broker, &self.cx) {
             return;
         }
         let source = &mut self.streams.sources[origin];

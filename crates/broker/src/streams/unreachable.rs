@@ -23,7 +23,7 @@ impl Broker {
     /// Whether some broker can answer for a stream.
     fn is_source_reachable(&self, origin: Origin) -> bool {
         let Some(reading) = self.streams.readings.get(&origin) else { return false };
-        let topology = self.mesh.topology();
+        let topology = self.router.topology();
         match reading.speaker() {
             None => false,
             Some(speaker) if speaker == self.cx.identity.id => self.streams.sources[origin].gone.is_some(),

@@ -130,10 +130,10 @@ impl Broker {
             None if self.uplink.is_some() => self.send_up(LeafMessage::Detach(detach)),
             None => {
                 // Without a path to the old core broker the epoch settles it when they meet.
-                let core = detach.path.last().copied().filter(|&core| self.mesh.topology().route(core).is_some());
-                let room = |core: &BrokerId| self.mesh.unacknowledged(*core) < MAX_DETACHES;
+                let core = detach.path.last().copied().filter(|&core| self.router.topology().route(core).is_some());
+                let room = |core: &BrokerId| self.router.unacknowledged(*core) < MAX_DETACHES;
                 if let Some(core) = core.filter(room) {
-                    self.tell(core, Payload::Detach(detach));
+                    self.router.tell(core, Payload::Detach(detach), &mut self.cx);
                 }
             }
         }

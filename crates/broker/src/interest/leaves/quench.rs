@@ -248,7 +248,7 @@ impl Broker {
             self.leaves.quench.deferred_acks.pop_front();
             match ack {
                 DeferredAck::Channel { to, epoch, received } => {
-                    self.send_routed(to, RoutedBody::Ack { epoch, received });
+                    self.router.send_routed(to, RoutedBody::Ack { epoch, received }, &mut self.cx);
                 }
                 DeferredAck::Uplink { link, step } => self.send_held_up(link, step),
             }

@@ -80,7 +80,7 @@ impl Homes {
 impl Broker {
     /// Tells all reachable brokers that a subscription exists here, or has been deleted.
     pub(super) fn announce_home(&mut self, name: &str, exists: bool) {
-        let others = self.mesh.topology().reachable().filter(|broker| self.knows_streams(*broker)).collect();
+        let others = self.router.topology().reachable().filter(|broker| self.router.knows_streams(*broker)).collect();
         self.send_search(if exists { HOME_BIT } else { DELETED_BIT } | hash_of(name), name, &others);
     }
 
@@ -97,7 +97,7 @@ impl Broker {
 
     pub(super) fn announce_some_homes(&mut self) {
         for (broker, last) in std::mem::take(&mut self.storage.homes.progress) {
-            if self.mesh.topology().route(broker).is_none() || !self.knows_streams(broker) {
+            if self.router.topology().route(broker).is_none() || !self.router.knows_streams(broker) {
                 continue;
             }
             let rest = (last.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
@@ -117,7 +117,7 @@ impl Broker {
 
     /// The subscriptions of this broker that a reachable broker has too.
     pub(super) fn second_homes(&self) -> Vec<(Arc<str>, BrokerId)> {
-        let is_reachable = |broker: &BrokerId| self.mesh.topology().route(*broker).is_some();
+        let is_reachable = |broker: &BrokerId| self.router.topology().route(*broker).is_some();
         let rival = |name: &Arc<str>| Some((name.clone(), self.storage.homes.of(name).find(is_reachable)?));
         self.storage.ledger.subscriptions.keys().filter_map(rival).collect()
     }

@@ -48,7 +48,7 @@ impl Searches {
 impl Broker {
     /// A client wants to know which other broker has a durable subscription. Leaf brokers keep theirs to themselves.
     pub(crate) fn on_find_durable(&mut self, client: ClientId, request: RequestId, name: Arc<str>) {
-        let starting = if self.mesh.is_starting() { self.cx.config.starting } else { Duration::ZERO };
+        let starting = if self.router.is_starting() { self.cx.config.starting } else { Duration::ZERO };
         let until = self.cx.now + starting + PATIENCE;
         let search =
             Search { client, request, name, silent: None, found: Default::default(), until, is_last_try: false };
@@ -58,7 +58,7 @@ impl Broker {
         let number = searches.last;
         searches.open.insert(number, search);
         self.cx.timers.start(Timer::Search, until);
-        if !self.mesh.is_starting() {
+        if !self.router.is_starting() {
             self.ask_all(number);
         }
     }
@@ -74,7 +74,7 @@ impl Broker {
         let is_here = self.uplink.is_some()
             || self.storage.ledger.subscriptions.contains_key(name)
             || self.storage.searches.expects(name, self.cx.now) && self.storage.homes.of(name).next().is_none();
-        let others = self.mesh.topology().reachable().filter(|broker| !is_here && self.knows_streams(*broker));
+        let others = self.router.topology().reachable().filter(|broker| !is_here && self.router.knows_streams(*broker));
         let others: BTreeSet<BrokerId> = others.collect();
         self.ask_where(number, others);
     }
@@ -92,7 +92,7 @@ impl Broker {
     pub(super) fn send_search(&mut self, number: u64, name: &str, to: &BTreeSet<BrokerId>) {
         if !to.is_empty() && self.uplink.is_none() {
             let query = LookupMessage::Query { number, name: name.into() };
-            self.send_control(to.iter().copied().collect(), query.to_bytes());
+            self.router.send_control(to.iter().copied().collect(), query.to_bytes(), &mut self.cx);
         }
     }
 
@@ -107,7 +107,7 @@ impl Broker {
                     self.note_remote_home(from);
                 }
                 let answer = LookupMessage::Answer { number, location: self.whether_here(&name, from) };
-                self.send_control(smallvec![from], answer.to_bytes());
+                self.router.send_control(smallvec![from], answer.to_bytes(), &mut self.cx);
             }
             LookupMessage::Answer { number, location } if is_announcement(number) => {
                 self.storage.homes.on_announcement(number, from, Some(location == Location::Here))
@@ -180,7 +180,7 @@ impl Broker {
         let is_not_found = here.is_empty();
         let found = if here.is_empty() { soon.into_iter().min().into_iter().collect() } else { here };
         let home = |broker: &BrokerId| {
-            let record = self.mesh.topology().link_state(*broker)?;
+            let record = self.router.topology().link_state(*broker)?;
             Some(Home { peer_id: record.peer_id.clone(), addresses: record.addresses.clone() })
         };
         let mut homes: Vec<Home> = found.iter().filter_map(home).collect();

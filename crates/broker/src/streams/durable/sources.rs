@@ -43,7 +43,7 @@ impl Broker {
         let running = self.cx.running();
         let mut sources = std::mem::take(&mut self.storage.ledger.sources);
         sources.retain(|source, seen| {
-            if self.mesh.topology().route(self.speaker_for((*source, Stream::Durable))).is_some() {
+            if self.router.topology().route(self.speaker_for((*source, Stream::Durable))).is_some() {
                 *seen = running;
             }
             running.since(*seen) < SOURCE_MEMORY
