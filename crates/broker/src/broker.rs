@@ -1,13 +1,12 @@
 //! The broker itself: its parts, the one entry point, and what follows from changes.
 
 use crate::common::{EVENTS, PREFETCH_BATCH, PublicationQueue};
-use crate::context::{Context, Timer};
+use crate::context::Context;
 use crate::envelope::reserved::PARENT;
 use crate::groups::Groups;
-use crate::interest::{Interests, Leaves, OwnFilters, RemoteFilters, Uplink, WatchId};
+use crate::interest::{Network, OwnFilters, RemoteFilters, WatchId};
 use crate::pipeline::Publisher;
 use crate::requests::Requests;
-use crate::routing::Router;
 use crate::streams::Streams;
 use crate::streams::durable::Storage;
 use crate::subscribers::Clients;
@@ -22,11 +21,7 @@ use std::time::Duration;
 
 /// A broker without sockets, clock or randomness of its own: see [`Broker::handle`].
 pub struct Broker {
-    pub(crate) cx: Context,
-    pub(crate) router: Router,
-    pub(crate) interests: Interests,
-    pub(crate) leaves: Leaves,
-    pub(crate) uplink: Option<Uplink>,
+    pub(crate) net: Network,
     pub(crate) clients: Clients,
     pub(crate) requests: Requests,
     pub(crate) groups: Groups,
@@ -44,61 +39,50 @@ impl Broker {
 
     /// As [`Broker::new`], with a place for the filters of other brokers, in which there are none yet.
     pub fn with_filters(identity: Identity, config: Config, now: Time, filters: Box<dyn RemoteFilters>) -> Broker {
-        let router = Router::new(identity.id, config.brokers);
-        let interests = Interests::new(config.merging, filters);
-        let uplink = config.leaf.then(Uplink::new);
-        let mut cx = Context::new(identity, config, now);
-        cx.timers.set(Timer::Path, cx.config.leaf.then_some(now + cx.config.path_wait));
-        let mut broker = Broker {
-            cx,
-            router,
-            interests,
-            leaves: Leaves::default(),
-            uplink,
+        Broker {
+            net: Network::new(Context::new(identity, config, now), filters),
             clients: Clients::default(),
             requests: Requests::default(),
             groups: Groups::default(),
             streams: Streams::default(),
             storage: Storage::default(),
             waiting: PublicationQueue::default(),
-        };
-        broker.router.begin_start(&mut broker.cx);
-        broker
+        }
     }
 
     /// The own id.
     pub fn id(&self) -> BrokerId {
-        self.cx.identity.id
+        self.net.cx.identity.id
     }
 
     /// The present incarnation, for hellos; it may grow while the broker lives.
     pub fn incarnation(&self) -> u64 {
-        self.cx.identity.incarnation
+        self.net.cx.identity.incarnation
     }
 
     /// The link states of all brokers that are known, this one among them, in order of their ids, each with whether
     /// there is a path to it. A driver that chooses neighbours by itself chooses from these.
     pub fn members(&self) -> impl Iterator<Item = (&Arc<LinkState>, bool)> {
-        self.router.topology().link_states()
+        self.net.router.topology().link_states()
     }
 
     /// What a broker has last said of itself, if it is known.
     pub fn link_state(&self, of: BrokerId) -> Option<&Arc<LinkState>> {
-        self.router.topology().link_state(of)
+        self.net.router.topology().link_state(of)
     }
 
     /// When [`Input::Timer`] is wanted next, if nothing else happens before.
     pub fn wake_at(&self) -> Option<Time> {
-        self.cx.timers.next().into_iter().chain(self.streams.next_reminder()).min()
+        self.net.cx.timers.next().into_iter().chain(self.streams.next_reminder()).min()
     }
 
     /// Takes in one thing that happened at `now`, which never runs backwards, and appends to `out` what is to be done,
     /// in order. The same inputs at the same times give the same outputs.
     pub fn handle(&mut self, input: Input, now: Time, out: &mut Vec<Output>) {
-        self.cx.now = self.cx.now.max(now);
-        std::mem::swap(&mut self.cx.out, out);
+        self.net.cx.now = self.net.cx.now.max(now);
+        std::mem::swap(&mut self.net.cx.out, out);
         self.take_in(input);
-        std::mem::swap(&mut self.cx.out, out);
+        std::mem::swap(&mut self.net.cx.out, out);
     }
 
     /// As [`Broker::handle`] with one input after the other, which takes less time. Stops early when `out` has a few dozen outputs. Says how
@@ -106,39 +90,39 @@ impl Broker {
     #[inline]
     pub fn handle_some(&mut self, inputs: impl Iterator<Item = Input>, now: Time, out: &mut Vec<Output>) -> usize {
         const ENOUGH: usize = 64;
-        self.cx.now = self.cx.now.max(now);
-        std::mem::swap(&mut self.cx.out, out);
+        self.net.cx.now = self.net.cx.now.max(now);
+        std::mem::swap(&mut self.net.cx.out, out);
         let mut taken = 0;
         for input in inputs {
             self.take_in(input);
             taken += 1;
-            if self.cx.out.len() >= ENOUGH {
+            if self.net.cx.out.len() >= ENOUGH {
                 break;
             }
         }
-        std::mem::swap(&mut self.cx.out, out);
+        std::mem::swap(&mut self.net.cx.out, out);
         taken
     }
 
     /// Sets the extension of the configuration, and enables [`OutputExt`]. Call it before the first input.
     pub fn configure(&mut self, config: ConfigExt) {
-        self.cx.config_ext = config;
-        self.cx.out_ext.get_or_insert_default();
+        self.net.cx.config_ext = config;
+        self.net.cx.out_ext.get_or_insert_default();
     }
 
     /// As [`Broker::handle`], for an extension input.
     pub fn handle_ext(&mut self, input: InputExt, now: Time, out: &mut Vec<Output>) {
-        self.cx.out_ext.get_or_insert_default();
-        self.cx.now = self.cx.now.max(now);
-        std::mem::swap(&mut self.cx.out, out);
+        self.net.cx.out_ext.get_or_insert_default();
+        self.net.cx.now = self.net.cx.now.max(now);
+        std::mem::swap(&mut self.net.cx.out, out);
         self.take_in_ext(input);
-        std::mem::swap(&mut self.cx.out, out);
+        std::mem::swap(&mut self.net.cx.out, out);
     }
 
     /// Takes the extension outputs since the last call, in order.
     #[inline]
     pub fn take_outputs_ext(&mut self) -> Vec<OutputExt> {
-        self.cx.out_ext.as_mut().map(std::mem::take).unwrap_or_default()
+        self.net.cx.out_ext.as_mut().map(std::mem::take).unwrap_or_default()
     }
 
     /// So many subscriptions are best [expected](Broker::expect_subscriptions) at a time: what they need stays in the processor's cache.
@@ -147,14 +131,14 @@ impl Broker {
     /// Whether it pays to [look ahead](Broker::look_ahead) at so many inputs.
     pub fn may_look_ahead(&self, inputs: usize) -> bool {
         inputs >= 2 * EVENTS
-            && (self.clients.subscribers.looking_ahead_pays() || self.interests.remote().looking_ahead_pays())
+            && (self.clients.subscribers.looking_ahead_pays() || self.net.interest.remote().looking_ahead_pays())
     }
 
     /// Matches the events of inputs that will be handled next, by several threads. The outputs are the same without; they come sooner where
     /// events are compared with very many filters, and processors have nothing else to do.
     pub fn look_ahead(&mut self, inputs: &[Input], threads: usize) {
         let published: Vec<Event> = inputs.iter().filter_map(published_by).cloned().collect();
-        self.interests.look_ahead(&published, threads);
+        self.net.interest.look_ahead(&published, threads);
         let event = |input| published_by(input).cloned().or_else(|| self.arriving(input));
         let events: Vec<Event> = inputs.iter().filter_map(event).collect();
         self.clients.subscribers.look_ahead(&events, threads);
@@ -162,13 +146,13 @@ impl Broker {
 
     /// Whether it pays to [expect events](Broker::expect_events).
     pub fn expects_events(&self) -> bool {
-        self.clients.subscribers.expects_events() || self.interests.remote().expects_events()
+        self.clients.subscribers.expects_events() || self.net.interest.remote().expects_events()
     }
 
     /// Asks the processor for what matching the events of a few dozen inputs will need. The outputs are the same without.
     pub fn expect_events(&mut self, inputs: &[Input]) {
-        if self.interests.remote().expects_events() {
-            self.interests.expect_events(&inputs.iter().filter_map(published_by).collect::<Vec<_>>());
+        if self.net.interest.remote().expects_events() {
+            self.net.interest.expect_events(&inputs.iter().filter_map(published_by).collect::<Vec<_>>());
         }
         if self.clients.subscribers.expects_events() {
             let event = |input| published_by(input).map(Cow::Borrowed).or_else(|| self.arriving(input).map(Cow::Owned));
@@ -180,8 +164,8 @@ impl Broker {
     /// The event that comes here by a link.
     fn arriving(&self, input: &Input) -> Option<Event> {
         let Input::Event { frame, .. } = input else { return None };
-        let is_here = frame.destinations.contains(&self.cx.identity.id);
-        is_here.then(|| Event::from_bytes(frame.event.clone(), &self.cx.config.limits).ok()).flatten()
+        let is_here = frame.destinations.contains(&self.net.cx.identity.id);
+        is_here.then(|| Event::from_bytes(frame.event.clone(), &self.net.cx.config.limits).ok()).flatten()
     }
 
     /// Puts off a third of what placing subscriptions takes, until [`Broker::take_insertions`]. The outputs are the same without. They come
@@ -205,7 +189,7 @@ impl Broker {
 
     /// The nonce of the link to a neighbour, as both ends list it.
     pub fn link_nonce(&self, neighbour: BrokerId) -> Option<u64> {
-        self.router.nonce_of_link(neighbour)
+        self.net.router.nonce_of_link(neighbour)
     }
 
     /// Tells the latest incarnation that another broker can have at `now`: the Unix time in milliseconds, and as much
@@ -215,43 +199,43 @@ impl Broker {
     /// with the time by itself and never falls, so that a clock that is set back shuts out nobody. A driver without a
     /// usable clock never calls this.
     pub fn set_latest_incarnation(&mut self, latest: u64, now: Time) {
-        self.router.limit_incarnations(latest, now)
+        self.net.router.limit_incarnations(latest, now)
     }
 
     /// In a core broker that has said and heard nothing yet: has all its links at once and in sync, and is not starting
     /// any more. Returns the link state that says so; when all brokers have theirs, [`Broker::know_settled`] must
     /// follow.
     pub fn link_settled(&mut self, links: impl IntoIterator<Item = (LinkId, Neighbour)>) -> Option<&Arc<LinkState>> {
-        self.router.link_at_once(links, &mut self.cx)
+        self.net.router.link_at_once(links, &mut self.net.cx)
     }
 
     /// Changes [`Config::gather`](crate::Config::gather). A simulation turns batching off while it builds a converged network.
     pub fn gather_for(&mut self, time: Duration) {
-        self.cx.config.gather = time;
+        self.net.cx.config.gather = time;
     }
 
     /// Knows all members of the network at once, itself among them, and the ways to them. Most of what it holds of
     /// them, it shares with the others that begin with these, until that changes.
     pub fn know_settled(&mut self, members: &Members) {
-        self.router.know_members(members, &self.cx);
-        self.view_changed_throughout();
+        self.net.router.know_members(members, &self.net.cx);
+        self.net.interest.view_changed_throughout(&self.net.router, &self.net.cx);
     }
 
     /// Begins to watch a filter; the first answer comes with the next [`Broker::take_watched`].
     pub fn watch(&mut self, watch: WatchId, filter: Filter) {
-        self.add_watch(watch, filter)
+        self.net.interest.add_watch(watch, filter)
     }
 
     /// Forgets a watched filter.
     pub fn unwatch(&mut self, watch: WatchId) {
-        self.remove_watch(watch)
+        self.net.interest.remove_watch(watch)
     }
 
     /// The answers that have changed since they were last taken: whether anybody may want some event that matches the
     /// filter. It is no only for a filter within the scope, since beyond that others do not say what they want. To be
     /// asked after one input or several; costs nothing if nothing has changed.
     pub fn take_watched(&mut self) -> Vec<(WatchId, Interested)> {
-        self.take_watch_updates()
+        self.net.interest.take_watch_updates(&self.net.router, &self.net.cx)
     }
 
     /// Whether anybody wants an event, should it be published here now: a client or leaf here, or somebody beyond.
@@ -259,13 +243,15 @@ impl Broker {
     ///
     /// Costs what matching the event costs.
     pub fn interested(&mut self, event: &Event, now: Time) -> Interested {
-        self.cx.now = self.cx.now.max(now);
+        self.net.cx.now = self.net.cx.now.max(now);
         let wanted = self.clients.subscribers.want(event)
             || self.groups.want(event)
-            || (self.relies_on_others() && !self.interests.interested(event).is_empty());
+            || (self.net.interest.relies_on_others(&self.net.cx) && !self.net.interest.interested(event).is_empty());
         if wanted {
             Interested::Yes
-        } else if self.router.has_event_in_scope(event, &self.cx) && self.view_is_complete() {
+        } else if self.net.router.has_event_in_scope(event, &self.net.cx)
+            && self.net.interest.view_is_complete(&self.net.router, &self.net.cx)
+        {
             Interested::No
         } else {
             Interested::Unknown
@@ -275,18 +261,18 @@ impl Broker {
     /// Where what goes to another broker goes next, and the sum of the link costs of the whole path; none without a
     /// path.
     pub fn route_to(&self, broker: BrokerId) -> Option<(BrokerId, u64)> {
-        self.router.topology().route(broker).map(|route| (route.next_hop, route.distance.cost))
+        self.net.router.topology().route(broker).map(|route| (route.next_hop, route.distance.cost))
     }
 
     /// How many filters of other brokers are held here, and how many have been told others, each as often as there are
     /// brokers.
     pub fn interest_held_and_told(&self) -> [u64; 2] {
-        [self.interests.remote().total(), self.interests.announcements().total_told()]
+        [self.net.interest.remote().total(), self.net.interest.announcements().total_told()]
     }
 
     /// How many filters of clients and of other brokers an event is matched against.
     pub fn filter_count(&self) -> u64 {
-        let remote = self.interests.remote();
+        let remote = self.net.interest.remote();
         self.clients.subscribers.len() as u64 + remote.total() + remote.count(PARENT)
     }
 }

@@ -12,7 +12,7 @@ use crate::broker::Broker;
 impl Broker {
     pub(super) fn on_command(&mut self, client: ClientId, request: RequestId, command: Command) {
         if let Err(refusal) = self.admit_client(client) {
-            return self.cx.refuse(client, request, refusal);
+            return self.net.cx.refuse(client, request, refusal);
         }
         match command {
             Command::Subscribe { name, filter } => self.on_subscribe(client, request, name, filter),
@@ -33,7 +33,7 @@ impl Broker {
             Command::Refuse { name, at, reason } => self.on_refuse((client, request), &name, at, &reason),
             // The driver has the rules, if there are any, and keeps such questions to itself.
             Command::ReloadAccess => {
-                self.cx.reply(client, request, Reply::Reloaded { rules: 0 });
+                self.net.cx.reply(client, request, Reply::Reloaded { rules: 0 });
             }
         }
     }
@@ -43,7 +43,7 @@ impl Broker {
             || self.end_replay(&(client, name.clone()))
             || self.leave_group(client, &name)
             || self.stop_taking(client, &name);
-        self.cx.reply(
+        self.net.cx.reply(
             client,
             request,
             if has_ended { Reply::Withdrawn } else { Reply::Refused(Refusal::UnknownName { name }) },
@@ -51,7 +51,7 @@ impl Broker {
     }
 
     pub(super) fn on_client_disconnected(&mut self, client: ClientId) {
-        self.drop_waits_of_client(client);
+        self.net.interest.drop_waits_of_client(client, &mut self.net.cx);
         self.end_taking(client);
         self.end_replays(client);
         self.leave_groups(client);
@@ -64,8 +64,8 @@ impl Broker {
     /// forest.
     pub fn status(&mut self) -> Status {
         Status {
-            brokers: self.router.topology().brokers().map(|broker| self.broker_status(broker)).collect(),
-            unsigned: self.router.topology().unsigned(),
+            brokers: self.net.router.topology().brokers().map(|broker| self.broker_status(broker)).collect(),
+            unsigned: self.net.router.topology().unsigned(),
             ..self.own_status()
         }
     }
@@ -73,8 +73,8 @@ impl Broker {
     /// As [`Broker::status`], but without what is known of other brokers.
     pub fn own_status(&mut self) -> Status {
         Status {
-            predicates: self.interests.local().predicates().into_iter().map(predicate_status).collect(),
-            roots: self.interests.local().clients().largest_roots(ROOTS).iter().flatten().map(root_status).collect(),
+            predicates: self.net.interest.local().predicates().into_iter().map(predicate_status).collect(),
+            roots: self.net.interest.local().clients().largest_roots(ROOTS).iter().flatten().map(root_status).collect(),
             ..self.brief_status()
         }
     }
@@ -83,32 +83,37 @@ impl Broker {
     pub fn brief_status(&mut self) -> Status {
         let (subscriptions, advertisements) = self.clients.filters();
         Status {
-            id: self.cx.identity.id.to_string(),
-            peer_id: self.cx.identity.peer_id.to_string(),
-            incarnation: self.cx.identity.incarnation,
-            starting: self.router.is_starting(),
-            complete: self.view_is_complete(),
-            links: self.router.status(),
+            id: self.net.cx.identity.id.to_string(),
+            peer_id: self.net.cx.identity.peer_id.to_string(),
+            incarnation: self.net.cx.identity.incarnation,
+            starting: self.net.router.is_starting(),
+            complete: self.net.interest.view_is_complete(&self.net.router, &self.net.cx),
+            links: self.net.router.status(),
             brokers: Vec::new(),
             unsigned: 0,
             clients: self.clients.count() as u64,
-            leaves: self.leaves.status(),
-            uplink: self.uplink.as_ref().map(|uplink| uplink.status(self.interests.remote().count(PARENT))),
+            leaves: self.net.interest.leaves.status(),
+            uplink: self
+                .net
+                .interest
+                .uplink
+                .as_ref()
+                .map(|uplink| uplink.status(self.net.interest.remote().count(PARENT))),
             subscriptions: subscriptions as u64,
-            forest_nodes: self.interests.local().clients().len() as u64,
-            forest_roots: self.interests.local().root_count() as u64,
-            announced: self.interests.announced_count() as u64,
+            forest_nodes: self.net.interest.local().clients().len() as u64,
+            forest_roots: self.net.interest.local().root_count() as u64,
+            announced: self.net.interest.announced_count() as u64,
             merging: self.merging_status(),
             predicates: Vec::new(),
             roots: Vec::new(),
             advertisements: advertisements as u64,
-            scope: self.router.topology().scope(self.cx.identity.id).describe(),
+            scope: self.net.router.topology().scope(self.net.cx.identity.id).describe(),
             waiting_publications: (self.waiting.len() + self.waiting_for_room()) as u64,
-            parked_events: self.router.parked_events() as u64,
+            parked_events: self.net.router.parked_events() as u64,
             reliable: self.reliable_status(),
             durable: self.durable_status(),
             groups: self.groups.status(),
-            counters: self.cx.counters,
+            counters: self.net.cx.counters,
         }
     }
 
@@ -116,7 +121,7 @@ impl Broker {
     /// Ages are those at the last input, so pass [`Input::Timer`](crate::Input::Timer) first.
     pub fn status_ext(&self) -> StatusExt {
         let mut status = StatusExt::default();
-        status.counters = self.cx.counters_ext;
+        status.counters = self.net.cx.counters_ext;
         self.add_storage_status(&mut status);
         status
     }
@@ -125,16 +130,17 @@ impl Broker {
     ///
     /// Costs what matching the event costs, and looking through some 30,000 filters at most for those that come close.
     pub fn trace(&mut self, event: &Event, now: Time) -> Trace {
-        self.cx.now = self.cx.now.max(now);
-        let brokers = self.router.topology().brokers().count() + self.leaves.interests().count();
+        self.net.cx.now = self.net.cx.now.max(now);
+        let brokers = self.net.router.topology().brokers().count() + self.net.interest.leaves.interests().count();
         let mut here = Judge { event, left: COMPARED, brokers: 0 };
         let mut judge = Judge { event, left: COMPARED, brokers };
         let (places, links) = self.clients.subscribers.that_want(event);
         let subscriptions =
             here.subscriptions(self.clients.subscriptions_at(&places), self.clients.all_subscriptions());
-        let wanting = self.interests.interested(event).iter().map(|owner| BrokerId(owner.0)).collect();
+        let wanting = self.net.interest.interested(event).iter().map(|owner| BrokerId(owner.0)).collect();
         Trace {
-            complete: self.router.has_event_in_scope(event, &self.cx) && self.view_is_complete_for(event),
+            complete: self.net.router.has_event_in_scope(event, &self.net.cx)
+                && self.net.interest.view_is_complete_for(event, &self.net.router, &self.net.cx),
             subscriptions,
             durable: self.durable_that_want(event),
             groups: self.groups_that_want(event),

@@ -27,10 +27,10 @@ impl Broker {
         match input {
             Input::LinkUp { link, neighbour } => self.on_link_up(link, neighbour),
             Input::LinkDown { link, unsent } => self.on_link_down(link, unsent),
-            Input::RoundTrip { link, took } => self.router.on_round_trip(link, took, &self.cx),
+            Input::RoundTrip { link, took } => self.net.router.on_round_trip(link, took, &self.net.cx),
             Input::Addresses(addresses) => {
-                self.cx.identity.addresses = addresses;
-                self.router.links_changed();
+                self.net.cx.identity.addresses = addresses;
+                self.net.router.links_changed();
             }
             Input::Message { link, message } => self.on_message(link, message),
             Input::Event { link, frame } => self.on_event(link, frame),
@@ -48,27 +48,31 @@ impl Broker {
             Input::Fetched { read, fetched } => self.on_fetched(read, fetched),
             Input::StorageFailed { reason } => self.on_storage_failed(reason),
             Input::PeersTried => {
-                self.router.on_peers_tried();
+                self.net.router.on_peers_tried();
                 self.end_start_if_ready();
             }
             Input::Outsider(broker) => {
-                self.router.on_outsider(broker);
-                self.view_changed();
+                self.net.router.on_outsider(broker);
+                self.net.interest.view_changed();
             }
-            Input::Bound { broker, bound } => self.on_bound(broker, bound),
+            Input::Bound { broker, bound } => self.net.interest.on_bound(broker, bound, &mut self.net.router),
             Input::Timer => {}
         }
         if gone {
             self.on_timers();
         }
         // Most events leave nothing to do.
-        if !self.router.is_settled() || !self.interests.is_settled() || self.has_loopback() || self.has_backfills() {
+        if !self.net.router.is_settled()
+            || !self.net.interest.is_settled()
+            || self.has_loopback()
+            || self.has_backfills()
+        {
             self.settle_all();
         }
     }
 
     fn on_timers(&mut self) {
-        while let Some(timer) = self.cx.timers.pop(self.cx.now) {
+        while let Some(timer) = self.net.cx.timers.pop(self.net.cx.now) {
             self.on_timer(timer);
             self.apply_interest_changes();
         }
@@ -79,32 +83,32 @@ impl Broker {
     fn on_timer(&mut self, timer: Timer) {
         match timer {
             Timer::Started => self.end_start(),
-            Timer::FloodLinkState => self.router.flood_link_state(&mut self.cx),
+            Timer::FloodLinkState => self.net.router.flood_link_state(&mut self.net.cx),
             Timer::Jump => {
-                if let Some(incarnation) = self.router.take_delayed_jump(&self.cx) {
+                if let Some(incarnation) = self.net.router.take_delayed_jump(&self.net.cx) {
                     self.restart_above(incarnation);
                 }
             }
-            Timer::OfferAgain(link) => self.router.on_offer_again_due(link, &mut self.cx),
-            Timer::Resend(broker) => self.router.resend(broker, &mut self.cx),
-            Timer::SendBatch(link) => self.router.on_batch_due(link),
-            Timer::Resync(broker) => self.on_resync_due(broker),
-            Timer::Unreachable(_) => self.check_waits(),
+            Timer::OfferAgain(link) => self.net.router.on_offer_again_due(link, &mut self.net.cx),
+            Timer::Resend(broker) => self.net.router.resend(broker, &mut self.net.cx),
+            Timer::SendBatch(link) => self.net.router.on_batch_due(link),
+            Timer::Resync(broker) => self.net.interest.on_resync_due(broker, &mut self.net.router, &mut self.net.cx),
+            Timer::Unreachable(_) => self.net.interest.check_waits(&self.net.router, &mut self.net.cx),
             Timer::Purge(broker) => {
-                self.router.purge(broker, &mut self.cx);
+                self.net.router.purge(broker, &mut self.net.cx);
                 self.forget_incarnation(broker);
-                self.scopes_changed();
+                self.net.interest.scopes_changed();
             }
             Timer::Publish => self.publish_waiting(),
-            Timer::Answer => self.on_answers_due(),
-            Timer::Park => self.router.on_parked_due(&mut self.cx),
-            Timer::Narrow => self.on_narrow(self.keeps_stream()),
-            Timer::TellScope => self.tell_scope(),
-            Timer::Lease(link) => self.on_lease_over(link),
+            Timer::Answer => self.net.interest.on_answers_due(&self.net.router, &mut self.net.cx),
+            Timer::Park => self.net.router.on_parked_due(&mut self.net.cx),
+            Timer::Narrow => self.net.interest.on_narrow(self.keeps_stream(), &mut self.net.router, &mut self.net.cx),
+            Timer::TellScope => self.net.interest.tell_scope(&mut self.net.router, &mut self.net.cx),
+            Timer::Lease(link) => self.net.interest.on_lease_over(link, &mut self.net.router, &mut self.net.cx),
             Timer::ForgetWants => self.forget_wants(),
-            Timer::Renew => self.renew(),
-            Timer::LeaseEnd => self.end_lease(),
-            Timer::AnnounceUp => self.announce_up(),
+            Timer::Renew => self.net.interest.renew(&mut self.net.cx),
+            Timer::LeaseEnd => self.net.interest.end_lease(&mut self.net.cx),
+            Timer::AnnounceUp => self.net.interest.announce_up(&mut self.net.cx),
             Timer::Keep(origin) => self.on_keep_due(origin),
             Timer::Room => self.publish_waiting_for_room(),
             Timer::Ask(broker, stream) => self.ask((broker, stream)),
@@ -117,10 +121,10 @@ impl Broker {
             Timer::Search => self.on_search_due(),
             Timer::Tries => self.on_tries_due(),
             Timer::Path => {
-                if let Some(link) = self.give_up_path() {
+                if let Some(link) = self.net.interest.give_up_path() {
                     self.close(link, CloseReason::NoPath);
                 }
-                self.check_waits();
+                self.net.interest.check_waits(&self.net.router, &mut self.net.cx);
             }
             Timer::Shares => self.on_shares_due(),
         }
@@ -128,25 +132,26 @@ impl Broker {
 
     #[cold]
     fn on_link_down(&mut self, id: LinkId, unsent: Vec<EventFrame>) {
-        if self.is_uplink(id) {
+        if self.net.interest.is_uplink(id) {
             self.on_parent_gone();
-            return self.queue_unsent(unsent);
+            return self.net.interest.queue_unsent(unsent, &mut self.net.cx);
         }
-        if self.leaves.has_link(id) {
+        if self.net.interest.leaves.has_link(id) {
             // What has to do with streams is asked for again.
-            self.cx.counters.lost_with_leaf += unsent.iter().filter(|frame| !is_parcel(&frame.event)).count() as u64;
+            self.net.cx.counters.lost_with_leaf +=
+                unsent.iter().filter(|frame| !is_parcel(&frame.event)).count() as u64;
             return self.on_leaf_gone(id);
         }
-        self.router.forget_link(id);
-        if self.uplink.is_some() {
+        self.net.router.forget_link(id);
+        if self.net.interest.uplink.is_some() {
             // Of a link that was closed here. What was on its way up, not down, still is.
             let up = unsent.into_iter().filter(|frame| frame.hop_limit > 0).collect();
-            return self.queue_unsent(up);
+            return self.net.interest.queue_unsent(up, &mut self.net.cx);
         }
         // The tables first, so that the events find their new way.
         self.settle();
         for frame in unsent {
-            self.router.split(frame, None, &mut self.cx);
+            self.net.router.split(frame, None, &mut self.net.cx);
         }
     }
 
@@ -157,7 +162,7 @@ impl Broker {
                 let admitted = self.admit_client(client);
                 let done = admitted.and_then(|()| self.on_command_ext((client, request), command, readable.as_ref()));
                 if let Err(refusal) = done {
-                    self.cx.refuse(client, request, refusal);
+                    self.net.cx.refuse(client, request, refusal);
                 }
             }
             InputExt::LeafRights { link, readable } => self.on_leaf_rights(link, readable),
@@ -172,33 +177,33 @@ impl Broker {
         while self.take_loopback() || self.take_backfill_outputs() {
             self.settle();
         }
-        self.router.send_batches(&mut self.cx);
+        self.net.router.send_batches(&mut self.net.cx);
     }
 
     /// Applies the consequences that are deferred to the end of an input, so that many changes cause each only once.
     fn settle(&mut self) {
         self.apply_interest_changes();
-        while self.router.has_stale_routes() {
+        while self.net.router.has_stale_routes() {
             // A new neighbour may be about to become reachable.
-            if self.router.update_own_links(&mut self.cx) {
-                self.view_changed();
+            if self.net.router.update_own_links(&mut self.net.cx) {
+                self.net.interest.view_changed();
             }
-            if let Some(change) = self.router.update_routes(&mut self.cx) {
+            if let Some(change) = self.net.router.update_routes(&mut self.net.cx) {
                 self.on_routes_changed(&change);
             }
             self.end_start_if_ready();
         }
-        self.router.reroute_control(&mut self.cx);
-        let has_view_changed = self.settle_interest();
+        self.net.router.reroute_control(&mut self.net.cx);
+        let has_view_changed = self.net.interest.settle_interest(&mut self.net.router, &mut self.net.cx);
         self.apply_interest_changes();
         if has_view_changed {
             self.publish_waiting();
-            self.judge_leases(false);
+            self.net.interest.judge_leases(false, &self.net.router, &mut self.net.cx);
         }
     }
 
     fn apply_interest_changes(&mut self) {
-        while let Some(changes) = self.interests.take_changes() {
+        while let Some(changes) = self.net.interest.take_changes() {
             if changes.is_remote_cleared {
                 self.groups.forget_remote_members();
             }
@@ -213,31 +218,33 @@ impl Broker {
 
     /// Forgets a piece of what those wanted who have gone, and does so again until nothing is left.
     pub(super) fn forget_wants(&mut self) {
-        if !self.interests.local().is_settled() {
-            self.settle_forests();
-            return self.cx.go_on_soon();
+        if !self.net.interest.local().is_settled() {
+            self.net.interest.settle_forests(&mut self.net.router, &mut self.net.cx);
+            return self.net.cx.go_on_soon();
         }
         let mut room = Room::default();
         self.forget_clients(&mut room);
-        while let Some(update) = self.forget_some_of_leaf(&mut room) {
+        while let Some(update) =
+            self.net.interest.forget_some_of_leaf(&mut room, &mut self.net.router, &mut self.net.cx)
+        {
             self.apply_leaf_update(&update);
         }
-        self.forget_brokers(&mut room);
+        self.net.interest.forget_brokers(&mut room, &mut self.net.router, &mut self.net.cx);
         self.apply_interest_changes();
         if room.is_full() {
-            self.cx.go_on_soon();
+            self.net.cx.go_on_soon();
         }
     }
 
     fn end_start_if_ready(&mut self) {
-        if self.router.is_ready_to_start() && !self.uplink.as_ref().is_some_and(Uplink::is_attaching) {
+        if self.net.router.is_ready_to_start() && !self.net.interest.uplink.as_ref().is_some_and(Uplink::is_attaching) {
             self.end_start();
         }
     }
 
     fn end_start(&mut self) {
-        if self.router.leave_start_phase(&mut self.cx) {
-            self.view_changed();
+        if self.net.router.leave_start_phase(&mut self.net.cx) {
+            self.net.interest.view_changed();
             self.begin_searches();
             self.watch_stored_sources();
         }
@@ -248,32 +255,36 @@ impl Broker {
         let broker = neighbour.broker;
         match neighbour.role {
             Role::Core => {
-                if self.router.on_core_up(link, neighbour, &mut self.cx) {
-                    self.meet(broker);
+                if self.net.router.on_core_up(link, neighbour, &mut self.net.cx) {
+                    self.net.interest.meet(broker, &self.net.router, &self.net.cx);
                 }
             }
-            Role::Leaf => self.on_leaf_up(link, neighbour),
-            Role::Parent => self.on_parent_up(link, neighbour),
+            Role::Leaf => self.net.interest.leaves.on_leaf_up(link, neighbour, &mut self.net.cx),
+            Role::Parent => self.net.interest.on_parent_up(link, neighbour, &mut self.net.cx),
         }
     }
 
     /// Closes a link, and forgets the broker at its other end.
     pub(super) fn close(&mut self, link: LinkId, reason: CloseReason) {
-        self.cx.out.push(Output::CloseLink { link, reason });
-        if self.is_uplink(link) {
+        self.net.cx.out.push(Output::CloseLink { link, reason });
+        if self.net.interest.is_uplink(link) {
             self.on_parent_gone();
-        } else if !self.router.forget_link(link) {
+        } else if !self.net.router.forget_link(link) {
             self.on_leaf_gone(link);
         }
     }
 
     #[inline(never)]
     fn on_message(&mut self, link: LinkId, message: Message) {
-        let result = match (self.router.count_control_received(link), message) {
+        let result = match (self.net.router.count_control_received(link), message) {
             (true, message) => self.on_core_message(link, message),
-            (false, Message::Leaf(message)) if self.is_uplink(link) => self.on_message_from_parent(link, message),
-            (false, Message::Leaf(message)) if self.leaves.has_link(link) => self.on_message_from_leaf(link, message),
-            _ if self.is_uplink(link) || self.leaves.has_link(link) => {
+            (false, Message::Leaf(message)) if self.net.interest.is_uplink(link) => {
+                self.on_message_from_parent(link, message)
+            }
+            (false, Message::Leaf(message)) if self.net.interest.leaves.has_link(link) => {
+                self.on_message_from_leaf(link, message)
+            }
+            _ if self.net.interest.is_uplink(link) || self.net.interest.leaves.has_link(link) => {
                 Err(CloseReason::Violation("a core message on a link between leaf and parent".into()))
             }
             // The link was closed while the message was in transit. The sync of the next link repeats its content.
@@ -289,15 +300,15 @@ impl Broker {
 impl Broker {
     fn on_core_message(&mut self, link: LinkId, message: Message) -> Result<(), CloseReason> {
         match message {
-            Message::Offer { held, last } => self.router.on_offer(link, held, last, &mut self.cx)?,
-            Message::Synced => self.router.on_synced(link, &mut self.cx),
-            Message::SyncedAck => self.router.on_synced_ack(link),
+            Message::Offer { held, last } => self.net.router.on_offer(link, held, last, &mut self.net.cx)?,
+            Message::Synced => self.net.router.on_synced(link, &mut self.net.cx),
+            Message::SyncedAck => self.net.router.on_synced_ack(link),
             Message::LinkState(record) => self.on_link_state(link, record)?,
             Message::Scope(record) => self.on_scope(link, record),
             Message::Routed(batch) => {
                 for message in batch.0 {
                     let from = message.source.broker;
-                    if let Some(control) = self.router.on_routed(message, &mut self.cx) {
+                    if let Some(control) = self.net.router.on_routed(message, &mut self.net.cx) {
                         self.on_channel(from, control);
                     }
                 }
@@ -311,7 +322,7 @@ impl Broker {
 
     fn on_link_state(&mut self, link: LinkId, record: Arc<LinkState>) -> Result<(), CloseReason> {
         let origin = record.origin;
-        match self.router.accept_link_state(link, &record, &mut self.cx)? {
+        match self.net.router.accept_link_state(link, &record, &mut self.net.cx)? {
             RecordUpdate::Ignored => {}
             RecordUpdate::Impersonated(incarnation) => self.on_impersonated(incarnation),
             RecordUpdate::Accepted { has_restarted } => {
@@ -319,13 +330,13 @@ impl Broker {
                     self.forget_incarnation(origin);
                     self.end_reading(origin, record.version.incarnation);
                 }
-                self.meet(origin);
+                self.net.interest.meet(origin, &self.net.router, &self.net.cx);
                 for link in &record.links {
-                    self.meet(link.neighbour);
+                    self.net.interest.meet(link.neighbour, &self.net.router, &self.net.cx);
                 }
                 self.on_peer_changed(origin);
-                self.router.flood(&Message::LinkState(record), Some(link), &mut self.cx);
-                self.answer_scope(origin);
+                self.net.router.flood(&Message::LinkState(record), Some(link), &mut self.net.cx);
+                self.net.interest.answer_scope(origin, &mut self.net.router, &mut self.net.cx);
             }
         }
         Ok(())
@@ -333,12 +344,12 @@ impl Broker {
 
     fn on_scope(&mut self, link: LinkId, record: Arc<ScopeRecord>) {
         let origin = record.origin;
-        match self.router.accept_scope(link, record, &mut self.cx) {
+        match self.net.router.accept_scope(link, record, &mut self.net.cx) {
             RecordUpdate::Ignored => {}
             RecordUpdate::Impersonated(incarnation) => self.on_impersonated(incarnation),
             RecordUpdate::Accepted { .. } => {
-                self.scopes_changed();
-                self.answer_scope(origin);
+                self.net.interest.scopes_changed();
+                self.net.interest.answer_scope(origin, &mut self.net.router, &mut self.net.cx);
             }
         }
     }
@@ -347,36 +358,40 @@ impl Broker {
         match control {
             Control::Data { epoch, received, is_new_epoch, payloads } => {
                 if is_new_epoch {
-                    self.interests.discard_partial_step(from);
+                    self.net.interest.discard_partial_step(from);
                 }
                 for payload in payloads {
                     self.on_payload(from, payload);
                 }
-                self.ack_when_leaves_hold(DeferredAck::Channel { to: from, epoch, received });
+                self.net.interest.ack_when_leaves_hold(
+                    DeferredAck::Channel { to: from, epoch, received },
+                    &mut self.net.router,
+                    &mut self.net.cx,
+                );
             }
             Control::Acknowledged => {
-                if self.on_acknowledged(from) {
+                if self.net.interest.on_acknowledged(from, &mut self.net.router, &mut self.net.cx) {
                     self.apply_interest_changes();
                     self.ask_for_streams(from);
                 }
             }
-            Control::Restarted => self.on_channel_restarted(from),
-            Control::Impersonated => self.on_impersonated(self.cx.identity.incarnation),
+            Control::Restarted => self.net.interest.on_channel_restarted(from, &mut self.net.router, &mut self.net.cx),
+            Control::Impersonated => self.on_impersonated(self.net.cx.identity.incarnation),
         }
     }
 
     fn on_payload(&mut self, from: BrokerId, payload: Payload) {
         match payload {
             Payload::Interest(interest) => {
-                let is_complete = self.on_interest(from, interest);
+                let is_complete = self.net.interest.on_interest(from, interest, &mut self.net.router, &mut self.net.cx);
                 self.apply_interest_changes();
                 if is_complete {
                     self.on_peer_changed(from);
                 }
             }
             Payload::Resync { .. } => {
-                self.cx.counters.resyncs += 1;
-                self.announce_whole(from);
+                self.net.cx.counters.resyncs += 1;
+                self.net.interest.announce_whole(from, &mut self.net.router, &mut self.net.cx);
             }
             Payload::Detach(detach) => self.on_detach(detach, false),
         }
@@ -387,58 +402,58 @@ impl Broker {
             self.on_peer_changed(broker);
         }
         for &broker in &change.vanished {
-            self.on_gone(broker);
+            self.net.interest.on_gone(broker, &self.net.cx);
             self.doubt_streams(broker);
         }
         for &broker in &change.appeared {
-            self.router.send_withheld_records(broker, &mut self.cx);
-            self.answer_scope(broker);
+            self.net.router.send_withheld_records(broker, &mut self.net.cx);
+            self.net.interest.answer_scope(broker, &mut self.net.router, &mut self.net.cx);
             self.announce_homes_to(broker);
         }
         for &broker in change.appeared.iter().chain(&change.moved) {
-            self.router.on_path_changed(broker, &mut self.cx);
-            self.expect_answer(broker);
+            self.net.router.on_path_changed(broker, &mut self.net.cx);
+            self.net.interest.expect_answer(broker, &mut self.net.cx);
             self.ask_for_streams(broker);
         }
-        self.scopes_changed();
-        self.view_changed();
-        self.router.unpark(&mut self.cx);
+        self.net.interest.scopes_changed();
+        self.net.interest.view_changed();
+        self.net.router.unpark(&mut self.net.cx);
     }
 
     /// A broker's interest, reachability or start phase may have changed.
     fn on_peer_changed(&mut self, broker: BrokerId) {
-        self.view_changed_by(broker);
+        self.net.interest.view_changed_by(broker, &self.net.router, &self.net.cx);
         self.invite(broker);
     }
 
     /// Forgets all state that was shared with a broker which has restarted or was purged.
     fn forget_incarnation(&mut self, broker: BrokerId) {
-        self.router.drop_channel(broker, &mut self.cx);
-        self.on_channel_dropped(broker);
-        self.forget_interest(broker);
+        self.net.router.drop_channel(broker, &mut self.net.cx);
+        self.net.interest.on_channel_dropped(broker);
+        self.net.interest.forget_interest(broker);
         self.forget_wants();
         self.forget_reader(broker);
-        self.cx.timers.set(Timer::Resync(broker), None);
+        self.net.cx.timers.set(Timer::Resync(broker), None);
         self.on_peer_changed(broker);
     }
 
     fn on_impersonated(&mut self, incarnation: u64) {
-        if let Some(incarnation) = self.router.note_impersonation(incarnation, &mut self.cx) {
+        if let Some(incarnation) = self.net.router.note_impersonation(incarnation, &mut self.net.cx) {
             self.restart_above(incarnation);
         }
     }
 
     /// Starts an incarnation above that of an impersonator, and announces everything again.
     fn restart_above(&mut self, incarnation: u64) {
-        for broker in self.router.jump_above(incarnation, &mut self.cx) {
-            self.on_channel_dropped(broker);
+        for broker in self.net.router.jump_above(incarnation, &mut self.net.cx) {
+            self.net.interest.on_channel_dropped(broker);
         }
-        self.forget_all_interest();
+        self.net.interest.forget_all_interest(&self.net.router, &mut self.net.cx);
         self.forget_readers();
-        self.tell_scope_anew();
-        let publishers: Vec<BrokerId> = self.router.topology().publishers().map(|(broker, _)| broker).collect();
+        self.net.interest.tell_scope_anew(&mut self.net.router, &mut self.net.cx);
+        let publishers: Vec<BrokerId> = self.net.router.topology().publishers().map(|(broker, _)| broker).collect();
         for broker in publishers {
-            self.answer_scope(broker);
+            self.net.interest.answer_scope(broker, &mut self.net.router, &mut self.net.cx);
         }
     }
 }
@@ -446,26 +461,41 @@ impl Broker {
 /// The consequences of messages between a leaf broker and its parent.
 impl Broker {
     fn on_message_from_leaf(&mut self, link: LinkId, message: LeafMessage) -> Result<(), CloseReason> {
-        self.check_leaf_message(link, &message)?;
+        self.net.interest.leaves.check_leaf_message(link, &message)?;
         match message {
             LeafMessage::Attach(attach) => {
-                if let Some(earlier) = self.check_attach(link, &attach)? {
+                if let Some(earlier) = self.net.interest.check_attach(link, &attach, &self.net.cx)? {
                     self.close_moved(earlier);
                 }
-                if let Some(detach) = self.attach_leaf(link, attach) {
+                if let Some(detach) = self.net.interest.attach_leaf(link, attach, &mut self.net.cx) {
                     self.on_detach(detach, true);
                 }
             }
             LeafMessage::Interest(interest) => {
-                let Some(update) = self.on_leaf_interest(link, interest) else { return Ok(()) };
+                let Some(update) =
+                    self.net.interest.on_leaf_interest(link, interest, &mut self.net.router, &mut self.net.cx)
+                else {
+                    return Ok(());
+                };
                 self.apply_leaf_update(&update);
                 if let Some(step) = update.outcome? {
-                    self.await_force(Asker::Leaf { link, step }, Arc::new(Filter::always()));
+                    self.net.interest.await_force(
+                        Asker::Leaf { link, step },
+                        Arc::new(Filter::always()),
+                        &self.net.router,
+                        &mut self.net.cx,
+                    );
                 }
             }
-            LeafMessage::Held { step, .. } => self.on_leaf_holds(link, step),
-            LeafMessage::Scope { version, scope } => self.on_leaf_scope(link, version, &scope)?,
-            LeafMessage::Renew { number } => self.on_renew(link, number),
+            LeafMessage::Held { step, .. } => {
+                self.net.interest.on_leaf_holds(link, step, &mut self.net.router, &mut self.net.cx)
+            }
+            LeafMessage::Scope { version, scope } => {
+                self.net.interest.on_leaf_scope(link, version, &scope, &mut self.net.router, &mut self.net.cx)?
+            }
+            LeafMessage::Renew { number } => {
+                self.net.interest.on_renew(link, number, &self.net.router, &mut self.net.cx)
+            }
             LeafMessage::Detach(detach) if detach.path.len() <= MAX_PATH => self.on_detach(detach, true),
             LeafMessage::Detach(_) | LeafMessage::Path(_) | LeafMessage::Lease { .. } | LeafMessage::Revoke => {
                 let what = "the leaf sent a message that only a parent may send, or a path that is too long";
@@ -487,10 +517,10 @@ impl Broker {
     }
 
     fn on_message_from_parent(&mut self, link: LinkId, message: LeafMessage) -> Result<(), CloseReason> {
-        self.check_parent_message(&message)?;
+        self.net.interest.check_parent_message(&message)?;
         match message {
             LeafMessage::Path(path) => {
-                let change = self.on_path(path)?;
+                let change = self.net.interest.on_path(path, &mut self.net.cx)?;
                 if change.has_attached {
                     self.end_start();
                     self.time_publications();
@@ -499,14 +529,18 @@ impl Broker {
                     self.begin_streams_up();
                 }
             }
-            LeafMessage::Interest(interest) => self.on_interest_from_parent(link, interest)?,
-            LeafMessage::Held { step, brokers, missing } => self.on_held(step, brokers, missing),
+            LeafMessage::Interest(interest) => {
+                self.net.interest.on_interest_from_parent(link, interest, &mut self.net.router, &mut self.net.cx)?
+            }
+            LeafMessage::Held { step, brokers, missing } => {
+                self.net.interest.on_held(step, brokers, missing, &self.net.router, &mut self.net.cx)
+            }
             LeafMessage::Lease { number, lasts_us } => {
-                if self.on_lease(number, lasts_us) {
+                if self.net.interest.on_lease(number, lasts_us, &self.net.router, &mut self.net.cx) {
                     self.send_streams_up();
                 }
             }
-            LeafMessage::Revoke => self.end_lease(),
+            LeafMessage::Revoke => self.net.interest.end_lease(&mut self.net.cx),
             LeafMessage::Detach(detach) if detach.path.len() <= MAX_PATH => self.on_detach(detach, false),
             LeafMessage::Detach(_) | LeafMessage::Attach(_) | LeafMessage::Scope { .. } | LeafMessage::Renew { .. } => {
                 let what = "the parent sent a message that only a leaf may send, or a path that is too long";
@@ -518,30 +552,30 @@ impl Broker {
 
     /// A leaf has attached to another parent.
     fn on_detach(&mut self, detach: Detach, from_below: bool) {
-        if !self.router.can_have_begun(detach.incarnation, &self.cx) {
+        if !self.net.router.can_have_begun(detach.incarnation, &self.net.cx) {
             return;
         }
-        if let Some(link) = self.superseded_link(&detach) {
+        if let Some(link) = self.net.interest.leaves.superseded_link(&detach) {
             self.close_moved(link);
         }
-        self.forward_detach(detach, from_below);
+        self.net.interest.forward_detach(detach, from_below, &mut self.net.router, &mut self.net.cx);
     }
 
     fn close_moved(&mut self, link: LinkId) {
         self.close(link, CloseReason::Moved);
-        self.leaves.note_moved(link);
+        self.net.interest.leaves.note_moved(link);
     }
 
     fn on_leaf_gone(&mut self, link: LinkId) {
-        let Some(leaf) = self.remove_leaf(link) else { return };
+        let Some(leaf) = self.net.interest.remove_leaf(link, &mut self.net.cx) else { return };
         self.end_streams_below(link);
         self.doubt_streams(leaf.id);
         self.forget_wants();
-        self.release_scope(&leaf);
+        self.net.interest.release_scope(&leaf, &mut self.net.router, &mut self.net.cx);
     }
 
     fn on_parent_gone(&mut self) {
-        if let Some(parent) = self.forget_parent() {
+        if let Some(parent) = self.net.interest.forget_parent(&mut self.net.cx) {
             self.doubt_streams(parent);
         }
     }

@@ -53,10 +53,10 @@ impl Broker {
     pub(crate) fn on_publish(&mut self, (client, request): (ClientId, RequestId), purpose: Purpose, event: Event) {
         if let Purpose::Answer(to) = purpose {
             let receipt = Receipt { id: to, destinations: self.answer_request(to, &event).into(), complete: true };
-            return self.cx.reply(client, request, Reply::Published(receipt));
+            return self.net.cx.reply(client, request, Reply::Published(receipt));
         }
         if let Err(refusal) = self.admit_event(client, &event) {
-            return self.cx.refuse(client, request, refusal);
+            return self.net.cx.refuse(client, request, refusal);
         }
         let publisher = Publisher::Client(client, request);
         let published = match purpose {
@@ -67,39 +67,48 @@ impl Broker {
             Purpose::Event(_) | Purpose::Answer(_) => self.publish_when_complete(publisher, event),
         };
         if let Err(refusal) = published {
-            self.cx.refuse(client, request, refusal);
+            self.net.cx.refuse(client, request, refusal);
         }
     }
 
     /// Gives a client its receipt.
     fn acknowledge(&mut self, publisher: Publisher, id: EventId, destinations: usize, complete: bool) {
         if let Publisher::Client(client, request) | Publisher::Asker(client, request, _) = publisher {
-            self.cx.give_receipt((client, request), id, destinations, complete);
+            self.net.cx.give_receipt((client, request), id, destinations, complete);
         }
     }
 
     /// Publishes an event that has come up from a leaf.
     pub(super) fn publish_from_leaf(&mut self, from: FromBelow, event: Event) {
         if self.publish_when_complete(Publisher::Leaf(from), event).is_err() {
-            self.cx.counters.lost_overflow += 1;
+            self.net.cx.counters.lost_overflow += 1;
         }
     }
 
     fn publish_when_complete(&mut self, publisher: Publisher, event: Event) -> Result<(), Refusal> {
-        if self.waiting.is_empty() && self.may_publish_now(&event) {
+        if self.waiting.is_empty() && self.net.interest.may_publish_now(&event, &self.net.router, &self.net.cx) {
             self.publish(publisher, &event);
             return Ok(());
         }
-        self.waiting.push(publisher, &event, self.cx.now, &self.cx.config)?;
+        self.waiting.push(publisher, &event, self.net.cx.now, &self.net.cx.config)?;
         self.time_publications();
         Ok(())
     }
 
     pub(crate) fn time_publications(&mut self) {
         let waiting = self.waiting.deadline();
-        let keeps = self.uplink.as_ref().is_some_and(|uplink| uplink.parent().is_some() && uplink.has_queued_events());
-        let awaited = if waiting.is_some() || keeps { self.answers_awaited_until() } else { None };
-        self.cx.timers.set(Timer::Publish, waiting.into_iter().chain(awaited).min());
+        let keeps = self
+            .net
+            .interest
+            .uplink
+            .as_ref()
+            .is_some_and(|uplink| uplink.parent().is_some() && uplink.has_queued_events());
+        let awaited = if waiting.is_some() || keeps {
+            self.net.interest.answers_awaited_until(&self.net.router, &self.net.cx)
+        } else {
+            None
+        };
+        self.net.cx.timers.set(Timer::Publish, waiting.into_iter().chain(awaited).min());
     }
 
     /// The events that wait here on their way up: those come up from leaves for the view to be complete, then those
@@ -110,20 +119,21 @@ impl Broker {
             Publisher::Client(..) | Publisher::Asker(..) => None,
             Publisher::Leaf(from) => Some(from.id),
         });
-        from_below.chain(self.uplink.iter().flat_map(Uplink::queued_events))
+        from_below.chain(self.net.interest.uplink.iter().flat_map(Uplink::queued_events))
     }
 
     /// Publishes what waits, as far as the view or the time it has waited allows.
     pub(crate) fn publish_waiting(&mut self) {
-        if self.waiting.is_empty() && self.uplink.is_none() {
+        if self.waiting.is_empty() && self.net.interest.uplink.is_none() {
             return;
         }
         // What is kept was let go before, so that a scope that holds it has been told.
-        if !self.waits_for_answers() {
-            self.send_queued();
+        if !self.net.interest.waits_for_answers(&self.net.router, &self.net.cx) {
+            self.net.interest.send_queued(&mut self.net.cx);
         }
         while let Some((event, deadline)) = self.waiting.front() {
-            if self.cx.now < deadline && !self.may_publish_now(&event) {
+            if self.net.cx.now < deadline && !self.net.interest.may_publish_now(&event, &self.net.router, &self.net.cx)
+            {
                 break;
             }
             let Some(publisher) = self.waiting.pop() else { break };
@@ -133,16 +143,16 @@ impl Broker {
     }
 
     fn publish(&mut self, publisher: Publisher, event: &Event) {
-        let complete = self.view_is_complete_for(event);
+        let complete = self.net.interest.view_is_complete_for(event, &self.net.router, &self.net.cx);
         self.begin_request(publisher);
         let (id, hop_limit, here) = match publisher {
             Publisher::Client(..) => {
-                let id = self.cx.next_event_id();
+                let id = self.net.cx.next_event_id();
                 (id, MAX_UP, self.deliver(id, event, None))
             }
             Publisher::Asker(_, _, token) => {
-                let id = self.request_id(token);
-                self.cx.note_own(id);
+                let id = self.net.interest.request_id(token, &self.net.cx);
+                self.net.cx.note_own(id);
                 (id, MAX_UP, self.deliver(id, event, None))
             }
             Publisher::Leaf(FromBelow { id, hop_limit, again: true, .. }) => (id, hop_limit, Reached::default()),
@@ -150,9 +160,9 @@ impl Broker {
                 (id, hop_limit, self.deliver(id, event, Some(link)))
             }
         };
-        let beyond = match &self.uplink {
+        let beyond = match &self.net.interest.uplink {
             None => self.send_to_interested(id, event).and(self.share_out(id, event)),
-            Some(_) => self.send_event_up(id, hop_limit, event),
+            Some(_) => self.net.interest.send_event_up(id, hop_limit, event, &mut self.net.cx),
         };
         let sent = here.leaves.and(beyond);
         self.acknowledge(publisher, id, sent.copies - sent.stuck, complete);
@@ -165,7 +175,7 @@ impl Broker {
     fn begin_request(&mut self, publisher: Publisher) {
         match publisher {
             Publisher::Asker(client, _, token) => {
-                let id = self.request_id(token);
+                let id = self.net.interest.request_id(token, &self.net.cx);
                 self.requests.begin(id, Asker::Client(client));
             }
             Publisher::Leaf(from) if from.id.is_request() && !from.again => {
@@ -178,41 +188,41 @@ impl Broker {
     /// Sends an event to the core brokers that want it, and says to which.
     fn send_to_interested(&mut self, id: EventId, event: &Event) -> Sent {
         let (mut destinations, mut sent) = (SmallVec::new(), Sent::default());
-        for owner in self.interests.interested(event) {
+        for owner in self.net.interest.interested(event) {
             destinations.push(BrokerId(owner.0));
             sent.add(owner.0);
         }
         if !destinations.is_empty() {
-            sent.stuck = self.router.send_to(destinations, id, event.as_bytes().clone(), &mut self.cx);
+            sent.stuck = self.net.router.send_to(destinations, id, event.as_bytes().clone(), &mut self.net.cx);
         }
         sent
     }
 
     pub(crate) fn on_event(&mut self, link: LinkId, frame: EventFrame) {
-        if self.leaves.may_send(link) {
+        if self.net.interest.leaves.may_send(link) {
             self.on_event_from_leaf(link, frame);
-        } else if self.is_uplink(link) {
+        } else if self.net.interest.is_uplink(link) {
             self.on_event_from_parent(link, frame);
-        } else if self.uplink.is_some() || self.leaves.has_link(link) {
+        } else if self.net.interest.uplink.is_some() || self.net.interest.leaves.has_link(link) {
             // Of an attachment that is over, or not yet made.
-            self.cx.counters.strays += 1;
+            self.net.cx.counters.strays += 1;
         } else {
             self.on_event_from_core(link, frame);
         }
     }
 
     fn on_event_from_core(&mut self, link: LinkId, mut frame: EventFrame) {
-        let from = self.router.count_event_received(link);
-        if let Ok(index) = frame.destinations.binary_search(&self.cx.identity.id) {
+        let from = self.net.router.count_event_received(link);
+        if let Ok(index) = frame.destinations.binary_search(&self.net.cx.identity.id) {
             frame.destinations.remove(index);
-            match Envelope::read(&frame, &self.cx.config.limits) {
+            match Envelope::read(&frame, &self.net.cx.config.limits) {
                 Envelope::Event => self.arrive(frame.id, frame.event.clone()),
                 Envelope::Stream(message) => self.on_parcel(frame.id, message),
                 Envelope::Group(message) => self.on_share(frame.id.origin, message),
                 Envelope::Lookup(message) => self.on_search(frame.id.origin, message),
                 Envelope::Reply(reply) => self.on_word(reply),
-                Envelope::Malformed => self.cx.counters.strays += 1,
-                Envelope::Unknown => self.cx.tell_unknown(frame.id.origin),
+                Envelope::Malformed => self.net.cx.counters.strays += 1,
+                Envelope::Unknown => self.net.cx.tell_unknown(frame.id.origin),
             }
         }
         if frame.destinations.is_empty() {
@@ -221,30 +231,30 @@ impl Broker {
         match frame.hop_limit.checked_sub(1) {
             Some(hop_limit) => {
                 frame.hop_limit = hop_limit;
-                self.router.split(frame, from, &mut self.cx);
+                self.net.router.split(frame, from, &mut self.net.cx);
             }
-            None => self.cx.counters.lost_hop_limit += frame.destinations.len() as u64,
+            None => self.net.cx.counters.lost_hop_limit += frame.destinations.len() as u64,
         }
     }
 
     /// An event is at its destination: only here is it looked into.
     fn arrive(&mut self, id: EventId, event: Bytes) {
-        match Event::from_bytes(event, &self.cx.config.limits) {
+        match Event::from_bytes(event, &self.net.cx.config.limits) {
             Ok(event) => {
                 self.arrive_here(id, &event);
             }
             Err(error) => {
                 let what = format!("event {id}: {error}");
-                self.cx.out.push(Output::Notice(Notice::Unreadable { broker: id.origin, what }));
+                self.net.cx.out.push(Output::Notice(Notice::Unreadable { broker: id.origin, what }));
             }
         }
     }
 
     fn arrive_here(&mut self, id: EventId, event: &Event) {
         let mut reached = Reached::default();
-        if self.lets_in(id.origin, event) {
+        if self.net.interest.lets_in(id.origin, event, &mut self.net.cx) {
             reached = self.deliver(id, event, None);
-            self.cx.count_arrival(reached.total());
+            self.net.cx.count_arrival(reached.total());
         }
         if id.is_request() {
             self.tell_heard(id, reached);
@@ -254,8 +264,8 @@ impl Broker {
     /// An event has come up: it is published here too. Of each event there is one copy on its way up anywhere; what a
     /// leaf broker has seen before goes on up all the same, and a core broker does not see it twice.
     fn on_event_from_leaf(&mut self, link: LinkId, frame: EventFrame) {
-        self.leaves.count_event_received(link);
-        match Envelope::read(&frame, &self.cx.config.limits) {
+        self.net.interest.leaves.count_event_received(link);
+        match Envelope::read(&frame, &self.net.cx.config.limits) {
             Envelope::Event => self.republish(link, &frame),
             Envelope::Stream(message) => self.on_parcel_from_leaf(link, frame, message),
             Envelope::Group(message) => self.on_share_from_leaf(link, message),
@@ -265,7 +275,7 @@ impl Broker {
                 }
             }
             Envelope::Malformed => {}
-            Envelope::Lookup(_) | Envelope::Unknown => self.cx.tell_unknown(frame.id.origin),
+            Envelope::Lookup(_) | Envelope::Unknown => self.net.cx.tell_unknown(frame.id.origin),
         }
     }
 
@@ -273,16 +283,18 @@ impl Broker {
         let origin = frame.id.origin;
         // A leaf cannot speak for the core, but to have requests answered there. In a leaf broker, events may come round while paths
         // are being told.
-        let of_core = self.uplink.is_none()
+        let of_core = self.net.interest.uplink.is_none()
             && !frame.id.is_request()
-            && (origin == self.cx.identity.id || self.router.topology().route(origin).is_some());
+            && (origin == self.net.cx.identity.id || self.net.router.topology().route(origin).is_some());
         match self.for_oneself(frame) {
             // Whoever sends it may have been sent it by the one who lies.
-            Some(_) if self.uplink.is_none() && self.leaves.is_claimed(link, frame.id) => self.cx.counters.strays += 1,
+            Some(_) if self.net.interest.uplink.is_none() && self.net.interest.leaves.is_claimed(link, frame.id) => {
+                self.net.cx.counters.strays += 1
+            }
             Some(event) if !of_core => {
-                let again = !self.cx.is_new_event(frame.id);
-                if again && self.uplink.is_none() {
-                    self.cx.counters.seen_again += 1;
+                let again = !self.net.cx.is_new_event(frame.id);
+                if again && self.net.interest.uplink.is_none() {
+                    self.net.cx.counters.seen_again += 1;
                 } else {
                     let hop_limit = frame.hop_limit;
                     self.publish_from_leaf(FromBelow { link, id: frame.id, hop_limit, again }, event);
@@ -294,29 +306,29 @@ impl Broker {
 
     /// An event has come down: it goes to those here and below that want it, unless it has been here before.
     fn on_event_from_parent(&mut self, link: LinkId, frame: EventFrame) {
-        if let Some(uplink) = &mut self.uplink {
+        if let Some(uplink) = &mut self.net.interest.uplink {
             uplink.count_event_received();
         }
-        match Envelope::read(&frame, &self.cx.config.limits) {
+        match Envelope::read(&frame, &self.net.cx.config.limits) {
             Envelope::Event => {}
             Envelope::Stream(message) => return self.on_parcel_from_parent(frame, message),
             Envelope::Group(message) => return self.on_share(frame.id.origin, message),
             Envelope::Reply(reply) => return self.on_word(reply),
-            Envelope::Malformed => return self.cx.counters.strays += 1,
-            Envelope::Lookup(_) | Envelope::Unknown => return self.cx.tell_unknown(frame.id.origin),
+            Envelope::Malformed => return self.net.cx.counters.strays += 1,
+            Envelope::Lookup(_) | Envelope::Unknown => return self.net.cx.tell_unknown(frame.id.origin),
         }
         let Some(event) = self.for_oneself(&frame) else { return self.on_bad_event(link) };
-        if self.cx.is_new_event(frame.id) {
+        if self.net.cx.is_new_event(frame.id) {
             self.arrive_here(frame.id, &event);
         } else {
-            self.cx.counters.seen_again += 1;
+            self.net.cx.counters.seen_again += 1;
         }
     }
 
     /// The event of a frame that comes from a leaf or parent, if it is one and for this broker.
     fn for_oneself(&self, frame: &EventFrame) -> Option<Event> {
-        let event = Event::from_bytes(frame.event.clone(), &self.cx.config.limits).ok()?;
-        (frame.destinations[..] == [self.cx.identity.id]).then_some(event)
+        let event = Event::from_bytes(frame.event.clone(), &self.net.cx.config.limits).ok()?;
+        (frame.destinations[..] == [self.net.cx.identity.id]).then_some(event)
     }
 
     fn on_bad_event(&mut self, link: LinkId) {

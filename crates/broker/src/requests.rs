@@ -72,7 +72,7 @@ impl Broker {
     /// A request has been published: so many have got it here, and it has been sent to others.
     pub(crate) fn await_answers(&mut self, id: EventId, (hearers, sent): (usize, Sent), complete: bool) {
         // Who has not said what it wants may want it, and so may those beyond a parent that cannot be asked.
-        let is_cut_off = self.uplink.as_ref().is_some_and(|uplink| uplink.parent_that_asks().is_none());
+        let is_cut_off = self.net.interest.uplink.as_ref().is_some_and(|uplink| uplink.parent_that_asks().is_none());
         if let Some(open) = self.requests.open.get_mut(&id).filter(|open| !open.is_sent) {
             open.is_sent = complete && !is_cut_off;
             open.unheard = open.unheard.wrapping_add(sent.sum);
@@ -83,7 +83,7 @@ impl Broker {
 
     /// A request has come from another broker, and has reached some here: the asker is told by how many it has been heard.
     pub(crate) fn tell_heard(&mut self, id: EventId, here: Reached) {
-        let heard = Heard::new(self.cx.identity.id.0, here.hearers(), here.leaves.sum);
+        let heard = Heard::new(self.net.cx.identity.id.0, here.hearers(), here.leaves.sum);
         self.send_back(ReplyMessage { request: id, kind: ReplyKind::Responders, body: heard.to_bytes() }, MAX_UP);
     }
 
@@ -105,22 +105,28 @@ impl Broker {
         if let Some(open) = self.requests.open.get_mut(&about) {
             // A leaf broker waits for the answer, and the core broker above for the word that somebody has got it.
             if reply.kind == ReplyKind::GroupResponders
-                && self.uplink.is_some()
+                && self.net.interest.uplink.is_some()
                 && let Some(heard) = Heard::read(&reply.body)
             {
                 open.silent += i64::from(heard.hearers);
-                self.send_to_parent(id, Heard { hearers: 0, ..heard }.to_bytes(), hop_limit);
+                self.net.interest.send_to_parent(
+                    id,
+                    Heard { hearers: 0, ..heard }.to_bytes(),
+                    hop_limit,
+                    &mut self.net.cx,
+                );
             } else {
                 self.hear(reply);
             }
             return true;
         }
-        if self.uplink.is_some() {
-            return self.send_to_parent(id, reply.body, hop_limit);
+        if self.net.interest.uplink.is_some() {
+            return self.net.interest.send_to_parent(id, reply.body, hop_limit, &mut self.net.cx);
         }
-        let has_way = about.origin != self.cx.identity.id && self.router.topology().route(about.origin).is_some();
+        let has_way =
+            about.origin != self.net.cx.identity.id && self.net.router.topology().route(about.origin).is_some();
         if has_way {
-            self.router.send_to(smallvec![about.origin], id, reply.body, &mut self.cx);
+            self.net.router.send_to(smallvec![about.origin], id, reply.body, &mut self.net.cx);
         }
         has_way
     }
@@ -129,7 +135,7 @@ impl Broker {
     pub(crate) fn on_word(&mut self, reply: ReplyMessage) {
         // A leaf broker's parent counts those beyond by itself, and says when all of them have answered.
         if reply.kind == ReplyKind::Answer
-            && self.uplink.is_some()
+            && self.net.interest.uplink.is_some()
             && let Some(open) = self.requests.open.get_mut(&reply.request)
         {
             open.silent += 1;
@@ -142,7 +148,7 @@ impl Broker {
         if kind == ReplyKind::Answer {
             let asker = open.asker;
             open.silent -= 1;
-            if Event::from_bytes(body.clone(), &self.cx.config.limits).is_ok() {
+            if Event::from_bytes(body.clone(), &self.net.cx.config.limits).is_ok() {
                 self.give_answer(asker, about, body);
             }
         } else if let Some(heard) = Heard::read(&body) {
@@ -167,17 +173,17 @@ impl Broker {
     /// Hands an answer on, or without one that there will be no more.
     fn give_answer(&mut self, asker: Asker, to: EventId, event: Bytes) {
         match asker {
-            Asker::Client(client) => self.cx.out.push(Output::Answer { client, to, event }),
+            Asker::Client(client) => self.net.cx.out.push(Output::Answer { client, to, event }),
             Asker::Leaf(link) => {
                 // One leaf broker has been asked, and nobody there or below is left.
-                let nobody = Heard::new(self.cx.identity.id.0, 0, 0);
+                let nobody = Heard::new(self.net.cx.identity.id.0, 0, 0);
                 let (kind, body) = if event.is_empty() {
                     (ReplyKind::Responders, nobody.to_bytes())
                 } else {
                     (ReplyKind::Answer, event)
                 };
                 let reply = ReplyMessage { request: to, kind, body };
-                self.send_to_child(link, reply.frame_id(), reply.body);
+                self.net.interest.leaves.send_to_child(link, reply.frame_id(), reply.body, &mut self.net.cx);
             }
         }
     }

@@ -20,14 +20,15 @@ const LISTED: usize = 10_000;
 
 impl Broker {
     pub(super) fn trace_brokers(&self, wanting: &BTreeSet<BrokerId>, judge: &mut Judge<'_>) -> Vec<BrokerTrace> {
-        let others = self.router.topology().brokers().filter(|&broker| broker != self.cx.identity.id).take(LISTED);
+        let others =
+            self.net.router.topology().brokers().filter(|&broker| broker != self.net.cx.identity.id).take(LISTED);
         let trace = |id: BrokerId| {
-            let filters = self.interests.remote().filters_of(id).map(|filter| filter.or_always());
-            let verdict = match self.interests.bounds().of(id).filter(|bound| !bound.may_get(judge.event)) {
+            let filters = self.net.interest.remote().filters_of(id).map(|filter| filter.or_always());
+            let verdict = match self.net.interest.bounds().of(id).filter(|bound| !bound.may_get(judge.event)) {
                 Some(bound) => judge.broker(false, bound.subscribe.conjunctions().iter().cloned()),
                 None => judge.broker(wanting.contains(&id), filters),
             };
-            BrokerTrace { id: id.to_string(), path: self.router.path_to(id, &self.cx), verdict }
+            BrokerTrace { id: id.to_string(), path: self.net.router.path_to(id, &self.net.cx), verdict }
         };
         others.map(trace).collect()
     }
@@ -37,14 +38,14 @@ impl Broker {
             let verdict = judge.broker(wanting.contains(&link), filters.iter().map(|(filter, _)| filter.or_always()));
             BrokerTrace { id: id.to_string(), path: vec![id.to_string()], verdict }
         };
-        self.leaves.interests().take(LISTED).map(trace).collect()
+        self.net.interest.leaves.interests().take(LISTED).map(trace).collect()
     }
 
     /// Without a lease all goes up, whoever wants it.
     pub(super) fn trace_parent(&self, wanting: &BTreeSet<BrokerId>, judge: &mut Judge<'_>) -> Option<BrokerTrace> {
-        let id = self.uplink.as_ref()?.parent()?.to_string();
-        let filters = self.interests.remote().filters_of(PARENT).map(|filter| filter.or_always());
-        let verdict = judge.broker(!self.is_leased() || wanting.contains(&PARENT), filters);
+        let id = self.net.interest.uplink.as_ref()?.parent()?.to_string();
+        let filters = self.net.interest.remote().filters_of(PARENT).map(|filter| filter.or_always());
+        let verdict = judge.broker(!self.net.interest.is_leased(&self.net.cx) || wanting.contains(&PARENT), filters);
         Some(BrokerTrace { path: vec![id.clone()], id, verdict })
     }
 }

@@ -116,12 +116,12 @@ impl Broker {
     #[inline]
     pub(crate) fn share_out(&mut self, id: EventId, event: &Event) -> Sent {
         let nobody = self.groups.wanted.is_empty() && self.groups.remote_members.held.is_empty();
-        if nobody || self.uplink.is_some() { Sent::default() } else { self.share_out_to_groups(id, event) }
+        if nobody || self.net.interest.uplink.is_some() { Sent::default() } else { self.share_out_to_groups(id, event) }
     }
 
     fn share_out_to_groups(&mut self, id: EventId, event: &Event) -> Sent {
         let mut sent = Sent::default();
-        let (own, places) = (self.cx.identity.id, self.places(event));
+        let (own, places) = (self.net.cx.identity.id, self.places(event));
         for (group, places) in places {
             sent.add(number_of(&group));
             let share = Share {
@@ -153,11 +153,11 @@ impl Broker {
         let mut places: BTreeMap<Arc<str>, Places> = BTreeMap::new();
         for (group, taker) in self.groups.readers_that_want(event) {
             let (members, by) = self.groups.here.get(&group).map_or((0, None), |it| it.members_of(taker));
-            places.entry(group).or_default().add(self.cx.identity.id, members, by);
+            places.entry(group).or_default().add(self.net.cx.identity.id, members, by);
         }
         for (Mark { group, broker, members, by, confirms }, _) in self.groups.remote_members.wanted.that_want(event) {
-            let may_get = self.interests.bounds().may_get(broker, event);
-            if may_get && self.router.topology().route(broker).is_some() {
+            let may_get = self.net.interest.bounds().may_get(broker, event);
+            if may_get && self.net.router.topology().route(broker).is_some() {
                 let places = places.entry(group).or_default();
                 places.add(broker, members, by);
                 places.confirming.extend(confirms.then_some(broker));
@@ -186,10 +186,10 @@ impl Broker {
 
     pub(super) fn send_to_chosen(&mut self, broker: BrokerId, mut share: Share) {
         (share.turns, share.chosen) = (share.turns + 1, broker);
-        if broker == self.cx.identity.id {
+        if broker == self.net.cx.identity.id {
             return self.offer_share(share);
         }
-        self.router.send_control(smallvec![broker], share.to_bytes(Word::Give), &mut self.cx);
+        self.net.router.send_control(smallvec![broker], share.to_bytes(Word::Give), &mut self.net.cx);
     }
 
     pub(super) fn choose(
@@ -197,12 +197,12 @@ impl Broker {
         Share { group, event, .. }: &Share,
         Places { members, by, .. }: &Places,
     ) -> Option<BrokerId> {
-        let now = self.cx.now;
+        let now = self.net.cx.now;
         self.groups.remote_members.full.retain(|_, until| *until > now);
         let full = |broker: &BrokerId| self.groups.remote_members.full.get(&(group.clone(), *broker)).copied();
         // Members at brokers with bounds are no farther than others.
         let cost = |route: &Route| route.distance.cost % u64::from(LONG_WAY);
-        let distance = |broker: &BrokerId| self.router.topology().route(*broker).map_or(0, cost);
+        let distance = |broker: &BrokerId| self.net.router.topology().route(*broker).map_or(0, cost);
         let free = members.keys().filter(|broker| full(broker).is_none()).copied();
         let free: Vec<(BrokerId, u64)> = free.map(|broker| (broker, distance(&broker))).collect();
         let Some(nearest) = free.iter().map(|(_, distance)| *distance).min() else {
@@ -224,11 +224,13 @@ impl Broker {
         match word {
             Word::Unwanted => share.unwanted_at.push(share.chosen),
             Word::Give | Word::Full | Word::Gone => {
-                let until = self.cx.now + FULL * u32::from(share.turns);
+                let until = self.net.cx.now + FULL * u32::from(share.turns);
                 self.groups.remote_members.full.insert((share.group.clone(), share.chosen), until);
             }
         }
-        if let Some(in_flight) = self.groups.keyed.outbound.settle(share.id, &share.group, share.chosen, self.cx.now) {
+        if let Some(in_flight) =
+            self.groups.keyed.outbound.settle(share.id, &share.group, share.chosen, self.net.cx.now)
+        {
             return self.requeue_outbound(in_flight, word, share);
         }
         let places = self.places_for(&share);

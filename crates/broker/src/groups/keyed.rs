@@ -51,8 +51,8 @@ impl Broker {
             return self.lose(&share);
         }
         let key = (share.group.clone(), key);
-        self.groups.keyed.outbound.push(&key, share, self.cx.now + MAX_WAIT);
-        self.cx.timers.start(Timer::Shares, self.cx.now + TICK);
+        self.groups.keyed.outbound.push(&key, share, self.net.cx.now + MAX_WAIT);
+        self.net.cx.timers.start(Timer::Shares, self.net.cx.now + TICK);
         self.dispatch_key(&key);
     }
 
@@ -81,8 +81,8 @@ impl Broker {
         if !queues.may_send(key, broker) {
             return None;
         }
-        let share = if broker == self.cx.identity.id || places.confirms(broker) {
-            let (share, run) = queues.send(key, broker, self.cx.now)?;
+        let share = if broker == self.net.cx.identity.id || places.confirms(broker) {
+            let (share, run) = queues.send(key, broker, self.net.cx.now)?;
             // `MAX_WAIT` limits these attempts, because rule 3 returns shares that have not waited at all.
             Share { key: Some(key.1), run: Some(run), turns: share.turns.min(TURNS - 2), ..share }
         } else {
@@ -96,7 +96,7 @@ impl Broker {
     pub(super) fn requeue_outbound(&mut self, InFlight { key, mut place, .. }: InFlight, word: Word, share: Share) {
         if word == Word::Gone {
             // The time that it spent with a member that has left must not cost its chance with the next one.
-            place.expires = place.expires.max(self.cx.now + LAST_WAIT);
+            place.expires = place.expires.max(self.net.cx.now + LAST_WAIT);
         }
         if word != Word::Unwanted {
             self.groups.keyed.outbound.insert(&key, place, share);
@@ -114,7 +114,7 @@ impl Broker {
 
     /// A broker reports that a member has finished with a share.
     pub(super) fn on_confirmation(&mut self, from: BrokerId, ticket: &Ticket) {
-        if let Some(settled) = self.groups.keyed.outbound.settle(ticket.id, &ticket.group, from, self.cx.now) {
+        if let Some(settled) = self.groups.keyed.outbound.settle(ticket.id, &ticket.group, from, self.net.cx.now) {
             self.dispatch_key(&settled.key);
         }
     }
@@ -128,12 +128,16 @@ impl Broker {
                 self.on_confirmation(from, &probe.ticket);
             }
         } else if !self.groups.keyed.inbound.contains(&key, id) {
-            self.router.send_control(smallvec![from], Probe { is_answer: true, ..probe }.to_bytes(), &mut self.cx);
+            self.net.router.send_control(
+                smallvec![from],
+                Probe { is_answer: true, ..probe }.to_bytes(),
+                &mut self.net.cx,
+            );
         }
     }
 
     fn exceeds_backlog<T: Copy + Eq>(&self, queues: &KeyQueues<T>, share: &Share) -> bool {
-        queues.backlog(&share.group).bytes + share.event.as_bytes().len() > self.cx.config.waiting_bytes / 4
+        queues.backlog(&share.group).bytes + share.event.as_bytes().len() > self.net.cx.config.waiting_bytes / 4
     }
 }
 
@@ -142,7 +146,7 @@ impl Broker {
     /// Queues a share for the member that its key belongs to.
     pub(super) fn offer_keyed(&mut self, key: u64, share: Share) {
         let key = (share.group.clone(), key);
-        self.cx.timers.start(Timer::Shares, self.cx.now + TICK);
+        self.net.cx.timers.start(Timer::Shares, self.net.cx.now + TICK);
         if share.run == Some(Run::Start) {
             let fence = self.fence_of(&key, &share);
             self.groups.keyed.fences.remove(&fence);
@@ -150,7 +154,7 @@ impl Broker {
         if self.is_fenced(&key, &share) || self.exceeds_backlog(&self.groups.keyed.inbound, &share) {
             return self.return_with_fence(&key, share, Word::Full);
         }
-        self.groups.keyed.inbound.push(&key, share, self.cx.now + LAST_WAIT);
+        self.groups.keyed.inbound.push(&key, share, self.net.cx.now + LAST_WAIT);
         self.serve_key(&key);
     }
 
@@ -171,7 +175,7 @@ impl Broker {
                 return;
             }
             let confirms = group.confirms(taker);
-            let Some((share, run)) = queues.send(key, taker, self.cx.now) else { return };
+            let Some((share, run)) = queues.send(key, taker, self.net.cx.now) else { return };
             let ticket = share.ticket();
             self.give(taker, Share { run: confirms.then_some(run), ..share });
             if !confirms {
@@ -189,7 +193,7 @@ impl Broker {
 
     /// A member has finished with a share. Returns its key, if the share was awaited.
     pub(super) fn settle_inbound(&mut self, taker: Taker, ticket: &Ticket) -> Option<KeyId> {
-        let settled = self.groups.keyed.inbound.settle(ticket.id, &ticket.group, taker, self.cx.now)?;
+        let settled = self.groups.keyed.inbound.settle(ticket.id, &ticket.group, taker, self.net.cx.now)?;
         if settled.run.is_some() {
             self.confirm(&settled.ticket);
         }
@@ -199,20 +203,20 @@ impl Broker {
     /// Takes back a share from a member. Returns it if it has no key or its key is no longer known.
     pub(super) fn requeue_inbound(&mut self, taker: Taker, word: Word, share: Share) -> Option<Share> {
         let queues = &mut self.groups.keyed.inbound;
-        let (key, mut place, run) = match (queues.settle(share.id, &share.group, taker, self.cx.now), share.key) {
+        let (key, mut place, run) = match (queues.settle(share.id, &share.group, taker, self.net.cx.now), share.key) {
             (Some(InFlight { key, place, run, .. }), _) => (key, place, run),
             // The member has held it beyond the drain timeout, so it is older than all that wait.
-            (None, Some(key)) => ((share.group.clone(), key), Place { sequence: 0, expires: self.cx.now }, None),
+            (None, Some(key)) => ((share.group.clone(), key), Place { sequence: 0, expires: self.net.cx.now }, None),
             (None, None) => return Some(share),
         };
         let is_client = matches!(taker, Taker::Client(_));
         if is_client {
-            place.expires = self.cx.now + LAST_WAIT;
+            place.expires = self.net.cx.now + LAST_WAIT;
         }
         let share = Share { key: Some(key.1), run, ..share };
         let is_fenced = self.is_fenced(&key, &share);
         self.groups.keyed.inbound.insert(&key, place, share);
-        self.cx.timers.start(Timer::Shares, self.cx.now + TICK);
+        self.net.cx.timers.start(Timer::Shares, self.net.cx.now + TICK);
         if is_fenced {
             self.return_key(&key, Word::Gone);
         } else if word == Word::Unwanted {
@@ -225,12 +229,12 @@ impl Broker {
 
     /// Tells the sender of a share that it no longer holds its key.
     pub(super) fn confirm(&mut self, ticket: &Ticket) {
-        if self.uplink.is_some() {
-            self.send_control_to_parent(ticket.to_bytes());
-        } else if ticket.chooser == self.cx.identity.id {
+        if self.net.interest.uplink.is_some() {
+            self.net.interest.send_control_to_parent(ticket.to_bytes(), &mut self.net.cx);
+        } else if ticket.chooser == self.net.cx.identity.id {
             self.on_confirmation(ticket.chooser, ticket);
         } else {
-            self.router.send_control(smallvec![ticket.chooser], ticket.to_bytes(), &mut self.cx);
+            self.net.router.send_control(smallvec![ticket.chooser], ticket.to_bytes(), &mut self.net.cx);
         }
     }
 
@@ -245,7 +249,7 @@ impl Broker {
     fn return_with_fence(&mut self, key: &KeyId, share: Share, word: Word) {
         if share.run.is_some() {
             let fence = self.fence_of(key, &share);
-            self.groups.keyed.fences.insert(fence, self.cx.now + DRAIN_TIMEOUT);
+            self.groups.keyed.fences.insert(fence, self.net.cx.now + DRAIN_TIMEOUT);
         }
         self.return_share(share, word);
     }
@@ -256,7 +260,7 @@ impl Broker {
 
     /// A leaf broker gets the shares of all choosers from one sender, its parent.
     fn fence_of(&self, key: &KeyId, share: &Share) -> (KeyId, BrokerId) {
-        (key.clone(), if self.uplink.is_some() { self.cx.identity.id } else { share.chooser })
+        (key.clone(), if self.net.interest.uplink.is_some() { self.net.cx.identity.id } else { share.chooser })
     }
 
     /// Applies all timeouts. Returns whether another tick is needed.
@@ -268,11 +272,11 @@ impl Broker {
     }
 
     fn tick_inbound(&mut self) {
-        let now = self.cx.now;
+        let now = self.net.cx.now;
         self.groups.keyed.fences.retain(|_, until| *until > now);
         let (abandoned, resumed) = self.groups.keyed.inbound.tick(now, |taker| match taker {
             Taker::Client(_) => true,
-            Taker::Leaf(link) => self.leaves.that_asks(link).is_some(),
+            Taker::Leaf(link) => self.net.interest.leaves.that_asks(link).is_some(),
         });
         for in_flight in abandoned.iter().filter(|in_flight| in_flight.run.is_some()) {
             self.confirm(&in_flight.ticket);
@@ -292,7 +296,7 @@ impl Broker {
     }
 
     fn tick_outbound(&mut self) {
-        let (now, own, topology) = (self.cx.now, self.cx.identity.id, self.router.topology());
+        let (now, own, topology) = (self.net.cx.now, self.net.cx.identity.id, self.net.router.topology());
         self.groups.keyed.outbound.tick(now, |broker| broker == own || topology.route(broker).is_some());
         for key in self.groups.keyed.outbound.expired_keys(now) {
             while let Some(share) = self.groups.keyed.outbound.pop_expired(&key, now) {
@@ -301,7 +305,7 @@ impl Broker {
         }
         for (holder, probe) in self.groups.keyed.outbound.due_probes(now) {
             if holder != own {
-                self.router.send_control(smallvec![holder], probe.to_bytes(), &mut self.cx);
+                self.net.router.send_control(smallvec![holder], probe.to_bytes(), &mut self.net.cx);
             }
         }
         for key in self.groups.keyed.outbound.idle_keys() {

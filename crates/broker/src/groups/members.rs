@@ -186,19 +186,24 @@ impl Broker {
         let exceeded = limits.into_iter().find(|(_, found, limit)| found > limit);
         if let Some((what, _, limit)) = exceeded {
             let refusal = Refusal::Limit { what: what.into(), limit: limit as u64 };
-            return self.cx.refuse(client, request, refusal);
+            return self.net.cx.refuse(client, request, refusal);
         }
         if is_marked(&filter) || name.contains(char::is_control) {
-            return self.cx.refuse(client, request, Refusal::Reserved);
+            return self.net.cx.refuse(client, request, Refusal::Reserved);
         }
         let (taker, at_once) = (Taker::Client(client), usize::from(sharing.at_once.max(1)));
         // Who joins again still has what it has in hand.
         let before = self.numbers_of(name, taker);
-        let number = self.cx.new_subscription_id().0;
+        let number = self.net.cx.new_subscription_id().0;
         let wish = Wish { filter: filter.clone(), requested: filter.clone(), confirms: true, members: 1, by };
         self.add_wish(name, taker, (number, wish), at_once);
         before.into_iter().for_each(|number| self.remove_wish(name, taker, number));
-        self.await_force(Asker::Client(client, request), Arc::new(filter));
+        self.net.interest.await_force(
+            Asker::Client(client, request),
+            Arc::new(filter),
+            &self.net.router,
+            &mut self.net.cx,
+        );
         self.serve(name);
         self.rebalance(name);
     }
@@ -211,7 +216,7 @@ impl Broker {
 
     /// A member has a filter more, under a number of its own.
     fn add_wish(&mut self, name: &Arc<str>, taker: Taker, (number, wish): (u64, Wish), at_once: usize) {
-        let id: SubscriptionId = self.cx.new_subscription_id();
+        let id: SubscriptionId = self.net.cx.new_subscription_id();
         let key: Key = (name.clone(), taker, number);
         self.groups.wanted.insert(id, key, &Arc::new(wish.filter.clone()));
         let group = self.groups.here.entry(name.clone()).or_default();
@@ -219,7 +224,7 @@ impl Broker {
         let member = group.members.entry(taker).or_insert_with(|| Member { served, ..Member::default() });
         (member.at_once, member.by) = (at_once, wish.by.clone());
         member.wishes.insert(number, wish.clone());
-        self.wish(name, &wish, true);
+        self.net.interest.wish(name, &wish, true, &mut self.net.router, &mut self.net.cx);
     }
 
     /// A member has a filter less; without any it is none any more, and what it has in hand is given back by [`Broker::end_member`].
@@ -227,7 +232,7 @@ impl Broker {
         self.groups.wanted.remove(&(name.clone(), taker, number));
         let member = self.groups.here.get_mut(name).and_then(|group| group.members.get_mut(&taker));
         if let Some(wish) = member.and_then(|member| member.wishes.remove(&number)) {
-            self.wish(name, &wish, false);
+            self.net.interest.wish(name, &wish, false, &mut self.net.router, &mut self.net.cx);
         }
     }
 
@@ -263,7 +268,7 @@ impl Broker {
         let names: Vec<Arc<str>> = self.groups.here.iter().filter_map(is_member).collect();
         for name in names {
             let lost = self.end_member(&name, taker);
-            self.cx.counters.lost_with_member += lost.len() as u64;
+            self.net.cx.counters.lost_with_member += lost.len() as u64;
             for (_, share) in lost {
                 self.settle_inbound(taker, &share.ticket());
             }
@@ -293,9 +298,9 @@ impl Broker {
         };
         if let Some(key) = group.key_for(&share.event, &takers) {
             self.offer_keyed(key, Share { key: Some(key), ..share });
-        } else if let Some(taker) = group.ready(&takers, self.cx.now) {
+        } else if let Some(taker) = group.ready(&takers, self.net.cx.now) {
             self.give(taker, share);
-        } else if group.waiting_bytes + share.event.as_bytes().len() > self.cx.config.waiting_bytes / 4 {
+        } else if group.waiting_bytes + share.event.as_bytes().len() > self.net.cx.config.waiting_bytes / 4 {
             self.return_share(share, Word::Full);
         } else {
             self.hold_share(share);
@@ -314,8 +319,8 @@ impl Broker {
         let group = self.groups.here.entry(share.group.clone()).or_default();
         let turns = u32::from(share.turns.max(1));
         let wait = FIRST_WAIT * 4_u32.pow(turns.min(TURNS) - 1);
-        group.put(self.cx.now + wait.min(LAST_WAIT), share);
-        self.cx.timers.start(Timer::Shares, self.cx.now + TICK);
+        group.put(self.net.cx.now + wait.min(LAST_WAIT), share);
+        self.net.cx.timers.start(Timer::Shares, self.net.cx.now + TICK);
     }
 
     /// Somebody elsewhere has joined groups: what waits here for want of members has somewhere to go.
@@ -334,7 +339,9 @@ impl Broker {
     fn interested_members(&mut self, share: &Share) -> Vec<Taker> {
         let has_declined = |taker: &Taker| match taker {
             Taker::Client(_) => false,
-            Taker::Leaf(link) => self.leaves.that_asks(*link).is_some_and(|leaf| share.unwanted_at.contains(&leaf)),
+            Taker::Leaf(link) => {
+                self.net.interest.leaves.that_asks(*link).is_some_and(|leaf| share.unwanted_at.contains(&leaf))
+            }
         };
         let wanting = self.groups.readers_that_want(&share.event).into_iter().filter(|(name, _)| *name == share.group);
         wanting.map(|(_, taker)| taker).filter(|taker| !has_declined(taker)).collect()
@@ -346,7 +353,7 @@ impl Broker {
         // What a leaf broker wanted that is gone may still be there.
         takers.retain(|taker| match taker {
             Taker::Client(_) => true,
-            Taker::Leaf(link) => self.leaves.that_asks(*link).is_some(),
+            Taker::Leaf(link) => self.net.interest.leaves.that_asks(*link).is_some(),
         });
         takers.order();
         takers.dedup();
@@ -367,17 +374,17 @@ impl Broker {
         member.served += 1_000_000 / u64::from(members);
         match taker {
             Taker::Leaf(link) => {
-                let id = self.cx.frame_id();
-                self.send_to_child(link, id, share.to_bytes(Word::Give));
+                let id = self.net.cx.frame_id();
+                self.net.interest.leaves.send_to_child(link, id, share.to_bytes(Word::Give), &mut self.net.cx);
             }
             Taker::Client(client) => {
                 self.groups.given += 1;
-                let at = Position { incarnation: self.cx.identity.incarnation, number: self.groups.given };
+                let at = Position { incarnation: self.net.cx.identity.incarnation, number: self.groups.given };
                 let (id, group, event) = (share.id, number_of(&share.group), share.event.as_bytes().clone());
                 let delivery = Delivery { id, event, subscriptions: [share.group.clone()].into() };
                 member.in_hand.push_back((at, share));
-                self.cx.counters.delivered += 1;
-                self.cx.out.push(Output::DeliverDurably {
+                self.net.cx.counters.delivered += 1;
+                self.net.cx.out.push(Output::DeliverDurably {
                     client,
                     at,
                     delivery,
@@ -415,7 +422,7 @@ impl Broker {
 
     /// Gives members what waits, in its order, as far as they have room.
     fn serve(&mut self, name: &Arc<str>) {
-        let (now, mut place) = (self.cx.now, 0);
+        let (now, mut place) = (self.net.cx.now, 0);
         while place < LOOKED_AT
             && let Some(group) = self.groups.here.get(name)
             && group.members.values().any(|member| member.has_room(now))
@@ -435,7 +442,7 @@ impl Broker {
 
     /// Shares that have waited for long enough go back.
     pub(crate) fn on_shares_due(&mut self) {
-        let now = self.cx.now;
+        let now = self.net.cx.now;
         let mut due = Vec::new();
         for group in self.groups.here.values_mut() {
             for (until, share) in group.take_waiting() {
@@ -448,25 +455,25 @@ impl Broker {
         due.into_iter().for_each(|share| self.return_share(share, Word::Full));
         self.forget_empty_groups();
         if self.tick_keyed() || self.groups.here.values().any(|group| !group.waiting.is_empty()) {
-            self.cx.timers.start(Timer::Shares, now + TICK);
+            self.net.cx.timers.start(Timer::Shares, now + TICK);
         }
     }
 
     /// A share goes back to where it came from: to the parent, or to the broker that has chosen this one.
     pub(super) fn return_share(&mut self, share: Share, word: Word) {
-        if self.uplink.is_some() {
-            let is_sent = self.send_control_to_parent(share.to_bytes(word));
-            self.cx.counters.lost_shares += u64::from(!is_sent);
-        } else if share.chooser == self.cx.identity.id {
+        if self.net.interest.uplink.is_some() {
+            let is_sent = self.net.interest.send_control_to_parent(share.to_bytes(word), &mut self.net.cx);
+            self.net.cx.counters.lost_shares += u64::from(!is_sent);
+        } else if share.chooser == self.net.cx.identity.id {
             self.choose_again(word, share);
         } else {
-            self.router.send_control(smallvec![share.chooser], share.to_bytes(word), &mut self.cx);
+            self.net.router.send_control(smallvec![share.chooser], share.to_bytes(word), &mut self.net.cx);
         }
     }
 
     /// No member anywhere takes a share, though some want it.
     pub(super) fn lose(&mut self, share: &Share) {
-        self.cx.counters.lost_shares += 1;
+        self.net.cx.counters.lost_shares += 1;
         self.end_share(share);
     }
 
@@ -480,7 +487,9 @@ impl Broker {
     /// A share has come over a link between core brokers, or from the parent.
     pub(crate) fn on_share(&mut self, from: BrokerId, message: GroupMessage) {
         match message {
-            GroupMessage::Share(Word::Give, share) if !self.lets_in(share.chooser, &share.event) => {
+            GroupMessage::Share(Word::Give, share)
+                if !self.net.interest.lets_in(share.chooser, &share.event, &mut self.net.cx) =>
+            {
                 if share.run.is_some() {
                     self.confirm(&share.ticket());
                 }
@@ -505,13 +514,13 @@ impl Broker {
             return;
         };
         let mut share = Share { key: None, run: None, ..share };
-        match self.leaves.that_asks(link) {
+        match self.net.interest.leaves.that_asks(link) {
             Some(leaf) if word == Word::Unwanted && share.unwanted_at.len() < MAX_UNWANTED => {
                 share.unwanted_at.push(leaf);
             }
             _ => {
                 word = Word::Full;
-                let until = self.cx.now + LEAF_FULL;
+                let until = self.net.cx.now + LEAF_FULL;
                 let member = self.groups.here.get_mut(&share.group).and_then(|group| group.members.get_mut(&taker));
                 member.into_iter().for_each(|member| member.full_until = until);
             }

@@ -32,7 +32,7 @@ impl Broker {
         if self.groups.readable.get(&link).map_or(&[][..], Vec::as_slice) == readable {
             return;
         }
-        self.groups.readable.retain(|link, _| self.leaves.has_link(*link));
+        self.groups.readable.retain(|link, _| self.net.interest.leaves.has_link(*link));
         self.groups.readable.insert(link, readable);
         let names: Vec<Arc<str>> = self.groups.here.keys().cloned().collect();
         for name in names {
@@ -48,9 +48,9 @@ impl Broker {
             let mut new = old.clone();
             new.filter = self.groups.readable_part(link, &old.requested);
             // The new filter is announced first, so that the part that both have is never withdrawn.
-            self.wish(name, &new, true);
-            self.wish(name, &old, false);
-            let (id, key) = (self.cx.new_subscription_id(), (name.clone(), taker, number));
+            self.net.interest.wish(name, &new, true, &mut self.net.router, &mut self.net.cx);
+            self.net.interest.wish(name, &old, false, &mut self.net.router, &mut self.net.cx);
+            let (id, key) = (self.net.cx.new_subscription_id(), (name.clone(), taker, number));
             self.groups.wanted.remove(&key);
             self.groups.wanted.insert(id, key, &Arc::new(new.filter.clone()));
             if let Some(group) = self.groups.here.get_mut(name) {

@@ -7,8 +7,9 @@
 use super::Interests;
 use super::local::LocalInterest;
 use super::sync::snapshot::LongWholes;
-use crate::broker::Broker;
+use crate::context::Context;
 use crate::interest::sync::sender::{EACH, Told};
+use crate::routing::Router;
 use crate::routing::{ScopeView, WINDOW};
 use crate::{AnnouncedFilter, BrokerId, Interest, InterestPart, Payload, Version};
 use enroute_covering::RootChange;
@@ -127,18 +128,18 @@ fn at_once<'a>(wanted: impl Iterator<Item = &'a Conjunction>) -> Option<Vec<Anno
     Some(all)
 }
 
-impl Broker {
+impl Interests {
     /// Tells a change of the interest, under the present version, to all whose scope it overlaps, and to the uplink.
-    pub(super) fn announce_change(&mut self, change: &RootChange) {
+    pub(super) fn announce_change(&mut self, change: &RootChange, router: &mut Router, cx: &mut Context) {
         if change.is_empty() {
             return;
         }
-        let version = self.interests.announcements.version;
+        let version = self.announcements.version;
         let added = change.added.iter().map(|conjunction| (conjunction, true));
         for (conjunction, is_added) in added.chain(change.removed.iter().map(|conjunction| (conjunction, false))) {
             let filter = LazyCell::new(|| AnnouncedFilter::of(conjunction));
-            for (&broker, told) in &mut self.interests.announcements.told {
-                if self.router.topology().scope(broker).overlaps(conjunction) {
+            for (&broker, told) in &mut self.announcements.told {
+                if router.topology().scope(broker).overlaps(conjunction) {
                     told.gather(&filter, is_added, version);
                 }
             }
@@ -146,35 +147,35 @@ impl Broker {
                 uplink.gather(&filter, is_added, version);
             }
         }
-        let mut brokers: Vec<BrokerId> = self.interests.announcements.told.keys().copied().collect();
+        let mut brokers: Vec<BrokerId> = self.announcements.told.keys().copied().collect();
         // Step by step, as many are told the same.
         while !brokers.is_empty() {
-            brokers.retain(|broker| self.announce_step(*broker));
+            brokers.retain(|broker| self.announce_step(*broker, router, cx));
         }
-        self.announce_up();
+        self.announce_up(cx);
     }
 
     /// Tells a broker all that its scope wants, from nothing, if it publishes and not too much is under way.
-    pub(crate) fn announce_whole(&mut self, to: BrokerId) {
-        if matches!(self.router.topology().scope(to), ScopeView::Nobody) {
-            return self.withdraw_announcement(to);
+    pub(crate) fn announce_whole(&mut self, to: BrokerId, router: &mut Router, cx: &mut Context) {
+        if matches!(router.topology().scope(to), ScopeView::Nobody) {
+            return self.withdraw_announcement(to, router, cx);
         }
-        let scope_version = self.router.topology().scope_version(to).sequence;
-        self.interests.announcements.told.entry(to).or_default().tell_whole(scope_version);
-        self.announce_next(to);
+        let scope_version = router.topology().scope_version(to).sequence;
+        self.announcements.told.entry(to).or_default().tell_whole(scope_version);
+        self.announce_next(to, router, cx);
     }
 
     /// Sends a broker the next steps, if there are any, until much is under way.
-    fn announce_next(&mut self, to: BrokerId) {
-        while self.announce_step(to) {}
+    fn announce_next(&mut self, to: BrokerId, router: &mut Router, cx: &mut Context) {
+        while self.announce_step(to, router, cx) {}
     }
 
     /// Sends a broker the next step, and says whether there was one and not too much under way.
-    fn announce_step(&mut self, to: BrokerId) -> bool {
-        let Interests { local, announcements, .. } = &mut self.interests;
+    fn announce_step(&mut self, to: BrokerId, router: &mut Router, cx: &mut Context) -> bool {
+        let Interests { local, announcements, .. } = self;
         let Announcements { version, marked, told, last, whole_as_of, long } = announcements;
         let Some(told) = told.get_mut(&to) else { return false };
-        let scope = self.router.topology().scope(to);
+        let scope = router.topology().scope(to);
         let wants_all = *scope == ScopeView::Anything;
         let mut whole = Vec::new();
         if told.may_tell_whole() {
@@ -189,95 +190,93 @@ impl Broker {
             }
         }
         if told.long_whole().is_some() {
-            self.tell_long_whole(to);
+            self.tell_long_whole(to, router, cx);
             return false;
         }
         let Some(step) = told.next_step(*version, false, || whole) else { return false };
         let scope_version = told.scope_version;
         *whole_as_of = (wants_all && step.since == 0).then_some(*version);
         let mut last_sequence = 0;
-        for part in self.interests.announcements.share(step.parts) {
-            last_sequence = self.router.tell(to, Payload::Interest(Interest { scope_version, part }), &mut self.cx);
+        for part in self.announcements.share(step.parts) {
+            last_sequence = router.tell(to, Payload::Interest(Interest { scope_version, part }), cx);
         }
-        if let Some(told) = self.interests.announcements.told.get_mut(&to) {
+        if let Some(told) = self.announcements.told.get_mut(&to) {
             told.sent(last_sequence, step.since);
         }
         true
     }
 
     /// Goes on with a whole that is too long to be told at once, as far as the channel lets its parts go.
-    fn tell_long_whole(&mut self, to: BrokerId) {
-        while self.router.unacknowledged(to) < WINDOW
-            && let Announcements { told, long, .. } = &mut self.interests.announcements
+    fn tell_long_whole(&mut self, to: BrokerId, router: &mut Router, cx: &mut Context) {
+        while router.unacknowledged(to) < WINDOW
+            && let Announcements { told, long, .. } = &mut self.announcements
             && let Some(told) = told.get_mut(&to)
             && let Some((of, number)) = told.long_whole()
             && let Some(part) = long.part(of, number)
         {
             told.sent_part(&part);
             let (scope_version, last) = (told.scope_version, part.last);
-            let sequence = self.router.tell(to, Payload::Interest(Interest { scope_version, part }), &mut self.cx);
-            if last && let Some(told) = self.interests.announcements.told.get_mut(&to) {
+            let sequence = router.tell(to, Payload::Interest(Interest { scope_version, part }), cx);
+            if last && let Some(told) = self.announcements.told.get_mut(&to) {
                 told.sent(sequence, 0);
-                self.interests.announcements.drop_long_wholes();
+                self.announcements.drop_long_wholes();
             }
         }
     }
 
     /// A broker does not publish any more: what is still under way to it is void.
-    fn withdraw_announcement(&mut self, to: BrokerId) {
-        if self.interests.announcements.told.remove(&to).is_some_and(|told| told.under_way() > 0) {
-            self.interests.announcements.drop_long_wholes();
-            self.router.restart_channel(to, &mut self.cx);
+    fn withdraw_announcement(&mut self, to: BrokerId, router: &mut Router, cx: &mut Context) {
+        if self.announcements.told.remove(&to).is_some_and(|told| told.under_way() > 0) {
+            self.announcements.drop_long_wholes();
+            router.restart_channel(to, cx);
             // The dropped messages may include a request for a full sync.
-            self.expect_answer(to);
+            self.expect_answer(to, cx);
         }
     }
 
     /// A broker has acknowledged something: perhaps whole steps, so that gathered changes can go and waits can end.
     /// Returns false if nothing was announced to that broker.
-    pub(crate) fn on_acknowledged(&mut self, by: BrokerId) -> bool {
-        let Some(acknowledged) = self.router.acknowledged(by) else { return false };
-        let Some(told) = self.interests.announcements.told.get_mut(&by) else { return false };
+    pub(crate) fn on_acknowledged(&mut self, by: BrokerId, router: &mut Router, cx: &mut Context) -> bool {
+        let Some(acknowledged) = router.acknowledged(by) else { return false };
+        let Some(told) = self.announcements.told.get_mut(&by) else { return false };
         told.acknowledge(acknowledged);
-        self.announce_next(by);
-        self.on_held_by(by);
+        self.announce_next(by, router, cx);
+        self.on_held_by(by, router, cx);
         true
     }
 
     /// Whether a broker holds all that is wanted here of what it publishes; if it has said that this is nothing, it need
     /// not.
-    pub(crate) fn holds_all(&self, broker: BrokerId) -> bool {
-        let Announcements { version, .. } = self.interests.announcements;
-        let topology = self.router.topology();
+    pub(crate) fn holds_all(&self, broker: BrokerId, router: &Router) -> bool {
+        let Announcements { version, .. } = self.announcements;
+        let topology = router.topology();
         let scope_version = topology.scope_version(broker);
         let publishes_nothing = scope_version != Version::default() && *topology.scope(broker) == ScopeView::Nobody;
-        publishes_nothing || self.interests.announcements.holds(broker, version, scope_version.sequence)
+        publishes_nothing || self.announcements.holds(broker, version, scope_version.sequence)
     }
 
     /// Tells a broker the whole if its present scope has not been answered.
-    pub(crate) fn answer_scope(&mut self, of: BrokerId) {
-        let version = self.router.topology().scope_version(of).sequence;
-        let answered = self.interests.announcements.told.get(&of).is_some_and(|told| told.scope_version == version);
-        let known =
-            self.router.topology().incarnation(of) == Some(self.router.topology().scope_version(of).incarnation);
-        if !answered && known && of != self.cx.identity.id {
-            self.announce_whole(of);
+    pub(crate) fn answer_scope(&mut self, of: BrokerId, router: &mut Router, cx: &mut Context) {
+        let version = router.topology().scope_version(of).sequence;
+        let answered = self.announcements.told.get(&of).is_some_and(|told| told.scope_version == version);
+        let known = router.topology().incarnation(of) == Some(router.topology().scope_version(of).incarnation);
+        if !answered && known && of != cx.identity.id {
+            self.announce_whole(of, router, cx);
         }
     }
 
     /// Whether a broker can be asked for what comes next: it knows all that is wanted here. One that speaks for a leaf broker may be this
     /// one.
-    pub(crate) fn may_ask(&self, speaker: BrokerId) -> bool {
-        speaker == self.cx.identity.id || self.router.topology().route(speaker).is_some() && self.holds_all(speaker)
+    pub(crate) fn may_ask(&self, speaker: BrokerId, router: &Router, cx: &Context) -> bool {
+        speaker == cx.identity.id || router.topology().route(speaker).is_some() && self.holds_all(speaker, router)
     }
 
     /// Whether a reachable broker may have durable events that this core broker has not heard of. A source invites a
     /// reader as soon as it has that reader's subscriptions.
-    pub(crate) fn may_discover_sources(&self) -> bool {
-        let topology = self.router.topology();
+    pub(crate) fn may_discover_sources(&self, router: &Router, cx: &Context) -> bool {
+        let topology = router.topology();
         let is_pending =
-            |broker| broker != self.cx.identity.id && topology.route(broker).is_some() && !self.holds_all(broker);
-        self.uplink.is_none()
-            && (self.router.is_starting() || topology.publishers().any(|(broker, _)| is_pending(broker)))
+            |broker| broker != cx.identity.id && topology.route(broker).is_some() && !self.holds_all(broker, router);
+        self.uplink.is_none() && (router.is_starting() || topology.publishers().any(|(broker, _)| is_pending(broker)))
     }
 }

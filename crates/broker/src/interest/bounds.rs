@@ -3,9 +3,11 @@
 //! Whoever publishes sends a broker only what its bound permits, whatever filters it has announced. Whoever gets an event holds it to the
 //! bound of the broker that answers for it. So a broker that does not keep to its bound gives away little more than its own part.
 
+use super::Interests;
 use crate::BrokerId;
-use crate::broker::Broker;
 use crate::common::Bound;
+use crate::context::Context;
+use crate::routing::Router;
 use enroute_filter::Event;
 use enroute_matcher::Owner;
 use std::collections::BTreeMap;
@@ -33,11 +35,11 @@ impl Bounds {
     }
 }
 
-impl Broker {
+impl Interests {
     /// Others are to hold a broker to this from now on, or to nothing.
-    pub(crate) fn on_bound(&mut self, broker: BrokerId, bound: Option<Arc<Bound>>) {
-        self.router.bind_link(broker, bound.is_some());
-        let bounds = &mut self.interests.bounds.0;
+    pub(crate) fn on_bound(&mut self, broker: BrokerId, bound: Option<Arc<Bound>>, router: &mut Router) {
+        router.bind_link(broker, bound.is_some());
+        let bounds = &mut self.bounds.0;
         match bound {
             Some(bound) => _ = bounds.insert(broker, bound),
             None => _ = bounds.remove(&broker),
@@ -45,9 +47,9 @@ impl Broker {
     }
 
     /// Whether an event may come from the broker that answers for it. One that may not is counted, and nobody here gets it.
-    pub(crate) fn lets_in(&mut self, from: BrokerId, event: &Event) -> bool {
-        let is_permitted = self.interests.bounds.of(from).is_none_or(|bound| bound.may_publish(event));
-        self.cx.counters.not_permitted += u64::from(!is_permitted);
+    pub(crate) fn lets_in(&self, from: BrokerId, event: &Event, cx: &mut Context) -> bool {
+        let is_permitted = self.bounds.of(from).is_none_or(|bound| bound.may_publish(event));
+        cx.counters.not_permitted += u64::from(!is_permitted);
         is_permitted
     }
 }

@@ -1,9 +1,11 @@
 //! The own interest: what the clients and the leaves below want of the rest of the network, and who is told of a
 //! change.
 
+use super::Interests;
 use super::{Subscribed, announced};
-use crate::broker::Broker;
+use crate::context::Context;
 use crate::envelope::without_mark;
+use crate::routing::Router;
 use crate::{AnnouncedFilter, Changes, LinkId};
 use enroute_covering::{Forest, Joined, Merging, MergingConfig, Part, PredicateSummary, RootChange};
 use enroute_filter::{Conjunction, Event};
@@ -118,76 +120,89 @@ impl LocalInterest {
     }
 }
 
-impl Broker {
+impl Interests {
     /// Goes on with changes of what is wanted here and below that took too long.
-    pub(crate) fn settle_forests(&mut self) {
-        let change = self.interests.local.forests.forest_mut(CLIENTS).settle();
-        self.clients_interest_changed(&change);
-        let change = self.interests.local.forests.forest_mut(LEAVES).settle();
-        let roots = self.interests.local.forests.apply(LEAVES, &change);
-        for roots in [roots, self.interests.local.forests.settle()] {
+    pub(crate) fn settle_forests(&mut self, router: &mut Router, cx: &mut Context) {
+        let change = self.local.forests.forest_mut(CLIENTS).settle();
+        self.clients_interest_changed(&change, router, cx);
+        let change = self.local.forests.forest_mut(LEAVES).settle();
+        let roots = self.local.forests.apply(LEAVES, &change);
+        for roots in [roots, self.local.forests.settle()] {
             if !roots.is_empty() {
-                self.tell_interest(Source::Clients, &RootChange::default(), &roots);
+                self.tell_interest(Source::Clients, &RootChange::default(), &roots, router, cx);
             }
         }
     }
 
     /// The roots of the clients' forest have changed.
-    pub(crate) fn clients_interest_changed(&mut self, change: &RootChange) {
+    pub(crate) fn clients_interest_changed(&mut self, change: &RootChange, router: &mut Router, cx: &mut Context) {
         if !change.is_empty() {
-            let roots = self.interests.local.forests.apply(CLIENTS, change);
-            self.tell_interest(Source::Clients, change, &roots);
+            let roots = self.local.forests.apply(CLIENTS, change);
+            self.tell_interest(Source::Clients, change, &roots, router, cx);
         }
-        self.settle_soon();
+        self.settle_soon(cx);
     }
 
     /// Sees to it that what a change leaves to be done is done.
-    pub(crate) fn settle_soon(&mut self) {
-        if !self.interests.local.is_settled() {
-            self.cx.go_on_soon();
+    pub(crate) fn settle_soon(&self, cx: &mut Context) {
+        if !self.local.is_settled() {
+            cx.go_on_soon();
         }
     }
 
     /// What one source wants has changed, and with it the roots over all: who is concerned is told.
-    pub(crate) fn tell_interest(&mut self, source: Source, change: &RootChange, roots: &RootChange) {
-        self.interests.watches.note(source, change.added.iter().map(|it| &**it), change.removed.iter().map(|it| &**it));
-        let announced = self.interests.local.merge(roots);
+    pub(crate) fn tell_interest(
+        &mut self,
+        source: Source,
+        change: &RootChange,
+        roots: &RootChange,
+        router: &mut Router,
+        cx: &mut Context,
+    ) {
+        self.watches.note(source, change.added.iter().map(|it| &**it), change.removed.iter().map(|it| &**it));
+        let announced = self.local.merge(roots);
         if !announced.is_empty() || self.leaves.are_quenched() {
-            self.interests.announcements.version += 1;
+            self.announcements.version += 1;
         }
-        self.announce_change(&announced);
-        self.tell_quenched(source, change);
+        self.announce_change(&announced, router, cx);
+        self.tell_quenched(source, change, cx);
     }
 
     /// Members of groups here want something else. Others are told by marked filters, and the leaves below what those let through: what
     /// they publish goes up, also for their own members, since the core shares it out.
-    pub(crate) fn tell_groups(&mut self, marked: &RootChange, plain: &RootChange) {
-        self.tell_interest(Source::Clients, plain, &RootChange::default());
+    pub(crate) fn tell_groups(
+        &mut self,
+        marked: &RootChange,
+        plain: &RootChange,
+        router: &mut Router,
+        cx: &mut Context,
+    ) {
+        self.tell_interest(Source::Clients, plain, &RootChange::default(), router, cx);
         if !marked.is_empty() {
-            self.interests.announcements.version += 1;
-            self.interests.announcements.remember(marked);
-            self.announce_change(marked);
+            self.announcements.version += 1;
+            self.announcements.remember(marked);
+            self.announce_change(marked, router, cx);
         }
     }
 
     /// What the rest of the network wants has changed.
-    pub(crate) fn remote_interest_changed(&mut self, changes: Changes) {
-        if self.leaves.are_quenched() || !self.interests.watches.is_empty() {
+    pub(crate) fn remote_interest_changed(&mut self, changes: Changes, router: &mut Router, cx: &mut Context) {
+        if self.leaves.are_quenched() || !self.watches.is_empty() {
             let all =
                 |list: &[(AnnouncedFilter, _)]| list.iter().map(|(filter, _)| Arc::new(without_mark(filter))).collect();
             let change = RootChange { added: all(&changes.added), removed: all(&changes.removed) };
-            self.tell_interest(Source::Remote, &change, &RootChange::default());
+            self.tell_interest(Source::Remote, &change, &RootChange::default(), router, cx);
         }
-        self.interests.changes.remote.push(changes);
+        self.changes.remote.push(changes);
     }
 
     /// Events have shown that the same roots should be announced otherwise.
-    pub(super) fn announce_as_learnt(&mut self) {
-        let Some(merging) = &mut self.interests.local.merging else { return };
+    pub(super) fn announce_as_learnt(&mut self, router: &mut Router, cx: &mut Context) {
+        let Some(merging) = &mut self.local.merging else { return };
         let change = merging.apply(&RootChange::default());
         if !change.is_empty() {
-            self.interests.announcements.version += 1;
-            self.announce_change(&change);
+            self.announcements.version += 1;
+            self.announce_change(&change, router, cx);
         }
     }
 }

@@ -1,12 +1,13 @@
 //! Announces the filters of the group members at and below this broker.
 
+use super::Interests;
+use crate::context::Context;
 use crate::envelope::{Mark, about};
+use crate::routing::Router;
 use enroute_covering::RootChange;
 use enroute_filter::{Conjunction, Filter};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-
-use crate::broker::Broker;
 
 /// What some members want.
 #[derive(Clone, Debug)]
@@ -25,18 +26,25 @@ pub(crate) struct Wish {
 /// The number of members for each group, ordering key and conjunction.
 pub(super) type MemberCounts = BTreeMap<(Arc<str>, Option<Arc<str>>, Conjunction), usize>;
 
-impl Broker {
+impl Interests {
     /// A member has a filter more or less, which so many others have too.
-    pub(crate) fn wish(&mut self, group: &Arc<str>, Wish { filter, members, by, .. }: &Wish, is_more: bool) {
+    pub(crate) fn wish(
+        &mut self,
+        group: &Arc<str>,
+        Wish { filter, members, by, .. }: &Wish,
+        is_more: bool,
+        router: &mut Router,
+        cx: &mut Context,
+    ) {
         let (mut marked, mut plain) = (RootChange::default(), RootChange::default());
-        let (broker, confirms) = (self.cx.identity.id, by.is_some());
+        let (broker, confirms) = (cx.identity.id, by.is_some());
         let mark = |members| Mark { group: group.clone(), broker, members, by: by.clone(), confirms };
         for conjunction in filter.conjunctions().iter().map(Conjunction::without_formulas) {
-            let wish = self.interests.members.entry((group.clone(), by.clone(), conjunction.clone())).or_default();
+            let wish = self.members.entry((group.clone(), by.clone(), conjunction.clone())).or_default();
             let before = std::mem::replace(wish, if is_more { *wish + members } else { wish.saturating_sub(*members) });
             let now = *wish;
             if now == 0 {
-                self.interests.members.remove(&(group.clone(), by.clone(), conjunction.clone()));
+                self.members.remove(&(group.clone(), by.clone(), conjunction.clone()));
             }
             match (before, now) {
                 (0, 0) => {}
@@ -51,11 +59,11 @@ impl Broker {
                 marked.removed.extend(on(before));
             }
         }
-        self.tell_groups(&marked, &plain);
+        self.tell_groups(&marked, &plain, router, cx);
     }
 
     /// The conjunctions of all members.
     pub(super) fn member_filters(&self) -> impl Iterator<Item = &Conjunction> {
-        self.interests.members.keys().map(|(_, _, conjunction)| conjunction)
+        self.members.keys().map(|(_, _, conjunction)| conjunction)
     }
 }

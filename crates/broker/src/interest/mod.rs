@@ -7,6 +7,7 @@ mod filters;
 mod leaves;
 mod local;
 mod members;
+mod network;
 mod remote;
 mod scope;
 mod sync;
@@ -15,10 +16,14 @@ mod view;
 mod waits;
 mod watch;
 
+use crate::Config;
+use crate::context::Context;
+use crate::routing::Router;
 pub use filters::RemoteFilters;
 pub(crate) use leaves::{DeferredAck, LeafUpdate, Leaves};
 use members::MemberCounts;
 pub(crate) use members::Wish;
+pub(crate) use network::Network;
 pub use sync::receiver::Changes;
 pub(crate) use sync::receiver::FilterSet;
 pub(crate) use uplink::Uplink;
@@ -30,11 +35,10 @@ pub(crate) use local::Source;
 pub(crate) use sync::snapshot::WholeOf;
 pub(crate) use waits::Asker;
 
-use crate::broker::Broker;
 use crate::{BrokerId, LinkId};
 use announce::Announcements;
 use bounds::Bounds;
-use enroute_covering::{MergingConfig, RootChange};
+use enroute_covering::RootChange;
 use enroute_filter::{Conjunction, Event, Filter};
 use enroute_matcher::{Owner, SubscriptionId};
 use local::LocalInterest;
@@ -49,6 +53,10 @@ use watch::Watches;
 /// All interests that a broker knows, and its own scope. Other rooms read them, and change them by methods of the
 /// broker.
 pub(crate) struct Interests {
+    /// The leaf brokers below this one.
+    pub(crate) leaves: Leaves,
+    /// `None` at a core broker.
+    pub(crate) uplink: Option<Uplink>,
     local: LocalInterest,
     announcements: Announcements,
     remote: RemoteInterest,
@@ -104,9 +112,11 @@ impl Interests {
     }
 
     /// None yet. `filters` is where those of others will stand.
-    pub(crate) fn new(merging: MergingConfig, filters: Box<dyn RemoteFilters>) -> Interests {
+    pub(crate) fn new(config: &Config, filters: Box<dyn RemoteFilters>) -> Interests {
         Interests {
-            local: LocalInterest::new(merging),
+            leaves: Leaves::default(),
+            uplink: config.leaf.then(Uplink::new),
+            local: LocalInterest::new(config.merging),
             announcements: Announcements::default(),
             remote: RemoteInterest::new(filters),
             bounds: Bounds::default(),
@@ -219,46 +229,52 @@ fn announced(filter: &Filter) -> Cow<'_, [Conjunction]> {
     Cow::Owned(conjunctions.iter().map(Conjunction::without_formulas).collect())
 }
 
-impl Broker {
+impl Interests {
     /// Announces what merging has learnt, and answers the requests that no longer wait. Returns whether the view may have
     /// changed, so that waiting publications and leases have to be checked.
-    pub(crate) fn settle_interest(&mut self) -> bool {
-        if std::mem::take(&mut self.interests.unsettled.merging) {
-            self.announce_as_learnt();
+    pub(crate) fn settle_interest(&mut self, router: &mut Router, cx: &mut Context) -> bool {
+        if std::mem::take(&mut self.unsettled.merging) {
+            self.announce_as_learnt(router, cx);
         }
-        let scopes = std::mem::take(&mut self.interests.unsettled.scopes);
-        let view = std::mem::take(&mut self.interests.unsettled.view);
+        let scopes = std::mem::take(&mut self.unsettled.scopes);
+        let view = std::mem::take(&mut self.unsettled.view);
         if scopes || view {
-            self.check_waits();
+            self.check_waits(router, cx);
         }
         if view {
-            self.interests.watches.mark_stale();
+            self.watches.mark_stale();
         }
         view
     }
 
     /// Scopes of others have changed, or who can be reached.
     pub(crate) fn scopes_changed(&mut self) {
-        self.interests.unsettled.scopes = true;
+        self.unsettled.scopes = true;
     }
 
     /// Forgets the announcements to a broker and the acknowledgements that it is owed, because its channel was dropped.
     /// The broker's next incarnation would take those acknowledgements for its own.
     pub(crate) fn on_channel_dropped(&mut self, broker: BrokerId) {
         self.leaves.forget_deferred_acks(broker);
-        self.interests.announcements.forget(broker);
+        self.announcements.forget(broker);
     }
 
     /// Starts a full sync with a broker whose channel has dropped all unacknowledged messages.
-    pub(crate) fn on_channel_restarted(&mut self, broker: BrokerId) {
-        self.expect_answer(broker);
-        self.interests.announcements.forget(broker);
-        self.announce_whole(broker);
+    pub(crate) fn on_channel_restarted(&mut self, broker: BrokerId, router: &mut Router, cx: &mut Context) {
+        self.expect_answer(broker, cx);
+        self.announcements.forget(broker);
+        self.announce_whole(broker, router, cx);
     }
 
     /// Such things are wanted now in place of others.
-    pub(crate) fn interest_replaced(&mut self, added: &[Subscribed], removed: &[Subscribed]) {
-        let roots = self.interests.change(added, removed);
-        self.clients_interest_changed(&roots);
+    pub(crate) fn interest_replaced(
+        &mut self,
+        added: &[Subscribed],
+        removed: &[Subscribed],
+        router: &mut Router,
+        cx: &mut Context,
+    ) {
+        let roots = self.change(added, removed);
+        self.clients_interest_changed(&roots, router, cx);
     }
 }

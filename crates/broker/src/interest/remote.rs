@@ -1,12 +1,14 @@
 //! Interest, incoming: what other brokers want of the events published here.
 
+use super::Interests;
 use super::bounds::Bounds;
 use super::filters::RemoteFilters;
-use crate::broker::Broker;
 use crate::common::Room;
+use crate::context::Context;
 use crate::context::Timer;
 use crate::envelope::reserved::PARENT;
 use crate::interest::sync::receiver::{Received, Step, Taken};
+use crate::routing::Router;
 use crate::{AnnouncedFilter, BrokerId, Interest, Notice, Output, Payload};
 use enroute_filter::{Conjunction, Event};
 use enroute_matcher::Owner;
@@ -108,80 +110,101 @@ impl RemoteInterest {
     }
 }
 
-impl Broker {
+impl Interests {
     /// Takes in a part of the interest of another core broker, or of [`PARENT`], which may have `limit` filters. Says how far the step has
     /// come; nothing if the scope that it answers was given up meanwhile, since it may build on what is forgotten.
-    pub(crate) fn take_interest(&mut self, from: BrokerId, interest: Interest, limit: usize) -> Option<Taken> {
-        if self.interests.scope.is_forgotten(interest.scope_version) {
+    pub(crate) fn take_interest(
+        &mut self,
+        from: BrokerId,
+        interest: Interest,
+        limit: usize,
+        router: &mut Router,
+        cx: &mut Context,
+    ) -> Option<Taken> {
+        if self.scope.is_forgotten(interest.scope_version) {
             return None;
         }
         let Interest { scope_version, part } = interest;
-        let RemoteInterest { tables, filters, .. } = &mut self.interests.remote;
+        let RemoteInterest { tables, filters, .. } = &mut self.remote;
         let received = &mut tables.entry(from).or_default().interest;
         let (taken, changes) = received.take(scope_version, part, limit, |Step { whole, added, removed }| {
             (filters.change(from, whole, added, removed), filters.count(from))
         });
-        self.remote_interest_changed(changes);
+        self.remote_interest_changed(changes, router, cx);
         Some(taken)
     }
 
     /// Handles a part of another core broker's interest. Returns whether it has completed a step.
-    pub(crate) fn on_interest(&mut self, from: BrokerId, interest: Interest) -> bool {
+    pub(crate) fn on_interest(
+        &mut self,
+        from: BrokerId,
+        interest: Interest,
+        router: &mut Router,
+        cx: &mut Context,
+    ) -> bool {
         // Where nobody publishes, nobody would take this interest back.
-        if self.interests.scope.is_nobody() {
+        if self.scope.is_nobody() {
             return false;
         }
         let (version, whole, scope_version) = (interest.part.version, interest.part.whole, interest.scope_version);
-        let limit = self.cx.config.filters_per_broker;
-        let before = self.interests.remote.tables.get(&from).map_or(0, |table| table.interest.scope_version);
-        match self.take_interest(from, interest, limit) {
+        let limit = cx.config.filters_per_broker;
+        let before = self.remote.tables.get(&from).map_or(0, |table| table.interest.scope_version);
+        match self.take_interest(from, interest, limit, router, cx) {
             None | Some(Taken::Part) => return false,
-            Some(Taken::Step) => self.check_digest(from, version, scope_version, whole),
+            Some(Taken::Step) => self.check_digest(from, version, scope_version, whole, router, cx),
             Some(Taken::TooMany) => {
                 let what = format!("the announced subscriptions exceed the limit of {limit} filters");
-                self.cx.out.push(Output::Notice(Notice::Unreadable { broker: from, what }));
-                self.take_for_everything(from, scope_version);
+                cx.out.push(Output::Notice(Notice::Unreadable { broker: from, what }));
+                self.take_for_everything(from, scope_version, router, cx);
             }
         }
         if scope_version > before {
             // However fast the scope changes: that is no fault of whoever answers.
-            self.interests.view.patience.answered(from);
+            self.view.patience.answered(from);
         }
         true
     }
 
     /// Forgets what a broker has announced.
     pub(crate) fn forget_interest(&mut self, broker: BrokerId) {
-        self.interests.remote.tables.remove(&broker);
-        self.interests.remote.filters.forget(broker);
+        self.remote.tables.remove(&broker);
+        self.remote.filters.forget(broker);
     }
 
     /// Clears away as much as there is room for of what brokers have announced that is forgotten.
-    pub(crate) fn forget_brokers(&mut self, room: &mut Room) {
-        let changes = self.interests.remote.filters.forget_some(room);
+    pub(crate) fn forget_brokers(&mut self, room: &mut Room, router: &mut Router, cx: &mut Context) {
+        let changes = self.remote.filters.forget_some(room);
         if !changes.removed.is_empty() {
-            self.remote_interest_changed(changes);
+            self.remote_interest_changed(changes, router, cx);
         }
     }
 
     /// Forgets what all others have announced, members of groups among it. It is heard anew, if anybody publishes here.
-    pub(crate) fn forget_all_interest(&mut self) {
-        self.interests.remote.tables.clear();
-        self.interests.remote.filters.clear();
-        self.interests.changes.remote.clear();
-        self.interests.changes.is_remote_cleared = true;
-        self.view_changed_throughout();
-        self.interests.watches.recheck_remote();
-        self.quench_anew();
+    pub(crate) fn forget_all_interest(&mut self, router: &Router, cx: &mut Context) {
+        self.remote.tables.clear();
+        self.remote.filters.clear();
+        self.changes.remote.clear();
+        self.changes.is_remote_cleared = true;
+        self.view_changed_throughout(router, cx);
+        self.watches.recheck_remote();
+        self.quench_anew(cx);
     }
 
     /// The origin arbitrates: if the digest is wrong it is asked for the whole, and after two that came out wrong both
     /// rest.
-    fn check_digest(&mut self, from: BrokerId, version: u64, scope_version: u64, whole: bool) {
-        let Some(table) = self.interests.remote.tables.get_mut(&from) else { return };
+    fn check_digest(
+        &mut self,
+        from: BrokerId,
+        version: u64,
+        scope_version: u64,
+        whole: bool,
+        router: &mut Router,
+        cx: &mut Context,
+    ) {
+        let Some(table) = self.remote.tables.get_mut(&from) else { return };
         if table.interest.right {
             (table.asked, table.failures) = (false, 0);
-            self.cx.timers.set(Timer::Resync(from), None);
+            cx.timers.set(Timer::Resync(from), None);
             return;
         }
         // Changes that were under way before the whole that it has been asked for cannot come out right.
@@ -191,46 +214,44 @@ impl Broker {
         table.failures += u32::from(whole);
         if table.failures < FULL_SYNCS {
             table.asked = true;
-            self.router.tell(from, Payload::Resync { version }, &mut self.cx);
+            router.tell(from, Payload::Resync { version }, cx);
         } else {
-            self.cx.out.push(Output::Notice(Notice::DigestMismatch { broker: from }));
-            self.take_for_everything(from, scope_version);
+            cx.out.push(Output::Notice(Notice::DigestMismatch { broker: from }));
+            self.take_for_everything(from, scope_version, router, cx);
         }
     }
 
     /// An interest that cannot be held as it is said is taken as all there is, for a while: more traffic, but nothing
     /// lost.
-    fn take_for_everything(&mut self, from: BrokerId, scope_version: u64) {
+    fn take_for_everything(&mut self, from: BrokerId, scope_version: u64, router: &mut Router, cx: &mut Context) {
         self.forget_interest(from);
         let mut room = Room::default();
-        self.forget_brokers(&mut room);
+        self.forget_brokers(&mut room, router, cx);
         if room.is_full() {
-            self.cx.go_on_soon();
+            cx.go_on_soon();
         }
         let everything = vec![AnnouncedFilter::of(&Conjunction::always())];
-        let changes = self.interests.remote.filters.change(from, true, everything, Vec::new());
+        let changes = self.remote.filters.change(from, true, everything, Vec::new());
         let interest = Received::taken_for(scope_version, &changes);
-        self.remote_interest_changed(changes);
-        self.interests.remote.tables.insert(from, Table { interest, asked: false, failures: FULL_SYNCS });
-        self.cx.timers.start(Timer::Resync(from), self.cx.now + REST);
+        self.remote_interest_changed(changes, router, cx);
+        self.remote.tables.insert(from, Table { interest, asked: false, failures: FULL_SYNCS });
+        cx.timers.start(Timer::Resync(from), cx.now + REST);
     }
 
     /// There is a path to a broker again. If it does not say soon what it wants, it is asked: it may have been
     /// forgotten here and not know it.
-    pub(crate) fn expect_answer(&mut self, from: BrokerId) {
-        if !self.interests.scope.is_nobody() && !self.interests.remote.answered(from, self.interests.scope.version()) {
-            self.cx.timers.start(Timer::Resync(from), self.cx.now + 2 * self.cx.config.resend);
+    pub(crate) fn expect_answer(&self, from: BrokerId, cx: &mut Context) {
+        if !self.scope.is_nobody() && !self.remote.answered(from, self.scope.version()) {
+            cx.timers.start(Timer::Resync(from), cx.now + 2 * cx.config.resend);
         }
     }
 
     /// The rest after failed syncs is over, or an answer has not come.
-    pub(crate) fn on_resync_due(&mut self, from: BrokerId) {
-        let rested =
-            self.interests.remote.tables.get_mut(&from).is_some_and(|table| std::mem::take(&mut table.failures) > 0);
-        let answered =
-            self.interests.scope.is_nobody() || self.interests.remote.answered(from, self.interests.scope.version());
-        if rested || (!answered && self.router.topology().route(from).is_some()) {
-            self.router.tell(from, Payload::Resync { version: 0 }, &mut self.cx);
+    pub(crate) fn on_resync_due(&mut self, from: BrokerId, router: &mut Router, cx: &mut Context) {
+        let rested = self.remote.tables.get_mut(&from).is_some_and(|table| std::mem::take(&mut table.failures) > 0);
+        let answered = self.scope.is_nobody() || self.remote.answered(from, self.scope.version());
+        if rested || (!answered && router.topology().route(from).is_some()) {
+            router.tell(from, Payload::Resync { version: 0 }, cx);
         }
     }
 }

@@ -3,10 +3,12 @@
 //! are told together; until then the view of what others want is complete at most for events within the scope that was
 //! told. What a client withdraws that has published nothing leaves the scope at once.
 
-use crate::broker::Broker;
+use super::Interests;
+use crate::context::Context;
 use crate::context::Timer;
 use crate::interest::deadlines::Patience;
 use crate::interest::uplink::Uplink;
+use crate::routing::Router;
 use crate::routing::ScopeView;
 use crate::routing::{MAX_BYTES, MAX_FILTERS};
 use crate::{AnnouncedFilter, Message, Scope, ScopeRecord, Time, Version};
@@ -108,126 +110,144 @@ fn filters_of((number, scope): (u64, &ScopeView)) -> impl Iterator<Item = (u64, 
     filters.iter().map(move |filter| (number, filter))
 }
 
-impl Broker {
+impl OwnScope {
+    fn retire(&mut self, part: Part, cx: &mut Context) {
+        let at = cx.now + cx.config.narrowing;
+        self.retiring.push_back((at, part));
+        if self.retiring.len() > MAX_RETIRING
+            && let Some((_, oldest)) = self.retiring.pop_front()
+        {
+            self.give_up(&oldest);
+        }
+        cx.timers.set(Timer::Narrow, self.retiring.front().map(|&(at, _)| at));
+    }
+}
+
+impl Interests {
     /// A client advertises under a new number.
-    pub(crate) fn widen_scope(&mut self, number: u64, conjunctions: &[Conjunction]) {
+    pub(crate) fn widen_scope(
+        &mut self,
+        number: u64,
+        conjunctions: &[Conjunction],
+        router: &mut Router,
+        cx: &mut Context,
+    ) {
         for conjunction in conjunctions {
             // Others are told more than is published, as not all of them know formulas.
-            self.interests.scope.forest.insert(number, &conjunction.without_formulas());
+            self.scope.forest.insert(number, &conjunction.without_formulas());
         }
-        self.tell_scope();
+        self.tell_scope(router, cx);
     }
 
     /// A client publishes without having advertised.
-    pub(crate) fn widen_scope_to_anything(&mut self) {
-        self.interests.scope.anything += 1;
-        self.tell_scope();
+    pub(crate) fn widen_scope_to_anything(&mut self, router: &mut Router, cx: &mut Context) {
+        self.scope.anything += 1;
+        self.tell_scope(router, cx);
     }
 
     /// An advertisement is gone; the scope keeps it for a while.
-    pub(crate) fn retire_advertisement(&mut self, number: u64, conjunctions: &[Conjunction]) {
+    pub(crate) fn retire_advertisement(&mut self, number: u64, conjunctions: &[Conjunction], cx: &mut Context) {
         for conjunction in conjunctions {
-            self.retire(Part::Advertised(number, conjunction.clone()));
+            self.scope.retire(Part::Advertised(number, conjunction.clone()), cx);
         }
     }
 
     /// An advertisement is withdrawn whose client has published nothing: no event under way needs it.
-    pub(crate) fn drop_advertisement(&mut self, number: u64, conjunctions: &[Conjunction]) {
+    pub(crate) fn drop_advertisement(
+        &mut self,
+        number: u64,
+        conjunctions: &[Conjunction],
+        router: &mut Router,
+        cx: &mut Context,
+    ) {
         for conjunction in conjunctions {
-            self.interests.scope.forest.remove(number, &conjunction.without_formulas());
+            self.scope.forest.remove(number, &conjunction.without_formulas());
         }
-        self.tell_scope();
+        self.tell_scope(router, cx);
     }
 
     /// A client that published without having advertised is gone, or has advertised now.
-    pub(crate) fn retire_anything(&mut self) {
-        self.retire(Part::Anything);
+    pub(crate) fn retire_anything(&mut self, cx: &mut Context) {
+        self.scope.retire(Part::Anything, cx);
     }
 
     /// A leaf has another scope, which stands under another number. It has waited with what it does not need any more.
-    pub(crate) fn replace_scope_of_leaf(&mut self, old: (u64, &ScopeView), new: (u64, &ScopeView)) {
+    pub(crate) fn replace_scope_of_leaf(
+        &mut self,
+        old: (u64, &ScopeView),
+        new: (u64, &ScopeView),
+        router: &mut Router,
+        cx: &mut Context,
+    ) {
         for (number, conjunction) in filters_of(new) {
-            self.interests.scope.forest.insert(number, conjunction);
+            self.scope.forest.insert(number, conjunction);
         }
         for (number, conjunction) in filters_of(old) {
-            self.interests.scope.forest.remove(number, conjunction);
+            self.scope.forest.remove(number, conjunction);
         }
-        self.interests.scope.anything += usize::from(*new.1 == ScopeView::Anything);
-        self.interests.scope.anything -= usize::from(*old.1 == ScopeView::Anything);
-        self.tell_scope();
+        self.scope.anything += usize::from(*new.1 == ScopeView::Anything);
+        self.scope.anything -= usize::from(*old.1 == ScopeView::Anything);
+        self.tell_scope(router, cx);
     }
 
     /// A leaf is gone; its scope is kept for a while.
-    pub(crate) fn retire_scope_of_leaf(&mut self, number: u64, scope: &ScopeView) {
+    pub(crate) fn retire_scope_of_leaf(&mut self, number: u64, scope: &ScopeView, cx: &mut Context) {
         match scope {
             ScopeView::Nobody => {}
-            ScopeView::Anything => self.retire_anything(),
-            ScopeView::Filters(filters) => self.retire_advertisement(number, filters),
+            ScopeView::Anything => self.retire_anything(cx),
+            ScopeView::Filters(filters) => self.retire_advertisement(number, filters, cx),
         }
-    }
-
-    fn retire(&mut self, part: Part) {
-        let at = self.cx.now + self.cx.config.narrowing;
-        self.interests.scope.retiring.push_back((at, part));
-        if self.interests.scope.retiring.len() > MAX_RETIRING
-            && let Some((_, oldest)) = self.interests.scope.retiring.pop_front()
-        {
-            self.interests.scope.give_up(&oldest);
-        }
-        self.cx.timers.set(Timer::Narrow, self.interests.scope.retiring.front().map(|&(at, _)| at));
     }
 
     /// Gives up the parts of the scope that have not been needed for long enough. A leaf broker needs them all as long
     /// as it keeps events, and any broker while it keeps some for readers: others would say nothing of what they want of
     /// these.
-    pub(crate) fn on_narrow(&mut self, keeps_stream: bool) {
+    pub(crate) fn on_narrow(&mut self, keeps_stream: bool, router: &mut Router, cx: &mut Context) {
         if keeps_stream || self.uplink.as_ref().is_some_and(Uplink::has_queued_events) {
-            return self.cx.timers.set(Timer::Narrow, Some(self.cx.now + self.cx.config.publish_wait));
+            return cx.timers.set(Timer::Narrow, Some(cx.now + cx.config.publish_wait));
         }
         for _ in 0..GIVEN_UP_AT_A_TIME {
-            let Some((_, part)) = self.interests.scope.retiring.pop_front_if(|(at, _)| *at <= self.cx.now) else {
-                break;
-            };
-            self.interests.scope.give_up(&part);
+            let Some((_, part)) = self.scope.retiring.pop_front_if(|(at, _)| *at <= cx.now) else { break };
+            self.scope.give_up(&part);
         }
         // What is left of those that are due is not given up in this moment, which lasts until all that is due has been done.
-        let soon = self.cx.now + Duration::from_micros(1);
-        self.cx.timers.set(Timer::Narrow, self.interests.scope.retiring.front().map(|&(at, _)| at.max(soon)));
-        self.tell_scope();
+        let soon = cx.now + Duration::from_micros(1);
+        cx.timers.set(Timer::Narrow, self.scope.retiring.front().map(|&(at, _)| at.max(soon)));
+        self.tell_scope(router, cx);
     }
 
     /// Tells the scope if it is another one: a first change at once, those that follow soon after together.
-    pub(crate) fn tell_scope(&mut self) {
-        let present = self.interests.scope.present();
-        let changed = present != self.interests.scope.told;
-        let due = self.interests.scope.told_at.map_or(self.cx.now, |at| at + self.cx.config.scope_pause);
-        let pending = changed && due > self.cx.now;
-        self.cx.timers.set(Timer::TellScope, pending.then_some(due));
-        if std::mem::replace(&mut self.interests.scope.pending, pending) != pending {
+    pub(crate) fn tell_scope(&mut self, router: &mut Router, cx: &mut Context) {
+        let present = self.scope.present();
+        let changed = present != self.scope.told;
+        let due = self.scope.told_at.map_or(cx.now, |at| at + cx.config.scope_pause);
+        let pending = changed && due > cx.now;
+        cx.timers.set(Timer::TellScope, pending.then_some(due));
+        if std::mem::replace(&mut self.scope.pending, pending) != pending {
             self.view_changed();
         }
         if changed && !pending {
-            self.interests.scope.told = present;
-            self.tell_scope_anew();
+            self.scope.told = present;
+            self.tell_scope_anew(router, cx);
         }
     }
 
     /// Tells the own scope to all, under a new version.
-    pub(crate) fn tell_scope_anew(&mut self) {
-        self.interests.scope.sequence += 1;
-        self.interests.scope.told_at = Some(self.cx.now);
-        let version = Version { incarnation: self.cx.identity.incarnation, sequence: self.interests.scope.sequence };
-        let scope = self.interests.scope.told.clone();
-        let record = Arc::new(ScopeRecord { origin: self.cx.identity.id, version, scope, seal: None });
-        self.router.take_own_scope(record.clone());
-        if self.interests.scope.is_nobody() {
-            self.interests.scope.forgotten_with = self.interests.scope.sequence;
-            self.forget_all_interest();
+    pub(crate) fn tell_scope_anew(&mut self, router: &mut Router, cx: &mut Context) {
+        self.scope.sequence += 1;
+        self.scope.told_at = Some(cx.now);
+        let version = Version { incarnation: cx.identity.incarnation, sequence: self.scope.sequence };
+        let scope = self.scope.told.clone();
+        let record = Arc::new(ScopeRecord { origin: cx.identity.id, version, scope, seal: None });
+        router.take_own_scope(record.clone());
+        if self.scope.is_nobody() {
+            self.scope.forgotten_with = self.scope.sequence;
+            self.forget_all_interest(router, cx);
             // Nobody need answer any more, so that nobody can show to be back.
-            self.interests.view.patience = Patience::default();
+            self.view.patience = Patience::default();
         }
-        self.router.flood(&Message::Scope(record), None, &mut self.cx);
-        self.tell_scope_up();
-        self.view_changed_throughout();
+        router.flood(&Message::Scope(record), None, cx);
+        self.tell_scope_up(cx);
+        self.view_changed_throughout(router, cx);
     }
 }

@@ -8,8 +8,10 @@
 //! go without it. They do not wait for a broker that joins while something may be published here, and has never
 //! answered.
 
-use crate::broker::Broker;
+use super::Interests;
+use crate::context::Context;
 use crate::interest::deadlines::Patience;
+use crate::routing::Router;
 use crate::{BrokerId, Time};
 use enroute_filter::Event;
 use std::collections::BTreeSet;
@@ -41,182 +43,174 @@ struct Missing {
     any: bool,
 }
 
-impl Broker {
+impl Interests {
     /// The reachable brokers that have not said what they want of the present scope, or are still starting, and those
     /// about to be reachable. For a leaf broker it is the uplink while it has no lease, or itself while it has none
     /// with a path.
     ///
     /// O(these), and O(all brokers) where nobody publishes: of a scope that has not been told nobody says anything.
-    pub(super) fn unanswered(&self) -> BTreeSet<BrokerId> {
+    pub(super) fn unanswered(&self, router: &Router, cx: &Context) -> BTreeSet<BrokerId> {
         if let Some(uplink) = &self.uplink {
-            let above = uplink.path().first().copied().unwrap_or(self.cx.identity.id);
-            return if self.is_leased() { BTreeSet::new() } else { BTreeSet::from([above]) };
+            let above = uplink.path().first().copied().unwrap_or(cx.identity.id);
+            return if self.is_leased(cx) { BTreeSet::new() } else { BTreeSet::from([above]) };
         }
-        let mut unanswered = if self.interests.scope.is_nobody() {
-            self.router.topology().reachable().collect()
-        } else {
-            self.interests.view.silent.clone()
-        };
-        unanswered.extend(self.coming());
-        debug_assert_eq!(unanswered, self.unanswered_by_search());
+        let mut unanswered =
+            if self.scope.is_nobody() { router.topology().reachable().collect() } else { self.view.silent.clone() };
+        unanswered.extend(self.coming(router));
+        debug_assert_eq!(unanswered, self.unanswered_by_search(router, cx));
         unanswered
     }
 
-    /// What [`Broker::unanswered`] must be, found by looking through all.
-    fn unanswered_by_search(&self) -> BTreeSet<BrokerId> {
-        let listed = self.router.topology().link_states().filter(|(_, in_reach)| *in_reach);
+    /// What [`Interests::unanswered`] must be, found by looking through all.
+    fn unanswered_by_search(&self, router: &Router, cx: &Context) -> BTreeSet<BrokerId> {
+        let listed = router.topology().link_states().filter(|(_, in_reach)| *in_reach);
         let listed = listed.flat_map(|(record, _)| record.links.iter().map(|link| link.neighbour));
-        let listed = listed.filter(|&broker| !self.router.topology().is_outsider(broker));
-        let coming = self.router.neighbours().chain(listed);
-        let coming =
-            coming.filter(|&broker| broker != self.cx.identity.id && self.router.topology().route(broker).is_none());
-        self.router.topology().reachable().filter(|&broker| !self.has_answered(broker)).chain(coming).collect()
+        let listed = listed.filter(|&broker| !router.topology().is_outsider(broker));
+        let coming = router.neighbours().chain(listed);
+        let coming = coming.filter(|&broker| broker != cx.identity.id && router.topology().route(broker).is_none());
+        router.topology().reachable().filter(|&broker| !self.has_answered(broker, router)).chain(coming).collect()
     }
 
     /// Whether a broker is not starting and has answered the present scope.
-    fn has_answered(&self, broker: BrokerId) -> bool {
-        let starting = self.router.topology().link_state(broker).is_some_and(|record| record.starting);
-        !starting && self.interests.remote.answered(broker, self.interests.scope.version())
+    fn has_answered(&self, broker: BrokerId, router: &Router) -> bool {
+        let starting = router.topology().link_state(broker).is_some_and(|record| record.starting);
+        !starting && self.remote.answered(broker, self.scope.version())
     }
 
     /// The brokers about to be reachable; some perhaps more than once.
-    fn coming(&self) -> impl Iterator<Item = BrokerId> {
-        let linked = self.router.neighbours().filter(|&neighbour| self.router.topology().route(neighbour).is_none());
-        linked.chain(self.router.topology().about_to_be_reachable())
+    fn coming(&self, router: &Router) -> impl Iterator<Item = BrokerId> {
+        let linked = router.neighbours().filter(|&neighbour| router.topology().route(neighbour).is_none());
+        linked.chain(router.topology().about_to_be_reachable())
     }
 
     /// Whether every reachable broker has said what it wants of all that may be published here.
-    pub(crate) fn view_is_complete(&mut self) -> bool {
-        !self.interests.scope.is_pending() && !self.judge_answers().any
+    pub(crate) fn view_is_complete(&mut self, router: &Router, cx: &Context) -> bool {
+        !self.scope.is_pending() && !self.judge_answers(router, cx).any
     }
 
     /// Whether every reachable broker has said whether it wants an event.
-    pub(crate) fn view_is_complete_for(&mut self, event: &Event) -> bool {
-        self.is_told_of(event) && !self.judge_answers().any
+    pub(crate) fn view_is_complete_for(&mut self, event: &Event, router: &Router, cx: &Context) -> bool {
+        self.is_told_of(event, router, cx) && !self.judge_answers(router, cx).any
     }
 
     /// Whether an event waits neither for a scope to be told nor for any answer.
-    pub(crate) fn may_publish_now(&mut self, event: &Event) -> bool {
-        self.is_told_of(event) && !self.waits_for_answers()
+    pub(crate) fn may_publish_now(&mut self, event: &Event, router: &Router, cx: &Context) -> bool {
+        self.is_told_of(event, router, cx) && !self.waits_for_answers(router, cx)
     }
 
     /// Whether a broker has said what it wants of all that may be published here; if that is nothing, it need not.
-    pub(crate) fn is_known_what_wants(&self, broker: BrokerId) -> bool {
-        !self.interests.scope.is_pending() && (self.interests.scope.is_nobody() || self.has_answered(broker))
+    pub(crate) fn is_known_what_wants(&self, broker: BrokerId, router: &Router) -> bool {
+        !self.scope.is_pending() && (self.scope.is_nobody() || self.has_answered(broker, router))
     }
 
     /// Whether others know that an event may be published here: it is within the scope that was told, or that is the
     /// present one.
-    pub(crate) fn is_told_of(&self, event: &Event) -> bool {
-        !self.interests.scope.is_pending() || self.router.has_event_in_scope(event, &self.cx)
+    pub(crate) fn is_told_of(&self, event: &Event, router: &Router, cx: &Context) -> bool {
+        !self.scope.is_pending() || router.has_event_in_scope(event, cx)
     }
 
     /// Whether answers to the scope that was told are waited for.
-    pub(crate) fn waits_for_answers(&mut self) -> bool {
-        self.answers_awaited_until().is_some()
+    pub(crate) fn waits_for_answers(&mut self, router: &Router, cx: &Context) -> bool {
+        self.answers_awaited_until(router, cx).is_some()
     }
 
     /// Until when answers to the scope that was told are waited for, if they are; after that it is to be asked again.
-    pub(crate) fn answers_awaited_until(&mut self) -> Option<Time> {
-        self.judge_answers().until
+    pub(crate) fn answers_awaited_until(&mut self, router: &Router, cx: &Context) -> Option<Time> {
+        self.judge_answers(router, cx).until
     }
 
     #[inline]
-    fn judge_answers(&mut self) -> Missing {
-        match self.interests.view.missing {
-            Some(missing) if missing.until.is_none_or(|until| until > self.cx.now) => missing,
-            Some(_) | None => self.judge_answers_anew(),
+    fn judge_answers(&mut self, router: &Router, cx: &Context) -> Missing {
+        match self.view.missing {
+            Some(missing) if missing.until.is_none_or(|until| until > cx.now) => missing,
+            Some(_) | None => self.judge_answers_anew(router, cx),
         }
     }
 
     #[cold]
-    fn judge_answers_anew(&mut self) -> Missing {
-        let any = self.router.is_starting() || !self.is_all_answered();
+    fn judge_answers_anew(&mut self, router: &Router, cx: &Context) -> Missing {
+        let any = router.is_starting() || !self.is_all_answered(router, cx);
         // Of what nobody publishes here nobody is asked; an event comes all the same if a leaf below has kept it for
         // long.
-        let until = match any && !self.interests.scope.is_nobody() {
-            _ if self.router.is_starting() => Some(self.cx.now + self.cx.config.starting),
-            true => self.first_awaited(),
+        let until = match any && !self.scope.is_nobody() {
+            _ if router.is_starting() => Some(cx.now + cx.config.starting),
+            true => self.first_awaited(router, cx),
             false => None,
         };
         let missing = Missing { until, any };
-        self.interests.view.missing = Some(missing);
+        self.view.missing = Some(missing);
         missing
     }
 
     /// Until when one of those is waited for who have not answered, if any is. A leaf broker without a path to the core
     /// goes on without one.
-    fn first_awaited(&mut self) -> Option<Time> {
-        let (now, end) = (self.cx.now, self.cx.now + self.cx.config.publish_wait);
-        let mut coming: Vec<BrokerId> = self.coming().collect();
+    fn first_awaited(&mut self, router: &Router, cx: &Context) -> Option<Time> {
+        let (now, end) = (cx.now, cx.now + cx.config.publish_wait);
+        let mut coming: Vec<BrokerId> = self.coming(router).collect();
         coming.extend(self.uplink.as_ref().and_then(|uplink| uplink.path().first()));
-        let View { silent, patience, .. } = &mut self.interests.view;
+        let View { silent, patience, .. } = &mut self.view;
         let coming = coming.into_iter().map(|broker| patience.wait_for(broker, now, end)).max();
         let mut awaited = coming.into_iter().chain(silent.iter().map(|&broker| patience.wait_for(broker, now, end)));
         awaited.find(|&until| until > now)
     }
 
     /// Whether nobody is unanswered.
-    fn is_all_answered(&self) -> bool {
+    fn is_all_answered(&self, router: &Router, cx: &Context) -> bool {
         if self.uplink.is_some() {
-            return self.is_leased();
+            return self.is_leased(cx);
         }
-        let silent = match self.interests.scope.is_nobody() {
-            true => self.router.topology().reachable().next().is_some(),
-            false => !self.interests.view.silent.is_empty(),
+        let silent = match self.scope.is_nobody() {
+            true => router.topology().reachable().next().is_some(),
+            false => !self.view.silent.is_empty(),
         };
-        let all = !silent && self.coming().next().is_none();
-        debug_assert_eq!(all, self.unanswered().is_empty());
+        let all = !silent && self.coming(router).next().is_none();
+        debug_assert_eq!(all, self.unanswered(router, cx).is_empty());
         all
     }
 
     /// Something has changed that the completeness of the view depends on, but no broker's answer.
     pub(crate) fn view_changed(&mut self) {
-        self.interests.view.missing = None;
-        self.interests.unsettled.view = true;
+        self.view.missing = None;
+        self.unsettled.view = true;
     }
 
     /// A broker is linked, or others speak of it. If it is a stranger, and what may be published here has been told,
     /// then nothing that its clients want is in force before it is known here: publications do not wait for it.
-    pub(crate) fn meet(&mut self, broker: BrokerId) {
-        if self.keeps_the_silent() && !self.router.is_starting() && !self.interests.scope.is_pending() {
-            self.interests.view.patience.meet(broker, self.cx.now);
+    pub(crate) fn meet(&mut self, broker: BrokerId, router: &Router, cx: &Context) {
+        if self.keeps_the_silent() && !router.is_starting() && !self.scope.is_pending() {
+            self.view.patience.meet(broker, cx.now);
         }
     }
 
     /// A broker's answer, or whether it can be reached or is starting, may have changed.
-    pub(crate) fn view_changed_by(&mut self, broker: BrokerId) {
-        let answered = self.has_answered(broker);
+    pub(crate) fn view_changed_by(&mut self, broker: BrokerId, router: &Router, cx: &Context) {
+        let answered = self.has_answered(broker, router);
         if answered {
-            self.interests.view.patience.answered(broker);
+            self.view.patience.answered(broker);
         }
-        if self.keeps_the_silent() && self.router.topology().route(broker).is_some() && !answered {
-            self.interests.view.silent.insert(broker);
-            self.interests.view.patience.wait_for(broker, self.cx.now, self.cx.now + self.cx.config.publish_wait);
+        if self.keeps_the_silent() && router.topology().route(broker).is_some() && !answered {
+            self.view.silent.insert(broker);
+            self.view.patience.wait_for(broker, cx.now, cx.now + cx.config.publish_wait);
         } else {
-            self.interests.view.silent.remove(&broker);
+            self.view.silent.remove(&broker);
         }
 
         self.view_changed();
     }
 
     /// The own scope is another one: all have to answer.
-    pub(crate) fn view_changed_throughout(&mut self) {
-        self.interests.view.silent.clear();
+    pub(crate) fn view_changed_throughout(&mut self, router: &Router, cx: &Context) {
+        self.view.silent.clear();
         if self.keeps_the_silent() {
-            self.interests.view.silent =
-                self.router.topology().reachable().filter(|&broker| !self.has_answered(broker)).collect();
-            let (now, end) = (self.cx.now, self.cx.now + self.cx.config.publish_wait);
-            self.interests
-                .view
-                .silent
-                .iter()
-                .for_each(|&broker| _ = self.interests.view.patience.wait_for(broker, now, end));
+            self.view.silent =
+                router.topology().reachable().filter(|&broker| !self.has_answered(broker, router)).collect();
+            let (now, end) = (cx.now, cx.now + cx.config.publish_wait);
+            self.view.silent.iter().for_each(|&broker| _ = self.view.patience.wait_for(broker, now, end));
         }
         self.view_changed();
     }
 
     fn keeps_the_silent(&self) -> bool {
-        self.uplink.is_none() && !self.interests.scope.is_nobody()
+        self.uplink.is_none() && !self.scope.is_nobody()
     }
 }

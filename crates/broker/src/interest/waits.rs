@@ -1,10 +1,12 @@
 //! Answers that wait: a subscription is answered when every publishing broker that it concerns holds it, an
 //! advertisement when every reachable broker has said what it wants of it. Either is answered in bounded time.
 
-use crate::broker::Broker;
+use super::Interests;
+use crate::context::Context;
 use crate::context::Timer;
 use crate::interest::deadlines::Patience;
 use crate::interest::uplink::Uplink;
+use crate::routing::Router;
 use crate::routing::ScopeView;
 use crate::{BrokerId, ClientId, LeafMessage, LinkId, Reply, RequestId, Time};
 use enroute_filter::Filter;
@@ -107,114 +109,108 @@ impl Waits {
             self.by_missing.entry(broker).or_default().insert(number);
         }
     }
-}
 
-impl Broker {
-    /// Answers a subscription when it is in force.
-    pub(crate) fn await_force(&mut self, asker: Asker, filter: Arc<Filter>) {
-        let wait = match asker {
-            Asker::Client(..) => self.cx.config.subscribe_wait,
-            // So that a leaf hears who is missing before its own wait runs out.
-            Asker::Leaf { .. } => self.cx.config.subscribe_wait * 3 / 4,
-        };
-        let deadline = self.cx.now + wait;
-        let version = self.interests.announcements.version;
-        let is_held = !self.router.is_starting() && self.lacking(&filter, version).next().is_none();
-        let wait = Wait { asker, deadline, until: Until::Held { filter, version, missing: BTreeSet::new() } };
-        if is_held {
-            return self.answer_as_it_is(wait);
-        }
-        let number = self.interests.waits.insert(wait);
-        self.check_wait(number);
-        self.time_answers();
-    }
-
-    /// Answers an advertisement when others have said what they want of it.
-    pub(crate) fn await_view(&mut self, asker: Asker) {
-        let deadline = self.cx.now + self.cx.config.publish_wait;
-        let until = Until::Complete { scope_version: self.interests.scope.version() };
-        let number = self.interests.waits.insert(Wait { asker, deadline, until });
-        self.check_wait(number);
-        self.time_answers();
-    }
-
-    fn time_answers(&mut self) {
-        self.cx.timers.set(Timer::Answer, self.interests.waits.deadlines.first().map(|&(at, _)| at));
-    }
-
-    /// A client is gone: nobody waits for its answers.
-    pub(crate) fn drop_waits_of_client(&mut self, client: ClientId) {
-        self.drop_waits(|asker| matches!(asker, Asker::Client(asks, _) if asks == client));
+    fn time_answers(&self, cx: &mut Context) {
+        cx.timers.set(Timer::Answer, self.deadlines.first().map(|&(at, _)| at));
     }
 
     /// A leaf is gone: nobody waits for its acknowledgements.
-    pub(crate) fn drop_waits_of_leaf(&mut self, link: LinkId) {
-        self.drop_waits(|asker| matches!(asker, Asker::Leaf { link: asks, .. } if asks == link));
+    pub(crate) fn drop_waits_of_leaf(&mut self, link: LinkId, cx: &mut Context) {
+        self.drop_waits(|asker| matches!(asker, Asker::Leaf { link: asks, .. } if asks == link), cx);
     }
 
-    fn drop_waits(&mut self, which: impl Fn(Asker) -> bool) {
-        let numbers: Vec<u64> = self
-            .interests
-            .waits
-            .waits
-            .iter()
-            .filter(|(_, wait)| which(wait.asker))
-            .map(|(&number, _)| number)
-            .collect();
+    fn drop_waits(&mut self, which: impl Fn(Asker) -> bool, cx: &mut Context) {
+        let numbers: Vec<u64> =
+            self.waits.iter().filter(|(_, wait)| which(wait.asker)).map(|(&number, _)| number).collect();
         for number in numbers {
-            self.interests.waits.remove(number);
+            self.remove(number);
         }
-        self.time_answers();
+        self.time_answers(cx);
+    }
+}
+
+impl Interests {
+    /// Answers a subscription when it is in force.
+    pub(crate) fn await_force(&mut self, asker: Asker, filter: Arc<Filter>, router: &Router, cx: &mut Context) {
+        let wait = match asker {
+            Asker::Client(..) => cx.config.subscribe_wait,
+            // So that a leaf hears who is missing before its own wait runs out.
+            Asker::Leaf { .. } => cx.config.subscribe_wait * 3 / 4,
+        };
+        let deadline = cx.now + wait;
+        let version = self.announcements.version;
+        let is_held = !router.is_starting() && self.lacking(&filter, version, router, cx).next().is_none();
+        let wait = Wait { asker, deadline, until: Until::Held { filter, version, missing: BTreeSet::new() } };
+        if is_held {
+            return self.answer_as_it_is(wait, router, cx);
+        }
+        let number = self.waits.insert(wait);
+        self.check_wait(number, router, cx);
+        self.waits.time_answers(cx);
+    }
+
+    /// Answers an advertisement when others have said what they want of it.
+    pub(crate) fn await_view(&mut self, asker: Asker, router: &Router, cx: &mut Context) {
+        let deadline = cx.now + cx.config.publish_wait;
+        let until = Until::Complete { scope_version: self.scope.version() };
+        let number = self.waits.insert(Wait { asker, deadline, until });
+        self.check_wait(number, router, cx);
+        self.waits.time_answers(cx);
+    }
+
+    /// A client is gone: nobody waits for its answers.
+    pub(crate) fn drop_waits_of_client(&mut self, client: ClientId, cx: &mut Context) {
+        self.waits.drop_waits(|asker| matches!(asker, Asker::Client(asks, _) if asks == client), cx);
     }
 
     /// Topology, scopes or the view have changed: every wait is judged anew.
-    pub(crate) fn check_waits(&mut self) {
-        let numbers: Vec<u64> = self.interests.waits.waits.keys().copied().collect();
+    pub(crate) fn check_waits(&mut self, router: &Router, cx: &mut Context) {
+        let numbers: Vec<u64> = self.waits.waits.keys().copied().collect();
         for number in numbers {
-            self.check_wait(number);
+            self.check_wait(number, router, cx);
         }
-        self.time_answers();
+        self.waits.time_answers(cx);
     }
 
-    fn check_wait(&mut self, number: u64) {
-        let Some(wait) = self.interests.waits.waits.get(&number) else { return };
+    fn check_wait(&mut self, number: u64, router: &Router, cx: &mut Context) {
+        let Some(wait) = self.waits.waits.get(&number) else { return };
         let deadline = wait.deadline;
         let over = match &wait.until {
             Until::Held { filter, version, .. } => {
-                let missing: BTreeSet<BrokerId> = self.lacking(filter, *version).collect();
-                let is_there = |broker: &&BrokerId| self.router.topology().unreachable_since(**broker).is_none();
+                let missing: BTreeSet<BrokerId> = self.lacking(filter, *version, router, cx).collect();
+                let is_there = |broker: &&BrokerId| router.topology().unreachable_since(**broker).is_none();
                 for &broker in missing.iter().filter(is_there) {
-                    self.interests.waits.patience.wait_for(broker, self.cx.now, deadline);
+                    self.waits.patience.wait_for(broker, cx.now, deadline);
                 }
-                let over = self.ends_with(&missing);
-                self.interests.waits.set_missing(number, missing);
+                let over = self.ends_with(&missing, router, cx);
+                self.waits.set_missing(number, missing);
                 over
             }
             Until::Complete { scope_version } => {
-                self.interests.scope.version() >= *scope_version && !self.waits_for_view()
+                self.scope.version() >= *scope_version && !self.waits_for_view(router, cx)
             }
         };
         if over {
-            self.answer(number);
+            self.answer(number, router, cx);
         }
     }
 
     /// The brokers that might publish what the filter matches and do not hold the interest of this version yet: core
     /// brokers, leaves that rely on what they hold, and for a leaf broker the uplink, which speaks for all beyond. A
     /// leaf broker without an uplink is missing itself.
-    fn lacking(&self, filter: &Filter, version: u64) -> impl Iterator<Item = BrokerId> {
-        let above = self.uplink.as_ref().map(|uplink| uplink.parent().unwrap_or(self.cx.identity.id));
-        let all = self.concerned(filter).chain(self.leaves.concerned(filter)).chain(above);
-        all.filter(move |&broker| !self.holds(broker, version))
+    fn lacking(&self, filter: &Filter, version: u64, router: &Router, cx: &Context) -> impl Iterator<Item = BrokerId> {
+        let above = self.uplink.as_ref().map(|uplink| uplink.parent().unwrap_or(cx.identity.id));
+        let all = self.concerned(filter, router, cx).chain(self.leaves.concerned(filter)).chain(above);
+        all.filter(move |&broker| !self.holds(broker, version, router, cx))
     }
 
     /// Whether a wait is over that misses these: none of them is waited for any more.
-    fn ends_with(&self, missing: &BTreeSet<BrokerId>) -> bool {
-        let is_awaited = |broker: BrokerId| match broker == self.cx.identity.id {
+    fn ends_with(&self, missing: &BTreeSet<BrokerId>, router: &Router, cx: &Context) -> bool {
+        let is_awaited = |broker: BrokerId| match broker == cx.identity.id {
             true => self.waits_for_uplink(),
-            false => !self.interests.waits.patience.is_over(broker, self.cx.now),
+            false => !self.waits.patience.is_over(broker, cx.now),
         };
-        !self.router.is_starting() && !missing.iter().any(|&broker| is_awaited(broker))
+        !router.is_starting() && !missing.iter().any(|&broker| is_awaited(broker))
     }
 
     /// Whether this is a leaf broker that has been without a way up for a short while only.
@@ -223,91 +219,86 @@ impl Broker {
     }
 
     /// Whether an advertisement waits for others to say what they want of it.
-    fn waits_for_view(&mut self) -> bool {
-        self.interests.scope.is_pending() || self.waits_for_uplink() || self.waits_for_answers()
+    fn waits_for_view(&mut self, router: &Router, cx: &Context) -> bool {
+        self.scope.is_pending() || self.waits_for_uplink() || self.waits_for_answers(router, cx)
     }
 
     /// Whether another broker holds the interest of this version, or does not rely on what it holds.
-    fn holds(&self, broker: BrokerId, version: u64) -> bool {
-        if let Some(holds) = self.leaves.holds(broker, version, self.cx.now) {
+    fn holds(&self, broker: BrokerId, version: u64, router: &Router, cx: &Context) -> bool {
+        if let Some(holds) = self.leaves.holds(broker, version, cx.now) {
             return holds;
         }
         match &self.uplink {
             Some(uplink) => uplink.holds(broker, version),
-            None => self.interests.announcements.holds(
-                broker,
-                version,
-                self.router.topology().scope_version(broker).sequence,
-            ),
+            None => self.announcements.holds(broker, version, router.topology().scope_version(broker).sequence),
         }
     }
 
     /// The brokers whose scope overlaps the filter, but for those long out of reach.
-    fn concerned(&self, filter: &Filter) -> impl Iterator<Item = BrokerId> {
-        let in_reach = |broker: BrokerId| match self.router.topology().unreachable_since(broker) {
+    fn concerned(&self, filter: &Filter, router: &Router, cx: &Context) -> impl Iterator<Item = BrokerId> {
+        let in_reach = |broker: BrokerId| match router.topology().unreachable_since(broker) {
             None => true,
-            Some(since) => self.cx.now < since + self.cx.config.unreachable,
+            Some(since) => cx.now < since + cx.config.unreachable,
         };
         let concerned = move |&(broker, scope): &(BrokerId, &ScopeView)| {
-            broker != self.cx.identity.id && in_reach(broker) && scope.overlaps_any(filter)
+            broker != cx.identity.id && in_reach(broker) && scope.overlaps_any(filter)
         };
-        self.router.topology().publishers().filter(concerned).map(|(broker, _)| broker)
+        router.topology().publishers().filter(concerned).map(|(broker, _)| broker)
     }
 
     /// A broker holds more than before.
-    pub(crate) fn on_held_by(&mut self, broker: BrokerId) {
-        self.interests.waits.patience.answered(broker);
-        self.end_waits_for(broker);
+    pub(crate) fn on_held_by(&mut self, broker: BrokerId, router: &Router, cx: &mut Context) {
+        self.waits.patience.answered(broker);
+        self.end_waits_for(broker, router, cx);
     }
 
     /// A broker, leaf or parent has gone away: its time does not run while it is not there.
-    pub(crate) fn on_gone(&mut self, broker: BrokerId) {
-        for patience in [&mut self.interests.waits.patience, &mut self.interests.view.patience] {
-            patience.leave(broker, self.cx.now);
+    pub(crate) fn on_gone(&mut self, broker: BrokerId, cx: &Context) {
+        for patience in [&mut self.waits.patience, &mut self.view.patience] {
+            patience.leave(broker, cx.now);
         }
-        self.leaves.leave(broker, self.cx.now);
+        self.leaves.leave(broker, cx.now);
     }
 
     /// Ends the waits that missed only a broker which holds what they are for.
-    pub(crate) fn end_waits_for(&mut self, broker: BrokerId) {
-        let Some(numbers) = self.interests.waits.by_missing.get(&broker) else { return };
+    pub(crate) fn end_waits_for(&mut self, broker: BrokerId, router: &Router, cx: &mut Context) {
+        let Some(numbers) = self.waits.by_missing.get(&broker) else { return };
         let numbers: Vec<u64> = numbers.iter().copied().collect();
         for number in numbers {
-            let Some(Wait { until: Until::Held { version, .. }, .. }) = self.interests.waits.waits.get(&number) else {
+            let Some(Wait { until: Until::Held { version, .. }, .. }) = self.waits.waits.get(&number) else {
                 continue;
             };
-            if !self.holds(broker, *version) {
+            if !self.holds(broker, *version, router, cx) {
                 break;
             }
-            let Some(Wait { until: Until::Held { missing, .. }, .. }) = self.interests.waits.waits.get_mut(&number)
-            else {
+            let Some(Wait { until: Until::Held { missing, .. }, .. }) = self.waits.waits.get_mut(&number) else {
                 continue;
             };
             missing.remove(&broker);
             let missing = missing.clone();
-            self.interests.waits.found(broker, number);
-            if self.ends_with(&missing) {
-                self.answer(number);
+            self.waits.found(broker, number);
+            if self.ends_with(&missing, router, cx) {
+                self.answer(number, router, cx);
             }
         }
-        self.time_answers();
+        self.waits.time_answers(cx);
     }
 
     /// Ends a wait with the answer that is true now.
-    fn answer(&mut self, number: u64) {
-        if let Some(wait) = self.interests.waits.remove(number) {
-            self.answer_as_it_is(wait);
+    fn answer(&mut self, number: u64, router: &Router, cx: &mut Context) {
+        if let Some(wait) = self.waits.remove(number) {
+            self.answer_as_it_is(wait, router, cx);
         }
     }
 
-    fn answer_as_it_is(&mut self, wait: Wait) {
+    fn answer_as_it_is(&mut self, wait: Wait, router: &Router, cx: &mut Context) {
         let here = match &wait.until {
-            Until::Held { filter, .. } => self.concerned(filter).count(),
-            Until::Complete { .. } => self.router.topology().reachable().count(),
+            Until::Held { filter, .. } => self.concerned(filter, router, cx).count(),
+            Until::Complete { .. } => router.topology().reachable().count(),
         };
         let mut missing: Vec<BrokerId> = match wait.until {
             Until::Held { missing, .. } => missing.into_iter().collect(),
-            Until::Complete { .. } => self.unanswered().into_iter().collect(),
+            Until::Complete { .. } => self.unanswered(router, cx).into_iter().collect(),
         };
         let mut brokers = here as u32;
         if let Some(uplink) = &self.uplink {
@@ -315,23 +306,25 @@ impl Broker {
             brokers = in_force;
             missing.extend(not_yet);
         }
-        self.interests.changes.unconfirmed.extend(&missing);
+        self.changes.unconfirmed.extend(&missing);
         match wait.asker {
             Asker::Client(client, request) => {
                 let reply = if missing.is_empty() { Reply::InForce { brokers } } else { Reply::Partial { missing } };
-                self.cx.reply(client, request, reply);
+                cx.reply(client, request, reply);
             }
-            Asker::Leaf { link, step } => self.send_to_leaf(link, LeafMessage::Held { step, brokers, missing }),
+            Asker::Leaf { link, step } => {
+                self.leaves.send_to_leaf(link, LeafMessage::Held { step, brokers, missing }, cx)
+            }
         }
     }
 
     /// Answers all whose time is up.
-    pub(crate) fn on_answers_due(&mut self) {
-        while let Some(&(at, number)) = self.interests.waits.deadlines.first()
-            && at <= self.cx.now
+    pub(crate) fn on_answers_due(&mut self, router: &Router, cx: &mut Context) {
+        while let Some(&(at, number)) = self.waits.deadlines.first()
+            && at <= cx.now
         {
-            self.answer(number);
+            self.answer(number, router, cx);
         }
-        self.time_answers();
+        self.waits.time_answers(cx);
     }
 }

@@ -4,8 +4,10 @@
 //! Of each it is kept whether anybody's interest overlaps it. What is added to an interest is compared by itself; only
 //! when something is gone that overlapped is everything looked through again, and only as far as the first that does.
 
+use super::Interests;
 use super::local::Source;
-use crate::broker::Broker;
+use crate::context::Context;
+use crate::routing::Router;
 use crate::{AnnouncedFilter, Interested};
 use enroute_covering::overlaps;
 use enroute_filter::{Conjunction, Filter};
@@ -75,34 +77,34 @@ fn overlaps_any<'a>(filter: &Filter, mut conjunctions: impl Iterator<Item = &'a 
     conjunctions.any(|conjunction| filter.conjunctions().iter().any(|own| overlaps(own, conjunction)))
 }
 
-impl Broker {
+impl Interests {
     /// See [`Broker::watch`](crate::Broker::watch).
     pub(crate) fn add_watch(&mut self, watch: WatchId, filter: Filter) {
         let watched = Watched { filter, local: None, remote: None, told: None };
-        self.interests.watches.watched.insert(watch, watched);
-        self.interests.watches.mark_stale();
+        self.watches.watched.insert(watch, watched);
+        self.watches.mark_stale();
     }
 
     /// See [`Broker::unwatch`](crate::Broker::unwatch).
     pub(crate) fn remove_watch(&mut self, watch: WatchId) {
-        self.interests.watches.watched.remove(&watch);
+        self.watches.watched.remove(&watch);
     }
 
     /// See [`Broker::take_watched`](crate::Broker::take_watched).
-    pub(crate) fn take_watch_updates(&mut self) -> Vec<(WatchId, Interested)> {
-        if !std::mem::take(&mut self.interests.watches.stale) {
+    pub(crate) fn take_watch_updates(&mut self, router: &Router, cx: &Context) -> Vec<(WatchId, Interested)> {
+        if !std::mem::take(&mut self.watches.stale) {
             return Vec::new();
         }
-        let complete = self.view_is_complete();
-        let mut watches = std::mem::take(&mut self.interests.watches.watched);
+        let complete = self.view_is_complete(router, cx);
+        let mut watches = std::mem::take(&mut self.watches.watched);
         let mut answers = Vec::new();
         for (&watch, watched) in &mut watches {
             let Watched { filter, local, remote, told } = watched;
             let local = *local.get_or_insert_with(|| self.is_wanted_here(filter));
-            let remote = *remote.get_or_insert_with(|| overlaps_any_announced(filter, self.interests.remote.filters()));
-            let answer = if local || (remote && self.relies_on_others()) {
+            let remote = *remote.get_or_insert_with(|| overlaps_any_announced(filter, self.remote.filters()));
+            let answer = if local || (remote && self.relies_on_others(cx)) {
                 Interested::Yes
-            } else if complete && self.router.has_in_scope(filter, &self.cx) {
+            } else if complete && router.has_in_scope(filter, cx) {
                 Interested::No
             } else {
                 Interested::Unknown
@@ -111,17 +113,17 @@ impl Broker {
                 answers.push((watch, answer));
             }
         }
-        self.interests.watches.watched = watches;
+        self.watches.watched = watches;
         answers
     }
 
     /// Whether what is held of others' interest holds: a leaf broker needs a lease for that.
-    pub(crate) fn relies_on_others(&self) -> bool {
-        self.uplink.is_none() || self.is_leased()
+    pub(crate) fn relies_on_others(&self, cx: &Context) -> bool {
+        self.uplink.is_none() || self.is_leased(cx)
     }
 
     fn is_wanted_here(&self, filter: &Filter) -> bool {
-        overlaps_any(filter, self.interests.local.clients().unsorted_roots())
+        overlaps_any(filter, self.local.clients().unsorted_roots())
             || overlaps_any_announced(filter, self.leaves.filters())
             || overlaps_any(filter, self.member_filters())
     }

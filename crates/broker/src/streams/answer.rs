@@ -83,7 +83,7 @@ impl Broker {
         question: Position,
         (after, since): (Position, Duration),
     ) {
-        let answered = from == self.cx.identity.id || self.is_known_what_wants(from);
+        let answered = from == self.net.cx.identity.id || self.net.interest.is_known_what_wants(from, &self.net.router);
         let Some(reader) = self.streams.sources[origin].readers.get_mut(&from) else { return };
         if reader.invitation != invitation || question <= reader.question || !answered {
             return;
@@ -111,7 +111,7 @@ impl Broker {
     /// Sends a part of an answer.
     fn send_step(&mut self, answer: &Answer, step: Step) {
         match answer.filter {
-            Some(_) if answer.to == self.cx.identity.id => self.on_replayed(step),
+            Some(_) if answer.to == self.net.cx.identity.id => self.on_replayed(step),
             Some(_) => self.send_parcel(answer.to, answer.origin, &Parcel::Replayed(step)),
             None => self.send_parcel(answer.to, answer.origin, &Parcel::Step(step)),
         }
@@ -120,14 +120,15 @@ impl Broker {
     /// Finds where the answer begins: at first contact so long ago, else behind a position. What memory has forgotten is
     /// in the log; of a stream that has none, it is lost, which is told.
     fn begin_answer(&mut self, mut answer: Answer, since: Option<Duration>) {
-        let (origin, is_own) = (answer.origin, answer.origin.0 == self.cx.identity.id);
+        let (origin, is_own) = (answer.origin, answer.origin.0 == self.net.cx.identity.id);
         self.move_past_log_gaps();
         if since.is_none() && is_own {
             self.skip_lost_positions(&mut answer);
         } else if since.is_none() && !self.streams.sources[origin].knows_position(answer.at, origin.1) {
             return self.ask_leaf(answer, Duration::ZERO);
         }
-        let begin = since.map(|since| Time(self.cx.running().0.saturating_sub(since.min(FOREVER).as_micros() as u64)));
+        let begin =
+            since.map(|since| Time(self.net.cx.running().0.saturating_sub(since.min(FOREVER).as_micros() as u64)));
         let source = &self.streams.sources[answer.origin];
         let (gone, gone_at) = source.gone.unwrap_or_default();
         let is_gone = match begin {
@@ -138,7 +139,7 @@ impl Broker {
             Some(begin) => source.events.partition_point(|kept| kept.published < begin),
             None => source.events.partition_point(|kept| kept.at <= answer.at),
         };
-        if is_gone && answer.origin.0 != self.cx.identity.id {
+        if is_gone && answer.origin.0 != self.net.cx.identity.id {
             return self.ask_leaf(answer, since.unwrap_or_default());
         }
         if is_gone && answer.origin.1 == Stream::Durable {
@@ -147,7 +148,7 @@ impl Broker {
             return;
         }
         if is_gone {
-            self.answer_lost(&mut answer, gone, Age::running(self.cx.running().since(gone_at)));
+            self.answer_lost(&mut answer, gone, Age::running(self.net.cx.running().since(gone_at)));
         }
         self.answer_from_memory(answer, start);
     }
@@ -173,9 +174,9 @@ impl Broker {
         let (question, previous) = (answer.question, answer.previous);
         answer.at = at;
         let is_wanted = match &answer.filter {
-            Some(filter) => filter.matches(event) && self.interests.bounds().may_get(answer.to, event),
-            None if answer.to == self.cx.identity.id => true,
-            None => self.interests.interested(event).iter().any(|owner| owner.0 == answer.to.0),
+            Some(filter) => filter.matches(event) && self.net.interest.bounds().may_get(answer.to, event),
+            None if answer.to == self.net.cx.identity.id => true,
+            None => self.net.interest.interested(event).iter().any(|owner| owner.0 == answer.to.0),
         };
         if is_wanted && !is_over(event, age.total()) {
             self.announce_downtime(answer, age.downtime);
@@ -189,7 +190,7 @@ impl Broker {
 
     /// Whether a leaf broker answers the broker that speaks for it, and not a replay of its own.
     fn answers_upwards(&self, answer: &Answer) -> bool {
-        self.uplink.is_some() && answer.to != self.cx.identity.id
+        self.net.interest.uplink.is_some() && answer.to != self.net.cx.identity.id
     }
 
     /// Sends a reader what is for it from an event in memory on, as far as one answer goes.
@@ -201,7 +202,7 @@ impl Broker {
         let mut next = start;
         while next < end && !answer.is_long() {
             let Kept { at, published, delay, event } = self.streams.sources[answer.origin].events[next].clone();
-            let age = Age { running: self.cx.running().since(published), downtime: delay };
+            let age = Age { running: self.net.cx.running().since(published), downtime: delay };
             self.answer_with(&mut answer, at, &event, age);
             next += 1;
         }
@@ -222,7 +223,7 @@ impl Broker {
             let standing = if then == Then::Live { Standing::Live } else { Standing::Behind };
             reader.answered(at, bytes, standing);
         }
-        self.streams.reminders.set((to, origin), Some(self.cx.now + INITIAL_RETRY_DELAY));
+        self.streams.reminders.set((to, origin), Some(self.net.cx.now + INITIAL_RETRY_DELAY));
     }
 
     fn is_superseded(&self, answer: &Answer) -> bool {
@@ -237,7 +238,7 @@ impl Broker {
         }
         let Some(answer) = self.check_window_start(answer, found) else { return };
         let age_of = |at: Position, stored: Time| {
-            let running = self.cx.running().since(stored);
+            let running = self.net.cx.running().since(stored);
             Age { running, downtime: self.age_with_downtime(at, stored).saturating_sub(running) }
         };
         let item = |Entry { at, stored, what, event }: &Entry| {
@@ -298,7 +299,7 @@ impl Broker {
             self.send_step(&answer, Step { question, previous, at, age, then: Then::On, event: Bytes::new() });
             answer.previous = at;
         }
-        if answer.origin.0 == self.cx.identity.id {
+        if answer.origin.0 == self.net.cx.identity.id {
             self.fetch(Read::Answer(answer), After::Position(at));
         } else {
             self.ask_leaf(answer, Duration::ZERO);

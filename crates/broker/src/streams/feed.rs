@@ -52,21 +52,21 @@ fn feed_of(leaf: BrokerId) -> (ClientId, Arc<str>) {
 /// The part of the leaf broker.
 impl Broker {
     fn feed(&self) -> Position {
-        Position { incarnation: self.cx.identity.incarnation, number: self.streams.feed.asked }
+        Position { incarnation: self.net.cx.identity.incarnation, number: self.streams.feed.asked }
     }
 
     /// Adapts the feed to changed durable subscriptions. Changes in quick succession share one request.
     pub(crate) fn ask_for_feed(&mut self) {
-        if self.uplink.is_none() {
+        if self.net.interest.uplink.is_none() {
             return;
         }
         if self.streams.feed.is_unfiltered && self.has_durable_subscriptions() {
-            self.cx.timers.start(Timer::Feed, self.cx.now + NARROWING_DELAY);
-        } else if self.cx.now < self.streams.feed.next_request {
+            self.net.cx.timers.start(Timer::Feed, self.net.cx.now + NARROWING_DELAY);
+        } else if self.net.cx.now < self.streams.feed.next_request {
             // The current feed must stop now: it would move the positions past events that only the new filter matches.
             let Feed { asked, next_request, .. } = self.streams.feed;
             self.streams.feed = Feed { asked: asked + 1, next_request, ..Feed::default() };
-            self.cx.timers.set(Timer::Feed, Some(next_request));
+            self.net.cx.timers.set(Timer::Feed, Some(next_request));
         } else {
             self.restart_feed();
         }
@@ -74,7 +74,7 @@ impl Broker {
 
     /// Requests a new feed, which continues after the positions that this leaf has reached.
     pub(crate) fn restart_feed(&mut self) {
-        self.cx.timers.set(Timer::Feed, None);
+        self.net.cx.timers.set(Timer::Feed, None);
         if !self.has_durable_subscriptions() && self.streams.feed.asked == 0 {
             return;
         }
@@ -83,17 +83,17 @@ impl Broker {
         self.streams.feed = Feed {
             asked: self.streams.feed.asked + 1,
             is_unfiltered: filter == Filter::always(),
-            next_request: self.cx.now + REQUEST_INTERVAL,
+            next_request: self.net.cx.now + REQUEST_INTERVAL,
             ..Feed::default()
         };
         let read = self.streams.readings.iter().filter(|((_, stream), _)| *stream == Stream::Durable);
         let after = read.map(|((source, _), reading)| (*source, reading.reached())).collect();
         // Once this leaf has had a position for every source, all events of any other source are new to it. Until then
         // only the clock keeps out events that are older than the subscriptions.
-        let has_positions = self.streams.readings.contains_key(&self.cx.own(Stream::Durable));
+        let has_positions = self.streams.readings.contains_key(&self.net.cx.own(Stream::Durable));
         let since = if has_positions { self.first_contact_span() } else { self.interested_since().min(FOREVER) };
         let parcel = Parcel::Feed(FeedRequest { feed: self.feed(), since, after, filter });
-        self.send_parcel_up(parcel.to_bytes(Stream::Durable, None));
+        self.net.interest.send_parcel_up(parcel.to_bytes(Stream::Durable, None), &mut self.net.cx);
     }
 
     /// An event has come for the durable subscriptions here.
@@ -102,15 +102,15 @@ impl Broker {
             return;
         }
         let (origin, at) = ((id.origin, Stream::Durable), Position::from(id));
-        if id.origin == self.cx.identity.id {
+        if id.origin == self.net.cx.identity.id {
             self.advance(origin, at);
             self.store_reached();
         } else if at == Position::default() {
             self.streams.feed.downtime = age;
         } else if self.advance(origin, at) {
             // A message without an event carries only a position.
-            if let Ok(event) = Event::from_bytes(event, &self.cx.config.limits) {
-                let (latest, age) = (self.cx.published_by(age), age.saturating_add(self.streams.feed.downtime));
+            if let Ok(event) = Event::from_bytes(event, &self.net.cx.config.limits) {
+                let (latest, age) = (self.net.cx.published_by(age), age.saturating_add(self.streams.feed.downtime));
                 self.keep_late_for_durable(id, Some(Stream::Durable), &event, latest, age);
             }
             self.store_new_stream(origin, at);
@@ -149,7 +149,7 @@ impl Broker {
             self.advance(origin, resume).then(|| gap_between(origin.0, after, resume))
         };
         if let Some(gap) = gap {
-            self.cx.counters.gaps += 1;
+            self.net.cx.counters.gaps += 1;
             self.keep_gap_and_positions(gap);
         }
         self.acknowledge_feed(AT_ONCE);
@@ -161,7 +161,7 @@ impl Broker {
         if came >= acknowledged + least && !self.is_storing_much() {
             self.streams.feed.acknowledged = came;
             let upto = Position { number: came, ..self.feed() };
-            self.send_parcel_up(Parcel::Taken { upto }.to_bytes(Stream::Durable, None));
+            self.net.interest.send_parcel_up(Parcel::Taken { upto }.to_bytes(Stream::Durable, None), &mut self.net.cx);
         }
     }
 

@@ -88,22 +88,25 @@ impl Broker {
     /// the parent has answered the present scope: else whoever speaks for this leaf would not know who wants it. Says to how many it went.
     pub(super) fn send_stream_up(&mut self, stream: Stream) -> usize {
         self.move_past_log_gaps();
-        let (own, is_old) = (self.cx.own(stream), self.has_old_parent());
-        let is_known = is_old || self.has_way_up() && self.is_leased() && !self.interests.scope().is_pending();
+        let (own, is_old) = (self.net.cx.own(stream), self.net.interest.has_old_parent());
+        let is_known = is_old
+            || self.net.interest.has_way_up()
+                && self.net.interest.is_leased(&self.net.cx)
+                && !self.net.interest.scope().is_pending();
         let source = &mut self.streams.sources[own];
         if source.gone.is_none() || !is_known {
             return 0;
         }
-        let (mut previous, unsent) = source.unsent(self.cx.config.kept_events, self.cx.config.kept_bytes);
+        let (mut previous, unsent) = source.unsent(self.net.cx.config.kept_events, self.net.cx.config.kept_bytes);
         if !std::mem::replace(&mut self.streams.below.are_offered[stream as usize], true) {
             if source.sent_up < previous {
-                source.note_backlog(source.sent_up, self.cx.now);
+                source.note_backlog(source.sent_up, self.net.cx.now);
             }
             source.sent_up = previous;
             self.offer_stream(stream, previous);
         }
         let count = usize::from(!unsent.is_empty());
-        let (running, mut announced) = (self.cx.running(), Position::default());
+        let (running, mut announced) = (self.net.cx.running(), Position::default());
         let waited = |kept: &Kept| Duration::from_secs(running.since(kept.published).as_secs());
         for (index, kept) in unsent.iter().enumerate() {
             let (at, event, delay) = (kept.at, &kept.event, waited(kept));
@@ -111,14 +114,14 @@ impl Broker {
                 let same_delay = unsent[index..].iter().take_while(|next| waited(next) == delay);
                 announced = same_delay.last().map_or(at, |last| last.at);
                 let step = Step { at: announced, ..Step::of_downtime(Position::default(), delay) };
-                self.send_parcel_up(Parcel::Step(step).to_bytes(stream, None));
+                self.net.interest.send_parcel_up(Parcel::Step(step).to_bytes(stream, None), &mut self.net.cx);
             }
-            let id = EventId { origin: self.cx.identity.id, incarnation: at.incarnation, sequence: at.number };
+            let id = EventId { origin: self.net.cx.identity.id, incarnation: at.incarnation, sequence: at.number };
             if is_old {
-                self.send_event_up(id, MAX_UP, event);
+                self.net.interest.send_event_up(id, MAX_UP, event, &mut self.net.cx);
             } else {
                 let parcel = Parcel::Live { previous, event: event.as_bytes().clone() };
-                self.send_stream_frame_up(id, parcel.to_bytes(stream, None));
+                self.net.interest.send_stream_frame_up(id, parcel.to_bytes(stream, None), &mut self.net.cx);
             }
             previous = at;
         }
@@ -129,16 +132,16 @@ impl Broker {
     fn offer_stream(&mut self, stream: Stream, head: Position) {
         self.streams.below.offers += 1;
         let number = self.streams.below.offers << 32;
-        let invitation = Position { incarnation: self.cx.identity.incarnation, number };
-        self.send_parcel_up(Parcel::Offer { invitation, head }.to_bytes(stream, None));
+        let invitation = Position { incarnation: self.net.cx.identity.incarnation, number };
+        self.net.interest.send_parcel_up(Parcel::Offer { invitation, head }.to_bytes(stream, None), &mut self.net.cx);
     }
 
     /// A word about a stream has come down: for this leaf broker, for one below, or an event for whoever wants it.
     pub(crate) fn on_parcel_from_parent(&mut self, frame: EventFrame, message: StreamEnvelope) {
         let from = frame.id.origin;
         let StreamEnvelope { stream, named, parcel } = message;
-        if let Some(leaf) = named.filter(|leaf| *leaf != self.cx.identity.id) {
-            return self.send_down(leaf, frame.id, frame.event);
+        if let Some(leaf) = named.filter(|leaf| *leaf != self.net.cx.identity.id) {
+            return self.net.interest.leaves.send_down(leaf, frame.id, frame.event, &mut self.net.cx);
         }
         match parcel {
             Parcel::Live { event, .. } if named.is_none() => self.on_durable_from_parent(stream, frame.id, event),
@@ -156,7 +159,7 @@ impl Broker {
             }
             Parcel::Missing { feed, number, after } => self.on_missing((feed, number), after, frame.id),
             Parcel::Replay { question, after, .. } if after == barrier(after.number) => {
-                let own = self.cx.own(stream);
+                let own = self.net.cx.own(stream);
                 // The replay repeats a barrier that gets no answer.
                 if self.streams.sources[own].sent_up >= self.streams.sources[own].head() {
                     let (age, event) = (Duration::ZERO, Bytes::new());
@@ -165,11 +168,11 @@ impl Broker {
                 }
             }
             Parcel::Replay { question, after, since, filter } => {
-                let own = self.cx.own(stream);
-                self.streams.sources[own].note_backlog(after, self.cx.now);
+                let own = self.net.cx.own(stream);
+                self.streams.sources[own].note_backlog(after, self.net.cx.now);
                 self.answer_replay((from, own), question, (after, since), filter);
             }
-            _ => self.cx.counters.strays += 1,
+            _ => self.net.cx.counters.strays += 1,
         }
     }
 }
@@ -179,22 +182,24 @@ impl Broker {
     /// A word about a stream has come up.
     pub(crate) fn on_parcel_from_leaf(&mut self, link: LinkId, frame: EventFrame, message: StreamEnvelope) {
         let leaf = frame.id.origin;
-        let of_core =
-            leaf == self.cx.identity.id || self.uplink.is_none() && self.router.topology().route(leaf).is_some();
+        let of_core = leaf == self.net.cx.identity.id
+            || self.net.interest.uplink.is_none() && self.net.router.topology().route(leaf).is_some();
         let StreamEnvelope { stream, named, parcel } = message;
         // Whoever invents leaf brokers takes no memory by it.
-        let links = &self.leaves.sources;
-        let is_too_many = links.len() >= self.cx.config.brokers && !links.contains_key(&leaf);
-        if of_core || is_too_many || self.leaves.that_asks(link).is_none() {
-            self.cx.counters.strays += 1;
+        let links = &self.net.interest.leaves.sources;
+        let is_too_many = links.len() >= self.net.cx.config.brokers && !links.contains_key(&leaf);
+        if of_core || is_too_many || self.net.interest.leaves.that_asks(link).is_none() {
+            self.net.cx.counters.strays += 1;
             return;
         }
         match (&parcel, named) {
-            (Parcel::Away { .. }, Some(leaf)) if self.link_to_source(leaf) == Some(link) => self.stop_speaking(leaf),
+            (Parcel::Away { .. }, Some(leaf)) if self.net.interest.leaves.link_to_source(leaf) == Some(link) => {
+                self.stop_speaking(leaf)
+            }
             (Parcel::Away { .. }, _) => return,
-            _ => _ = self.leaves.sources.insert(leaf, link),
+            _ => _ = self.net.interest.leaves.sources.insert(leaf, link),
         }
-        if self.uplink.is_some() {
+        if self.net.interest.uplink.is_some() {
             return self.pass_up(link, frame, (stream, &parcel));
         }
         let origin = (leaf, stream);
@@ -202,7 +207,7 @@ impl Broker {
             Parcel::Offer { invitation, head } => self.begin_speaking(origin, invitation, head),
             Parcel::Live { previous, event } => self.speak(origin, frame.id, previous, event),
             Parcel::Step(step) => self.streams.sources[origin].delay = (step.at, step.age),
-            Parcel::Replayed(step) if named == Some(self.cx.identity.id) => self.on_answer_of_leaf(leaf, step),
+            Parcel::Replayed(step) if named == Some(self.net.cx.identity.id) => self.on_answer_of_leaf(leaf, step),
             Parcel::Feed(request) => self.feed_leaf(leaf, request),
             Parcel::Relay(request) => self.relay_to_leaf(leaf, request),
             Parcel::RelayTaken { feed, number } => self.on_relay_taken(leaf, feed, number),
@@ -212,32 +217,32 @@ impl Broker {
     }
 
     fn pass_up(&mut self, link: LinkId, frame: EventFrame, (stream, parcel): (Stream, &Parcel)) {
-        let Some(hop_limit) = frame.hop_limit.checked_sub(1) else { return self.cx.counters.strays += 1 };
+        let Some(hop_limit) = frame.hop_limit.checked_sub(1) else { return self.net.cx.counters.strays += 1 };
         if let Parcel::Live { event, .. } = parcel
-            && let Ok(event) = Event::from_bytes(event.clone(), &self.cx.config.limits)
+            && let Ok(event) = Event::from_bytes(event.clone(), &self.net.cx.config.limits)
         {
             self.deliver_in_passing(link, frame.id, stream, &event);
-            if self.has_old_parent() {
-                self.send_event_up(frame.id, hop_limit, &event);
+            if self.net.interest.has_old_parent() {
+                self.net.interest.send_event_up(frame.id, hop_limit, &event, &mut self.net.cx);
             }
         }
-        self.forward_up(EventFrame { hop_limit, ..frame });
+        self.net.interest.forward_up(EventFrame { hop_limit, ..frame }, &mut self.net.cx);
     }
 
     /// A leaf broker has a stream, and this one speaks for it from now on.
     fn begin_speaking(&mut self, origin: Origin, invitation: Position, head: Position) {
         self.forget_readers_of(origin);
-        let head = (head, self.cx.running());
+        let head = (head, self.net.cx.running());
         self.streams.sources[origin] = Source::of_leaf(invitation, head);
-        self.invite_to(origin, self.cx.identity.id);
+        self.invite_to(origin, self.net.cx.identity.id);
         self.invite_all(origin);
     }
 
     /// A leaf broker has published an event.
     fn speak(&mut self, origin: Origin, id: EventId, previous: Position, event: Bytes) {
-        let (running, source) = (self.cx.running(), &mut self.streams.sources[origin]);
-        let event = Event::from_bytes(event, &self.cx.config.limits).ok();
-        let Some(event) = event.filter(|_| source.gone.is_some()) else { return self.cx.counters.strays += 1 };
+        let (running, source) = (self.net.cx.running(), &mut self.streams.sources[origin]);
+        let event = Event::from_bytes(event, &self.net.cx.config.limits).ok();
+        let Some(event) = event.filter(|_| source.gone.is_some()) else { return self.net.cx.counters.strays += 1 };
         let (delay, is_missing) = (source.delay_of(id.into()), previous != source.head());
         if is_missing {
             source.miss(previous, running);
@@ -248,7 +253,7 @@ impl Broker {
             let readers: Vec<BrokerId> = source.readers.keys().copied().collect();
             readers
                 .into_iter()
-                .for_each(|it| _ = self.streams.reminders.start((it, origin), self.cx.now + INITIAL_RETRY_DELAY));
+                .for_each(|it| _ = self.streams.reminders.start((it, origin), self.net.cx.now + INITIAL_RETRY_DELAY));
         }
         self.keep(origin, id, &event);
         self.send_live(origin, id, &event);
@@ -261,14 +266,14 @@ impl Broker {
     pub(super) fn ask_leaf(&mut self, answer: Answer, since: Duration) {
         let ((leaf, stream), after) = (answer.origin, answer.at);
         let filter = answer.filter.clone().unwrap_or_else(|| Arc::new(Filter::always()));
-        let (now, below) = (self.cx.now, &mut self.streams.below);
+        let (now, below) = (self.net.cx.now, &mut self.streams.below);
         below.questions.retain(|_, question| now < question.heard + LOST);
         if let Some(same) = below.questions.values_mut().find(|question| question.answer.asks_the_same(&answer)) {
             same.answer = answer;
             return;
         }
         below.asked += 1;
-        let question = Position { incarnation: self.cx.identity.incarnation, number: below.asked };
+        let question = Position { incarnation: self.net.cx.identity.incarnation, number: below.asked };
         below
             .questions
             .insert(below.asked, Question { heard: now, answer, page: Page::default(), downtime: Duration::ZERO });
@@ -276,8 +281,8 @@ impl Broker {
             below.questions.pop_first();
         }
         let parcel = Parcel::Replay { question, after, since, filter };
-        let id = self.cx.frame_id();
-        self.send_down(leaf, id, parcel.to_bytes(stream, Some(leaf)));
+        let id = self.net.cx.frame_id();
+        self.net.interest.leaves.send_down(leaf, id, parcel.to_bytes(stream, Some(leaf)), &mut self.net.cx);
     }
 
     /// A part of a leaf broker's answer has come. When it is whole, the reader gets what is for it.
@@ -286,11 +291,11 @@ impl Broker {
         let questions = &mut self.streams.below.questions;
         let asked = questions.get_mut(&number).filter(|question| question.answer.origin.0 == leaf);
         let Some(Question { heard, page, downtime, .. }) =
-            asked.filter(|_| incarnation == self.cx.identity.incarnation)
+            asked.filter(|_| incarnation == self.net.cx.identity.incarnation)
         else {
             return;
         };
-        *heard = self.cx.now;
+        *heard = self.net.cx.now;
         if let Some(announced) = step.downtime() {
             *downtime = announced;
             return;
@@ -299,7 +304,7 @@ impl Broker {
         if step.then == Then::Lost {
             page.lost = Some((step.at, age));
         }
-        let event = Event::from_bytes(step.event, &self.cx.config.limits).ok();
+        let event = Event::from_bytes(step.event, &self.net.cx.config.limits).ok();
         page.items.push((step.at, event.map(|event| (event, age))));
         page.is_end = step.then == Then::Live;
         if matches!(step.then, Then::More | Then::Live)
@@ -311,17 +316,17 @@ impl Broker {
 
     /// A link to a leaf broker is gone, and with it all leaf brokers behind it.
     pub(crate) fn end_streams_below(&mut self, link: LinkId) {
-        let links = self.leaves.sources.iter();
+        let links = self.net.interest.leaves.sources.iter();
         let gone: Vec<BrokerId> = links.filter(|(_, by)| **by == link).map(|(leaf, _)| *leaf).collect();
         for leaf in gone {
             self.stop_speaking(leaf);
             let away = Parcel::Away { invitation: Position::default() };
-            self.send_parcel_up(away.to_bytes(Stream::Durable, Some(leaf)));
+            self.net.interest.send_parcel_up(away.to_bytes(Stream::Durable, Some(leaf)), &mut self.net.cx);
         }
     }
 
     fn stop_speaking(&mut self, leaf: BrokerId) {
-        self.leaves.sources.remove(&leaf);
+        self.net.interest.leaves.sources.remove(&leaf);
         self.end_replays(ClientId(leaf.0));
         self.streams.below.questions.retain(|_, question| question.answer.origin.0 != leaf);
         for origin in Stream::ALL.map(|stream| (leaf, stream)) {
@@ -332,7 +337,7 @@ impl Broker {
                 self.send_parcel(broker, origin, &Parcel::Away { invitation });
             }
             self.forget_readers_of(origin);
-            self.cx.timers.set(Timer::Keep(origin), None);
+            self.net.cx.timers.set(Timer::Keep(origin), None);
             self.streams.sources.forget(origin);
         }
     }

@@ -138,22 +138,22 @@ impl Streams {
 impl Broker {
     /// Whether some durable subscriptions are older than this run of the broker.
     fn has_subscriptions_from_earlier_runs(&self) -> bool {
-        self.interested_since() > self.cx.now.since(self.cx.began)
+        self.interested_since() > self.net.cx.now.since(self.net.cx.began)
     }
 
     /// The own durable events are in the log up to a position.
     pub(crate) fn go_on_behind(&mut self, stored: Position) {
-        let (own, running) = (self.cx.own(Stream::Durable), self.cx.running());
+        let (own, running) = (self.net.cx.own(Stream::Durable), self.net.cx.running());
         self.streams.sources[own].gone = Some((stored, running));
     }
 
     /// Offers this broker's durable stream even if the log has no event of it, so that its readers get a gap.
     pub(crate) fn resume_own_stream(&mut self) {
-        let own = self.cx.own(Stream::Durable);
+        let own = self.net.cx.own(Stream::Durable);
         if self.streams.sources[own].gone.is_none() {
             self.go_on_behind(self.last_stored());
             self.move_past_log_gaps();
-            self.widen_scope_to_anything();
+            self.net.interest.widen_scope_to_anything(&mut self.net.router, &mut self.net.cx);
             self.invite_all(own);
         }
     }
@@ -162,7 +162,7 @@ impl Broker {
     pub(crate) fn on_parcel(&mut self, id: EventId, StreamEnvelope { stream, named, parcel }: StreamEnvelope) {
         let from = id.origin;
         let theirs = (named.unwrap_or(from), stream);
-        let asked = (named.unwrap_or(self.cx.identity.id), stream);
+        let asked = (named.unwrap_or(self.net.cx.identity.id), stream);
         let is_asked = matches!(parcel, Parcel::Ask { .. } | Parcel::Taken { .. } | Parcel::Replay { .. });
         if is_asked && named.is_some() && self.streams.sources[asked].gone.is_none() {
             if let Parcel::Ask { invitation, .. } = parcel {
@@ -170,7 +170,7 @@ impl Broker {
             }
             return;
         }
-        if matches!(parcel, Parcel::Ask { .. }) && asked == self.cx.own(Stream::Durable) {
+        if matches!(parcel, Parcel::Ask { .. }) && asked == self.net.cx.own(Stream::Durable) {
             // The reader knows a stream that this log does not: it was restored from before the stream's first event.
             self.resume_own_stream();
         }
@@ -194,40 +194,41 @@ impl Broker {
             | Parcel::Missing { .. }
             | Parcel::Relay(_)
             | Parcel::RelayTaken { .. }
-            | Parcel::RelayStatus { .. } => self.cx.counters.strays += 1,
+            | Parcel::RelayStatus { .. } => self.net.cx.counters.strays += 1,
         }
     }
 
     pub(crate) fn reliable_status(&self) -> ReliableStatus {
-        let in_reach = |broker: &BrokerId| self.router.topology().route(*broker).is_some();
+        let in_reach = |broker: &BrokerId| self.net.router.topology().route(*broker).is_some();
         // Where nobody publishes any more and nothing is kept, there is nothing to ask for until that changes.
-        let publishes = |broker: BrokerId| *self.router.topology().scope(broker) != ScopeView::Nobody;
+        let publishes = |broker: BrokerId| *self.net.router.topology().scope(broker) != ScopeView::Nobody;
         let asking = |(origin, reading): &(&Origin, &Reading)| {
             let speaker = reading.speaker().unwrap_or(origin.0);
             reading.asks() && in_reach(&speaker) && publishes(speaker)
         };
         let asking = self.streams.readings.iter().filter(asking).count() as u64;
-        let [reliable, durable] = Stream::ALL.map(|stream| self.streams.sources[self.cx.own(stream)].status(in_reach));
+        let [reliable, durable] =
+            Stream::ALL.map(|stream| self.streams.sources[self.net.cx.own(stream)].status(in_reach));
         ReliableStatus { asking, behind: reliable.behind + durable.behind, ..reliable }
     }
 
     /// Sends something that is no new event to one broker, if there is a path; who lacks it asks.
     fn send_parcel(&mut self, to: BrokerId, origin: Origin, parcel: &Parcel) {
-        let id = self.cx.frame_id();
+        let id = self.net.cx.frame_id();
         self.send_to_one(to, id, origin, parcel);
     }
 
     fn send_to_one(&mut self, to: BrokerId, id: EventId, (source, stream): Origin, parcel: &Parcel) {
-        if self.uplink.is_some() {
-            self.send_stream_frame_up(id, parcel.to_bytes(stream, Some(to)));
+        if self.net.interest.uplink.is_some() {
+            self.net.interest.send_stream_frame_up(id, parcel.to_bytes(stream, Some(to)), &mut self.net.cx);
             return;
         }
-        let leaf = (source != self.cx.identity.id && source != to).then_some(source);
+        let leaf = (source != self.net.cx.identity.id && source != to).then_some(source);
         let body = parcel.to_bytes(stream, leaf);
-        if to == self.cx.identity.id {
+        if to == self.net.cx.identity.id {
             self.streams.below.loopback.push_back((id, body));
-        } else if self.router.topology().route(to).is_some() {
-            self.router.send_to(smallvec![to], id, body, &mut self.cx);
+        } else if self.net.router.topology().route(to).is_some() {
+            self.net.router.send_to(smallvec![to], id, body, &mut self.net.cx);
         }
     }
 }

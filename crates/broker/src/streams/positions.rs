@@ -27,8 +27,8 @@ impl Broker {
     pub(crate) fn has_speaker_in_reach(&self, source: BrokerId) -> bool {
         let origin = (source, Stream::Durable);
         match self.streams.readings.get(&origin).and_then(|reading| reading.speaker()) {
-            Some(speaker) if speaker == self.cx.identity.id => self.streams.sources[origin].gone.is_some(),
-            Some(speaker) => self.router.topology().route(speaker).is_some(),
+            Some(speaker) if speaker == self.net.cx.identity.id => self.streams.sources[origin].gone.is_some(),
+            Some(speaker) => self.net.router.topology().route(speaker).is_some(),
             None => false,
         }
     }
@@ -39,14 +39,14 @@ impl Broker {
         let Some(&until) = self.log_history().gaps.values().max() else { return };
         // Number 0 would mean that the stream has no past. Entry 1 of an incarnation is never an event.
         let end = Position { number: until.number.max(1), ..until };
-        let own = self.cx.own(Stream::Durable);
+        let own = self.net.cx.own(Stream::Durable);
         self.streams.sources[own].evict_up_to(end);
     }
 
     /// Reports a gap if an answer about a local stream starts at an unknown position or in a lost range, and moves the
     /// answer past it.
     pub(super) fn skip_lost_positions(&mut self, answer: &mut Answer) {
-        let (at, current) = (answer.at, self.cx.identity.incarnation);
+        let (at, current) = (answer.at, self.net.cx.identity.incarnation);
         let is_durable = answer.origin.1 == Stream::Durable;
         if at.incarnation > current || (is_durable && self.is_unknown_position(at)) {
             let later = self.log_history().incarnations.range((Excluded(at.incarnation), Unbounded)).next();
@@ -70,7 +70,7 @@ impl Broker {
         let end = Position { incarnation, number: run.last };
         let downtime = match incarnations.get(&next) {
             Some(next) => next.downtime.saturating_sub(run.downtime),
-            None => self.age_with_downtime(end, self.cx.running()),
+            None => self.age_with_downtime(end, self.net.cx.running()),
         };
         let ended_at = u128::from(next).saturating_sub(downtime.as_millis());
         // Without downtime, the broker has jumped above the unknown incarnation while it ran.
@@ -80,7 +80,7 @@ impl Broker {
 
     fn is_unknown_position(&self, at: Position) -> bool {
         let history = self.log_history();
-        let has_stream = self.streams.sources[self.cx.own(Stream::Durable)].gone.is_some();
+        let has_stream = self.streams.sources[self.net.cx.own(Stream::Durable)].gone.is_some();
         let has_log = has_stream || !history.incarnations.is_empty();
         at.number > 0 && self.end_of_log_gap_at(at).is_none() && !(has_log && history.may_contain(at))
     }
@@ -92,13 +92,13 @@ impl Broker {
 
     /// Losses are found at startup, so the lost events are at least as old as this run.
     fn age_of_log_gaps(&self) -> Age {
-        Age::running(self.cx.now.since(self.cx.began))
+        Age::running(self.net.cx.now.since(self.net.cx.began))
     }
 
     /// Ends an answer if a lost range lies before `next`, and returns whether it did. The reader's next request starts
     /// at the range. Brokers that speak for a leaf handle a loss correctly only at the start of an answer.
     pub(super) fn stops_at_log_gap(&mut self, answer: &mut Answer, next: Position) -> bool {
-        if answer.origin != self.cx.own(Stream::Durable) || answer.at == Position::default() {
+        if answer.origin != self.net.cx.own(Stream::Durable) || answer.at == Position::default() {
             return false;
         }
         let Some((after, _)) = self.log_history().next_gap(answer.at).filter(|(after, _)| *after < next) else {

@@ -23,8 +23,8 @@ impl Broker {
             self.publish_reliably(publisher, event);
             return Ok(());
         }
-        self.streams.for_room.push(publisher, event, self.cx.now, &self.cx.config)?;
-        self.cx.timers.start(Timer::Room, self.cx.now + self.cx.config.publish_wait);
+        self.streams.for_room.push(publisher, event, self.net.cx.now, &self.net.cx.config)?;
+        self.net.cx.timers.start(Timer::Room, self.net.cx.now + self.net.cx.config.publish_wait);
         Ok(())
     }
 
@@ -32,7 +32,7 @@ impl Broker {
     pub(crate) fn publish_waiting_for_room(&mut self) {
         while let Some((event, deadline)) = self.streams.for_room.front() {
             if !self.make_room(&event) {
-                if self.cx.now < deadline {
+                if self.net.cx.now < deadline {
                     break;
                 }
                 self.stop_waiting_for_readers();
@@ -40,14 +40,14 @@ impl Broker {
             let Some(publisher) = self.streams.for_room.pop() else { break };
             self.publish_reliably(publisher, &event);
         }
-        self.cx.timers.set(Timer::Room, self.streams.for_room.deadline());
+        self.net.cx.timers.set(Timer::Room, self.streams.for_room.deadline());
     }
 
     fn publish_reliably(&mut self, publisher: (ClientId, RequestId), event: &Event) {
-        let id = self.cx.next_event_id();
+        let id = self.net.cx.next_event_id();
         let here = self.deliver(id, event, None);
         let beyond = self.publish_in_stream(Stream::Reliable, id, event) + self.share_out(id, event).copies;
-        self.cx.give_receipt(publisher, id, here.leaves.copies + beyond, true);
+        self.net.cx.give_receipt(publisher, id, here.leaves.copies + beyond, true);
     }
 
     /// The number of reliable publications that wait for room.
@@ -71,7 +71,7 @@ impl Broker {
 
     /// An event passes on its way up, with others to follow it: those here and below get it like any event.
     pub(crate) fn deliver_in_passing(&mut self, link: LinkId, id: EventId, stream: Stream, event: &Event) {
-        if !self.cx.is_new_event(id) {
+        if !self.net.cx.is_new_event(id) {
         } else if stream == Stream::Durable {
             self.deliver_late((id, Some(stream)), event, Some(link), ANY_TIME);
             self.offer_to_relays(id, event);
@@ -82,13 +82,13 @@ impl Broker {
 
     /// A durable event has come down. For durable subscriptions [it comes besides](crate::streams).
     pub(crate) fn on_durable_from_parent(&mut self, stream: Stream, id: EventId, event: Bytes) {
-        let event = Event::from_bytes(event, &self.cx.config.limits).ok();
-        if let Some(event) = event.filter(|_| self.cx.is_new_event(id)) {
+        let event = Event::from_bytes(event, &self.net.cx.config.limits).ok();
+        if let Some(event) = event.filter(|_| self.net.cx.is_new_event(id)) {
             let mut reached = self.deliver_late((id, Some(stream)), &event, None, ANY_TIME);
             reached.durable = self.offer_to_relays(id, &event);
-            self.cx.count_arrival(reached.total());
+            self.net.cx.count_arrival(reached.total());
         } else {
-            self.cx.counters.seen_again += 1;
+            self.net.cx.counters.seen_again += 1;
         }
     }
 }

@@ -105,13 +105,14 @@ impl Broker {
     /// A source has a stream, and says so itself or by another broker. A new invitation means that it has forgotten what it knew of this
     /// broker.
     pub(super) fn on_invitation(&mut self, origin: Origin, speaker: BrokerId, invitation: Position) {
-        let present = self.router.topology().incarnation(origin.0);
+        let present = self.net.router.topology().incarnation(origin.0);
         // Its link state may come later.
         self.end_reading(origin.0, invitation.incarnation);
-        if !self.streams.readings.contains_key(&origin) && self.streams.readings.len() >= 2 * self.cx.config.brokers {
+        if !self.streams.readings.contains_key(&origin) && self.streams.readings.len() >= 2 * self.net.cx.config.brokers
+        {
             return;
         }
-        if origin.1 == Stream::Durable && origin.0 != self.cx.identity.id {
+        if origin.1 == Stream::Durable && origin.0 != self.net.cx.identity.id {
             self.note_source(origin.0);
         }
         if origin.1 == Stream::Durable && !self.streams.readings.contains_key(&origin) {
@@ -124,8 +125,8 @@ impl Broker {
             && present.is_none_or(|it| it == invitation.incarnation)
         {
             // No link state confirms the incarnation of a leaf broker.
-            let timeout = if present.is_some() { self.cx.config.unreachable } else { self.cx.config.grace };
-            reading.note_lower_invitation(invitation, self.cx.now, timeout);
+            let timeout = if present.is_some() { self.net.cx.config.unreachable } else { self.net.cx.config.grace };
+            reading.note_lower_invitation(invitation, self.net.cx.now, timeout);
         }
         if invitation <= reading.invitation {
             let ended = Position { incarnation: reading.invitation.incarnation, number: 0 };
@@ -134,7 +135,7 @@ impl Broker {
                 self.ask(origin);
             } else if origin.1 == Stream::Reliable && before < invitation.incarnation && invitation < ended {
                 // The first word of that life comes when the next one is known already.
-                self.tell_gap(origin, [Position { number: 0, ..invitation }, ended], self.cx.now);
+                self.tell_gap(origin, [Position { number: 0, ..invitation }, ended], self.net.cx.now);
             }
             return;
         }
@@ -163,7 +164,7 @@ impl Broker {
             reading.in_doubt = true;
             reading.reached = after.max(until);
             if had_stream {
-                self.tell_gap((source, Stream::Reliable), [after, until], self.cx.now);
+                self.tell_gap((source, Stream::Reliable), [after, until], self.net.cx.now);
             } else if after.number > 0 && after < until {
                 // It was read in an earlier life: only durable subscriptions are as old as that.
                 self.tell_gap((source, Stream::Reliable), [after, until], Time(0));
@@ -177,7 +178,7 @@ impl Broker {
         if let Some((speaker, reading)) = reading.and_then(|reading| Some((reading.speaker.take()?, reading))) {
             reading.doubt();
             self.streams.spoken_for.remove(&(speaker, origin));
-            self.cx.timers.set(Timer::Ask(origin.0, origin.1), None);
+            self.net.cx.timers.set(Timer::Ask(origin.0, origin.1), None);
             self.watch_source(origin);
             self.check_replays_soon();
         }
@@ -249,15 +250,15 @@ impl Broker {
     pub(crate) fn ask(&mut self, origin: Origin) {
         let (source, stream) = origin;
         let speaker = self.streams.readings.get(&origin).filter(|it| it.asks()).and_then(Reading::speaker);
-        let speaker = speaker.filter(|speaker| self.may_ask(*speaker));
+        let speaker = speaker.filter(|speaker| self.net.interest.may_ask(*speaker, &self.net.router, &self.net.cx));
         let since = self.first_contact_span();
         let (Some(speaker), Some(reading)) = (speaker, self.streams.readings.get_mut(&origin)) else {
-            return self.cx.timers.set(Timer::Ask(source, stream), None);
+            return self.net.cx.timers.set(Timer::Ask(source, stream), None);
         };
         reading.asked += 1;
-        let question = Position { incarnation: self.cx.identity.incarnation, number: reading.asked };
+        let question = Position { incarnation: self.net.cx.identity.incarnation, number: reading.asked };
         let (invitation, after, again) = (reading.invitation, reading.reached, reading.again.advance());
-        self.cx.timers.set(Timer::Ask(source, stream), Some(self.cx.now + again));
+        self.net.cx.timers.set(Timer::Ask(source, stream), Some(self.net.cx.now + again));
         self.send_parcel(speaker, origin, &Parcel::Ask { invitation, question, after, since });
     }
 
@@ -280,7 +281,7 @@ impl Broker {
             if much {
                 self.say_taken(origin);
             } else {
-                self.cx.timers.start(Timer::Taken(id.origin, stream), self.cx.now + TAKEN);
+                self.net.cx.timers.start(Timer::Taken(id.origin, stream), self.net.cx.now + TAKEN);
             }
         }
     }
@@ -288,7 +289,7 @@ impl Broker {
     /// A part of an answer has come, or a reminder of the last.
     pub(super) fn on_step(&mut self, origin: Origin, step: Step) {
         let (source, stream) = origin;
-        let incarnation = self.cx.identity.incarnation;
+        let incarnation = self.net.cx.identity.incarnation;
         let may_store = self.may_store();
         let Some(reading) = self.streams.readings.get_mut(&origin) else { return };
         if step.question < (Position { incarnation, number: reading.valid }) || !may_store {
@@ -303,7 +304,7 @@ impl Broker {
             reading.reached = step.at;
             reading.again = Backoff::INITIAL;
             let downtime = if reading.downtime.0 == step.question { reading.downtime.1 } else { Duration::ZERO };
-            let (latest, age) = (self.cx.published_by(step.age), Age { running: step.age, downtime });
+            let (latest, age) = (self.net.cx.published_by(step.age), Age { running: step.age, downtime });
             if step.then == Then::Lost {
                 self.tell_gap(origin, [before, step.at], latest);
                 if stream == Stream::Durable {
@@ -335,8 +336,8 @@ impl Broker {
                 // Without a stored position, a crash would make this broker fetch all events of the source.
                 self.store_reached();
             }
-            self.cx.timers.set(Timer::GiveUp(origin), None);
-            self.cx.timers.set(Timer::Ask(origin.0, origin.1), None);
+            self.net.cx.timers.set(Timer::GiveUp(origin), None);
+            self.net.cx.timers.set(Timer::Ask(origin.0, origin.1), None);
             self.say_taken(origin);
         }
     }
@@ -352,7 +353,7 @@ impl Broker {
     /// Tells a source what need not be kept for this broker any more.
     pub(crate) fn say_taken(&mut self, origin: Origin) {
         let (source, stream) = origin;
-        self.cx.timers.set(Timer::Taken(source, stream), None);
+        self.net.cx.timers.set(Timer::Taken(source, stream), None);
         if let Some(reading) = self.streams.readings.get_mut(&origin) {
             reading.bytes = 0;
             let (upto, speaker) = (reading.reached, reading.speaker);
@@ -368,22 +369,23 @@ impl Broker {
     /// Delivers an event to the subscriptions here that are as old as it is. What is older than this life of the broker is for
     /// durable ones only, but for what has just been missed: leaf brokers may have had it before, and do not remember for long.
     fn take_event(&mut self, id: EventId, stream: Stream, event: Bytes, latest: Time, age: Age) {
-        let is_old = latest < self.cx.began && self.cx.now.since(latest) >= self.cx.config.seen;
-        match Event::from_bytes(event, &self.cx.config.limits) {
+        let is_old = latest < self.net.cx.began && self.net.cx.now.since(latest) >= self.net.cx.config.seen;
+        match Event::from_bytes(event, &self.net.cx.config.limits) {
             // It counts as read, so that it is not asked for again.
-            Ok(event) if !self.lets_in(self.speaker_for((id.origin, stream)), &event) => {}
+            Ok(event)
+                if !self.net.interest.lets_in(self.speaker_for((id.origin, stream)), &event, &mut self.net.cx) => {}
             Ok(event) => {
                 let reached = (!is_old).then(|| self.deliver_late((id, Some(stream)), &event, None, latest));
                 let mut durable = self.keep_late_for_durable(id, Some(stream), &event, latest, age.total());
                 durable += self.hand_late_to_replays(id, Some(stream), &event, age);
                 if let Some(mut reached) = reached {
                     reached.durable = durable;
-                    self.cx.count_arrival(reached.total());
+                    self.net.cx.count_arrival(reached.total());
                 }
             }
             Err(error) => {
                 let what = format!("event {id}: {error}");
-                self.cx.out.push(Output::Notice(Notice::Unreadable { broker: id.origin, what }));
+                self.net.cx.out.push(Output::Notice(Notice::Unreadable { broker: id.origin, what }));
             }
         }
     }
@@ -392,9 +394,9 @@ impl Broker {
     /// have wanted some of it is told.
     fn tell_gap(&mut self, (origin, stream): Origin, between: [Position; 2], latest: Time) {
         let gap = gap_between(origin, between[0], between[1]);
-        self.cx.counters.gaps += 1;
+        self.net.cx.counters.gaps += 1;
         let concerned = self.clients.subscribed_by(latest);
-        self.cx.out.extend(concerned.into_iter().map(|client| Output::Gap { client, gap }));
+        self.net.cx.out.extend(concerned.into_iter().map(|client| Output::Gap { client, gap }));
         if stream == Stream::Reliable {
             self.tell_replays_of_reliable_gap(gap, latest);
         }

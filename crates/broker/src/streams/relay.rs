@@ -125,19 +125,19 @@ impl Broker {
     pub(super) fn request_relay(&mut self, key: &Key) {
         let Some(replay) = self.streams.replays.replays.get_mut(key) else { return };
         // The margin covers the request's way to the core. Events that it adds are skipped here.
-        let since = replay.reaches_back(self.cx.now) + self.cx.config.publish_wait;
+        let since = replay.reaches_back(self.net.cx.now) + self.net.cx.config.publish_wait;
         let filter = Filter::clone(&replay.filter);
         let Some(relay) = &mut replay.relay else { return };
         let number = FIRST_RELAY_NUMBER + self.streams.relays.requests;
         self.streams.relays.requests += 1;
         self.streams.relays.keys.insert(number, key.clone());
         let previous = std::mem::replace(&mut relay.number, number);
-        (relay.state, relay.active_at) = (State::Requested, self.cx.now);
+        (relay.state, relay.active_at) = (State::Requested, self.net.cx.now);
         (relay.received, relay.acknowledged, relay.downtime) = (0, 0, Duration::ZERO);
         let after = relay.reached.iter().map(|(source, at)| (*source, *at)).collect();
         self.cancel_relay(previous);
-        let request = FeedRequest { feed: self.cx.own_position(number), since, after, filter };
-        self.send_parcel_up(Parcel::Relay(request).to_bytes(Stream::Durable, None));
+        let request = FeedRequest { feed: self.net.cx.own_position(number), since, after, filter };
+        self.net.interest.send_parcel_up(Parcel::Relay(request).to_bytes(Stream::Durable, None), &mut self.net.cx);
         self.check_replay_soon(key);
     }
 
@@ -148,16 +148,16 @@ impl Broker {
 
     fn cancel_relay(&mut self, number: u64) {
         if self.streams.relays.keys.remove(&number).is_some() {
-            let (feed, filter) = (self.cx.own_position(number), Filter::never());
+            let (feed, filter) = (self.net.cx.own_position(number), Filter::never());
             let request = FeedRequest { feed, since: Duration::ZERO, after: Vec::new(), filter };
-            self.send_parcel_up(Parcel::Relay(request).to_bytes(Stream::Durable, None));
+            self.net.interest.send_parcel_up(Parcel::Relay(request).to_bytes(Stream::Durable, None), &mut self.net.cx);
         }
     }
 
     /// Handles a message of a relay.
     pub(super) fn on_relayed(&mut self, feed: Position, number: u64, message: Relayed) {
         let Some(key) = self.streams.relays.keys.get(&feed.number).cloned() else { return };
-        let (now, is_own) = (self.cx.now, feed.incarnation == self.cx.identity.incarnation);
+        let (now, is_own) = (self.net.cx.now, feed.incarnation == self.net.cx.identity.incarnation);
         let Some(window) = self.streams.replays.replays.get(&key).map(|replay| replay.reaches_back(now)) else {
             return;
         };
@@ -178,7 +178,7 @@ impl Broker {
                 }
                 if !relay.delivered_early.remove(&id)
                     && relay.in_window.contains(&id.origin)
-                    && let Ok(event) = Event::from_bytes(event, &self.cx.config.limits)
+                    && let Ok(event) = Event::from_bytes(event, &self.net.cx.config.limits)
                 {
                     self.hand_back(&key, id, &event, (true, age));
                 } else {
@@ -188,12 +188,15 @@ impl Broker {
             }
             Relayed::Missing { until, .. } if Position::from(until) == Position::default() => {
                 let gap = relay.unreachable(until.origin);
-                self.cx.out.push(Output::Gap { client: key.0, gap });
+                self.net.cx.out.push(Output::Gap { client: key.0, gap });
             }
             Relayed::Missing { after, until } => {
                 relay.reached.insert(until.origin, until.into());
-                self.cx.counters.gaps += u64::from(after != Position::default());
-                self.cx.out.push(Output::Gap { client: key.0, gap: gap_between(until.origin, after, until.into()) });
+                self.net.cx.counters.gaps += u64::from(after != Position::default());
+                self.net
+                    .cx
+                    .out
+                    .push(Output::Gap { client: key.0, gap: gap_between(until.origin, after, until.into()) });
             }
             Relayed::Status { is_caught_up } => {
                 relay.is_done |= is_caught_up;
@@ -208,27 +211,29 @@ impl Broker {
         let replay = self.streams.replays.replays.get_mut(key).filter(|replay| replay.window.has_room());
         let Some(relay) = replay.and_then(|replay| replay.relay.as_mut()) else { return };
         if relay.received >= relay.acknowledged + at_least {
-            (relay.acknowledged, relay.active_at) = (relay.received, self.cx.now);
+            (relay.acknowledged, relay.active_at) = (relay.received, self.net.cx.now);
             let (feed, number) = (relay.number, relay.received);
-            let ack = Parcel::RelayTaken { feed: self.cx.own_position(feed), number };
-            self.send_parcel_up(ack.to_bytes(Stream::Durable, None));
+            let ack = Parcel::RelayTaken { feed: self.net.cx.own_position(feed), number };
+            self.net.interest.send_parcel_up(ack.to_bytes(Stream::Durable, None), &mut self.net.cx);
             self.check_replay_soon(key);
         }
     }
 
     /// Applies the timeouts of a relay.
     pub(super) fn check_relay(&mut self, key: &Key) {
-        let has_path = self.has_way_up();
-        let expects_path = self.uplink.as_ref().is_some_and(|uplink| uplink.waits_for_path());
+        let has_path = self.net.interest.has_way_up();
+        let expects_path = self.net.interest.uplink.as_ref().is_some_and(|uplink| uplink.waits_for_path());
         let Some(replay) = self.streams.replays.replays.get(key) else { return };
         let Some(relay) = &replay.relay else { return };
-        let silence = self.cx.now.since(relay.active_at);
+        let silence = self.net.cx.now.since(relay.active_at);
         match relay.state {
             State::Unavailable => {}
             // A full window holds the relay up. The client's next acknowledgement resumes the checks.
             State::Running if relay.is_done || !replay.window.has_room() => {}
             _ if !has_path && !expects_path => self.on_relay_unavailable(key),
-            State::Requested if has_path && silence >= self.cx.config.publish_wait => self.on_relay_unavailable(key),
+            State::Requested if has_path && silence >= self.net.cx.config.publish_wait => {
+                self.on_relay_unavailable(key)
+            }
             State::Running if has_path && silence >= STALL_TIMEOUT => self.request_relay(key),
             State::Requested | State::Running => self.check_replay_soon(key),
         }
@@ -236,12 +241,12 @@ impl Broker {
 
     /// Tells the client which sources it lacks, and delivers the new events that were held back.
     fn on_relay_unavailable(&mut self, key: &Key) {
-        let own = self.cx.identity.id;
-        let path = self.uplink.as_ref().map_or(&[][..], |uplink| uplink.last_path());
+        let own = self.net.cx.identity.id;
+        let path = self.net.interest.uplink.as_ref().map_or(&[][..], |uplink| uplink.last_path());
         // The core broker stands for the sources that are not known here.
         let core = path.last().copied();
         let mut sources: BTreeSet<BrokerId> = self.durable_sources().chain(core).filter(|it| *it != own).collect();
-        let has_parent = self.has_way_up() || self.has_old_parent();
+        let has_parent = self.net.interest.has_way_up() || self.net.interest.has_old_parent();
         let Some(relay) = self.relay(key) else { return };
         relay.state = State::Unavailable;
         let held = std::mem::take(&mut relay.held);
@@ -252,7 +257,7 @@ impl Broker {
                 sources.insert(own);
             }
             let gaps: Vec<Gap> = sources.into_iter().map(|source| relay.unreachable(source)).collect();
-            self.cx.out.extend(gaps.into_iter().map(|gap| Output::Gap { client: key.0, gap }));
+            self.net.cx.out.extend(gaps.into_iter().map(|gap| Output::Gap { client: key.0, gap }));
         }
         self.count_dropped(key, held.dropped);
         for (id, event) in &held.events {
@@ -263,7 +268,7 @@ impl Broker {
     /// Offers the replays at a leaf broker a durable event that passes outside of their relays. Returns the number of
     /// replays that match it.
     pub(crate) fn offer_to_relays(&mut self, id: EventId, event: &Event) -> usize {
-        let (keys, has_path) = (self.streams.replays.wanted.that_want(event), self.has_way_up());
+        let (keys, has_path) = (self.streams.replays.wanted.that_want(event), self.net.interest.has_way_up());
         for key in &keys {
             let Some(relay) = self.relay(key) else { continue };
             match relay.state {
@@ -315,7 +320,7 @@ impl Broker {
     }
 
     pub(super) fn send_relay_status(&mut self, key: &Key, is_caught_up: bool) {
-        let id = self.cx.frame_id();
+        let id = self.net.cx.frame_id();
         self.send_to_feed(key, id, 0, |feed, number| Parcel::RelayStatus { feed, number, is_caught_up });
     }
 

@@ -160,7 +160,7 @@ impl Broker {
             filter,
             (since, after.into_iter().map(source_and_position).collect()),
         );
-        self.await_force(Asker::Client(key.0, request), filter);
+        self.net.interest.await_force(Asker::Client(key.0, request), filter, &self.net.router, &mut self.net.cx);
         self.request_relay(&key);
         self.read_back(&key);
     }
@@ -174,11 +174,16 @@ impl Broker {
         (since, after): (Duration, Vec<(BrokerId, Position)>),
     ) -> Arc<Filter> {
         let filter = Arc::new(filter);
-        let id = self.cx.new_subscription_id();
+        let id = self.net.cx.new_subscription_id();
         let replaced = self.streams.replays.wanted.insert(id, key.clone(), &filter);
         // A leaf's own interest covers its feed. A relay must not go live before the sources know its filter.
         if !target.is_feed() {
-            self.interest_replaced(&[(id, filter.clone())], replaced.as_slice());
+            self.net.interest.interest_replaced(
+                &[(id, filter.clone())],
+                replaced.as_slice(),
+                &mut self.net.router,
+                &mut self.net.cx,
+            );
         }
         let mut sources: BTreeMap<BrokerId, Progress> =
             self.durable_sources().map(|source| (source, Progress::after(Position::default()))).collect();
@@ -187,8 +192,8 @@ impl Broker {
         if let Some((leaf, _)) = target.leaf() {
             sources.remove(&leaf);
         }
-        let relay = self.uplink.is_some().then(|| {
-            let others = sources.extract_if(.., |source, _| *source != self.cx.identity.id);
+        let relay = self.net.interest.uplink.is_some().then(|| {
+            let others = sources.extract_if(.., |source, _| *source != self.net.cx.identity.id);
             let positions = others.map(|(source, progress)| (source, progress.reached));
             Relay::after(positions.filter(|(_, at)| *at != Position::default()).collect())
         });
@@ -197,7 +202,7 @@ impl Broker {
             relay,
             filter: filter.clone(),
             since: since.min(FOREVER),
-            placed: self.cx.now,
+            placed: self.net.cx.now,
             sources,
             window: Window::default(),
             handed: 0,
@@ -213,11 +218,11 @@ impl Broker {
 
     /// The brokers that have published durable events, as far as is known here.
     pub(super) fn durable_sources(&self) -> impl Iterator<Item = BrokerId> {
-        let own = self.streams.sources[self.cx.own(Stream::Durable)].gone.map(|_| self.cx.identity.id);
+        let own = self.streams.sources[self.net.cx.own(Stream::Durable)].gone.map(|_| self.net.cx.identity.id);
         let others = self.streams.readings.keys().filter(|(_, stream)| *stream == Stream::Durable);
         let is_unmet = |source: &BrokerId| !self.streams.readings.contains_key(&(*source, Stream::Durable));
         let others = others.map(|(source, _)| *source).chain(self.remembered_sources().filter(is_unmet));
-        own.into_iter().chain(others.filter(|source| *source != self.cx.identity.id))
+        own.into_iter().chain(others.filter(|source| *source != self.net.cx.identity.id))
     }
 
     /// A source that was not known has durable events.
@@ -245,8 +250,8 @@ impl Broker {
 
     fn is_in_reach(&self, source: BrokerId) -> bool {
         let speaker = self.speaker_for((source, Stream::Durable));
-        if speaker != self.cx.identity.id {
-            return self.router.topology().route(speaker).is_some();
+        if speaker != self.net.cx.identity.id {
+            return self.net.router.topology().route(speaker).is_some();
         }
         // A leaf broker's stream may still have to be offered here.
         source == speaker || self.streams.sources[(source, Stream::Durable)].gone.is_some()
@@ -255,12 +260,12 @@ impl Broker {
     fn ask_back(&mut self, key: &Key, source: BrokerId) {
         let origin = (source, Stream::Durable);
         let speaker = self.speaker_for(origin);
-        let may_ask = self.is_in_reach(source) && self.may_ask(speaker);
+        let may_ask = self.is_in_reach(source) && self.net.interest.may_ask(speaker, &self.net.router, &self.net.cx);
         let replays = &mut self.streams.replays;
         let Some(replay) = replays.replays.get_mut(key).filter(|replay| may_ask && replay.window.has_room()) else {
             return;
         };
-        let (window, is_feed) = (replay.reaches_back(self.cx.now), replay.target.is_feed());
+        let (window, is_feed) = (replay.reaches_back(self.net.cx.now), replay.target.is_feed());
         let filter = replay.filter.clone();
         let needs_barrier = speaker != source && !is_feed && !replay.is_caught_up;
         let idle = |it: &&mut Progress| !it.is_live && it.question.is_none();
@@ -271,17 +276,17 @@ impl Broker {
         let (number, again) = (replays.asked, progress.again.advance());
         progress.barrier = match progress.barrier {
             _ if !needs_barrier => Barrier::Done,
-            Barrier::NotSent => Barrier::Sent(self.cx.now),
+            Barrier::NotSent => Barrier::Sent(self.net.cx.now),
             unchanged => unchanged,
         };
         let after = if progress.barrier == Barrier::Done { progress.reached } else { barrier(number) };
 
-        self.cx.timers.set(Timer::Replay(number), Some(self.cx.now + again));
+        self.net.cx.timers.set(Timer::Replay(number), Some(self.net.cx.now + again));
         // The source measures the window from the question's arrival, which is within `again` if the answer counts.
         // Events that the margin adds are skipped here.
-        let since = if is_feed || source == self.cx.identity.id { window } else { window + again };
-        let question = Position { incarnation: self.cx.identity.incarnation, number };
-        match speaker == self.cx.identity.id {
+        let since = if is_feed || source == self.net.cx.identity.id { window } else { window + again };
+        let question = Position { incarnation: self.net.cx.identity.incarnation, number };
+        match speaker == self.net.cx.identity.id {
             true => self.answer_replay((speaker, origin), question, (after, since), filter),
             false => self.send_parcel(speaker, origin, &Parcel::Replay { question, after, since, filter }),
         }
@@ -305,7 +310,7 @@ impl Broker {
     fn expire_barrier(&mut self, key: &Key, source: BrokerId) {
         let progress = self.streams.replays.replays.get_mut(key).and_then(|replay| replay.sources.get_mut(&source));
         if let Some(progress) = progress
-            && matches!(progress.barrier, Barrier::Sent(at) if self.cx.now.since(at) >= self.cx.config.subscribe_wait)
+            && matches!(progress.barrier, Barrier::Sent(at) if self.net.cx.now.since(at) >= self.net.cx.config.subscribe_wait)
         {
             progress.barrier = Barrier::Done;
             self.tell_unreachable(key, source);
@@ -313,7 +318,7 @@ impl Broker {
     }
 
     fn close_question(&mut self, question: u64) -> Option<(Key, BrokerId)> {
-        self.cx.timers.set(Timer::Replay(question), None);
+        self.net.cx.timers.set(Timer::Replay(question), None);
         let (key, source) = self.streams.replays.questions.remove(&question)?;
         let progress = self.streams.replays.replays.get_mut(&key)?.sources.get_mut(&source)?;
         progress.question = None;
@@ -325,14 +330,14 @@ impl Broker {
         let Position { incarnation, number } = step.question;
         let replays = &mut self.streams.replays;
         let Some((key, source)) =
-            replays.questions.get(&number).filter(|_| incarnation == self.cx.identity.incarnation)
+            replays.questions.get(&number).filter(|_| incarnation == self.net.cx.identity.incarnation)
         else {
             return;
         };
         let (key, source) = (key.clone(), *source);
         let Some(replay) = replays.replays.get_mut(&key) else { return };
         // No wall clock decides what durable subscriptions get.
-        let window = if replay.target.is_feed() { Duration::MAX } else { replay.reaches_back(self.cx.now) };
+        let window = if replay.target.is_feed() { Duration::MAX } else { replay.reaches_back(self.net.cx.now) };
         let Some(progress) = replay.sources.get_mut(&source) else { return };
         if progress.barrier != Barrier::Done {
             if matches!(step.then, Then::More | Then::Live) {
@@ -361,8 +366,8 @@ impl Broker {
                 self.tell_gap_back(&key, before, id);
             } else if step.event.is_empty() {
                 self.send_mark(&key, id, Duration::ZERO);
-            } else if let Ok(event) = Event::from_bytes(step.event, &self.cx.config.limits)
-                && self.lets_in(self.speaker_for((source, Stream::Durable)), &event)
+            } else if let Ok(event) = Event::from_bytes(step.event, &self.net.cx.config.limits)
+                && self.net.interest.lets_in(self.speaker_for((source, Stream::Durable)), &event, &mut self.net.cx)
             {
                 self.hand_back(&key, id, &event, (true, age));
             }
@@ -386,7 +391,7 @@ impl Broker {
                 (progress.is_before_window, progress.is_reported) = (false, false);
             }
             if is_all && !progress.is_live {
-                return self.cx.timers.set(Timer::Replay(question), Some(self.cx.now + progress.again.delay()));
+                return self.net.cx.timers.set(Timer::Replay(question), Some(self.net.cx.now + progress.again.delay()));
             }
             self.close_question(question);
             self.ask_back(key, source);
@@ -401,7 +406,9 @@ impl Broker {
         if replay.sources.iter().any(lags) || replay.relay.as_ref().is_some_and(|relay| !relay.is_done) {
             return;
         }
-        if self.cx.now < replay.placed + self.cx.config.subscribe_wait && self.may_discover_sources() {
+        if self.net.cx.now < replay.placed + self.net.cx.config.subscribe_wait
+            && self.net.interest.may_discover_sources(&self.net.router, &self.net.cx)
+        {
             return self.check_replay_soon(key);
         }
         // Durable subscriptions wait for a source until it is given up.
@@ -417,7 +424,7 @@ impl Broker {
             replay.is_caught_up = true;
         }
         match target {
-            Target::Client => self.cx.out.push(Output::CaughtUp { client: key.0, name: key.1.clone() }),
+            Target::Client => self.net.cx.out.push(Output::CaughtUp { client: key.0, name: key.1.clone() }),
             Target::Feed(leaf, _) => self.send_mark(key, event_id(leaf, Position::default()), Duration::ZERO),
             Target::Relay(..) => self.send_relay_status(key, true),
         }
@@ -425,7 +432,7 @@ impl Broker {
 
     pub(super) fn check_replay_soon(&mut self, key: &Key) {
         self.streams.replays.waiting.insert(key.clone());
-        self.cx.timers.start(Timer::Replays, self.cx.now + CHECK_INTERVAL);
+        self.net.cx.timers.start(Timer::Replays, self.net.cx.now + CHECK_INTERVAL);
     }
 
     /// Checks the replays that have not caught up, because a source may have become unreachable.
@@ -460,13 +467,13 @@ impl Broker {
     pub(super) fn count_dropped(&mut self, key: &Key, events: u64) {
         let Some(replay) = self.streams.replays.replays.get_mut(key) else { return };
         replay.dropped += events;
-        self.cx.counters.lost_overflow += events;
+        self.net.cx.counters.lost_overflow += events;
         self.check_replay_soon(key);
     }
 
     fn report_replay_drops(&mut self, client: ClientId, events: u64) {
         if events > 0 && !self.is_backfill(client) {
-            self.cx.emit(OutputExt::Dropped { client, events });
+            self.net.cx.emit(OutputExt::Dropped { client, events });
         }
     }
 
@@ -536,9 +543,16 @@ impl Broker {
             });
         }
         let at = replay.hand(key, event.len());
-        self.cx.counters.delivered += 1;
+        self.net.cx.counters.delivered += 1;
         let delivery = Delivery { id, event, subscriptions: [key.1.clone()].into() };
-        self.cx.out.push(Output::DeliverDurably { client: key.0, at, delivery, durable, age: age.total(), tries: 0 });
+        self.net.cx.out.push(Output::DeliverDurably {
+            client: key.0,
+            at,
+            delivery,
+            durable,
+            age: age.total(),
+            tries: 0,
+        });
     }
 
     /// Sends the next numbered message of a feed or relay. Does nothing for the replay of a client.
@@ -552,7 +566,7 @@ impl Broker {
         let Some(replay) = self.streams.replays.replays.get_mut(key) else { return };
         let Some((leaf, feed)) = replay.target.leaf() else { return };
         let parcel = parcel(feed, replay.hand(key, bytes).number);
-        self.send_down(leaf, id, parcel.to_bytes(Stream::Durable, Some(leaf)));
+        self.net.interest.leaves.send_down(leaf, id, parcel.to_bytes(Stream::Durable, Some(leaf)), &mut self.net.cx);
     }
 
     /// Sends a leaf a message without an event: a position to continue after, or one of the [marks](crate::envelope) at 0.0.
@@ -597,7 +611,7 @@ impl Broker {
         let replays = self.streams.replays.replays.iter();
         let concerned = replays.filter(|(_, replay)| replay.target == Target::Client && replay.placed <= latest);
         let clients: BTreeSet<ClientId> = concerned.map(|((client, _), _)| *client).collect();
-        self.cx.out.extend(clients.iter().map(|&client| Output::Gap { client, gap }));
+        self.net.cx.out.extend(clients.iter().map(|&client| Output::Gap { client, gap }));
         !clients.is_empty()
     }
 
@@ -617,7 +631,7 @@ impl Broker {
         let (reached, nowhere) = (progress.reached, Position::default());
         match replay.target {
             Target::Client => {
-                self.cx.out.push(Output::Gap { client: key.0, gap: Gap::unreachable(event_id(source, reached)) });
+                self.net.cx.out.push(Output::Gap { client: key.0, gap: Gap::unreachable(event_id(source, reached)) });
             }
             // A leaf of release 0.1.1 would misread the mark for a source of which it has no position.
             Target::Feed(..) if reached == nowhere => return false,
@@ -636,8 +650,8 @@ impl Broker {
             return self.send_to_feed(key, until, 0, |feed, number| Parcel::Missing { feed, number, after });
         }
         // A time window that merely starts before retention is not a loss for the operator.
-        self.cx.counters.gaps += u64::from(after != Position::default());
-        self.cx.out.push(Output::Gap { client: key.0, gap: gap_between(until.origin, after, until.into()) });
+        self.net.cx.counters.gaps += u64::from(after != Position::default());
+        self.net.cx.out.push(Output::Gap { client: key.0, gap: gap_between(until.origin, after, until.into()) });
     }
 
     /// The client has dealt with what it got up to a position, and has room for more. False if there is no such subscription.
@@ -654,7 +668,7 @@ impl Broker {
         let removed = self.streams.replays.wanted.remove(key);
         let Some(replay) = self.streams.replays.replays.remove(key) else { return false };
         if !replay.target.is_feed() {
-            self.interest_replaced(&[], removed.as_slice());
+            self.net.interest.interest_replaced(&[], removed.as_slice(), &mut self.net.router, &mut self.net.cx);
         }
         self.discard_replay(key, replay);
         true
@@ -668,7 +682,7 @@ impl Broker {
         }
         for question in replay.sources.into_values().filter_map(|progress| progress.question) {
             self.streams.replays.questions.remove(&question);
-            self.cx.timers.set(Timer::Replay(question), None);
+            self.net.cx.timers.set(Timer::Replay(question), None);
         }
     }
 

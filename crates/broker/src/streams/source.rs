@@ -225,34 +225,34 @@ impl Source {
 impl Broker {
     /// Whether events are kept for readers: then nothing of the scope that they need is given up.
     pub(crate) fn keeps_stream(&self) -> bool {
-        let [reliable, durable] = Stream::ALL.map(|stream| &self.streams.sources[self.cx.own(stream)]);
+        let [reliable, durable] = Stream::ALL.map(|stream| &self.streams.sources[self.net.cx.own(stream)]);
         !reliable.events.is_empty() || durable.gone.is_some()
     }
 
     /// The position up to which a broker has all durable events of this one that it wants, if it reads them live.
     /// That is the highest possible position if it lacks nothing.
     pub(crate) fn progress_of(&self, broker: BrokerId) -> Option<Position> {
-        let source = &self.streams.sources[self.cx.own(Stream::Durable)];
+        let source = &self.streams.sources[self.net.cx.own(Stream::Durable)];
         let reader = source.readers.get(&broker).filter(|reader| reader.standing == Standing::Live)?;
-        self.router.topology().route(broker)?;
+        self.net.router.topology().route(broker)?;
         Some(if reader.is_due() { reader.taken } else { Position { incarnation: u64::MAX, number: u64::MAX } })
     }
 
     /// Whether a known reader may still need durable events of this broker at or before a position. A reader is known
     /// until it has been unreachable for [`Config::grace`](crate::Config).
     pub(crate) fn has_reader_before(&self, upto: Position) -> bool {
-        let source = &self.streams.sources[self.cx.own(Stream::Durable)];
+        let source = &self.streams.sources[self.net.cx.own(Stream::Durable)];
         let upto = upto.min(source.head());
-        if self.uplink.is_some() {
+        if self.net.interest.uplink.is_some() {
             let (needed, expires) = source.backlog;
-            return source.sent_up < upto || (needed < upto && self.cx.now < expires);
+            return source.sent_up < upto || (needed < upto && self.net.cx.now < expires);
         }
         source.readers.values().any(|reader| reader.is_due() && reader.taken < upto)
     }
 
     /// Makes room for a reliable event by forgetting what all readers in reach have taken. False if that is not enough.
     pub(crate) fn make_room(&mut self, event: &Event) -> bool {
-        let (own, most) = (self.cx.own(Stream::Reliable), self.cx.config.stream_bytes);
+        let (own, most) = (self.net.cx.own(Stream::Reliable), self.net.cx.config.stream_bytes);
         while self.streams.sources[own].bytes + event.as_bytes().len() > most {
             let source = &self.streams.sources[own];
             let Some(oldest) = source.events.front().map(|kept| kept.at) else { return true };
@@ -271,15 +271,15 @@ impl Broker {
     /// Readers have been waited for long enough: all that is kept may go for what comes. So one that never takes anything
     /// holds publishers up once, not with each event.
     pub(crate) fn stop_waiting_for_readers(&mut self) {
-        let own = self.cx.own(Stream::Reliable);
+        let own = self.net.cx.own(Stream::Reliable);
         let source = &mut self.streams.sources[own];
         source.taken = source.head();
     }
 
     /// Up to where all readers in reach have taken what is for them of the reliable events.
     fn taken_by_all(&self) -> Position {
-        let source = &self.streams.sources[self.cx.own(Stream::Reliable)];
-        let in_reach = source.readers.iter().filter(|(broker, _)| self.router.topology().route(**broker).is_some());
+        let source = &self.streams.sources[self.net.cx.own(Stream::Reliable)];
+        let in_reach = source.readers.iter().filter(|(broker, _)| self.net.router.topology().route(**broker).is_some());
         let taken = in_reach.map(|(_, reader)| if reader.is_due() { reader.taken } else { source.head() });
         taken.min().unwrap_or(source.head())
     }
@@ -287,12 +287,12 @@ impl Broker {
     /// Keeps an event that has just been published, whatever must go for it, and sends it to the live readers that want
     /// it. To brokers that do not know streams it goes as any event. Says to how many it went.
     pub(crate) fn publish_in_stream(&mut self, stream: Stream, id: EventId, event: &Event) -> usize {
-        let own = self.cx.own(stream);
+        let own = self.net.cx.own(stream);
         if self.streams.sources[own].gone.is_none() {
             self.begin_stream(stream);
         }
         self.keep(own, id, event);
-        match self.uplink {
+        match self.net.interest.uplink {
             Some(_) => self.send_stream_up(stream),
             None => self.send_live(own, id, event),
         }
@@ -300,9 +300,9 @@ impl Broker {
 
     /// Keeps an event of a stream for those who will ask for it.
     pub(super) fn keep(&mut self, origin: Origin, id: EventId, event: &Event) {
-        let (published, bytes) = (self.cx.running(), event.as_bytes().len());
+        let (published, bytes) = (self.net.cx.running(), event.as_bytes().len());
         let source = &mut self.streams.sources[origin];
-        let most = if source.life.is_some() { OF_A_LEAF } else { self.cx.config.stream_bytes };
+        let most = if source.life.is_some() { OF_A_LEAF } else { self.net.cx.config.stream_bytes };
         while source.bytes + bytes > most && !source.events.is_empty() {
             source.forget_oldest();
         }
@@ -312,36 +312,36 @@ impl Broker {
         let source = &mut self.streams.sources[origin];
         source.bytes += bytes;
         // A durable event has had its own memory since it was to be stored.
-        let has_own = origin == (self.cx.identity.id, Stream::Durable);
+        let has_own = origin == (self.net.cx.identity.id, Stream::Durable);
         let event = if has_own { event.clone() } else { event.unshared() };
         let delay = source.delay_of(id.into());
         source.events.push_back(Kept { at: id.into(), published, delay, event });
-        self.cx.timers.start(Timer::Keep(origin), self.cx.now + self.cx.config.stream_age / 2);
+        self.net.cx.timers.start(Timer::Keep(origin), self.net.cx.now + self.net.cx.config.stream_age / 2);
     }
 
     /// The first event of the own stream is published: others are invited.
     fn begin_stream(&mut self, stream: Stream) {
-        let own = self.cx.own(stream);
-        let beginning = Position { incarnation: self.cx.identity.incarnation, number: 0 };
-        self.streams.sources[own].gone = Some((beginning, self.cx.running()));
+        let own = self.net.cx.own(stream);
+        let beginning = Position { incarnation: self.net.cx.identity.incarnation, number: 0 };
+        self.streams.sources[own].gone = Some((beginning, self.net.cx.running()));
         self.invite_all(own);
     }
 
     pub(super) fn invite_all(&mut self, origin: Origin) {
-        let others: Vec<BrokerId> = self.router.topology().reachable().collect();
+        let others: Vec<BrokerId> = self.net.router.topology().reachable().collect();
         others.into_iter().for_each(|broker| self.invite_to(origin, broker));
     }
 
     /// Readers that have not said whether they want an event like this one get nothing live until they have.
     fn leave_the_silent_behind(&mut self, origin: Origin, event: &Event) {
-        let silent: Vec<BrokerId> = match self.is_told_of(event) {
+        let silent: Vec<BrokerId> = match self.net.interest.is_told_of(event, &self.net.router, &self.net.cx) {
             false => self.streams.sources[origin].readers.keys().copied().collect(),
-            true => self.interests.silent().collect(),
+            true => self.net.interest.silent().collect(),
         };
-        for broker in silent.into_iter().filter(|broker| *broker != self.cx.identity.id) {
+        for broker in silent.into_iter().filter(|broker| *broker != self.net.cx.identity.id) {
             if let Some(reader) = self.streams.sources[origin].readers.get_mut(&broker) {
                 reader.leave_behind();
-                self.streams.reminders.start((broker, origin), self.cx.now + INITIAL_RETRY_DELAY);
+                self.streams.reminders.start((broker, origin), self.net.cx.now + INITIAL_RETRY_DELAY);
             }
         }
     }
@@ -349,15 +349,15 @@ impl Broker {
     /// Sends an event of a stream to the live readers that want it, and says how many want it.
     pub(super) fn send_live(&mut self, origin: Origin, id: EventId, event: &Event) -> usize {
         self.leave_the_silent_behind(origin, event);
-        let wanted = self.interests.interested(event).iter().map(|owner| BrokerId(owner.0));
+        let wanted = self.net.interest.interested(event).iter().map(|owner| BrokerId(owner.0));
         let mut wanted: SmallVec<[BrokerId; 4]> = wanted.collect();
-        if origin.0 != self.cx.identity.id {
-            wanted.push(self.cx.identity.id);
+        if origin.0 != self.net.cx.identity.id {
+            wanted.push(self.net.cx.identity.id);
         }
         let mut plain = SmallVec::new();
         for &broker in &wanted {
             let Some(reader) = self.streams.sources[origin].readers.get_mut(&broker) else {
-                if !self.router.reads_streams(broker, &self.cx) {
+                if !self.net.router.reads_streams(broker, &self.net.cx) {
                     plain.push(broker);
                 }
                 continue;
@@ -370,11 +370,11 @@ impl Broker {
                 }
                 let parcel = Parcel::Live { previous, event: event.as_bytes().clone() };
                 self.send_to_one(broker, id, origin, &parcel);
-                self.streams.reminders.start((broker, origin), self.cx.now + INITIAL_RETRY_DELAY);
+                self.streams.reminders.start((broker, origin), self.net.cx.now + INITIAL_RETRY_DELAY);
             }
         }
         if !plain.is_empty() {
-            self.router.send_to(plain, id, event.as_bytes().clone(), &mut self.cx);
+            self.net.router.send_to(plain, id, event.as_bytes().clone(), &mut self.net.cx);
         }
         wanted.len()
     }
@@ -387,12 +387,13 @@ impl Broker {
 
     pub(super) fn invite_to(&mut self, origin: Origin, broker: BrokerId) {
         let has_begun = self.streams.sources[origin].gone.is_some();
-        let is_known = broker == self.cx.identity.id || self.is_known_what_wants(broker);
-        if !has_begun || !is_known || !self.router.reads_streams(broker, &self.cx) {
+        let is_known =
+            broker == self.net.cx.identity.id || self.net.interest.is_known_what_wants(broker, &self.net.router);
+        if !has_begun || !is_known || !self.net.router.reads_streams(broker, &self.net.cx) {
             return;
         }
         let source = &mut self.streams.sources[origin];
-        let incarnation = source.life.unwrap_or(self.cx.identity.incarnation);
+        let incarnation = source.life.unwrap_or(self.net.cx.identity.incarnation);
         if !source.readers.contains_key(&broker) {
             source.invited += 1;
             source.readers.insert(broker, Reader::new(Position { incarnation, number: source.invited }));
@@ -416,8 +417,8 @@ impl Broker {
         let origins: SmallVec<[Origin; 2]> = self.streams.sources.origins().collect();
         for origin in origins {
             self.forget_readers_of(origin);
-            if origin.0 != self.cx.identity.id {
-                self.invite_to(origin, self.cx.identity.id);
+            if origin.0 != self.net.cx.identity.id {
+                self.invite_to(origin, self.net.cx.identity.id);
             }
         }
     }
@@ -430,7 +431,7 @@ impl Broker {
 
     /// Repeats what readers have not taken or not answered, if it is time.
     pub(crate) fn remind_readers(&mut self) {
-        while let Some((broker, origin)) = self.streams.reminders.pop(self.cx.now) {
+        while let Some((broker, origin)) = self.streams.reminders.pop(self.net.cx.now) {
             self.on_reminder_due(broker, origin);
         }
     }
@@ -441,7 +442,7 @@ impl Broker {
         if reader.standing == Standing::Live && reader.taken > reader.reminded {
             reader.reminded = reader.taken;
             reader.again = Backoff::INITIAL;
-            self.streams.reminders.start((broker, origin), self.cx.now + INITIAL_RETRY_DELAY);
+            self.streams.reminders.start((broker, origin), self.net.cx.now + INITIAL_RETRY_DELAY);
         } else {
             self.remind(origin, broker);
         }
@@ -459,7 +460,7 @@ impl Broker {
             Standing::Live => step(Then::On),
         };
         let again = reader.again.advance();
-        self.streams.reminders.set((broker, origin), Some(self.cx.now + again));
+        self.streams.reminders.set((broker, origin), Some(self.net.cx.now + again));
         self.send_parcel(broker, origin, &parcel);
     }
 
@@ -474,13 +475,13 @@ impl Broker {
     /// Half the time that events are kept is over: what is older than that time is forgotten.
     pub(crate) fn on_keep_due(&mut self, origin: Origin) {
         self.tell_the_quiet(origin);
-        let (age, now) = (self.cx.config.stream_age, self.cx.running());
+        let (age, now) = (self.net.cx.config.stream_age, self.net.cx.running());
         let source = &mut self.streams.sources[origin];
         while source.events.front().is_some_and(|kept| now.since(kept.published) >= age) {
             source.forget_oldest();
         }
         if !source.events.is_empty() {
-            self.cx.timers.set(Timer::Keep(origin), Some(self.cx.now + age / 2));
+            self.net.cx.timers.set(Timer::Keep(origin), Some(self.net.cx.now + age / 2));
         }
     }
 
@@ -497,7 +498,7 @@ impl Broker {
             let (question, previous) = (reader.question, reader.sent);
             reader.sent(upto, 0);
             let step = Step { question, previous, at: upto, age: Duration::ZERO, then: Then::On, event: Bytes::new() };
-            self.streams.reminders.start((broker, origin), self.cx.now + INITIAL_RETRY_DELAY);
+            self.streams.reminders.start((broker, origin), self.net.cx.now + INITIAL_RETRY_DELAY);
             self.send_parcel(broker, origin, &Parcel::Step(step));
         }
     }

@@ -12,21 +12,21 @@ use crate::{Gap, Output, Position};
 impl Broker {
     /// Starts the timeout after which a stream's source counts as given up, unless it is reachable by then.
     pub(super) fn watch_source(&mut self, origin: Origin) {
-        let is_watched = self.uplink.is_none() && origin.0 != self.cx.identity.id;
+        let is_watched = self.net.interest.uplink.is_none() && origin.0 != self.net.cx.identity.id;
         let Some(reading) = self.streams.readings.get(&origin).filter(|_| is_watched) else { return };
         // Durable events survive maintenance, and leaf brokers are expected to be offline at times.
         let is_volatile = origin.1 == Stream::Reliable && reading.speaker() == Some(origin.0);
-        let timeout = if is_volatile { self.cx.config.grace } else { self.cx.config.stream_age };
-        self.cx.timers.set(Timer::GiveUp(origin), Some(self.cx.now + timeout));
+        let timeout = if is_volatile { self.net.cx.config.grace } else { self.net.cx.config.stream_age };
+        self.net.cx.timers.set(Timer::GiveUp(origin), Some(self.net.cx.now + timeout));
     }
 
     /// Whether some broker can answer for a stream.
     fn is_source_reachable(&self, origin: Origin) -> bool {
         let Some(reading) = self.streams.readings.get(&origin) else { return false };
-        let topology = self.router.topology();
+        let topology = self.net.router.topology();
         match reading.speaker() {
             None => false,
-            Some(speaker) if speaker == self.cx.identity.id => self.streams.sources[origin].gone.is_some(),
+            Some(speaker) if speaker == self.net.cx.identity.id => self.streams.sources[origin].gone.is_some(),
             Some(speaker) if speaker != origin.0 => topology.route(speaker).is_some(),
             // A source that has restarted without its log sends no new invitation.
             Some(source) => {
@@ -50,17 +50,17 @@ impl Broker {
             return;
         }
         let gap = Gap::unreachable(event_id(origin.0, reached));
-        let clients = if is_from_log { Vec::new() } else { self.clients.subscribed_by(self.cx.now) };
+        let clients = if is_from_log { Vec::new() } else { self.clients.subscribed_by(self.net.cx.now) };
         let mut is_reported = !clients.is_empty();
-        self.cx.out.extend(clients.into_iter().map(|client| Output::Gap { client, gap }));
+        self.net.cx.out.extend(clients.into_iter().map(|client| Output::Gap { client, gap }));
         is_reported |= match origin.1 {
             Stream::Durable => self.tell_replays_of_unreachable(origin.0, reached),
-            Stream::Reliable => !is_from_log && self.tell_replays_of_reliable_gap(gap, self.cx.now),
+            Stream::Reliable => !is_from_log && self.tell_replays_of_reliable_gap(gap, self.net.cx.now),
         };
         if !(is_from_log && self.log_history().was_unreachable(gap.after)) {
             is_reported |= self.keep_gap_and_positions(gap);
         }
-        self.cx.counters.gaps += u64::from(is_reported);
+        self.net.cx.counters.gaps += u64::from(is_reported);
     }
 
     /// Stores a gap for the durable subscriptions, and the current positions so that a restart does not repeat it.

@@ -41,27 +41,27 @@ impl Broker {
         from: Option<LinkId>,
         latest: Time,
     ) -> Reached {
-        self.interests.observe(event);
-        let from = from.or_else(|| self.link_to_source(id.origin));
-        let before = self.cx.out.len();
-        let mut leaves = self.clients.deliver(id, event, latest, &mut self.cx.out);
-        let mut reached = Reached { clients: self.cx.out.len() - before, ..Reached::default() };
-        self.cx.counters.delivered += reached.clients as u64;
+        self.net.interest.observe(event);
+        let from = from.or_else(|| self.net.interest.leaves.link_to_source(id.origin));
+        let before = self.net.cx.out.len();
+        let mut leaves = self.clients.deliver(id, event, latest, &mut self.net.cx.out);
+        let mut reached = Reached { clients: self.net.cx.out.len() - before, ..Reached::default() };
+        self.net.cx.counters.delivered += reached.clients as u64;
         if leaves.is_empty() {
             return reached;
         }
         // What a leaf wanted that is gone may still be there.
-        leaves.retain(|&link| Some(link) != from && self.leaves.has_link(link));
-        self.cx.counters.forwarded += leaves.len() as u64;
+        leaves.retain(|&link| Some(link) != from && self.net.interest.leaves.has_link(link));
+        self.net.cx.counters.forwarded += leaves.len() as u64;
         for link in leaves {
-            let Some(leaf) = self.leaves.count_event_sent(link) else { continue };
+            let Some(leaf) = self.net.interest.leaves.count_event_sent(link) else { continue };
             reached.leaves.add(leaf.0);
             let event = match stream {
-                Some(Stream::Durable) if self.leaves.that_asks(link).is_some() => as_durable(event),
+                Some(Stream::Durable) if self.net.interest.leaves.that_asks(link).is_some() => as_durable(event),
                 _ => event.as_bytes().clone(),
             };
             let frame = EventFrame { hop_limit: 0, destinations: smallvec![leaf], id, event };
-            self.cx.out.push(Output::Forward { link, frame });
+            self.net.cx.out.push(Output::Forward { link, frame });
         }
         reached
     }

@@ -175,7 +175,7 @@ impl Broker {
             weight,
         });
         if client.publishes_anything {
-            self.retire_anything();
+            self.net.interest.retire_anything(&mut self.net.cx);
         }
         true
     }
@@ -197,15 +197,15 @@ impl Broker {
                 self.clients.leaving.pop_front();
             }
         }
-        self.interest_replaced(&[], &subscriptions);
+        self.net.interest.interest_replaced(&[], &subscriptions, &mut self.net.router, &mut self.net.cx);
         for (number, filter) in advertisements {
-            self.retire_advertisement(number, filter.conjunctions());
+            self.net.interest.retire_advertisement(number, filter.conjunctions(), &mut self.net.cx);
         }
     }
 
     /// A client is known from its first command at the latest.
     pub(crate) fn admit_client(&mut self, client: ClientId) -> Result<(), Refusal> {
-        let limit = self.cx.config.clients;
+        let limit = self.net.cx.config.clients;
         if !self.clients.clients.contains_key(&client) && self.clients.count() >= limit {
             return Err(Refusal::Limit { what: "clients of this broker".into(), limit: limit as u64 });
         }
@@ -223,7 +223,7 @@ impl Broker {
         let names = client.names() + usize::from(replaced.is_none());
         let [weight, of_all] = [client.weight, self.clients.weight].map(|weight| weight + more - less);
         for (what, found, limit) in [
-            ("subscriptions and advertisements of one client", names, self.cx.config.names_per_client),
+            ("subscriptions and advertisements of one client", names, self.net.cx.config.names_per_client),
             ("bytes of one client's long filters", weight, LONG),
             ("bytes of all clients' long filters", of_all, LONG_OF_ALL),
         ] {
@@ -239,13 +239,13 @@ impl Broker {
         let replaced = self.clients.clients[&id].subscriptions.get(&name, &self.clients.subscribers);
         let replaced = replaced.map(|place| self.clients.subscribers[place].filter.clone());
         if let Err(refusal) = self.admit_filter(id, &filter, replaced.as_ref()) {
-            return self.cx.refuse(id, request, refusal);
+            return self.net.cx.refuse(id, request, refusal);
         }
         let filter = Arc::new(filter);
-        let roots = self.clients.insert_subscription(id, &name, &filter, self.cx.now, &mut self.interests);
-        self.clients_interest_changed(&roots);
-        self.ask_again_if_partial();
-        self.await_force(Asker::Client(id, request), filter);
+        let roots = self.clients.insert_subscription(id, &name, &filter, self.net.cx.now, &mut self.net.interest);
+        self.net.interest.clients_interest_changed(&roots, &mut self.net.router, &mut self.net.cx);
+        self.net.interest.ask_again_if_partial(&mut self.net.cx);
+        self.net.interest.await_force(Asker::Client(id, request), filter, &self.net.router, &mut self.net.cx);
     }
 
     /// Removes a plain subscription. Returns false if the client has none of that name.
@@ -256,42 +256,42 @@ impl Broker {
         };
         let removed = self.clients.subscribers.remove(place);
         self.clients.weigh(id, 0, weight_of(&removed.1));
-        self.interest_replaced(&[], &[removed]);
+        self.net.interest.interest_replaced(&[], &[removed], &mut self.net.router, &mut self.net.cx);
         true
     }
 
     pub(crate) fn on_advertise(&mut self, id: ClientId, request: RequestId, name: Arc<str>, filter: Filter) {
         let replaced = self.clients.clients[&id].advertisements.get(&name).map(|(_, filter)| Arc::clone(filter));
         if let Err(refusal) = self.admit_filter(id, &filter, replaced.as_deref()) {
-            return self.cx.refuse(id, request, refusal);
+            return self.net.cx.refuse(id, request, refusal);
         }
-        self.cx.ids.last_filter += 1;
-        let (number, filter) = (self.cx.ids.last_filter, Arc::new(filter));
+        self.net.cx.ids.last_filter += 1;
+        let (number, filter) = (self.net.cx.ids.last_filter, Arc::new(filter));
         let client = self.clients.clients.entry(id).or_default();
         let replaced = client.advertisements.insert(name, (number, filter.clone()));
         let published_anything = std::mem::take(&mut client.publishes_anything);
-        self.widen_scope(number, filter.conjunctions());
+        self.net.interest.widen_scope(number, filter.conjunctions(), &mut self.net.router, &mut self.net.cx);
         if let Some((replaced, filter)) = replaced {
-            self.retire_advertisement(replaced, filter.conjunctions());
+            self.net.interest.retire_advertisement(replaced, filter.conjunctions(), &mut self.net.cx);
         }
         if published_anything {
-            self.retire_anything();
+            self.net.interest.retire_anything(&mut self.net.cx);
         }
-        self.await_view(Asker::Client(id, request));
+        self.net.interest.await_view(Asker::Client(id, request), &self.net.router, &mut self.net.cx);
     }
 
     pub(crate) fn on_unadvertise(&mut self, id: ClientId, request: RequestId, name: Arc<str>) {
         let advertisements = self.clients.clients.get_mut(&id).map(|client| &mut client.advertisements);
         let Some((number, filter)) = advertisements.and_then(|advertisements| advertisements.remove(&name)) else {
-            return self.cx.refuse(id, request, Refusal::UnknownName { name });
+            return self.net.cx.refuse(id, request, Refusal::UnknownName { name });
         };
         self.clients.weigh(id, 0, weight_of(&filter));
         if self.clients.clients[&id].has_published {
-            self.retire_advertisement(number, filter.conjunctions());
+            self.net.interest.retire_advertisement(number, filter.conjunctions(), &mut self.net.cx);
         } else {
-            self.drop_advertisement(number, filter.conjunctions());
+            self.net.interest.drop_advertisement(number, filter.conjunctions(), &mut self.net.router, &mut self.net.cx);
         }
-        self.cx.out.push(Output::Reply { client: id, request, reply: Reply::Withdrawn });
+        self.net.cx.out.push(Output::Reply { client: id, request, reply: Reply::Withdrawn });
     }
 
     /// Whether a client may publish this event; if so the scope allows for it from now on.
@@ -307,7 +307,7 @@ impl Broker {
         client.has_published = true;
         if client.advertisements.is_empty() && !client.publishes_anything {
             client.publishes_anything = true;
-            self.widen_scope_to_anything();
+            self.net.interest.widen_scope_to_anything(&mut self.net.router, &mut self.net.cx);
         }
         Ok(())
     }
@@ -322,7 +322,7 @@ impl Broker {
         let constraints = conjunctions.iter().flat_map(|conjunction| conjunction.constraints().iter().take(8));
         constraints.for_each(|constraint| prefetch_all(std::slice::from_ref(constraint.test())));
         self.clients.subscribers.expect(&filters);
-        self.interests.expect(&conjunctions);
+        self.net.interest.expect(&conjunctions);
     }
 }
 

@@ -4,8 +4,11 @@
 //! the leaf, here or elsewhere, ends an earlier one.
 
 use super::Leaf;
-use crate::broker::Broker;
+use super::Leaves;
+use crate::context::Context;
+use crate::interest::Interests;
 use crate::interest::sync::receiver::{FilterSet, Received};
+use crate::routing::Router;
 use crate::routing::accepts_authenticated;
 use crate::routing::{LinkCounts, ScopeView, not_begun};
 use crate::{
@@ -15,17 +18,17 @@ use crate::{
 /// Messages to another core broker that may wait before no more leaves are taken leave of there.
 const MAX_DETACHES: usize = 64;
 
-impl Broker {
+impl Leaves {
     /// A leaf has dialled; it is taken in when it asks for it.
-    pub(crate) fn on_leaf_up(&mut self, link: LinkId, neighbour: Neighbour) {
-        let limit = self.cx.config.leaves;
-        let reason = if neighbour.broker == self.cx.identity.id {
+    pub(crate) fn on_leaf_up(&mut self, link: LinkId, neighbour: Neighbour, cx: &mut Context) {
+        let limit = cx.config.leaves;
+        let reason = if neighbour.broker == cx.identity.id {
             CloseReason::Oneself
         } else if BrokerId::of_peer(&neighbour.peer_id) != neighbour.broker {
             CloseReason::Violation("the broker id is not the hash of the peer id".into())
         } else if !accepts_authenticated(neighbour.incarnation) {
             CloseReason::Violation(not_begun(neighbour.incarnation))
-        } else if self.leaves.by_link.len() >= limit {
+        } else if self.by_link.len() >= limit {
             CloseReason::Full { limit: limit as u64 }
         } else {
             let leaf = Leaf {
@@ -44,15 +47,15 @@ impl Broker {
                 quenched: None,
                 counts: LinkCounts::default(),
             };
-            self.leaves.by_link.insert(link, leaf);
+            self.by_link.insert(link, leaf);
             return;
         };
-        self.cx.out.push(Output::CloseLink { link, reason });
+        cx.out.push(Output::CloseLink { link, reason });
     }
 
     /// Counts a message from a leaf, and checks that the leaf attaches first and only once.
     pub(crate) fn check_leaf_message(&mut self, link: LinkId, message: &LeafMessage) -> Result<(), CloseReason> {
-        let Some(leaf) = self.leaves.by_link.get_mut(&link) else { return Ok(()) };
+        let Some(leaf) = self.by_link.get_mut(&link) else { return Ok(()) };
         leaf.counts.control_received += 1;
         if leaf.epoch.is_some() == matches!(message, LeafMessage::Attach(_)) {
             return Err(CloseReason::Violation("the leaf sent a message before it attached, or attached twice".into()));
@@ -60,9 +63,27 @@ impl Broker {
         Ok(())
     }
 
+    /// Whether what is attached by a link is an earlier attachment than the one given.
+    fn is_earlier(&self, link: LinkId, incarnation: u64, epoch: u64) -> bool {
+        let attachment = |leaf: &Leaf| Some((leaf.incarnation, leaf.epoch?));
+        self.by_link.get(&link).and_then(attachment).is_some_and(|held| held < (incarnation, epoch))
+    }
+
+    /// The link of an attachment that a leaf's move has superseded.
+    pub(crate) fn superseded_link(&self, detach: &Detach) -> Option<LinkId> {
+        self.to(detach.leaf).filter(|link| self.is_earlier(*link, detach.incarnation, detach.epoch))
+    }
+}
+
+impl Interests {
     /// Checks whether a leaf may attach. Returns the link of its earlier attachment, which the caller must close first.
-    pub(crate) fn check_attach(&self, link: LinkId, attach: &Attach) -> Result<Option<LinkId>, CloseReason> {
-        let path = self.live_path();
+    pub(crate) fn check_attach(
+        &self,
+        link: LinkId,
+        attach: &Attach,
+        cx: &Context,
+    ) -> Result<Option<LinkId>, CloseReason> {
+        let path = self.live_path(cx);
         let Some(leaf) = self.leaves.by_link.get(&link) else { return Ok(None) };
         match self.leaves.to(leaf.id) {
             _ if attach.previous.len() > MAX_PATH => {
@@ -71,69 +92,58 @@ impl Broker {
             _ if path.is_empty() => Err(CloseReason::NoPath),
             _ if path.contains(&leaf.id) => Err(CloseReason::Cycle),
             _ if path.len() >= MAX_PATH => Err(CloseReason::Full { limit: MAX_PATH as u64 }),
-            Some(held) if !self.is_earlier(held, leaf.incarnation, attach.epoch) => Err(CloseReason::Moved),
+            Some(held) if !self.leaves.is_earlier(held, leaf.incarnation, attach.epoch) => Err(CloseReason::Moved),
             earlier => Ok(earlier),
         }
     }
 
     /// Attaches a leaf. Returns the notice for its previous parent, if that was another broker.
-    pub(crate) fn attach_leaf(&mut self, link: LinkId, attach: Attach) -> Option<Detach> {
+    pub(crate) fn attach_leaf(&mut self, link: LinkId, attach: Attach, cx: &mut Context) -> Option<Detach> {
         let leaf = self.leaves.by_link.get_mut(&link)?;
         (leaf.epoch, leaf.table) = (Some(attach.epoch), attach.table as usize);
         leaf.only_here = attach.previous.is_empty();
         let detach =
             Detach { leaf: leaf.id, incarnation: leaf.incarnation, epoch: attach.epoch, path: attach.previous };
         self.leaves.attached.insert(detach.leaf, link);
-        self.send_to_leaf(link, LeafMessage::Path(self.live_path()));
-        detach.path.first().is_some_and(|&old| old != self.cx.identity.id).then_some(detach)
+        self.leaves.send_to_leaf(link, LeafMessage::Path(self.live_path(cx)), cx);
+        detach.path.first().is_some_and(|&old| old != cx.identity.id).then_some(detach)
     }
 
     /// The own path to the core, oneself first; empty if there is none.
-    fn live_path(&self) -> Vec<BrokerId> {
+    fn live_path(&self, cx: &Context) -> Vec<BrokerId> {
         match &self.uplink {
-            None => vec![self.cx.identity.id],
+            None => vec![cx.identity.id],
             Some(uplink) if uplink.path().is_empty() => Vec::new(),
-            Some(uplink) => [&[self.cx.identity.id], uplink.path()].concat(),
+            Some(uplink) => [&[cx.identity.id], uplink.path()].concat(),
         }
     }
 
     /// The own path has changed: all leaves are told.
-    pub(crate) fn tell_path(&mut self) {
-        let path = self.live_path();
+    pub(crate) fn tell_path(&mut self, cx: &mut Context) {
+        let path = self.live_path(cx);
         for link in self.leaves.attached() {
-            self.send_to_leaf(link, LeafMessage::Path(path.clone()));
+            self.leaves.send_to_leaf(link, LeafMessage::Path(path.clone()), cx);
         }
-    }
-
-    /// Whether what is attached by a link is an earlier attachment than the one given.
-    fn is_earlier(&self, link: LinkId, incarnation: u64, epoch: u64) -> bool {
-        let attachment = |leaf: &Leaf| Some((leaf.incarnation, leaf.epoch?));
-        self.leaves.by_link.get(&link).and_then(attachment).is_some_and(|held| held < (incarnation, epoch))
-    }
-
-    /// The link of an attachment that a leaf's move has superseded.
-    pub(crate) fn superseded_link(&self, detach: &Detach) -> Option<LinkId> {
-        self.leaves.to(detach.leaf).filter(|link| self.is_earlier(*link, detach.incarnation, detach.epoch))
     }
 
     /// Forwards the notice of a leaf's move: up until it meets the old path, or across the core to the end of that path,
     /// and then down along it.
-    pub(crate) fn forward_detach(&mut self, detach: Detach, from_below: bool) {
-        match detach.path.iter().position(|&broker| broker == self.cx.identity.id) {
+    pub(crate) fn forward_detach(&mut self, detach: Detach, from_below: bool, router: &mut Router, cx: &mut Context) {
+        match detach.path.iter().position(|&broker| broker == cx.identity.id) {
             Some(0) => {}
             Some(place) => {
                 if let Some(link) = self.leaves.to(detach.path[place - 1]) {
-                    self.send_to_leaf(link, LeafMessage::Detach(detach));
+                    self.leaves.send_to_leaf(link, LeafMessage::Detach(detach), cx);
                 }
             }
             None if !from_below => {}
-            None if self.uplink.is_some() => self.send_up(LeafMessage::Detach(detach)),
+            None if self.uplink.is_some() => self.send_up(LeafMessage::Detach(detach), cx),
             None => {
                 // Without a path to the old core broker the epoch settles it when they meet.
-                let core = detach.path.last().copied().filter(|&core| self.router.topology().route(core).is_some());
-                let room = |core: &BrokerId| self.router.unacknowledged(*core) < MAX_DETACHES;
+                let core = detach.path.last().copied().filter(|&core| router.topology().route(core).is_some());
+                let room = |core: &BrokerId| router.unacknowledged(*core) < MAX_DETACHES;
                 if let Some(core) = core.filter(room) {
-                    self.router.tell(core, Payload::Detach(detach), &mut self.cx);
+                    router.tell(core, Payload::Detach(detach), cx);
                 }
             }
         }

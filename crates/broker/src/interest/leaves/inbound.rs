@@ -4,12 +4,14 @@
 //! same scope.
 
 use super::Leaf;
-use crate::broker::Broker;
 use crate::common::Room;
+use crate::context::Context;
 use crate::envelope::is_of_group;
+use crate::interest::Interests;
 use crate::interest::sync::receiver::Taken;
 use crate::interest::sync::sender::MOST_STEPS;
 use crate::interest::{Changes, Source};
+use crate::routing::Router;
 use crate::routing::ScopeView;
 use crate::{AnnouncedFilter, BrokerId, CloseReason, Interest, LinkId, Scope};
 use enroute_covering::RootChange;
@@ -38,21 +40,27 @@ pub(crate) struct RemovedLeaf {
     scope: ScopeView,
 }
 
-impl Broker {
+impl Interests {
     /// Applies a part of a leaf's interest, and announces the result.
-    pub(crate) fn on_leaf_interest(&mut self, link: LinkId, interest: Interest) -> Option<LeafUpdate> {
+    pub(crate) fn on_leaf_interest(
+        &mut self,
+        link: LinkId,
+        interest: Interest,
+        router: &mut Router,
+        cx: &mut Context,
+    ) -> Option<LeafUpdate> {
         let Interest { scope_version, part } = interest;
         let step = part.version;
-        let limit = self.cx.config.filters_per_broker;
+        let limit = cx.config.filters_per_broker;
         let Leaf { interest: received, filters, .. } = self.leaves.by_link.get_mut(&link)?;
-        let last_id = &mut self.cx.ids.last_filter;
+        let last_id = &mut cx.ids.last_filter;
         let (taken, changes) =
             received.take(scope_version, part, limit, |step| (filters.change(step, last_id), filters.len()));
         let is_right = taken == Taken::Part || received.right;
         let [added, removed] = [&changes.added, &changes.removed].map(|filters| read_all(filters));
         let readable = changes.added.iter().filter(|(filter, _)| !is_of_group(filter)).count() == added.len();
-        let good = readable && is_right && self.interests.asked_by_leaf(link) < MOST_STEPS;
-        self.change_leaf_interest(link, &added, &removed);
+        let good = readable && is_right && self.asked_by_leaf(link) < MOST_STEPS;
+        self.change_leaf_interest(link, &added, &removed, router, cx);
         let outcome = match taken {
             Taken::TooMany => Err(format!("the announced subscriptions exceed the limit of {limit} filters")),
             _ if !good => Err(
@@ -64,16 +72,30 @@ impl Broker {
         Some(LeafUpdate { link, changes, added, removed, outcome: outcome.map_err(CloseReason::Violation) })
     }
 
-    fn change_leaf_interest(&mut self, link: LinkId, added: &[Known], removed: &[Known]) {
-        let roots = self.interests.local.change_of_leaf(added, removed);
+    fn change_leaf_interest(
+        &mut self,
+        link: LinkId,
+        added: &[Known],
+        removed: &[Known],
+        router: &mut Router,
+        cx: &mut Context,
+    ) {
+        let roots = self.local.change_of_leaf(added, removed);
         let [added, removed] = [added, removed].map(|known| known.iter().map(|(it, _)| it.clone()).collect());
-        self.tell_interest(Source::Leaf(link), &RootChange { added, removed }, &roots);
-        self.settle_soon();
+        self.tell_interest(Source::Leaf(link), &RootChange { added, removed }, &roots, router, cx);
+        self.settle_soon(cx);
     }
 
-    pub(crate) fn on_leaf_scope(&mut self, link: LinkId, version: u64, scope: &Scope) -> Result<(), CloseReason> {
-        self.cx.ids.last_filter += 1;
-        let number = self.cx.ids.last_filter;
+    pub(crate) fn on_leaf_scope(
+        &mut self,
+        link: LinkId,
+        version: u64,
+        scope: &Scope,
+        router: &mut Router,
+        cx: &mut Context,
+    ) -> Result<(), CloseReason> {
+        cx.ids.last_filter += 1;
+        let number = cx.ids.last_filter;
         let Some(leaf) = self.leaves.by_link.get_mut(&link) else { return Ok(()) };
         if version <= leaf.scope_version {
             return Err(CloseReason::Violation("the leaf's advertised filters have an outdated version".into()));
@@ -82,36 +104,41 @@ impl Broker {
         let scope = ScopeView::read(scope);
         let before = std::mem::replace(&mut leaf.scope, scope.clone());
         let number_before = std::mem::replace(&mut leaf.scope_number, number);
-        self.replace_scope_of_leaf((number_before, &before), (number, &scope));
-        self.quench(link, version);
+        self.replace_scope_of_leaf((number_before, &before), (number, &scope), router, cx);
+        self.quench(link, version, router, cx);
         Ok(())
     }
 
-    /// Removes the leaf on a link, and queues its filters for garbage collection. [`Broker::release_scope`] must follow.
-    pub(crate) fn remove_leaf(&mut self, link: LinkId) -> Option<RemovedLeaf> {
+    /// Removes the leaf on a link, and queues its filters for garbage collection. [`Interests::release_scope`] must follow.
+    pub(crate) fn remove_leaf(&mut self, link: LinkId, cx: &mut Context) -> Option<RemovedLeaf> {
         let Leaf { id, filters, scope, scope_number, .. } = self.leaves.remove(link)?;
-        self.drop_waits_of_leaf(link);
-        self.on_gone(id);
+        self.waits.drop_waits_of_leaf(link, cx);
+        self.on_gone(id, cx);
         self.leaves.forgotten.push_back((link, filters));
         Some(RemovedLeaf { id, scope_number, scope })
     }
 
     /// Releases the scope of a removed leaf, and the acknowledgements that waited for it.
-    pub(crate) fn release_scope(&mut self, leaf: &RemovedLeaf) {
-        self.retire_scope_of_leaf(leaf.scope_number, &leaf.scope);
-        self.on_quenching_ended();
+    pub(crate) fn release_scope(&mut self, leaf: &RemovedLeaf, router: &mut Router, cx: &mut Context) {
+        self.retire_scope_of_leaf(leaf.scope_number, &leaf.scope, cx);
+        self.on_quenching_ended(router, cx);
         self.scopes_changed();
     }
 
     /// Removes as many filters of one removed leaf as the budget allows.
-    pub(crate) fn forget_some_of_leaf(&mut self, room: &mut Room) -> Option<LeafUpdate> {
+    pub(crate) fn forget_some_of_leaf(
+        &mut self,
+        room: &mut Room,
+        router: &mut Router,
+        cx: &mut Context,
+    ) -> Option<LeafUpdate> {
         let (link, mut filters) = self.leaves.forgotten.pop_front_if(|_| !room.is_full())?;
         let changes = Changes { added: Vec::new(), removed: filters.take_some(room) };
         if filters.len() > 0 {
             self.leaves.forgotten.push_front((link, filters));
         }
         let removed = read_all(&changes.removed);
-        self.change_leaf_interest(link, &[], &removed);
+        self.change_leaf_interest(link, &[], &removed, router, cx);
         Some(LeafUpdate { link, changes, added: Vec::new(), removed, outcome: Ok(None) })
     }
 }

@@ -8,7 +8,7 @@ mod quench;
 pub(crate) use inbound::LeafUpdate;
 pub(crate) use quench::DeferredAck;
 
-use crate::broker::Broker;
+use crate::context::Context;
 use crate::interest::sync::receiver::{FilterSet, Received};
 use crate::routing::{LinkCounts, ScopeView};
 use crate::{AnnouncedFilter, BrokerId, EventFrame, EventId, LeafMessage, LeafStatus, LinkId, Message, Output, Time};
@@ -184,33 +184,31 @@ impl Leaves {
             self.moved.pop_first();
         }
     }
-}
 
-impl Broker {
-    pub(crate) fn send_to_leaf(&mut self, link: LinkId, message: LeafMessage) {
-        if let Some(leaf) = self.leaves.by_link.get_mut(&link) {
+    pub(crate) fn send_to_leaf(&mut self, link: LinkId, message: LeafMessage, cx: &mut Context) {
+        if let Some(leaf) = self.by_link.get_mut(&link) {
             leaf.counts.control_sent += 1;
-            self.cx.out.push(Output::Send { link, message: Message::Leaf(message) });
+            cx.out.push(Output::Send { link, message: Message::Leaf(message) });
         }
     }
 
     /// Sends an encoded control message or reply to the leaf broker on a link, unless that broker is too old to know it.
-    pub(crate) fn send_to_child(&mut self, link: LinkId, id: EventId, event: Bytes) {
-        if let Some(leaf) = self.leaves.that_asks(link) {
+    pub(crate) fn send_to_child(&self, link: LinkId, id: EventId, event: Bytes, cx: &mut Context) {
+        if let Some(leaf) = self.that_asks(link) {
             let frame = EventFrame { hop_limit: 0, destinations: smallvec![leaf], id, event };
-            self.cx.out.push(Output::Forward { link, frame });
+            cx.out.push(Output::Forward { link, frame });
         }
     }
 
     /// The link behind which a leaf broker is that has streams.
     pub(crate) fn link_to_source(&self, leaf: BrokerId) -> Option<LinkId> {
-        self.leaves.sources.get(&leaf).copied()
+        self.sources.get(&leaf).copied()
     }
 
     /// Sends a stream message towards a leaf broker below.
-    pub(crate) fn send_down(&mut self, leaf: BrokerId, id: EventId, body: Bytes) {
+    pub(crate) fn send_down(&self, leaf: BrokerId, id: EventId, body: Bytes, cx: &mut Context) {
         if let Some(link) = self.link_to_source(leaf) {
-            self.send_to_child(link, id, body);
+            self.send_to_child(link, id, body, cx);
         }
     }
 }

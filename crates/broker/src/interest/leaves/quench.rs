@@ -7,13 +7,16 @@
 //! the lease for longer than the leaf does. Leases are given while the view of what others want is complete, and
 //! revoked when it no longer is.
 
-use crate::broker::Broker;
+use super::Leaves;
+use crate::context::Context;
 use crate::context::Timer;
 use crate::envelope::{is_of_group, without_mark};
+use crate::interest::Interests;
 use crate::interest::Source;
 use crate::interest::deadlines::Patience;
 use crate::interest::sync::sender::Told;
 use crate::interest::uplink::Uplink;
+use crate::routing::Router;
 use crate::routing::ScopeView;
 use crate::routing::WINDOW;
 use crate::{AnnouncedFilter, BrokerId, Interest, LeafMessage, LinkId, RoutedBody, Time};
@@ -95,13 +98,54 @@ impl Quench {
     }
 }
 
-impl Broker {
+impl Leaves {
+    fn tell_all_quenched_next(&mut self, cx: &mut Context) {
+        for link in self.attached() {
+            self.tell_quenched_next(link, cx);
+        }
+    }
+
+    /// Sends a quenched leaf the next steps, if there are any, until much is under way.
+    fn tell_quenched_next(&mut self, link: LinkId, cx: &mut Context) {
+        let Quench { wanted: Some(wanted), patience, .. } = &mut self.quench else { return };
+        let Some(leaf) = self.by_link.get_mut(&link) else { return };
+        let (scope, own, table) = (&leaf.scope, &leaf.filters, leaf.table);
+        let Some(Quenched { told, everything, .. }) = &mut leaf.quenched else { return };
+        if told.most_filters() > table as u64 && !*everything {
+            told.tell_whole(told.scope_version);
+        }
+        let of_others = |(filter, wanted): &(&AnnouncedFilter, &Wanted)| {
+            wanted.sources > usize::from(own.contains(filter)) && scope.overlaps(&wanted.conjunction)
+        };
+        let number = told.next_number();
+        let step = told.next_step(number, false, || {
+            let wanted = wanted.iter().filter(of_others).map(|(filter, _)| filter.clone());
+            let wanted: Vec<AnnouncedFilter> = wanted.take(table.saturating_add(1)).collect();
+            *everything = wanted.len() > table;
+            if *everything { vec![AnnouncedFilter::of(&Conjunction::always())] } else { wanted }
+        });
+        let Some(step) = step else { return };
+        told.sent(number, step.since);
+        patience.wait_for(leaf.id, cx.now, cx.now + 2 * cx.config.lease_margin);
+        let scope_version = told.scope_version;
+        for part in step.parts {
+            self.send_to_leaf(link, LeafMessage::Interest(Interest::new(scope_version, part)), cx);
+        }
+        self.tell_quenched_next(link, cx);
+    }
+
+    fn leaves_hold(&self, version: u64, cx: &Context) -> bool {
+        self.by_link.values().filter_map(|leaf| leaf.quenched.as_ref()).all(|it| it.holds(version, cx.now))
+    }
+}
+
+impl Interests {
     /// A leaf has a new scope: it is told anew what others want of it.
-    pub(super) fn quench(&mut self, link: LinkId, scope_version: u64) {
+    pub(super) fn quench(&mut self, link: LinkId, scope_version: u64, router: &mut Router, cx: &mut Context) {
         let Some(leaf) = self.leaves.by_link.get_mut(&link) else { return };
         if leaf.scope == ScopeView::Nobody {
             leaf.quenched = None;
-            return self.on_quenching_ended();
+            return self.on_quenching_ended(router, cx);
         }
         let quenched = leaf.quenched.get_or_insert_default();
         quenched.everything = false;
@@ -109,15 +153,15 @@ impl Broker {
         if !self.leaves.quench.is_active() {
             self.collect_wanted();
         }
-        self.tell_quenched_next(link);
+        self.leaves.tell_quenched_next(link, cx);
     }
 
     /// A leaf is not quenched any more.
-    pub(super) fn on_quenching_ended(&mut self) {
+    pub(super) fn on_quenching_ended(&mut self, router: &mut Router, cx: &mut Context) {
         if self.leaves.by_link.values().all(|leaf| leaf.quenched.is_none()) {
             self.leaves.quench.wanted = None;
         }
-        self.send_deferred_acks();
+        self.send_deferred_acks(router, cx);
     }
 
     /// Collects what everybody wants.
@@ -127,29 +171,29 @@ impl Broker {
             let new = || Wanted { conjunction: Arc::new(conjunction.clone()), sources: 0 };
             wanted.entry(AnnouncedFilter::of(conjunction)).or_insert_with(new).sources += 1;
         };
-        self.interests.local().clients().unsorted_roots().for_each(&mut add);
+        self.local().clients().unsorted_roots().for_each(&mut add);
         self.leaves.filters().filter(|filter| !is_of_group(filter)).for_each(|filter| add(&filter.or_always()));
         self.member_filters().for_each(&mut add);
-        self.interests.remote().filters().for_each(|filter| add(&without_mark(&filter)));
+        self.remote().filters().for_each(|filter| add(&without_mark(&filter)));
         self.leaves.quench.wanted = Some(wanted);
     }
 
     /// All that is known of others' interest has been forgotten or replaced.
-    pub(crate) fn quench_anew(&mut self) {
+    pub(crate) fn quench_anew(&mut self, cx: &mut Context) {
         if self.leaves.quench.is_active() {
             self.collect_wanted();
             for leaf in self.leaves.by_link.values_mut() {
                 let scope_version = leaf.quenched.as_ref().map_or(0, |quenched| quenched.told.scope_version);
                 leaf.quenched.iter_mut().for_each(|quenched| quenched.told.tell_whole(scope_version));
             }
-            self.tell_all_quenched_next();
+            self.leaves.tell_all_quenched_next(cx);
         }
     }
 
     /// What a source wants has changed: the leaves whose scope it overlaps are told, but for that source. What several
     /// want is told once.
-    pub(crate) fn tell_quenched(&mut self, source: Source, change: &RootChange) {
-        let version = self.interests.version();
+    pub(crate) fn tell_quenched(&mut self, source: Source, change: &RootChange, cx: &mut Context) {
+        let version = self.version();
         let Some(wanted) = &mut self.leaves.quench.wanted else { return };
         let added = change.added.iter().map(|conjunction| (conjunction, true));
         for (conjunction, is_added) in added.chain(change.removed.iter().map(|conjunction| (conjunction, false))) {
@@ -169,63 +213,28 @@ impl Broker {
                 wanted.remove(&filter);
             }
         }
-        self.tell_all_quenched_next();
-    }
-
-    fn tell_all_quenched_next(&mut self) {
-        for link in self.leaves.attached() {
-            self.tell_quenched_next(link);
-        }
-    }
-
-    /// Sends a quenched leaf the next steps, if there are any, until much is under way.
-    fn tell_quenched_next(&mut self, link: LinkId) {
-        let Quench { wanted: Some(wanted), patience, .. } = &mut self.leaves.quench else { return };
-        let Some(leaf) = self.leaves.by_link.get_mut(&link) else { return };
-        let (scope, own, table) = (&leaf.scope, &leaf.filters, leaf.table);
-        let Some(Quenched { told, everything, .. }) = &mut leaf.quenched else { return };
-        if told.most_filters() > table as u64 && !*everything {
-            told.tell_whole(told.scope_version);
-        }
-        let of_others = |(filter, wanted): &(&AnnouncedFilter, &Wanted)| {
-            wanted.sources > usize::from(own.contains(filter)) && scope.overlaps(&wanted.conjunction)
-        };
-        let number = told.next_number();
-        let step = told.next_step(number, false, || {
-            let wanted = wanted.iter().filter(of_others).map(|(filter, _)| filter.clone());
-            let wanted: Vec<AnnouncedFilter> = wanted.take(table.saturating_add(1)).collect();
-            *everything = wanted.len() > table;
-            if *everything { vec![AnnouncedFilter::of(&Conjunction::always())] } else { wanted }
-        });
-        let Some(step) = step else { return };
-        told.sent(number, step.since);
-        patience.wait_for(leaf.id, self.cx.now, self.cx.now + 2 * self.cx.config.lease_margin);
-        let scope_version = told.scope_version;
-        for part in step.parts {
-            self.send_to_leaf(link, LeafMessage::Interest(Interest::new(scope_version, part)));
-        }
-        self.tell_quenched_next(link);
+        self.leaves.tell_all_quenched_next(cx);
     }
 
     /// A quenched leaf holds a step.
-    pub(crate) fn on_leaf_holds(&mut self, link: LinkId, step: u64) {
+    pub(crate) fn on_leaf_holds(&mut self, link: LinkId, step: u64, router: &mut Router, cx: &mut Context) {
         let Some(leaf) = self.leaves.by_link.get_mut(&link) else { return };
         let id = leaf.id;
         let Some(quenched) = &mut leaf.quenched else { return };
         quenched.told.acknowledge(step);
         self.leaves.quench.patience.answered(id);
         if quenched.told.under_way() > 0 {
-            self.leaves.quench.patience.wait_for(id, self.cx.now, self.cx.now + 2 * self.cx.config.lease_margin);
+            self.leaves.quench.patience.wait_for(id, cx.now, cx.now + 2 * cx.config.lease_margin);
         }
-        self.tell_quenched_next(link);
-        self.judge_lease(link, false);
-        self.on_held_by(id);
-        self.send_deferred_acks();
+        self.leaves.tell_quenched_next(link, cx);
+        self.judge_lease(link, false, router, cx);
+        self.on_held_by(id, router, cx);
+        self.send_deferred_acks(router, cx);
     }
 
     /// Acknowledges at once, or when the quenched leaves hold the present version.
-    pub(crate) fn ack_when_leaves_hold(&mut self, ack: DeferredAck) {
-        let (version, all) = (self.interests.version(), &mut self.leaves.quench.deferred_acks);
+    pub(crate) fn ack_when_leaves_hold(&mut self, ack: DeferredAck, router: &mut Router, cx: &mut Context) {
+        let (version, all) = (self.version(), &mut self.leaves.quench.deferred_acks);
         let same = (0..all.len()).filter(|&place| all[place].1.is_to_same(&ack));
         let (count, last) = same.fold((0, None), |(count, _), place| (count + 1, Some(place)));
         match last {
@@ -238,71 +247,67 @@ impl Broker {
             }
             Some(_) | None => all.push_back((version, ack)),
         }
-        self.send_deferred_acks();
+        self.send_deferred_acks(router, cx);
     }
 
-    fn send_deferred_acks(&mut self) {
+    fn send_deferred_acks(&mut self, router: &mut Router, cx: &mut Context) {
         while let Some(&(version, ack)) = self.leaves.quench.deferred_acks.front()
-            && self.leaves_hold(version)
+            && self.leaves.leaves_hold(version, cx)
         {
             self.leaves.quench.deferred_acks.pop_front();
             match ack {
                 DeferredAck::Channel { to, epoch, received } => {
-                    self.router.send_routed(to, RoutedBody::Ack { epoch, received }, &mut self.cx);
+                    router.send_routed(to, RoutedBody::Ack { epoch, received }, cx);
                 }
-                DeferredAck::Uplink { link, step } => self.send_held_up(link, step),
+                DeferredAck::Uplink { link, step } => self.send_held_up(link, step, cx),
             }
         }
     }
 
-    fn leaves_hold(&self, version: u64) -> bool {
-        self.leaves.by_link.values().filter_map(|leaf| leaf.quenched.as_ref()).all(|it| it.holds(version, self.cx.now))
-    }
-
-    pub(crate) fn on_renew(&mut self, link: LinkId, number: u64) {
-        let now = self.cx.now;
+    pub(crate) fn on_renew(&mut self, link: LinkId, number: u64, router: &Router, cx: &mut Context) {
+        let now = cx.now;
         if let Some(quenched) = self.leaves.by_link.get_mut(&link).and_then(|leaf| leaf.quenched.as_mut()) {
             quenched.asked = Some((number, now));
-            self.judge_lease(link, false);
+            self.judge_lease(link, false, router, cx);
         }
     }
 
     /// The view has changed, or the own lease is renewed: leases are revoked, or those that are asked for given.
-    pub(crate) fn judge_leases(&mut self, renewed: bool) {
+    pub(crate) fn judge_leases(&mut self, renewed: bool, router: &Router, cx: &mut Context) {
         for link in self.leaves.attached() {
-            self.judge_lease(link, renewed);
+            self.judge_lease(link, renewed, router, cx);
         }
     }
 
     /// In a leaf broker, whoever below has a lease already gets the next one when the own one is `renewed`, so that it
     /// lasts as long, however many leaves there are in between.
-    fn judge_lease(&mut self, link: LinkId, renewed: bool) {
-        let complete = self.view_is_complete();
+    fn judge_lease(&mut self, link: LinkId, renewed: bool, router: &Router, cx: &mut Context) {
+        let complete = self.view_is_complete(router, cx);
         let own = self.uplink.as_ref().map(Uplink::lease_until);
         let Some(leaf) = self.leaves.by_link.get_mut(&link) else { return };
         // Those who wait for a leaf must not wait for ever for one that renews its lease and acknowledges nothing.
-        let stalled = self.leaves.quench.patience.is_over(leaf.id, self.cx.now);
+        let stalled = self.leaves.quench.patience.is_over(leaf.id, cx.now);
         let Some(quenched) = &mut leaf.quenched else { return };
         if complete && quenched.told.all_sent() && !stalled {
             let put_off = own.is_some() && quenched.granted && !renewed;
             let Some((number, asked_at)) = quenched.asked.take_if(|_| !put_off) else { return };
             // No longer than the own one: whoever gave that reckons with nobody below.
-            let lasts = own.map_or(self.cx.config.lease, |until| until.since(asked_at));
+            let lasts = own.map_or(cx.config.lease, |until| until.since(asked_at));
             quenched.granted = true;
-            quenched.until = self.cx.now + self.cx.config.lease_margin;
-            self.cx.timers.set(Timer::Lease(link), Some(quenched.until));
+            quenched.until = cx.now + cx.config.lease_margin;
+            cx.timers.set(Timer::Lease(link), Some(quenched.until));
             let lasts_us = u64::try_from(lasts.as_micros()).unwrap_or(u64::MAX);
-            self.send_to_leaf(link, LeafMessage::Lease { number, lasts_us });
+            self.leaves.send_to_leaf(link, LeafMessage::Lease { number, lasts_us }, cx);
         } else if !complete && std::mem::take(&mut quenched.granted) {
-            self.send_to_leaf(link, LeafMessage::Revoke);
+            self.leaves.send_to_leaf(link, LeafMessage::Revoke, cx);
         }
     }
 
     /// A leaf's lease has run out for sure: nobody waits for it any more.
-    pub(crate) fn on_lease_over(&mut self, link: LinkId) {
+    pub(crate) fn on_lease_over(&mut self, link: LinkId, router: &mut Router, cx: &mut Context) {
         if let Some(leaf) = self.leaves.by_link.get(&link) {
-            self.end_waits_for(leaf.id);
-            self.send_deferred_acks();
+            self.end_waits_for(leaf.id, router, cx);
+            self.send_deferred_acks(router, cx);
         }
     }
 }

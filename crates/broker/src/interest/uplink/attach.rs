@@ -5,8 +5,9 @@
 //! accept.
 
 use super::Parent;
-use crate::broker::Broker;
+use crate::context::Context;
 use crate::context::Timer;
+use crate::interest::Interests;
 use crate::interest::sync::sender::Told;
 use crate::routing::LinkCounts;
 use crate::{Attach, BrokerId, CloseReason, LeafMessage, LinkId, MAX_PATH, Neighbour, Output, is_reliable};
@@ -20,12 +21,12 @@ pub(crate) struct PathChange {
     pub(crate) has_path: bool,
 }
 
-impl Broker {
+impl Interests {
     /// A dial to an uplink has succeeded: asks to be taken in, if no other one is in use.
-    pub(crate) fn on_parent_up(&mut self, link: LinkId, neighbour: Neighbour) {
+    pub(crate) fn on_parent_up(&mut self, link: LinkId, neighbour: Neighbour, cx: &mut Context) {
         let reason = match &self.uplink {
             None => Some(CloseReason::Violation("a core broker has no uplink".into())),
-            Some(_) if neighbour.broker == self.cx.identity.id => Some(CloseReason::Oneself),
+            Some(_) if neighbour.broker == cx.identity.id => Some(CloseReason::Oneself),
             Some(_) if BrokerId::of_peer(&neighbour.peer_id) != neighbour.broker => {
                 Some(CloseReason::Violation("the broker id is not the hash of the peer id".into()))
             }
@@ -33,17 +34,17 @@ impl Broker {
             Some(_) => None,
         };
         if let Some(reason) = reason {
-            self.cx.out.push(Output::CloseLink { link, reason });
+            cx.out.push(Output::CloseLink { link, reason });
             return;
         }
-        let table = self.cx.config.leaf_table;
+        let table = cx.config.leaf_table;
         let Some(uplink) = &mut self.uplink else { return };
         uplink.epoch += 1;
         let attach = Attach { epoch: uplink.epoch, previous: uplink.previous.clone(), table };
         let (id, peer_id, asks) = (neighbour.broker, neighbour.peer_id, is_reliable(neighbour.start_nonce));
         let (path, counts) = (Vec::new(), LinkCounts::default());
         uplink.parent = Some(Parent { link, id, peer_id, attached: false, asks, path, counts });
-        self.send_up(LeafMessage::Attach(attach));
+        self.send_up(LeafMessage::Attach(attach), cx);
     }
 
     /// Counts a message from the parent, and checks that its first one accepts this leaf.
@@ -56,8 +57,8 @@ impl Broker {
         Ok(())
     }
 
-    pub(crate) fn on_path(&mut self, path: Vec<BrokerId>) -> Result<PathChange, CloseReason> {
-        let own = self.cx.identity.id;
+    pub(crate) fn on_path(&mut self, path: Vec<BrokerId>, cx: &mut Context) -> Result<PathChange, CloseReason> {
+        let own = cx.identity.id;
         let Some(uplink) = &mut self.uplink else { return Ok(PathChange::default()) };
         let Some(parent) = &mut uplink.parent else { return Ok(PathChange::default()) };
         let refusal = if path.len() > MAX_PATH || path.first().is_some_and(|&first| first != parent.id) {
@@ -80,19 +81,19 @@ impl Broker {
         parent.path = path;
         let has_attached = !std::mem::replace(&mut parent.attached, true);
         if has_attached {
-            self.on_attached();
+            self.on_attached(cx);
         }
-        let deadline = lost.then_some(self.cx.now + self.cx.config.path_wait);
-        self.cx.timers.set(Timer::Path, deadline);
-        self.tell_path();
+        let deadline = lost.then_some(cx.now + cx.config.path_wait);
+        cx.timers.set(Timer::Path, deadline);
+        self.tell_path(cx);
         Ok(PathChange { has_attached, has_path: !lost })
     }
 
     /// A parent has taken this leaf in: it is told everything.
-    fn on_attached(&mut self) {
-        self.announce_up();
-        if !self.interests.scope().is_nobody() {
-            self.tell_scope_up();
+    fn on_attached(&mut self, cx: &mut Context) {
+        self.announce_up(cx);
+        if !self.scope().is_nobody() {
+            self.tell_scope_up(cx);
         }
 
         self.view_changed();
@@ -109,7 +110,7 @@ impl Broker {
 
     /// The uplink is gone. What others want stays until the next parent says it anew, but is not relied on.
     /// Returns the id of the former parent.
-    pub(crate) fn forget_parent(&mut self) -> Option<BrokerId> {
+    pub(crate) fn forget_parent(&mut self, cx: &mut Context) -> Option<BrokerId> {
         let uplink = self.uplink.as_mut()?;
         let had_path = !uplink.path().is_empty();
         let parent = uplink.parent.take()?.id;
@@ -117,15 +118,15 @@ impl Broker {
         uplink.told.tell_whole(0);
         uplink.missing.clear();
         uplink.lease.questions.clear();
-        self.interests.lose_parent();
-        self.on_gone(parent);
-        self.cx.timers.set(Timer::Renew, None);
-        self.end_lease();
+        self.lose_parent();
+        self.on_gone(parent, cx);
+        cx.timers.set(Timer::Renew, None);
+        self.end_lease(cx);
         self.view_changed();
         self.scopes_changed();
         if had_path {
-            self.cx.timers.set(Timer::Path, Some(self.cx.now + self.cx.config.path_wait));
-            self.tell_path();
+            cx.timers.set(Timer::Path, Some(cx.now + cx.config.path_wait));
+            self.tell_path(cx);
         }
         Some(parent)
     }

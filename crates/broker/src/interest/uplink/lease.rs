@@ -1,11 +1,13 @@
 //! Quenching, the leaf's side: the parent tells what others want of the events that may be published here and below, and
 //! the lease says for how long that can be relied on. See [`leaves`](crate::interest::leaves) for the other side.
 
-use crate::broker::Broker;
+use crate::context::Context;
 use crate::context::Timer;
 use crate::envelope::reserved::PARENT;
+use crate::interest::Interests;
 use crate::interest::leaves::DeferredAck;
 use crate::interest::sync::receiver::Taken;
+use crate::routing::Router;
 use crate::{CloseReason, Interest, LeafMessage, LinkId, Time};
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -23,31 +25,37 @@ pub(super) struct Lease {
     pub(super) until: Time,
 }
 
-impl Broker {
-    pub(crate) fn on_interest_from_parent(&mut self, link: LinkId, interest: Interest) -> Result<(), CloseReason> {
+impl Interests {
+    pub(crate) fn on_interest_from_parent(
+        &mut self,
+        link: LinkId,
+        interest: Interest,
+        router: &mut Router,
+        cx: &mut Context,
+    ) -> Result<(), CloseReason> {
         let (scope_version, step) = (interest.scope_version, interest.part.version);
         // What stands for too much to be told is one filter itself.
-        let limit = self.cx.config.leaf_table.max(1) as usize;
-        match self.take_interest(PARENT, interest, limit) {
+        let limit = cx.config.leaf_table.max(1) as usize;
+        match self.take_interest(PARENT, interest, limit, router, cx) {
             // What is forgotten is not acknowledged either: the parent forgets that step when it hears of the scope, and counts anew.
             None | Some(Taken::Part) => return Ok(()),
-            Some(Taken::Step) if self.interests.remote().answered(PARENT, scope_version) => {
-                self.ack_when_leaves_hold(DeferredAck::Uplink { link, step });
+            Some(Taken::Step) if self.remote().answered(PARENT, scope_version) => {
+                self.ack_when_leaves_hold(DeferredAck::Uplink { link, step }, router, cx);
                 return Ok(());
             }
             // It stays for the next parent, though it is wrong: all that goes by it must go by the same.
             Some(Taken::Step) => {}
             // Else the next parent could not tell anything new.
-            Some(Taken::TooMany) => self.forget_all_interest(),
+            Some(Taken::TooMany) => self.forget_all_interest(router, cx),
         }
         let what = "the parent's subscription update fails its digest, or exceeds this leaf's filter limit";
         Err(CloseReason::Violation(what.into()))
     }
 
     /// Asks for a lease, and goes on asking.
-    pub(crate) fn renew(&mut self) {
-        let now = self.cx.now;
-        let publishes = !self.interests.scope().is_nobody();
+    pub(crate) fn renew(&mut self, cx: &mut Context) {
+        let now = cx.now;
+        let publishes = !self.scope().is_nobody();
         let Some(uplink) = self.uplink.as_mut().filter(|uplink| publishes && uplink.attached().is_some()) else {
             return;
         };
@@ -58,44 +66,44 @@ impl Broker {
         if lease.questions.len() > QUESTIONS {
             lease.questions.pop_front();
         }
-        self.send_up(LeafMessage::Renew { number });
-        self.cx.timers.set(Timer::Renew, Some(now + self.cx.config.lease / 4));
+        self.send_up(LeafMessage::Renew { number }, cx);
+        cx.timers.set(Timer::Renew, Some(now + cx.config.lease / 4));
     }
 
     /// The interest can be relied on, from the time that the question was sent: the parent reckons from later.
     /// Returns whether the lease is valid.
-    pub(crate) fn on_lease(&mut self, number: u64, lasts_us: u64) -> bool {
+    pub(crate) fn on_lease(&mut self, number: u64, lasts_us: u64, router: &Router, cx: &mut Context) -> bool {
         let Some(lease) = self.uplink.as_mut().map(|uplink| &mut uplink.lease) else { return false };
         let Some(place) = lease.questions.iter().position(|&(asked, _)| asked == number) else { return false };
         let Some((_, sent)) = lease.questions.drain(..=place).next_back() else { return false };
-        let until = sent + Duration::from_micros(lasts_us).min(self.cx.config.lease_margin);
-        if until <= self.cx.now || !self.interests.remote.answered(PARENT, self.interests.scope.version()) {
+        let until = sent + Duration::from_micros(lasts_us).min(cx.config.lease_margin);
+        if until <= cx.now || !self.remote.answered(PARENT, self.scope.version()) {
             return false;
         }
-        let renewed = std::mem::replace(&mut lease.until, until) > self.cx.now;
-        self.cx.timers.set(Timer::LeaseEnd, Some(until));
+        let renewed = std::mem::replace(&mut lease.until, until) > cx.now;
+        cx.timers.set(Timer::LeaseEnd, Some(until));
 
         if renewed {
-            self.judge_leases(true);
+            self.judge_leases(true, router, cx);
         } else {
             let parent = self.uplink.as_ref().and_then(|uplink| uplink.attached()).map(|parent| parent.id);
-            parent.into_iter().for_each(|parent| self.interests.answered(parent));
+            parent.into_iter().for_each(|parent| self.answered(parent));
             self.view_changed();
         }
         true
     }
 
     /// The interest cannot be relied on any more, until the next lease.
-    pub(crate) fn end_lease(&mut self) {
+    pub(crate) fn end_lease(&mut self, cx: &mut Context) {
         if let Some(uplink) = &mut self.uplink {
             uplink.lease.until = Time::default();
-            self.cx.timers.set(Timer::LeaseEnd, None);
+            cx.timers.set(Timer::LeaseEnd, None);
             self.view_changed();
         }
     }
 
     /// Whether this leaf knows what others want of what is published here and below.
-    pub(crate) fn is_leased(&self) -> bool {
-        self.uplink.as_ref().is_some_and(|uplink| uplink.lease.until > self.cx.now)
+    pub(crate) fn is_leased(&self, cx: &Context) -> bool {
+        self.uplink.as_ref().is_some_and(|uplink| uplink.lease.until > cx.now)
     }
 }

@@ -7,7 +7,8 @@ mod lease;
 mod outgoing;
 mod send;
 
-use crate::broker::Broker;
+use crate::context::Context;
+use crate::interest::Interests;
 use crate::interest::sync::sender::Told;
 use crate::routing::LinkCounts;
 use crate::{AnnouncedFilter, BrokerId, EventId, LeafMessage, LinkId, Message, Output, Time, UplinkStatus};
@@ -170,11 +171,11 @@ impl Uplink {
     }
 }
 
-impl Broker {
-    pub(crate) fn send_up(&mut self, message: LeafMessage) {
+impl Interests {
+    pub(crate) fn send_up(&mut self, message: LeafMessage, cx: &mut Context) {
         if let Some(parent) = self.uplink.as_mut().and_then(|uplink| uplink.parent.as_mut()) {
             parent.counts.control_sent += 1;
-            self.cx.out.push(Output::Send { link: parent.link, message: Message::Leaf(message) });
+            cx.out.push(Output::Send { link: parent.link, message: Message::Leaf(message) });
         }
     }
 

@@ -1,8 +1,9 @@
 //! Events on their way up. They are kept while there is no uplink.
 
 use super::Uplink;
-use crate::broker::Broker;
+use crate::context::Context;
 use crate::envelope::MAX_UP;
+use crate::interest::Interests;
 use crate::routing::Sent;
 
 use crate::{EventFrame, EventId, Output};
@@ -10,9 +11,9 @@ use bytes::Bytes;
 use enroute_filter::Event;
 use smallvec::{SmallVec, smallvec};
 
-impl Broker {
+impl Interests {
     /// Sends an event up if anybody there may want it, or keeps it for the next uplink; says where it was sent.
-    pub(crate) fn send_event_up(&mut self, id: EventId, hop_limit: u16, event: &Event) -> Sent {
+    pub(crate) fn send_event_up(&mut self, id: EventId, hop_limit: u16, event: &Event, cx: &mut Context) -> Sent {
         let mut sent = Sent::default();
         let Some(uplink) = &mut self.uplink else { return sent };
         // Its answers go to the core broker above now, and an older parent does not know what it is.
@@ -21,24 +22,22 @@ impl Broker {
         }
         let Some(parent) = uplink.parent.as_mut().filter(|parent| parent.attached) else {
             uplink.outgoing.push((id, hop_limit, event.clone()));
-            self.bound_queue();
+            self.bound_queue(cx);
             return sent;
         };
         let Some(hop_limit) = hop_limit.checked_sub(1) else {
-            self.cx.counters.lost_hop_limit += 1;
+            cx.counters.lost_hop_limit += 1;
             return sent;
         };
-        if uplink.lease.until > self.cx.now
-            && self.interests.remote.interested(event, &self.interests.bounds).is_empty()
-        {
-            self.cx.counters.quenched += 1;
+        if uplink.lease.until > cx.now && self.remote.interested(event, &self.bounds).is_empty() {
+            cx.counters.quenched += 1;
             return sent;
         }
         parent.counts.events_sent += 1;
-        self.cx.counters.forwarded += 1;
+        cx.counters.forwarded += 1;
         let frame = EventFrame { hop_limit, destinations: smallvec![parent.id], id, event: event.as_bytes().clone() };
         sent.add(parent.id.0);
-        self.cx.out.push(Output::Forward { link: parent.link, frame });
+        cx.out.push(Output::Forward { link: parent.link, frame });
         sent
     }
 
@@ -52,73 +51,73 @@ impl Broker {
     }
 
     /// Sends a stream message to the core, if there is a path to it.
-    pub(crate) fn send_parcel_up(&mut self, parcel: Bytes) {
-        let id = self.cx.frame_id();
-        self.send_stream_frame_up(id, parcel);
+    pub(crate) fn send_parcel_up(&mut self, parcel: Bytes, cx: &mut Context) {
+        let id = cx.frame_id();
+        self.send_stream_frame_up(id, parcel, cx);
     }
 
-    /// As [`Broker::send_parcel_up`], for a message that has the id of its event.
-    pub(crate) fn send_stream_frame_up(&mut self, id: EventId, event: Bytes) {
-        self.forward_up(EventFrame { hop_limit: MAX_UP, destinations: SmallVec::new(), id, event });
+    /// As [`Interests::send_parcel_up`], for a message that has the id of its event.
+    pub(crate) fn send_stream_frame_up(&mut self, id: EventId, event: Bytes, cx: &mut Context) {
+        self.forward_up(EventFrame { hop_limit: MAX_UP, destinations: SmallVec::new(), id, event }, cx);
     }
 
     /// Sends a frame to the parent if that has a way to the core and knows what it is.
-    pub(crate) fn forward_up(&mut self, frame: EventFrame) {
+    pub(crate) fn forward_up(&mut self, frame: EventFrame, cx: &mut Context) {
         let parent = self.uplink.as_mut().and_then(|uplink| uplink.parent.as_mut());
         let Some(parent) = parent.filter(|it| it.attached && it.asks && !it.path.is_empty()) else { return };
         parent.counts.events_sent += 1;
         let frame = EventFrame { destinations: smallvec![parent.id], ..frame };
-        self.cx.out.push(Output::Forward { link: parent.link, frame });
+        cx.out.push(Output::Forward { link: parent.link, frame });
     }
 
     /// Sends up what was kept.
-    pub(crate) fn send_queued(&mut self) {
+    pub(crate) fn send_queued(&mut self, cx: &mut Context) {
         while let Some(uplink) = self.uplink.as_mut().filter(|uplink| uplink.attached().is_some())
             && let Some((id, hop_limit, event)) = uplink.outgoing.pop()
         {
-            self.send_event_up(id, hop_limit, &event);
+            self.send_event_up(id, hop_limit, &event, cx);
         }
     }
 
     /// Events of which no byte has gone up with the last uplink wait for the next one.
-    pub(crate) fn queue_unsent(&mut self, unsent: Vec<EventFrame>) {
+    pub(crate) fn queue_unsent(&mut self, unsent: Vec<EventFrame>, cx: &mut Context) {
         for frame in unsent.into_iter().rev().filter(|frame| !frame.id.is_request()) {
-            let event = Event::from_bytes(frame.event, &self.cx.config.limits);
+            let event = Event::from_bytes(frame.event, &cx.config.limits);
             if let (Some(uplink), Ok(event)) = (&mut self.uplink, event) {
                 uplink.outgoing.put_back((frame.id, frame.hop_limit, event));
             }
         }
-        self.bound_queue();
+        self.bound_queue(cx);
         self.view_changed();
     }
 
-    fn bound_queue(&mut self) {
-        let (events, bytes) = (self.cx.config.kept_events, self.cx.config.kept_bytes);
+    fn bound_queue(&mut self, cx: &mut Context) {
+        let (events, bytes) = (cx.config.kept_events, cx.config.kept_bytes);
         if let Some(uplink) = &mut self.uplink {
-            self.cx.counters.lost_kept += uplink.outgoing.bound(events, bytes);
+            cx.counters.lost_kept += uplink.outgoing.bound(events, bytes);
         }
     }
 
     /// Sends an encoded control message or reply to the parent. Returns false if there is none, or it is too old to know it.
-    pub(crate) fn send_to_parent(&mut self, id: EventId, event: Bytes, hop_limit: u16) -> bool {
+    pub(crate) fn send_to_parent(&self, id: EventId, event: Bytes, hop_limit: u16, cx: &mut Context) -> bool {
         let Some((link, parent)) = self.uplink.as_ref().and_then(Uplink::parent_that_asks) else { return false };
         let frame = EventFrame { hop_limit, destinations: smallvec![parent], id, event };
-        self.cx.out.push(Output::Forward { link, frame });
+        cx.out.push(Output::Forward { link, frame });
         true
     }
 
     /// Sends the parent a control message that it does not forward. Returns false if there is no parent.
-    pub(crate) fn send_control_to_parent(&mut self, body: Bytes) -> bool {
+    pub(crate) fn send_control_to_parent(&self, body: Bytes, cx: &mut Context) -> bool {
         if self.uplink.as_ref().and_then(Uplink::parent_that_asks).is_none() {
             return false;
         }
-        let id = self.cx.frame_id();
-        self.send_to_parent(id, body, 0)
+        let id = cx.frame_id();
+        self.send_to_parent(id, body, 0, cx)
     }
 
     /// The id of a request that is published here. Answers go to the core broker above.
-    pub(crate) fn request_id(&self, token: u64) -> EventId {
+    pub(crate) fn request_id(&self, token: u64, cx: &Context) -> EventId {
         let above = self.uplink.as_ref().and_then(|uplink| uplink.path().last().copied());
-        EventId::of_request(above.unwrap_or(self.cx.identity.id), token)
+        EventId::of_request(above.unwrap_or(cx.identity.id), token)
     }
 }

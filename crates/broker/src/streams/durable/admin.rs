@@ -56,7 +56,7 @@ impl Broker {
                 self.on_durable_command(Caller { client, request, name }, command, readable)?;
             }
             CommandExt::ListDurable { after } => {
-                self.cx.reply_ext(
+                self.net.cx.reply_ext(
                     client,
                     request,
                     ReplyExt::DurablePage(self.durable_page(after.as_deref(), readable)),
@@ -66,7 +66,7 @@ impl Broker {
             CommandExt::DeleteProducer { name } => self.delete_producer(client, request, name)?,
             CommandExt::AllowSequenceGaps => {
                 self.storage.users.entry(client).or_default().allows_sequence_gaps = true;
-                self.cx.reply(client, request, Reply::Stored);
+                self.net.cx.reply(client, request, Reply::Stored);
             }
             _ => return Err(unsupported()),
         }
@@ -96,7 +96,7 @@ impl Broker {
             DurableCommand::Show => {
                 let subscription = self.storage.ledger.subscriptions.get(&name);
                 let info = self.durable_info(&name, subscription.ok_or(Refusal::UnknownName { name: name.clone() })?);
-                self.cx.reply_ext(client, request, ReplyExt::Durable(Box::new(info)));
+                self.net.cx.reply_ext(client, request, ReplyExt::Durable(Box::new(info)));
             }
             DurableCommand::Update { filter, options, change } => {
                 let subscription = self.check_durable(&name)?;
@@ -116,7 +116,7 @@ impl Broker {
                 let subscription = self.check_durable(&name)?;
                 let (filter, settings) = (subscription.filter.clone(), subscription.details.settings.clone());
                 let waiting = subscription.waiting;
-                self.cx.counters_ext.discarded += waiting;
+                self.net.cx.counters_ext.discarded += waiting;
                 self.define(&name, &filter, settings, Some(Seek::End));
                 self.when_stored(Then::ReplyExt(client, request, ReplyExt::Count(waiting)));
             }
@@ -135,7 +135,7 @@ impl Broker {
         };
         let is_plain = attachment.key.is_none() && attachment.change == FilterChange::Safe;
         let is_idle = self.storage.consumers.get(name).is_none_or(|consumer| !consumer.has_members());
-        let kept = || old.filter.and(&guard_dead_letters(readable), &self.cx.config.limits);
+        let kept = || old.filter.and(&guard_dead_letters(readable), &self.net.cx.config.limits);
         is_plain && is_idle && *new != *old.filter && kept().is_ok_and(|kept| filter_covers(new, &kept))
     }
 

@@ -79,12 +79,13 @@ impl Broker {
         if self.storage.backfills.running.values().any(|backfill| backfill.name == *name) {
             return;
         }
-        let passed = (self.cx.running().since(Time(0)) + self.storage.ledger.away).saturating_sub(reach.measured_at);
+        let passed =
+            (self.net.cx.running().since(Time(0)) + self.storage.ledger.away).saturating_sub(reach.measured_at);
         let since = reach.since.map_or(FOREVER, |since| since.min(FOREVER) + passed);
         let id = |(&origin, at): (_, &Position)| EventId { origin, incarnation: at.incarnation, sequence: at.number };
         let mut after: Vec<EventId> = subscription.details.backfilled.iter().map(id).collect();
         // The subscription reads this broker's own events straight from the log.
-        after.extend(self.storage.ledger.publishes.then(|| self.cx.own_id(self.storage.stored)));
+        after.extend(self.storage.ledger.publishes.then(|| self.net.cx.own_id(self.storage.stored)));
         let filter = Filter::clone(&subscription.filter);
         let client = ClientId(LAST_BACKFILL_CLIENT - self.storage.backfills.started);
         self.storage.backfills.started += 1;
@@ -108,9 +109,9 @@ impl Broker {
     pub(super) fn stop_backfill(&mut self, name: &Arc<str>) {
         let stopped = self.storage.backfills.running.extract_if(.., |_, backfill| backfill.name == *name).next();
         if let Some((client, _)) = stopped {
-            self.drop_waits_of_client(client);
+            self.net.interest.drop_waits_of_client(client, &mut self.net.cx);
             self.end_replay(&(client, name.clone()));
-            self.cx.out.retain(|output| client_of(output) != Some(client));
+            self.net.cx.out.retain(|output| client_of(output) != Some(client));
         }
     }
 
@@ -121,7 +122,7 @@ impl Broker {
             return false;
         }
         let is_ours = |output: &mut Output| client_of(output).is_some_and(|client| running.contains_key(&client));
-        let outputs: Vec<Output> = self.cx.out.extract_if(.., is_ours).collect();
+        let outputs: Vec<Output> = self.net.cx.out.extract_if(.., is_ours).collect();
         let has_outputs = !outputs.is_empty();
         for output in outputs {
             let backfill = client_of(&output).and_then(|client| self.storage.backfills.running.get_mut(&client));
@@ -131,8 +132,8 @@ impl Broker {
                 Output::DeliverDurably { at, delivery, durable, age, .. } => {
                     backfill.unacknowledged = Some(at);
                     backfill.has_source_returned |= durable && backfill.unreachable.contains(&delivery.id.origin);
-                    let is_remote = durable && delivery.id.origin != self.cx.identity.id;
-                    if is_remote && let Ok(event) = Event::from_bytes(delivery.event, &self.cx.config.limits) {
+                    let is_remote = durable && delivery.id.origin != self.net.cx.identity.id;
+                    if is_remote && let Ok(event) = Event::from_bytes(delivery.event, &self.net.cx.config.limits) {
                         let what = What::Backfilled { name: name.clone(), id: delivery.id, age };
                         self.append_for(vec![name], &what, (delivery.id, age), &event);
                     }
@@ -150,7 +151,7 @@ impl Broker {
                         details.and_then(|it| it.backfill.as_ref()).is_some_and(|it| it.since.is_none());
                     // "The start" is the oldest event that was retained at the request. Nothing before it is missing.
                     let is_before_start = is_from_start && gap.after.incarnation == 0 && is_old;
-                    if gap.until.origin != self.cx.identity.id && !is_before_start {
+                    if gap.until.origin != self.net.cx.identity.id && !is_before_start {
                         self.record_gap(&name, gap);
                     }
                 }

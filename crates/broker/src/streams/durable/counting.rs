@@ -127,7 +127,7 @@ impl Broker {
             for (name, tally) in count.tallies {
                 *self.storage.counting.queued.entry(name).or_default() |= tally.is_moved;
             }
-            return self.do_later(self.cx.now + DISK_RETRY_DELAY, &"".into(), Due::Count);
+            return self.do_later(self.net.cx.now + DISK_RETRY_DELAY, &"".into(), Due::Count);
         }
         for (name, tally) in count.tallies {
             // A subscription that has changed again is counted by the next scan.
@@ -137,14 +137,14 @@ impl Broker {
             };
             let open = tally.open.iter().filter(|at| !subscription.done.has(**at)).count() as u64;
             let waiting = tally.found + open + (subscription.added - tally.added);
-            let oldest = tally.oldest.or(Some(self.cx.running())).filter(|_| waiting > 0);
+            let oldest = tally.oldest.or(Some(self.net.cx.running())).filter(|_| waiting > 0);
             let (cursor, shrinkage) = (subscription.cursor(), subscription.waiting.saturating_sub(waiting));
             match count.lost.filter(|lost| *lost > cursor && shrinkage > 0) {
                 Some(lost) => {
-                    self.record_gap(&name, Gap { after: self.cx.own_id(cursor), until: self.cx.own_id(lost) })
+                    self.record_gap(&name, Gap { after: self.net.cx.own_id(cursor), until: self.net.cx.own_id(lost) })
                 }
                 None if tally.is_moved => {}
-                None => self.cx.counters_ext.discarded += shrinkage,
+                None => self.net.cx.counters_ext.discarded += shrinkage,
             }
             self.append(&What::Counted { name: name.clone(), waiting, oldest }, None, Then::Nothing);
             self.send_counted_replies(&name);

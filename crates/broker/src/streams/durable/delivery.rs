@@ -41,7 +41,7 @@ impl Broker {
             && consumer.has_blocked_keys()
         {
             consumer.is_handover_due = true;
-            self.do_later(self.cx.now + KEY_HANDOVER_DELAY, name, Due::Handover);
+            self.do_later(self.net.cx.now + KEY_HANDOVER_DELAY, name, Due::Handover);
         }
     }
 
@@ -57,21 +57,21 @@ impl Broker {
         };
         let (id, tries, age) = (open.id, open.tries, open.age + self.age_with_downtime(at, open.stored));
         if is_over(&event, age) {
-            self.cx.counters_ext.expired += 1;
+            self.net.cx.counters_ext.expired += 1;
             self.end_event(name, at);
         } else if subscription.defined_at > at && !subscription.filter.matches(&event) {
-            self.cx.counters_ext.discarded += 1;
+            self.net.cx.counters_ext.discarded += 1;
             self.end_event(name, at);
         } else if open.failures >= subscription.details.settings.max_attempts {
             let reason = open.reason.clone().unwrap_or_default();
             self.dead_letter(name, at, (id, &event, age), &reason);
         } else {
             if let Some(consumer) = self.storage.consumers.get_mut(name) {
-                consumer.give(at, client, self.cx.now);
+                consumer.give(at, client, self.net.cx.now);
             }
-            self.cx.counters.delivered += 1;
+            self.net.cx.counters.delivered += 1;
             let delivery = Delivery { id, event: event.as_bytes().clone(), subscriptions: [name.clone()].into() };
-            self.cx.out.push(Output::DeliverDurably { client, at, delivery, durable: true, age, tries });
+            self.net.cx.out.push(Output::DeliverDurably { client, at, delivery, durable: true, age, tries });
         }
         true
     }
@@ -108,7 +108,7 @@ impl Broker {
         if let What::Missing(gap) = entry.what {
             consumer.note_gap(entry.at, gap);
             self.tell_consumers(name, gap);
-        } else if let Some((id, age)) = subscription.offer(name, self.cx.identity.id, &entry)
+        } else if let Some((id, age)) = subscription.offer(name, self.net.cx.identity.id, &entry)
             && let Some(event) = entry.event.filter(|event| subscription.filter.matches(event))
         {
             match is_over(&event, age + self.age_with_downtime(entry.at, entry.stored)) {
@@ -134,7 +134,7 @@ impl Broker {
     fn correct_backlog(&mut self, name: &Arc<str>, expired: &[Position]) {
         let Some(consumer) = self.storage.consumers.get(name) else { return };
         let (next, is_live) = (consumer.oldest(), consumer.is_live);
-        self.cx.counters_ext.expired += expired.len() as u64;
+        self.net.cx.counters_ext.expired += expired.len() as u64;
         let ranges: Vec<_> = expired.iter().map(|at| consumer.done_around(*at)).collect();
         for same in ranges.chunk_by(PartialEq::eq) {
             let what = What::Done { name: name.clone(), piece: same[0], events: same.len() as u64, next };
@@ -193,20 +193,20 @@ impl Broker {
     fn report_unreadable(&mut self, name: &Arc<str>, after: Position, until: Position) {
         let ledger = &self.storage.ledger;
         if ledger.last_missing > after || ledger.subscriptions.get(name).is_some_and(|it| it.waiting > 0) {
-            self.record_gap(name, Gap { after: self.cx.own_id(after), until: self.cx.own_id(until) });
+            self.record_gap(name, Gap { after: self.net.cx.own_id(after), until: self.net.cx.own_id(until) });
         }
     }
 
     /// Counts a gap of one subscription, and reports it to the current consumers and to the next ones.
     pub(super) fn record_gap(&mut self, name: &Arc<str>, gap: Gap) {
-        self.cx.counters.gaps += 1;
+        self.net.cx.counters.gaps += 1;
         self.append(&What::Missed { name: name.clone(), gap }, None, Then::Nothing);
         self.tell_consumers(name, gap);
     }
 
     pub(super) fn tell_consumers(&mut self, name: &Arc<str>, gap: Gap) {
         let clients = self.storage.consumers.get(name).into_iter().flat_map(|consumer| consumer.clients());
-        self.cx.out.extend(clients.map(|client| Output::Gap { client, gap }));
+        self.net.cx.out.extend(clients.map(|client| Output::Gap { client, gap }));
     }
 
     /// Delivers an event that has just been stored to those of these subscriptions that have caught up.
@@ -217,7 +217,7 @@ impl Broker {
         event: &Event,
         names: &[Arc<str>],
     ) {
-        let now = self.cx.running();
+        let now = self.net.cx.running();
         for name in names {
             let Some(subscription) = self.storage.ledger.subscriptions.get_mut(name) else { continue };
             subscription.unstored = subscription.unstored.saturating_sub(1);
@@ -238,13 +238,13 @@ impl Broker {
         let is_here =
             self.acknowledge_replay(&(client, name.clone()), upto) || self.acknowledge_share(client, name, upto);
         if is_here {
-            return self.cx.reply(client, request, Reply::Stored);
+            return self.net.cx.reply(client, request, Reply::Stored);
         }
         if let Err(refusal) = self.check_durable(name) {
-            return self.cx.refuse(client, request, refusal);
+            return self.net.cx.refuse(client, request, refusal);
         }
         let Some(what) = self.acknowledge_durable(client, name, upto) else {
-            return self.cx.refuse(client, request, Refusal::TakenOver { name: name.clone() });
+            return self.net.cx.refuse(client, request, Refusal::TakenOver { name: name.clone() });
         };
         self.append(&what, None, Then::Reply(client, request, Reply::Stored));
         self.read_on(name);
@@ -258,13 +258,13 @@ impl Broker {
         }
         // A position from another broker's log must not acknowledge events that are still to come here.
         let at = at.min(self.storage.stored);
-        let events = consumer.acknowledge_upto(client, at, self.cx.now);
+        let events = consumer.acknowledge_upto(client, at, self.net.cx.now);
         Some(What::Acknowledged { name: name.clone(), upto: at, done: Vec::new(), events, next: consumer.oldest() })
     }
 
     /// Closes one event, and returns the entry that records it. `client` is the consumer that acknowledged it, if any.
     fn finish_event(&mut self, client: Option<ClientId>, name: &Arc<str>, at: Position) -> What {
-        let (now, stored) = (self.cx.now, self.storage.stored);
+        let (now, stored) = (self.net.cx.now, self.storage.stored);
         let subscription = self.storage.ledger.subscriptions.get(name);
         let (mut piece, mut events, mut next) = ((at, at), 0, None);
         if let (Some(consumer), Some(subscription)) = (self.storage.consumers.get_mut(name), subscription) {
@@ -290,7 +290,7 @@ impl Broker {
     pub(crate) fn keep_gap(&mut self, gap: Gap) {
         if self.storage.failed.is_some() {
             let clients = self.storage.consumers.values().flat_map(|consumer| consumer.clients());
-            self.cx.out.extend(clients.map(|client| Output::Gap { client, gap }));
+            self.net.cx.out.extend(clients.map(|client| Output::Gap { client, gap }));
         } else if !self.storage.subscriptions.is_empty() {
             self.append(&What::Missing(gap), None, Then::Gap(gap));
         }
@@ -301,7 +301,7 @@ impl Broker {
         for consumer in self.storage.consumers.values_mut().filter(|consumer| consumer.is_live) {
             consumer.reached = consumer.reached.max(at);
             consumer.note_gap(at, gap);
-            self.cx.out.extend(consumer.clients().map(|client| Output::Gap { client, gap }));
+            self.net.cx.out.extend(consumer.clients().map(|client| Output::Gap { client, gap }));
         }
     }
 }

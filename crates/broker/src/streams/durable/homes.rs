@@ -80,7 +80,8 @@ impl Homes {
 impl Broker {
     /// Tells all reachable brokers that a subscription exists here, or has been deleted.
     pub(super) fn announce_home(&mut self, name: &str, exists: bool) {
-        let others = self.router.topology().reachable().filter(|broker| self.router.knows_streams(*broker)).collect();
+        let others =
+            self.net.router.topology().reachable().filter(|broker| self.net.router.knows_streams(*broker)).collect();
         self.send_search(if exists { HOME_BIT } else { DELETED_BIT } | hash_of(name), name, &others);
     }
 
@@ -90,14 +91,14 @@ impl Broker {
             return;
         }
         if self.storage.homes.progress.is_empty() {
-            self.do_later(self.cx.now + BATCH_INTERVAL, &"".into(), Due::Announce);
+            self.do_later(self.net.cx.now + BATCH_INTERVAL, &"".into(), Due::Announce);
         }
         self.storage.homes.progress.insert(broker, None);
     }
 
     pub(super) fn announce_some_homes(&mut self) {
         for (broker, last) in std::mem::take(&mut self.storage.homes.progress) {
-            if self.router.topology().route(broker).is_none() || !self.router.knows_streams(broker) {
+            if self.net.router.topology().route(broker).is_none() || !self.net.router.knows_streams(broker) {
                 continue;
             }
             let rest = (last.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
@@ -111,13 +112,13 @@ impl Broker {
             }
         }
         if !self.storage.homes.progress.is_empty() {
-            self.do_later(self.cx.now + BATCH_INTERVAL, &"".into(), Due::Announce);
+            self.do_later(self.net.cx.now + BATCH_INTERVAL, &"".into(), Due::Announce);
         }
     }
 
     /// The subscriptions of this broker that a reachable broker has too.
     pub(super) fn second_homes(&self) -> Vec<(Arc<str>, BrokerId)> {
-        let is_reachable = |broker: &BrokerId| self.router.topology().route(*broker).is_some();
+        let is_reachable = |broker: &BrokerId| self.net.router.topology().route(*broker).is_some();
         let rival = |name: &Arc<str>| Some((name.clone(), self.storage.homes.of(name).find(is_reachable)?));
         self.storage.ledger.subscriptions.keys().filter_map(rival).collect()
     }

@@ -102,7 +102,7 @@ impl Broker {
     pub(super) fn visit_for_peek(&mut self, peek: &mut Peek, entry: &Entry) -> bool {
         let Some(subscription) = self.storage.ledger.subscriptions.get(&peek.caller.name) else { return false };
         if let Some(event) = entry.event.as_ref().filter(|event| peek.filter.matches(event))
-            && let Some((id, age)) = subscription.offer(&peek.caller.name, self.cx.identity.id, entry)
+            && let Some((id, age)) = subscription.offer(&peek.caller.name, self.net.cx.identity.id, entry)
             && let age = age + self.age_with_downtime(entry.at, entry.stored)
             && !subscription.done.has(entry.at)
             && !is_over(event, age)
@@ -115,8 +115,8 @@ impl Broker {
 
     pub(super) fn finish_peek(&mut self, Peek { caller, events, .. }: Peek, outcome: Outcome) {
         match check_outcome(outcome) {
-            Ok(()) => self.cx.reply_ext(caller.client, caller.request, ReplyExt::Events(events)),
-            Err(refusal) => self.cx.refuse(caller.client, caller.request, refusal),
+            Ok(()) => self.net.cx.reply_ext(caller.client, caller.request, ReplyExt::Events(events)),
+            Err(refusal) => self.net.cx.refuse(caller.client, caller.request, refusal),
         }
     }
 
@@ -125,7 +125,7 @@ impl Broker {
         let end = self.storage.stored;
         let after = match start {
             StartPosition::End => After::Position(end),
-            StartPosition::Ago(ago) => After::Ran(Time(0) + self.cx.running().since(Time(0)).saturating_sub(ago)),
+            StartPosition::Ago(ago) => After::Ran(Time(0) + self.net.cx.running().since(Time(0)).saturating_sub(ago)),
             StartPosition::Start | StartPosition::Event(_) => After::Position(Position::default()),
             _ => return Err(RejectionKind::Unsupported.refusal("this broker does not know that start position")),
         };
@@ -143,7 +143,7 @@ impl Broker {
             }
         };
         let (id, delay) = match &entry.what {
-            What::Published { .. } => (self.cx.own_id(entry.at), Duration::ZERO),
+            What::Published { .. } => (self.net.cx.own_id(entry.at), Duration::ZERO),
             What::Received { id, .. } => (*id, Duration::ZERO),
             What::ReceivedLate { id, age, .. } | What::Backfilled { id, age, .. } => (*id, *age),
             _ => return true,
@@ -153,7 +153,8 @@ impl Broker {
         }
         // The log may have several copies. The best is the one that this subscription delivers.
         let subscription = self.storage.ledger.subscriptions.get(&locate.caller.name);
-        let is_own = subscription.is_none_or(|it| it.offer(&locate.caller.name, self.cx.identity.id, entry).is_some());
+        let is_own =
+            subscription.is_none_or(|it| it.offer(&locate.caller.name, self.net.cx.identity.id, entry).is_some());
         if is_own || locate.found.is_none() {
             locate.found = Some((entry.at, age + delay));
         }
@@ -163,7 +164,7 @@ impl Broker {
     pub(super) fn finish_locate(&mut self, locate: Locate, outcome: Outcome) {
         let Caller { client, request, .. } = locate.caller;
         if let Err(refusal) = check_outcome(outcome).and_then(|()| self.apply_located(locate)) {
-            self.cx.refuse(client, request, refusal);
+            self.net.cx.refuse(client, request, refusal);
         }
     }
 
@@ -196,8 +197,8 @@ impl Broker {
             self.record_gap(
                 &name,
                 Gap {
-                    after: EventId { incarnation: 0, sequence: 0, ..self.cx.own_id(lost) },
-                    until: self.cx.own_id(lost),
+                    after: EventId { incarnation: 0, sequence: 0, ..self.net.cx.own_id(lost) },
+                    until: self.net.cx.own_id(lost),
                 },
             );
         }
@@ -210,7 +211,7 @@ impl Broker {
         let after = locate.found.map_or(locate.end, |(at, _)| before(at)).max(ledger.evicted_upto);
         let complete_after = ledger.subscriptions.get(&locate.caller.name).and_then(|it| it.details.complete_after);
         let is_local = complete_after.is_some_and(|complete| complete <= after);
-        let measured_at = self.cx.running().since(Time(0)) + ledger.away;
+        let measured_at = self.net.cx.running().since(Time(0)) + ledger.away;
         let network = |since, event| Seek::Network { after, reach: Reach { since, measured_at, after: event } };
         Ok(match (locate.start, locate.found) {
             (StartPosition::Start, _) => network(None, None),
@@ -218,7 +219,7 @@ impl Broker {
             (StartPosition::Ago(ago), _) => network(Some(ago), None),
             (StartPosition::Event(_), Some(_)) if is_local => Seek::Local(after),
             (StartPosition::Event(id), found) => {
-                let is_remote = id.origin != self.cx.identity.id;
+                let is_remote = id.origin != self.net.cx.identity.id;
                 // An existing subscription would have received the event by now, if it existed.
                 let is_new = !ledger.subscriptions.contains_key(&locate.caller.name);
                 let is_known_source = self.reached().any(|(origin, reached)| {
@@ -259,7 +260,7 @@ impl Broker {
             redeliver.events += 1;
             self.append_for(vec![name.clone()], &what, (*id, age), event);
         } else {
-            self.cx.counters_ext.discarded += 1;
+            self.net.cx.counters_ext.discarded += 1;
             self.append(&what, None, Then::Nothing);
         }
         true
@@ -268,7 +269,7 @@ impl Broker {
     pub(super) fn finish_redelivery(&mut self, Redeliver { caller, events, refusal }: Redeliver, outcome: Outcome) {
         match refusal.map_or_else(|| check_outcome(outcome), Err) {
             Ok(()) => self.when_stored(Then::ReplyExt(caller.client, caller.request, ReplyExt::Count(events))),
-            Err(refusal) => self.cx.refuse(caller.client, caller.request, refusal),
+            Err(refusal) => self.net.cx.refuse(caller.client, caller.request, refusal),
         }
     }
 }

@@ -181,7 +181,7 @@ impl Broker {
             let reason = "the log's checkpoint is of a newer version".to_owned();
             return self.on_storage_failed(reason);
         };
-        self.cx.ran = ran;
+        self.net.cx.ran = ran;
         self.storage = Storage { is_there: true, ledger, stored, recovered: stored, ..Storage::default() };
         self.begin_subscriptions();
         for entry in entries {
@@ -196,17 +196,17 @@ impl Broker {
         }
         if !self.storage.subscriptions.is_empty() {
             self.storage.has_old_subscriptions = true;
-            self.cx.timers.set(Timer::Reached, Some(self.cx.now + REACHED));
+            self.net.cx.timers.set(Timer::Reached, Some(self.net.cx.now + REACHED));
         }
         if self.storage.ledger.publishes {
             self.go_on_behind(stored);
             // Of what others want nothing is known but that it may be in the log.
-            self.widen_scope_to_anything();
+            self.net.interest.widen_scope_to_anything(&mut self.net.router, &mut self.net.cx);
         }
         self.recount_all();
         let backfilling = self.storage.ledger.subscriptions.iter().filter(|(_, it)| it.details.backfill.is_some());
         for name in backfilling.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
-            self.do_later(self.cx.now + backfill::RESUME_DELAY, &name, Due::Backfill);
+            self.do_later(self.net.cx.now + backfill::RESUME_DELAY, &name, Due::Backfill);
         }
     }
 
@@ -235,7 +235,7 @@ impl Broker {
 
     fn tell_unreadable(&mut self, at: Position) {
         let what = format!("entry {}.{} of its log", at.incarnation, at.number);
-        self.cx.out.push(Output::Notice(Notice::Unreadable { broker: self.cx.identity.id, what }));
+        self.net.cx.out.push(Output::Notice(Notice::Unreadable { broker: self.net.cx.identity.id, what }));
     }
 
     /// Appends to the log; in each life first for how long the broker has been away, which is known only until something is
@@ -244,7 +244,7 @@ impl Broker {
         if !std::mem::replace(&mut self.storage.has_begun, true) {
             self.append(&What::Began { away: self.storage.ledger.away }, None, Then::Nothing);
         }
-        let at = Position::from(self.cx.next_event_id());
+        let at = Position::from(self.net.cx.next_event_id());
         self.storage.ledger.apply(at, what, event);
         // What is done to events is known at least while the broker lives.
         if self.storage.failed.is_some() {
@@ -252,7 +252,7 @@ impl Broker {
         }
         self.storage.unstored_bytes += then.bytes();
         self.storage.unstored.push_back((at, then));
-        self.cx.out.push(Output::Append { at, entry: entry::to_bytes(what, event) });
+        self.net.cx.out.push(Output::Append { at, entry: entry::to_bytes(what, event) });
     }
 
     /// Whether there is a log that has not failed.
@@ -267,7 +267,7 @@ impl Broker {
     /// Whether the log works and has room for `more` bytes of events.
     fn check_storage(&self, more: usize) -> Result<(), Refusal> {
         self.check_log()?;
-        let limit = self.cx.config.stream_bytes;
+        let limit = self.net.cx.config.stream_bytes;
         if self.storage.unstored_bytes + more > limit {
             Err(Refusal::Limit { what: "bytes of events that wait for the disk".into(), limit: limit as u64 })
         } else {
@@ -277,7 +277,7 @@ impl Broker {
 
     /// Whether what comes for durable subscriptions can be kept; what of it can be asked for again is not taken before.
     pub(crate) fn may_store(&self) -> bool {
-        self.storage.unstored_bytes <= self.cx.config.stream_bytes && !self.storage.retention.holds_back_sources()
+        self.storage.unstored_bytes <= self.net.cx.config.stream_bytes && !self.storage.retention.holds_back_sources()
             || self.storage.failed.is_some()
     }
 
@@ -290,12 +290,12 @@ impl Broker {
     pub(crate) fn wanted_durably(&self) -> Filter {
         let subscriptions = self.storage.ledger.subscriptions.values();
         let wanted = subscriptions.flat_map(|it| it.filter.conjunctions().iter().cloned());
-        Filter::any_of(wanted, &self.cx.config.limits).unwrap_or_else(|_| Filter::always())
+        Filter::any_of(wanted, &self.net.cx.config.limits).unwrap_or_else(|_| Filter::always())
     }
 
     /// Whether much waits for the disk.
     pub(crate) fn is_storing_much(&self) -> bool {
-        4 * self.storage.unstored_bytes > self.cx.config.stream_bytes || self.storage.retention.holds_back_sources()
+        4 * self.storage.unstored_bytes > self.net.cx.config.stream_bytes || self.storage.retention.holds_back_sources()
     }
 
     /// All up to a position is stored. `is_full` asks for a checkpoint.
@@ -309,7 +309,7 @@ impl Broker {
             self.storage.ledger.reached.extend(reached);
             self.update_remote_homes();
             self.refresh_sources();
-            self.cx.out.push(Output::Checkpoint(self.storage.ledger.to_checkpoint()));
+            self.net.cx.out.push(Output::Checkpoint(self.storage.ledger.to_checkpoint()));
         }
     }
 
@@ -340,9 +340,14 @@ impl Broker {
             Then::HandOver(id, event, names) => self.hand_over(at, id, &event, &names),
             // Nobody waits for the answer of a client that has gone meanwhile.
             Then::Force(client, ..) if !self.storage.users.contains_key(&client) => {}
-            Then::Force(client, request, filter) => self.await_force(Asker::Client(client, request), filter),
-            Then::Reply(client, request, reply) => self.cx.reply(client, request, reply),
-            Then::ReplyExt(client, request, reply) => self.cx.reply_ext(client, request, reply),
+            Then::Force(client, request, filter) => self.net.interest.await_force(
+                Asker::Client(client, request),
+                filter,
+                &self.net.router,
+                &mut self.net.cx,
+            ),
+            Then::Reply(client, request, reply) => self.net.cx.reply(client, request, reply),
+            Then::ReplyExt(client, request, reply) => self.net.cx.reply_ext(client, request, reply),
             Then::Scan(scan) => self.continue_scan(scan),
             Then::Gap(gap) => self.hand_gap_over(at, gap),
             Then::Nothing => {}
@@ -362,7 +367,7 @@ impl Broker {
                 | Then::Force(client, request, _)
                 | Then::ReplyExt(client, request, _)
                 | Then::Reply(client, request, _) => {
-                    self.cx.refuse(client, request, Refusal::StorageFailed { reason: reason.clone() });
+                    self.net.cx.refuse(client, request, Refusal::StorageFailed { reason: reason.clone() });
                 }
                 Then::Gap(gap) => self.keep_gap(gap),
                 Then::HandOver((id, _), ..) => self.note_dropped(id),
@@ -380,7 +385,7 @@ impl Broker {
         self.storage.last_read += 1;
         let read = self.storage.last_read;
         self.storage.reads.insert(read, purpose);
-        self.cx.out.push(Output::Fetch { read, after, bytes });
+        self.net.cx.out.push(Output::Fetch { read, after, bytes });
         read
     }
 
@@ -398,15 +403,15 @@ impl Broker {
                         at: entry.at,
                         stored,
                         what: What::Missing(Gap {
-                            after: self.cx.own_id(acked::before(entry.at)),
-                            until: self.cx.own_id(entry.at),
+                            after: self.net.cx.own_id(acked::before(entry.at)),
+                            until: self.net.cx.own_id(entry.at),
                         }),
                         event: None,
                     });
                 }
             }
         }
-        let stored = entries.first().map_or(self.cx.running(), |entry| entry.stored);
+        let stored = entries.first().map_or(self.net.cx.running(), |entry| entry.stored);
         let found = Found { entries, is_end: fetched.end, lost: fetched.lost.map(|lost| (lost, stored)) };
         match purpose {
             Read::Answer(answer) => self.on_found_for_reader(answer, &found),
@@ -422,7 +427,7 @@ impl Broker {
         if !reached.is_empty() && self.storage.failed.is_none() {
             self.append(&What::Reached(reached), None, Then::Nothing);
         }
-        self.cx.timers.set(Timer::Reached, Some(self.cx.now + REACHED));
+        self.net.cx.timers.set(Timer::Reached, Some(self.net.cx.now + REACHED));
     }
 
     /// A stream is read to its end. If the log does not know it yet, a crash would make all that has been in it come for durable
@@ -448,14 +453,14 @@ impl Broker {
     /// The time since an entry was stored, including the downtime that the wall clock has measured since then.
     pub(crate) fn age_with_downtime(&self, at: Position, stored: Time) -> Duration {
         let Ledger { away, history, .. } = &self.storage.ledger;
-        self.cx.running().since(stored) + away.saturating_sub(history.downtime_before(at).unwrap_or(*away))
+        self.net.cx.running().since(stored) + away.saturating_sub(history.downtime_before(at).unwrap_or(*away))
     }
 
     /// For how long somebody here has been interested in events, at the longest.
     pub(crate) fn interested_since(&self) -> Duration {
         match self.storage.has_old_subscriptions {
-            true => self.cx.running().since(Time(0)) + self.storage.ledger.away,
-            false => self.cx.now.since(self.cx.began),
+            true => self.net.cx.running().since(Time(0)) + self.storage.ledger.away,
+            false => self.net.cx.now.since(self.net.cx.began),
         }
     }
 
@@ -497,7 +502,7 @@ impl Broker {
         let has_room =
             self.check_storage(event.as_bytes().len()).is_ok() && !self.storage.retention.holds_back_sources();
         if !has_room && stream != Some(Stream::Durable) {
-            self.cx.counters.lost_overflow += 1;
+            self.net.cx.counters.lost_overflow += 1;
             self.note_dropped(id);
             return 0;
         }
@@ -527,15 +532,15 @@ impl Broker {
             return;
         }
         self.storage.dropped.insert(id.origin, Gap { after: id, until: id });
-        self.cx.counters.gaps += 1;
+        self.net.cx.counters.gaps += 1;
         self.keep_gap(Gap { after: EventId { sequence: id.sequence.saturating_sub(1), ..id }, until: id });
-        self.do_later(self.cx.now + redelivery::DISK_RETRY_DELAY, &"".into(), Due::Dropped);
+        self.do_later(self.net.cx.now + redelivery::DISK_RETRY_DELAY, &"".into(), Due::Dropped);
     }
 
     /// Stores a gap for the events that were dropped after the first one.
     fn report_dropped(&mut self) {
         for gap in std::mem::take(&mut self.storage.dropped).into_values().filter(|gap| gap.after != gap.until) {
-            self.cx.counters.gaps += 1;
+            self.net.cx.counters.gaps += 1;
             self.keep_gap(gap);
         }
     }

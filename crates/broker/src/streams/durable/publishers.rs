@@ -24,7 +24,7 @@ impl Broker {
         };
         let refusal = self.check_storage(0).and(if is_full { Err(limit) } else { Ok(()) });
         if let Err(refusal) = refusal {
-            return self.cx.refuse(client, request, refusal);
+            return self.net.cx.refuse(client, request, refusal);
         }
         self.storage.users.entry(client).or_default().publishes_as = Some(name.clone());
         self.storage.publishing.insert(name, client);
@@ -120,20 +120,21 @@ impl Broker {
         event: &Event,
         names: &[Arc<str>],
     ) {
-        let id = EventId { origin: self.cx.identity.id, incarnation: at.incarnation, sequence: at.number };
+        let id = EventId { origin: self.net.cx.identity.id, incarnation: at.incarnation, sequence: at.number };
         let here = self.deliver_late((id, Some(Stream::Durable)), event, None, ANY_TIME);
         let beyond = self.publish_in_stream(Stream::Durable, id, event) + self.share_out(id, event).copies;
         self.hand_over(at, (id, Duration::ZERO), event, names);
         self.hand_to_replays(id, Some(Stream::Durable), event);
         if let Some(publisher) = publisher {
-            self.cx.give_receipt(publisher, id, here.leaves.copies + beyond, true);
+            self.net.cx.give_receipt(publisher, id, here.leaves.copies + beyond, true);
         }
     }
 
     /// An event that is published again is stored already. Its id is not known any more.
     pub(super) fn acknowledge_known(&mut self, (client, request): (ClientId, RequestId)) {
-        let id = EventId { origin: self.cx.identity.id, incarnation: self.cx.identity.incarnation, sequence: 0 };
+        let id =
+            EventId { origin: self.net.cx.identity.id, incarnation: self.net.cx.identity.incarnation, sequence: 0 };
         let receipt = Receipt { id, destinations: 0, complete: true };
-        self.cx.reply(client, request, Reply::Published(receipt));
+        self.net.cx.reply(client, request, Reply::Published(receipt));
     }
 }

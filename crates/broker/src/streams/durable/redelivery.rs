@@ -51,35 +51,35 @@ impl Broker {
     ) {
         let consumer = self.storage.consumers.get_mut(name).filter(|it| it.is_shared && it.has(client));
         let Some((consumer, subscription)) = consumer.zip(self.storage.ledger.subscriptions.get(name)) else {
-            return self.cx.refuse(client, request, Refusal::TakenOver { name: name.clone() });
+            return self.net.cx.refuse(client, request, Refusal::TakenOver { name: name.clone() });
         };
         let reason = &reason[..reason.floor_char_boundary(MAX_REASON_BYTES)];
-        match consumer.refuse(client, at, reason, &subscription.details.settings, self.cx.now) {
+        match consumer.refuse(client, at, reason, &subscription.details.settings, self.net.cx.now) {
             Some(Duration::ZERO) => consumer.try_again(at),
-            Some(backoff) => self.do_later(self.cx.now + backoff, name, Due::Again(at)),
+            Some(backoff) => self.do_later(self.net.cx.now + backoff, name, Due::Again(at)),
             None => {}
         }
-        self.cx.reply(client, request, Reply::Stored);
+        self.net.cx.reply(client, request, Reply::Stored);
         self.read_on(name);
     }
 
     pub(super) fn do_later(&mut self, at: Time, name: &Arc<str>, due: Due) {
         self.storage.due.insert((at, name.clone(), due));
         let first = self.storage.due.first().map(|(at, ..)| *at);
-        self.cx.timers.set(Timer::Tries, first);
+        self.net.cx.timers.set(Timer::Tries, first);
     }
 
     pub(super) fn read_later(&mut self, name: &Arc<str>) {
-        self.do_later(self.cx.now + DISK_RETRY_DELAY, name, Due::Read);
+        self.do_later(self.net.cx.now + DISK_RETRY_DELAY, name, Due::Read);
     }
 
     pub(crate) fn on_tries_due(&mut self) {
-        while let Some(first) = self.storage.due.first().filter(|(at, ..)| *at <= self.cx.now).cloned() {
+        while let Some(first) = self.storage.due.first().filter(|(at, ..)| *at <= self.net.cx.now).cloned() {
             self.storage.due.remove(&first);
             let (_, name, due) = first;
             match (due, self.storage.consumers.get_mut(&name)) {
                 (Due::Again(at), Some(consumer)) => consumer.try_again(at),
-                (Due::Handover, Some(consumer)) => consumer.hand_over_keys(self.cx.now),
+                (Due::Handover, Some(consumer)) => consumer.hand_over_keys(self.net.cx.now),
                 (Due::Watch(client), _) => self.watch_consumer(client, &name),
                 (Due::Backfill, _) => self.resume_backfill(&name, false),
                 (Due::Dropped, _) => self.report_dropped(),
@@ -90,13 +90,13 @@ impl Broker {
             self.read_on(&name);
         }
         let first = self.storage.due.first().map(|(at, ..)| *at);
-        self.cx.timers.set(Timer::Tries, first);
+        self.net.cx.timers.set(Timer::Tries, first);
     }
 
     /// Applies a consumer's ack timeout, if it has one, and schedules the next check.
     pub(super) fn watch_consumer(&mut self, client: ClientId, name: &Arc<str>) {
         let consumer = self.storage.consumers.get_mut(name);
-        if let Some(next) = consumer.and_then(|consumer| consumer.watch(client, self.cx.now)) {
+        if let Some(next) = consumer.and_then(|consumer| consumer.watch(client, self.net.cx.now)) {
             self.do_later(next, name, Due::Watch(client));
         }
     }
@@ -114,15 +114,15 @@ impl Broker {
         let Some(consumer) = self.storage.consumers.get_mut(name) else { return };
         if !has_room {
             consumer.postpone(at);
-            return self.do_later(self.cx.now + DISK_RETRY_DELAY, name, Due::Again(at));
+            return self.do_later(self.net.cx.now + DISK_RETRY_DELAY, name, Due::Again(at));
         }
         consumer.given_up += 1;
-        self.cx.counters.given_up += 1;
+        self.net.cx.counters.given_up += 1;
         if event.get(FAILED).is_none() {
-            let letter = dead_letter_of(name, (id, event), reason, &self.cx.config.limits);
+            let letter = dead_letter_of(name, (id, event), reason, &self.net.cx.config.limits);
             // Brokers that were told that nothing like it is published here have not said whether they want it.
             if !std::mem::replace(&mut self.storage.has_dead_letters, true) {
-                self.widen_scope_to_anything();
+                self.net.interest.widen_scope_to_anything(&mut self.net.router, &mut self.net.cx);
             }
             let names = self.gather(&letter);
             let what = What::Published { publisher: None };

@@ -86,7 +86,7 @@ impl Broker {
         if !self.storage.retention.is_full {
             return Ok(());
         }
-        self.cx.counters_ext.refused_log_full += 1;
+        self.net.cx.counters_ext.refused_log_full += 1;
         Err(RejectionKind::LogFull.refusal(format_args!(
             "the broker's log is full: {}, and retention_policy is \"refuse\"; publish again when they are consumed",
             self.storage.retention.describe_keeper()
@@ -96,7 +96,7 @@ impl Broker {
     /// Starts to keep events for a broker that has announced a durable subscription, also while it is unreachable.
     pub(super) fn note_remote_home(&mut self, broker: BrokerId) {
         let is_new = !self.storage.ledger.remote_homes.contains_key(&broker);
-        if is_new && self.cx.config_ext.retention == RetentionPolicy::Refuse && self.check_log().is_ok() {
+        if is_new && self.net.cx.config_ext.retention == RetentionPolicy::Refuse && self.check_log().is_ok() {
             self.append(&What::RemoteHome(broker), None, Then::Nothing);
         }
     }
@@ -109,7 +109,7 @@ impl Broker {
             if let Some(progress) = progress {
                 *needs_after = progress.min(self.storage.stored).max(*needs_after);
             }
-            self.cx.config_ext.retention == RetentionPolicy::Refuse
+            self.net.cx.config_ext.retention == RetentionPolicy::Refuse
                 && (progress.is_none() || self.storage.homes.has_any(*broker))
         });
         self.storage.ledger.remote_homes = homes;
@@ -127,11 +127,11 @@ impl Broker {
             |(name, last): &(Arc<str>, Position)| subscriptions.get(name).is_some_and(|it| it.cursor() < *last);
         if let Some((keepers, swept)) = &mut retention.keepers {
             keepers.retain(still_keeps);
-            if (is_needed_elsewhere || !keepers.is_empty()) && self.cx.now < *swept + SWEEP_INTERVAL {
+            if (is_needed_elsewhere || !keepers.is_empty()) && self.net.cx.now < *swept + SWEEP_INTERVAL {
                 return self.set_log_full(is_over_size);
             }
         }
-        let is_evicting = self.cx.config_ext.retention == RetentionPolicy::Evict;
+        let is_evicting = self.net.cx.config_ext.retention == RetentionPolicy::Evict;
         let last_missing = self.storage.ledger.last_missing;
         let may_lose = |it: &Subscription| {
             let has_backlog = it.waiting > 0 || it.details.needs_count || it.cursor() < last_missing;
@@ -191,8 +191,10 @@ impl Broker {
                 losses.iter().filter(|(loss, _)| loss.events > 0).map(|(loss, last)| (loss.name.clone(), *last));
             let keepers: Vec<_> = keepers.collect();
             let is_needed_elsewhere = self.is_needed_elsewhere(sweep.upto);
-            if self.cx.config_ext.retention == RetentionPolicy::Refuse && (!keepers.is_empty() || is_needed_elsewhere) {
-                self.storage.retention.keepers = Some((keepers, self.cx.now));
+            if self.net.cx.config_ext.retention == RetentionPolicy::Refuse
+                && (!keepers.is_empty() || is_needed_elsewhere)
+            {
+                self.storage.retention.keepers = Some((keepers, self.net.cx.now));
                 self.set_log_full(self.storage.retention.is_over_size);
             } else {
                 self.evict(sweep.upto, losses.into_iter().map(|(loss, _)| loss).collect());
@@ -226,7 +228,7 @@ impl Broker {
             let events = open.len() as u64 + if cursor < tally.last { tally.found } else { 0 };
             let expired = if cursor < sweep.upto { tally.expired } else { 0 };
             let has_gap = events > 0 || cursor < sweep.last_missing || sweep.has_unreadable && cursor < sweep.upto;
-            let gap = has_gap.then(|| Gap { after: self.cx.own_id(cursor), until: self.cx.own_id(sweep.upto) });
+            let gap = has_gap.then(|| Gap { after: self.net.cx.own_id(cursor), until: self.net.cx.own_id(sweep.upto) });
             let loss = Eviction { name: name.clone(), events, expired, dead_letters: tally.dead_letters, gap };
             let last = open.last().map_or(tally.last, |last| tally.last.max(*last));
             (has_gap || expired + tally.dead_letters > 0).then_some((loss, last))
@@ -237,29 +239,29 @@ impl Broker {
     /// Records the deletion and allows it. That does not wait for the disk, which may need the room.
     fn evict(&mut self, upto: Position, losses: Vec<Eviction>) {
         for Eviction { name, events, expired, dead_letters, gap } in &losses {
-            self.cx.counters_ext.evicted += events;
-            self.cx.counters_ext.expired += expired;
+            self.net.cx.counters_ext.evicted += events;
+            self.net.cx.counters_ext.expired += expired;
             if let Some(gap) = gap {
-                self.cx.counters.gaps += 1;
+                self.net.cx.counters.gaps += 1;
                 self.tell_consumers(name, *gap);
             }
             if events + dead_letters > 0 {
-                self.storage.retention.last_eviction = Some((self.cx.now, name.clone()));
-                self.cx.emit(OutputExt::Warning(format!(
+                self.storage.retention.last_eviction = Some((self.net.cx.now, name.clone()));
+                self.net.cx.emit(OutputExt::Warning(format!(
                     "retention deleted {events} unacknowledged events and {dead_letters} dead letters of the durable \
                      subscription {name:?}"
                 )));
             }
         }
         for consumer in self.storage.consumers.values_mut() {
-            consumer.discard_upto(upto, self.cx.now);
+            consumer.discard_upto(upto, self.net.cx.now);
         }
         if self.storage.ledger.subscriptions.is_empty() {
             self.storage.ledger.evicted_upto = upto;
         } else if upto > self.storage.ledger.evicted_upto {
             self.append(&What::Evicted { upto, losses }, None, Then::Nothing);
         }
-        self.cx.emit(OutputExt::Release { upto });
+        self.net.cx.emit(OutputExt::Release { upto });
         self.storage.retention.keepers = None;
         self.set_log_full(false);
     }
@@ -268,7 +270,7 @@ impl Broker {
         let was_full = std::mem::replace(&mut self.storage.retention.is_full, is_full);
         if is_full && !was_full {
             let keeper = self.storage.retention.describe_keeper();
-            self.cx.emit(OutputExt::Warning(format!("the log is full and refuses durable events: {keeper}")));
+            self.net.cx.emit(OutputExt::Warning(format!("the log is full and refuses durable events: {keeper}")));
         } else if was_full && !self.storage.retention.holds_back_sources() {
             self.acknowledge_feed(1);
             self.acknowledge_backfills();
@@ -279,10 +281,10 @@ impl Broker {
     /// Records a range of the log that is lost through damage or a restore.
     pub(crate) fn on_log_gap(&mut self, after: Position, until: Position) {
         if self.storage.ledger.history.gaps.get(&after).is_none_or(|known| *known < until) {
-            self.cx.counters.gaps += 1;
-            self.cx.counters_ext.log_gaps += 1;
+            self.net.cx.counters.gaps += 1;
+            self.net.cx.counters_ext.log_gaps += 1;
             // The gap comes first: after a crash between the two entries, the driver reports the loss again.
-            self.keep_gap(Gap { after: self.cx.own_id(after), until: self.cx.own_id(until) });
+            self.keep_gap(Gap { after: self.net.cx.own_id(after), until: self.net.cx.own_id(until) });
             self.append(&What::Lost { after, until }, None, Then::Nothing);
             if self.storage.ledger.publishes {
                 self.resume_own_stream();

@@ -101,7 +101,7 @@ impl Broker {
         let names = self.storage.subscriptions.that_want(event);
         let with_age = |name: Arc<str>| {
             let subscription = self.storage.ledger.subscriptions.get(&name).filter(|it| !it.done.has(entry.at))?;
-            let (_, age) = subscription.offer(&name, self.cx.identity.id, entry)?;
+            let (_, age) = subscription.offer(&name, self.net.cx.identity.id, entry)?;
             Some((name, age + self.age_with_downtime(entry.at, entry.stored)))
         };
         names.into_iter().filter_map(with_age).collect()

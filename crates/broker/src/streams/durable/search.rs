@@ -48,17 +48,17 @@ impl Searches {
 impl Broker {
     /// A client wants to know which other broker has a durable subscription. Leaf brokers keep theirs to themselves.
     pub(crate) fn on_find_durable(&mut self, client: ClientId, request: RequestId, name: Arc<str>) {
-        let starting = if self.router.is_starting() { self.cx.config.starting } else { Duration::ZERO };
-        let until = self.cx.now + starting + PATIENCE;
+        let starting = if self.net.router.is_starting() { self.net.cx.config.starting } else { Duration::ZERO };
+        let until = self.net.cx.now + starting + PATIENCE;
         let search =
             Search { client, request, name, silent: None, found: Default::default(), until, is_last_try: false };
         // Answers to an earlier life of this broker are for none of these.
         let searches = &mut self.storage.searches;
-        searches.last = searches.last.max(self.cx.identity.incarnation) + 1;
+        searches.last = searches.last.max(self.net.cx.identity.incarnation) + 1;
         let number = searches.last;
         searches.open.insert(number, search);
-        self.cx.timers.start(Timer::Search, until);
-        if !self.router.is_starting() {
+        self.net.cx.timers.start(Timer::Search, until);
+        if !self.net.router.is_starting() {
             self.ask_all(number);
         }
     }
@@ -71,10 +71,11 @@ impl Broker {
 
     fn ask_all(&mut self, number: u64) {
         let Some(Search { name, .. }) = self.storage.searches.open.get(&number) else { return };
-        let is_here = self.uplink.is_some()
+        let is_here = self.net.interest.uplink.is_some()
             || self.storage.ledger.subscriptions.contains_key(name)
-            || self.storage.searches.expects(name, self.cx.now) && self.storage.homes.of(name).next().is_none();
-        let others = self.router.topology().reachable().filter(|broker| !is_here && self.router.knows_streams(*broker));
+            || self.storage.searches.expects(name, self.net.cx.now) && self.storage.homes.of(name).next().is_none();
+        let others =
+            self.net.router.topology().reachable().filter(|broker| !is_here && self.net.router.knows_streams(*broker));
         let others: BTreeSet<BrokerId> = others.collect();
         self.ask_where(number, others);
     }
@@ -90,9 +91,9 @@ impl Broker {
     }
 
     pub(super) fn send_search(&mut self, number: u64, name: &str, to: &BTreeSet<BrokerId>) {
-        if !to.is_empty() && self.uplink.is_none() {
+        if !to.is_empty() && self.net.interest.uplink.is_none() {
             let query = LookupMessage::Query { number, name: name.into() };
-            self.router.send_control(to.iter().copied().collect(), query.to_bytes(), &mut self.cx);
+            self.net.router.send_control(to.iter().copied().collect(), query.to_bytes(), &mut self.net.cx);
         }
     }
 
@@ -107,7 +108,7 @@ impl Broker {
                     self.note_remote_home(from);
                 }
                 let answer = LookupMessage::Answer { number, location: self.whether_here(&name, from) };
-                self.router.send_control(smallvec![from], answer.to_bytes(), &mut self.cx);
+                self.net.router.send_control(smallvec![from], answer.to_bytes(), &mut self.net.cx);
             }
             LookupMessage::Answer { number, location } if is_announcement(number) => {
                 self.storage.homes.on_announcement(number, from, Some(location == Location::Here))
@@ -137,14 +138,14 @@ impl Broker {
         let open = &self.storage.searches.open;
         // Who has been answered by the asker knows that this is not the place; the asker will hear that it is here.
         let goes_first = |search: &Search| match &search.silent {
-            Some(silent) => !silent.contains(&asker) || self.cx.identity.id < asker,
+            Some(silent) => !silent.contains(&asker) || self.net.cx.identity.id < asker,
             None => false,
         };
         if !self.storage.is_there {
             Location::No
         } else if self.storage.ledger.subscriptions.contains_key(name) {
             Location::Here
-        } else if self.storage.searches.expects(name, self.cx.now)
+        } else if self.storage.searches.expects(name, self.net.cx.now)
             || open.values().any(|search| *search.name == *name && goes_first(search))
         {
             Location::Soon
@@ -154,7 +155,7 @@ impl Broker {
     }
 
     pub(crate) fn on_search_due(&mut self) {
-        let due = self.storage.searches.open.iter().filter(|(_, search)| search.until <= self.cx.now);
+        let due = self.storage.searches.open.iter().filter(|(_, search)| search.until <= self.net.cx.now);
         let due: Vec<u64> = due.map(|(number, _)| *number).collect();
         for number in due {
             let Some(search) = self.storage.searches.open.get_mut(&number) else { continue };
@@ -163,12 +164,12 @@ impl Broker {
             if is_last_try || silent.is_empty() || !search.found[0].is_empty() {
                 self.end_search(number);
             } else {
-                search.until = self.cx.now + PATIENCE;
+                search.until = self.net.cx.now + PATIENCE;
                 self.ask_where(number, silent);
             }
         }
         let next = self.storage.searches.open.values().map(|search| search.until).min();
-        self.cx.timers.set(Timer::Search, next);
+        self.net.cx.timers.set(Timer::Search, next);
     }
 
     fn end_search(&mut self, number: u64) {
@@ -180,7 +181,7 @@ impl Broker {
         let is_not_found = here.is_empty();
         let found = if here.is_empty() { soon.into_iter().min().into_iter().collect() } else { here };
         let home = |broker: &BrokerId| {
-            let record = self.router.topology().link_state(*broker)?;
+            let record = self.net.router.topology().link_state(*broker)?;
             Some(Home { peer_id: record.peer_id.clone(), addresses: record.addresses.clone() })
         };
         let mut homes: Vec<Home> = found.iter().filter_map(home).collect();
@@ -197,12 +198,12 @@ impl Broker {
                 Reply::Refused(Refusal::SeveralHomes { name: name.clone(), brokers })
             }
         };
-        let (now, expected) = (self.cx.now, &mut self.storage.searches.expected);
+        let (now, expected) = (self.net.cx.now, &mut self.storage.searches.expected);
         expected.retain(|_, until| *until > now);
         if reply == Reply::Home(None) && self.storage.is_there {
             expected.insert(name, now + PATIENCE);
         }
-        self.cx.reply(client, request, reply);
+        self.net.cx.reply(client, request, reply);
     }
 
     /// A client has gone that may have looked for something.

@@ -15,7 +15,7 @@ const SOURCE_MEMORY: Duration = Duration::from_secs(7 * 86_400);
 impl Broker {
     /// The sources that the log has recorded.
     pub(crate) fn remembered_sources(&self) -> impl Iterator<Item = BrokerId> {
-        let running = self.cx.running();
+        let running = self.net.cx.running();
         let sources = self.storage.ledger.sources.iter();
         sources.filter(move |(_, seen)| running.since(**seen) < SOURCE_MEMORY).map(|(source, _)| *source)
     }
@@ -30,7 +30,7 @@ impl Broker {
 
     pub(super) fn record_sources(&mut self) {
         while let Some(source) = self.storage.unrecorded_sources.pop_first() {
-            let running = self.cx.running();
+            let running = self.net.cx.running();
             let seen = self.storage.ledger.sources.get(&source);
             if seen.is_none_or(|seen| running.since(*seen) > SOURCE_MEMORY / 7) {
                 self.append(&What::SourceSeen { source, at: running }, None, Then::Nothing);
@@ -40,10 +40,10 @@ impl Broker {
 
     /// Updates the times of contact for the next checkpoint.
     pub(super) fn refresh_sources(&mut self) {
-        let running = self.cx.running();
+        let running = self.net.cx.running();
         let mut sources = std::mem::take(&mut self.storage.ledger.sources);
         sources.retain(|source, seen| {
-            if self.router.topology().route(self.speaker_for((*source, Stream::Durable))).is_some() {
+            if self.net.router.topology().route(self.speaker_for((*source, Stream::Durable))).is_some() {
                 *seen = running;
             }
             running.since(*seen) < SOURCE_MEMORY

@@ -28,7 +28,8 @@ impl Broker {
     pub(crate) fn durable_status(&self) -> DurableStatus {
         let storage = &self.storage;
         let subscriptions = storage.ledger.subscriptions.iter().take(MAX_LISTED).map(|(name, it)| {
-            let counts = storage.consumers.get(name).map(|consumer| consumer.counts(self.cx.now)).unwrap_or_default();
+            let counts =
+                storage.consumers.get(name).map(|consumer| consumer.counts(self.net.cx.now)).unwrap_or_default();
             DurableSubscriptionStatus {
                 name: name.to_string(),
                 filter: it.filter.to_string(),
@@ -52,15 +53,16 @@ impl Broker {
 
     fn oldest_seconds(&self, name: &str, subscription: &Subscription) -> Option<u64> {
         let open = self.storage.consumers.get(name).and_then(|consumer| consumer.oldest());
-        open.or(subscription.oldest).map(|oldest| self.cx.running().since(oldest).as_secs())
+        open.or(subscription.oldest).map(|oldest| self.net.cx.running().since(oldest).as_secs())
     }
 
     pub(super) fn durable_info(&self, name: &str, subscription: &Subscription) -> DurableInfo {
-        let counts = self.storage.consumers.get(name).map(|consumer| consumer.counts(self.cx.now)).unwrap_or_default();
+        let counts =
+            self.storage.consumers.get(name).map(|consumer| consumer.counts(self.net.cx.now)).unwrap_or_default();
         let (details, settings) = (&subscription.details, &subscription.details.settings);
         let mut info = DurableInfo::default();
         info.name = name.to_owned();
-        info.broker = self.cx.identity.id.to_string();
+        info.broker = self.net.cx.identity.id.to_string();
         info.filter = subscription.filter.to_string();
         info.key = settings.key.as_deref().map(str::to_owned);
         info.max_attempts = settings.max_attempts;
@@ -122,7 +124,7 @@ impl Broker {
 
     fn retention_problems(&self) -> impl Iterator<Item = Problem> {
         let retention = &self.storage.retention;
-        let recent = retention.last_eviction.as_ref().filter(|(at, _)| self.cx.now < *at + EVICTION_ALERT_TIME);
+        let recent = retention.last_eviction.as_ref().filter(|(at, _)| self.net.cx.now < *at + EVICTION_ALERT_TIME);
         let evicted = recent.map(|(_, name)| {
             Problem::new(
                 "events_evicted",
@@ -143,7 +145,7 @@ impl Broker {
     fn stall_problem(&self) -> Option<Problem> {
         let consumers = self.storage.consumers.iter();
         let stalled: Vec<_> =
-            consumers.filter_map(|(name, it)| Some((it.counts(self.cx.now).stalled?, name))).collect();
+            consumers.filter_map(|(name, it)| Some((it.counts(self.net.cx.now).stalled?, name))).collect();
         let (time, name) = stalled.iter().max()?;
         let (seconds, more) = (time.as_secs(), and_more(stalled.len()));
         Some(Problem::new(

@@ -37,14 +37,19 @@ impl Broker {
 
     /// Registers a subscription's filter with the matcher and the network, in place of its previous one.
     pub(super) fn place_durable(&mut self, name: &Arc<str>, filter: &Arc<Filter>) {
-        let id = self.cx.new_subscription_id();
+        let id = self.net.cx.new_subscription_id();
         let replaced = self.storage.subscriptions.insert(id, name.clone(), filter);
-        self.interest_replaced(&[(id, filter.clone())], replaced.as_slice());
+        self.net.interest.interest_replaced(
+            &[(id, filter.clone())],
+            replaced.as_slice(),
+            &mut self.net.router,
+            &mut self.net.cx,
+        );
     }
 
     pub(super) fn remove_durable(&mut self, name: &Arc<str>) {
         let removed = self.storage.subscriptions.remove(name);
-        self.interest_replaced(&[], removed.as_slice());
+        self.net.interest.interest_replaced(&[], removed.as_slice(), &mut self.net.router, &mut self.net.cx);
     }
 
     /// Adds an event that is about to be appended to the backlogs of the subscriptions that match it, and returns them.
@@ -56,7 +61,7 @@ impl Broker {
 
     /// Adds an event to backlogs. `stored` is `None` for an event that is about to be appended.
     pub(super) fn count_waiting(&mut self, names: &[Arc<str>], stored: Option<Time>) {
-        let time = stored.unwrap_or_else(|| self.cx.running());
+        let time = stored.unwrap_or_else(|| self.net.cx.running());
         for name in names {
             if let Some(subscription) = self.storage.ledger.subscriptions.get_mut(name) {
                 subscription.gather(time);
@@ -81,7 +86,7 @@ impl Broker {
         let mut attachment = Attachment::default();
         (attachment.filter, attachment.shared) = (Some(filter), shared);
         if let Err(refusal) = self.attach((client, request), name, attachment) {
-            self.cx.refuse(client, request, refusal);
+            self.net.cx.refuse(client, request, refusal);
         }
     }
 
@@ -121,7 +126,12 @@ impl Broker {
             // Nothing has to be written, so this works on a full disk too.
             Some(unchanged) if unchanged.defined_at <= self.storage.stored => {
                 self.begin_consuming(name, client, shared);
-                self.await_force(Asker::Client(client, request), filter);
+                self.net.interest.await_force(
+                    Asker::Client(client, request),
+                    filter,
+                    &self.net.router,
+                    &mut self.net.cx,
+                );
             }
             Some(_) => {
                 self.begin_consuming(name, client, shared);
@@ -196,7 +206,7 @@ impl Broker {
             self.end_consumers(name, None);
         }
         if is_new {
-            self.storage.placed.insert(name.clone(), self.cx.now);
+            self.storage.placed.insert(name.clone(), self.net.cx.now);
         }
         if has_new_filter {
             self.store_reached();
@@ -219,7 +229,7 @@ impl Broker {
         {
             consumer.is_live &= !subscription.details.needs_count;
             if is_moved {
-                consumer.discard_upto(subscription.cursor(), self.cx.now);
+                consumer.discard_upto(subscription.cursor(), self.net.cx.now);
             }
         }
         if restarts_backfill {
@@ -241,9 +251,9 @@ impl Broker {
         self.storage.users.entry(client).or_default().takes.insert(name.clone());
         let new = || Consumer::new(shared.is_some(), subscription.cursor());
         let consumer = self.storage.consumers.entry(name.clone()).or_insert_with(new);
-        consumer.add(client, shared.unwrap_or(Portion { at_once: u16::MAX, within: None }), self.cx.now);
+        consumer.add(client, shared.unwrap_or(Portion { at_once: u16::MAX, within: None }), self.net.cx.now);
         let gaps = subscription.details.pending_gaps.iter().chain(consumer.gaps.iter().map(|(_, gap)| gap));
-        self.cx.out.extend(gaps.map(|&gap| Output::Gap { client, gap }));
+        self.net.cx.out.extend(gaps.map(|&gap| Output::Gap { client, gap }));
         self.watch_consumer(client, name);
         self.read_on(name);
     }
@@ -252,7 +262,7 @@ impl Broker {
     pub(super) fn end_consumers(&mut self, name: &Arc<str>, except: Option<ClientId>) {
         let consumer = self.storage.consumers.remove(name);
         let others = consumer.iter().flat_map(Consumer::clients).filter(|client| Some(*client) != except);
-        self.cx.out.extend(others.map(|client| Output::TakenOver { client, name: name.clone() }));
+        self.net.cx.out.extend(others.map(|client| Output::TakenOver { client, name: name.clone() }));
     }
 
     pub(crate) fn on_forget(&mut self, client: ClientId, request: RequestId, name: &Arc<str>) {
@@ -261,8 +271,8 @@ impl Broker {
             Err(refusal @ Refusal::UnknownName { .. }) => {
                 return self.when_stored(Then::Reply(client, request, Reply::Refused(refusal)));
             }
-            Err(refusal) => return self.cx.refuse(client, request, refusal),
-            Ok(waiting) => self.cx.counters_ext.discarded += waiting,
+            Err(refusal) => return self.net.cx.refuse(client, request, refusal),
+            Ok(waiting) => self.net.cx.counters_ext.discarded += waiting,
         }
         self.remove_durable(name);
         self.storage.placed.remove(name);
