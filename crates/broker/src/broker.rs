@@ -184,7 +184,7 @@ impl Broker {
     /// Asks the processor for what some subscriptions will need that a client places next. The outputs are the same without; they
     /// come sooner among very many subscriptions.
     pub fn expect_subscriptions(&mut self, client: ClientId, coming: &[(&str, &Filter)]) {
-        self.prefetch_subscriptions(client, coming);
+        self.clients.prefetch_subscriptions(client, coming, &mut self.net);
     }
 
     /// The nonce of the link to a neighbour, as both ends list it.

@@ -11,14 +11,18 @@ use crate::broker::Broker;
 
 impl Broker {
     pub(super) fn on_command(&mut self, client: ClientId, request: RequestId, command: Command) {
-        if let Err(refusal) = self.admit_client(client) {
+        if let Err(refusal) = self.clients.admit_client(client, &self.net.cx) {
             return self.net.cx.refuse(client, request, refusal);
         }
         match command {
-            Command::Subscribe { name, filter } => self.on_subscribe(client, request, name, filter),
+            Command::Subscribe { name, filter } => {
+                self.clients.on_subscribe(client, request, name, filter, &mut self.net)
+            }
             Command::Unsubscribe { name } => self.on_unsubscribe(client, request, name),
-            Command::Advertise { name, filter } => self.on_advertise(client, request, name, filter),
-            Command::Unadvertise { name } => self.on_unadvertise(client, request, name),
+            Command::Advertise { name, filter } => {
+                self.clients.on_advertise(client, request, name, filter, &mut self.net)
+            }
+            Command::Unadvertise { name } => self.clients.on_unadvertise(client, request, name, &mut self.net),
             Command::SubscribeDurably { name, filter, shared } => {
                 self.on_subscribe_durably((client, request), &name, filter, shared);
             }
@@ -39,7 +43,7 @@ impl Broker {
     }
 
     fn on_unsubscribe(&mut self, client: ClientId, request: RequestId, name: Arc<str>) {
-        let has_ended = self.unsubscribe(client, &name)
+        let has_ended = self.clients.unsubscribe(client, &name, &mut self.net)
             || self.end_replay(&(client, name.clone()))
             || self.leave_group(client, &name)
             || self.stop_taking(client, &name);
@@ -55,7 +59,7 @@ impl Broker {
         self.end_taking(client);
         self.end_replays(client);
         self.leave_groups(client);
-        if self.remove_client(client) {
+        if self.clients.remove_client(client, &mut self.net) {
             self.forget_wants();
         }
     }

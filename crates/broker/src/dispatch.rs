@@ -34,7 +34,7 @@ impl Broker {
             }
             Input::Message { link, message } => self.on_message(link, message),
             Input::Event { link, frame } => self.on_event(link, frame),
-            Input::ClientConnected { client } => self.on_client_connected(client),
+            Input::ClientConnected { client } => self.clients.on_client_connected(client),
             Input::ClientDisconnected { client } => self.on_client_disconnected(client),
             Input::Command { client, request, command } => self.on_command(client, request, command),
             Input::Publish { client, request, event } => {
@@ -159,7 +159,7 @@ impl Broker {
         self.on_timers();
         match input {
             InputExt::Command { client, request, command, readable } => {
-                let admitted = self.admit_client(client);
+                let admitted = self.clients.admit_client(client, &self.net.cx);
                 let done = admitted.and_then(|()| self.on_command_ext((client, request), command, readable.as_ref()));
                 if let Err(refusal) = done {
                     self.net.cx.refuse(client, request, refusal);
@@ -223,7 +223,7 @@ impl Broker {
             return self.net.cx.go_on_soon();
         }
         let mut room = Room::default();
-        self.forget_clients(&mut room);
+        self.clients.forget_clients(&mut room, &mut self.net);
         while let Some(update) =
             self.net.interest.forget_some_of_leaf(&mut room, &mut self.net.router, &mut self.net.cx)
         {

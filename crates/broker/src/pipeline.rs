@@ -55,7 +55,7 @@ impl Broker {
             let receipt = Receipt { id: to, destinations: self.answer_request(to, &event).into(), complete: true };
             return self.net.cx.reply(client, request, Reply::Published(receipt));
         }
-        if let Err(refusal) = self.admit_event(client, &event) {
+        if let Err(refusal) = self.clients.admit_event(client, &event, &mut self.net) {
             return self.net.cx.refuse(client, request, refusal);
         }
         let publisher = Publisher::Client(client, request);

@@ -61,7 +61,7 @@ impl Broker {
             true => self.keep_for_durable(id, None, event) + self.hand_to_replays(id, None, event),
             false => 0,
         };
-        Reached { durable, ..self.deliver_late((id, None), event, from, ANY_TIME) }
+        Reached { durable, ..self.clients.deliver_late((id, None), event, from, ANY_TIME, &mut self.net) }
     }
 
     /// Whether anybody here takes events that must not be missed.
@@ -73,7 +73,7 @@ impl Broker {
     pub(crate) fn deliver_in_passing(&mut self, link: LinkId, id: EventId, stream: Stream, event: &Event) {
         if !self.net.cx.is_new_event(id) {
         } else if stream == Stream::Durable {
-            self.deliver_late((id, Some(stream)), event, Some(link), ANY_TIME);
+            self.clients.deliver_late((id, Some(stream)), event, Some(link), ANY_TIME, &mut self.net);
             self.offer_to_relays(id, event);
         } else {
             self.deliver(id, event, Some(link));
@@ -84,7 +84,7 @@ impl Broker {
     pub(crate) fn on_durable_from_parent(&mut self, stream: Stream, id: EventId, event: Bytes) {
         let event = Event::from_bytes(event, &self.net.cx.config.limits).ok();
         if let Some(event) = event.filter(|_| self.net.cx.is_new_event(id)) {
-            let mut reached = self.deliver_late((id, Some(stream)), &event, None, ANY_TIME);
+            let mut reached = self.clients.deliver_late((id, Some(stream)), &event, None, ANY_TIME, &mut self.net);
             reached.durable = self.offer_to_relays(id, &event);
             self.net.cx.count_arrival(reached.total());
         } else {

@@ -375,7 +375,8 @@ impl Broker {
             Ok(event)
                 if !self.net.interest.lets_in(self.speaker_for((id.origin, stream)), &event, &mut self.net.cx) => {}
             Ok(event) => {
-                let reached = (!is_old).then(|| self.deliver_late((id, Some(stream)), &event, None, latest));
+                let reached = (!is_old)
+                    .then(|| self.clients.deliver_late((id, Some(stream)), &event, None, latest, &mut self.net));
                 let mut durable = self.keep_late_for_durable(id, Some(stream), &event, latest, age.total());
                 durable += self.hand_late_to_replays(id, Some(stream), &event, age);
                 if let Some(mut reached) = reached {

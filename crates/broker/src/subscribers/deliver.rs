@@ -1,7 +1,8 @@
 //! Events at their destination: handed to the clients here, and to the leaf brokers below, that want them.
 
-use crate::broker::Broker;
+use super::Clients;
 use crate::envelope::{Stream, as_durable};
+use crate::interest::Network;
 use crate::routing::Sent;
 
 use crate::{EventFrame, EventId, LinkId, Output, Time};
@@ -31,7 +32,7 @@ impl Reached {
     }
 }
 
-impl Broker {
+impl Clients {
     /// As [`Broker::deliver`], but not to subscriptions that are newer than the event, which was published at `latest`. It may be of a
     /// stream.
     pub(crate) fn deliver_late(
@@ -40,28 +41,29 @@ impl Broker {
         event: &Event,
         from: Option<LinkId>,
         latest: Time,
+        net: &mut Network,
     ) -> Reached {
-        self.net.interest.observe(event);
-        let from = from.or_else(|| self.net.interest.leaves.link_to_source(id.origin));
-        let before = self.net.cx.out.len();
-        let mut leaves = self.clients.deliver(id, event, latest, &mut self.net.cx.out);
-        let mut reached = Reached { clients: self.net.cx.out.len() - before, ..Reached::default() };
-        self.net.cx.counters.delivered += reached.clients as u64;
+        net.interest.observe(event);
+        let from = from.or_else(|| net.interest.leaves.link_to_source(id.origin));
+        let before = net.cx.out.len();
+        let mut leaves = self.deliver(id, event, latest, &mut net.cx.out);
+        let mut reached = Reached { clients: net.cx.out.len() - before, ..Reached::default() };
+        net.cx.counters.delivered += reached.clients as u64;
         if leaves.is_empty() {
             return reached;
         }
         // What a leaf wanted that is gone may still be there.
-        leaves.retain(|&link| Some(link) != from && self.net.interest.leaves.has_link(link));
-        self.net.cx.counters.forwarded += leaves.len() as u64;
+        leaves.retain(|&link| Some(link) != from && net.interest.leaves.has_link(link));
+        net.cx.counters.forwarded += leaves.len() as u64;
         for link in leaves {
-            let Some(leaf) = self.net.interest.leaves.count_event_sent(link) else { continue };
+            let Some(leaf) = net.interest.leaves.count_event_sent(link) else { continue };
             reached.leaves.add(leaf.0);
             let event = match stream {
-                Some(Stream::Durable) if self.net.interest.leaves.that_asks(link).is_some() => as_durable(event),
+                Some(Stream::Durable) if net.interest.leaves.that_asks(link).is_some() => as_durable(event),
                 _ => event.as_bytes().clone(),
             };
             let frame = EventFrame { hop_limit: 0, destinations: smallvec![leaf], id, event };
-            self.net.cx.out.push(Output::Forward { link, frame });
+            net.cx.out.push(Output::Forward { link, frame });
         }
         reached
     }

@@ -9,9 +9,10 @@ pub(crate) use deliver::Reached;
 pub(crate) use index::{ANY_TIME, Subscription};
 pub use insertions::Insertions;
 
-use crate::broker::Broker;
 use crate::common::Room;
+use crate::context::Context;
 use crate::envelope::is_marked;
+use crate::interest::Network;
 use crate::interest::{Asker, Interests};
 use crate::io::put;
 use crate::{ClientId, Delivery, EventId, LinkId, Output, Refusal, Reply, RequestId, Time};
@@ -157,56 +158,54 @@ impl Clients {
         let replaced = replaced.map(|replaced| self.subscribers.remove(replaced));
         interests.change(&[(place.in_forest(), filter.clone())], replaced.as_slice())
     }
-}
 
-impl Broker {
     pub(crate) fn on_client_connected(&mut self, client: ClientId) {
-        self.clients.clients.entry(client).or_default();
+        self.clients.entry(client).or_default();
     }
 
     /// Removes a client, and queues its filters for garbage collection. Returns false if it is not known.
-    pub(crate) fn remove_client(&mut self, id: ClientId) -> bool {
-        let Some(client) = self.clients.clients.remove(&id) else { return false };
-        self.clients.weight -= client.weight;
+    pub(crate) fn remove_client(&mut self, id: ClientId, net: &mut Network) -> bool {
+        let Some(client) = self.clients.remove(&id) else { return false };
+        self.weight -= client.weight;
         let weight = client.weight / client.names().max(1);
-        self.clients.leaving.push_back(Leaving {
+        self.leaving.push_back(Leaving {
             subscriptions: Box::new(client.subscriptions.into_places()),
             advertisements: client.advertisements.into_values(),
             weight,
         });
         if client.publishes_anything {
-            self.net.interest.retire_anything(&mut self.net.cx);
+            net.interest.retire_anything(&mut net.cx);
         }
         true
     }
 
     /// Forgets as much as there is room for of what clients wanted and might publish that have gone.
-    pub(crate) fn forget_clients(&mut self, room: &mut Room) {
+    pub(crate) fn forget_clients(&mut self, room: &mut Room, net: &mut Network) {
         let (mut subscriptions, mut advertisements) = (Vec::new(), Vec::new());
         while !room.is_full()
-            && let Some(leaving) = self.clients.leaving.front_mut()
+            && let Some(leaving) = self.leaving.front_mut()
         {
             if let Some(place) = leaving.subscriptions.next() {
-                let (id, filter) = self.clients.subscribers.remove(place);
+                let (id, filter) = self.subscribers.remove(place);
                 room.take(filter.conjunctions().len(), leaving.weight);
                 subscriptions.push((id, filter));
             } else if let Some((number, filter)) = leaving.advertisements.next() {
                 room.take(filter.conjunctions().len(), leaving.weight);
                 advertisements.push((number, filter));
             } else {
-                self.clients.leaving.pop_front();
+                self.leaving.pop_front();
             }
         }
-        self.net.interest.interest_replaced(&[], &subscriptions, &mut self.net.router, &mut self.net.cx);
+        net.interest.interest_replaced(&[], &subscriptions, &mut net.router, &mut net.cx);
         for (number, filter) in advertisements {
-            self.net.interest.retire_advertisement(number, filter.conjunctions(), &mut self.net.cx);
+            net.interest.retire_advertisement(number, filter.conjunctions(), &mut net.cx);
         }
     }
 
     /// A client is known from its first command at the latest.
-    pub(crate) fn admit_client(&mut self, client: ClientId) -> Result<(), Refusal> {
-        let limit = self.net.cx.config.clients;
-        if !self.clients.clients.contains_key(&client) && self.clients.count() >= limit {
+    pub(crate) fn admit_client(&mut self, client: ClientId, cx: &Context) -> Result<(), Refusal> {
+        let limit = cx.config.clients;
+        if !self.clients.contains_key(&client) && self.count() >= limit {
             return Err(Refusal::Limit { what: "clients of this broker".into(), limit: limit as u64 });
         }
         self.on_client_connected(client);
@@ -214,16 +213,22 @@ impl Broker {
     }
 
     /// Whether a client may have one more filter, or this one in place of another.
-    fn admit_filter(&mut self, id: ClientId, filter: &Filter, replaced: Option<&Filter>) -> Result<(), Refusal> {
+    fn admit_filter(
+        &mut self,
+        id: ClientId,
+        filter: &Filter,
+        replaced: Option<&Filter>,
+        cx: &Context,
+    ) -> Result<(), Refusal> {
         if is_marked(filter) {
             return Err(Refusal::Reserved);
         }
-        let client = &self.clients.clients[&id];
+        let client = &self.clients[&id];
         let (more, less) = (weight_of(filter), replaced.map_or(0, weight_of));
         let names = client.names() + usize::from(replaced.is_none());
-        let [weight, of_all] = [client.weight, self.clients.weight].map(|weight| weight + more - less);
+        let [weight, of_all] = [client.weight, self.weight].map(|weight| weight + more - less);
         for (what, found, limit) in [
-            ("subscriptions and advertisements of one client", names, self.net.cx.config.names_per_client),
+            ("subscriptions and advertisements of one client", names, cx.config.names_per_client),
             ("bytes of one client's long filters", weight, LONG),
             ("bytes of all clients' long filters", of_all, LONG_OF_ALL),
         ] {
@@ -231,98 +236,112 @@ impl Broker {
                 return Err(Refusal::Limit { what: what.into(), limit: limit as u64 });
             }
         }
-        self.clients.weigh(id, more, less);
+        self.weigh(id, more, less);
         Ok(())
     }
 
-    pub(crate) fn on_subscribe(&mut self, id: ClientId, request: RequestId, name: Arc<str>, filter: Filter) {
-        let replaced = self.clients.clients[&id].subscriptions.get(&name, &self.clients.subscribers);
-        let replaced = replaced.map(|place| self.clients.subscribers[place].filter.clone());
-        if let Err(refusal) = self.admit_filter(id, &filter, replaced.as_ref()) {
-            return self.net.cx.refuse(id, request, refusal);
+    pub(crate) fn on_subscribe(
+        &mut self,
+        id: ClientId,
+        request: RequestId,
+        name: Arc<str>,
+        filter: Filter,
+        net: &mut Network,
+    ) {
+        let replaced = self.clients[&id].subscriptions.get(&name, &self.subscribers);
+        let replaced = replaced.map(|place| self.subscribers[place].filter.clone());
+        if let Err(refusal) = self.admit_filter(id, &filter, replaced.as_ref(), &net.cx) {
+            return net.cx.refuse(id, request, refusal);
         }
         let filter = Arc::new(filter);
-        let roots = self.clients.insert_subscription(id, &name, &filter, self.net.cx.now, &mut self.net.interest);
-        self.net.interest.clients_interest_changed(&roots, &mut self.net.router, &mut self.net.cx);
-        self.net.interest.ask_again_if_partial(&mut self.net.cx);
-        self.net.interest.await_force(Asker::Client(id, request), filter, &self.net.router, &mut self.net.cx);
+        let roots = self.insert_subscription(id, &name, &filter, net.cx.now, &mut net.interest);
+        net.interest.clients_interest_changed(&roots, &mut net.router, &mut net.cx);
+        net.interest.ask_again_if_partial(&mut net.cx);
+        net.interest.await_force(Asker::Client(id, request), filter, &net.router, &mut net.cx);
     }
 
     /// Removes a plain subscription. Returns false if the client has none of that name.
-    pub(crate) fn unsubscribe(&mut self, id: ClientId, name: &str) -> bool {
-        let Clients { clients, subscribers, .. } = &mut self.clients;
+    pub(crate) fn unsubscribe(&mut self, id: ClientId, name: &str, net: &mut Network) -> bool {
+        let Clients { clients, subscribers, .. } = self;
         let Some(place) = clients.get_mut(&id).and_then(|client| client.subscriptions.remove(name, subscribers)) else {
             return false;
         };
-        let removed = self.clients.subscribers.remove(place);
-        self.clients.weigh(id, 0, weight_of(&removed.1));
-        self.net.interest.interest_replaced(&[], &[removed], &mut self.net.router, &mut self.net.cx);
+        let removed = self.subscribers.remove(place);
+        self.weigh(id, 0, weight_of(&removed.1));
+        net.interest.interest_replaced(&[], &[removed], &mut net.router, &mut net.cx);
         true
     }
 
-    pub(crate) fn on_advertise(&mut self, id: ClientId, request: RequestId, name: Arc<str>, filter: Filter) {
-        let replaced = self.clients.clients[&id].advertisements.get(&name).map(|(_, filter)| Arc::clone(filter));
-        if let Err(refusal) = self.admit_filter(id, &filter, replaced.as_deref()) {
-            return self.net.cx.refuse(id, request, refusal);
+    pub(crate) fn on_advertise(
+        &mut self,
+        id: ClientId,
+        request: RequestId,
+        name: Arc<str>,
+        filter: Filter,
+        net: &mut Network,
+    ) {
+        let replaced = self.clients[&id].advertisements.get(&name).map(|(_, filter)| Arc::clone(filter));
+        if let Err(refusal) = self.admit_filter(id, &filter, replaced.as_deref(), &net.cx) {
+            return net.cx.refuse(id, request, refusal);
         }
-        self.net.cx.ids.last_filter += 1;
-        let (number, filter) = (self.net.cx.ids.last_filter, Arc::new(filter));
-        let client = self.clients.clients.entry(id).or_default();
+        net.cx.ids.last_filter += 1;
+        let (number, filter) = (net.cx.ids.last_filter, Arc::new(filter));
+        let client = self.clients.entry(id).or_default();
         let replaced = client.advertisements.insert(name, (number, filter.clone()));
         let published_anything = std::mem::take(&mut client.publishes_anything);
-        self.net.interest.widen_scope(number, filter.conjunctions(), &mut self.net.router, &mut self.net.cx);
+        net.interest.widen_scope(number, filter.conjunctions(), &mut net.router, &mut net.cx);
         if let Some((replaced, filter)) = replaced {
-            self.net.interest.retire_advertisement(replaced, filter.conjunctions(), &mut self.net.cx);
+            net.interest.retire_advertisement(replaced, filter.conjunctions(), &mut net.cx);
         }
         if published_anything {
-            self.net.interest.retire_anything(&mut self.net.cx);
+            net.interest.retire_anything(&mut net.cx);
         }
-        self.net.interest.await_view(Asker::Client(id, request), &self.net.router, &mut self.net.cx);
+        net.interest.await_view(Asker::Client(id, request), &net.router, &mut net.cx);
     }
 
-    pub(crate) fn on_unadvertise(&mut self, id: ClientId, request: RequestId, name: Arc<str>) {
-        let advertisements = self.clients.clients.get_mut(&id).map(|client| &mut client.advertisements);
+    pub(crate) fn on_unadvertise(&mut self, id: ClientId, request: RequestId, name: Arc<str>, net: &mut Network) {
+        let advertisements = self.clients.get_mut(&id).map(|client| &mut client.advertisements);
         let Some((number, filter)) = advertisements.and_then(|advertisements| advertisements.remove(&name)) else {
-            return self.net.cx.refuse(id, request, Refusal::UnknownName { name });
+            return net.cx.refuse(id, request, Refusal::UnknownName { name });
         };
-        self.clients.weigh(id, 0, weight_of(&filter));
-        if self.clients.clients[&id].has_published {
-            self.net.interest.retire_advertisement(number, filter.conjunctions(), &mut self.net.cx);
+        self.weigh(id, 0, weight_of(&filter));
+        if self.clients[&id].has_published {
+            net.interest.retire_advertisement(number, filter.conjunctions(), &mut net.cx);
         } else {
-            self.net.interest.drop_advertisement(number, filter.conjunctions(), &mut self.net.router, &mut self.net.cx);
+            net.interest.drop_advertisement(number, filter.conjunctions(), &mut net.router, &mut net.cx);
         }
-        self.net.cx.out.push(Output::Reply { client: id, request, reply: Reply::Withdrawn });
+        net.cx.out.push(Output::Reply { client: id, request, reply: Reply::Withdrawn });
     }
 
     /// Whether a client may publish this event; if so the scope allows for it from now on.
-    pub(crate) fn admit_event(&mut self, id: ClientId, event: &Event) -> Result<(), Refusal> {
-        if self.clients.clients.get(&id).is_some_and(|client| client.publishes_anything) {
+    pub(crate) fn admit_event(&mut self, id: ClientId, event: &Event, net: &mut Network) -> Result<(), Refusal> {
+        if self.clients.get(&id).is_some_and(|client| client.publishes_anything) {
             return Ok(());
         }
-        self.admit_client(id)?;
-        let client = self.clients.clients.entry(id).or_default();
+        self.admit_client(id, &net.cx)?;
+        let client = self.clients.entry(id).or_default();
         if !client.may_publish(event) {
             return Err(Refusal::NotAdvertised);
         }
         client.has_published = true;
         if client.advertisements.is_empty() && !client.publishes_anything {
             client.publishes_anything = true;
-            self.net.interest.widen_scope_to_anything(&mut self.net.router, &mut self.net.cx);
+            net.interest.widen_scope_to_anything(&mut net.router, &mut net.cx);
         }
         Ok(())
     }
 
     /// Prefetches the memory that inserting these subscriptions will need.
-    pub(crate) fn prefetch_subscriptions(&mut self, client: ClientId, coming: &[(&str, &Filter)]) {
-        let Some(client) = self.clients.clients.get(&client) else { return };
+    pub(crate) fn prefetch_subscriptions(&self, client: ClientId, coming: &[(&str, &Filter)], net: &mut Network) {
+        let Some(client) = self.clients.get(&client) else { return };
         coming.iter().for_each(|(name, _)| client.subscriptions.expect(name));
         let filters: Vec<&Filter> = coming.iter().map(|(_, filter)| *filter).collect();
         let conjunctions: Vec<_> = filters.iter().filter_map(|filter| filter.conjunctions().first()).collect();
         // Another thread has decoded them, so they are not in this processor's cache.
         let constraints = conjunctions.iter().flat_map(|conjunction| conjunction.constraints().iter().take(8));
         constraints.for_each(|constraint| prefetch_all(std::slice::from_ref(constraint.test())));
-        self.clients.subscribers.expect(&filters);
-        self.net.interest.expect(&conjunctions);
+        self.subscribers.expect(&filters);
+        net.interest.expect(&conjunctions);
     }
 }
 
