@@ -52,7 +52,11 @@ pub(super) struct FromBelow {
 impl Broker {
     pub(crate) fn on_publish(&mut self, (client, request): (ClientId, RequestId), purpose: Purpose, event: Event) {
         if let Purpose::Answer(to) = purpose {
-            let receipt = Receipt { id: to, destinations: self.answer_request(to, &event).into(), complete: true };
+            let receipt = Receipt {
+                id: to,
+                destinations: self.requests.answer_request(to, &event, &mut self.net).into(),
+                complete: true,
+            };
             return self.net.cx.reply(client, request, Reply::Published(receipt));
         }
         if let Err(refusal) = self.clients.admit_event(client, &event, &mut self.net) {
@@ -167,7 +171,7 @@ impl Broker {
         let sent = here.leaves.and(beyond);
         self.acknowledge(publisher, id, sent.copies - sent.stuck, complete);
         if id.is_request() {
-            self.await_answers(id, (here.hearers(), sent), complete);
+            self.requests.await_answers(id, (here.hearers(), sent), complete, &mut self.net);
         }
     }
 
@@ -220,7 +224,7 @@ impl Broker {
                 Envelope::Stream(message) => self.on_parcel(frame.id, message),
                 Envelope::Group(message) => self.on_share(frame.id.origin, message),
                 Envelope::Lookup(message) => self.on_search(frame.id.origin, message),
-                Envelope::Reply(reply) => self.on_word(reply),
+                Envelope::Reply(reply) => self.requests.on_word(reply, &mut self.net),
                 Envelope::Malformed => self.net.cx.counters.strays += 1,
                 Envelope::Unknown => self.net.cx.tell_unknown(frame.id.origin),
             }
@@ -257,7 +261,7 @@ impl Broker {
             self.net.cx.count_arrival(reached.total());
         }
         if id.is_request() {
-            self.tell_heard(id, reached);
+            self.requests.tell_heard(id, reached, &mut self.net);
         }
     }
 
@@ -271,7 +275,7 @@ impl Broker {
             Envelope::Group(message) => self.on_share_from_leaf(link, message),
             Envelope::Reply(reply) => {
                 if let Some(hop_limit) = frame.hop_limit.checked_sub(1) {
-                    self.send_back(reply, hop_limit);
+                    self.requests.send_back(reply, hop_limit, &mut self.net);
                 }
             }
             Envelope::Malformed => {}
@@ -313,7 +317,7 @@ impl Broker {
             Envelope::Event => {}
             Envelope::Stream(message) => return self.on_parcel_from_parent(frame, message),
             Envelope::Group(message) => return self.on_share(frame.id.origin, message),
-            Envelope::Reply(reply) => return self.on_word(reply),
+            Envelope::Reply(reply) => return self.requests.on_word(reply, &mut self.net),
             Envelope::Malformed => return self.net.cx.counters.strays += 1,
             Envelope::Lookup(_) | Envelope::Unknown => return self.net.cx.tell_unknown(frame.id.origin),
         }

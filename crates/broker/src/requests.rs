@@ -14,8 +14,8 @@
 //! A leaf broker asks by its parent, and that answers it like a client. Requests that are never answered by all are forgotten when
 //! there are too many.
 
-use crate::broker::Broker;
 use crate::envelope::{Heard, MAX_UP, ReplyKind, ReplyMessage};
+use crate::interest::Network;
 use crate::routing::Sent;
 use crate::subscribers::Reached;
 
@@ -66,124 +66,122 @@ impl Requests {
             self.open.remove(&oldest);
         }
     }
-}
 
-impl Broker {
     /// A request has been published: so many have got it here, and it has been sent to others.
-    pub(crate) fn await_answers(&mut self, id: EventId, (hearers, sent): (usize, Sent), complete: bool) {
+    pub(crate) fn await_answers(
+        &mut self,
+        id: EventId,
+        (hearers, sent): (usize, Sent),
+        complete: bool,
+        net: &mut Network,
+    ) {
         // Who has not said what it wants may want it, and so may those beyond a parent that cannot be asked.
-        let is_cut_off = self.net.interest.uplink.as_ref().is_some_and(|uplink| uplink.parent_that_asks().is_none());
-        if let Some(open) = self.requests.open.get_mut(&id).filter(|open| !open.is_sent) {
+        let is_cut_off = net.interest.uplink.as_ref().is_some_and(|uplink| uplink.parent_that_asks().is_none());
+        if let Some(open) = self.open.get_mut(&id).filter(|open| !open.is_sent) {
             open.is_sent = complete && !is_cut_off;
             open.unheard = open.unheard.wrapping_add(sent.sum);
             open.silent += hearers as i64;
-            self.end_if_answered(id);
+            self.end_if_answered(id, net);
         }
     }
 
     /// A request has come from another broker, and has reached some here: the asker is told by how many it has been heard.
-    pub(crate) fn tell_heard(&mut self, id: EventId, here: Reached) {
-        let heard = Heard::new(self.net.cx.identity.id.0, here.hearers(), here.leaves.sum);
-        self.send_back(ReplyMessage { request: id, kind: ReplyKind::Responders, body: heard.to_bytes() }, MAX_UP);
+    pub(crate) fn tell_heard(&mut self, id: EventId, here: Reached, net: &mut Network) {
+        let heard = Heard::new(net.cx.identity.id.0, here.hearers(), here.leaves.sum);
+        self.send_back(ReplyMessage { request: id, kind: ReplyKind::Responders, body: heard.to_bytes() }, MAX_UP, net);
     }
 
     /// A request was to be answered by a member of a group: one has got it, or none.
-    pub(crate) fn tell_heard_by_member(&mut self, id: EventId, group: u64, members: usize) {
+    pub(crate) fn tell_heard_by_member(&mut self, id: EventId, group: u64, members: usize, net: &mut Network) {
         let body = Heard::new(group, members, 0).to_bytes();
-        self.send_back(ReplyMessage { request: id, kind: ReplyKind::GroupResponders, body }, MAX_UP);
+        self.send_back(ReplyMessage { request: id, kind: ReplyKind::GroupResponders, body }, MAX_UP, net);
     }
 
     /// A client answers a request. Says whether the answer goes to somebody who may still wait for it.
-    pub(crate) fn answer_request(&mut self, to: EventId, event: &Event) -> bool {
+    pub(crate) fn answer_request(&mut self, to: EventId, event: &Event, net: &mut Network) -> bool {
         let answer = ReplyMessage { request: to, kind: ReplyKind::Answer, body: event.as_bytes().clone() };
-        to.is_request() && self.send_back(answer, MAX_UP)
+        to.is_request() && self.send_back(answer, MAX_UP, net)
     }
 
     /// Something is said about a request by somebody here or below; says whether there is a way back.
-    pub(crate) fn send_back(&mut self, reply: ReplyMessage, hop_limit: u16) -> bool {
+    pub(crate) fn send_back(&mut self, reply: ReplyMessage, hop_limit: u16, net: &mut Network) -> bool {
         let (id, about) = (reply.frame_id(), reply.request);
-        if let Some(open) = self.requests.open.get_mut(&about) {
+        if let Some(open) = self.open.get_mut(&about) {
             // A leaf broker waits for the answer, and the core broker above for the word that somebody has got it.
             if reply.kind == ReplyKind::GroupResponders
-                && self.net.interest.uplink.is_some()
+                && net.interest.uplink.is_some()
                 && let Some(heard) = Heard::read(&reply.body)
             {
                 open.silent += i64::from(heard.hearers);
-                self.net.interest.send_to_parent(
-                    id,
-                    Heard { hearers: 0, ..heard }.to_bytes(),
-                    hop_limit,
-                    &mut self.net.cx,
-                );
+                net.interest.send_to_parent(id, Heard { hearers: 0, ..heard }.to_bytes(), hop_limit, &mut net.cx);
             } else {
-                self.hear(reply);
+                self.hear(reply, net);
             }
             return true;
         }
-        if self.net.interest.uplink.is_some() {
-            return self.net.interest.send_to_parent(id, reply.body, hop_limit, &mut self.net.cx);
+        if net.interest.uplink.is_some() {
+            return net.interest.send_to_parent(id, reply.body, hop_limit, &mut net.cx);
         }
-        let has_way =
-            about.origin != self.net.cx.identity.id && self.net.router.topology().route(about.origin).is_some();
+        let has_way = about.origin != net.cx.identity.id && net.router.topology().route(about.origin).is_some();
         if has_way {
-            self.net.router.send_to(smallvec![about.origin], id, reply.body, &mut self.net.cx);
+            net.router.send_to(smallvec![about.origin], id, reply.body, &mut net.cx);
         }
         has_way
     }
 
     /// Something that is said about a request has come from where it was sent to.
-    pub(crate) fn on_word(&mut self, reply: ReplyMessage) {
+    pub(crate) fn on_word(&mut self, reply: ReplyMessage, net: &mut Network) {
         // A leaf broker's parent counts those beyond by itself, and says when all of them have answered.
         if reply.kind == ReplyKind::Answer
-            && self.net.interest.uplink.is_some()
-            && let Some(open) = self.requests.open.get_mut(&reply.request)
+            && net.interest.uplink.is_some()
+            && let Some(open) = self.open.get_mut(&reply.request)
         {
             open.silent += 1;
         }
-        self.hear(reply);
+        self.hear(reply, net);
     }
 
-    fn hear(&mut self, ReplyMessage { request: about, kind, body }: ReplyMessage) {
-        let Some(open) = self.requests.open.get_mut(&about) else { return };
+    fn hear(&mut self, ReplyMessage { request: about, kind, body }: ReplyMessage, net: &mut Network) {
+        let Some(open) = self.open.get_mut(&about) else { return };
         if kind == ReplyKind::Answer {
             let asker = open.asker;
             open.silent -= 1;
-            if Event::from_bytes(body.clone(), &self.net.cx.config.limits).is_ok() {
-                self.give_answer(asker, about, body);
+            if Event::from_bytes(body.clone(), &net.cx.config.limits).is_ok() {
+                self.give_answer(asker, about, body, net);
             }
         } else if let Some(heard) = Heard::read(&body) {
             open.silent += i64::from(heard.hearers);
             open.unheard = open.unheard.wrapping_add(heard.unheard);
         }
-        self.end_if_answered(about);
+        self.end_if_answered(about, net);
     }
 
     /// Tells the asker when nobody is left who could answer.
-    fn end_if_answered(&mut self, id: EventId) {
-        if let Some(open) = self.requests.open.get(&id)
+    fn end_if_answered(&mut self, id: EventId, net: &mut Network) {
+        if let Some(open) = self.open.get(&id)
             && open.is_sent
             && (open.unheard, open.silent) == (0, 0)
         {
             let asker = open.asker;
-            self.requests.open.remove(&id);
-            self.give_answer(asker, id, Bytes::new());
+            self.open.remove(&id);
+            self.give_answer(asker, id, Bytes::new(), net);
         }
     }
 
     /// Hands an answer on, or without one that there will be no more.
-    fn give_answer(&mut self, asker: Asker, to: EventId, event: Bytes) {
+    fn give_answer(&self, asker: Asker, to: EventId, event: Bytes, net: &mut Network) {
         match asker {
-            Asker::Client(client) => self.net.cx.out.push(Output::Answer { client, to, event }),
+            Asker::Client(client) => net.cx.out.push(Output::Answer { client, to, event }),
             Asker::Leaf(link) => {
                 // One leaf broker has been asked, and nobody there or below is left.
-                let nobody = Heard::new(self.net.cx.identity.id.0, 0, 0);
+                let nobody = Heard::new(net.cx.identity.id.0, 0, 0);
                 let (kind, body) = if event.is_empty() {
                     (ReplyKind::Responders, nobody.to_bytes())
                 } else {
                     (ReplyKind::Answer, event)
                 };
                 let reply = ReplyMessage { request: to, kind, body };
-                self.net.interest.leaves.send_to_child(link, reply.frame_id(), reply.body, &mut self.net.cx);
+                net.interest.leaves.send_to_child(link, reply.frame_id(), reply.body, &mut net.cx);
             }
         }
     }

@@ -393,7 +393,7 @@ impl Broker {
                     tries: 0,
                 });
                 if id.is_request() {
-                    self.tell_heard_by_member(id, group, 1);
+                    self.requests.tell_heard_by_member(id, group, 1, &mut self.net);
                 }
             }
         }
@@ -480,7 +480,7 @@ impl Broker {
     /// Nobody has got a share.
     pub(super) fn end_share(&mut self, share: &Share) {
         if share.id.is_request() {
-            self.tell_heard_by_member(share.id, number_of(&share.group), 0);
+            self.requests.tell_heard_by_member(share.id, number_of(&share.group), 0, &mut self.net);
         }
     }
 
