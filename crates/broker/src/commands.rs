@@ -26,7 +26,9 @@ impl Broker {
             Command::SubscribeDurably { name, filter, shared } => {
                 self.on_subscribe_durably((client, request), &name, filter, shared);
             }
-            Command::Join { name, filter, sharing } => self.on_join((client, request), &name, filter, sharing),
+            Command::Join { name, filter, sharing } => {
+                self.groups.on_join((client, request), &name, filter, sharing, &mut self.requests, &mut self.net)
+            }
             Command::Acknowledge { name, upto } => self.on_acknowledge(client, request, &name, upto),
             Command::Forget { name } => self.on_forget(client, request, &name),
             Command::FindDurable { name } => self.on_find_durable(client, request, name),
@@ -45,7 +47,7 @@ impl Broker {
     fn on_unsubscribe(&mut self, client: ClientId, request: RequestId, name: Arc<str>) {
         let has_ended = self.clients.unsubscribe(client, &name, &mut self.net)
             || self.end_replay(&(client, name.clone()))
-            || self.leave_group(client, &name)
+            || self.groups.leave_group(client, &name, &mut self.requests, &mut self.net)
             || self.stop_taking(client, &name);
         self.net.cx.reply(
             client,
@@ -58,7 +60,7 @@ impl Broker {
         self.net.interest.drop_waits_of_client(client, &mut self.net.cx);
         self.end_taking(client);
         self.end_replays(client);
-        self.leave_groups(client);
+        self.groups.leave_groups(client, &mut self.requests, &mut self.net);
         if self.clients.remove_client(client, &mut self.net) {
             self.forget_wants();
         }
@@ -147,7 +149,7 @@ impl Broker {
                 && self.net.interest.view_is_complete_for(event, &self.net.router, &self.net.cx),
             subscriptions,
             durable: self.durable_that_want(event),
-            groups: self.groups_that_want(event),
+            groups: self.groups.groups_that_want(event, &self.net),
             brokers: self.trace_brokers(&wanting, &mut judge),
             leaves: self.trace_leaves(&links, &mut judge),
             parent: self.trace_parent(&wanting, &mut judge),

@@ -126,7 +126,7 @@ impl Broker {
                 }
                 self.net.interest.check_waits(&self.net.router, &mut self.net.cx);
             }
-            Timer::Shares => self.on_shares_due(),
+            Timer::Shares => self.groups.on_shares_due(&mut self.requests, &mut self.net),
         }
     }
 
@@ -165,7 +165,9 @@ impl Broker {
                     self.net.cx.refuse(client, request, refusal);
                 }
             }
-            InputExt::LeafRights { link, readable } => self.on_leaf_rights(link, readable),
+            InputExt::LeafRights { link, readable } => {
+                self.groups.on_leaf_rights(link, readable, &mut self.requests, &mut self.net)
+            }
             InputExt::RetentionDue { upto, is_over_size } => self.on_retention_due(upto, is_over_size),
             InputExt::LogGap { after, until } => self.on_log_gap(after, until),
         }
@@ -208,7 +210,7 @@ impl Broker {
                 self.groups.forget_remote_members();
             }
             for change in &changes.remote {
-                self.note_members(change);
+                self.groups.note_members(change, &mut self.requests, &mut self.net);
             }
             for broker in changes.unconfirmed {
                 self.doubt_streams(broker);
@@ -512,8 +514,8 @@ impl Broker {
         for (_, id) in removed {
             self.clients.subscribers.remove_of_leaf(*id);
         }
-        self.note_members_of_leaf(*link, &changes.added, true);
-        self.note_members_of_leaf(*link, &changes.removed, false);
+        self.groups.note_members_of_leaf(*link, &changes.added, true, &mut self.requests, &mut self.net);
+        self.groups.note_members_of_leaf(*link, &changes.removed, false, &mut self.requests, &mut self.net);
     }
 
     fn on_message_from_parent(&mut self, link: LinkId, message: LeafMessage) -> Result<(), CloseReason> {

@@ -165,7 +165,12 @@ impl Broker {
             }
         };
         let beyond = match &self.net.interest.uplink {
-            None => self.send_to_interested(id, event).and(self.share_out(id, event)),
+            None => self.send_to_interested(id, event).and(self.groups.share_out(
+                id,
+                event,
+                &mut self.requests,
+                &mut self.net,
+            )),
             Some(_) => self.net.interest.send_event_up(id, hop_limit, event, &mut self.net.cx),
         };
         let sent = here.leaves.and(beyond);
@@ -222,7 +227,9 @@ impl Broker {
             match Envelope::read(&frame, &self.net.cx.config.limits) {
                 Envelope::Event => self.arrive(frame.id, frame.event.clone()),
                 Envelope::Stream(message) => self.on_parcel(frame.id, message),
-                Envelope::Group(message) => self.on_share(frame.id.origin, message),
+                Envelope::Group(message) => {
+                    self.groups.on_share(frame.id.origin, message, &mut self.requests, &mut self.net)
+                }
                 Envelope::Lookup(message) => self.on_search(frame.id.origin, message),
                 Envelope::Reply(reply) => self.requests.on_word(reply, &mut self.net),
                 Envelope::Malformed => self.net.cx.counters.strays += 1,
@@ -272,7 +279,9 @@ impl Broker {
         match Envelope::read(&frame, &self.net.cx.config.limits) {
             Envelope::Event => self.republish(link, &frame),
             Envelope::Stream(message) => self.on_parcel_from_leaf(link, frame, message),
-            Envelope::Group(message) => self.on_share_from_leaf(link, message),
+            Envelope::Group(message) => {
+                self.groups.on_share_from_leaf(link, message, &mut self.requests, &mut self.net)
+            }
             Envelope::Reply(reply) => {
                 if let Some(hop_limit) = frame.hop_limit.checked_sub(1) {
                     self.requests.send_back(reply, hop_limit, &mut self.net);
@@ -316,7 +325,9 @@ impl Broker {
         match Envelope::read(&frame, &self.net.cx.config.limits) {
             Envelope::Event => {}
             Envelope::Stream(message) => return self.on_parcel_from_parent(frame, message),
-            Envelope::Group(message) => return self.on_share(frame.id.origin, message),
+            Envelope::Group(message) => {
+                return self.groups.on_share(frame.id.origin, message, &mut self.requests, &mut self.net);
+            }
             Envelope::Reply(reply) => return self.requests.on_word(reply, &mut self.net),
             Envelope::Malformed => return self.net.cx.counters.strays += 1,
             Envelope::Lookup(_) | Envelope::Unknown => return self.net.cx.tell_unknown(frame.id.origin),

@@ -2,10 +2,12 @@
 //!
 //! Near brokers come first, and among them each in turn by its members. One that has sent a share back is passed over for a moment.
 
+use super::Groups;
 use super::order::{highest, key_of, number_of};
-use crate::broker::Broker;
 use crate::common::Wanted;
 use crate::envelope::{Mark, Share, Word, largest_group_event};
+use crate::interest::Network;
+use crate::requests::Requests;
 use crate::routing::Sent;
 
 use crate::routing::{LONG_WAY, Route};
@@ -111,17 +113,21 @@ impl RemoteMembers {
     }
 }
 
-impl Broker {
+impl Groups {
     /// An event has come into the core: each group that wants it gets its share. Says which do.
     #[inline]
-    pub(crate) fn share_out(&mut self, id: EventId, event: &Event) -> Sent {
-        let nobody = self.groups.wanted.is_empty() && self.groups.remote_members.held.is_empty();
-        if nobody || self.net.interest.uplink.is_some() { Sent::default() } else { self.share_out_to_groups(id, event) }
+    pub(crate) fn share_out(&mut self, id: EventId, event: &Event, requests: &mut Requests, net: &mut Network) -> Sent {
+        let nobody = self.wanted.is_empty() && self.remote_members.held.is_empty();
+        if nobody || net.interest.uplink.is_some() {
+            Sent::default()
+        } else {
+            self.share_out_to_groups(id, event, requests, net)
+        }
     }
 
-    fn share_out_to_groups(&mut self, id: EventId, event: &Event) -> Sent {
+    fn share_out_to_groups(&mut self, id: EventId, event: &Event, requests: &mut Requests, net: &mut Network) -> Sent {
         let mut sent = Sent::default();
-        let (own, places) = (self.net.cx.identity.id, self.places(event));
+        let (own, places) = (net.cx.identity.id, self.places(event, net));
         for (group, places) in places {
             sent.add(number_of(&group));
             let share = Share {
@@ -136,28 +142,28 @@ impl Broker {
                 run: None,
             };
             match event.as_bytes().len() <= largest_group_event() {
-                true => self.place(share, &places),
-                false => self.lose(&share),
+                true => self.place(share, &places, requests, net),
+                false => self.lose(&share, requests, net),
             }
         }
         sent
     }
 
     /// The groups of which a member wants an event, as far as is known here.
-    pub(crate) fn groups_that_want(&mut self, event: &Event) -> Vec<String> {
-        self.places(event).into_keys().map(|group| group.to_string()).collect()
+    pub(crate) fn groups_that_want(&mut self, event: &Event, net: &Network) -> Vec<String> {
+        self.places(event, net).into_keys().map(|group| group.to_string()).collect()
     }
 
     /// For each group the brokers in reach that have members who want an event.
-    fn places(&mut self, event: &Event) -> BTreeMap<Arc<str>, Places> {
+    fn places(&mut self, event: &Event, net: &Network) -> BTreeMap<Arc<str>, Places> {
         let mut places: BTreeMap<Arc<str>, Places> = BTreeMap::new();
-        for (group, taker) in self.groups.readers_that_want(event) {
-            let (members, by) = self.groups.here.get(&group).map_or((0, None), |it| it.members_of(taker));
-            places.entry(group).or_default().add(self.net.cx.identity.id, members, by);
+        for (group, taker) in self.readers_that_want(event) {
+            let (members, by) = self.here.get(&group).map_or((0, None), |it| it.members_of(taker));
+            places.entry(group).or_default().add(net.cx.identity.id, members, by);
         }
-        for (Mark { group, broker, members, by, confirms }, _) in self.groups.remote_members.wanted.that_want(event) {
-            let may_get = self.net.interest.bounds().may_get(broker, event);
-            if may_get && self.net.router.topology().route(broker).is_some() {
+        for (Mark { group, broker, members, by, confirms }, _) in self.remote_members.wanted.that_want(event) {
+            let may_get = net.interest.bounds().may_get(broker, event);
+            if may_get && net.router.topology().route(broker).is_some() {
                 let places = places.entry(group).or_default();
                 places.add(broker, members, by);
                 places.confirming.extend(confirms.then_some(broker));
@@ -167,42 +173,49 @@ impl Broker {
     }
 
     /// The brokers whose members may still want a share.
-    pub(super) fn places_for(&mut self, share: &Share) -> Places {
-        let mut places = self.places(&share.event).remove(&share.group).unwrap_or_default();
+    pub(super) fn places_for(&mut self, share: &Share, net: &Network) -> Places {
+        let mut places = self.places(&share.event, net).remove(&share.group).unwrap_or_default();
         places.members.retain(|broker, _| !share.unwanted_at.contains(broker));
         places
     }
 
     /// Sends a share to one of these places.
-    fn place(&mut self, share: Share, places: &Places) {
+    fn place(&mut self, share: Share, places: &Places, requests: &mut Requests, net: &mut Network) {
         if let Some(by) = places.by.as_ref().filter(|_| share.turns < TURNS) {
-            return self.enqueue_keyed(key_of(&share.event, by), share);
+            return self.enqueue_keyed(key_of(&share.event, by), share, requests, net);
         }
-        let Some(broker) = self.choose(&share, places).filter(|_| share.turns < TURNS) else {
-            return self.lose(&share);
+        let Some(broker) = self.choose(&share, places, net).filter(|_| share.turns < TURNS) else {
+            return self.lose(&share, requests, net);
         };
-        self.send_to_chosen(broker, share);
+        self.send_to_chosen(broker, share, requests, net);
     }
 
-    pub(super) fn send_to_chosen(&mut self, broker: BrokerId, mut share: Share) {
+    pub(super) fn send_to_chosen(
+        &mut self,
+        broker: BrokerId,
+        mut share: Share,
+        requests: &mut Requests,
+        net: &mut Network,
+    ) {
         (share.turns, share.chosen) = (share.turns + 1, broker);
-        if broker == self.net.cx.identity.id {
-            return self.offer_share(share);
+        if broker == net.cx.identity.id {
+            return self.offer_share(share, requests, net);
         }
-        self.net.router.send_control(smallvec![broker], share.to_bytes(Word::Give), &mut self.net.cx);
+        net.router.send_control(smallvec![broker], share.to_bytes(Word::Give), &mut net.cx);
     }
 
     pub(super) fn choose(
         &mut self,
         Share { group, event, .. }: &Share,
         Places { members, by, .. }: &Places,
+        net: &Network,
     ) -> Option<BrokerId> {
-        let now = self.net.cx.now;
-        self.groups.remote_members.full.retain(|_, until| *until > now);
-        let full = |broker: &BrokerId| self.groups.remote_members.full.get(&(group.clone(), *broker)).copied();
+        let now = net.cx.now;
+        self.remote_members.full.retain(|_, until| *until > now);
+        let full = |broker: &BrokerId| self.remote_members.full.get(&(group.clone(), *broker)).copied();
         // Members at brokers with bounds are no farther than others.
         let cost = |route: &Route| route.distance.cost % u64::from(LONG_WAY);
-        let distance = |broker: &BrokerId| self.net.router.topology().route(*broker).map_or(0, cost);
+        let distance = |broker: &BrokerId| net.router.topology().route(*broker).map_or(0, cost);
         let free = members.keys().filter(|broker| full(broker).is_none()).copied();
         let free: Vec<(BrokerId, u64)> = free.map(|broker| (broker, distance(&broker))).collect();
         let Some(nearest) = free.iter().map(|(_, distance)| *distance).min() else {
@@ -215,34 +228,32 @@ impl Broker {
         }
         let near = free.iter().filter(|(_, distance)| *distance <= nearest + NEAR);
         let near = near.map(|(broker, _)| (*broker, members[broker])).collect();
-        self.groups.remote_members.next(&near)
+        self.remote_members.next(&near)
     }
 
     /// A share comes back from the broker that was chosen. Another one is; without any it waits here for a new member.
-    pub(super) fn choose_again(&mut self, word: Word, share: Share) {
+    pub(super) fn choose_again(&mut self, word: Word, share: Share, requests: &mut Requests, net: &mut Network) {
         let mut share = Share { key: None, run: None, ..share };
         match word {
             Word::Unwanted => share.unwanted_at.push(share.chosen),
             Word::Give | Word::Full | Word::Gone => {
-                let until = self.net.cx.now + FULL * u32::from(share.turns);
-                self.groups.remote_members.full.insert((share.group.clone(), share.chosen), until);
+                let until = net.cx.now + FULL * u32::from(share.turns);
+                self.remote_members.full.insert((share.group.clone(), share.chosen), until);
             }
         }
-        if let Some(in_flight) =
-            self.groups.keyed.outbound.settle(share.id, &share.group, share.chosen, self.net.cx.now)
-        {
-            return self.requeue_outbound(in_flight, word, share);
+        if let Some(in_flight) = self.keyed.outbound.settle(share.id, &share.group, share.chosen, net.cx.now) {
+            return self.requeue_outbound(in_flight, word, share, requests, net);
         }
-        let places = self.places_for(&share);
+        let places = self.places_for(&share, net);
         if !places.is_empty() {
-            self.place(share, &places);
+            self.place(share, &places, requests, net);
         } else if word == Word::Unwanted {
-            self.end_share(&share);
+            self.end_share(&share, requests, net);
         } else if share.turns >= TURNS {
-            self.lose(&share);
+            self.lose(&share, requests, net);
         } else {
             share.turns += 1;
-            self.hold_share(share);
+            self.hold_share(share, &mut net.cx);
         }
     }
 }

@@ -14,13 +14,16 @@
 //!
 //! Brokers of release 0.1.1 confirm nothing. They get ordinary shares, and never hold a key.
 
+use super::Groups;
 use super::Taker;
 use super::choice::TURNS;
 use super::members::{LAST_WAIT, TICK};
 use super::queues::{DRAIN_TIMEOUT, InFlight, KeyId, KeyQueues, Place};
-use crate::broker::Broker;
+use crate::context::Context;
 use crate::context::Timer;
 use crate::envelope::{MAX_UNWANTED, Probe, Run, Share, Ticket, Word};
+use crate::interest::Network;
+use crate::requests::Requests;
 use crate::{BrokerId, Time};
 use smallvec::smallvec;
 use std::collections::BTreeMap;
@@ -44,272 +47,294 @@ pub(super) struct Keyed {
 }
 
 /// The chooser's side.
-impl Broker {
+impl Groups {
     /// Queues a share behind the earlier ones of its key.
-    pub(super) fn enqueue_keyed(&mut self, key: u64, share: Share) {
-        if self.exceeds_backlog(&self.groups.keyed.outbound, &share) {
-            return self.lose(&share);
+    pub(super) fn enqueue_keyed(&mut self, key: u64, share: Share, requests: &mut Requests, net: &mut Network) {
+        if self.exceeds_backlog(&self.keyed.outbound, &share, &net.cx) {
+            return self.lose(&share, requests, net);
         }
         let key = (share.group.clone(), key);
-        self.groups.keyed.outbound.push(&key, share, self.net.cx.now + MAX_WAIT);
-        self.net.cx.timers.start(Timer::Shares, self.net.cx.now + TICK);
-        self.dispatch_key(&key);
+        self.keyed.outbound.push(&key, share, net.cx.now + MAX_WAIT);
+        net.cx.timers.start(Timer::Shares, net.cx.now + TICK);
+        self.dispatch_key(&key, requests, net);
     }
 
-    fn dispatch_key(&mut self, key: &KeyId) {
-        if !std::mem::replace(&mut self.groups.keyed.is_dispatching, true) {
-            while self.dispatch_head(key).is_some() {}
-            self.groups.keyed.is_dispatching = false;
+    fn dispatch_key(&mut self, key: &KeyId, requests: &mut Requests, net: &mut Network) {
+        if !std::mem::replace(&mut self.keyed.is_dispatching, true) {
+            while self.dispatch_head(key, requests, net).is_some() {}
+            self.keyed.is_dispatching = false;
         }
     }
 
     /// Sends the oldest share of a key, or returns `None` if it has to wait.
-    fn dispatch_head(&mut self, key: &KeyId) -> Option<()> {
-        let head = self.groups.keyed.outbound.head(key)?.1.clone();
-        let places = self.places_for(&head);
-        let Some(broker) = self.choose(&head, &places) else {
+    fn dispatch_head(&mut self, key: &KeyId, requests: &mut Requests, net: &mut Network) -> Option<()> {
+        let head = self.keyed.outbound.head(key)?.1.clone();
+        let places = self.places_for(&head, net);
+        let Some(broker) = self.choose(&head, &places, net) else {
             // A share that waits for a new member must not block later ones that a present member wants.
-            let newest = self.groups.keyed.outbound.newest(key)?.clone();
-            if self.places_for(&newest).is_empty() {
+            let newest = self.keyed.outbound.newest(key)?.clone();
+            if self.places_for(&newest, net).is_empty() {
                 return None;
             }
-            let share = self.groups.keyed.outbound.pop(key)?;
-            self.hold_share(share);
+            let share = self.keyed.outbound.pop(key)?;
+            self.hold_share(share, &mut net.cx);
             return Some(());
         };
-        let queues = &mut self.groups.keyed.outbound;
+        let queues = &mut self.keyed.outbound;
         if !queues.may_send(key, broker) {
             return None;
         }
-        let share = if broker == self.net.cx.identity.id || places.confirms(broker) {
-            let (share, run) = queues.send(key, broker, self.net.cx.now)?;
+        let share = if broker == net.cx.identity.id || places.confirms(broker) {
+            let (share, run) = queues.send(key, broker, net.cx.now)?;
             // `MAX_WAIT` limits these attempts, because rule 3 returns shares that have not waited at all.
             Share { key: Some(key.1), run: Some(run), turns: share.turns.min(TURNS - 2), ..share }
         } else {
             queues.pop(key)?
         };
-        self.send_to_chosen(broker, share);
+        self.send_to_chosen(broker, share, requests, net);
         Some(())
     }
 
     /// Takes back a share that was in flight to another broker, or to this one.
-    pub(super) fn requeue_outbound(&mut self, InFlight { key, mut place, .. }: InFlight, word: Word, share: Share) {
+    pub(super) fn requeue_outbound(
+        &mut self,
+        InFlight { key, mut place, .. }: InFlight,
+        word: Word,
+        share: Share,
+        requests: &mut Requests,
+        net: &mut Network,
+    ) {
         if word == Word::Gone {
             // The time that it spent with a member that has left must not cost its chance with the next one.
-            place.expires = place.expires.max(self.net.cx.now + LAST_WAIT);
+            place.expires = place.expires.max(net.cx.now + LAST_WAIT);
         }
         if word != Word::Unwanted {
-            self.groups.keyed.outbound.insert(&key, place, share);
-            return self.groups.keyed.outbound.recall(&key);
+            self.keyed.outbound.insert(&key, place, share);
+            return self.keyed.outbound.recall(&key);
         }
-        if self.places_for(&share).is_empty() {
-            self.end_share(&share);
+        if self.places_for(&share, net).is_empty() {
+            self.end_share(&share, requests, net);
         } else if share.unwanted_at.len() >= MAX_UNWANTED {
-            self.lose(&share);
+            self.lose(&share, requests, net);
         } else {
-            self.groups.keyed.outbound.insert(&key, place, share);
+            self.keyed.outbound.insert(&key, place, share);
         }
-        self.dispatch_key(&key);
+        self.dispatch_key(&key, requests, net);
     }
 
     /// A broker reports that a member has finished with a share.
-    pub(super) fn on_confirmation(&mut self, from: BrokerId, ticket: &Ticket) {
-        if let Some(settled) = self.groups.keyed.outbound.settle(ticket.id, &ticket.group, from, self.net.cx.now) {
-            self.dispatch_key(&settled.key);
+    pub(super) fn on_confirmation(
+        &mut self,
+        from: BrokerId,
+        ticket: &Ticket,
+        requests: &mut Requests,
+        net: &mut Network,
+    ) {
+        if let Some(settled) = self.keyed.outbound.settle(ticket.id, &ticket.group, from, net.cx.now) {
+            self.dispatch_key(&settled.key, requests, net);
         }
     }
 
     /// Handles a probe at the holder, or its answer at the chooser (rule 5).
-    pub(super) fn on_probe(&mut self, from: BrokerId, probe: Probe) {
+    pub(super) fn on_probe(&mut self, from: BrokerId, probe: Probe, requests: &mut Requests, net: &mut Network) {
         let (key, id) = ((probe.ticket.group.clone(), probe.key), probe.ticket.id);
         if probe.is_answer {
             // The answer is stale if the share was returned and sent again in the meantime.
-            if self.groups.keyed.outbound.is_probed(&key, id) {
-                self.on_confirmation(from, &probe.ticket);
+            if self.keyed.outbound.is_probed(&key, id) {
+                self.on_confirmation(from, &probe.ticket, requests, net);
             }
-        } else if !self.groups.keyed.inbound.contains(&key, id) {
-            self.net.router.send_control(
-                smallvec![from],
-                Probe { is_answer: true, ..probe }.to_bytes(),
-                &mut self.net.cx,
-            );
+        } else if !self.keyed.inbound.contains(&key, id) {
+            net.router.send_control(smallvec![from], Probe { is_answer: true, ..probe }.to_bytes(), &mut net.cx);
         }
     }
 
-    fn exceeds_backlog<T: Copy + Eq>(&self, queues: &KeyQueues<T>, share: &Share) -> bool {
-        queues.backlog(&share.group).bytes + share.event.as_bytes().len() > self.net.cx.config.waiting_bytes / 4
+    fn exceeds_backlog<T: Copy + Eq>(&self, queues: &KeyQueues<T>, share: &Share, cx: &Context) -> bool {
+        queues.backlog(&share.group).bytes + share.event.as_bytes().len() > cx.config.waiting_bytes / 4
     }
 }
 
 /// The members' side.
-impl Broker {
+impl Groups {
     /// Queues a share for the member that its key belongs to.
-    pub(super) fn offer_keyed(&mut self, key: u64, share: Share) {
+    pub(super) fn offer_keyed(&mut self, key: u64, share: Share, requests: &mut Requests, net: &mut Network) {
         let key = (share.group.clone(), key);
-        self.net.cx.timers.start(Timer::Shares, self.net.cx.now + TICK);
+        net.cx.timers.start(Timer::Shares, net.cx.now + TICK);
         if share.run == Some(Run::Start) {
-            let fence = self.fence_of(&key, &share);
-            self.groups.keyed.fences.remove(&fence);
+            let fence = self.fence_of(&key, &share, net);
+            self.keyed.fences.remove(&fence);
         }
-        if self.is_fenced(&key, &share) || self.exceeds_backlog(&self.groups.keyed.inbound, &share) {
-            return self.return_with_fence(&key, share, Word::Full);
+        if self.is_fenced(&key, &share, net) || self.exceeds_backlog(&self.keyed.inbound, &share, &net.cx) {
+            return self.return_with_fence(&key, share, Word::Full, requests, net);
         }
-        self.groups.keyed.inbound.push(&key, share, self.net.cx.now + LAST_WAIT);
-        self.serve_key(&key);
+        self.keyed.inbound.push(&key, share, net.cx.now + LAST_WAIT);
+        self.serve_key(&key, requests, net);
     }
 
     /// Gives out the waiting shares of a key, as far as its member has room.
-    pub(super) fn serve_key(&mut self, key: &KeyId) {
-        while let Some((place, head)) = self.groups.keyed.inbound.head(key).cloned() {
-            let Some(&taker) = self.takers(&head).first() else {
-                if self.reason_to_return(&head) != Word::Unwanted {
-                    return self.return_key(key, Word::Gone);
+    pub(super) fn serve_key(&mut self, key: &KeyId, requests: &mut Requests, net: &mut Network) {
+        while let Some((place, head)) = self.keyed.inbound.head(key).cloned() {
+            let Some(&taker) = self.takers(&head, net).first() else {
+                if self.reason_to_return(&head, net) != Word::Unwanted {
+                    return self.return_key(key, Word::Gone, requests, net);
                 }
-                self.groups.keyed.inbound.pop(key);
-                self.return_share(head, Word::Unwanted);
+                self.keyed.inbound.pop(key);
+                self.return_share(head, Word::Unwanted, requests, net);
                 continue;
             };
-            let Some(group) = self.groups.here.get_mut(&key.0) else { return };
-            let queues = &mut self.groups.keyed.inbound;
+            let Some(group) = self.here.get_mut(&key.0) else { return };
+            let queues = &mut self.keyed.inbound;
             if !queues.may_send(key, taker) || !group.reserve(taker, place.sequence, key.1) {
                 return;
             }
             let confirms = group.confirms(taker);
-            let Some((share, run)) = queues.send(key, taker, self.net.cx.now) else { return };
+            let Some((share, run)) = queues.send(key, taker, net.cx.now) else { return };
             let ticket = share.ticket();
-            self.give(taker, Share { run: confirms.then_some(run), ..share });
+            self.give(taker, Share { run: confirms.then_some(run), ..share }, requests, net);
             if !confirms {
-                self.settle_inbound(taker, &ticket);
+                self.settle_inbound(taker, &ticket, requests, net);
             }
         }
     }
 
     /// The members of a group have changed, so its keys may belong to others.
-    pub(super) fn rebalance(&mut self, group: &Arc<str>) {
-        for key in self.groups.keyed.inbound.waiting_keys(group) {
-            self.serve_key(&key);
+    pub(super) fn rebalance(&mut self, group: &Arc<str>, requests: &mut Requests, net: &mut Network) {
+        for key in self.keyed.inbound.waiting_keys(group) {
+            self.serve_key(&key, requests, net);
         }
     }
 
     /// A member has finished with a share. Returns its key, if the share was awaited.
-    pub(super) fn settle_inbound(&mut self, taker: Taker, ticket: &Ticket) -> Option<KeyId> {
-        let settled = self.groups.keyed.inbound.settle(ticket.id, &ticket.group, taker, self.net.cx.now)?;
+    pub(super) fn settle_inbound(
+        &mut self,
+        taker: Taker,
+        ticket: &Ticket,
+        requests: &mut Requests,
+        net: &mut Network,
+    ) -> Option<KeyId> {
+        let settled = self.keyed.inbound.settle(ticket.id, &ticket.group, taker, net.cx.now)?;
         if settled.run.is_some() {
-            self.confirm(&settled.ticket);
+            self.confirm(&settled.ticket, requests, net);
         }
         Some(settled.key)
     }
 
     /// Takes back a share from a member. Returns it if it has no key or its key is no longer known.
-    pub(super) fn requeue_inbound(&mut self, taker: Taker, word: Word, share: Share) -> Option<Share> {
-        let queues = &mut self.groups.keyed.inbound;
-        let (key, mut place, run) = match (queues.settle(share.id, &share.group, taker, self.net.cx.now), share.key) {
+    pub(super) fn requeue_inbound(
+        &mut self,
+        taker: Taker,
+        word: Word,
+        share: Share,
+        requests: &mut Requests,
+        net: &mut Network,
+    ) -> Option<Share> {
+        let queues = &mut self.keyed.inbound;
+        let (key, mut place, run) = match (queues.settle(share.id, &share.group, taker, net.cx.now), share.key) {
             (Some(InFlight { key, place, run, .. }), _) => (key, place, run),
             // The member has held it beyond the drain timeout, so it is older than all that wait.
-            (None, Some(key)) => ((share.group.clone(), key), Place { sequence: 0, expires: self.net.cx.now }, None),
+            (None, Some(key)) => ((share.group.clone(), key), Place { sequence: 0, expires: net.cx.now }, None),
             (None, None) => return Some(share),
         };
         let is_client = matches!(taker, Taker::Client(_));
         if is_client {
-            place.expires = self.net.cx.now + LAST_WAIT;
+            place.expires = net.cx.now + LAST_WAIT;
         }
         let share = Share { key: Some(key.1), run, ..share };
-        let is_fenced = self.is_fenced(&key, &share);
-        self.groups.keyed.inbound.insert(&key, place, share);
-        self.net.cx.timers.start(Timer::Shares, self.net.cx.now + TICK);
+        let is_fenced = self.is_fenced(&key, &share, net);
+        self.keyed.inbound.insert(&key, place, share);
+        net.cx.timers.start(Timer::Shares, net.cx.now + TICK);
         if is_fenced {
-            self.return_key(&key, Word::Gone);
+            self.return_key(&key, Word::Gone, requests, net);
         } else if word == Word::Unwanted {
-            self.serve_key(&key);
+            self.serve_key(&key, requests, net);
         } else if !is_client {
-            self.groups.keyed.inbound.recall(&key);
+            self.keyed.inbound.recall(&key);
         }
         None
     }
 
     /// Tells the sender of a share that it no longer holds its key.
-    pub(super) fn confirm(&mut self, ticket: &Ticket) {
-        if self.net.interest.uplink.is_some() {
-            self.net.interest.send_control_to_parent(ticket.to_bytes(), &mut self.net.cx);
-        } else if ticket.chooser == self.net.cx.identity.id {
-            self.on_confirmation(ticket.chooser, ticket);
+    pub(super) fn confirm(&mut self, ticket: &Ticket, requests: &mut Requests, net: &mut Network) {
+        if net.interest.uplink.is_some() {
+            net.interest.send_control_to_parent(ticket.to_bytes(), &mut net.cx);
+        } else if ticket.chooser == net.cx.identity.id {
+            self.on_confirmation(ticket.chooser, ticket, requests, net);
         } else {
-            self.net.router.send_control(smallvec![ticket.chooser], ticket.to_bytes(), &mut self.net.cx);
+            net.router.send_control(smallvec![ticket.chooser], ticket.to_bytes(), &mut net.cx);
         }
     }
 
     /// Returns all waiting shares of a key to their senders.
-    fn return_key(&mut self, key: &KeyId, word: Word) {
-        let shares: Vec<Share> = std::iter::from_fn(|| self.groups.keyed.inbound.pop(key)).collect();
+    fn return_key(&mut self, key: &KeyId, word: Word, requests: &mut Requests, net: &mut Network) {
+        let shares: Vec<Share> = std::iter::from_fn(|| self.keyed.inbound.pop(key)).collect();
         for share in shares {
-            self.return_with_fence(key, share, word);
+            self.return_with_fence(key, share, word, requests, net);
         }
     }
 
-    fn return_with_fence(&mut self, key: &KeyId, share: Share, word: Word) {
+    fn return_with_fence(&mut self, key: &KeyId, share: Share, word: Word, requests: &mut Requests, net: &mut Network) {
         if share.run.is_some() {
-            let fence = self.fence_of(key, &share);
-            self.groups.keyed.fences.insert(fence, self.net.cx.now + DRAIN_TIMEOUT);
+            let fence = self.fence_of(key, &share, net);
+            self.keyed.fences.insert(fence, net.cx.now + DRAIN_TIMEOUT);
         }
-        self.return_share(share, word);
+        self.return_share(share, word, requests, net);
     }
 
-    fn is_fenced(&self, key: &KeyId, share: &Share) -> bool {
-        share.run.is_some() && self.groups.keyed.fences.contains_key(&self.fence_of(key, share))
+    fn is_fenced(&self, key: &KeyId, share: &Share, net: &Network) -> bool {
+        share.run.is_some() && self.keyed.fences.contains_key(&self.fence_of(key, share, net))
     }
 
     /// A leaf broker gets the shares of all choosers from one sender, its parent.
-    fn fence_of(&self, key: &KeyId, share: &Share) -> (KeyId, BrokerId) {
-        (key.clone(), if self.net.interest.uplink.is_some() { self.net.cx.identity.id } else { share.chooser })
+    fn fence_of(&self, key: &KeyId, share: &Share, net: &Network) -> (KeyId, BrokerId) {
+        (key.clone(), if net.interest.uplink.is_some() { net.cx.identity.id } else { share.chooser })
     }
 
     /// Applies all timeouts. Returns whether another tick is needed.
-    pub(super) fn tick_keyed(&mut self) -> bool {
-        self.tick_inbound();
-        self.tick_outbound();
-        let Keyed { outbound, inbound, fences, .. } = &self.groups.keyed;
+    pub(super) fn tick_keyed(&mut self, requests: &mut Requests, net: &mut Network) -> bool {
+        self.tick_inbound(requests, net);
+        self.tick_outbound(requests, net);
+        let Keyed { outbound, inbound, fences, .. } = &self.keyed;
         !(outbound.is_empty() && inbound.is_empty() && fences.is_empty())
     }
 
-    fn tick_inbound(&mut self) {
-        let now = self.net.cx.now;
-        self.groups.keyed.fences.retain(|_, until| *until > now);
-        let (abandoned, resumed) = self.groups.keyed.inbound.tick(now, |taker| match taker {
+    fn tick_inbound(&mut self, requests: &mut Requests, net: &mut Network) {
+        let now = net.cx.now;
+        self.keyed.fences.retain(|_, until| *until > now);
+        let (abandoned, resumed) = self.keyed.inbound.tick(now, |taker| match taker {
             Taker::Client(_) => true,
-            Taker::Leaf(link) => self.net.interest.leaves.that_asks(link).is_some(),
+            Taker::Leaf(link) => net.interest.leaves.that_asks(link).is_some(),
         });
         for in_flight in abandoned.iter().filter(|in_flight| in_flight.run.is_some()) {
-            self.confirm(&in_flight.ticket);
+            self.confirm(&in_flight.ticket, requests, net);
         }
-        for key in self.groups.keyed.inbound.expired_keys(now) {
-            self.return_key(&key, Word::Full);
+        for key in self.keyed.inbound.expired_keys(now) {
+            self.return_key(&key, Word::Full, requests, net);
         }
         for key in resumed {
-            self.serve_key(&key);
+            self.serve_key(&key, requests, net);
         }
-        for (name, group) in &mut self.groups.here {
-            let inbound = &self.groups.keyed.inbound;
+        for (name, group) in &mut self.here {
+            let inbound = &self.keyed.inbound;
             group.retain_blocked(|sequence, key| {
                 inbound.head(&(name.clone(), key)).is_some_and(|(place, _)| place.sequence == sequence)
             });
         }
     }
 
-    fn tick_outbound(&mut self) {
-        let (now, own, topology) = (self.net.cx.now, self.net.cx.identity.id, self.net.router.topology());
-        self.groups.keyed.outbound.tick(now, |broker| broker == own || topology.route(broker).is_some());
-        for key in self.groups.keyed.outbound.expired_keys(now) {
-            while let Some(share) = self.groups.keyed.outbound.pop_expired(&key, now) {
-                self.lose(&share);
+    fn tick_outbound(&mut self, requests: &mut Requests, net: &mut Network) {
+        let (now, own, topology) = (net.cx.now, net.cx.identity.id, net.router.topology());
+        self.keyed.outbound.tick(now, |broker| broker == own || topology.route(broker).is_some());
+        for key in self.keyed.outbound.expired_keys(now) {
+            while let Some(share) = self.keyed.outbound.pop_expired(&key, now) {
+                self.lose(&share, requests, net);
             }
         }
-        for (holder, probe) in self.groups.keyed.outbound.due_probes(now) {
+        for (holder, probe) in self.keyed.outbound.due_probes(now) {
             if holder != own {
-                self.net.router.send_control(smallvec![holder], probe.to_bytes(), &mut self.net.cx);
+                net.router.send_control(smallvec![holder], probe.to_bytes(), &mut net.cx);
             }
         }
-        for key in self.groups.keyed.outbound.idle_keys() {
-            self.dispatch_key(&key);
+        for key in self.keyed.outbound.idle_keys() {
+            self.dispatch_key(&key, requests, net);
         }
     }
 }

@@ -17,8 +17,9 @@ mod order;
 mod queues;
 mod rights;
 
-use crate::broker::Broker;
 use crate::common::Wanted;
+use crate::interest::Network;
+use crate::requests::Requests;
 use crate::{Changes, ClientId, GroupStatus, LinkId};
 use choice::RemoteMembers;
 use enroute_filter::{Event, Filter};
@@ -75,16 +76,14 @@ impl Groups {
         };
         names.into_iter().map(status).collect()
     }
-}
 
-impl Broker {
     /// What other brokers want has changed, and perhaps what members of groups there do.
-    pub(crate) fn note_members(&mut self, changes: &Changes) {
-        let before = self.groups.remote_members.count();
-        changes.added.iter().for_each(|(filter, _)| self.groups.remote_members.insert(filter));
-        if self.groups.remote_members.count() > before && !self.groups.here.is_empty() {
-            self.place_held();
+    pub(crate) fn note_members(&mut self, changes: &Changes, requests: &mut Requests, net: &mut Network) {
+        let before = self.remote_members.count();
+        changes.added.iter().for_each(|(filter, _)| self.remote_members.insert(filter));
+        if self.remote_members.count() > before && !self.here.is_empty() {
+            self.place_held(requests, net);
         }
-        changes.removed.iter().for_each(|(filter, _)| self.groups.remote_members.remove(filter));
+        changes.removed.iter().for_each(|(filter, _)| self.remote_members.remove(filter));
     }
 }

@@ -3,7 +3,8 @@
 
 use super::{Groups, Taker};
 use crate::LinkId;
-use crate::broker::Broker;
+use crate::interest::Network;
+use crate::requests::Requests;
 use enroute_filter::{Event, Filter, Limits};
 use std::sync::Arc;
 
@@ -24,36 +25,40 @@ impl Groups {
         let rights = self.readable.get(&link).into_iter().flatten();
         rights.fold(requested.clone(), |filter, right| filter.and(right, &Limits::default()).unwrap_or(filter))
     }
-}
 
-impl Broker {
     /// From now on, the leaf broker on a link may read only the events that match all of these filters.
-    pub(crate) fn on_leaf_rights(&mut self, link: LinkId, readable: Vec<Filter>) {
-        if self.groups.readable.get(&link).map_or(&[][..], Vec::as_slice) == readable {
+    pub(crate) fn on_leaf_rights(
+        &mut self,
+        link: LinkId,
+        readable: Vec<Filter>,
+        requests: &mut Requests,
+        net: &mut Network,
+    ) {
+        if self.readable.get(&link).map_or(&[][..], Vec::as_slice) == readable {
             return;
         }
-        self.groups.readable.retain(|link, _| self.net.interest.leaves.has_link(*link));
-        self.groups.readable.insert(link, readable);
-        let names: Vec<Arc<str>> = self.groups.here.keys().cloned().collect();
+        self.readable.retain(|link, _| net.interest.leaves.has_link(*link));
+        self.readable.insert(link, readable);
+        let names: Vec<Arc<str>> = self.here.keys().cloned().collect();
         for name in names {
-            self.narrow_members(&name, link);
-            self.rebalance(&name);
+            self.narrow_members(&name, link, net);
+            self.rebalance(&name, requests, net);
         }
     }
 
-    fn narrow_members(&mut self, name: &Arc<str>, link: LinkId) {
+    fn narrow_members(&mut self, name: &Arc<str>, link: LinkId, net: &mut Network) {
         let taker = Taker::Leaf(link);
-        let wishes = self.groups.here.get(name).map(|group| group.wishes_of(taker)).unwrap_or_default();
+        let wishes = self.here.get(name).map(|group| group.wishes_of(taker)).unwrap_or_default();
         for (number, old) in wishes {
             let mut new = old.clone();
-            new.filter = self.groups.readable_part(link, &old.requested);
+            new.filter = self.readable_part(link, &old.requested);
             // The new filter is announced first, so that the part that both have is never withdrawn.
-            self.net.interest.wish(name, &new, true, &mut self.net.router, &mut self.net.cx);
-            self.net.interest.wish(name, &old, false, &mut self.net.router, &mut self.net.cx);
-            let (id, key) = (self.net.cx.new_subscription_id(), (name.clone(), taker, number));
-            self.groups.wanted.remove(&key);
-            self.groups.wanted.insert(id, key, &Arc::new(new.filter.clone()));
-            if let Some(group) = self.groups.here.get_mut(name) {
+            net.interest.wish(name, &new, true, &mut net.router, &mut net.cx);
+            net.interest.wish(name, &old, false, &mut net.router, &mut net.cx);
+            let (id, key) = (net.cx.new_subscription_id(), (name.clone(), taker, number));
+            self.wanted.remove(&key);
+            self.wanted.insert(id, key, &Arc::new(new.filter.clone()));
+            if let Some(group) = self.here.get_mut(name) {
                 group.replace_wish(taker, number, new);
             }
         }

@@ -258,7 +258,7 @@ impl Broker {
         self.keep(origin, id, &event);
         self.send_live(origin, id, &event);
         if !is_over(&event, delay) || delay.is_zero() {
-            self.share_out(id, &event);
+            self.groups.share_out(id, &event, &mut self.requests, &mut self.net);
         }
     }
 

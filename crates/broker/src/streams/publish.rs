@@ -46,7 +46,8 @@ impl Broker {
     fn publish_reliably(&mut self, publisher: (ClientId, RequestId), event: &Event) {
         let id = self.net.cx.next_event_id();
         let here = self.deliver(id, event, None);
-        let beyond = self.publish_in_stream(Stream::Reliable, id, event) + self.share_out(id, event).copies;
+        let beyond = self.publish_in_stream(Stream::Reliable, id, event)
+            + self.groups.share_out(id, event, &mut self.requests, &mut self.net).copies;
         self.net.cx.give_receipt(publisher, id, here.leaves.copies + beyond, true);
     }
 

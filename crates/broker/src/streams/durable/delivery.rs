@@ -235,8 +235,8 @@ impl Broker {
     }
 
     pub(crate) fn on_acknowledge(&mut self, client: ClientId, request: RequestId, name: &Arc<str>, upto: Position) {
-        let is_here =
-            self.acknowledge_replay(&(client, name.clone()), upto) || self.acknowledge_share(client, name, upto);
+        let is_here = self.acknowledge_replay(&(client, name.clone()), upto)
+            || self.groups.acknowledge_share(client, name, upto, &mut self.requests, &mut self.net);
         if is_here {
             return self.net.cx.reply(client, request, Reply::Stored);
         }

@@ -122,7 +122,8 @@ impl Broker {
     ) {
         let id = EventId { origin: self.net.cx.identity.id, incarnation: at.incarnation, sequence: at.number };
         let here = self.clients.deliver_late((id, Some(Stream::Durable)), event, None, ANY_TIME, &mut self.net);
-        let beyond = self.publish_in_stream(Stream::Durable, id, event) + self.share_out(id, event).copies;
+        let beyond = self.publish_in_stream(Stream::Durable, id, event)
+            + self.groups.share_out(id, event, &mut self.requests, &mut self.net).copies;
         self.hand_over(at, (id, Duration::ZERO), event, names);
         self.hand_to_replays(id, Some(Stream::Durable), event);
         if let Some(publisher) = publisher {
