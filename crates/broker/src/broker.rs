@@ -3,13 +3,11 @@
 use crate::common::{EVENTS, PREFETCH_BATCH, PublicationQueue};
 use crate::context::Context;
 use crate::envelope::reserved::PARENT;
-use crate::groups::Groups;
 use crate::interest::{Network, OwnFilters, RemoteFilters, WatchId};
 use crate::pipeline::Publisher;
-use crate::requests::Requests;
+use crate::recipients::Recipients;
 use crate::streams::Streams;
-use crate::streams::durable::Storage;
-use crate::subscribers::Clients;
+
 use crate::{
     BrokerId, ClientId, Config, ConfigExt, Identity, Input, InputExt, Insertions, Interested, LinkId, LinkState,
     Members, Mode, Neighbour, Output, OutputExt, Purpose, Time,
@@ -22,11 +20,8 @@ use std::time::Duration;
 /// A broker without sockets, clock or randomness of its own: see [`Broker::handle`].
 pub struct Broker {
     pub(crate) net: Network,
-    pub(crate) clients: Clients,
-    pub(crate) requests: Requests,
-    pub(crate) groups: Groups,
+    pub(crate) local: Recipients,
     pub(crate) streams: Streams,
-    pub(crate) storage: Storage,
     /// Best-effort publications that wait for a complete view of the subscriptions of other brokers.
     pub(crate) waiting: PublicationQueue<Publisher>,
 }
@@ -41,11 +36,8 @@ impl Broker {
     pub fn with_filters(identity: Identity, config: Config, now: Time, filters: Box<dyn RemoteFilters>) -> Broker {
         Broker {
             net: Network::new(Context::new(identity, config, now), filters),
-            clients: Clients::default(),
-            requests: Requests::default(),
-            groups: Groups::default(),
+            local: Recipients::default(),
             streams: Streams::default(),
-            storage: Storage::default(),
             waiting: PublicationQueue::default(),
         }
     }
@@ -131,7 +123,7 @@ impl Broker {
     /// Whether it pays to [look ahead](Broker::look_ahead) at so many inputs.
     pub fn may_look_ahead(&self, inputs: usize) -> bool {
         inputs >= 2 * EVENTS
-            && (self.clients.subscribers.looking_ahead_pays() || self.net.interest.remote().looking_ahead_pays())
+            && (self.local.clients.subscribers.looking_ahead_pays() || self.net.interest.remote().looking_ahead_pays())
     }
 
     /// Matches the events of inputs that will be handled next, by several threads. The outputs are the same without; they come sooner where
@@ -141,12 +133,12 @@ impl Broker {
         self.net.interest.look_ahead(&published, threads);
         let event = |input| published_by(input).cloned().or_else(|| self.arriving(input));
         let events: Vec<Event> = inputs.iter().filter_map(event).collect();
-        self.clients.subscribers.look_ahead(&events, threads);
+        self.local.clients.subscribers.look_ahead(&events, threads);
     }
 
     /// Whether it pays to [expect events](Broker::expect_events).
     pub fn expects_events(&self) -> bool {
-        self.clients.subscribers.expects_events() || self.net.interest.remote().expects_events()
+        self.local.clients.subscribers.expects_events() || self.net.interest.remote().expects_events()
     }
 
     /// Asks the processor for what matching the events of a few dozen inputs will need. The outputs are the same without.
@@ -154,10 +146,10 @@ impl Broker {
         if self.net.interest.remote().expects_events() {
             self.net.interest.expect_events(&inputs.iter().filter_map(published_by).collect::<Vec<_>>());
         }
-        if self.clients.subscribers.expects_events() {
+        if self.local.clients.subscribers.expects_events() {
             let event = |input| published_by(input).map(Cow::Borrowed).or_else(|| self.arriving(input).map(Cow::Owned));
             let events: Vec<Cow<'_, Event>> = inputs.iter().filter_map(event).collect();
-            self.clients.subscribers.expect_events(&events.iter().map(|event| &**event).collect::<Vec<_>>());
+            self.local.clients.subscribers.expect_events(&events.iter().map(|event| &**event).collect::<Vec<_>>());
         }
     }
 
@@ -172,19 +164,19 @@ impl Broker {
     /// sooner where dozens of subscriptions come together, and a processor has nothing else to do.
     pub fn put_off_insertions(&mut self) {
         if !cfg!(enroute_small) {
-            self.clients.subscribers.matcher.put_off.get_or_insert_default();
+            self.local.clients.subscribers.matcher.put_off.get_or_insert_default();
         }
     }
 
     /// What was put off, for another thread. Nothing more is put off then. It waits until what was taken last is done.
     pub fn take_insertions(&mut self) -> Option<Insertions> {
-        if cfg!(enroute_small) { None } else { self.clients.subscribers.matcher.lend() }
+        if cfg!(enroute_small) { None } else { self.local.clients.subscribers.matcher.lend() }
     }
 
     /// Asks the processor for what some subscriptions will need that a client places next. The outputs are the same without; they
     /// come sooner among very many subscriptions.
     pub fn expect_subscriptions(&mut self, client: ClientId, coming: &[(&str, &Filter)]) {
-        self.clients.prefetch_subscriptions(client, coming, &mut self.net);
+        self.local.clients.prefetch_subscriptions(client, coming, &mut self.net);
     }
 
     /// The nonce of the link to a neighbour, as both ends list it.
@@ -243,15 +235,14 @@ impl Broker {
     ///
     /// Costs what matching the event costs.
     pub fn interested(&mut self, event: &Event, now: Time) -> Interested {
-        self.net.cx.now = self.net.cx.now.max(now);
-        let wanted = self.clients.subscribers.want(event)
-            || self.groups.want(event)
-            || (self.net.interest.relies_on_others(&self.net.cx) && !self.net.interest.interested(event).is_empty());
+        let Broker { net, local, .. } = self;
+        net.cx.now = net.cx.now.max(now);
+        let wanted = local.clients.subscribers.want(event)
+            || local.groups.want(event)
+            || (net.interest.relies_on_others(&net.cx) && !net.interest.interested(event).is_empty());
         if wanted {
             Interested::Yes
-        } else if self.net.router.has_event_in_scope(event, &self.net.cx)
-            && self.net.interest.view_is_complete(&self.net.router, &self.net.cx)
-        {
+        } else if net.router.has_event_in_scope(event, &net.cx) && net.interest.view_is_complete(&net.router, &net.cx) {
             Interested::No
         } else {
             Interested::Unknown
@@ -273,7 +264,7 @@ impl Broker {
     /// How many filters of clients and of other brokers an event is matched against.
     pub fn filter_count(&self) -> u64 {
         let remote = self.net.interest.remote();
-        self.clients.subscribers.len() as u64 + remote.total() + remote.count(PARENT)
+        self.local.clients.subscribers.len() as u64 + remote.total() + remote.count(PARENT)
     }
 }
 

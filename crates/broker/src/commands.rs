@@ -2,7 +2,9 @@
 
 use crate::envelope::reserved::PARENT;
 use crate::status::{ROOTS, predicate_status, root_status};
+use crate::status::{broker_status, merging_status};
 use crate::trace::{COMPARED, Judge};
+use crate::trace::{trace_brokers, trace_leaves, trace_parent};
 use crate::{BrokerId, ClientId, Command, Refusal, Reply, RequestId, Status, StatusExt, Time, Trace};
 use enroute_filter::Event;
 use std::sync::Arc;
@@ -11,32 +13,50 @@ use crate::broker::Broker;
 
 impl Broker {
     pub(super) fn on_command(&mut self, client: ClientId, request: RequestId, command: Command) {
-        if let Err(refusal) = self.clients.admit_client(client, &self.net.cx) {
+        if let Err(refusal) = self.local.clients.admit_client(client, &self.net.cx) {
             return self.net.cx.refuse(client, request, refusal);
         }
         match command {
             Command::Subscribe { name, filter } => {
-                self.clients.on_subscribe(client, request, name, filter, &mut self.net)
+                self.local.clients.on_subscribe(client, request, name, filter, &mut self.net)
             }
             Command::Unsubscribe { name } => self.on_unsubscribe(client, request, name),
             Command::Advertise { name, filter } => {
-                self.clients.on_advertise(client, request, name, filter, &mut self.net)
+                self.local.clients.on_advertise(client, request, name, filter, &mut self.net)
             }
-            Command::Unadvertise { name } => self.clients.on_unadvertise(client, request, name, &mut self.net),
+            Command::Unadvertise { name } => self.local.clients.on_unadvertise(client, request, name, &mut self.net),
             Command::SubscribeDurably { name, filter, shared } => {
-                self.on_subscribe_durably((client, request), &name, filter, shared);
+                self.streams.on_subscribe_durably(
+                    (client, request),
+                    &name,
+                    filter,
+                    shared,
+                    &mut self.local,
+                    &mut self.net,
+                );
             }
-            Command::Join { name, filter, sharing } => {
-                self.groups.on_join((client, request), &name, filter, sharing, &mut self.requests, &mut self.net)
+            Command::Join { name, filter, sharing } => self.local.groups.on_join(
+                (client, request),
+                &name,
+                filter,
+                sharing,
+                &mut self.local.requests,
+                &mut self.net,
+            ),
+            Command::Acknowledge { name, upto } => {
+                self.streams.on_acknowledge(client, request, &name, upto, &mut self.local, &mut self.net)
             }
-            Command::Acknowledge { name, upto } => self.on_acknowledge(client, request, &name, upto),
-            Command::Forget { name } => self.on_forget(client, request, &name),
-            Command::FindDurable { name } => self.on_find_durable(client, request, name),
-            Command::Publisher { name } => self.on_publisher(client, request, name),
+            Command::Forget { name } => self.streams.on_forget(client, request, &name, &mut self.local, &mut self.net),
+            Command::FindDurable { name } => self.streams.storage.on_find_durable(client, request, name, &mut self.net),
+            Command::Publisher { name } => {
+                self.streams.on_publisher(client, request, name, &mut self.local, &mut self.net)
+            }
             Command::Replay { name, filter, since, after } => {
-                self.on_replay((client, name), request, filter, (since, after));
+                self.streams.on_replay((client, name), request, filter, (since, after), &mut self.net);
             }
-            Command::Refuse { name, at, reason } => self.on_refuse((client, request), &name, at, &reason),
+            Command::Refuse { name, at, reason } => {
+                self.streams.storage.on_refuse((client, request), &name, at, &reason, &mut self.net)
+            }
             // The driver has the rules, if there are any, and keeps such questions to itself.
             Command::ReloadAccess => {
                 self.net.cx.reply(client, request, Reply::Reloaded { rules: 0 });
@@ -45,11 +65,12 @@ impl Broker {
     }
 
     fn on_unsubscribe(&mut self, client: ClientId, request: RequestId, name: Arc<str>) {
-        let has_ended = self.clients.unsubscribe(client, &name, &mut self.net)
-            || self.end_replay(&(client, name.clone()))
-            || self.groups.leave_group(client, &name, &mut self.requests, &mut self.net)
-            || self.stop_taking(client, &name);
-        self.net.cx.reply(
+        let Broker { net, local, streams, .. } = self;
+        let has_ended = local.clients.unsubscribe(client, &name, net)
+            || streams.end_replay(&(client, name.clone()), net)
+            || local.groups.leave_group(client, &name, &mut local.requests, net)
+            || streams.storage.stop_taking(client, &name, net);
+        net.cx.reply(
             client,
             request,
             if has_ended { Reply::Withdrawn } else { Reply::Refused(Refusal::UnknownName { name }) },
@@ -58,10 +79,10 @@ impl Broker {
 
     pub(super) fn on_client_disconnected(&mut self, client: ClientId) {
         self.net.interest.drop_waits_of_client(client, &mut self.net.cx);
-        self.end_taking(client);
-        self.end_replays(client);
-        self.groups.leave_groups(client, &mut self.requests, &mut self.net);
-        if self.clients.remove_client(client, &mut self.net) {
+        self.streams.storage.end_taking(client, &mut self.net);
+        self.streams.end_replays(client, &mut self.net);
+        self.local.groups.leave_groups(client, &mut self.local.requests, &mut self.net);
+        if self.local.clients.remove_client(client, &mut self.net) {
             self.forget_wants();
         }
     }
@@ -70,7 +91,7 @@ impl Broker {
     /// forest.
     pub fn status(&mut self) -> Status {
         Status {
-            brokers: self.net.router.topology().brokers().map(|broker| self.broker_status(broker)).collect(),
+            brokers: self.net.router.topology().brokers().map(|broker| broker_status(broker, &self.net)).collect(),
             unsigned: self.net.router.topology().unsigned(),
             ..self.own_status()
         }
@@ -87,7 +108,7 @@ impl Broker {
 
     /// As [`Broker::own_status`], but without what the forest is made of, which takes time.
     pub fn brief_status(&mut self) -> Status {
-        let (subscriptions, advertisements) = self.clients.filters();
+        let (subscriptions, advertisements) = self.local.clients.filters();
         Status {
             id: self.net.cx.identity.id.to_string(),
             peer_id: self.net.cx.identity.peer_id.to_string(),
@@ -97,7 +118,7 @@ impl Broker {
             links: self.net.router.status(),
             brokers: Vec::new(),
             unsigned: 0,
-            clients: self.clients.count() as u64,
+            clients: self.local.clients.count() as u64,
             leaves: self.net.interest.leaves.status(),
             uplink: self
                 .net
@@ -109,16 +130,16 @@ impl Broker {
             forest_nodes: self.net.interest.local().clients().len() as u64,
             forest_roots: self.net.interest.local().root_count() as u64,
             announced: self.net.interest.announced_count() as u64,
-            merging: self.merging_status(),
+            merging: merging_status(&self.net),
             predicates: Vec::new(),
             roots: Vec::new(),
             advertisements: advertisements as u64,
             scope: self.net.router.topology().scope(self.net.cx.identity.id).describe(),
-            waiting_publications: (self.waiting.len() + self.waiting_for_room()) as u64,
+            waiting_publications: (self.waiting.len() + self.streams.waiting_for_room()) as u64,
             parked_events: self.net.router.parked_events() as u64,
-            reliable: self.reliable_status(),
-            durable: self.durable_status(),
-            groups: self.groups.status(),
+            reliable: self.streams.reliable_status(&self.net),
+            durable: self.streams.storage.durable_status(&self.net.cx),
+            groups: self.local.groups.status(),
             counters: self.net.cx.counters,
         }
     }
@@ -128,7 +149,7 @@ impl Broker {
     pub fn status_ext(&self) -> StatusExt {
         let mut status = StatusExt::default();
         status.counters = self.net.cx.counters_ext;
-        self.add_storage_status(&mut status);
+        self.streams.storage.add_storage_status(&mut status, &self.net);
         status
     }
 
@@ -140,19 +161,19 @@ impl Broker {
         let brokers = self.net.router.topology().brokers().count() + self.net.interest.leaves.interests().count();
         let mut here = Judge { event, left: COMPARED, brokers: 0 };
         let mut judge = Judge { event, left: COMPARED, brokers };
-        let (places, links) = self.clients.subscribers.that_want(event);
+        let (places, links) = self.local.clients.subscribers.that_want(event);
         let subscriptions =
-            here.subscriptions(self.clients.subscriptions_at(&places), self.clients.all_subscriptions());
+            here.subscriptions(self.local.clients.subscriptions_at(&places), self.local.clients.all_subscriptions());
         let wanting = self.net.interest.interested(event).iter().map(|owner| BrokerId(owner.0)).collect();
         Trace {
             complete: self.net.router.has_event_in_scope(event, &self.net.cx)
                 && self.net.interest.view_is_complete_for(event, &self.net.router, &self.net.cx),
             subscriptions,
-            durable: self.durable_that_want(event),
-            groups: self.groups.groups_that_want(event, &self.net),
-            brokers: self.trace_brokers(&wanting, &mut judge),
-            leaves: self.trace_leaves(&links, &mut judge),
-            parent: self.trace_parent(&wanting, &mut judge),
+            durable: self.streams.storage.durable_that_want(event),
+            groups: self.local.groups.groups_that_want(event, &self.net),
+            brokers: trace_brokers(&wanting, &mut judge, &self.net),
+            leaves: trace_leaves(&links, &mut judge, &self.net),
+            parent: trace_parent(&wanting, &mut judge, &self.net),
         }
     }
 }

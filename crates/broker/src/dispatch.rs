@@ -5,7 +5,7 @@
 use crate::common::Room;
 use crate::context::Timer;
 use crate::envelope::is_parcel;
-use crate::interest::{Asker, DeferredAck, LeafUpdate, Uplink};
+use crate::interest::{Asker, DeferredAck, LeafUpdate, Network, Uplink};
 use crate::routing::{Control, RecordUpdate, RouteChange};
 use crate::{
     BrokerId, CloseReason, Detach, EventFrame, Input, InputExt, LeafMessage, LinkId, LinkState, MAX_PATH, Message,
@@ -34,7 +34,7 @@ impl Broker {
             }
             Input::Message { link, message } => self.on_message(link, message),
             Input::Event { link, frame } => self.on_event(link, frame),
-            Input::ClientConnected { client } => self.clients.on_client_connected(client),
+            Input::ClientConnected { client } => self.local.clients.on_client_connected(client),
             Input::ClientDisconnected { client } => self.on_client_disconnected(client),
             Input::Command { client, request, command } => self.on_command(client, request, command),
             Input::Publish { client, request, event } => {
@@ -43,10 +43,10 @@ impl Broker {
             Input::PublishAs { client, request, purpose, event } => {
                 self.on_publish((client, request), purpose, event);
             }
-            Input::Recovered(recovered) => self.on_recovered(recovered),
-            Input::Stored { upto, is_full } => self.on_stored(upto, is_full),
-            Input::Fetched { read, fetched } => self.on_fetched(read, fetched),
-            Input::StorageFailed { reason } => self.on_storage_failed(reason),
+            Input::Recovered(recovered) => self.streams.on_recovered(recovered, &mut self.local, &mut self.net),
+            Input::Stored { upto, is_full } => self.streams.on_stored(upto, is_full, &mut self.local, &mut self.net),
+            Input::Fetched { read, fetched } => self.streams.on_fetched(read, fetched, &mut self.local, &mut self.net),
+            Input::StorageFailed { reason } => self.streams.storage.on_storage_failed(reason, &mut self.net.cx),
             Input::PeersTried => {
                 self.net.router.on_peers_tried();
                 self.end_start_if_ready();
@@ -64,8 +64,8 @@ impl Broker {
         // Most events leave nothing to do.
         if !self.net.router.is_settled()
             || !self.net.interest.is_settled()
-            || self.has_loopback()
-            || self.has_backfills()
+            || self.streams.has_loopback()
+            || self.streams.storage.has_backfills()
         {
             self.settle_all();
         }
@@ -76,7 +76,7 @@ impl Broker {
             self.on_timer(timer);
             self.apply_interest_changes();
         }
-        self.remind_readers();
+        self.streams.remind_readers(&mut self.net);
     }
 
     #[cold]
@@ -102,31 +102,35 @@ impl Broker {
             Timer::Publish => self.publish_waiting(),
             Timer::Answer => self.net.interest.on_answers_due(&self.net.router, &mut self.net.cx),
             Timer::Park => self.net.router.on_parked_due(&mut self.net.cx),
-            Timer::Narrow => self.net.interest.on_narrow(self.keeps_stream(), &mut self.net.router, &mut self.net.cx),
+            Timer::Narrow => self.net.interest.on_narrow(
+                self.streams.keeps_stream(&self.net.cx),
+                &mut self.net.router,
+                &mut self.net.cx,
+            ),
             Timer::TellScope => self.net.interest.tell_scope(&mut self.net.router, &mut self.net.cx),
             Timer::Lease(link) => self.net.interest.on_lease_over(link, &mut self.net.router, &mut self.net.cx),
             Timer::ForgetWants => self.forget_wants(),
             Timer::Renew => self.net.interest.renew(&mut self.net.cx),
             Timer::LeaseEnd => self.net.interest.end_lease(&mut self.net.cx),
             Timer::AnnounceUp => self.net.interest.announce_up(&mut self.net.cx),
-            Timer::Keep(origin) => self.on_keep_due(origin),
-            Timer::Room => self.publish_waiting_for_room(),
-            Timer::Ask(broker, stream) => self.ask((broker, stream)),
-            Timer::Taken(broker, stream) => self.say_taken((broker, stream)),
-            Timer::Replay(question) => self.on_replay_due(question),
-            Timer::Replays => self.on_replays_due(),
-            Timer::GiveUp(origin) => self.on_give_up_due(origin),
-            Timer::Feed => self.restart_feed(),
-            Timer::Reached => self.on_reached_due(),
-            Timer::Search => self.on_search_due(),
-            Timer::Tries => self.on_tries_due(),
+            Timer::Keep(origin) => self.streams.on_keep_due(origin, &mut self.net),
+            Timer::Room => self.streams.publish_waiting_for_room(&mut self.local, &mut self.net),
+            Timer::Ask(broker, stream) => self.streams.ask((broker, stream), &mut self.net),
+            Timer::Taken(broker, stream) => self.streams.say_taken((broker, stream), &mut self.net),
+            Timer::Replay(question) => self.streams.on_replay_due(question, &mut self.net),
+            Timer::Replays => self.streams.on_replays_due(&mut self.net),
+            Timer::GiveUp(origin) => self.streams.on_give_up_due(origin, &self.local, &mut self.net),
+            Timer::Feed => self.streams.restart_feed(&mut self.net),
+            Timer::Reached => self.streams.on_reached_due(&mut self.net.cx),
+            Timer::Search => self.streams.storage.on_search_due(&mut self.net),
+            Timer::Tries => self.streams.on_tries_due(&mut self.local, &mut self.net),
             Timer::Path => {
                 if let Some(link) = self.net.interest.give_up_path() {
                     self.close(link, CloseReason::NoPath);
                 }
                 self.net.interest.check_waits(&self.net.router, &mut self.net.cx);
             }
-            Timer::Shares => self.groups.on_shares_due(&mut self.requests, &mut self.net),
+            Timer::Shares => self.local.groups.on_shares_due(&mut self.local.requests, &mut self.net),
         }
     }
 
@@ -159,24 +163,36 @@ impl Broker {
         self.on_timers();
         match input {
             InputExt::Command { client, request, command, readable } => {
-                let admitted = self.clients.admit_client(client, &self.net.cx);
-                let done = admitted.and_then(|()| self.on_command_ext((client, request), command, readable.as_ref()));
+                let admitted = self.local.clients.admit_client(client, &self.net.cx);
+                let done = admitted.and_then(|()| {
+                    self.streams.on_command_ext(
+                        (client, request),
+                        command,
+                        readable.as_ref(),
+                        &mut self.local,
+                        &mut self.net,
+                    )
+                });
                 if let Err(refusal) = done {
                     self.net.cx.refuse(client, request, refusal);
                 }
             }
             InputExt::LeafRights { link, readable } => {
-                self.groups.on_leaf_rights(link, readable, &mut self.requests, &mut self.net)
+                self.local.groups.on_leaf_rights(link, readable, &mut self.local.requests, &mut self.net)
             }
-            InputExt::RetentionDue { upto, is_over_size } => self.on_retention_due(upto, is_over_size),
-            InputExt::LogGap { after, until } => self.on_log_gap(after, until),
+            InputExt::RetentionDue { upto, is_over_size } => {
+                self.streams.on_retention_due(upto, is_over_size, &mut self.local, &mut self.net)
+            }
+            InputExt::LogGap { after, until } => self.streams.on_log_gap(after, until, &mut self.local, &mut self.net),
         }
         self.settle_all();
     }
 
     fn settle_all(&mut self) {
         self.settle();
-        while self.take_loopback() || self.take_backfill_outputs() {
+        while self.streams.take_loopback(&mut self.local, &mut self.net)
+            || self.streams.take_backfill_outputs(&mut self.net)
+        {
             self.settle();
         }
         self.net.router.send_batches(&mut self.net.cx);
@@ -205,15 +221,16 @@ impl Broker {
     }
 
     fn apply_interest_changes(&mut self) {
-        while let Some(changes) = self.net.interest.take_changes() {
+        let Broker { net, local, streams, .. } = self;
+        while let Some(changes) = net.interest.take_changes() {
             if changes.is_remote_cleared {
-                self.groups.forget_remote_members();
+                local.groups.forget_remote_members();
             }
             for change in &changes.remote {
-                self.groups.note_members(change, &mut self.requests, &mut self.net);
+                local.groups.note_members(change, &mut local.requests, net);
             }
             for broker in changes.unconfirmed {
-                self.doubt_streams(broker);
+                streams.doubt_streams(broker, net);
             }
         }
     }
@@ -225,7 +242,7 @@ impl Broker {
             return self.net.cx.go_on_soon();
         }
         let mut room = Room::default();
-        self.clients.forget_clients(&mut room, &mut self.net);
+        self.local.clients.forget_clients(&mut room, &mut self.net);
         while let Some(update) =
             self.net.interest.forget_some_of_leaf(&mut room, &mut self.net.router, &mut self.net.cx)
         {
@@ -245,24 +262,26 @@ impl Broker {
     }
 
     fn end_start(&mut self) {
-        if self.net.router.leave_start_phase(&mut self.net.cx) {
-            self.net.interest.view_changed();
-            self.begin_searches();
-            self.watch_stored_sources();
+        let Broker { net, streams, .. } = self;
+        if net.router.leave_start_phase(&mut net.cx) {
+            net.interest.view_changed();
+            streams.storage.begin_searches(net);
+            streams.watch_stored_sources(net);
         }
     }
 
     #[cold]
     fn on_link_up(&mut self, link: LinkId, neighbour: Neighbour) {
+        let Network { cx, interest, router } = &mut self.net;
         let broker = neighbour.broker;
         match neighbour.role {
             Role::Core => {
-                if self.net.router.on_core_up(link, neighbour, &mut self.net.cx) {
-                    self.net.interest.meet(broker, &self.net.router, &self.net.cx);
+                if router.on_core_up(link, neighbour, cx) {
+                    interest.meet(broker, router, cx);
                 }
             }
-            Role::Leaf => self.net.interest.leaves.on_leaf_up(link, neighbour, &mut self.net.cx),
-            Role::Parent => self.net.interest.on_parent_up(link, neighbour, &mut self.net.cx),
+            Role::Leaf => interest.leaves.on_leaf_up(link, neighbour, cx),
+            Role::Parent => interest.on_parent_up(link, neighbour, cx),
         }
     }
 
@@ -330,7 +349,7 @@ impl Broker {
             RecordUpdate::Accepted { has_restarted } => {
                 if has_restarted {
                     self.forget_incarnation(origin);
-                    self.end_reading(origin, record.version.incarnation);
+                    self.streams.end_reading(origin, record.version.incarnation, &self.local, &mut self.net.cx);
                 }
                 self.net.interest.meet(origin, &self.net.router, &self.net.cx);
                 for link in &record.links {
@@ -374,7 +393,7 @@ impl Broker {
             Control::Acknowledged => {
                 if self.net.interest.on_acknowledged(from, &mut self.net.router, &mut self.net.cx) {
                     self.apply_interest_changes();
-                    self.ask_for_streams(from);
+                    self.streams.ask_for_streams(from, &mut self.net);
                 }
             }
             Control::Restarted => self.net.interest.on_channel_restarted(from, &mut self.net.router, &mut self.net.cx),
@@ -405,17 +424,17 @@ impl Broker {
         }
         for &broker in &change.vanished {
             self.net.interest.on_gone(broker, &self.net.cx);
-            self.doubt_streams(broker);
+            self.streams.doubt_streams(broker, &mut self.net);
         }
         for &broker in &change.appeared {
             self.net.router.send_withheld_records(broker, &mut self.net.cx);
             self.net.interest.answer_scope(broker, &mut self.net.router, &mut self.net.cx);
-            self.announce_homes_to(broker);
+            self.streams.storage.announce_homes_to(broker, &mut self.net.cx);
         }
         for &broker in change.appeared.iter().chain(&change.moved) {
             self.net.router.on_path_changed(broker, &mut self.net.cx);
             self.net.interest.expect_answer(broker, &mut self.net.cx);
-            self.ask_for_streams(broker);
+            self.streams.ask_for_streams(broker, &mut self.net);
         }
         self.net.interest.scopes_changed();
         self.net.interest.view_changed();
@@ -425,7 +444,7 @@ impl Broker {
     /// A broker's interest, reachability or start phase may have changed.
     fn on_peer_changed(&mut self, broker: BrokerId) {
         self.net.interest.view_changed_by(broker, &self.net.router, &self.net.cx);
-        self.invite(broker);
+        self.streams.invite(broker, &mut self.net);
     }
 
     /// Forgets all state that was shared with a broker which has restarted or was purged.
@@ -434,7 +453,7 @@ impl Broker {
         self.net.interest.on_channel_dropped(broker);
         self.net.interest.forget_interest(broker);
         self.forget_wants();
-        self.forget_reader(broker);
+        self.streams.forget_reader(broker);
         self.net.cx.timers.set(Timer::Resync(broker), None);
         self.on_peer_changed(broker);
     }
@@ -447,15 +466,16 @@ impl Broker {
 
     /// Starts an incarnation above that of an impersonator, and announces everything again.
     fn restart_above(&mut self, incarnation: u64) {
-        for broker in self.net.router.jump_above(incarnation, &mut self.net.cx) {
-            self.net.interest.on_channel_dropped(broker);
+        let Broker { net, streams, .. } = self;
+        for broker in net.router.jump_above(incarnation, &mut net.cx) {
+            net.interest.on_channel_dropped(broker);
         }
-        self.net.interest.forget_all_interest(&self.net.router, &mut self.net.cx);
-        self.forget_readers();
-        self.net.interest.tell_scope_anew(&mut self.net.router, &mut self.net.cx);
-        let publishers: Vec<BrokerId> = self.net.router.topology().publishers().map(|(broker, _)| broker).collect();
+        net.interest.forget_all_interest(&net.router, &mut net.cx);
+        streams.forget_readers(net);
+        net.interest.tell_scope_anew(&mut net.router, &mut net.cx);
+        let publishers: Vec<BrokerId> = net.router.topology().publishers().map(|(broker, _)| broker).collect();
         for broker in publishers {
-            self.net.interest.answer_scope(broker, &mut self.net.router, &mut self.net.cx);
+            net.interest.answer_scope(broker, &mut net.router, &mut net.cx);
         }
     }
 }
@@ -508,14 +528,15 @@ impl Broker {
     }
 
     fn apply_leaf_update(&mut self, LeafUpdate { link, changes, added, removed, .. }: &LeafUpdate) {
+        let Broker { net, local, .. } = self;
         for (conjunction, id) in added {
-            self.clients.subscribers.insert_of_leaf(*link, *id, conjunction);
+            local.clients.subscribers.insert_of_leaf(*link, *id, conjunction);
         }
         for (_, id) in removed {
-            self.clients.subscribers.remove_of_leaf(*id);
+            local.clients.subscribers.remove_of_leaf(*id);
         }
-        self.groups.note_members_of_leaf(*link, &changes.added, true, &mut self.requests, &mut self.net);
-        self.groups.note_members_of_leaf(*link, &changes.removed, false, &mut self.requests, &mut self.net);
+        local.groups.note_members_of_leaf(*link, &changes.added, true, &mut local.requests, net);
+        local.groups.note_members_of_leaf(*link, &changes.removed, false, &mut local.requests, net);
     }
 
     fn on_message_from_parent(&mut self, link: LinkId, message: LeafMessage) -> Result<(), CloseReason> {
@@ -528,7 +549,7 @@ impl Broker {
                     self.time_publications();
                 }
                 if change.has_path {
-                    self.begin_streams_up();
+                    self.streams.begin_streams_up(&mut self.net);
                 }
             }
             LeafMessage::Interest(interest) => {
@@ -539,7 +560,7 @@ impl Broker {
             }
             LeafMessage::Lease { number, lasts_us } => {
                 if self.net.interest.on_lease(number, lasts_us, &self.net.router, &mut self.net.cx) {
-                    self.send_streams_up();
+                    self.streams.send_streams_up(&mut self.net);
                 }
             }
             LeafMessage::Revoke => self.net.interest.end_lease(&mut self.net.cx),
@@ -570,15 +591,15 @@ impl Broker {
 
     fn on_leaf_gone(&mut self, link: LinkId) {
         let Some(leaf) = self.net.interest.remove_leaf(link, &mut self.net.cx) else { return };
-        self.end_streams_below(link);
-        self.doubt_streams(leaf.id);
+        self.streams.end_streams_below(link, &mut self.net);
+        self.streams.doubt_streams(leaf.id, &mut self.net);
         self.forget_wants();
         self.net.interest.release_scope(&leaf, &mut self.net.router, &mut self.net.cx);
     }
 
     fn on_parent_gone(&mut self) {
         if let Some(parent) = self.net.interest.forget_parent(&mut self.net.cx) {
-            self.doubt_streams(parent);
+            self.streams.doubt_streams(parent, &mut self.net);
         }
     }
 }

@@ -98,6 +98,7 @@ mod groups;
 mod interest;
 mod io;
 mod pipeline;
+mod recipients;
 mod requests;
 mod routing;
 mod status;

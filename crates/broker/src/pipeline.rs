@@ -54,19 +54,25 @@ impl Broker {
         if let Purpose::Answer(to) = purpose {
             let receipt = Receipt {
                 id: to,
-                destinations: self.requests.answer_request(to, &event, &mut self.net).into(),
+                destinations: self.local.requests.answer_request(to, &event, &mut self.net).into(),
                 complete: true,
             };
             return self.net.cx.reply(client, request, Reply::Published(receipt));
         }
-        if let Err(refusal) = self.clients.admit_event(client, &event, &mut self.net) {
+        if let Err(refusal) = self.local.clients.admit_event(client, &event, &mut self.net) {
             return self.net.cx.refuse(client, request, refusal);
         }
         let publisher = Publisher::Client(client, request);
         let published = match purpose {
-            Purpose::Event(Mode::Reliable) => self.publish_when_there_is_room((client, request), &event),
-            Purpose::Event(Mode::Durable) => self.publish_durably((client, request), None, &event),
-            Purpose::Numbered(number) => self.publish_durably((client, request), Some(number), &event),
+            Purpose::Event(Mode::Reliable) => {
+                self.streams.publish_when_there_is_room((client, request), &event, &mut self.local, &mut self.net)
+            }
+            Purpose::Event(Mode::Durable) => {
+                self.streams.publish_durably((client, request), None, &event, &mut self.local, &mut self.net)
+            }
+            Purpose::Numbered(number) => {
+                self.streams.publish_durably((client, request), Some(number), &event, &mut self.local, &mut self.net)
+            }
             Purpose::Request(token) => self.publish_when_complete(Publisher::Asker(client, request, token), event),
             Purpose::Event(_) | Purpose::Answer(_) => self.publish_when_complete(publisher, event),
         };
@@ -152,23 +158,23 @@ impl Broker {
         let (id, hop_limit, here) = match publisher {
             Publisher::Client(..) => {
                 let id = self.net.cx.next_event_id();
-                (id, MAX_UP, self.deliver(id, event, None))
+                (id, MAX_UP, self.streams.deliver(id, event, None, &mut self.local, &mut self.net))
             }
             Publisher::Asker(_, _, token) => {
                 let id = self.net.interest.request_id(token, &self.net.cx);
                 self.net.cx.note_own(id);
-                (id, MAX_UP, self.deliver(id, event, None))
+                (id, MAX_UP, self.streams.deliver(id, event, None, &mut self.local, &mut self.net))
             }
             Publisher::Leaf(FromBelow { id, hop_limit, again: true, .. }) => (id, hop_limit, Reached::default()),
             Publisher::Leaf(FromBelow { link, id, hop_limit, again: false }) => {
-                (id, hop_limit, self.deliver(id, event, Some(link)))
+                (id, hop_limit, self.streams.deliver(id, event, Some(link), &mut self.local, &mut self.net))
             }
         };
         let beyond = match &self.net.interest.uplink {
-            None => self.send_to_interested(id, event).and(self.groups.share_out(
+            None => self.send_to_interested(id, event).and(self.local.groups.share_out(
                 id,
                 event,
-                &mut self.requests,
+                &mut self.local.requests,
                 &mut self.net,
             )),
             Some(_) => self.net.interest.send_event_up(id, hop_limit, event, &mut self.net.cx),
@@ -176,19 +182,20 @@ impl Broker {
         let sent = here.leaves.and(beyond);
         self.acknowledge(publisher, id, sent.copies - sent.stuck, complete);
         if id.is_request() {
-            self.requests.await_answers(id, (here.hearers(), sent), complete, &mut self.net);
+            self.local.requests.await_answers(id, (here.hearers(), sent), complete, &mut self.net);
         }
     }
 
     /// If it is a request, answers are for the client or leaf that it has come from. They may come before it has been sent to all.
     fn begin_request(&mut self, publisher: Publisher) {
+        let Broker { net, local, .. } = self;
         match publisher {
             Publisher::Asker(client, _, token) => {
-                let id = self.net.interest.request_id(token, &self.net.cx);
-                self.requests.begin(id, Asker::Client(client));
+                let id = net.interest.request_id(token, &net.cx);
+                local.requests.begin(id, Asker::Client(client));
             }
             Publisher::Leaf(from) if from.id.is_request() && !from.again => {
-                self.requests.begin(from.id, Asker::Leaf(from.link));
+                local.requests.begin(from.id, Asker::Leaf(from.link));
             }
             Publisher::Client(..) | Publisher::Leaf(_) => {}
         }
@@ -226,12 +233,12 @@ impl Broker {
             frame.destinations.remove(index);
             match Envelope::read(&frame, &self.net.cx.config.limits) {
                 Envelope::Event => self.arrive(frame.id, frame.event.clone()),
-                Envelope::Stream(message) => self.on_parcel(frame.id, message),
+                Envelope::Stream(message) => self.streams.on_parcel(frame.id, message, &mut self.local, &mut self.net),
                 Envelope::Group(message) => {
-                    self.groups.on_share(frame.id.origin, message, &mut self.requests, &mut self.net)
+                    self.local.groups.on_share(frame.id.origin, message, &mut self.local.requests, &mut self.net)
                 }
-                Envelope::Lookup(message) => self.on_search(frame.id.origin, message),
-                Envelope::Reply(reply) => self.requests.on_word(reply, &mut self.net),
+                Envelope::Lookup(message) => self.streams.storage.on_search(frame.id.origin, message, &mut self.net),
+                Envelope::Reply(reply) => self.local.requests.on_word(reply, &mut self.net),
                 Envelope::Malformed => self.net.cx.counters.strays += 1,
                 Envelope::Unknown => self.net.cx.tell_unknown(frame.id.origin),
             }
@@ -262,13 +269,14 @@ impl Broker {
     }
 
     fn arrive_here(&mut self, id: EventId, event: &Event) {
+        let Broker { net, local, streams, .. } = self;
         let mut reached = Reached::default();
-        if self.net.interest.lets_in(id.origin, event, &mut self.net.cx) {
-            reached = self.deliver(id, event, None);
-            self.net.cx.count_arrival(reached.total());
+        if net.interest.lets_in(id.origin, event, &mut net.cx) {
+            reached = streams.deliver(id, event, None, local, net);
+            net.cx.count_arrival(reached.total());
         }
         if id.is_request() {
-            self.requests.tell_heard(id, reached, &mut self.net);
+            local.requests.tell_heard(id, reached, net);
         }
     }
 
@@ -278,13 +286,15 @@ impl Broker {
         self.net.interest.leaves.count_event_received(link);
         match Envelope::read(&frame, &self.net.cx.config.limits) {
             Envelope::Event => self.republish(link, &frame),
-            Envelope::Stream(message) => self.on_parcel_from_leaf(link, frame, message),
+            Envelope::Stream(message) => {
+                self.streams.on_parcel_from_leaf(link, frame, message, &mut self.local, &mut self.net)
+            }
             Envelope::Group(message) => {
-                self.groups.on_share_from_leaf(link, message, &mut self.requests, &mut self.net)
+                self.local.groups.on_share_from_leaf(link, message, &mut self.local.requests, &mut self.net)
             }
             Envelope::Reply(reply) => {
                 if let Some(hop_limit) = frame.hop_limit.checked_sub(1) {
-                    self.requests.send_back(reply, hop_limit, &mut self.net);
+                    self.local.requests.send_back(reply, hop_limit, &mut self.net);
                 }
             }
             Envelope::Malformed => {}
@@ -324,11 +334,13 @@ impl Broker {
         }
         match Envelope::read(&frame, &self.net.cx.config.limits) {
             Envelope::Event => {}
-            Envelope::Stream(message) => return self.on_parcel_from_parent(frame, message),
-            Envelope::Group(message) => {
-                return self.groups.on_share(frame.id.origin, message, &mut self.requests, &mut self.net);
+            Envelope::Stream(message) => {
+                return self.streams.on_parcel_from_parent(frame, message, &mut self.local, &mut self.net);
             }
-            Envelope::Reply(reply) => return self.requests.on_word(reply, &mut self.net),
+            Envelope::Group(message) => {
+                return self.local.groups.on_share(frame.id.origin, message, &mut self.local.requests, &mut self.net);
+            }
+            Envelope::Reply(reply) => return self.local.requests.on_word(reply, &mut self.net),
             Envelope::Malformed => return self.net.cx.counters.strays += 1,
             Envelope::Lookup(_) | Envelope::Unknown => return self.net.cx.tell_unknown(frame.id.origin),
         }

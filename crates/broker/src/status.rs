@@ -1,6 +1,6 @@
 //! What a broker says of itself when asked: plain numbers for people and programs.
 
-use crate::broker::Broker;
+use crate::interest::Network;
 use crate::{BrokerId, BrokerStatus, ImperfectStatus, MergingStatus, PredicateStatus, RootStatus};
 use enroute_covering::{Budget, MergingConfig, PredicateSummary, RootSummary};
 use std::fmt;
@@ -32,32 +32,30 @@ pub(super) fn root_status(summary: &RootSummary) -> RootStatus {
     }
 }
 
-impl Broker {
-    pub(super) fn merging_status(&self) -> Option<MergingStatus> {
-        let MergingConfig { perfect, imperfect } = self.net.cx.config.merging;
-        let budget = |Budget { filters, false_interest }| ImperfectStatus {
-            filters: filters as u64,
-            false_interest,
-            estimate: self.net.interest.local().false_interest(),
-        };
-        (perfect || imperfect.is_some()).then(|| MergingStatus { perfect, imperfect: imperfect.map(budget) })
-    }
+pub(super) fn merging_status(net: &Network) -> Option<MergingStatus> {
+    let MergingConfig { perfect, imperfect } = net.cx.config.merging;
+    let budget = |Budget { filters, false_interest }| ImperfectStatus {
+        filters: filters as u64,
+        false_interest,
+        estimate: net.interest.local().false_interest(),
+    };
+    (perfect || imperfect.is_some()).then(|| MergingStatus { perfect, imperfect: imperfect.map(budget) })
+}
 
-    pub(super) fn broker_status(&self, broker: BrokerId) -> BrokerStatus {
-        let record = self.net.router.topology().link_state(broker);
-        let route = self.net.router.topology().route(broker);
-        BrokerStatus {
-            id: broker.to_string(),
-            peer_id: record.map_or(String::new(), |record| record.peer_id.to_string()),
-            reachable: route.is_some() || broker == self.net.cx.identity.id,
-            next_hop: route.map(|route| route.next_hop.to_string()),
-            parent: self.net.router.topology().before(broker).map(|parent| parent.to_string()),
-            distance: route.map_or(0, |route| route.distance.cost),
-            neighbours: record.iter().flat_map(|record| &record.links).map(|link| link.neighbour.to_string()).collect(),
-            addresses: record.map_or(Vec::new(), |record| record.addresses.clone()),
-            scope: self.net.router.topology().scope(broker).describe(),
-            interest: self.net.interest.remote().count(broker),
-            announced: self.net.interest.announcements().told(broker),
-        }
+pub(super) fn broker_status(broker: BrokerId, net: &Network) -> BrokerStatus {
+    let record = net.router.topology().link_state(broker);
+    let route = net.router.topology().route(broker);
+    BrokerStatus {
+        id: broker.to_string(),
+        peer_id: record.map_or(String::new(), |record| record.peer_id.to_string()),
+        reachable: route.is_some() || broker == net.cx.identity.id,
+        next_hop: route.map(|route| route.next_hop.to_string()),
+        parent: net.router.topology().before(broker).map(|parent| parent.to_string()),
+        distance: route.map_or(0, |route| route.distance.cost),
+        neighbours: record.iter().flat_map(|record| &record.links).map(|link| link.neighbour.to_string()).collect(),
+        addresses: record.map_or(Vec::new(), |record| record.addresses.clone()),
+        scope: net.router.topology().scope(broker).describe(),
+        interest: net.interest.remote().count(broker),
+        announced: net.interest.announcements().told(broker),
     }
 }

@@ -1,9 +1,9 @@
 //! Where an event would go, and why not elsewhere. Nothing is sent or counted.
 
-use crate::broker::Broker;
 use crate::envelope::is_marked;
 use crate::envelope::reserved::PARENT;
 use crate::interest::FilterSet;
+use crate::interest::Network;
 use crate::status::in_short;
 use crate::subscribers::Subscription;
 use crate::{BrokerId, BrokerTrace, LinkId, SubscriptionTrace, Verdict};
@@ -18,36 +18,33 @@ const CLOSE: usize = 10;
 /// Subscriptions, and brokers, that are told.
 const LISTED: usize = 10_000;
 
-impl Broker {
-    pub(super) fn trace_brokers(&self, wanting: &BTreeSet<BrokerId>, judge: &mut Judge<'_>) -> Vec<BrokerTrace> {
-        let others =
-            self.net.router.topology().brokers().filter(|&broker| broker != self.net.cx.identity.id).take(LISTED);
-        let trace = |id: BrokerId| {
-            let filters = self.net.interest.remote().filters_of(id).map(|filter| filter.or_always());
-            let verdict = match self.net.interest.bounds().of(id).filter(|bound| !bound.may_get(judge.event)) {
-                Some(bound) => judge.broker(false, bound.subscribe.conjunctions().iter().cloned()),
-                None => judge.broker(wanting.contains(&id), filters),
-            };
-            BrokerTrace { id: id.to_string(), path: self.net.router.path_to(id, &self.net.cx), verdict }
+pub(super) fn trace_brokers(wanting: &BTreeSet<BrokerId>, judge: &mut Judge<'_>, net: &Network) -> Vec<BrokerTrace> {
+    let others = net.router.topology().brokers().filter(|&broker| broker != net.cx.identity.id).take(LISTED);
+    let trace = |id: BrokerId| {
+        let filters = net.interest.remote().filters_of(id).map(|filter| filter.or_always());
+        let verdict = match net.interest.bounds().of(id).filter(|bound| !bound.may_get(judge.event)) {
+            Some(bound) => judge.broker(false, bound.subscribe.conjunctions().iter().cloned()),
+            None => judge.broker(wanting.contains(&id), filters),
         };
-        others.map(trace).collect()
-    }
+        BrokerTrace { id: id.to_string(), path: net.router.path_to(id, &net.cx), verdict }
+    };
+    others.map(trace).collect()
+}
 
-    pub(super) fn trace_leaves(&self, wanting: &BTreeSet<LinkId>, judge: &mut Judge<'_>) -> Vec<BrokerTrace> {
-        let trace = |(link, id, filters): (LinkId, BrokerId, &FilterSet)| {
-            let verdict = judge.broker(wanting.contains(&link), filters.iter().map(|(filter, _)| filter.or_always()));
-            BrokerTrace { id: id.to_string(), path: vec![id.to_string()], verdict }
-        };
-        self.net.interest.leaves.interests().take(LISTED).map(trace).collect()
-    }
+pub(super) fn trace_leaves(wanting: &BTreeSet<LinkId>, judge: &mut Judge<'_>, net: &Network) -> Vec<BrokerTrace> {
+    let trace = |(link, id, filters): (LinkId, BrokerId, &FilterSet)| {
+        let verdict = judge.broker(wanting.contains(&link), filters.iter().map(|(filter, _)| filter.or_always()));
+        BrokerTrace { id: id.to_string(), path: vec![id.to_string()], verdict }
+    };
+    net.interest.leaves.interests().take(LISTED).map(trace).collect()
+}
 
-    /// Without a lease all goes up, whoever wants it.
-    pub(super) fn trace_parent(&self, wanting: &BTreeSet<BrokerId>, judge: &mut Judge<'_>) -> Option<BrokerTrace> {
-        let id = self.net.interest.uplink.as_ref()?.parent()?.to_string();
-        let filters = self.net.interest.remote().filters_of(PARENT).map(|filter| filter.or_always());
-        let verdict = judge.broker(!self.net.interest.is_leased(&self.net.cx) || wanting.contains(&PARENT), filters);
-        Some(BrokerTrace { path: vec![id.clone()], id, verdict })
-    }
+/// Without a lease all goes up, whoever wants it.
+pub(super) fn trace_parent(wanting: &BTreeSet<BrokerId>, judge: &mut Judge<'_>, net: &Network) -> Option<BrokerTrace> {
+    let id = net.interest.uplink.as_ref()?.parent()?.to_string();
+    let filters = net.interest.remote().filters_of(PARENT).map(|filter| filter.or_always());
+    let verdict = judge.broker(!net.interest.is_leased(&net.cx) || wanting.contains(&PARENT), filters);
+    Some(BrokerTrace { path: vec![id.clone()], id, verdict })
 }
 
 /// Says why an event is wanted or not, as long as that does not take too long.

@@ -6,12 +6,14 @@
 //!
 //! Durable events that the leaf's other subscriptions want come down besides, and count only for these.
 
+use super::Streams;
 use super::replay::Target;
 use super::{FOREVER, event_id, gap_between};
-use crate::broker::Broker;
+use crate::context::Context;
 use crate::context::Timer;
 use crate::envelope::{FeedRequest, Parcel};
 use crate::envelope::{Origin, Stream};
+use crate::interest::Network;
 use crate::{BrokerId, ClientId, EventId, Gap, Position, Time};
 use bytes::Bytes;
 use enroute_filter::{Event, Filter};
@@ -50,147 +52,159 @@ fn feed_of(leaf: BrokerId) -> (ClientId, Arc<str>) {
 }
 
 /// The part of the leaf broker.
-impl Broker {
-    fn feed(&self) -> Position {
-        Position { incarnation: self.net.cx.identity.incarnation, number: self.streams.feed.asked }
+impl Streams {
+    fn feed(&self, cx: &Context) -> Position {
+        Position { incarnation: cx.identity.incarnation, number: self.feed.asked }
     }
 
     /// Adapts the feed to changed durable subscriptions. Changes in quick succession share one request.
-    pub(crate) fn ask_for_feed(&mut self) {
-        if self.net.interest.uplink.is_none() {
+    pub(crate) fn ask_for_feed(&mut self, net: &mut Network) {
+        if net.interest.uplink.is_none() {
             return;
         }
-        if self.streams.feed.is_unfiltered && self.has_durable_subscriptions() {
-            self.net.cx.timers.start(Timer::Feed, self.net.cx.now + NARROWING_DELAY);
-        } else if self.net.cx.now < self.streams.feed.next_request {
+        if self.feed.is_unfiltered && self.storage.has_durable_subscriptions() {
+            net.cx.timers.start(Timer::Feed, net.cx.now + NARROWING_DELAY);
+        } else if net.cx.now < self.feed.next_request {
             // The current feed must stop now: it would move the positions past events that only the new filter matches.
-            let Feed { asked, next_request, .. } = self.streams.feed;
-            self.streams.feed = Feed { asked: asked + 1, next_request, ..Feed::default() };
-            self.net.cx.timers.set(Timer::Feed, Some(next_request));
+            let Feed { asked, next_request, .. } = self.feed;
+            self.feed = Feed { asked: asked + 1, next_request, ..Feed::default() };
+            net.cx.timers.set(Timer::Feed, Some(next_request));
         } else {
-            self.restart_feed();
+            self.restart_feed(net);
         }
     }
 
     /// Requests a new feed, which continues after the positions that this leaf has reached.
-    pub(crate) fn restart_feed(&mut self) {
-        self.net.cx.timers.set(Timer::Feed, None);
-        if !self.has_durable_subscriptions() && self.streams.feed.asked == 0 {
+    pub(crate) fn restart_feed(&mut self, net: &mut Network) {
+        net.cx.timers.set(Timer::Feed, None);
+        if !self.storage.has_durable_subscriptions() && self.feed.asked == 0 {
             return;
         }
-        let filter = Some(self.wanted_durably()).filter(|filter| filter.to_bytes().len() <= MAX_FILTER_BYTES);
+        let filter =
+            Some(self.storage.wanted_durably(&net.cx)).filter(|filter| filter.to_bytes().len() <= MAX_FILTER_BYTES);
         let filter = filter.unwrap_or_else(Filter::always);
-        self.streams.feed = Feed {
-            asked: self.streams.feed.asked + 1,
+        self.feed = Feed {
+            asked: self.feed.asked + 1,
             is_unfiltered: filter == Filter::always(),
-            next_request: self.net.cx.now + REQUEST_INTERVAL,
+            next_request: net.cx.now + REQUEST_INTERVAL,
             ..Feed::default()
         };
-        let read = self.streams.readings.iter().filter(|((_, stream), _)| *stream == Stream::Durable);
+        let read = self.readings.iter().filter(|((_, stream), _)| *stream == Stream::Durable);
         let after = read.map(|((source, _), reading)| (*source, reading.reached())).collect();
         // Once this leaf has had a position for every source, all events of any other source are new to it. Until then
         // only the clock keeps out events that are older than the subscriptions.
-        let has_positions = self.streams.readings.contains_key(&self.net.cx.own(Stream::Durable));
-        let since = if has_positions { self.first_contact_span() } else { self.interested_since().min(FOREVER) };
-        let parcel = Parcel::Feed(FeedRequest { feed: self.feed(), since, after, filter });
-        self.net.interest.send_parcel_up(parcel.to_bytes(Stream::Durable, None), &mut self.net.cx);
+        let has_positions = self.readings.contains_key(&net.cx.own(Stream::Durable));
+        let since = if has_positions {
+            self.first_contact_span(&net.cx)
+        } else {
+            self.storage.interested_since(&net.cx).min(FOREVER)
+        };
+        let parcel = Parcel::Feed(FeedRequest { feed: self.feed(&net.cx), since, after, filter });
+        net.interest.send_parcel_up(parcel.to_bytes(Stream::Durable, None), &mut net.cx);
     }
 
     /// An event has come for the durable subscriptions here.
-    pub(super) fn on_fed(&mut self, id: EventId, (feed, number): (Position, u64), age: Duration, event: Bytes) {
-        if !self.is_next((feed, number)) {
+    pub(super) fn on_fed(
+        &mut self,
+        id: EventId,
+        (feed, number): (Position, u64),
+        age: Duration,
+        event: Bytes,
+        net: &mut Network,
+    ) {
+        if !self.is_next((feed, number), net) {
             return;
         }
         let (origin, at) = ((id.origin, Stream::Durable), Position::from(id));
-        if id.origin == self.net.cx.identity.id {
+        if id.origin == net.cx.identity.id {
             self.advance(origin, at);
-            self.store_reached();
+            self.store_reached(&mut net.cx);
         } else if at == Position::default() {
-            self.streams.feed.downtime = age;
+            self.feed.downtime = age;
         } else if self.advance(origin, at) {
             // A message without an event carries only a position.
-            if let Ok(event) = Event::from_bytes(event, &self.net.cx.config.limits) {
-                let (latest, age) = (self.net.cx.published_by(age), age.saturating_add(self.streams.feed.downtime));
-                self.keep_late_for_durable(id, Some(Stream::Durable), &event, latest, age);
+            if let Ok(event) = Event::from_bytes(event, &net.cx.config.limits) {
+                let (latest, age) = (net.cx.published_by(age), age.saturating_add(self.feed.downtime));
+                self.storage.keep_late_for_durable(id, Some(Stream::Durable), &event, latest, age, &mut net.cx);
             }
-            self.store_new_stream(origin, at);
+            self.storage.store_new_stream(origin, at, &mut net.cx);
         }
-        self.acknowledge_feed(AT_ONCE);
+        self.acknowledge_feed(AT_ONCE, net);
     }
 
     /// Whether something is the next of the present feed. If something is missing before it, all of that is asked for again.
-    fn is_next(&mut self, (feed, number): (Position, u64)) -> bool {
-        if feed != self.feed() {
+    fn is_next(&mut self, (feed, number): (Position, u64), net: &mut Network) -> bool {
+        if feed != self.feed(&net.cx) {
             return false;
         }
-        if number != self.streams.feed.came + 1 {
-            self.restart_feed();
+        if number != self.feed.came + 1 {
+            self.restart_feed(net);
             return false;
         }
-        self.streams.feed.came = number;
+        self.feed.came = number;
         true
     }
 
     /// Events for the durable subscriptions here cannot be had any more.
-    pub(super) fn on_missing(&mut self, place: (Position, u64), after: Position, until: EventId) {
-        if !self.is_next(place) {
+    pub(super) fn on_missing(&mut self, place: (Position, u64), after: Position, until: EventId, net: &mut Network) {
+        if !self.is_next(place, net) {
             return;
         }
         let (origin, resume) = ((until.origin, Stream::Durable), Position::from(until));
         let gap = if resume == Position::default() {
-            let reached = self.streams.readings.get(&origin).map(|reading| reading.reached());
+            let reached = self.readings.get(&origin).map(|reading| reading.reached());
             let gap = Gap::unreachable(event_id(origin.0, reached.unwrap_or_default()));
             // Every new feed repeats the report.
-            Some(gap).filter(|gap| !self.log_history().was_unreachable(gap.after))
+            Some(gap).filter(|gap| !self.storage.log_history().was_unreachable(gap.after))
         } else if resume < after {
-            self.streams.read_after(origin, resume);
+            self.read_after(origin, resume);
             Some(gap_between(origin.0, after, resume))
         } else {
             self.advance(origin, resume).then(|| gap_between(origin.0, after, resume))
         };
         if let Some(gap) = gap {
-            self.net.cx.counters.gaps += 1;
-            self.keep_gap_and_positions(gap);
+            net.cx.counters.gaps += 1;
+            self.keep_gap_and_positions(gap, &mut net.cx);
         }
-        self.acknowledge_feed(AT_ONCE);
+        self.acknowledge_feed(AT_ONCE, net);
     }
 
     /// Asks for more when the disk has kept up, and so many events at least have come.
-    pub(crate) fn acknowledge_feed(&mut self, least: u64) {
-        let Feed { came, acknowledged, .. } = self.streams.feed;
-        if came >= acknowledged + least && !self.is_storing_much() {
-            self.streams.feed.acknowledged = came;
-            let upto = Position { number: came, ..self.feed() };
-            self.net.interest.send_parcel_up(Parcel::Taken { upto }.to_bytes(Stream::Durable, None), &mut self.net.cx);
+    pub(crate) fn acknowledge_feed(&mut self, least: u64, net: &mut Network) {
+        let Feed { came, acknowledged, .. } = self.feed;
+        if came >= acknowledged + least && !self.storage.is_storing_much(&net.cx) {
+            self.feed.acknowledged = came;
+            let upto = Position { number: came, ..self.feed(&net.cx) };
+            net.interest.send_parcel_up(Parcel::Taken { upto }.to_bytes(Stream::Durable, None), &mut net.cx);
         }
     }
 
     /// All of a stream is here up to a position. False if it was before.
     fn advance(&mut self, origin: Origin, at: Position) -> bool {
-        let is_new = self.streams.readings.get(&origin).is_none_or(|reading| reading.reached() < at);
+        let is_new = self.readings.get(&origin).is_none_or(|reading| reading.reached() < at);
         if is_new {
-            self.streams.read_after(origin, at);
+            self.read_after(origin, at);
         }
         is_new
     }
 }
 
 /// The part of the core broker that speaks for it.
-impl Broker {
+impl Streams {
     /// A leaf broker asks to be fed, in place of what it has asked for before.
-    pub(super) fn feed_leaf(&mut self, leaf: BrokerId, request: FeedRequest) {
+    pub(super) fn feed_leaf(&mut self, leaf: BrokerId, request: FeedRequest, net: &mut Network) {
         let FeedRequest { feed, since, after, filter } = request;
         let key = feed_of(leaf);
-        self.end_replay(&key);
+        self.end_replay(&key, net);
         if !filter.conjunctions().is_empty() {
-            self.begin_replay(&key, Target::Feed(leaf, feed), filter, (since, after));
-            self.read_back(&key);
+            self.begin_replay(&key, Target::Feed(leaf, feed), filter, (since, after), net);
+            self.read_back(&key, net);
         }
     }
 
-    pub(super) fn on_feed_taken(&mut self, leaf: BrokerId, upto: Position) {
+    pub(super) fn on_feed_taken(&mut self, leaf: BrokerId, upto: Position, net: &mut Network) {
         let key = feed_of(leaf);
         let upto = Position { incarnation: key.0.0, ..upto };
-        self.acknowledge_replay(&key, upto);
+        self.acknowledge_replay(&key, upto, net);
     }
 }

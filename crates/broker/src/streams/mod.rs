@@ -26,7 +26,7 @@
 //!    read for everything, and a source's downtime counts only towards an event's age.
 
 mod answer;
-pub(crate) mod durable;
+mod durable;
 mod feed;
 mod leaf_proxy;
 
@@ -40,12 +40,15 @@ mod unreachable;
 
 pub(crate) use answer::Answer;
 
-use crate::broker::Broker;
 use crate::common::PublicationQueue;
+use crate::context::Context;
 use crate::context::Timers;
 use crate::envelope::{Origin, Parcel, Stream, StreamEnvelope};
+use crate::interest::Network;
+use crate::recipients::Recipients;
 use crate::routing::ScopeView;
 use crate::{BrokerId, ClientId, EventId, Gap, Position, ReliableStatus, RequestId, Time};
+use durable::Storage;
 use feed::Feed;
 use leaf_proxy::Below;
 
@@ -109,6 +112,8 @@ impl IndexMut<Origin> for Sources {
 /// The streams that this broker hands out, and how far those of others have been read.
 #[derive(Debug, Default)]
 pub(crate) struct Streams {
+    /// The log and the durable subscriptions.
+    pub(crate) storage: Storage,
     sources: Sources,
     below: Below,
     feed: Feed,
@@ -133,60 +138,64 @@ impl Streams {
     pub(crate) fn read_after(&mut self, origin: Origin, reached: Position) {
         self.readings.insert(origin, Reading::after(reached));
     }
-}
 
-impl Broker {
     /// Whether some durable subscriptions are older than this run of the broker.
-    fn has_subscriptions_from_earlier_runs(&self) -> bool {
-        self.interested_since() > self.net.cx.now.since(self.net.cx.began)
+    fn has_subscriptions_from_earlier_runs(&self, cx: &Context) -> bool {
+        self.storage.interested_since(cx) > cx.now.since(cx.began)
     }
 
     /// The own durable events are in the log up to a position.
-    pub(crate) fn go_on_behind(&mut self, stored: Position) {
-        let (own, running) = (self.net.cx.own(Stream::Durable), self.net.cx.running());
-        self.streams.sources[own].gone = Some((stored, running));
+    pub(crate) fn go_on_behind(&mut self, stored: Position, cx: &Context) {
+        let (own, running) = (cx.own(Stream::Durable), cx.running());
+        self.sources[own].gone = Some((stored, running));
     }
 
     /// Offers this broker's durable stream even if the log has no event of it, so that its readers get a gap.
-    pub(crate) fn resume_own_stream(&mut self) {
-        let own = self.net.cx.own(Stream::Durable);
-        if self.streams.sources[own].gone.is_none() {
-            self.go_on_behind(self.last_stored());
-            self.move_past_log_gaps();
-            self.net.interest.widen_scope_to_anything(&mut self.net.router, &mut self.net.cx);
-            self.invite_all(own);
+    pub(crate) fn resume_own_stream(&mut self, net: &mut Network) {
+        let own = net.cx.own(Stream::Durable);
+        if self.sources[own].gone.is_none() {
+            self.go_on_behind(self.storage.last_stored(), &net.cx);
+            self.move_past_log_gaps(&net.cx);
+            net.interest.widen_scope_to_anything(&mut net.router, &mut net.cx);
+            self.invite_all(own, net);
         }
     }
 
     /// Something about a stream has come from another broker. If that is a leaf broker's, it is named.
-    pub(crate) fn on_parcel(&mut self, id: EventId, StreamEnvelope { stream, named, parcel }: StreamEnvelope) {
+    pub(crate) fn on_parcel(
+        &mut self,
+        id: EventId,
+        StreamEnvelope { stream, named, parcel }: StreamEnvelope,
+        local: &mut Recipients,
+        net: &mut Network,
+    ) {
         let from = id.origin;
         let theirs = (named.unwrap_or(from), stream);
-        let asked = (named.unwrap_or(self.net.cx.identity.id), stream);
+        let asked = (named.unwrap_or(net.cx.identity.id), stream);
         let is_asked = matches!(parcel, Parcel::Ask { .. } | Parcel::Taken { .. } | Parcel::Replay { .. });
-        if is_asked && named.is_some() && self.streams.sources[asked].gone.is_none() {
+        if is_asked && named.is_some() && self.sources[asked].gone.is_none() {
             if let Parcel::Ask { invitation, .. } = parcel {
-                self.send_parcel(from, asked, &Parcel::Away { invitation });
+                self.send_parcel(from, asked, &Parcel::Away { invitation }, net);
             }
             return;
         }
-        if matches!(parcel, Parcel::Ask { .. }) && asked == self.net.cx.own(Stream::Durable) {
+        if matches!(parcel, Parcel::Ask { .. }) && asked == net.cx.own(Stream::Durable) {
             // The reader knows a stream that this log does not: it was restored from before the stream's first event.
-            self.resume_own_stream();
+            self.resume_own_stream(net);
         }
         match parcel {
-            Parcel::Invite { invitation } => self.on_invitation(theirs, from, invitation),
+            Parcel::Invite { invitation } => self.on_invitation(theirs, from, invitation, local, net),
             Parcel::Ask { invitation, question, after, since } => {
-                self.on_question((from, asked), invitation, question, (after, since));
+                self.on_question((from, asked), invitation, question, (after, since), net);
             }
-            Parcel::Live { previous, event } => self.on_live_event(id, stream, previous, event),
-            Parcel::Step(step) => self.on_step(theirs, step),
-            Parcel::Taken { upto } => self.on_taken(from, asked, upto),
+            Parcel::Live { previous, event } => self.on_live_event(id, stream, previous, event, local, net),
+            Parcel::Step(step) => self.on_step(theirs, step, local, net),
+            Parcel::Taken { upto } => self.on_taken(from, asked, upto, local, net),
             Parcel::Replay { question, after, since, filter } => {
-                self.answer_replay((from, asked), question, (after, since), filter);
+                self.answer_replay((from, asked), question, (after, since), filter, net);
             }
-            Parcel::Replayed(step) => self.on_replayed(step),
-            Parcel::Away { invitation } => self.on_away(theirs, invitation),
+            Parcel::Replayed(step) => self.on_replayed(step, net),
+            Parcel::Away { invitation } => self.on_away(theirs, invitation, net),
             // Only leaf brokers and their parents say so.
             Parcel::Offer { .. }
             | Parcel::Feed(_)
@@ -194,41 +203,40 @@ impl Broker {
             | Parcel::Missing { .. }
             | Parcel::Relay(_)
             | Parcel::RelayTaken { .. }
-            | Parcel::RelayStatus { .. } => self.net.cx.counters.strays += 1,
+            | Parcel::RelayStatus { .. } => net.cx.counters.strays += 1,
         }
     }
 
-    pub(crate) fn reliable_status(&self) -> ReliableStatus {
-        let in_reach = |broker: &BrokerId| self.net.router.topology().route(*broker).is_some();
+    pub(crate) fn reliable_status(&self, net: &Network) -> ReliableStatus {
+        let in_reach = |broker: &BrokerId| net.router.topology().route(*broker).is_some();
         // Where nobody publishes any more and nothing is kept, there is nothing to ask for until that changes.
-        let publishes = |broker: BrokerId| *self.net.router.topology().scope(broker) != ScopeView::Nobody;
+        let publishes = |broker: BrokerId| *net.router.topology().scope(broker) != ScopeView::Nobody;
         let asking = |(origin, reading): &(&Origin, &Reading)| {
             let speaker = reading.speaker().unwrap_or(origin.0);
             reading.asks() && in_reach(&speaker) && publishes(speaker)
         };
-        let asking = self.streams.readings.iter().filter(asking).count() as u64;
-        let [reliable, durable] =
-            Stream::ALL.map(|stream| self.streams.sources[self.net.cx.own(stream)].status(in_reach));
+        let asking = self.readings.iter().filter(asking).count() as u64;
+        let [reliable, durable] = Stream::ALL.map(|stream| self.sources[net.cx.own(stream)].status(in_reach));
         ReliableStatus { asking, behind: reliable.behind + durable.behind, ..reliable }
     }
 
     /// Sends something that is no new event to one broker, if there is a path; who lacks it asks.
-    fn send_parcel(&mut self, to: BrokerId, origin: Origin, parcel: &Parcel) {
-        let id = self.net.cx.frame_id();
-        self.send_to_one(to, id, origin, parcel);
+    fn send_parcel(&mut self, to: BrokerId, origin: Origin, parcel: &Parcel, net: &mut Network) {
+        let id = net.cx.frame_id();
+        self.send_to_one(to, id, origin, parcel, net);
     }
 
-    fn send_to_one(&mut self, to: BrokerId, id: EventId, (source, stream): Origin, parcel: &Parcel) {
-        if self.net.interest.uplink.is_some() {
-            self.net.interest.send_stream_frame_up(id, parcel.to_bytes(stream, Some(to)), &mut self.net.cx);
+    fn send_to_one(&mut self, to: BrokerId, id: EventId, (source, stream): Origin, parcel: &Parcel, net: &mut Network) {
+        if net.interest.uplink.is_some() {
+            net.interest.send_stream_frame_up(id, parcel.to_bytes(stream, Some(to)), &mut net.cx);
             return;
         }
-        let leaf = (source != self.net.cx.identity.id && source != to).then_some(source);
+        let leaf = (source != net.cx.identity.id && source != to).then_some(source);
         let body = parcel.to_bytes(stream, leaf);
-        if to == self.net.cx.identity.id {
-            self.streams.below.loopback.push_back((id, body));
-        } else if self.net.router.topology().route(to).is_some() {
-            self.net.router.send_to(smallvec![to], id, body, &mut self.net.cx);
+        if to == net.cx.identity.id {
+            self.below.loopback.push_back((id, body));
+        } else if net.router.topology().route(to).is_some() {
+            net.router.send_to(smallvec![to], id, body, &mut net.cx);
         }
     }
 }

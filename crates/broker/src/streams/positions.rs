@@ -6,9 +6,11 @@
 //! where the log continues. That position is lower than the reader's if the source's clock has gone back as well.
 
 use super::Answer;
-use crate::broker::Broker;
+use super::Streams;
+use crate::context::Context;
 use crate::envelope::Stream;
 use crate::envelope::{Age, Then};
+use crate::interest::Network;
 use crate::streams::durable::{Found, Read};
 use crate::{After, BrokerId, Position};
 use std::ops::Bound::{Excluded, Unbounded};
@@ -22,55 +24,55 @@ pub(super) struct Probe {
     first: Position,
 }
 
-impl Broker {
+impl Streams {
     /// Whether some broker has offered a source's durable events and can be asked for them now.
-    pub(crate) fn has_speaker_in_reach(&self, source: BrokerId) -> bool {
+    pub(crate) fn has_speaker_in_reach(&self, source: BrokerId, net: &Network) -> bool {
         let origin = (source, Stream::Durable);
-        match self.streams.readings.get(&origin).and_then(|reading| reading.speaker()) {
-            Some(speaker) if speaker == self.net.cx.identity.id => self.streams.sources[origin].gone.is_some(),
-            Some(speaker) => self.net.router.topology().route(speaker).is_some(),
+        match self.readings.get(&origin).and_then(|reading| reading.speaker()) {
+            Some(speaker) if speaker == net.cx.identity.id => self.sources[origin].gone.is_some(),
+            Some(speaker) => net.router.topology().route(speaker).is_some(),
             None => false,
         }
     }
 
     /// Moves the start of the durable events in memory past all lost ranges. Every reader that crosses one is then
     /// answered from the log, which reports the gap. The core broker of a leaf forwards such requests to it.
-    pub(super) fn move_past_log_gaps(&mut self) {
-        let Some(&until) = self.log_history().gaps.values().max() else { return };
+    pub(super) fn move_past_log_gaps(&mut self, cx: &Context) {
+        let Some(&until) = self.storage.log_history().gaps.values().max() else { return };
         // Number 0 would mean that the stream has no past. Entry 1 of an incarnation is never an event.
         let end = Position { number: until.number.max(1), ..until };
-        let own = self.net.cx.own(Stream::Durable);
-        self.streams.sources[own].evict_up_to(end);
+        let own = cx.own(Stream::Durable);
+        self.sources[own].evict_up_to(end);
     }
 
     /// Reports a gap if an answer about a local stream starts at an unknown position or in a lost range, and moves the
     /// answer past it.
-    pub(super) fn skip_lost_positions(&mut self, answer: &mut Answer) {
-        let (at, current) = (answer.at, self.net.cx.identity.incarnation);
+    pub(super) fn skip_lost_positions(&mut self, answer: &mut Answer, net: &mut Network) {
+        let (at, current) = (answer.at, net.cx.identity.incarnation);
         let is_durable = answer.origin.1 == Stream::Durable;
-        if at.incarnation > current || (is_durable && self.is_unknown_position(at)) {
-            let later = self.log_history().incarnations.range((Excluded(at.incarnation), Unbounded)).next();
+        if at.incarnation > current || (is_durable && self.is_unknown_position(at, &net.cx)) {
+            let later = self.storage.log_history().incarnations.range((Excluded(at.incarnation), Unbounded)).next();
             let incarnation = later.map_or(current, |(incarnation, _)| *incarnation);
-            if is_durable && let Some(end) = self.end_of_run_beside(at.incarnation, incarnation) {
+            if is_durable && let Some(end) = self.end_of_run_beside(at.incarnation, incarnation, &net.cx) {
                 // The reader has followed a clone, and may lack any event that this broker published meanwhile.
-                self.answer_lost(answer, end, Age::default());
+                self.answer_lost(answer, end, Age::default(), net);
             }
-            self.answer_lost(answer, Position { incarnation, number: 0 }, Age::default());
+            self.answer_lost(answer, Position { incarnation, number: 0 }, Age::default(), net);
         }
         while is_durable && let Some(until) = self.end_of_log_gap_at(answer.at) {
-            self.answer_lost(answer, until, self.age_of_log_gaps());
+            self.answer_lost(answer, until, self.age_of_log_gaps(&net.cx), net);
         }
     }
 
     /// The last position of a local incarnation that was still writing when an unknown one started. Incarnations are
     /// start times in milliseconds, and `next` is the first local one after the unknown one.
-    fn end_of_run_beside(&self, unknown: u64, next: u64) -> Option<Position> {
-        let incarnations = &self.log_history().incarnations;
+    fn end_of_run_beside(&self, unknown: u64, next: u64, cx: &Context) -> Option<Position> {
+        let incarnations = &self.storage.log_history().incarnations;
         let (&incarnation, run) = incarnations.range(..=unknown).next_back()?;
         let end = Position { incarnation, number: run.last };
         let downtime = match incarnations.get(&next) {
             Some(next) => next.downtime.saturating_sub(run.downtime),
-            None => self.age_with_downtime(end, self.net.cx.running()),
+            None => self.storage.age_with_downtime(end, cx.running(), cx),
         };
         let ended_at = u128::from(next).saturating_sub(downtime.as_millis());
         // Without downtime, the broker has jumped above the unknown incarnation while it ran.
@@ -78,44 +80,49 @@ impl Broker {
         (incarnation < unknown.min(next) && overlaps).then_some(end)
     }
 
-    fn is_unknown_position(&self, at: Position) -> bool {
-        let history = self.log_history();
-        let has_stream = self.streams.sources[self.net.cx.own(Stream::Durable)].gone.is_some();
+    fn is_unknown_position(&self, at: Position, cx: &Context) -> bool {
+        let history = self.storage.log_history();
+        let has_stream = self.sources[cx.own(Stream::Durable)].gone.is_some();
         let has_log = has_stream || !history.incarnations.is_empty();
         at.number > 0 && self.end_of_log_gap_at(at).is_none() && !(has_log && history.may_contain(at))
     }
 
     /// The end of the lost range that a reader at this position would enter next without another entry in between.
     fn end_of_log_gap_at(&self, at: Position) -> Option<Position> {
-        self.log_history().next_gap(at).filter(|(after, _)| *after <= at).map(|(_, until)| until)
+        self.storage.log_history().next_gap(at).filter(|(after, _)| *after <= at).map(|(_, until)| until)
     }
 
     /// Losses are found at startup, so the lost events are at least as old as this run.
-    fn age_of_log_gaps(&self) -> Age {
-        Age::running(self.net.cx.now.since(self.net.cx.began))
+    fn age_of_log_gaps(&self, cx: &Context) -> Age {
+        Age::running(cx.now.since(cx.began))
     }
 
     /// Ends an answer if a lost range lies before `next`, and returns whether it did. The reader's next request starts
     /// at the range. Brokers that speak for a leaf handle a loss correctly only at the start of an answer.
-    pub(super) fn stops_at_log_gap(&mut self, answer: &mut Answer, next: Position) -> bool {
-        if answer.origin != self.net.cx.own(Stream::Durable) || answer.at == Position::default() {
+    pub(super) fn stops_at_log_gap(&mut self, answer: &mut Answer, next: Position, net: &mut Network) -> bool {
+        if answer.origin != net.cx.own(Stream::Durable) || answer.at == Position::default() {
             return false;
         }
-        let Some((after, _)) = self.log_history().next_gap(answer.at).filter(|(after, _)| *after < next) else {
+        let Some((after, _)) = self.storage.log_history().next_gap(answer.at).filter(|(after, _)| *after < next) else {
             return false;
         };
         answer.at = answer.at.max(after);
-        self.end_answer(answer, Then::More);
+        self.end_answer(answer, Then::More, net);
         true
     }
 
     /// Reports a lost range at the start of an answer that begins at a time. Returns `None` if the answer needs another
     /// read first, and otherwise the answer, which continues with `found`.
-    pub(super) fn check_window_start(&mut self, mut answer: Answer, found: &Found) -> Option<Answer> {
+    pub(super) fn check_window_start(
+        &mut self,
+        mut answer: Answer,
+        found: &Found,
+        net: &mut Network,
+    ) -> Option<Answer> {
         let first = found.entries.first().map(|entry| entry.at).filter(|_| found.lost.is_none());
         let read_after = match answer.probe.take() {
             Some(probe) if first == Some(probe.first) => {
-                self.answer_lost(&mut answer, probe.until, self.age_of_log_gaps());
+                self.answer_lost(&mut answer, probe.until, self.age_of_log_gaps(&net.cx), net);
                 return Some(answer);
             }
             Some(probe) => {
@@ -124,13 +131,13 @@ impl Broker {
             }
             None => {
                 let Some(first) = first.filter(|_| answer.at == Position::default()) else { return Some(answer) };
-                let ends = self.log_history().gaps.values().copied();
+                let ends = self.storage.log_history().gaps.values().copied();
                 let Some(until) = ends.filter(|until| *until < first).max() else { return Some(answer) };
                 answer.probe = Some(Probe { until, first });
                 until
             }
         };
-        self.fetch(Read::Answer(answer), After::Position(read_after));
+        self.storage.fetch(Read::Answer(answer), After::Position(read_after), &mut net.cx);
         None
     }
 }

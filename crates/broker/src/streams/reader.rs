@@ -1,10 +1,13 @@
 //! A reader: how far the streams of others have been read, and the questions that follow from doubt.
 
+use super::Streams;
 use super::{FOREVER, gap_between};
-use crate::broker::Broker;
 use crate::common::Backoff;
+use crate::context::Context;
 use crate::context::Timer;
 use crate::envelope::{Age, Origin, Parcel, Step, Stream, Then};
+use crate::interest::Network;
+use crate::recipients::Recipients;
 use crate::{BrokerId, EventId, Notice, Output, Position, Time};
 use bytes::Bytes;
 use enroute_filter::Event;
@@ -101,62 +104,68 @@ impl Reading {
     }
 }
 
-impl Broker {
+impl Streams {
     /// A source has a stream, and says so itself or by another broker. A new invitation means that it has forgotten what it knew of this
     /// broker.
-    pub(super) fn on_invitation(&mut self, origin: Origin, speaker: BrokerId, invitation: Position) {
-        let present = self.net.router.topology().incarnation(origin.0);
+    pub(super) fn on_invitation(
+        &mut self,
+        origin: Origin,
+        speaker: BrokerId,
+        invitation: Position,
+        local: &Recipients,
+        net: &mut Network,
+    ) {
+        let present = net.router.topology().incarnation(origin.0);
         // Its link state may come later.
-        self.end_reading(origin.0, invitation.incarnation);
-        if !self.streams.readings.contains_key(&origin) && self.streams.readings.len() >= 2 * self.net.cx.config.brokers
-        {
+        self.end_reading(origin.0, invitation.incarnation, local, &mut net.cx);
+        if !self.readings.contains_key(&origin) && self.readings.len() >= 2 * net.cx.config.brokers {
             return;
         }
-        if origin.1 == Stream::Durable && origin.0 != self.net.cx.identity.id {
-            self.note_source(origin.0);
+        if origin.1 == Stream::Durable && origin.0 != net.cx.identity.id {
+            self.storage.note_source(origin.0, &mut net.cx);
         }
-        if origin.1 == Stream::Durable && !self.streams.readings.contains_key(&origin) {
-            self.replay_new_source(origin.0);
+        if origin.1 == Stream::Durable && !self.readings.contains_key(&origin) {
+            self.replay_new_source(origin.0, net);
         }
-        let reading = self.streams.readings.entry(origin).or_insert_with(|| Reading::after(Position::default()));
+        let reading = self.readings.entry(origin).or_insert_with(|| Reading::after(Position::default()));
         let before = reading.invited_in;
         reading.invited_in = before.max(invitation.incarnation);
         if invitation.incarnation < reading.invitation.incarnation
             && present.is_none_or(|it| it == invitation.incarnation)
         {
             // No link state confirms the incarnation of a leaf broker.
-            let timeout = if present.is_some() { self.net.cx.config.unreachable } else { self.net.cx.config.grace };
-            reading.note_lower_invitation(invitation, self.net.cx.now, timeout);
+            let timeout = if present.is_some() { net.cx.config.unreachable } else { net.cx.config.grace };
+            reading.note_lower_invitation(invitation, net.cx.now, timeout);
         }
         if invitation <= reading.invitation {
             let ended = Position { incarnation: reading.invitation.incarnation, number: 0 };
             if invitation == reading.invitation {
                 // The source repeats the last one until it is asked: a question may have been lost.
-                self.ask(origin);
+                self.ask(origin, net);
             } else if origin.1 == Stream::Reliable && before < invitation.incarnation && invitation < ended {
                 // The first word of that life comes when the next one is known already.
-                self.tell_gap(origin, [Position { number: 0, ..invitation }, ended], self.net.cx.now);
+                self.tell_gap(origin, [Position { number: 0, ..invitation }, ended], net.cx.now, local, &mut net.cx);
             }
             return;
         }
         reading.invitation = invitation;
         reading.doubt();
         let before = reading.speaker.replace(speaker);
-        self.streams.spoken_for.remove(&(before.unwrap_or(speaker), origin));
+        self.spoken_for.remove(&(before.unwrap_or(speaker), origin));
         if speaker != origin.0 {
-            self.streams.spoken_for.insert((speaker, origin));
-            self.replay_source(origin.0);
+            self.spoken_for.insert((speaker, origin));
+            self.replay_source(origin.0, net);
         }
         match present.filter(|&present| invitation.incarnation < present) {
-            Some(present) => self.end_reading(origin.0, present),
-            None => self.ask(origin),
+            Some(present) => self.end_reading(origin.0, present, local, &mut net.cx),
+            None => self.ask(origin, net),
         }
     }
 
     /// A source has begun a new life: what has not come of its reliable events is lost. Its durable ones go on.
-    pub(crate) fn end_reading(&mut self, source: BrokerId, incarnation: u64) {
+    pub(crate) fn end_reading(&mut self, source: BrokerId, incarnation: u64, local: &Recipients, cx: &mut Context) {
         let until = Position { incarnation, number: 0 };
-        let reading = self.streams.readings.get_mut(&(source, Stream::Reliable));
+        let reading = self.readings.get_mut(&(source, Stream::Reliable));
         if let Some(reading) = reading.filter(|it| it.invitation < until) {
             let had_stream = reading.invitation.number > 0;
             let after = reading.reached;
@@ -164,134 +173,142 @@ impl Broker {
             reading.in_doubt = true;
             reading.reached = after.max(until);
             if had_stream {
-                self.tell_gap((source, Stream::Reliable), [after, until], self.net.cx.now);
+                self.tell_gap((source, Stream::Reliable), [after, until], cx.now, local, cx);
             } else if after.number > 0 && after < until {
                 // It was read in an earlier life: only durable subscriptions are as old as that.
-                self.tell_gap((source, Stream::Reliable), [after, until], Time(0));
+                self.tell_gap((source, Stream::Reliable), [after, until], Time(0), local, cx);
             }
         }
     }
 
     /// Whoever has given an invitation does not speak for a leaf broker any more. Somebody else will, and then invite.
-    pub(super) fn on_away(&mut self, origin: Origin, invitation: Position) {
-        let reading = self.streams.readings.get_mut(&origin).filter(|reading| reading.invitation == invitation);
+    pub(super) fn on_away(&mut self, origin: Origin, invitation: Position, net: &mut Network) {
+        let reading = self.readings.get_mut(&origin).filter(|reading| reading.invitation == invitation);
         if let Some((speaker, reading)) = reading.and_then(|reading| Some((reading.speaker.take()?, reading))) {
             reading.doubt();
-            self.streams.spoken_for.remove(&(speaker, origin));
-            self.net.cx.timers.set(Timer::Ask(origin.0, origin.1), None);
-            self.watch_source(origin);
-            self.check_replays_soon();
+            self.spoken_for.remove(&(speaker, origin));
+            net.cx.timers.set(Timer::Ask(origin.0, origin.1), None);
+            self.watch_source(origin, net);
+            self.replays.check_replays_soon(&mut net.cx);
         }
     }
 
     /// Who answers for a stream: its source, or who speaks for that.
     pub(crate) fn speaker_for(&self, origin: Origin) -> BrokerId {
-        self.streams.readings.get(&origin).and_then(Reading::speaker).unwrap_or(origin.0)
+        self.readings.get(&origin).and_then(Reading::speaker).unwrap_or(origin.0)
     }
 
     /// The streams that a broker speaks for, its own first.
     fn spoken_for_by(&self, speaker: BrokerId) -> Vec<Origin> {
         let first = (speaker, (BrokerId(0), Stream::Reliable));
-        let leaves = self.streams.spoken_for.range(first..).take_while(|(by, _)| *by == speaker);
+        let leaves = self.spoken_for.range(first..).take_while(|(by, _)| *by == speaker);
         Stream::ALL.map(|stream| (speaker, stream)).into_iter().chain(leaves.map(|(_, origin)| *origin)).collect()
     }
 
     /// Something of a broker's streams may have passed by: a subscription was answered without it, or the path broke.
-    pub(crate) fn doubt_streams(&mut self, speaker: BrokerId) {
+    pub(crate) fn doubt_streams(&mut self, speaker: BrokerId, net: &mut Network) {
         for origin in self.spoken_for_by(speaker) {
-            self.doubt(origin);
-            self.watch_source(origin);
+            self.doubt(origin, net);
+            self.watch_source(origin, net);
         }
-        self.check_replays_soon();
+        self.replays.check_replays_soon(&mut net.cx);
     }
 
     /// Watches the sources that the log knows from earlier runs, which may never be heard from again.
-    pub(crate) fn watch_stored_sources(&mut self) {
-        let stored = self.streams.readings.iter().filter(|(_, reading)| reading.speaker.is_none());
+    pub(crate) fn watch_stored_sources(&self, net: &mut Network) {
+        let stored = self.readings.iter().filter(|(_, reading)| reading.speaker.is_none());
         let origins: Vec<Origin> = stored.map(|(origin, _)| *origin).collect();
         for origin in origins {
-            self.watch_source(origin);
+            self.watch_source(origin, net);
         }
     }
 
     /// How far to reach back in a source that has never been read. The wall clock cannot be trusted to have measured
     /// this broker's downtime, so durable subscriptions from earlier runs ask for everything.
-    pub(super) fn first_contact_span(&self) -> Duration {
-        if self.has_subscriptions_from_earlier_runs() { FOREVER } else { self.interested_since() }
+    pub(super) fn first_contact_span(&self, cx: &Context) -> Duration {
+        if self.has_subscriptions_from_earlier_runs(cx) { FOREVER } else { self.storage.interested_since(cx) }
     }
 
     /// Asks the broker that speaks for a leaf whether it still does, unless a question is open anyway.
-    pub(super) fn confirm_speaker(&mut self, origin: Origin) {
-        if self.streams.readings.get(&origin).is_some_and(|reading| !reading.in_doubt) {
-            self.doubt(origin);
+    pub(super) fn confirm_speaker(&mut self, origin: Origin, net: &mut Network) {
+        if self.readings.get(&origin).is_some_and(|reading| !reading.in_doubt) {
+            self.doubt(origin, net);
         }
     }
 
-    fn doubt(&mut self, origin: Origin) {
-        if let Some(reading) = self.streams.readings.get_mut(&origin) {
+    fn doubt(&mut self, origin: Origin, net: &mut Network) {
+        if let Some(reading) = self.readings.get_mut(&origin) {
             reading.doubt();
-            self.ask(origin);
+            self.ask(origin, net);
         }
     }
 
     /// A source knows more of what is wanted here: what is in doubt can be asked for.
-    pub(crate) fn ask_for_streams(&mut self, speaker: BrokerId) {
+    pub(crate) fn ask_for_streams(&mut self, speaker: BrokerId, net: &mut Network) {
         for origin in self.spoken_for_by(speaker) {
-            self.ask(origin);
+            self.ask(origin, net);
             if origin.1 == Stream::Durable {
-                self.replay_source(origin.0);
+                self.replay_source(origin.0, net);
             }
         }
-        self.check_waiting_replays();
+        self.check_waiting_replays(net);
     }
 
     /// Asks a source for what comes next, if that is in doubt and the source knows all that is wanted here; if not, the
     /// question follows when it does.
-    pub(crate) fn ask(&mut self, origin: Origin) {
+    pub(crate) fn ask(&mut self, origin: Origin, net: &mut Network) {
         let (source, stream) = origin;
-        let speaker = self.streams.readings.get(&origin).filter(|it| it.asks()).and_then(Reading::speaker);
-        let speaker = speaker.filter(|speaker| self.net.interest.may_ask(*speaker, &self.net.router, &self.net.cx));
-        let since = self.first_contact_span();
-        let (Some(speaker), Some(reading)) = (speaker, self.streams.readings.get_mut(&origin)) else {
-            return self.net.cx.timers.set(Timer::Ask(source, stream), None);
+        let speaker = self.readings.get(&origin).filter(|it| it.asks()).and_then(Reading::speaker);
+        let speaker = speaker.filter(|speaker| net.interest.may_ask(*speaker, &net.router, &net.cx));
+        let since = self.first_contact_span(&net.cx);
+        let (Some(speaker), Some(reading)) = (speaker, self.readings.get_mut(&origin)) else {
+            return net.cx.timers.set(Timer::Ask(source, stream), None);
         };
         reading.asked += 1;
-        let question = Position { incarnation: self.net.cx.identity.incarnation, number: reading.asked };
+        let question = Position { incarnation: net.cx.identity.incarnation, number: reading.asked };
         let (invitation, after, again) = (reading.invitation, reading.reached, reading.again.advance());
-        self.net.cx.timers.set(Timer::Ask(source, stream), Some(self.net.cx.now + again));
-        self.send_parcel(speaker, origin, &Parcel::Ask { invitation, question, after, since });
+        net.cx.timers.set(Timer::Ask(source, stream), Some(net.cx.now + again));
+        self.send_parcel(speaker, origin, &Parcel::Ask { invitation, question, after, since }, net);
     }
 
     /// A new event has come. It counts if nothing is in doubt and none is missing before it.
-    pub(super) fn on_live_event(&mut self, id: EventId, stream: Stream, previous: Position, event: Bytes) {
+    pub(super) fn on_live_event(
+        &mut self,
+        id: EventId,
+        stream: Stream,
+        previous: Position,
+        event: Bytes,
+        local: &mut Recipients,
+        net: &mut Network,
+    ) {
         let origin = (id.origin, stream);
-        let may_store = self.may_store();
-        let Some(reading) = self.streams.readings.get_mut(&origin).filter(|reading| !reading.in_doubt) else {
+        let may_store = self.storage.may_store(&net.cx);
+        let Some(reading) = self.readings.get_mut(&origin).filter(|reading| !reading.in_doubt) else {
             return;
         };
         if previous > reading.reached || !may_store {
-            return self.doubt(origin);
+            return self.doubt(origin, net);
         }
         let at = Position::from(id);
         if at > reading.reached {
             reading.reached = at;
             reading.bytes += event.len();
             let much = reading.bytes >= TAKEN_BYTES;
-            self.take_event(id, stream, event, Time(u64::MAX), Age::default());
+            self.take_event(id, stream, event, Time(u64::MAX), Age::default(), local, net);
             if much {
-                self.say_taken(origin);
+                self.say_taken(origin, net);
             } else {
-                self.net.cx.timers.start(Timer::Taken(id.origin, stream), self.net.cx.now + TAKEN);
+                net.cx.timers.start(Timer::Taken(id.origin, stream), net.cx.now + TAKEN);
             }
         }
     }
 
     /// A part of an answer has come, or a reminder of the last.
-    pub(super) fn on_step(&mut self, origin: Origin, step: Step) {
+    pub(super) fn on_step(&mut self, origin: Origin, step: Step, local: &mut Recipients, net: &mut Network) {
         let (source, stream) = origin;
-        let incarnation = self.net.cx.identity.incarnation;
-        let may_store = self.may_store();
-        let Some(reading) = self.streams.readings.get_mut(&origin) else { return };
+        let incarnation = net.cx.identity.incarnation;
+        let may_store = self.storage.may_store(&net.cx);
+        let Some(reading) = self.readings.get_mut(&origin) else { return };
         if step.question < (Position { incarnation, number: reading.valid }) || !may_store {
             return;
         }
@@ -304,103 +321,127 @@ impl Broker {
             reading.reached = step.at;
             reading.again = Backoff::INITIAL;
             let downtime = if reading.downtime.0 == step.question { reading.downtime.1 } else { Duration::ZERO };
-            let (latest, age) = (self.net.cx.published_by(step.age), Age { running: step.age, downtime });
+            let (latest, age) = (net.cx.published_by(step.age), Age { running: step.age, downtime });
             if step.then == Then::Lost {
-                self.tell_gap(origin, [before, step.at], latest);
+                self.tell_gap(origin, [before, step.at], latest, local, &mut net.cx);
                 if stream == Stream::Durable {
-                    self.resume_live_replays(source, before);
+                    self.resume_live_replays(source, before, net);
                 }
             }
             if !step.event.is_empty() {
                 let Position { incarnation, number: sequence } = step.at;
-                self.take_event(EventId { origin: source, incarnation, sequence }, stream, step.event, latest, age);
+                self.take_event(
+                    EventId { origin: source, incarnation, sequence },
+                    stream,
+                    step.event,
+                    latest,
+                    age,
+                    local,
+                    net,
+                );
             }
         }
         let is_here = is_next || step.at <= before;
         let reminds = step.previous == step.at;
         match step.then {
-            Then::Live if is_here => self.on_live(origin),
-            Then::On if reminds && is_here => self.say_taken(origin),
-            Then::More | Then::Live => self.ask_on(origin),
-            Then::On if reminds => self.ask_on(origin),
+            Then::Live if is_here => self.on_live(origin, net),
+            Then::On if reminds && is_here => self.say_taken(origin, net),
+            Then::More | Then::Live => self.ask_on(origin, net),
+            Then::On if reminds => self.ask_on(origin, net),
             Then::On | Then::Lost => {}
         }
     }
 
     /// Nothing is in doubt any more.
-    fn on_live(&mut self, origin: Origin) {
-        if let Some(reading) = self.streams.readings.get_mut(&origin) {
+    fn on_live(&mut self, origin: Origin, net: &mut Network) {
+        if let Some(reading) = self.readings.get_mut(&origin) {
             (reading.in_doubt, reading.is_given_up) = (false, false);
             let is_first = !std::mem::replace(&mut reading.has_been_live, true);
-            if is_first && self.has_durable_subscriptions() {
+            if is_first && self.storage.has_durable_subscriptions() {
                 // Without a stored position, a crash would make this broker fetch all events of the source.
-                self.store_reached();
+                self.store_reached(&mut net.cx);
             }
-            self.net.cx.timers.set(Timer::GiveUp(origin), None);
-            self.net.cx.timers.set(Timer::Ask(origin.0, origin.1), None);
-            self.say_taken(origin);
+            net.cx.timers.set(Timer::GiveUp(origin), None);
+            net.cx.timers.set(Timer::Ask(origin.0, origin.1), None);
+            self.say_taken(origin, net);
         }
     }
 
     /// There is more to be had.
-    fn ask_on(&mut self, origin: Origin) {
-        if let Some(reading) = self.streams.readings.get_mut(&origin) {
+    fn ask_on(&mut self, origin: Origin, net: &mut Network) {
+        if let Some(reading) = self.readings.get_mut(&origin) {
             reading.in_doubt = true;
-            self.ask(origin);
+            self.ask(origin, net);
         }
     }
 
     /// Tells a source what need not be kept for this broker any more.
-    pub(crate) fn say_taken(&mut self, origin: Origin) {
+    pub(crate) fn say_taken(&mut self, origin: Origin, net: &mut Network) {
         let (source, stream) = origin;
-        self.net.cx.timers.set(Timer::Taken(source, stream), None);
-        if let Some(reading) = self.streams.readings.get_mut(&origin) {
+        net.cx.timers.set(Timer::Taken(source, stream), None);
+        if let Some(reading) = self.readings.get_mut(&origin) {
             reading.bytes = 0;
             let (upto, speaker) = (reading.reached, reading.speaker);
-            speaker.into_iter().for_each(|speaker| self.send_parcel(speaker, origin, &Parcel::Taken { upto }));
+            speaker.into_iter().for_each(|speaker| self.send_parcel(speaker, origin, &Parcel::Taken { upto }, net));
         }
     }
 
     /// How far the streams of others have been read.
     pub(crate) fn reached(&self) -> impl Iterator<Item = (Origin, Position)> {
-        self.streams.readings.iter().map(|(&origin, reading)| (origin, reading.reached))
+        self.readings.iter().map(|(&origin, reading)| (origin, reading.reached))
     }
 
     /// Delivers an event to the subscriptions here that are as old as it is. What is older than this life of the broker is for
     /// durable ones only, but for what has just been missed: leaf brokers may have had it before, and do not remember for long.
-    fn take_event(&mut self, id: EventId, stream: Stream, event: Bytes, latest: Time, age: Age) {
-        let is_old = latest < self.net.cx.began && self.net.cx.now.since(latest) >= self.net.cx.config.seen;
-        match Event::from_bytes(event, &self.net.cx.config.limits) {
+    fn take_event(
+        &mut self,
+        id: EventId,
+        stream: Stream,
+        event: Bytes,
+        latest: Time,
+        age: Age,
+        local: &mut Recipients,
+        net: &mut Network,
+    ) {
+        let is_old = latest < net.cx.began && net.cx.now.since(latest) >= net.cx.config.seen;
+        match Event::from_bytes(event, &net.cx.config.limits) {
             // It counts as read, so that it is not asked for again.
-            Ok(event)
-                if !self.net.interest.lets_in(self.speaker_for((id.origin, stream)), &event, &mut self.net.cx) => {}
+            Ok(event) if !net.interest.lets_in(self.speaker_for((id.origin, stream)), &event, &mut net.cx) => {}
             Ok(event) => {
-                let reached = (!is_old)
-                    .then(|| self.clients.deliver_late((id, Some(stream)), &event, None, latest, &mut self.net));
-                let mut durable = self.keep_late_for_durable(id, Some(stream), &event, latest, age.total());
-                durable += self.hand_late_to_replays(id, Some(stream), &event, age);
+                let reached =
+                    (!is_old).then(|| local.clients.deliver_late((id, Some(stream)), &event, None, latest, net));
+                let mut durable =
+                    self.storage.keep_late_for_durable(id, Some(stream), &event, latest, age.total(), &mut net.cx);
+                durable += self.hand_late_to_replays(id, Some(stream), &event, age, net);
                 if let Some(mut reached) = reached {
                     reached.durable = durable;
-                    self.net.cx.count_arrival(reached.total());
+                    net.cx.count_arrival(reached.total());
                 }
             }
             Err(error) => {
                 let what = format!("event {id}: {error}");
-                self.net.cx.out.push(Output::Notice(Notice::Unreadable { broker: id.origin, what }));
+                net.cx.out.push(Output::Notice(Notice::Unreadable { broker: id.origin, what }));
             }
         }
     }
 
     /// The source does not have any more what came after a position, of which the last was published at `latest`. Who may
     /// have wanted some of it is told.
-    fn tell_gap(&mut self, (origin, stream): Origin, between: [Position; 2], latest: Time) {
+    fn tell_gap(
+        &mut self,
+        (origin, stream): Origin,
+        between: [Position; 2],
+        latest: Time,
+        local: &Recipients,
+        cx: &mut Context,
+    ) {
         let gap = gap_between(origin, between[0], between[1]);
-        self.net.cx.counters.gaps += 1;
-        let concerned = self.clients.subscribed_by(latest);
-        self.net.cx.out.extend(concerned.into_iter().map(|client| Output::Gap { client, gap }));
+        cx.counters.gaps += 1;
+        let concerned = local.clients.subscribed_by(latest);
+        cx.out.extend(concerned.into_iter().map(|client| Output::Gap { client, gap }));
         if stream == Stream::Reliable {
-            self.tell_replays_of_reliable_gap(gap, latest);
+            self.replays.tell_replays_of_reliable_gap(gap, latest, cx);
         }
-        self.keep_gap_and_positions(gap);
+        self.keep_gap_and_positions(gap, cx);
     }
 }

@@ -7,13 +7,14 @@
 //! If there is no path, or the core broker is too old to answer, the relay reports the sources as unreachable.
 //! It then gets new durable events as they pass, and a later relay skips those.
 
+use super::Streams;
 use super::replay::{Key, Target};
 use super::{event_id, gap_between};
-use crate::broker::Broker;
 use crate::envelope::Stream;
 use crate::envelope::is_marked;
 use crate::envelope::reserved::FIRST_RELAY_NUMBER;
 use crate::envelope::{Age, FeedRequest, Parcel};
+use crate::interest::Network;
 use crate::{BrokerId, ClientId, EventId, Gap, Output, Position, Time};
 use bytes::Bytes;
 use enroute_filter::{Event, Filter};
@@ -108,62 +109,62 @@ fn key_of(leaf: BrokerId, feed: Position) -> Key {
 }
 
 /// The part of the leaf broker.
-impl Broker {
+impl Streams {
     fn relay(&mut self, key: &Key) -> Option<&mut Relay> {
-        self.streams.replays.replays.get_mut(key)?.relay.as_mut()
+        self.replays.replays.get_mut(key)?.relay.as_mut()
     }
 
     /// Requests all relays again, because the path has changed.
-    pub(super) fn request_relays(&mut self) {
-        let keys: Vec<Key> = self.streams.relays.keys.values().cloned().collect();
+    pub(super) fn request_relays(&mut self, net: &mut Network) {
+        let keys: Vec<Key> = self.relays.keys.values().cloned().collect();
         for key in keys {
-            self.request_relay(&key);
+            self.request_relay(&key, net);
         }
     }
 
     /// Requests the relay for a replay, in place of the previous one.
-    pub(super) fn request_relay(&mut self, key: &Key) {
-        let Some(replay) = self.streams.replays.replays.get_mut(key) else { return };
+    pub(super) fn request_relay(&mut self, key: &Key, net: &mut Network) {
+        let Some(replay) = self.replays.replays.get_mut(key) else { return };
         // The margin covers the request's way to the core. Events that it adds are skipped here.
-        let since = replay.reaches_back(self.net.cx.now) + self.net.cx.config.publish_wait;
+        let since = replay.reaches_back(net.cx.now) + net.cx.config.publish_wait;
         let filter = Filter::clone(&replay.filter);
         let Some(relay) = &mut replay.relay else { return };
-        let number = FIRST_RELAY_NUMBER + self.streams.relays.requests;
-        self.streams.relays.requests += 1;
-        self.streams.relays.keys.insert(number, key.clone());
+        let number = FIRST_RELAY_NUMBER + self.relays.requests;
+        self.relays.requests += 1;
+        self.relays.keys.insert(number, key.clone());
         let previous = std::mem::replace(&mut relay.number, number);
-        (relay.state, relay.active_at) = (State::Requested, self.net.cx.now);
+        (relay.state, relay.active_at) = (State::Requested, net.cx.now);
         (relay.received, relay.acknowledged, relay.downtime) = (0, 0, Duration::ZERO);
         let after = relay.reached.iter().map(|(source, at)| (*source, *at)).collect();
-        self.cancel_relay(previous);
-        let request = FeedRequest { feed: self.net.cx.own_position(number), since, after, filter };
-        self.net.interest.send_parcel_up(Parcel::Relay(request).to_bytes(Stream::Durable, None), &mut self.net.cx);
-        self.check_replay_soon(key);
+        self.cancel_relay(previous, net);
+        let request = FeedRequest { feed: net.cx.own_position(number), since, after, filter };
+        net.interest.send_parcel_up(Parcel::Relay(request).to_bytes(Stream::Durable, None), &mut net.cx);
+        self.replays.check_replay_soon(key, &mut net.cx);
     }
 
     /// Ends the relay of a replay that has ended.
-    pub(super) fn end_relay(&mut self, relay: &Relay) {
-        self.cancel_relay(relay.number);
+    pub(super) fn end_relay(&mut self, relay: &Relay, net: &mut Network) {
+        self.cancel_relay(relay.number, net);
     }
 
-    fn cancel_relay(&mut self, number: u64) {
-        if self.streams.relays.keys.remove(&number).is_some() {
-            let (feed, filter) = (self.net.cx.own_position(number), Filter::never());
+    fn cancel_relay(&mut self, number: u64, net: &mut Network) {
+        if self.relays.keys.remove(&number).is_some() {
+            let (feed, filter) = (net.cx.own_position(number), Filter::never());
             let request = FeedRequest { feed, since: Duration::ZERO, after: Vec::new(), filter };
-            self.net.interest.send_parcel_up(Parcel::Relay(request).to_bytes(Stream::Durable, None), &mut self.net.cx);
+            net.interest.send_parcel_up(Parcel::Relay(request).to_bytes(Stream::Durable, None), &mut net.cx);
         }
     }
 
     /// Handles a message of a relay.
-    pub(super) fn on_relayed(&mut self, feed: Position, number: u64, message: Relayed) {
-        let Some(key) = self.streams.relays.keys.get(&feed.number).cloned() else { return };
-        let (now, is_own) = (self.net.cx.now, feed.incarnation == self.net.cx.identity.incarnation);
-        let Some(window) = self.streams.replays.replays.get(&key).map(|replay| replay.reaches_back(now)) else {
+    pub(super) fn on_relayed(&mut self, feed: Position, number: u64, message: Relayed, net: &mut Network) {
+        let Some(key) = self.relays.keys.get(&feed.number).cloned() else { return };
+        let (now, is_own) = (net.cx.now, feed.incarnation == net.cx.identity.incarnation);
+        let Some(window) = self.replays.replays.get(&key).map(|replay| replay.reaches_back(now)) else {
             return;
         };
         let Some(relay) = self.relay(&key).filter(|_| is_own) else { return };
         if number != relay.received + 1 {
-            return self.request_relay(&key);
+            return self.request_relay(&key, net);
         }
         (relay.state, relay.received, relay.active_at) = (State::Running, number, now);
         relay.held = Held::default();
@@ -178,9 +179,9 @@ impl Broker {
                 }
                 if !relay.delivered_early.remove(&id)
                     && relay.in_window.contains(&id.origin)
-                    && let Ok(event) = Event::from_bytes(event, &self.net.cx.config.limits)
+                    && let Ok(event) = Event::from_bytes(event, &net.cx.config.limits)
                 {
-                    self.hand_back(&key, id, &event, (true, age));
+                    self.replays.hand_back(&key, id, &event, (true, age), net);
                 } else {
                     // The client never acknowledges a skipped event, so large ones would fill the window.
                     batch = 1;
@@ -188,65 +189,63 @@ impl Broker {
             }
             Relayed::Missing { until, .. } if Position::from(until) == Position::default() => {
                 let gap = relay.unreachable(until.origin);
-                self.net.cx.out.push(Output::Gap { client: key.0, gap });
+                net.cx.out.push(Output::Gap { client: key.0, gap });
             }
             Relayed::Missing { after, until } => {
                 relay.reached.insert(until.origin, until.into());
-                self.net.cx.counters.gaps += u64::from(after != Position::default());
-                self.net
-                    .cx
-                    .out
-                    .push(Output::Gap { client: key.0, gap: gap_between(until.origin, after, until.into()) });
+                net.cx.counters.gaps += u64::from(after != Position::default());
+                net.cx.out.push(Output::Gap { client: key.0, gap: gap_between(until.origin, after, until.into()) });
             }
             Relayed::Status { is_caught_up } => {
                 relay.is_done |= is_caught_up;
-                self.check_caught_up(&key);
+                self.check_caught_up(&key, net);
             }
         }
-        self.acknowledge_relay(&key, batch);
+        self.acknowledge_relay(&key, batch, net);
     }
 
     /// Lets the core broker send more, if the client has room and at least this many messages are unacknowledged.
-    pub(super) fn acknowledge_relay(&mut self, key: &Key, at_least: u64) {
-        let replay = self.streams.replays.replays.get_mut(key).filter(|replay| replay.window.has_room());
+    pub(super) fn acknowledge_relay(&mut self, key: &Key, at_least: u64, net: &mut Network) {
+        let replay = self.replays.replays.get_mut(key).filter(|replay| replay.window.has_room());
         let Some(relay) = replay.and_then(|replay| replay.relay.as_mut()) else { return };
         if relay.received >= relay.acknowledged + at_least {
-            (relay.acknowledged, relay.active_at) = (relay.received, self.net.cx.now);
+            (relay.acknowledged, relay.active_at) = (relay.received, net.cx.now);
             let (feed, number) = (relay.number, relay.received);
-            let ack = Parcel::RelayTaken { feed: self.net.cx.own_position(feed), number };
-            self.net.interest.send_parcel_up(ack.to_bytes(Stream::Durable, None), &mut self.net.cx);
-            self.check_replay_soon(key);
+            let ack = Parcel::RelayTaken { feed: net.cx.own_position(feed), number };
+            net.interest.send_parcel_up(ack.to_bytes(Stream::Durable, None), &mut net.cx);
+            self.replays.check_replay_soon(key, &mut net.cx);
         }
     }
 
     /// Applies the timeouts of a relay.
-    pub(super) fn check_relay(&mut self, key: &Key) {
-        let has_path = self.net.interest.has_way_up();
-        let expects_path = self.net.interest.uplink.as_ref().is_some_and(|uplink| uplink.waits_for_path());
-        let Some(replay) = self.streams.replays.replays.get(key) else { return };
+    pub(super) fn check_relay(&mut self, key: &Key, net: &mut Network) {
+        let has_path = net.interest.has_way_up();
+        let expects_path = net.interest.uplink.as_ref().is_some_and(|uplink| uplink.waits_for_path());
+        let Some(replay) = self.replays.replays.get(key) else { return };
         let Some(relay) = &replay.relay else { return };
-        let silence = self.net.cx.now.since(relay.active_at);
+        let silence = net.cx.now.since(relay.active_at);
         match relay.state {
             State::Unavailable => {}
             // A full window holds the relay up. The client's next acknowledgement resumes the checks.
             State::Running if relay.is_done || !replay.window.has_room() => {}
-            _ if !has_path && !expects_path => self.on_relay_unavailable(key),
-            State::Requested if has_path && silence >= self.net.cx.config.publish_wait => {
-                self.on_relay_unavailable(key)
+            _ if !has_path && !expects_path => self.on_relay_unavailable(key, net),
+            State::Requested if has_path && silence >= net.cx.config.publish_wait => {
+                self.on_relay_unavailable(key, net)
             }
-            State::Running if has_path && silence >= STALL_TIMEOUT => self.request_relay(key),
-            State::Requested | State::Running => self.check_replay_soon(key),
+            State::Running if has_path && silence >= STALL_TIMEOUT => self.request_relay(key, net),
+            State::Requested | State::Running => self.replays.check_replay_soon(key, &mut net.cx),
         }
     }
 
     /// Tells the client which sources it lacks, and delivers the new events that were held back.
-    fn on_relay_unavailable(&mut self, key: &Key) {
-        let own = self.net.cx.identity.id;
-        let path = self.net.interest.uplink.as_ref().map_or(&[][..], |uplink| uplink.last_path());
+    fn on_relay_unavailable(&mut self, key: &Key, net: &mut Network) {
+        let own = net.cx.identity.id;
+        let path = net.interest.uplink.as_ref().map_or(&[][..], |uplink| uplink.last_path());
         // The core broker stands for the sources that are not known here.
         let core = path.last().copied();
-        let mut sources: BTreeSet<BrokerId> = self.durable_sources().chain(core).filter(|it| *it != own).collect();
-        let has_parent = self.net.interest.has_way_up() || self.net.interest.has_old_parent();
+        let mut sources: BTreeSet<BrokerId> =
+            self.durable_sources(&net.cx).chain(core).filter(|it| *it != own).collect();
+        let has_parent = net.interest.has_way_up() || net.interest.has_old_parent();
         let Some(relay) = self.relay(key) else { return };
         relay.state = State::Unavailable;
         let held = std::mem::take(&mut relay.held);
@@ -257,18 +256,18 @@ impl Broker {
                 sources.insert(own);
             }
             let gaps: Vec<Gap> = sources.into_iter().map(|source| relay.unreachable(source)).collect();
-            self.net.cx.out.extend(gaps.into_iter().map(|gap| Output::Gap { client: key.0, gap }));
+            net.cx.out.extend(gaps.into_iter().map(|gap| Output::Gap { client: key.0, gap }));
         }
-        self.count_dropped(key, held.dropped);
+        self.replays.count_dropped(key, held.dropped, &mut net.cx);
         for (id, event) in &held.events {
-            self.deliver_early(key, *id, event);
+            self.deliver_early(key, *id, event, net);
         }
     }
 
     /// Offers the replays at a leaf broker a durable event that passes outside of their relays. Returns the number of
     /// replays that match it.
-    pub(crate) fn offer_to_relays(&mut self, id: EventId, event: &Event) -> usize {
-        let (keys, has_path) = (self.streams.replays.wanted.that_want(event), self.net.interest.has_way_up());
+    pub(crate) fn offer_to_relays(&mut self, id: EventId, event: &Event, net: &mut Network) -> usize {
+        let (keys, has_path) = (self.replays.wanted.that_want(event), net.interest.has_way_up());
         for key in &keys {
             let Some(relay) = self.relay(key) else { continue };
             match relay.state {
@@ -278,7 +277,7 @@ impl Broker {
                     relay.held.bytes += event.as_bytes().len() + size_of::<(EventId, Event)>();
                     relay.held.events.push((id, event.unshared()));
                 }
-                State::Running | State::Unavailable => self.deliver_early(key, id, event),
+                State::Running | State::Unavailable => self.deliver_early(key, id, event, net),
             }
         }
         keys.len()
@@ -286,46 +285,47 @@ impl Broker {
 
     /// Delivers an event ahead of its source's order. It is not marked as durable, because a client that resumed after
     /// it would miss older events.
-    fn deliver_early(&mut self, key: &Key, id: EventId, event: &Event) {
-        let Some(replay) = self.streams.replays.replays.get_mut(key) else { return };
+    fn deliver_early(&mut self, key: &Key, id: EventId, event: &Event, net: &mut Network) {
+        let Some(replay) = self.replays.replays.get_mut(key) else { return };
         let Some(relay) = &mut replay.relay else { return };
         if relay.reached.get(&id.origin).is_some_and(|reached| Position::from(id) <= *reached) {
             return;
         }
         if !replay.window.has_room() {
-            return self.count_dropped(key, 1);
+            return self.replays.count_dropped(key, 1, &mut net.cx);
         }
         if relay.delivered_early.len() >= MAX_DELIVERED_EARLY {
             relay.delivered_early.pop_first();
         }
         relay.delivered_early.insert(id);
-        self.hand_back(key, id, event, (false, Age::default()));
+        self.replays.hand_back(key, id, event, (false, Age::default()), net);
     }
 }
 
 /// The part of the core broker.
-impl Broker {
+impl Streams {
     /// Starts a relay for a leaf, or ends it if the filter matches nothing.
-    pub(super) fn relay_to_leaf(&mut self, leaf: BrokerId, request: FeedRequest) {
+    pub(super) fn relay_to_leaf(&mut self, leaf: BrokerId, request: FeedRequest, net: &mut Network) {
         let FeedRequest { feed, since, after, filter } = request;
         let key = key_of(leaf, feed);
-        self.end_replay(&key);
+        self.end_replay(&key, net);
         // The leaf reports a request without an answer to its client.
-        if filter.conjunctions().is_empty() || is_marked(&filter) || self.replays_of(key.0).count() > MAX_RELAYS {
+        if filter.conjunctions().is_empty() || is_marked(&filter) || self.replays.replays_of(key.0).count() > MAX_RELAYS
+        {
             return;
         }
-        self.begin_replay(&key, Target::Relay(leaf, feed), filter, (since, after));
-        self.send_relay_status(&key, false);
-        self.read_back(&key);
+        self.begin_replay(&key, Target::Relay(leaf, feed), filter, (since, after), net);
+        self.send_relay_status(&key, false, net);
+        self.read_back(&key, net);
     }
 
-    pub(super) fn send_relay_status(&mut self, key: &Key, is_caught_up: bool) {
-        let id = self.net.cx.frame_id();
-        self.send_to_feed(key, id, 0, |feed, number| Parcel::RelayStatus { feed, number, is_caught_up });
+    pub(super) fn send_relay_status(&mut self, key: &Key, is_caught_up: bool, net: &mut Network) {
+        let id = net.cx.frame_id();
+        self.replays.send_to_feed(key, id, 0, |feed, number| Parcel::RelayStatus { feed, number, is_caught_up }, net);
     }
 
-    pub(super) fn on_relay_taken(&mut self, leaf: BrokerId, feed: Position, number: u64) {
+    pub(super) fn on_relay_taken(&mut self, leaf: BrokerId, feed: Position, number: u64, net: &mut Network) {
         let key = key_of(leaf, feed);
-        self.acknowledge_replay(&key, Position { incarnation: key.0.0, number });
+        self.acknowledge_replay(&key, Position { incarnation: key.0.0, number }, net);
     }
 }

@@ -8,15 +8,17 @@
 //! source that is unreachable at that moment is first reported as a gap. At a leaf broker, a [relay](super::relay)
 //! brings the events of other sources. A source that is a leaf broker must first answer a [`barrier`].
 
+use super::Streams;
 use super::leaf_proxy::barrier;
 use super::reader::Reading;
 use super::relay::Relay;
 use super::{FOREVER, event_id, gap_between};
-use crate::broker::Broker;
 use crate::common::{Backoff, Wanted, Window};
+use crate::context::Context;
 use crate::context::Timer;
 use crate::envelope::{Age, Parcel, Step, Stream, Then};
 use crate::interest::Asker;
+use crate::interest::Network;
 use crate::{BrokerId, ClientId, Delivery, EventId, Gap, Output, OutputExt, Position, RequestId, Time};
 use bytes::Bytes;
 use enroute_filter::{Event, Filter};
@@ -145,7 +147,170 @@ impl Progress {
     }
 }
 
-impl Broker {
+impl Replays {
+    /// Reports a leaf broker that does not answer its barrier, and continues with the events that have come up.
+    fn expire_barrier(&mut self, key: &Key, source: BrokerId, net: &mut Network) {
+        let progress = self.replays.get_mut(key).and_then(|replay| replay.sources.get_mut(&source));
+        if let Some(progress) = progress
+            && matches!(progress.barrier, Barrier::Sent(at) if net.cx.now.since(at) >= net.cx.config.subscribe_wait)
+        {
+            progress.barrier = Barrier::Done;
+            self.tell_unreachable(key, source, net);
+        }
+    }
+
+    fn close_question(&mut self, question: u64, cx: &mut Context) -> Option<(Key, BrokerId)> {
+        cx.timers.set(Timer::Replay(question), None);
+        let (key, source) = self.questions.remove(&question)?;
+        let progress = self.replays.get_mut(&key)?.sources.get_mut(&source)?;
+        progress.question = None;
+        Some((key, source))
+    }
+
+    pub(super) fn check_replay_soon(&mut self, key: &Key, cx: &mut Context) {
+        self.waiting.insert(key.clone());
+        cx.timers.start(Timer::Replays, cx.now + CHECK_INTERVAL);
+    }
+
+    /// Checks the replays that have not caught up, because a source may have become unreachable.
+    pub(super) fn check_replays_soon(&mut self, cx: &mut Context) {
+        let behind = self.replays.iter().filter(|(_, replay)| !replay.is_caught_up);
+        let keys: Vec<Key> = behind.map(|(key, _)| key.clone()).collect();
+        for key in keys {
+            self.check_replay_soon(&key, cx);
+        }
+    }
+
+    /// Counts events that a replay has no room for and cannot fetch later. They are reported together.
+    pub(super) fn count_dropped(&mut self, key: &Key, events: u64, cx: &mut Context) {
+        let Some(replay) = self.replays.get_mut(key) else { return };
+        replay.dropped += events;
+        cx.counters.lost_overflow += events;
+        self.check_replay_soon(key, cx);
+    }
+
+    pub(crate) fn has_replays(&self) -> bool {
+        !self.wanted.is_empty()
+    }
+
+    /// Hands over an event: whether it is durable, and how old.
+    pub(super) fn hand_back(
+        &mut self,
+        key: &Key,
+        id: EventId,
+        event: &Event,
+        (durable, age): (bool, Age),
+        net: &mut Network,
+    ) {
+        let Some(replay) = self.replays.get_mut(key) else { return };
+        let event = event.as_bytes().clone();
+        if replay.target != Target::Client {
+            if std::mem::replace(&mut replay.downtime, age.downtime) != age.downtime {
+                self.send_mark(key, event_id(id.origin, Position::default()), age.downtime, net);
+            }
+            let bytes = event.len();
+            return self.send_to_feed(
+                key,
+                id,
+                bytes,
+                |feed, number| Parcel::Fed { feed, number, age: age.running, event },
+                net,
+            );
+        }
+        let at = replay.hand(key, event.len());
+        net.cx.counters.delivered += 1;
+        let delivery = Delivery { id, event, subscriptions: [key.1.clone()].into() };
+        net.cx.out.push(Output::DeliverDurably { client: key.0, at, delivery, durable, age: age.total(), tries: 0 });
+    }
+
+    /// Sends the next numbered message of a feed or relay. Does nothing for the replay of a client.
+    pub(super) fn send_to_feed(
+        &mut self,
+        key: &Key,
+        id: EventId,
+        bytes: usize,
+        parcel: impl FnOnce(Position, u64) -> Parcel,
+        net: &mut Network,
+    ) {
+        let Some(replay) = self.replays.get_mut(key) else { return };
+        let Some((leaf, feed)) = replay.target.leaf() else { return };
+        let parcel = parcel(feed, replay.hand(key, bytes).number);
+        net.interest.leaves.send_down(leaf, id, parcel.to_bytes(Stream::Durable, Some(leaf)), &mut net.cx);
+    }
+
+    /// Sends a leaf a message without an event: a position to continue after, or one of the [marks](crate::envelope) at 0.0.
+    fn send_mark(&mut self, key: &Key, id: EventId, age: Duration, net: &mut Network) {
+        self.send_to_feed(key, id, 0, |feed, number| Parcel::Fed { feed, number, age, event: Bytes::new() }, net);
+    }
+
+    /// Ends the live phase of a source in all replays. Each has been offered the events that this broker has `read`.
+    fn suspend_live_replays(&mut self, source: BrokerId, read: Position) {
+        for replay in self.replays.values_mut() {
+            if let Some(progress) = replay.sources.get_mut(&source).filter(|progress| progress.is_live) {
+                progress.is_live = false;
+                // A reading that has not moved since the source's last answer may be at a position that it has lost.
+                if read != progress.passed {
+                    progress.reached = progress.reached.max(read);
+                }
+            }
+        }
+    }
+
+    /// Reports a gap in reliable events to the clients whose replays began by `latest`. Returns whether there are any.
+    pub(super) fn tell_replays_of_reliable_gap(&self, gap: Gap, latest: Time, cx: &mut Context) -> bool {
+        let replays = self.replays.iter();
+        let concerned = replays.filter(|(_, replay)| replay.target == Target::Client && replay.placed <= latest);
+        let clients: BTreeSet<ClientId> = concerned.map(|((client, _), _)| *client).collect();
+        cx.out.extend(clients.iter().map(|&client| Output::Gap { client, gap }));
+        !clients.is_empty()
+    }
+
+    /// Reports a source that is given up to all replays that do not know yet. Returns whether there are any.
+    pub(super) fn tell_replays_of_unreachable(&mut self, source: BrokerId, read: Position, net: &mut Network) -> bool {
+        // The source's next answer ends the outage.
+        self.suspend_live_replays(source, read);
+        let keys: Vec<Key> = self.replays.keys().cloned().collect();
+        keys.iter().filter(|key| self.tell_unreachable(key, source, net)).count() > 0
+    }
+
+    /// Reports an unreachable source to a replay, once per outage. Returns whether it did.
+    fn tell_unreachable(&mut self, key: &Key, source: BrokerId, net: &mut Network) -> bool {
+        let Some(replay) = self.replays.get_mut(key) else { return false };
+        let Some(progress) = replay.sources.get_mut(&source).filter(|it| !it.is_reported) else { return false };
+        progress.is_reported = true;
+        let (reached, nowhere) = (progress.reached, Position::default());
+        match replay.target {
+            Target::Client => {
+                net.cx.out.push(Output::Gap { client: key.0, gap: Gap::unreachable(event_id(source, reached)) });
+            }
+            // A leaf of release 0.1.1 would misread the mark for a source of which it has no position.
+            Target::Feed(..) if reached == nowhere => return false,
+            Target::Feed(..) | Target::Relay(..) => {
+                let id = event_id(source, nowhere);
+                self.send_to_feed(key, id, 0, |feed, number| Parcel::Missing { feed, number, after: nowhere }, net);
+            }
+        }
+        true
+    }
+
+    /// What was published between two events cannot be had any more.
+    fn tell_gap_back(&mut self, key: &Key, after: Position, until: EventId, net: &mut Network) {
+        let Some(replay) = self.replays.get(key) else { return };
+        if replay.target != Target::Client {
+            return self.send_to_feed(key, until, 0, |feed, number| Parcel::Missing { feed, number, after }, net);
+        }
+        // A time window that merely starts before retention is not a loss for the operator.
+        net.cx.counters.gaps += u64::from(after != Position::default());
+        net.cx.out.push(Output::Gap { client: key.0, gap: gap_between(until.origin, after, until.into()) });
+    }
+
+    pub(super) fn replays_of(&self, client: ClientId) -> impl Iterator<Item = &Key> {
+        let from_first = self.replays.range((client, "".into())..);
+        from_first.map(|(key, _)| key).take_while(move |key| key.0 == client)
+    }
+}
+
+impl Streams {
     /// Places a subscription to durable events that reaches back for a while; for some sources, behind an event that it has already.
     pub(crate) fn on_replay(
         &mut self,
@@ -153,16 +318,18 @@ impl Broker {
         request: RequestId,
         filter: Filter,
         (since, after): (Duration, Vec<EventId>),
+        net: &mut Network,
     ) {
         let filter = self.begin_replay(
             &key,
             Target::Client,
             filter,
             (since, after.into_iter().map(source_and_position).collect()),
+            net,
         );
-        self.net.interest.await_force(Asker::Client(key.0, request), filter, &self.net.router, &mut self.net.cx);
-        self.request_relay(&key);
-        self.read_back(&key);
+        net.interest.await_force(Asker::Client(key.0, request), filter, &net.router, &mut net.cx);
+        self.request_relay(&key, net);
+        self.read_back(&key, net);
     }
 
     /// Begins one, or the feed of a leaf broker.
@@ -172,28 +339,24 @@ impl Broker {
         target: Target,
         filter: Filter,
         (since, after): (Duration, Vec<(BrokerId, Position)>),
+        net: &mut Network,
     ) -> Arc<Filter> {
         let filter = Arc::new(filter);
-        let id = self.net.cx.new_subscription_id();
-        let replaced = self.streams.replays.wanted.insert(id, key.clone(), &filter);
+        let id = net.cx.new_subscription_id();
+        let replaced = self.replays.wanted.insert(id, key.clone(), &filter);
         // A leaf's own interest covers its feed. A relay must not go live before the sources know its filter.
         if !target.is_feed() {
-            self.net.interest.interest_replaced(
-                &[(id, filter.clone())],
-                replaced.as_slice(),
-                &mut self.net.router,
-                &mut self.net.cx,
-            );
+            net.interest.interest_replaced(&[(id, filter.clone())], replaced.as_slice(), &mut net.router, &mut net.cx);
         }
         let mut sources: BTreeMap<BrokerId, Progress> =
-            self.durable_sources().map(|source| (source, Progress::after(Position::default()))).collect();
+            self.durable_sources(&net.cx).map(|source| (source, Progress::after(Position::default()))).collect();
         sources.extend(after.into_iter().map(|(source, at)| (source, Progress::after(at))));
         // What a leaf broker has published it has.
         if let Some((leaf, _)) = target.leaf() {
             sources.remove(&leaf);
         }
-        let relay = self.net.interest.uplink.is_some().then(|| {
-            let others = sources.extract_if(.., |source, _| *source != self.net.cx.identity.id);
+        let relay = net.interest.uplink.is_some().then(|| {
+            let others = sources.extract_if(.., |source, _| *source != net.cx.identity.id);
             let positions = others.map(|(source, progress)| (source, progress.reached));
             Relay::after(positions.filter(|(_, at)| *at != Position::default()).collect())
         });
@@ -202,7 +365,7 @@ impl Broker {
             relay,
             filter: filter.clone(),
             since: since.min(FOREVER),
-            placed: self.net.cx.now,
+            placed: net.cx.now,
             sources,
             window: Window::default(),
             handed: 0,
@@ -210,62 +373,62 @@ impl Broker {
             downtime: Duration::ZERO,
             dropped: 0,
         };
-        if let Some(replaced) = self.streams.replays.replays.insert(key.clone(), replay) {
-            self.discard_replay(key, replaced);
+        if let Some(replaced) = self.replays.replays.insert(key.clone(), replay) {
+            self.discard_replay(key, replaced, net);
         }
         filter
     }
 
     /// The brokers that have published durable events, as far as is known here.
-    pub(super) fn durable_sources(&self) -> impl Iterator<Item = BrokerId> {
-        let own = self.streams.sources[self.net.cx.own(Stream::Durable)].gone.map(|_| self.net.cx.identity.id);
-        let others = self.streams.readings.keys().filter(|(_, stream)| *stream == Stream::Durable);
-        let is_unmet = |source: &BrokerId| !self.streams.readings.contains_key(&(*source, Stream::Durable));
-        let others = others.map(|(source, _)| *source).chain(self.remembered_sources().filter(is_unmet));
-        own.into_iter().chain(others.filter(|source| *source != self.net.cx.identity.id))
+    pub(super) fn durable_sources(&self, cx: &Context) -> impl Iterator<Item = BrokerId> {
+        let own = self.sources[cx.own(Stream::Durable)].gone.map(|_| cx.identity.id);
+        let others = self.readings.keys().filter(|(_, stream)| *stream == Stream::Durable);
+        let is_unmet = |source: &BrokerId| !self.readings.contains_key(&(*source, Stream::Durable));
+        let others = others.map(|(source, _)| *source).chain(self.storage.remembered_sources(cx).filter(is_unmet));
+        own.into_iter().chain(others.filter(|source| *source != cx.identity.id))
     }
 
     /// A source that was not known has durable events.
-    pub(super) fn replay_new_source(&mut self, source: BrokerId) {
+    pub(super) fn replay_new_source(&mut self, source: BrokerId, net: &mut Network) {
         let others = |it: &&mut Replay| it.target.leaf().is_none_or(|(leaf, _)| leaf != source);
-        for replay in self.streams.replays.replays.values_mut().filter(others) {
+        for replay in self.replays.replays.values_mut().filter(others) {
             replay.sources.entry(source).or_insert(Progress::after(Position::default()));
         }
-        self.replay_source(source);
+        self.replay_source(source, net);
     }
 
     /// A source can perhaps be asked now.
-    pub(super) fn replay_source(&mut self, source: BrokerId) {
-        let keys: Vec<Key> = self.streams.replays.replays.keys().cloned().collect();
-        keys.iter().for_each(|key| self.ask_back(key, source));
+    pub(super) fn replay_source(&mut self, source: BrokerId, net: &mut Network) {
+        let keys: Vec<Key> = self.replays.replays.keys().cloned().collect();
+        keys.iter().for_each(|key| self.ask_back(key, source, net));
     }
 
     /// Asks all sources that can be asked, and says when there is nothing to ask for any more.
-    pub(super) fn read_back(&mut self, key: &Key) {
-        let sources = self.streams.replays.replays.get(key).map(|replay| replay.sources.keys().copied().collect());
+    pub(super) fn read_back(&mut self, key: &Key, net: &mut Network) {
+        let sources = self.replays.replays.get(key).map(|replay| replay.sources.keys().copied().collect());
         let sources: Vec<BrokerId> = sources.unwrap_or_default();
-        sources.into_iter().for_each(|source| self.ask_back(key, source));
-        self.check_caught_up(key);
+        sources.into_iter().for_each(|source| self.ask_back(key, source, net));
+        self.check_caught_up(key, net);
     }
 
-    fn is_in_reach(&self, source: BrokerId) -> bool {
+    fn is_in_reach(&self, source: BrokerId, net: &Network) -> bool {
         let speaker = self.speaker_for((source, Stream::Durable));
-        if speaker != self.net.cx.identity.id {
-            return self.net.router.topology().route(speaker).is_some();
+        if speaker != net.cx.identity.id {
+            return net.router.topology().route(speaker).is_some();
         }
         // A leaf broker's stream may still have to be offered here.
-        source == speaker || self.streams.sources[(source, Stream::Durable)].gone.is_some()
+        source == speaker || self.sources[(source, Stream::Durable)].gone.is_some()
     }
 
-    fn ask_back(&mut self, key: &Key, source: BrokerId) {
+    fn ask_back(&mut self, key: &Key, source: BrokerId, net: &mut Network) {
         let origin = (source, Stream::Durable);
         let speaker = self.speaker_for(origin);
-        let may_ask = self.is_in_reach(source) && self.net.interest.may_ask(speaker, &self.net.router, &self.net.cx);
-        let replays = &mut self.streams.replays;
+        let may_ask = self.is_in_reach(source, net) && net.interest.may_ask(speaker, &net.router, &net.cx);
+        let replays = &mut self.replays;
         let Some(replay) = replays.replays.get_mut(key).filter(|replay| may_ask && replay.window.has_room()) else {
             return;
         };
-        let (window, is_feed) = (replay.reaches_back(self.net.cx.now), replay.target.is_feed());
+        let (window, is_feed) = (replay.reaches_back(net.cx.now), replay.target.is_feed());
         let filter = replay.filter.clone();
         let needs_barrier = speaker != source && !is_feed && !replay.is_caught_up;
         let idle = |it: &&mut Progress| !it.is_live && it.question.is_none();
@@ -276,74 +439,54 @@ impl Broker {
         let (number, again) = (replays.asked, progress.again.advance());
         progress.barrier = match progress.barrier {
             _ if !needs_barrier => Barrier::Done,
-            Barrier::NotSent => Barrier::Sent(self.net.cx.now),
+            Barrier::NotSent => Barrier::Sent(net.cx.now),
             unchanged => unchanged,
         };
         let after = if progress.barrier == Barrier::Done { progress.reached } else { barrier(number) };
 
-        self.net.cx.timers.set(Timer::Replay(number), Some(self.net.cx.now + again));
+        net.cx.timers.set(Timer::Replay(number), Some(net.cx.now + again));
         // The source measures the window from the question's arrival, which is within `again` if the answer counts.
         // Events that the margin adds are skipped here.
-        let since = if is_feed || source == self.net.cx.identity.id { window } else { window + again };
-        let question = Position { incarnation: self.net.cx.identity.incarnation, number };
-        match speaker == self.net.cx.identity.id {
-            true => self.answer_replay((speaker, origin), question, (after, since), filter),
-            false => self.send_parcel(speaker, origin, &Parcel::Replay { question, after, since, filter }),
+        let since = if is_feed || source == net.cx.identity.id { window } else { window + again };
+        let question = Position { incarnation: net.cx.identity.incarnation, number };
+        match speaker == net.cx.identity.id {
+            true => self.answer_replay((speaker, origin), question, (after, since), filter, net),
+            false => self.send_parcel(speaker, origin, &Parcel::Replay { question, after, since, filter }, net),
         }
     }
 
     /// A question has got no answer.
-    pub(crate) fn on_replay_due(&mut self, question: u64) {
-        if let Some((key, source)) = self.close_question(question) {
+    pub(crate) fn on_replay_due(&mut self, question: u64, net: &mut Network) {
+        if let Some((key, source)) = self.replays.close_question(question, &mut net.cx) {
             let origin = (source, Stream::Durable);
             if self.speaker_for(origin) != source {
                 // A broker that no longer speaks for a leaf says so only to a reader of the stream.
-                self.confirm_speaker(origin);
+                self.confirm_speaker(origin, net);
             }
-            self.expire_barrier(&key, source);
-            self.ask_back(&key, source);
-            self.check_caught_up(&key);
+            self.replays.expire_barrier(&key, source, net);
+            self.ask_back(&key, source, net);
+            self.check_caught_up(&key, net);
         }
-    }
-
-    /// Reports a leaf broker that does not answer its barrier, and continues with the events that have come up.
-    fn expire_barrier(&mut self, key: &Key, source: BrokerId) {
-        let progress = self.streams.replays.replays.get_mut(key).and_then(|replay| replay.sources.get_mut(&source));
-        if let Some(progress) = progress
-            && matches!(progress.barrier, Barrier::Sent(at) if self.net.cx.now.since(at) >= self.net.cx.config.subscribe_wait)
-        {
-            progress.barrier = Barrier::Done;
-            self.tell_unreachable(key, source);
-        }
-    }
-
-    fn close_question(&mut self, question: u64) -> Option<(Key, BrokerId)> {
-        self.net.cx.timers.set(Timer::Replay(question), None);
-        let (key, source) = self.streams.replays.questions.remove(&question)?;
-        let progress = self.streams.replays.replays.get_mut(&key)?.sources.get_mut(&source)?;
-        progress.question = None;
-        Some((key, source))
     }
 
     /// A part of an answer has come.
-    pub(super) fn on_replayed(&mut self, step: Step) {
+    pub(super) fn on_replayed(&mut self, step: Step, net: &mut Network) {
         let Position { incarnation, number } = step.question;
-        let replays = &mut self.streams.replays;
-        let Some((key, source)) =
-            replays.questions.get(&number).filter(|_| incarnation == self.net.cx.identity.incarnation)
+        let replays = &mut self.replays;
+        let Some((key, source)) = replays.questions.get(&number).filter(|_| incarnation == net.cx.identity.incarnation)
         else {
             return;
         };
         let (key, source) = (key.clone(), *source);
         let Some(replay) = replays.replays.get_mut(&key) else { return };
         // No wall clock decides what durable subscriptions get.
-        let window = if replay.target.is_feed() { Duration::MAX } else { replay.reaches_back(self.net.cx.now) };
+        let window = if replay.target.is_feed() { Duration::MAX } else { replay.reaches_back(net.cx.now) };
         let Some(progress) = replay.sources.get_mut(&source) else { return };
         if progress.barrier != Barrier::Done {
             if matches!(step.then, Then::More | Then::Live) {
                 (progress.barrier, progress.again) = (Barrier::Done, Backoff::INITIAL);
-                self.close_question(number);
-                self.ask_back(&key, source);
+                self.replays.close_question(number, &mut net.cx);
+                self.ask_back(&key, source, net);
             }
             return;
         }
@@ -353,7 +496,7 @@ impl Broker {
         }
         let before = progress.reached;
         if step.previous > before {
-            return self.on_replay_due(number);
+            return self.on_replay_due(number, net);
         }
         if step.follows(before) {
             (progress.reached, progress.again) = (step.at, Backoff::INITIAL);
@@ -363,26 +506,26 @@ impl Broker {
             if is_too_old {
                 // The event or the loss precedes the window.
             } else if step.then == Then::Lost {
-                self.tell_gap_back(&key, before, id);
+                self.replays.tell_gap_back(&key, before, id, net);
             } else if step.event.is_empty() {
-                self.send_mark(&key, id, Duration::ZERO);
-            } else if let Ok(event) = Event::from_bytes(step.event, &self.net.cx.config.limits)
-                && self.net.interest.lets_in(self.speaker_for((source, Stream::Durable)), &event, &mut self.net.cx)
+                self.replays.send_mark(&key, id, Duration::ZERO, net);
+            } else if let Ok(event) = Event::from_bytes(step.event, &net.cx.config.limits)
+                && net.interest.lets_in(self.speaker_for((source, Stream::Durable)), &event, &mut net.cx)
             {
-                self.hand_back(&key, id, &event, (true, age));
+                self.replays.hand_back(&key, id, &event, (true, age), net);
             }
         }
         if matches!(step.then, Then::More | Then::Live) {
-            self.on_answered_back(&key, source, number, step.then == Then::Live);
+            self.on_answered_back(&key, source, number, step.then == Then::Live, net);
         }
     }
 
     /// An answer is complete. With all that the source had, it has caught up unless new events have come here meanwhile: then it is asked
     /// for these in a while.
-    fn on_answered_back(&mut self, key: &Key, source: BrokerId, question: u64, is_all: bool) {
-        let reading = self.streams.readings.get(&(source, Stream::Durable));
+    fn on_answered_back(&mut self, key: &Key, source: BrokerId, question: u64, is_all: bool, net: &mut Network) {
+        let reading = self.readings.get(&(source, Stream::Durable));
         let read = reading.map_or(Position::default(), Reading::reached);
-        let replay = self.streams.replays.replays.get_mut(key);
+        let replay = self.replays.replays.get_mut(key);
         if let Some(progress) = replay.and_then(|replay| replay.sources.get_mut(&source)) {
             // If nothing has passed since the last such answer, what was read beyond it is no event.
             let had_passed = std::mem::replace(&mut progress.passed, read);
@@ -391,116 +534,98 @@ impl Broker {
                 (progress.is_before_window, progress.is_reported) = (false, false);
             }
             if is_all && !progress.is_live {
-                return self.net.cx.timers.set(Timer::Replay(question), Some(self.net.cx.now + progress.again.delay()));
+                return net.cx.timers.set(Timer::Replay(question), Some(net.cx.now + progress.again.delay()));
             }
-            self.close_question(question);
-            self.ask_back(key, source);
-            self.check_caught_up(key);
+            self.replays.close_question(question, &mut net.cx);
+            self.ask_back(key, source, net);
+            self.check_caught_up(key, net);
         }
     }
 
     /// Tells the client when it has got all that was published before, and first which sources are unreachable.
-    pub(super) fn check_caught_up(&mut self, key: &Key) {
-        let Some(replay) = self.streams.replays.replays.get(key).filter(|replay| !replay.is_caught_up) else { return };
-        let lags = |(source, progress): (&BrokerId, &Progress)| !progress.is_live && self.is_in_reach(*source);
+    pub(super) fn check_caught_up(&mut self, key: &Key, net: &mut Network) {
+        let Some(replay) = self.replays.replays.get(key).filter(|replay| !replay.is_caught_up) else { return };
+        let lags = |(source, progress): (&BrokerId, &Progress)| !progress.is_live && self.is_in_reach(*source, net);
         if replay.sources.iter().any(lags) || replay.relay.as_ref().is_some_and(|relay| !relay.is_done) {
             return;
         }
-        if self.net.cx.now < replay.placed + self.net.cx.config.subscribe_wait
-            && self.net.interest.may_discover_sources(&self.net.router, &self.net.cx)
+        if net.cx.now < replay.placed + net.cx.config.subscribe_wait
+            && net.interest.may_discover_sources(&net.router, &net.cx)
         {
-            return self.check_replay_soon(key);
+            return self.replays.check_replay_soon(key, &mut net.cx);
         }
         // Durable subscriptions wait for a source until it is given up.
         let target = replay.target;
-        let is_given_up =
-            |source| self.streams.readings.get(&(source, Stream::Durable)).is_some_and(|it| it.is_given_up);
+        let is_given_up = |source| self.readings.get(&(source, Stream::Durable)).is_some_and(|it| it.is_given_up);
         let missing = replay.sources.iter().filter(|(_, progress)| !progress.is_live).map(|(source, _)| *source);
         let missing: Vec<BrokerId> = missing.filter(|source| !target.is_feed() || is_given_up(*source)).collect();
         for source in missing {
-            self.tell_unreachable(key, source);
+            self.replays.tell_unreachable(key, source, net);
         }
-        if let Some(replay) = self.streams.replays.replays.get_mut(key) {
+        if let Some(replay) = self.replays.replays.get_mut(key) {
             replay.is_caught_up = true;
         }
         match target {
-            Target::Client => self.net.cx.out.push(Output::CaughtUp { client: key.0, name: key.1.clone() }),
-            Target::Feed(leaf, _) => self.send_mark(key, event_id(leaf, Position::default()), Duration::ZERO),
-            Target::Relay(..) => self.send_relay_status(key, true),
-        }
-    }
-
-    pub(super) fn check_replay_soon(&mut self, key: &Key) {
-        self.streams.replays.waiting.insert(key.clone());
-        self.net.cx.timers.start(Timer::Replays, self.net.cx.now + CHECK_INTERVAL);
-    }
-
-    /// Checks the replays that have not caught up, because a source may have become unreachable.
-    pub(super) fn check_replays_soon(&mut self) {
-        let behind = self.streams.replays.replays.iter().filter(|(_, replay)| !replay.is_caught_up);
-        let keys: Vec<Key> = behind.map(|(key, _)| key.clone()).collect();
-        for key in keys {
-            self.check_replay_soon(&key);
+            Target::Client => net.cx.out.push(Output::CaughtUp { client: key.0, name: key.1.clone() }),
+            Target::Feed(leaf, _) => {
+                self.replays.send_mark(key, event_id(leaf, Position::default()), Duration::ZERO, net)
+            }
+            Target::Relay(..) => self.send_relay_status(key, true, net),
         }
     }
 
     /// Checks the waiting replays of clients without delay, because a publisher has acknowledged their filters.
-    pub(super) fn check_waiting_replays(&mut self) {
-        let Replays { replays, waiting, .. } = &self.streams.replays;
+    pub(super) fn check_waiting_replays(&mut self, net: &mut Network) {
+        let Replays { replays, waiting, .. } = &self.replays;
         let has_client = |key: &&Key| replays.get(*key).is_some_and(|replay| !replay.target.is_feed());
         let keys: Vec<Key> = waiting.iter().filter(has_client).cloned().collect();
         for key in keys {
-            self.check_caught_up(&key);
+            self.check_caught_up(&key, net);
         }
     }
 
-    pub(crate) fn on_replays_due(&mut self) {
-        for key in std::mem::take(&mut self.streams.replays.waiting) {
-            self.check_relay(&key);
-            self.check_caught_up(&key);
-            let dropped = self.streams.replays.replays.get_mut(&key).map(|replay| std::mem::take(&mut replay.dropped));
-            self.report_replay_drops(key.0, dropped.unwrap_or(0));
+    pub(crate) fn on_replays_due(&mut self, net: &mut Network) {
+        for key in std::mem::take(&mut self.replays.waiting) {
+            self.check_relay(&key, net);
+            self.check_caught_up(&key, net);
+            let dropped = self.replays.replays.get_mut(&key).map(|replay| std::mem::take(&mut replay.dropped));
+            self.report_replay_drops(key.0, dropped.unwrap_or(0), &mut net.cx);
         }
     }
 
-    /// Counts events that a replay has no room for and cannot fetch later. They are reported together.
-    pub(super) fn count_dropped(&mut self, key: &Key, events: u64) {
-        let Some(replay) = self.streams.replays.replays.get_mut(key) else { return };
-        replay.dropped += events;
-        self.net.cx.counters.lost_overflow += events;
-        self.check_replay_soon(key);
-    }
-
-    fn report_replay_drops(&mut self, client: ClientId, events: u64) {
-        if events > 0 && !self.is_backfill(client) {
-            self.net.cx.emit(OutputExt::Dropped { client, events });
+    fn report_replay_drops(&self, client: ClientId, events: u64, cx: &mut Context) {
+        if events > 0 && !self.storage.is_backfill(client) {
+            cx.emit(OutputExt::Dropped { client, events });
         }
-    }
-
-    pub(crate) fn has_replays(&self) -> bool {
-        !self.streams.replays.wanted.is_empty()
     }
 
     /// A new event has come, or is published here: those get it that are so far. Says how many want it.
-    pub(crate) fn hand_to_replays(&mut self, id: EventId, stream: Option<Stream>, event: &Event) -> usize {
-        self.hand_late_to_replays(id, stream, event, Age::default())
+    pub(crate) fn hand_to_replays(
+        &mut self,
+        id: EventId,
+        stream: Option<Stream>,
+        event: &Event,
+        net: &mut Network,
+    ) -> usize {
+        self.hand_late_to_replays(id, stream, event, Age::default(), net)
     }
 
-    /// As [`Broker::hand_to_replays`], for an event that was delayed on its way here.
+    /// As [`Streams::hand_to_replays`], for an event that was delayed on its way here.
     pub(super) fn hand_late_to_replays(
         &mut self,
         id: EventId,
         stream: Option<Stream>,
         event: &Event,
         age: Age,
+        net: &mut Network,
     ) -> usize {
-        let mut keys = self.streams.replays.wanted.that_want(event);
-        let replays = &self.streams.replays.replays;
+        let mut keys = self.replays.wanted.that_want(event);
+        let replays = &self.replays.replays;
         let feeds_other = |(leaf, _)| stream == Some(Stream::Durable) && leaf != id.origin;
         keys.retain(|key| replays.get(key).is_some_and(|replay| replay.target.leaf().is_none_or(feeds_other)));
         let mut late = Vec::new();
         for key in &keys {
-            let Some(replay) = self.streams.replays.replays.get_mut(key) else { continue };
+            let Some(replay) = self.replays.replays.get_mut(key) else { continue };
             let has_room = replay.window.has_room();
             if stream == Some(Stream::Durable) {
                 let progress = replay.sources.entry(id.origin).or_insert(Progress::after(Position::default()));
@@ -516,184 +641,70 @@ impl Broker {
                     progress.reached = id.into();
                 }
             } else if !has_room {
-                self.count_dropped(key, 1);
+                self.replays.count_dropped(key, 1, &mut net.cx);
             }
             if has_room {
-                self.hand_back(key, id, event, (stream == Some(Stream::Durable), age));
+                self.replays.hand_back(key, id, event, (stream == Some(Stream::Durable), age), net);
             }
         }
-        late.into_iter().for_each(|key| self.ask_back(key, id.origin));
+        late.into_iter().for_each(|key| self.ask_back(key, id.origin, net));
         keys.len()
-    }
-
-    /// Hands over an event: whether it is durable, and how old.
-    pub(super) fn hand_back(&mut self, key: &Key, id: EventId, event: &Event, (durable, age): (bool, Age)) {
-        let Some(replay) = self.streams.replays.replays.get_mut(key) else { return };
-        let event = event.as_bytes().clone();
-        if replay.target != Target::Client {
-            if std::mem::replace(&mut replay.downtime, age.downtime) != age.downtime {
-                self.send_mark(key, event_id(id.origin, Position::default()), age.downtime);
-            }
-            let bytes = event.len();
-            return self.send_to_feed(key, id, bytes, |feed, number| Parcel::Fed {
-                feed,
-                number,
-                age: age.running,
-                event,
-            });
-        }
-        let at = replay.hand(key, event.len());
-        self.net.cx.counters.delivered += 1;
-        let delivery = Delivery { id, event, subscriptions: [key.1.clone()].into() };
-        self.net.cx.out.push(Output::DeliverDurably {
-            client: key.0,
-            at,
-            delivery,
-            durable,
-            age: age.total(),
-            tries: 0,
-        });
-    }
-
-    /// Sends the next numbered message of a feed or relay. Does nothing for the replay of a client.
-    pub(super) fn send_to_feed(
-        &mut self,
-        key: &Key,
-        id: EventId,
-        bytes: usize,
-        parcel: impl FnOnce(Position, u64) -> Parcel,
-    ) {
-        let Some(replay) = self.streams.replays.replays.get_mut(key) else { return };
-        let Some((leaf, feed)) = replay.target.leaf() else { return };
-        let parcel = parcel(feed, replay.hand(key, bytes).number);
-        self.net.interest.leaves.send_down(leaf, id, parcel.to_bytes(Stream::Durable, Some(leaf)), &mut self.net.cx);
-    }
-
-    /// Sends a leaf a message without an event: a position to continue after, or one of the [marks](crate::envelope) at 0.0.
-    fn send_mark(&mut self, key: &Key, id: EventId, age: Duration) {
-        self.send_to_feed(key, id, 0, |feed, number| Parcel::Fed { feed, number, age, event: Bytes::new() });
     }
 
     /// Makes the live replays of a source ask it again, because this broker's reading of it has a gap. The source then
     /// tells each replay what it lacks.
-    pub(super) fn resume_live_replays(&mut self, source: BrokerId, read: Position) {
-        let until = self.streams.readings.get(&(source, Stream::Durable)).map_or(read, Reading::reached);
+    pub(super) fn resume_live_replays(&mut self, source: BrokerId, read: Position, net: &mut Network) {
+        let until = self.readings.get(&(source, Stream::Durable)).map_or(read, Reading::reached);
         let mut ahead = Vec::new();
-        for (key, replay) in self.streams.replays.replays.iter().filter(|_| until < read) {
+        for (key, replay) in self.replays.replays.iter().filter(|_| until < read) {
             let progress = replay.sources.get(&source).filter(|it| it.is_live && it.passed == read);
             ahead.extend(progress.filter(|it| it.reached < read).map(|it| (key.clone(), it.reached)));
         }
         // The source has gone back to a lower position, and these replays already follow its new log. It cannot tell
         // them of the loss, because it knows their positions.
         for (key, reached) in ahead {
-            self.tell_gap_back(&key, read, event_id(source, until));
-            self.send_mark(&key, event_id(source, reached.max(until)), Duration::ZERO);
+            self.replays.tell_gap_back(&key, read, event_id(source, until), net);
+            self.replays.send_mark(&key, event_id(source, reached.max(until)), Duration::ZERO, net);
         }
-        self.suspend_live_replays(source, read);
-        self.replay_source(source);
-    }
-
-    /// Ends the live phase of a source in all replays. Each has been offered the events that this broker has `read`.
-    fn suspend_live_replays(&mut self, source: BrokerId, read: Position) {
-        for replay in self.streams.replays.replays.values_mut() {
-            if let Some(progress) = replay.sources.get_mut(&source).filter(|progress| progress.is_live) {
-                progress.is_live = false;
-                // A reading that has not moved since the source's last answer may be at a position that it has lost.
-                if read != progress.passed {
-                    progress.reached = progress.reached.max(read);
-                }
-            }
-        }
-    }
-
-    /// Reports a gap in reliable events to the clients whose replays began by `latest`. Returns whether there are any.
-    pub(super) fn tell_replays_of_reliable_gap(&mut self, gap: Gap, latest: Time) -> bool {
-        let replays = self.streams.replays.replays.iter();
-        let concerned = replays.filter(|(_, replay)| replay.target == Target::Client && replay.placed <= latest);
-        let clients: BTreeSet<ClientId> = concerned.map(|((client, _), _)| *client).collect();
-        self.net.cx.out.extend(clients.iter().map(|&client| Output::Gap { client, gap }));
-        !clients.is_empty()
-    }
-
-    /// Reports a source that is given up to all replays that do not know yet. Returns whether there are any.
-    pub(super) fn tell_replays_of_unreachable(&mut self, source: BrokerId, read: Position) -> bool {
-        // The source's next answer ends the outage.
-        self.suspend_live_replays(source, read);
-        let keys: Vec<Key> = self.streams.replays.replays.keys().cloned().collect();
-        keys.iter().filter(|key| self.tell_unreachable(key, source)).count() > 0
-    }
-
-    /// Reports an unreachable source to a replay, once per outage. Returns whether it did.
-    fn tell_unreachable(&mut self, key: &Key, source: BrokerId) -> bool {
-        let Some(replay) = self.streams.replays.replays.get_mut(key) else { return false };
-        let Some(progress) = replay.sources.get_mut(&source).filter(|it| !it.is_reported) else { return false };
-        progress.is_reported = true;
-        let (reached, nowhere) = (progress.reached, Position::default());
-        match replay.target {
-            Target::Client => {
-                self.net.cx.out.push(Output::Gap { client: key.0, gap: Gap::unreachable(event_id(source, reached)) });
-            }
-            // A leaf of release 0.1.1 would misread the mark for a source of which it has no position.
-            Target::Feed(..) if reached == nowhere => return false,
-            Target::Feed(..) | Target::Relay(..) => {
-                let id = event_id(source, nowhere);
-                self.send_to_feed(key, id, 0, |feed, number| Parcel::Missing { feed, number, after: nowhere });
-            }
-        }
-        true
-    }
-
-    /// What was published between two events cannot be had any more.
-    fn tell_gap_back(&mut self, key: &Key, after: Position, until: EventId) {
-        let Some(replay) = self.streams.replays.replays.get(key) else { return };
-        if replay.target != Target::Client {
-            return self.send_to_feed(key, until, 0, |feed, number| Parcel::Missing { feed, number, after });
-        }
-        // A time window that merely starts before retention is not a loss for the operator.
-        self.net.cx.counters.gaps += u64::from(after != Position::default());
-        self.net.cx.out.push(Output::Gap { client: key.0, gap: gap_between(until.origin, after, until.into()) });
+        self.replays.suspend_live_replays(source, read);
+        self.replay_source(source, net);
     }
 
     /// The client has dealt with what it got up to a position, and has room for more. False if there is no such subscription.
-    pub(crate) fn acknowledge_replay(&mut self, key: &Key, upto: Position) -> bool {
-        let Some(replay) = self.streams.replays.replays.get_mut(key) else { return false };
+    pub(crate) fn acknowledge_replay(&mut self, key: &Key, upto: Position, net: &mut Network) -> bool {
+        let Some(replay) = self.replays.replays.get_mut(key) else { return false };
         replay.window.acknowledge(upto);
-        self.acknowledge_relay(key, 1);
-        self.read_back(key);
+        self.acknowledge_relay(key, 1, net);
+        self.read_back(key, net);
         true
     }
 
     /// Ends one. False if there is none.
-    pub(crate) fn end_replay(&mut self, key: &Key) -> bool {
-        let removed = self.streams.replays.wanted.remove(key);
-        let Some(replay) = self.streams.replays.replays.remove(key) else { return false };
+    pub(crate) fn end_replay(&mut self, key: &Key, net: &mut Network) -> bool {
+        let removed = self.replays.wanted.remove(key);
+        let Some(replay) = self.replays.replays.remove(key) else { return false };
         if !replay.target.is_feed() {
-            self.net.interest.interest_replaced(&[], removed.as_slice(), &mut self.net.router, &mut self.net.cx);
+            net.interest.interest_replaced(&[], removed.as_slice(), &mut net.router, &mut net.cx);
         }
-        self.discard_replay(key, replay);
+        self.discard_replay(key, replay, net);
         true
     }
 
     /// Cancels the requests of a replay that has ended or has been replaced.
-    fn discard_replay(&mut self, key: &Key, replay: Replay) {
-        self.report_replay_drops(key.0, replay.dropped);
+    fn discard_replay(&mut self, key: &Key, replay: Replay, net: &mut Network) {
+        self.report_replay_drops(key.0, replay.dropped, &mut net.cx);
         if let Some(relay) = &replay.relay {
-            self.end_relay(relay);
+            self.end_relay(relay, net);
         }
         for question in replay.sources.into_values().filter_map(|progress| progress.question) {
-            self.streams.replays.questions.remove(&question);
-            self.net.cx.timers.set(Timer::Replay(question), None);
+            self.replays.questions.remove(&question);
+            net.cx.timers.set(Timer::Replay(question), None);
         }
     }
 
-    pub(super) fn replays_of(&self, client: ClientId) -> impl Iterator<Item = &Key> {
-        let from_first = self.streams.replays.replays.range((client, "".into())..);
-        from_first.map(|(key, _)| key).take_while(move |key| key.0 == client)
-    }
-
-    pub(crate) fn end_replays(&mut self, client: ClientId) {
-        let keys: Vec<Key> = self.replays_of(client).cloned().collect();
-        keys.iter().for_each(|key| _ = self.end_replay(key));
+    pub(crate) fn end_replays(&mut self, client: ClientId, net: &mut Network) {
+        let keys: Vec<Key> = self.replays.replays_of(client).cloned().collect();
+        keys.iter().for_each(|key| _ = self.end_replay(key, net));
     }
 }
 

@@ -3,10 +3,13 @@
 //! The stream of a leaf broker has its source there, and a broker of the core that [speaks for it](super::leaf_proxy). What is said here of
 //! sources holds for that one too.
 
-use crate::broker::Broker;
+use super::Streams;
 use crate::common::{Backoff, INITIAL_RETRY_DELAY};
+use crate::context::Context;
 use crate::context::Timer;
 use crate::envelope::{Origin, Parcel, Step, Stream, Then};
+use crate::interest::Network;
+use crate::recipients::Recipients;
 use crate::{BrokerId, EventId, Position, ReliableStatus, Time};
 use bytes::Bytes;
 use enroute_filter::Event;
@@ -222,142 +225,142 @@ impl Source {
     }
 }
 
-impl Broker {
+impl Streams {
     /// Whether events are kept for readers: then nothing of the scope that they need is given up.
-    pub(crate) fn keeps_stream(&self) -> bool {
-        let [reliable, durable] = Stream::ALL.map(|stream| &self.streams.sources[self.net.cx.own(stream)]);
+    pub(crate) fn keeps_stream(&self, cx: &Context) -> bool {
+        let [reliable, durable] = Stream::ALL.map(|stream| &self.sources[cx.own(stream)]);
         !reliable.events.is_empty() || durable.gone.is_some()
     }
 
     /// The position up to which a broker has all durable events of this one that it wants, if it reads them live.
     /// That is the highest possible position if it lacks nothing.
-    pub(crate) fn progress_of(&self, broker: BrokerId) -> Option<Position> {
-        let source = &self.streams.sources[self.net.cx.own(Stream::Durable)];
+    pub(crate) fn progress_of(&self, broker: BrokerId, net: &Network) -> Option<Position> {
+        let source = &self.sources[net.cx.own(Stream::Durable)];
         let reader = source.readers.get(&broker).filter(|reader| reader.standing == Standing::Live)?;
-        self.net.router.topology().route(broker)?;
+        net.router.topology().route(broker)?;
         Some(if reader.is_due() { reader.taken } else { Position { incarnation: u64::MAX, number: u64::MAX } })
     }
 
     /// Whether a known reader may still need durable events of this broker at or before a position. A reader is known
     /// until it has been unreachable for [`Config::grace`](crate::Config).
-    pub(crate) fn has_reader_before(&self, upto: Position) -> bool {
-        let source = &self.streams.sources[self.net.cx.own(Stream::Durable)];
+    pub(crate) fn has_reader_before(&self, upto: Position, net: &Network) -> bool {
+        let source = &self.sources[net.cx.own(Stream::Durable)];
         let upto = upto.min(source.head());
-        if self.net.interest.uplink.is_some() {
+        if net.interest.uplink.is_some() {
             let (needed, expires) = source.backlog;
-            return source.sent_up < upto || (needed < upto && self.net.cx.now < expires);
+            return source.sent_up < upto || (needed < upto && net.cx.now < expires);
         }
         source.readers.values().any(|reader| reader.is_due() && reader.taken < upto)
     }
 
     /// Makes room for a reliable event by forgetting what all readers in reach have taken. False if that is not enough.
-    pub(crate) fn make_room(&mut self, event: &Event) -> bool {
-        let (own, most) = (self.net.cx.own(Stream::Reliable), self.net.cx.config.stream_bytes);
-        while self.streams.sources[own].bytes + event.as_bytes().len() > most {
-            let source = &self.streams.sources[own];
+    pub(crate) fn make_room(&mut self, event: &Event, net: &Network) -> bool {
+        let (own, most) = (net.cx.own(Stream::Reliable), net.cx.config.stream_bytes);
+        while self.sources[own].bytes + event.as_bytes().len() > most {
+            let source = &self.sources[own];
             let Some(oldest) = source.events.front().map(|kept| kept.at) else { return true };
             if oldest > source.taken {
-                let taken = self.taken_by_all();
-                self.streams.sources[own].taken = taken;
+                let taken = self.taken_by_all(net);
+                self.sources[own].taken = taken;
                 if oldest > taken {
                     return false;
                 }
             }
-            self.streams.sources[own].forget_oldest();
+            self.sources[own].forget_oldest();
         }
         true
     }
 
     /// Readers have been waited for long enough: all that is kept may go for what comes. So one that never takes anything
     /// holds publishers up once, not with each event.
-    pub(crate) fn stop_waiting_for_readers(&mut self) {
-        let own = self.net.cx.own(Stream::Reliable);
-        let source = &mut self.streams.sources[own];
+    pub(crate) fn stop_waiting_for_readers(&mut self, cx: &Context) {
+        let own = cx.own(Stream::Reliable);
+        let source = &mut self.sources[own];
         source.taken = source.head();
     }
 
     /// Up to where all readers in reach have taken what is for them of the reliable events.
-    fn taken_by_all(&self) -> Position {
-        let source = &self.streams.sources[self.net.cx.own(Stream::Reliable)];
-        let in_reach = source.readers.iter().filter(|(broker, _)| self.net.router.topology().route(**broker).is_some());
+    fn taken_by_all(&self, net: &Network) -> Position {
+        let source = &self.sources[net.cx.own(Stream::Reliable)];
+        let in_reach = source.readers.iter().filter(|(broker, _)| net.router.topology().route(**broker).is_some());
         let taken = in_reach.map(|(_, reader)| if reader.is_due() { reader.taken } else { source.head() });
         taken.min().unwrap_or(source.head())
     }
 
     /// Keeps an event that has just been published, whatever must go for it, and sends it to the live readers that want
     /// it. To brokers that do not know streams it goes as any event. Says to how many it went.
-    pub(crate) fn publish_in_stream(&mut self, stream: Stream, id: EventId, event: &Event) -> usize {
-        let own = self.net.cx.own(stream);
-        if self.streams.sources[own].gone.is_none() {
-            self.begin_stream(stream);
+    pub(crate) fn publish_in_stream(&mut self, stream: Stream, id: EventId, event: &Event, net: &mut Network) -> usize {
+        let own = net.cx.own(stream);
+        if self.sources[own].gone.is_none() {
+            self.begin_stream(stream, net);
         }
-        self.keep(own, id, event);
-        match self.net.interest.uplink {
-            Some(_) => self.send_stream_up(stream),
-            None => self.send_live(own, id, event),
+        self.keep(own, id, event, net);
+        match net.interest.uplink {
+            Some(_) => self.send_stream_up(stream, net),
+            None => self.send_live(own, id, event, net),
         }
     }
 
     /// Keeps an event of a stream for those who will ask for it.
-    pub(super) fn keep(&mut self, origin: Origin, id: EventId, event: &Event) {
-        let (published, bytes) = (self.net.cx.running(), event.as_bytes().len());
-        let source = &mut self.streams.sources[origin];
-        let most = if source.life.is_some() { OF_A_LEAF } else { self.net.cx.config.stream_bytes };
+    pub(super) fn keep(&mut self, origin: Origin, id: EventId, event: &Event, net: &mut Network) {
+        let (published, bytes) = (net.cx.running(), event.as_bytes().len());
+        let source = &mut self.sources[origin];
+        let most = if source.life.is_some() { OF_A_LEAF } else { net.cx.config.stream_bytes };
         while source.bytes + bytes > most && !source.events.is_empty() {
             source.forget_oldest();
         }
         if source.events.get(source.events.len() / 2).is_some_and(|kept| kept.at > source.told) {
-            self.tell_the_quiet(origin);
+            self.tell_the_quiet(origin, net);
         }
-        let source = &mut self.streams.sources[origin];
+        let source = &mut self.sources[origin];
         source.bytes += bytes;
         // A durable event has had its own memory since it was to be stored.
-        let has_own = origin == (self.net.cx.identity.id, Stream::Durable);
+        let has_own = origin == (net.cx.identity.id, Stream::Durable);
         let event = if has_own { event.clone() } else { event.unshared() };
         let delay = source.delay_of(id.into());
         source.events.push_back(Kept { at: id.into(), published, delay, event });
-        self.net.cx.timers.start(Timer::Keep(origin), self.net.cx.now + self.net.cx.config.stream_age / 2);
+        net.cx.timers.start(Timer::Keep(origin), net.cx.now + net.cx.config.stream_age / 2);
     }
 
     /// The first event of the own stream is published: others are invited.
-    fn begin_stream(&mut self, stream: Stream) {
-        let own = self.net.cx.own(stream);
-        let beginning = Position { incarnation: self.net.cx.identity.incarnation, number: 0 };
-        self.streams.sources[own].gone = Some((beginning, self.net.cx.running()));
-        self.invite_all(own);
+    fn begin_stream(&mut self, stream: Stream, net: &mut Network) {
+        let own = net.cx.own(stream);
+        let beginning = Position { incarnation: net.cx.identity.incarnation, number: 0 };
+        self.sources[own].gone = Some((beginning, net.cx.running()));
+        self.invite_all(own, net);
     }
 
-    pub(super) fn invite_all(&mut self, origin: Origin) {
-        let others: Vec<BrokerId> = self.net.router.topology().reachable().collect();
-        others.into_iter().for_each(|broker| self.invite_to(origin, broker));
+    pub(super) fn invite_all(&mut self, origin: Origin, net: &mut Network) {
+        let others: Vec<BrokerId> = net.router.topology().reachable().collect();
+        others.into_iter().for_each(|broker| self.invite_to(origin, broker, net));
     }
 
     /// Readers that have not said whether they want an event like this one get nothing live until they have.
-    fn leave_the_silent_behind(&mut self, origin: Origin, event: &Event) {
-        let silent: Vec<BrokerId> = match self.net.interest.is_told_of(event, &self.net.router, &self.net.cx) {
-            false => self.streams.sources[origin].readers.keys().copied().collect(),
-            true => self.net.interest.silent().collect(),
+    fn leave_the_silent_behind(&mut self, origin: Origin, event: &Event, net: &Network) {
+        let silent: Vec<BrokerId> = match net.interest.is_told_of(event, &net.router, &net.cx) {
+            false => self.sources[origin].readers.keys().copied().collect(),
+            true => net.interest.silent().collect(),
         };
-        for broker in silent.into_iter().filter(|broker| *broker != self.net.cx.identity.id) {
-            if let Some(reader) = self.streams.sources[origin].readers.get_mut(&broker) {
+        for broker in silent.into_iter().filter(|broker| *broker != net.cx.identity.id) {
+            if let Some(reader) = self.sources[origin].readers.get_mut(&broker) {
                 reader.leave_behind();
-                self.streams.reminders.start((broker, origin), self.net.cx.now + INITIAL_RETRY_DELAY);
+                self.reminders.start((broker, origin), net.cx.now + INITIAL_RETRY_DELAY);
             }
         }
     }
 
     /// Sends an event of a stream to the live readers that want it, and says how many want it.
-    pub(super) fn send_live(&mut self, origin: Origin, id: EventId, event: &Event) -> usize {
-        self.leave_the_silent_behind(origin, event);
-        let wanted = self.net.interest.interested(event).iter().map(|owner| BrokerId(owner.0));
+    pub(super) fn send_live(&mut self, origin: Origin, id: EventId, event: &Event, net: &mut Network) -> usize {
+        self.leave_the_silent_behind(origin, event, net);
+        let wanted = net.interest.interested(event).iter().map(|owner| BrokerId(owner.0));
         let mut wanted: SmallVec<[BrokerId; 4]> = wanted.collect();
-        if origin.0 != self.net.cx.identity.id {
-            wanted.push(self.net.cx.identity.id);
+        if origin.0 != net.cx.identity.id {
+            wanted.push(net.cx.identity.id);
         }
         let mut plain = SmallVec::new();
         for &broker in &wanted {
-            let Some(reader) = self.streams.sources[origin].readers.get_mut(&broker) else {
-                if !self.net.router.reads_streams(broker, &self.net.cx) {
+            let Some(reader) = self.sources[origin].readers.get_mut(&broker) else {
+                if !net.router.reads_streams(broker, &net.cx) {
                     plain.push(broker);
                 }
                 continue;
@@ -369,88 +372,87 @@ impl Broker {
                     reader.leave_behind();
                 }
                 let parcel = Parcel::Live { previous, event: event.as_bytes().clone() };
-                self.send_to_one(broker, id, origin, &parcel);
-                self.streams.reminders.start((broker, origin), self.net.cx.now + INITIAL_RETRY_DELAY);
+                self.send_to_one(broker, id, origin, &parcel, net);
+                self.reminders.start((broker, origin), net.cx.now + INITIAL_RETRY_DELAY);
             }
         }
         if !plain.is_empty() {
-            self.net.router.send_to(plain, id, event.as_bytes().clone(), &mut self.net.cx);
+            net.router.send_to(plain, id, event.as_bytes().clone(), &mut net.cx);
         }
         wanted.len()
     }
 
     /// A broker has answered the present scope: it is invited, or may ask for what it has been left behind with.
-    pub(crate) fn invite(&mut self, broker: BrokerId) {
-        let origins: SmallVec<[Origin; 2]> = self.streams.sources.origins().collect();
-        origins.into_iter().for_each(|origin| self.invite_to(origin, broker));
+    pub(crate) fn invite(&mut self, broker: BrokerId, net: &mut Network) {
+        let origins: SmallVec<[Origin; 2]> = self.sources.origins().collect();
+        origins.into_iter().for_each(|origin| self.invite_to(origin, broker, net));
     }
 
-    pub(super) fn invite_to(&mut self, origin: Origin, broker: BrokerId) {
-        let has_begun = self.streams.sources[origin].gone.is_some();
-        let is_known =
-            broker == self.net.cx.identity.id || self.net.interest.is_known_what_wants(broker, &self.net.router);
-        if !has_begun || !is_known || !self.net.router.reads_streams(broker, &self.net.cx) {
+    pub(super) fn invite_to(&mut self, origin: Origin, broker: BrokerId, net: &mut Network) {
+        let has_begun = self.sources[origin].gone.is_some();
+        let is_known = broker == net.cx.identity.id || net.interest.is_known_what_wants(broker, &net.router);
+        if !has_begun || !is_known || !net.router.reads_streams(broker, &net.cx) {
             return;
         }
-        let source = &mut self.streams.sources[origin];
-        let incarnation = source.life.unwrap_or(self.net.cx.identity.incarnation);
+        let source = &mut self.sources[origin];
+        let incarnation = source.life.unwrap_or(net.cx.identity.incarnation);
         if !source.readers.contains_key(&broker) {
             source.invited += 1;
             source.readers.insert(broker, Reader::new(Position { incarnation, number: source.invited }));
         }
         if source.readers.get(&broker).is_some_and(|reader| reader.standing != Standing::Live) {
-            self.remind(origin, broker);
+            self.remind(origin, broker, net);
         }
     }
 
     /// Forgets a reader: it has begun a new life, or has been away for long.
     pub(crate) fn forget_reader(&mut self, broker: BrokerId) {
-        let origins: SmallVec<[Origin; 2]> = self.streams.sources.origins().collect();
+        let origins: SmallVec<[Origin; 2]> = self.sources.origins().collect();
         for origin in origins {
-            self.streams.sources[origin].readers.remove(&broker);
-            self.streams.reminders.set((broker, origin), None);
+            self.sources[origin].readers.remove(&broker);
+            self.reminders.set((broker, origin), None);
         }
     }
 
     /// Forgets all readers: this broker begins a new life.
-    pub(crate) fn forget_readers(&mut self) {
-        let origins: SmallVec<[Origin; 2]> = self.streams.sources.origins().collect();
+    pub(crate) fn forget_readers(&mut self, net: &mut Network) {
+        let origins: SmallVec<[Origin; 2]> = self.sources.origins().collect();
         for origin in origins {
             self.forget_readers_of(origin);
-            if origin.0 != self.net.cx.identity.id {
-                self.invite_to(origin, self.net.cx.identity.id);
+            if origin.0 != net.cx.identity.id {
+                self.invite_to(origin, net.cx.identity.id, net);
             }
         }
     }
 
     pub(super) fn forget_readers_of(&mut self, origin: Origin) {
-        for broker in std::mem::take(&mut self.streams.sources[origin].readers).into_keys() {
-            self.streams.reminders.set((broker, origin), None);
+        for broker in std::mem::take(&mut self.sources[origin].readers).into_keys() {
+            self.reminders.set((broker, origin), None);
         }
     }
 
     /// Repeats what readers have not taken or not answered, if it is time.
-    pub(crate) fn remind_readers(&mut self) {
-        while let Some((broker, origin)) = self.streams.reminders.pop(self.net.cx.now) {
-            self.on_reminder_due(broker, origin);
+    pub(crate) fn remind_readers(&mut self, net: &mut Network) {
+        while let Some((broker, origin)) = self.reminders.pop(net.cx.now) {
+            self.on_reminder_due(broker, origin, net);
         }
     }
 
-    fn on_reminder_due(&mut self, broker: BrokerId, origin: Origin) {
-        let readers = &mut self.streams.sources[origin].readers;
+    fn on_reminder_due(&mut self, broker: BrokerId, origin: Origin, net: &mut Network) {
+        let readers = &mut self.sources[origin].readers;
         let Some(reader) = readers.get_mut(&broker).filter(|reader| reader.is_due()) else { return };
         if reader.standing == Standing::Live && reader.taken > reader.reminded {
             reader.reminded = reader.taken;
             reader.again = Backoff::INITIAL;
-            self.streams.reminders.start((broker, origin), self.net.cx.now + INITIAL_RETRY_DELAY);
+            self.reminders.start((broker, origin), net.cx.now + INITIAL_RETRY_DELAY);
         } else {
-            self.remind(origin, broker);
+            self.remind(origin, broker, net);
         }
     }
 
     /// Repeats the invitation, or the last step without its event.
-    fn remind(&mut self, origin: Origin, broker: BrokerId) {
-        let Some(reader) = self.streams.sources[origin].readers.get_mut(&broker) else { return };
+    fn remind(&mut self, origin: Origin, broker: BrokerId, net: &mut Network) {
+        let Some(reader) = self.sources[origin].readers.get_mut(&broker) else { return };
         let (question, at) = (reader.question, reader.sent);
         let step =
             |then| Parcel::Step(Step { question, previous: at, at, age: Duration::ZERO, then, event: Bytes::new() });
@@ -460,46 +462,53 @@ impl Broker {
             Standing::Live => step(Then::On),
         };
         let again = reader.again.advance();
-        self.streams.reminders.set((broker, origin), Some(self.net.cx.now + again));
-        self.send_parcel(broker, origin, &parcel);
+        self.reminders.set((broker, origin), Some(net.cx.now + again));
+        self.send_parcel(broker, origin, &parcel, net);
     }
 
     /// A reader has all that is for it up to a position.
-    pub(super) fn on_taken(&mut self, from: BrokerId, origin: Origin, upto: Position) {
-        if let Some(reader) = self.streams.sources[origin].readers.get_mut(&from) {
+    pub(super) fn on_taken(
+        &mut self,
+        from: BrokerId,
+        origin: Origin,
+        upto: Position,
+        local: &mut Recipients,
+        net: &mut Network,
+    ) {
+        if let Some(reader) = self.sources[origin].readers.get_mut(&from) {
             reader.take(upto);
-            self.publish_waiting_for_room();
+            self.publish_waiting_for_room(local, net);
         }
     }
 
     /// Half the time that events are kept is over: what is older than that time is forgotten.
-    pub(crate) fn on_keep_due(&mut self, origin: Origin) {
-        self.tell_the_quiet(origin);
-        let (age, now) = (self.net.cx.config.stream_age, self.net.cx.running());
-        let source = &mut self.streams.sources[origin];
+    pub(crate) fn on_keep_due(&mut self, origin: Origin, net: &mut Network) {
+        self.tell_the_quiet(origin, net);
+        let (age, now) = (net.cx.config.stream_age, net.cx.running());
+        let source = &mut self.sources[origin];
         while source.events.front().is_some_and(|kept| now.since(kept.published) >= age) {
             source.forget_oldest();
         }
         if !source.events.is_empty() {
-            self.net.cx.timers.set(Timer::Keep(origin), Some(self.net.cx.now + age / 2));
+            net.cx.timers.set(Timer::Keep(origin), Some(net.cx.now + age / 2));
         }
     }
 
     /// Tells the live readers for whom there was nothing at the end that it is so: they need not ask for it when it is
     /// forgotten.
-    fn tell_the_quiet(&mut self, origin: Origin) {
-        let source = &mut self.streams.sources[origin];
+    fn tell_the_quiet(&mut self, origin: Origin, net: &mut Network) {
+        let source = &mut self.sources[origin];
         let upto = source.head();
         source.told = upto;
         let quiet = |(_, reader): &(&BrokerId, &Reader)| reader.standing == Standing::Live && reader.sent < upto;
         let quiet: Vec<BrokerId> = source.readers.iter().filter(quiet).map(|(&broker, _)| broker).collect();
         for broker in quiet {
-            let Some(reader) = self.streams.sources[origin].readers.get_mut(&broker) else { continue };
+            let Some(reader) = self.sources[origin].readers.get_mut(&broker) else { continue };
             let (question, previous) = (reader.question, reader.sent);
             reader.sent(upto, 0);
             let step = Step { question, previous, at: upto, age: Duration::ZERO, then: Then::On, event: Bytes::new() };
-            self.streams.reminders.start((broker, origin), self.net.cx.now + INITIAL_RETRY_DELAY);
-            self.send_parcel(broker, origin, &Parcel::Step(step));
+            self.reminders.start((broker, origin), net.cx.now + INITIAL_RETRY_DELAY);
+            self.send_parcel(broker, origin, &Parcel::Step(step), net);
         }
     }
 }

@@ -3,30 +3,33 @@
 //! A reader cannot know whether a source published anything after their last contact, so it reports a gap without an
 //! end. It keeps its position: if the source returns, the events still arrive, once and in order.
 
+use super::Streams;
 use super::event_id;
-use crate::broker::Broker;
+use crate::context::Context;
 use crate::context::Timer;
 use crate::envelope::{Origin, Stream};
+use crate::interest::Network;
+use crate::recipients::Recipients;
 use crate::{Gap, Output, Position};
 
-impl Broker {
+impl Streams {
     /// Starts the timeout after which a stream's source counts as given up, unless it is reachable by then.
-    pub(super) fn watch_source(&mut self, origin: Origin) {
-        let is_watched = self.net.interest.uplink.is_none() && origin.0 != self.net.cx.identity.id;
-        let Some(reading) = self.streams.readings.get(&origin).filter(|_| is_watched) else { return };
+    pub(super) fn watch_source(&self, origin: Origin, net: &mut Network) {
+        let is_watched = net.interest.uplink.is_none() && origin.0 != net.cx.identity.id;
+        let Some(reading) = self.readings.get(&origin).filter(|_| is_watched) else { return };
         // Durable events survive maintenance, and leaf brokers are expected to be offline at times.
         let is_volatile = origin.1 == Stream::Reliable && reading.speaker() == Some(origin.0);
-        let timeout = if is_volatile { self.net.cx.config.grace } else { self.net.cx.config.stream_age };
-        self.net.cx.timers.set(Timer::GiveUp(origin), Some(self.net.cx.now + timeout));
+        let timeout = if is_volatile { net.cx.config.grace } else { net.cx.config.stream_age };
+        net.cx.timers.set(Timer::GiveUp(origin), Some(net.cx.now + timeout));
     }
 
     /// Whether some broker can answer for a stream.
-    fn is_source_reachable(&self, origin: Origin) -> bool {
-        let Some(reading) = self.streams.readings.get(&origin) else { return false };
-        let topology = self.net.router.topology();
+    fn is_source_reachable(&self, origin: Origin, net: &Network) -> bool {
+        let Some(reading) = self.readings.get(&origin) else { return false };
+        let topology = net.router.topology();
         match reading.speaker() {
             None => false,
-            Some(speaker) if speaker == self.net.cx.identity.id => self.streams.sources[origin].gone.is_some(),
+            Some(speaker) if speaker == net.cx.identity.id => self.sources[origin].gone.is_some(),
             Some(speaker) if speaker != origin.0 => topology.route(speaker).is_some(),
             // A source that has restarted without its log sends no new invitation.
             Some(source) => {
@@ -36,11 +39,11 @@ impl Broker {
         }
     }
 
-    pub(crate) fn on_give_up_due(&mut self, origin: Origin) {
-        if self.is_source_reachable(origin) {
+    pub(crate) fn on_give_up_due(&mut self, origin: Origin, local: &Recipients, net: &mut Network) {
+        if self.is_source_reachable(origin, net) {
             return;
         }
-        let Some(reading) = self.streams.readings.get_mut(&origin) else { return };
+        let Some(reading) = self.readings.get_mut(&origin) else { return };
         let (invitation, reached) = (reading.invitation(), reading.reached());
         // Without an invitation, only the log knows the source: from before this broker's restart.
         let is_from_log = invitation == Position::default();
@@ -50,26 +53,26 @@ impl Broker {
             return;
         }
         let gap = Gap::unreachable(event_id(origin.0, reached));
-        let clients = if is_from_log { Vec::new() } else { self.clients.subscribed_by(self.net.cx.now) };
+        let clients = if is_from_log { Vec::new() } else { local.clients.subscribed_by(net.cx.now) };
         let mut is_reported = !clients.is_empty();
-        self.net.cx.out.extend(clients.into_iter().map(|client| Output::Gap { client, gap }));
+        net.cx.out.extend(clients.into_iter().map(|client| Output::Gap { client, gap }));
         is_reported |= match origin.1 {
-            Stream::Durable => self.tell_replays_of_unreachable(origin.0, reached),
-            Stream::Reliable => !is_from_log && self.tell_replays_of_reliable_gap(gap, self.net.cx.now),
+            Stream::Durable => self.replays.tell_replays_of_unreachable(origin.0, reached, net),
+            Stream::Reliable => !is_from_log && self.replays.tell_replays_of_reliable_gap(gap, net.cx.now, &mut net.cx),
         };
-        if !(is_from_log && self.log_history().was_unreachable(gap.after)) {
-            is_reported |= self.keep_gap_and_positions(gap);
+        if !(is_from_log && self.storage.log_history().was_unreachable(gap.after)) {
+            is_reported |= self.keep_gap_and_positions(gap, &mut net.cx);
         }
-        self.net.cx.counters.gaps += u64::from(is_reported);
+        net.cx.counters.gaps += u64::from(is_reported);
     }
 
     /// Stores a gap for the durable subscriptions, and the current positions so that a restart does not repeat it.
     /// Returns whether there are any such subscriptions.
-    pub(super) fn keep_gap_and_positions(&mut self, gap: Gap) -> bool {
-        let is_wanted = self.has_durable_subscriptions();
+    pub(super) fn keep_gap_and_positions(&mut self, gap: Gap, cx: &mut Context) -> bool {
+        let is_wanted = self.storage.has_durable_subscriptions();
         if is_wanted {
-            self.keep_gap(gap);
-            self.store_reached();
+            self.storage.keep_gap(gap, cx);
+            self.store_reached(cx);
         }
         is_wanted
     }

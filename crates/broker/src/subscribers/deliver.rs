@@ -33,7 +33,7 @@ impl Reached {
 }
 
 impl Clients {
-    /// As [`Broker::deliver`], but not to subscriptions that are newer than the event, which was published at `latest`. It may be of a
+    /// As [`Streams::deliver`], but not to subscriptions that are newer than the event, which was published at `latest`. It may be of a
     /// stream.
     pub(crate) fn deliver_late(
         &mut self,

@@ -1,10 +1,14 @@
 //! The extension commands: administration of durable subscriptions and producer ids.
 
+use super::Storage;
 use super::Then;
 use super::entry::{Seek, Settings};
 use super::inspect::{Caller, Located};
 use super::subscriptions::check_readable;
-use crate::broker::Broker;
+use crate::context::Context;
+use crate::interest::Network;
+use crate::recipients::Recipients;
+use crate::streams::Streams;
 use crate::{
     Attachment, ClientId, CommandExt, DurableCommand, DurableOptions, FilterChange, Refusal, RejectionKind, Reply,
     ReplyExt, RequestId, StartPosition, guard_dead_letters,
@@ -42,31 +46,47 @@ fn unsupported() -> Refusal {
     RejectionKind::Unsupported.refusal("this broker does not support the command")
 }
 
-impl Broker {
+impl Storage {
+    /// Whether an attachment drops nothing from a subscription but the dead letters that its client may not read. Filters
+    /// that release 0.1.1 stored lack that guard, and their consumers must still be able to resume.
+    fn only_guards_dead_letters(&self, name: &str, attachment: &Attachment, readable: &Filter, cx: &Context) -> bool {
+        let Some((new, old)) = attachment.filter.as_ref().zip(self.ledger.subscriptions.get(name)) else {
+            return false;
+        };
+        let is_plain = attachment.key.is_none() && attachment.change == FilterChange::Safe;
+        let is_idle = self.consumers.get(name).is_none_or(|consumer| !consumer.has_members());
+        let kept = || old.filter.and(&guard_dead_letters(readable), &cx.config.limits);
+        is_plain && is_idle && *new != *old.filter && kept().is_ok_and(|kept| filter_covers(new, &kept))
+    }
+}
+
+impl Streams {
     /// `readable` is the filter of the events that the client may read, or `None` for all.
     pub(crate) fn on_command_ext(
         &mut self,
         (client, request): (ClientId, RequestId),
         command: CommandExt,
         readable: Option<&Filter>,
+        local: &mut Recipients,
+        net: &mut Network,
     ) -> Result<(), Refusal> {
         self.storage.users.entry(client).or_default();
         match command {
             CommandExt::Durable { name, command } => {
-                self.on_durable_command(Caller { client, request, name }, command, readable)?;
+                self.on_durable_command(Caller { client, request, name }, command, readable, local, net)?;
             }
             CommandExt::ListDurable { after } => {
-                self.net.cx.reply_ext(
+                net.cx.reply_ext(
                     client,
                     request,
-                    ReplyExt::DurablePage(self.durable_page(after.as_deref(), readable)),
+                    ReplyExt::DurablePage(self.storage.durable_page(after.as_deref(), readable, &net.cx)),
                 );
             }
-            CommandExt::DescribeProducer { name } => self.describe_producer(client, request, &name)?,
-            CommandExt::DeleteProducer { name } => self.delete_producer(client, request, name)?,
+            CommandExt::DescribeProducer { name } => self.describe_producer(client, request, &name, local, net)?,
+            CommandExt::DeleteProducer { name } => self.storage.delete_producer(client, request, name, &mut net.cx)?,
             CommandExt::AllowSequenceGaps => {
                 self.storage.users.entry(client).or_default().allows_sequence_gaps = true;
-                self.net.cx.reply(client, request, Reply::Stored);
+                net.cx.reply(client, request, Reply::Stored);
             }
             _ => return Err(unsupported()),
         }
@@ -78,6 +98,8 @@ impl Broker {
         caller: Caller,
         command: DurableCommand,
         readable: Option<&Filter>,
+        local: &mut Recipients,
+        net: &mut Network,
     ) -> Result<(), Refusal> {
         let Caller { client, request, name } = caller.clone();
         if let Some(subscription) = self.storage.ledger.subscriptions.get(&name) {
@@ -85,58 +107,52 @@ impl Broker {
         }
         match command {
             DurableCommand::Attach(mut attachment) => {
-                if readable.is_some_and(|readable| self.only_guards_dead_letters(&name, &attachment, readable)) {
+                if readable.is_some_and(|readable| {
+                    self.storage.only_guards_dead_letters(&name, &attachment, readable, &net.cx)
+                }) {
                     attachment.change = FilterChange::Force;
                 }
-                self.attach((client, request), &name, attachment)?;
+                self.attach((client, request), &name, attachment, local, net)?;
             }
             DurableCommand::Create { filter, start, options } => {
-                self.create(caller, Arc::new(filter), start, options)?
+                self.create(caller, Arc::new(filter), start, options, local, net)?
             }
             DurableCommand::Show => {
                 let subscription = self.storage.ledger.subscriptions.get(&name);
-                let info = self.durable_info(&name, subscription.ok_or(Refusal::UnknownName { name: name.clone() })?);
-                self.net.cx.reply_ext(client, request, ReplyExt::Durable(Box::new(info)));
+                let info = self.storage.durable_info(
+                    &name,
+                    subscription.ok_or(Refusal::UnknownName { name: name.clone() })?,
+                    &net.cx,
+                );
+                net.cx.reply_ext(client, request, ReplyExt::Durable(Box::new(info)));
             }
             DurableCommand::Update { filter, options, change } => {
-                let subscription = self.check_durable(&name)?;
+                let subscription = self.storage.check_durable(&name)?;
                 let filter = filter.map_or_else(|| subscription.filter.clone(), Arc::new);
                 let settings = with_options(&subscription.details.settings, options)?;
-                self.check_change(client, &name, &filter, &settings, change)?;
-                self.check_room_for(&name)?;
-                self.define(&name, &filter, settings, None);
-                self.when_counted(&name, Then::Force(client, request, filter));
+                self.storage.check_change(client, &name, &filter, &settings, change)?;
+                self.storage.check_room_for(&name, &net.cx)?;
+                self.define(&name, &filter, settings, None, local, net);
+                self.when_counted(&name, Then::Force(client, request, filter), local, net);
             }
             DurableCommand::Seek { to, force } => {
-                self.check_durable(&name)?;
-                self.locate(caller, to, Located::Seek { force })?;
+                self.storage.check_durable(&name)?;
+                self.locate(caller, to, Located::Seek { force }, local, net)?;
             }
-            DurableCommand::Peek { limit } => self.peek(caller, limit)?,
+            DurableCommand::Peek { limit } => self.peek(caller, limit, local, net)?,
             DurableCommand::Purge => {
-                let subscription = self.check_durable(&name)?;
+                let subscription = self.storage.check_durable(&name)?;
                 let (filter, settings) = (subscription.filter.clone(), subscription.details.settings.clone());
                 let waiting = subscription.waiting;
-                self.net.cx.counters_ext.discarded += waiting;
-                self.define(&name, &filter, settings, Some(Seek::End));
-                self.when_stored(Then::ReplyExt(client, request, ReplyExt::Count(waiting)));
+                net.cx.counters_ext.discarded += waiting;
+                self.define(&name, &filter, settings, Some(Seek::End), local, net);
+                self.when_stored(Then::ReplyExt(client, request, ReplyExt::Count(waiting)), local, net);
             }
-            DurableCommand::Delete => self.on_forget(client, request, &name),
-            DurableCommand::RedeliverDeadLetters => self.redeliver_dead_letters(caller)?,
+            DurableCommand::Delete => self.on_forget(client, request, &name, local, net),
+            DurableCommand::RedeliverDeadLetters => self.redeliver_dead_letters(caller, local, net)?,
             _ => return Err(unsupported()),
         }
         Ok(())
-    }
-
-    /// Whether an attachment drops nothing from a subscription but the dead letters that its client may not read. Filters
-    /// that release 0.1.1 stored lack that guard, and their consumers must still be able to resume.
-    fn only_guards_dead_letters(&self, name: &str, attachment: &Attachment, readable: &Filter) -> bool {
-        let Some((new, old)) = attachment.filter.as_ref().zip(self.storage.ledger.subscriptions.get(name)) else {
-            return false;
-        };
-        let is_plain = attachment.key.is_none() && attachment.change == FilterChange::Safe;
-        let is_idle = self.storage.consumers.get(name).is_none_or(|consumer| !consumer.has_members());
-        let kept = || old.filter.and(&guard_dead_letters(readable), &self.net.cx.config.limits);
-        is_plain && is_idle && *new != *old.filter && kept().is_ok_and(|kept| filter_covers(new, &kept))
     }
 
     fn create(
@@ -145,11 +161,13 @@ impl Broker {
         filter: Arc<Filter>,
         start: StartPosition,
         options: DurableOptions,
+        local: &mut Recipients,
+        net: &mut Network,
     ) -> Result<(), Refusal> {
-        self.check_room_for(&caller.name)?;
+        self.storage.check_room_for(&caller.name, &net.cx)?;
         let settings = with_options(&Settings::default(), options)?;
         let Some(existing) = self.storage.ledger.subscriptions.get(&caller.name) else {
-            return self.locate(caller, start, Located::Create(filter, settings));
+            return self.locate(caller, start, Located::Create(filter, settings), local, net);
         };
         let difference = if existing.filter != filter {
             format!("with the filter {:.200}; update it instead", existing.filter)
@@ -158,7 +176,7 @@ impl Broker {
         } else if start != StartPosition::End {
             "and has a position; seek to move it".to_owned()
         } else {
-            self.when_stored(Then::Force(caller.client, caller.request, filter));
+            self.when_stored(Then::Force(caller.client, caller.request, filter), local, net);
             return Ok(());
         };
         let message = format!("the durable subscription '{}' already exists {difference}", caller.name);

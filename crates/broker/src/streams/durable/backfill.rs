@@ -7,10 +7,12 @@
 //! An unreachable source is reported as a gap. If its stream has passed events that the subscription left to the replay,
 //! nothing else can bring them, so the backfill stays open until that source returns, and then catches up again.
 
+use super::Storage;
 use super::{Then, What};
-use crate::broker::Broker;
 use crate::envelope::reserved::LAST_BACKFILL_CLIENT;
 use crate::envelope::{Origin, Stream};
+use crate::interest::Network;
+use crate::streams::Streams;
 use crate::{BrokerId, ClientId, EventId, Output, Position, RequestId, Time};
 use enroute_filter::{Event, Filter};
 use std::collections::{BTreeMap, BTreeSet};
@@ -55,37 +57,43 @@ fn client_of(output: &Output) -> Option<ClientId> {
     }
 }
 
-impl Broker {
+impl Storage {
     #[inline]
     pub(crate) fn has_backfills(&self) -> bool {
-        !self.storage.backfills.running.is_empty()
+        !self.backfills.running.is_empty()
     }
 
     pub(crate) fn is_backfill(&self, client: ClientId) -> bool {
-        LAST_BACKFILL_CLIENT - client.0 < self.storage.backfills.started
+        LAST_BACKFILL_CLIENT - client.0 < self.backfills.started
     }
 
+    /// Whether a backfill has all that is available, and only waits for an unreachable source.
+    pub(super) fn is_backfill_waiting(&self, name: &str) -> bool {
+        self.backfills.running.values().any(|backfill| *backfill.name == *name && backfill.is_caught_up)
+    }
+}
+
+impl Streams {
     /// Starts the replay that a subscription's ledger asks for, if it asks for one and none runs. With
     /// `is_harmless`, it replaces no unacknowledged events, so those that a source has deleted already are no loss.
-    pub(super) fn resume_backfill(&mut self, name: &Arc<str>, is_harmless: bool) {
+    pub(super) fn resume_backfill(&mut self, name: &Arc<str>, is_harmless: bool, net: &mut Network) {
         let sources = self.reached().filter(|((_, stream), _)| is_harmless && *stream == Stream::Durable);
         let requested_at = sources.map(|((source, _), at)| (source, at)).collect();
-        self.start_backfill(name, requested_at);
+        self.start_backfill(name, requested_at, net);
     }
 
-    fn start_backfill(&mut self, name: &Arc<str>, requested_at: BTreeMap<BrokerId, Position>) {
+    fn start_backfill(&mut self, name: &Arc<str>, requested_at: BTreeMap<BrokerId, Position>, net: &mut Network) {
         let Some(subscription) = self.storage.ledger.subscriptions.get(name) else { return };
         let Some(reach) = &subscription.details.backfill else { return };
         if self.storage.backfills.running.values().any(|backfill| backfill.name == *name) {
             return;
         }
-        let passed =
-            (self.net.cx.running().since(Time(0)) + self.storage.ledger.away).saturating_sub(reach.measured_at);
+        let passed = (net.cx.running().since(Time(0)) + self.storage.ledger.away).saturating_sub(reach.measured_at);
         let since = reach.since.map_or(FOREVER, |since| since.min(FOREVER) + passed);
         let id = |(&origin, at): (_, &Position)| EventId { origin, incarnation: at.incarnation, sequence: at.number };
         let mut after: Vec<EventId> = subscription.details.backfilled.iter().map(id).collect();
         // The subscription reads this broker's own events straight from the log.
-        after.extend(self.storage.ledger.publishes.then(|| self.net.cx.own_id(self.storage.stored)));
+        after.extend(self.storage.ledger.publishes.then(|| net.cx.own_id(self.storage.stored)));
         let filter = Filter::clone(&subscription.filter);
         let client = ClientId(LAST_BACKFILL_CLIENT - self.storage.backfills.started);
         self.storage.backfills.started += 1;
@@ -98,31 +106,26 @@ impl Broker {
             is_caught_up: false,
         };
         self.storage.backfills.running.insert(client, backfill);
-        self.on_replay((client, name.clone()), RequestId(0), filter, (since, after));
+        self.on_replay((client, name.clone()), RequestId(0), filter, (since, after), net);
     }
 
-    /// Whether a backfill has all that is available, and only waits for an unreachable source.
-    pub(super) fn is_backfill_waiting(&self, name: &str) -> bool {
-        self.storage.backfills.running.values().any(|backfill| *backfill.name == *name && backfill.is_caught_up)
-    }
-
-    pub(super) fn stop_backfill(&mut self, name: &Arc<str>) {
+    pub(super) fn stop_backfill(&mut self, name: &Arc<str>, net: &mut Network) {
         let stopped = self.storage.backfills.running.extract_if(.., |_, backfill| backfill.name == *name).next();
         if let Some((client, _)) = stopped {
-            self.net.interest.drop_waits_of_client(client, &mut self.net.cx);
-            self.end_replay(&(client, name.clone()));
-            self.net.cx.out.retain(|output| client_of(output) != Some(client));
+            net.interest.drop_waits_of_client(client, &mut net.cx);
+            self.end_replay(&(client, name.clone()), net);
+            net.cx.out.retain(|output| client_of(output) != Some(client));
         }
     }
 
     /// Takes the outputs of the backfills' replays. Returns whether there were any, or a backfill has ended or restarted.
-    pub(crate) fn take_backfill_outputs(&mut self) -> bool {
+    pub(crate) fn take_backfill_outputs(&mut self, net: &mut Network) -> bool {
         let running = &self.storage.backfills.running;
         if running.is_empty() {
             return false;
         }
         let is_ours = |output: &mut Output| client_of(output).is_some_and(|client| running.contains_key(&client));
-        let outputs: Vec<Output> = self.net.cx.out.extract_if(.., is_ours).collect();
+        let outputs: Vec<Output> = net.cx.out.extract_if(.., is_ours).collect();
         let has_outputs = !outputs.is_empty();
         for output in outputs {
             let backfill = client_of(&output).and_then(|client| self.storage.backfills.running.get_mut(&client));
@@ -132,10 +135,10 @@ impl Broker {
                 Output::DeliverDurably { at, delivery, durable, age, .. } => {
                     backfill.unacknowledged = Some(at);
                     backfill.has_source_returned |= durable && backfill.unreachable.contains(&delivery.id.origin);
-                    let is_remote = durable && delivery.id.origin != self.net.cx.identity.id;
-                    if is_remote && let Ok(event) = Event::from_bytes(delivery.event, &self.net.cx.config.limits) {
+                    let is_remote = durable && delivery.id.origin != net.cx.identity.id;
+                    if is_remote && let Ok(event) = Event::from_bytes(delivery.event, &net.cx.config.limits) {
                         let what = What::Backfilled { name: name.clone(), id: delivery.id, age };
-                        self.append_for(vec![name], &what, (delivery.id, age), &event);
+                        self.storage.append_for(vec![name], &what, (delivery.id, age), &event, &mut net.cx);
                     }
                 }
                 Output::Gap { gap, .. } => {
@@ -151,28 +154,28 @@ impl Broker {
                         details.and_then(|it| it.backfill.as_ref()).is_some_and(|it| it.since.is_none());
                     // "The start" is the oldest event that was retained at the request. Nothing before it is missing.
                     let is_before_start = is_from_start && gap.after.incarnation == 0 && is_old;
-                    if gap.until.origin != self.net.cx.identity.id && !is_before_start {
-                        self.record_gap(&name, gap);
+                    if gap.until.origin != net.cx.identity.id && !is_before_start {
+                        self.storage.record_gap(&name, gap, &mut net.cx);
                     }
                 }
                 Output::CaughtUp { .. } => backfill.is_caught_up = true,
                 _ => {}
             }
         }
-        let has_changes = self.conclude_backfills();
+        let has_changes = self.conclude_backfills(net);
         if has_outputs {
-            self.acknowledge_backfills();
+            self.acknowledge_backfills(net);
         }
         has_outputs || has_changes
     }
 
     /// Ends the backfills that are complete, and restarts those whose missing source has returned. Returns whether there
     /// were any.
-    fn conclude_backfills(&mut self) -> bool {
+    fn conclude_backfills(&mut self, net: &mut Network) -> bool {
         let mut concluded = Vec::new();
         for backfill in self.storage.backfills.running.values().filter(|it| it.is_caught_up) {
             let awaited = self.awaited_sources(backfill);
-            if backfill.has_source_returned || awaited.iter().any(|source| self.has_speaker_in_reach(*source)) {
+            if backfill.has_source_returned || awaited.iter().any(|source| self.has_speaker_in_reach(*source, net)) {
                 concluded.push((backfill.name.clone(), Some(backfill.requested_at.clone())));
             } else if awaited.is_empty() {
                 concluded.push((backfill.name.clone(), None));
@@ -180,11 +183,11 @@ impl Broker {
         }
         let has_changes = !concluded.is_empty();
         for (name, restart) in concluded {
-            self.stop_backfill(&name);
+            self.stop_backfill(&name, net);
             match restart {
                 // A replay announces only once that it has caught up.
-                Some(requested_at) => self.start_backfill(&name, requested_at),
-                None => self.append(&What::BackfillEnded { name }, None, Then::Nothing),
+                Some(requested_at) => self.start_backfill(&name, requested_at, net),
+                None => self.storage.append(&What::BackfillEnded { name }, None, Then::Nothing, &mut net.cx),
             }
         }
         has_changes
@@ -203,14 +206,14 @@ impl Broker {
     }
 
     /// Lets the replays continue, if the disk keeps up.
-    pub(super) fn acknowledge_backfills(&mut self) {
-        if !self.has_backfills() || self.is_storing_much() {
+    pub(super) fn acknowledge_backfills(&mut self, net: &mut Network) {
+        if !self.storage.has_backfills() || self.storage.is_storing_much(&net.cx) {
             return;
         }
         let due =
             |(client, it): (&ClientId, &mut Backfill)| Some(((*client, it.name.clone()), it.unacknowledged.take()?));
         for (key, upto) in self.storage.backfills.running.iter_mut().filter_map(due).collect::<Vec<_>>() {
-            self.acknowledge_replay(&key, upto);
+            self.acknowledge_replay(&key, upto, net);
         }
     }
 }

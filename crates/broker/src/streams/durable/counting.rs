@@ -3,10 +3,14 @@
 //! One scan serves all subscriptions that need it. They open no events meanwhile, so the result is exact: the events that
 //! the scan finds, those that were open at its start and still are unacknowledged, and those appended since.
 
+use super::Storage;
 use super::redelivery::{DISK_RETRY_DELAY, Due};
 use super::scan::{Outcome, Scan, Task};
 use super::{Entry, Then, What};
-use crate::broker::Broker;
+use crate::context::Context;
+use crate::interest::Network;
+use crate::recipients::Recipients;
+use crate::streams::Streams;
 use crate::{After, Gap, Position, Time};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -47,49 +51,60 @@ impl Counting {
     }
 }
 
-impl Broker {
+impl Storage {
+    fn needs_count(&self, name: &str) -> bool {
+        self.ledger.subscriptions.get(name).is_some_and(|it| it.details.needs_count)
+    }
+
+    pub(super) fn visit_for_count(&mut self, count: &mut Count, entry: &Entry, cx: &Context) {
+        for (name, _) in self.backlogs_with(entry, cx) {
+            if let Some(tally) = count.tallies.get_mut(&name).filter(|tally| !tally.open.contains(&entry.at)) {
+                tally.found += 1;
+                tally.oldest.get_or_insert(entry.stored);
+            }
+        }
+    }
+}
+
+impl Streams {
     /// Counts a subscription's backlog if it needs that, and invalidates a count of it that is under way.
-    pub(super) fn recount(&mut self, name: &Arc<str>, is_moved: bool) {
-        if self.needs_count(name) || self.storage.counting.is_running {
+    pub(super) fn recount(&mut self, name: &Arc<str>, is_moved: bool, local: &mut Recipients, net: &mut Network) {
+        if self.storage.needs_count(name) || self.storage.counting.is_running {
             *self.storage.counting.queued.entry(name.clone()).or_default() |= is_moved;
         }
-        if !self.needs_count(name) {
-            self.send_counted_replies(name);
+        if !self.storage.needs_count(name) {
+            self.send_counted_replies(name, local, net);
         }
-        self.count_backlogs();
+        self.count_backlogs(local, net);
     }
 
     /// Counts all backlogs that need it, after a restart or a loss.
-    pub(super) fn recount_all(&mut self) {
+    pub(super) fn recount_all(&mut self, local: &mut Recipients, net: &mut Network) {
         for (name, _) in self.storage.ledger.subscriptions.iter().filter(|(_, it)| it.details.needs_count) {
             self.storage.counting.queued.insert(name.clone(), true);
             if let Some(consumer) = self.storage.consumers.get_mut(name) {
                 consumer.is_live = false;
             }
         }
-        self.count_backlogs();
-    }
-
-    fn needs_count(&self, name: &str) -> bool {
-        self.storage.ledger.subscriptions.get(name).is_some_and(|it| it.details.needs_count)
+        self.count_backlogs(local, net);
     }
 
     /// Does something when a subscription's definition and the size of its backlog are stored.
-    pub(super) fn when_counted(&mut self, name: &Arc<str>, then: Then) {
-        match self.needs_count(name) {
+    pub(super) fn when_counted(&mut self, name: &Arc<str>, then: Then, local: &mut Recipients, net: &mut Network) {
+        match self.storage.needs_count(name) {
             true => self.storage.counting.replies.entry(name.clone()).or_default().push(then),
-            false => self.when_stored(then),
+            false => self.when_stored(then, local, net),
         }
     }
 
-    fn send_counted_replies(&mut self, name: &str) {
+    fn send_counted_replies(&mut self, name: &str, local: &mut Recipients, net: &mut Network) {
         for then in self.storage.counting.replies.remove(name).unwrap_or_default() {
-            self.when_stored(then);
+            self.when_stored(then, local, net);
         }
     }
 
     /// Starts a scan for the queued subscriptions, unless one is running.
-    pub(super) fn count_backlogs(&mut self) {
+    pub(super) fn count_backlogs(&mut self, local: &mut Recipients, net: &mut Network) {
         if self.storage.counting.is_running || self.storage.counting.queued.is_empty() {
             return;
         }
@@ -108,26 +123,17 @@ impl Broker {
         if !tallies.is_empty() {
             self.storage.counting.is_running = true;
             let task = Task::Count(Count { tallies, lost: None });
-            self.when_stored(Then::Scan(Box::new(Scan { after: After::Position(after), end, task })));
+            self.when_stored(Then::Scan(Box::new(Scan { after: After::Position(after), end, task })), local, net);
         }
     }
 
-    pub(super) fn visit_for_count(&mut self, count: &mut Count, entry: &Entry) {
-        for (name, _) in self.backlogs_with(entry) {
-            if let Some(tally) = count.tallies.get_mut(&name).filter(|tally| !tally.open.contains(&entry.at)) {
-                tally.found += 1;
-                tally.oldest.get_or_insert(entry.stored);
-            }
-        }
-    }
-
-    pub(super) fn finish_count(&mut self, count: Count, outcome: Outcome) {
+    pub(super) fn finish_count(&mut self, count: Count, outcome: Outcome, local: &mut Recipients, net: &mut Network) {
         if outcome == Outcome::Unreadable {
             self.storage.counting.is_running = false;
             for (name, tally) in count.tallies {
                 *self.storage.counting.queued.entry(name).or_default() |= tally.is_moved;
             }
-            return self.do_later(self.net.cx.now + DISK_RETRY_DELAY, &"".into(), Due::Count);
+            return self.storage.do_later(net.cx.now + DISK_RETRY_DELAY, &"".into(), Due::Count, &mut net.cx);
         }
         for (name, tally) in count.tallies {
             // A subscription that has changed again is counted by the next scan.
@@ -137,20 +143,27 @@ impl Broker {
             };
             let open = tally.open.iter().filter(|at| !subscription.done.has(**at)).count() as u64;
             let waiting = tally.found + open + (subscription.added - tally.added);
-            let oldest = tally.oldest.or(Some(self.net.cx.running())).filter(|_| waiting > 0);
+            let oldest = tally.oldest.or(Some(net.cx.running())).filter(|_| waiting > 0);
             let (cursor, shrinkage) = (subscription.cursor(), subscription.waiting.saturating_sub(waiting));
             match count.lost.filter(|lost| *lost > cursor && shrinkage > 0) {
-                Some(lost) => {
-                    self.record_gap(&name, Gap { after: self.net.cx.own_id(cursor), until: self.net.cx.own_id(lost) })
-                }
+                Some(lost) => self.storage.record_gap(
+                    &name,
+                    Gap { after: net.cx.own_id(cursor), until: net.cx.own_id(lost) },
+                    &mut net.cx,
+                ),
                 None if tally.is_moved => {}
-                None => self.net.cx.counters_ext.discarded += shrinkage,
+                None => net.cx.counters_ext.discarded += shrinkage,
             }
-            self.append(&What::Counted { name: name.clone(), waiting, oldest }, None, Then::Nothing);
-            self.send_counted_replies(&name);
-            self.read_on(&name);
+            self.storage.append(
+                &What::Counted { name: name.clone(), waiting, oldest },
+                None,
+                Then::Nothing,
+                &mut net.cx,
+            );
+            self.send_counted_replies(&name, local, net);
+            self.storage.read_on(&name, net);
         }
         self.storage.counting.is_running = false;
-        self.count_backlogs();
+        self.count_backlogs(local, net);
     }
 }

@@ -3,12 +3,16 @@
 //! A consumer that has caught up gets new events as soon as they are stored. One without room falls back to reading the
 //! log. Entries that were read and not needed yet are kept, so the cost of an event does not depend on the backlog.
 
+use super::Storage;
 use super::acked::before;
 use super::consumer::{KEY_HANDOVER_DELAY, Open};
 use super::redelivery::Due;
 use super::{Found, READ_BYTES, Read, Then, What};
-use crate::broker::Broker;
 use crate::common::is_over;
+use crate::context::Context;
+use crate::interest::Network;
+use crate::recipients::Recipients;
+use crate::streams::Streams;
 use crate::{After, ClientId, Delivery, EventId, Gap, Output, Position, Refusal, Reply, RequestId};
 use enroute_filter::{Event, ValueRef};
 use std::sync::Arc;
@@ -30,57 +34,57 @@ fn hash_key(event: &Event, key: &str) -> Option<u64> {
     })
 }
 
-impl Broker {
+impl Storage {
     /// Delivers as much as the consumers have room for, and reads the log if they need more.
-    pub(super) fn read_on(&mut self, name: &Arc<str>) {
+    pub(super) fn read_on(&mut self, name: &Arc<str>, net: &mut Network) {
         let mut expired = Vec::new();
-        while self.deliver_next(name) || self.open_next(name, &mut expired) {}
-        self.correct_backlog(name, &expired);
-        if let Some(consumer) = self.storage.consumers.get_mut(name)
+        while self.deliver_next(name, net) || self.open_next(name, &mut expired, &mut net.cx) {}
+        self.correct_backlog(name, &expired, &mut net.cx);
+        if let Some(consumer) = self.consumers.get_mut(name)
             && !consumer.is_handover_due
             && consumer.has_blocked_keys()
         {
             consumer.is_handover_due = true;
-            self.do_later(self.net.cx.now + KEY_HANDOVER_DELAY, name, Due::Handover);
+            self.do_later(net.cx.now + KEY_HANDOVER_DELAY, name, Due::Handover, &mut net.cx);
         }
     }
 
     /// Delivers, drops or dead-letters one ready event. Returns false if none can be handled now.
-    fn deliver_next(&mut self, name: &Arc<str>) -> bool {
-        let Some(subscription) = self.storage.ledger.subscriptions.get(name) else { return false };
-        let Some(consumer) = self.storage.consumers.get(name) else { return false };
+    fn deliver_next(&mut self, name: &Arc<str>, net: &mut Network) -> bool {
+        let Some(subscription) = self.ledger.subscriptions.get(name) else { return false };
+        let Some(consumer) = self.consumers.get(name) else { return false };
         let Some((at, client)) = consumer.next_delivery() else { return false };
         let Some(open) = consumer.get(at) else { return false };
         let Some(event) = open.event.clone() else {
-            self.read_for(name, Some(at));
+            self.read_for(name, Some(at), &mut net.cx);
             return false;
         };
-        let (id, tries, age) = (open.id, open.tries, open.age + self.age_with_downtime(at, open.stored));
+        let (id, tries, age) = (open.id, open.tries, open.age + self.age_with_downtime(at, open.stored, &net.cx));
         if is_over(&event, age) {
-            self.net.cx.counters_ext.expired += 1;
-            self.end_event(name, at);
+            net.cx.counters_ext.expired += 1;
+            self.end_event(name, at, &mut net.cx);
         } else if subscription.defined_at > at && !subscription.filter.matches(&event) {
-            self.net.cx.counters_ext.discarded += 1;
-            self.end_event(name, at);
+            net.cx.counters_ext.discarded += 1;
+            self.end_event(name, at, &mut net.cx);
         } else if open.failures >= subscription.details.settings.max_attempts {
             let reason = open.reason.clone().unwrap_or_default();
-            self.dead_letter(name, at, (id, &event, age), &reason);
+            self.dead_letter(name, at, (id, &event, age), &reason, net);
         } else {
-            if let Some(consumer) = self.storage.consumers.get_mut(name) {
-                consumer.give(at, client, self.net.cx.now);
+            if let Some(consumer) = self.consumers.get_mut(name) {
+                consumer.give(at, client, net.cx.now);
             }
-            self.net.cx.counters.delivered += 1;
+            net.cx.counters.delivered += 1;
             let delivery = Delivery { id, event: event.as_bytes().clone(), subscriptions: [name.clone()].into() };
-            self.net.cx.out.push(Output::DeliverDurably { client, at, delivery, durable: true, age, tries });
+            net.cx.out.push(Output::DeliverDurably { client, at, delivery, durable: true, age, tries });
         }
         true
     }
 
     /// Processes one entry that has been read, or asks for more. Returns false if there is nothing to do now.
-    fn open_next(&mut self, name: &Arc<str>, expired: &mut Vec<Position>) -> bool {
-        let (stored, evicting) = (self.storage.stored, self.storage.retention.counting_upto());
-        let Some(subscription) = self.storage.ledger.subscriptions.get(name) else { return false };
-        let Some(consumer) = self.storage.consumers.get_mut(name) else { return false };
+    fn open_next(&mut self, name: &Arc<str>, expired: &mut Vec<Position>, cx: &mut Context) -> bool {
+        let (stored, evicting) = (self.stored, self.retention.counting_upto());
+        let Some(subscription) = self.ledger.subscriptions.get(name) else { return false };
+        let Some(consumer) = self.consumers.get_mut(name) else { return false };
         consumer.reached = subscription.done.behind(consumer.reached);
         // A count of the backlog is exact only if no event is opened while it runs.
         if consumer.is_live || subscription.details.needs_count || consumer.reached < evicting {
@@ -95,7 +99,7 @@ impl Broker {
             return false;
         }
         let Some(entry) = consumer.read_ahead.pop_front() else {
-            self.read_for(name, None);
+            self.read_for(name, None, cx);
             return false;
         };
         if entry.at <= consumer.reached {
@@ -107,11 +111,11 @@ impl Broker {
         }
         if let What::Missing(gap) = entry.what {
             consumer.note_gap(entry.at, gap);
-            self.tell_consumers(name, gap);
-        } else if let Some((id, age)) = subscription.offer(name, self.net.cx.identity.id, &entry)
+            self.tell_consumers(name, gap, cx);
+        } else if let Some((id, age)) = subscription.offer(name, cx.identity.id, &entry)
             && let Some(event) = entry.event.filter(|event| subscription.filter.matches(event))
         {
-            match is_over(&event, age + self.age_with_downtime(entry.at, entry.stored)) {
+            match is_over(&event, age + self.age_with_downtime(entry.at, entry.stored, cx)) {
                 true => expired.push(entry.at),
                 false => self.open_event(name, entry.at, Open::new(id, entry.stored, age, event)),
             }
@@ -120,52 +124,58 @@ impl Broker {
     }
 
     fn open_event(&mut self, name: &Arc<str>, at: Position, mut open: Open) {
-        let Some(subscription) = self.storage.ledger.subscriptions.get(name) else { return };
-        let Some(consumer) = self.storage.consumers.get_mut(name) else { return };
+        let Some(subscription) = self.ledger.subscriptions.get(name) else { return };
+        let Some(consumer) = self.consumers.get_mut(name) else { return };
         let key = subscription.details.settings.key.as_deref().filter(|_| consumer.is_shared);
         let key = key.zip(open.event.as_ref()).and_then(|(key, event)| hash_key(event, key));
         // An earlier incarnation may have delivered it.
-        open.tries = u8::from(consumer.is_shared && at <= self.storage.recovered);
+        open.tries = u8::from(consumer.is_shared && at <= self.recovered);
         consumer.open(at, open, key);
     }
 
     /// Removes the events from the backlog that were found to be expired. The backlog of a consumer that has finished
     /// everything is known exactly, and is corrected too.
-    fn correct_backlog(&mut self, name: &Arc<str>, expired: &[Position]) {
-        let Some(consumer) = self.storage.consumers.get(name) else { return };
+    fn correct_backlog(&mut self, name: &Arc<str>, expired: &[Position], cx: &mut Context) {
+        let Some(consumer) = self.consumers.get(name) else { return };
         let (next, is_live) = (consumer.oldest(), consumer.is_live);
-        self.net.cx.counters_ext.expired += expired.len() as u64;
+        cx.counters_ext.expired += expired.len() as u64;
         let ranges: Vec<_> = expired.iter().map(|at| consumer.done_around(*at)).collect();
         for same in ranges.chunk_by(PartialEq::eq) {
             let what = What::Done { name: name.clone(), piece: same[0], events: same.len() as u64, next };
-            self.append(&what, None, Then::Nothing);
+            self.append(&what, None, Then::Nothing, cx);
         }
-        let surplus =
-            self.storage.ledger.subscriptions.get(name).map_or(0, |it| it.waiting.saturating_sub(it.unstored));
+        let surplus = self.ledger.subscriptions.get(name).map_or(0, |it| it.waiting.saturating_sub(it.unstored));
         if is_live && next.is_none() && surplus > 0 {
             let what = What::Done { name: name.clone(), piece: Default::default(), events: surplus, next };
-            self.append(&what, None, Then::Nothing);
+            self.append(&what, None, Then::Nothing, cx);
         }
     }
 
     /// Reads the next entries, or the open event at `needed`, unless a read is under way.
-    fn read_for(&mut self, name: &Arc<str>, needed: Option<Position>) {
-        let Some(consumer) = self.storage.consumers.get(name).filter(|it| it.reading.is_none()) else { return };
+    fn read_for(&mut self, name: &Arc<str>, needed: Option<Position>, cx: &mut Context) {
+        let Some(consumer) = self.consumers.get(name).filter(|it| it.reading.is_none()) else { return };
         let (after, bytes) = needed.map_or((consumer.reached, READ_BYTES), |at| (before(at), REREAD_BYTES));
-        let read = self.fetch_bytes(Read::Subscription(name.clone(), needed), After::Position(after), bytes);
-        if let Some(consumer) = self.storage.consumers.get_mut(name) {
+        let read = self.fetch_bytes(Read::Subscription(name.clone(), needed), After::Position(after), bytes, cx);
+        if let Some(consumer) = self.consumers.get_mut(name) {
             consumer.reading = Some(read);
         }
     }
 
-    /// Takes the result of [`Broker::read_for`]. It is stale if the consumer has been replaced since.
-    pub(super) fn on_found_for_durable(&mut self, name: &Arc<str>, read: u64, needed: Option<Position>, found: Found) {
-        let Some(consumer) = self.storage.consumers.get_mut(name).filter(|it| it.reading == Some(read)) else { return };
+    /// Takes the result of [`Storage::read_for`]. It is stale if the consumer has been replaced since.
+    pub(super) fn on_found_for_durable(
+        &mut self,
+        name: &Arc<str>,
+        read: u64,
+        needed: Option<Position>,
+        found: Found,
+        net: &mut Network,
+    ) {
+        let Some(consumer) = self.consumers.get_mut(name).filter(|it| it.reading == Some(read)) else { return };
         consumer.reading = None;
         let lost = found.lost.map(|(lost, _)| lost);
         if found.entries.is_empty() && lost.is_none() {
             // The disk does not return the entries at the moment.
-            return self.read_later(name);
+            return self.read_later(name, &mut net.cx);
         }
         match needed {
             Some(needed) => {
@@ -173,8 +183,8 @@ impl Broker {
                     consumer.cache(entry, needed);
                 }
                 if consumer.get(needed).is_some_and(|open| open.event.is_none()) {
-                    self.report_unreadable(name, before(needed), needed);
-                    self.end_event(name, needed);
+                    self.report_unreadable(name, before(needed), needed, &mut net.cx);
+                    self.end_event(name, needed, &mut net.cx);
                 }
             }
             None => {
@@ -182,31 +192,31 @@ impl Broker {
                 consumer.read_ahead = found.entries.into();
                 if let Some(lost) = lost.filter(|lost| *lost > reached) {
                     consumer.reached = lost;
-                    self.report_unreadable(name, reached, lost);
+                    self.report_unreadable(name, reached, lost, &mut net.cx);
                 }
             }
         }
-        self.read_on(name);
+        self.read_on(name, net);
     }
 
     /// Reports a range that the log does not have, unless the subscription is known to have had nothing in it.
-    fn report_unreadable(&mut self, name: &Arc<str>, after: Position, until: Position) {
-        let ledger = &self.storage.ledger;
+    fn report_unreadable(&mut self, name: &Arc<str>, after: Position, until: Position, cx: &mut Context) {
+        let ledger = &self.ledger;
         if ledger.last_missing > after || ledger.subscriptions.get(name).is_some_and(|it| it.waiting > 0) {
-            self.record_gap(name, Gap { after: self.net.cx.own_id(after), until: self.net.cx.own_id(until) });
+            self.record_gap(name, Gap { after: cx.own_id(after), until: cx.own_id(until) }, cx);
         }
     }
 
     /// Counts a gap of one subscription, and reports it to the current consumers and to the next ones.
-    pub(super) fn record_gap(&mut self, name: &Arc<str>, gap: Gap) {
-        self.net.cx.counters.gaps += 1;
-        self.append(&What::Missed { name: name.clone(), gap }, None, Then::Nothing);
-        self.tell_consumers(name, gap);
+    pub(super) fn record_gap(&mut self, name: &Arc<str>, gap: Gap, cx: &mut Context) {
+        cx.counters.gaps += 1;
+        self.append(&What::Missed { name: name.clone(), gap }, None, Then::Nothing, cx);
+        self.tell_consumers(name, gap, cx);
     }
 
-    pub(super) fn tell_consumers(&mut self, name: &Arc<str>, gap: Gap) {
-        let clients = self.storage.consumers.get(name).into_iter().flat_map(|consumer| consumer.clients());
-        self.net.cx.out.extend(clients.map(|client| Output::Gap { client, gap }));
+    pub(super) fn tell_consumers(&self, name: &Arc<str>, gap: Gap, cx: &mut Context) {
+        let clients = self.consumers.get(name).into_iter().flat_map(|consumer| consumer.clients());
+        cx.out.extend(clients.map(|client| Output::Gap { client, gap }));
     }
 
     /// Delivers an event that has just been stored to those of these subscriptions that have caught up.
@@ -216,58 +226,43 @@ impl Broker {
         (id, age): (EventId, Duration),
         event: &Event,
         names: &[Arc<str>],
+        net: &mut Network,
     ) {
-        let now = self.net.cx.running();
+        let now = net.cx.running();
         for name in names {
-            let Some(subscription) = self.storage.ledger.subscriptions.get_mut(name) else { continue };
+            let Some(subscription) = self.ledger.subscriptions.get_mut(name) else { continue };
             subscription.unstored = subscription.unstored.saturating_sub(1);
             let is_wanted = !subscription.done.has(at);
-            let Some(consumer) = self.storage.consumers.get_mut(name).filter(|it| it.is_live && is_wanted) else {
+            let Some(consumer) = self.consumers.get_mut(name).filter(|it| it.is_live && is_wanted) else {
                 continue;
             };
             if consumer.wants_more() {
                 self.open_event(name, at, Open::new(id, now, age, event.clone()));
-                self.read_on(name);
+                self.read_on(name, net);
             } else {
                 (consumer.is_live, consumer.reached) = (false, consumer.reached.max(before(at)));
             }
         }
     }
 
-    pub(crate) fn on_acknowledge(&mut self, client: ClientId, request: RequestId, name: &Arc<str>, upto: Position) {
-        let is_here = self.acknowledge_replay(&(client, name.clone()), upto)
-            || self.groups.acknowledge_share(client, name, upto, &mut self.requests, &mut self.net);
-        if is_here {
-            return self.net.cx.reply(client, request, Reply::Stored);
-        }
-        if let Err(refusal) = self.check_durable(name) {
-            return self.net.cx.refuse(client, request, refusal);
-        }
-        let Some(what) = self.acknowledge_durable(client, name, upto) else {
-            return self.net.cx.refuse(client, request, Refusal::TakenOver { name: name.clone() });
-        };
-        self.append(&what, None, Then::Reply(client, request, Reply::Stored));
-        self.read_on(name);
-    }
-
     /// The entry for an acknowledgement, or `None` if the client is not attached.
-    fn acknowledge_durable(&mut self, client: ClientId, name: &Arc<str>, at: Position) -> Option<What> {
-        let consumer = self.storage.consumers.get_mut(name).filter(|it| it.has(client))?;
+    fn acknowledge_durable(&mut self, client: ClientId, name: &Arc<str>, at: Position, cx: &Context) -> Option<What> {
+        let consumer = self.consumers.get_mut(name).filter(|it| it.has(client))?;
         if consumer.is_shared {
-            return Some(self.finish_event(Some(client), name, at));
+            return Some(self.finish_event(Some(client), name, at, cx));
         }
         // A position from another broker's log must not acknowledge events that are still to come here.
-        let at = at.min(self.storage.stored);
-        let events = consumer.acknowledge_upto(client, at, self.net.cx.now);
+        let at = at.min(self.stored);
+        let events = consumer.acknowledge_upto(client, at, cx.now);
         Some(What::Acknowledged { name: name.clone(), upto: at, done: Vec::new(), events, next: consumer.oldest() })
     }
 
     /// Closes one event, and returns the entry that records it. `client` is the consumer that acknowledged it, if any.
-    fn finish_event(&mut self, client: Option<ClientId>, name: &Arc<str>, at: Position) -> What {
-        let (now, stored) = (self.net.cx.now, self.storage.stored);
-        let subscription = self.storage.ledger.subscriptions.get(name);
+    fn finish_event(&mut self, client: Option<ClientId>, name: &Arc<str>, at: Position, cx: &Context) -> What {
+        let (now, stored) = (cx.now, self.stored);
+        let subscription = self.ledger.subscriptions.get(name);
         let (mut piece, mut events, mut next) = ((at, at), 0, None);
-        if let (Some(consumer), Some(subscription)) = (self.storage.consumers.get_mut(name), subscription) {
+        if let (Some(consumer), Some(subscription)) = (self.consumers.get_mut(name), subscription) {
             events = u64::from(consumer.finish(client, at, now));
             next = consumer.oldest();
             if at <= consumer.reached {
@@ -281,27 +276,53 @@ impl Broker {
     }
 
     /// Removes an event from the backlog without an acknowledgement.
-    pub(super) fn end_event(&mut self, name: &Arc<str>, at: Position) {
-        let what = self.finish_event(None, name, at);
-        self.append(&what, None, Then::Nothing);
+    pub(super) fn end_event(&mut self, name: &Arc<str>, at: Position, cx: &mut Context) {
+        let what = self.finish_event(None, name, at, cx);
+        self.append(&what, None, Then::Nothing, cx);
     }
 
     /// Stores a gap for all durable subscriptions. If the log has failed, only the current consumers hear of it.
-    pub(crate) fn keep_gap(&mut self, gap: Gap) {
-        if self.storage.failed.is_some() {
-            let clients = self.storage.consumers.values().flat_map(|consumer| consumer.clients());
-            self.net.cx.out.extend(clients.map(|client| Output::Gap { client, gap }));
-        } else if !self.storage.subscriptions.is_empty() {
-            self.append(&What::Missing(gap), None, Then::Gap(gap));
+    pub(crate) fn keep_gap(&mut self, gap: Gap, cx: &mut Context) {
+        if self.failed.is_some() {
+            let clients = self.consumers.values().flat_map(|consumer| consumer.clients());
+            cx.out.extend(clients.map(|client| Output::Gap { client, gap }));
+        } else if !self.subscriptions.is_empty() {
+            self.append(&What::Missing(gap), None, Then::Gap(gap), cx);
         }
     }
 
     /// Reports a stored gap to the consumers that have caught up. The others read it from the log.
-    pub(super) fn hand_gap_over(&mut self, at: Position, gap: Gap) {
-        for consumer in self.storage.consumers.values_mut().filter(|consumer| consumer.is_live) {
+    pub(super) fn hand_gap_over(&mut self, at: Position, gap: Gap, cx: &mut Context) {
+        for consumer in self.consumers.values_mut().filter(|consumer| consumer.is_live) {
             consumer.reached = consumer.reached.max(at);
             consumer.note_gap(at, gap);
-            self.net.cx.out.extend(consumer.clients().map(|client| Output::Gap { client, gap }));
+            cx.out.extend(consumer.clients().map(|client| Output::Gap { client, gap }));
         }
+    }
+}
+
+impl Streams {
+    pub(crate) fn on_acknowledge(
+        &mut self,
+        client: ClientId,
+        request: RequestId,
+        name: &Arc<str>,
+        upto: Position,
+        local: &mut Recipients,
+        net: &mut Network,
+    ) {
+        let is_here = self.acknowledge_replay(&(client, name.clone()), upto, net)
+            || local.groups.acknowledge_share(client, name, upto, &mut local.requests, net);
+        if is_here {
+            return net.cx.reply(client, request, Reply::Stored);
+        }
+        if let Err(refusal) = self.storage.check_durable(name) {
+            return net.cx.refuse(client, request, refusal);
+        }
+        let Some(what) = self.storage.acknowledge_durable(client, name, upto, &net.cx) else {
+            return net.cx.refuse(client, request, Refusal::TakenOver { name: name.clone() });
+        };
+        self.storage.append(&what, None, Then::Reply(client, request, Reply::Stored), &mut net.cx);
+        self.storage.read_on(name, net);
     }
 }

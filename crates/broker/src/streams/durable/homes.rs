@@ -7,10 +7,12 @@
 //! An announcement is an ordinary [search](super::search) whose number has one of the two top bits set, and the name's
 //! hash in the rest. Release 0.1.1 answers it like any other search.
 
+use super::Storage;
 use super::redelivery::Due;
 use crate::BrokerId;
-use crate::broker::Broker;
+use crate::context::Context;
 use crate::envelope::reserved::{DELETED_BIT, HOME_BIT};
+use crate::interest::Network;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
@@ -77,49 +79,48 @@ impl Homes {
     }
 }
 
-impl Broker {
+impl Storage {
     /// Tells all reachable brokers that a subscription exists here, or has been deleted.
-    pub(super) fn announce_home(&mut self, name: &str, exists: bool) {
-        let others =
-            self.net.router.topology().reachable().filter(|broker| self.net.router.knows_streams(*broker)).collect();
-        self.send_search(if exists { HOME_BIT } else { DELETED_BIT } | hash_of(name), name, &others);
+    pub(super) fn announce_home(&self, name: &str, exists: bool, net: &mut Network) {
+        let others = net.router.topology().reachable().filter(|broker| net.router.knows_streams(*broker)).collect();
+        self.send_search(if exists { HOME_BIT } else { DELETED_BIT } | hash_of(name), name, &others, net);
     }
 
     /// Starts to tell a broker that has become reachable all names.
-    pub(crate) fn announce_homes_to(&mut self, broker: BrokerId) {
-        if self.storage.ledger.subscriptions.is_empty() {
+    pub(crate) fn announce_homes_to(&mut self, broker: BrokerId, cx: &mut Context) {
+        if self.ledger.subscriptions.is_empty() {
             return;
         }
-        if self.storage.homes.progress.is_empty() {
-            self.do_later(self.net.cx.now + BATCH_INTERVAL, &"".into(), Due::Announce);
+        if self.homes.progress.is_empty() {
+            self.do_later(cx.now + BATCH_INTERVAL, &"".into(), Due::Announce, cx);
         }
-        self.storage.homes.progress.insert(broker, None);
+        self.homes.progress.insert(broker, None);
     }
 
-    pub(super) fn announce_some_homes(&mut self) {
-        for (broker, last) in std::mem::take(&mut self.storage.homes.progress) {
-            if self.net.router.topology().route(broker).is_none() || !self.net.router.knows_streams(broker) {
+    pub(super) fn announce_some_homes(&mut self, net: &mut Network) {
+        for (broker, last) in std::mem::take(&mut self.homes.progress) {
+            if net.router.topology().route(broker).is_none() || !net.router.knows_streams(broker) {
                 continue;
             }
             let rest = (last.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
-            let names = self.storage.ledger.subscriptions.range::<Arc<str>, _>(rest).map(|(name, _)| name.clone());
+            let names = self.ledger.subscriptions.range::<Arc<str>, _>(rest).map(|(name, _)| name.clone());
             let mut names: Vec<Arc<str>> = names.take(BATCH_SIZE).collect();
             for name in &names {
-                self.send_search(HOME_BIT | hash_of(name), name, &[broker].into());
+                self.send_search(HOME_BIT | hash_of(name), name, &[broker].into(), net);
             }
             if names.len() == BATCH_SIZE {
-                self.storage.homes.progress.insert(broker, names.pop());
+                self.homes.progress.insert(broker, names.pop());
             }
         }
-        if !self.storage.homes.progress.is_empty() {
-            self.do_later(self.net.cx.now + BATCH_INTERVAL, &"".into(), Due::Announce);
+        if !self.homes.progress.is_empty() {
+            self.do_later(net.cx.now + BATCH_INTERVAL, &"".into(), Due::Announce, &mut net.cx);
         }
     }
 
     /// The subscriptions of this broker that a reachable broker has too.
-    pub(super) fn second_homes(&self) -> Vec<(Arc<str>, BrokerId)> {
-        let is_reachable = |broker: &BrokerId| self.net.router.topology().route(*broker).is_some();
-        let rival = |name: &Arc<str>| Some((name.clone(), self.storage.homes.of(name).find(is_reachable)?));
-        self.storage.ledger.subscriptions.keys().filter_map(rival).collect()
+    pub(super) fn second_homes(&self, net: &Network) -> Vec<(Arc<str>, BrokerId)> {
+        let is_reachable = |broker: &BrokerId| net.router.topology().route(*broker).is_some();
+        let rival = |name: &Arc<str>| Some((name.clone(), self.homes.of(name).find(is_reachable)?));
+        self.ledger.subscriptions.keys().filter_map(rival).collect()
     }
 }

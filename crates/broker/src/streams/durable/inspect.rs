@@ -1,12 +1,16 @@
 //! Commands that read the log: peek, seek and redelivery of dead letters.
 
+use super::Storage;
 use super::acked::before;
 use super::entry::{Reach, Seek, Settings};
 use super::scan::{Outcome, Scan, Task};
 use super::{Entry, Read, Then, What};
-use crate::broker::Broker;
 use crate::common::is_over;
+use crate::context::Context;
 use crate::envelope::Stream;
+use crate::interest::Network;
+use crate::recipients::Recipients;
+use crate::streams::Streams;
 use crate::{
     After, ClientId, EventId, Gap, PeekedEvent, Position, Refusal, RejectionKind, Reply, ReplyExt, RequestId,
     StartPosition, Time,
@@ -76,34 +80,12 @@ fn check_outcome(outcome: Outcome) -> Result<(), Refusal> {
     }
 }
 
-impl Broker {
-    fn start_scan(&mut self, after: After, task: Task) -> Result<(), Refusal> {
-        if self.storage.reads.values().filter(|read| matches!(read, Read::Scan(_))).count() >= MAX_SCANS {
-            return Err(Refusal::Limit {
-                what: "commands that read the log at a time".into(),
-                limit: MAX_SCANS as u64,
-            });
-        }
-        self.continue_scan(Box::new(Scan { after, end: self.storage.stored, task }));
-        Ok(())
-    }
-
-    pub(super) fn peek(&mut self, caller: Caller, limit: u32) -> Result<(), Refusal> {
-        let subscription = self.check_durable(&caller.name)?;
-        let is_empty = limit == 0 || subscription.waiting == 0 && !subscription.details.needs_count;
-        let after = if is_empty { self.storage.stored } else { subscription.cursor() };
-        let (filter, limit) = (subscription.filter.clone(), (limit as usize).min(MAX_PEEKED_EVENTS));
-        self.start_scan(
-            After::Position(after),
-            Task::Peek(Peek { caller, filter, limit, events: Vec::new(), bytes: 0 }),
-        )
-    }
-
-    pub(super) fn visit_for_peek(&mut self, peek: &mut Peek, entry: &Entry) -> bool {
-        let Some(subscription) = self.storage.ledger.subscriptions.get(&peek.caller.name) else { return false };
+impl Storage {
+    pub(super) fn visit_for_peek(&self, peek: &mut Peek, entry: &Entry, cx: &Context) -> bool {
+        let Some(subscription) = self.ledger.subscriptions.get(&peek.caller.name) else { return false };
         if let Some(event) = entry.event.as_ref().filter(|event| peek.filter.matches(event))
-            && let Some((id, age)) = subscription.offer(&peek.caller.name, self.net.cx.identity.id, entry)
-            && let age = age + self.age_with_downtime(entry.at, entry.stored)
+            && let Some((id, age)) = subscription.offer(&peek.caller.name, cx.identity.id, entry)
+            && let age = age + self.age_with_downtime(entry.at, entry.stored, cx)
             && !subscription.done.has(entry.at)
             && !is_over(event, age)
         {
@@ -113,27 +95,15 @@ impl Broker {
         peek.events.len() < peek.limit && peek.bytes < MAX_PEEKED_BYTES
     }
 
-    pub(super) fn finish_peek(&mut self, Peek { caller, events, .. }: Peek, outcome: Outcome) {
+    pub(super) fn finish_peek(&self, Peek { caller, events, .. }: Peek, outcome: Outcome, cx: &mut Context) {
         match check_outcome(outcome) {
-            Ok(()) => self.net.cx.reply_ext(caller.client, caller.request, ReplyExt::Events(events)),
-            Err(refusal) => self.net.cx.refuse(caller.client, caller.request, refusal),
+            Ok(()) => cx.reply_ext(caller.client, caller.request, ReplyExt::Events(events)),
+            Err(refusal) => cx.refuse(caller.client, caller.request, refusal),
         }
     }
 
-    /// Finds a start position, and then creates or moves the subscription.
-    pub(super) fn locate(&mut self, caller: Caller, start: StartPosition, then: Located) -> Result<(), Refusal> {
-        let end = self.storage.stored;
-        let after = match start {
-            StartPosition::End => After::Position(end),
-            StartPosition::Ago(ago) => After::Ran(Time(0) + self.net.cx.running().since(Time(0)).saturating_sub(ago)),
-            StartPosition::Start | StartPosition::Event(_) => After::Position(Position::default()),
-            _ => return Err(RejectionKind::Unsupported.refusal("this broker does not know that start position")),
-        };
-        self.start_scan(after, Task::Locate(Locate { caller, start, then, end, found: None, lost: None }))
-    }
-
-    pub(super) fn visit_for_locate(&mut self, locate: &mut Locate, entry: &Entry) -> bool {
-        let age = self.age_with_downtime(entry.at, entry.stored);
+    pub(super) fn visit_for_locate(&self, locate: &mut Locate, entry: &Entry, cx: &Context) -> bool {
+        let age = self.age_with_downtime(entry.at, entry.stored, cx);
         let wanted = match locate.start {
             StartPosition::Event(wanted) => wanted,
             StartPosition::Ago(ago) if age > ago => return true,
@@ -143,7 +113,7 @@ impl Broker {
             }
         };
         let (id, delay) = match &entry.what {
-            What::Published { .. } => (self.net.cx.own_id(entry.at), Duration::ZERO),
+            What::Published { .. } => (cx.own_id(entry.at), Duration::ZERO),
             What::Received { id, .. } => (*id, Duration::ZERO),
             What::ReceivedLate { id, age, .. } | What::Backfilled { id, age, .. } => (*id, *age),
             _ => return true,
@@ -152,66 +122,152 @@ impl Broker {
             return true;
         }
         // The log may have several copies. The best is the one that this subscription delivers.
-        let subscription = self.storage.ledger.subscriptions.get(&locate.caller.name);
-        let is_own =
-            subscription.is_none_or(|it| it.offer(&locate.caller.name, self.net.cx.identity.id, entry).is_some());
+        let subscription = self.ledger.subscriptions.get(&locate.caller.name);
+        let is_own = subscription.is_none_or(|it| it.offer(&locate.caller.name, cx.identity.id, entry).is_some());
         if is_own || locate.found.is_none() {
             locate.found = Some((entry.at, age + delay));
         }
         !is_own
     }
 
-    pub(super) fn finish_locate(&mut self, locate: Locate, outcome: Outcome) {
+    pub(super) fn visit_for_redelivery(&mut self, redeliver: &mut Redeliver, entry: &Entry, cx: &mut Context) -> bool {
+        let (What::DeadLettered { name, id, age }, Some(event)) = (&entry.what, &entry.event) else { return true };
+        let Some(subscription) = self.ledger.subscriptions.get(&redeliver.caller.name) else { return false };
+        if *name != redeliver.caller.name || entry.at <= subscription.details.redelivered_upto {
+            return true;
+        }
+        let is_wanted = subscription.filter.matches(event);
+        if let Err(refusal) = self.check_storage(event.as_bytes().len(), cx) {
+            redeliver.refusal = Some(refusal);
+            return false;
+        }
+        let age = *age + self.age_with_downtime(entry.at, entry.stored, cx);
+        let what = What::Redelivered { name: name.clone(), id: *id, age, from: entry.at };
+        if is_wanted {
+            redeliver.events += 1;
+            self.append_for(vec![name.clone()], &what, (*id, age), event, cx);
+        } else {
+            cx.counters_ext.discarded += 1;
+            self.append(&what, None, Then::Nothing, cx);
+        }
+        true
+    }
+}
+
+impl Streams {
+    fn start_scan(
+        &mut self,
+        after: After,
+        task: Task,
+        local: &mut Recipients,
+        net: &mut Network,
+    ) -> Result<(), Refusal> {
+        if self.storage.reads.values().filter(|read| matches!(read, Read::Scan(_))).count() >= MAX_SCANS {
+            return Err(Refusal::Limit {
+                what: "commands that read the log at a time".into(),
+                limit: MAX_SCANS as u64,
+            });
+        }
+        self.continue_scan(Box::new(Scan { after, end: self.storage.stored, task }), local, net);
+        Ok(())
+    }
+
+    pub(super) fn peek(
+        &mut self,
+        caller: Caller,
+        limit: u32,
+        local: &mut Recipients,
+        net: &mut Network,
+    ) -> Result<(), Refusal> {
+        let subscription = self.storage.check_durable(&caller.name)?;
+        let is_empty = limit == 0 || subscription.waiting == 0 && !subscription.details.needs_count;
+        let after = if is_empty { self.storage.stored } else { subscription.cursor() };
+        let (filter, limit) = (subscription.filter.clone(), (limit as usize).min(MAX_PEEKED_EVENTS));
+        self.start_scan(
+            After::Position(after),
+            Task::Peek(Peek { caller, filter, limit, events: Vec::new(), bytes: 0 }),
+            local,
+            net,
+        )
+    }
+
+    /// Finds a start position, and then creates or moves the subscription.
+    pub(super) fn locate(
+        &mut self,
+        caller: Caller,
+        start: StartPosition,
+        then: Located,
+        local: &mut Recipients,
+        net: &mut Network,
+    ) -> Result<(), Refusal> {
+        let end = self.storage.stored;
+        let after = match start {
+            StartPosition::End => After::Position(end),
+            StartPosition::Ago(ago) => After::Ran(Time(0) + net.cx.running().since(Time(0)).saturating_sub(ago)),
+            StartPosition::Start | StartPosition::Event(_) => After::Position(Position::default()),
+            _ => return Err(RejectionKind::Unsupported.refusal("this broker does not know that start position")),
+        };
+        self.start_scan(after, Task::Locate(Locate { caller, start, then, end, found: None, lost: None }), local, net)
+    }
+
+    pub(super) fn finish_locate(
+        &mut self,
+        locate: Locate,
+        outcome: Outcome,
+        local: &mut Recipients,
+        net: &mut Network,
+    ) {
         let Caller { client, request, .. } = locate.caller;
-        if let Err(refusal) = check_outcome(outcome).and_then(|()| self.apply_located(locate)) {
-            self.net.cx.refuse(client, request, refusal);
+        if let Err(refusal) = check_outcome(outcome).and_then(|()| self.apply_located(locate, local, net)) {
+            net.cx.refuse(client, request, refusal);
         }
     }
 
-    fn apply_located(&mut self, locate: Locate) -> Result<(), Refusal> {
+    fn apply_located(&mut self, locate: Locate, local: &mut Recipients, net: &mut Network) -> Result<(), Refusal> {
         let Caller { client, request, name } = locate.caller.clone();
-        let seek = self.seek_for(&locate)?;
-        self.check_room_for(&name)?;
+        let seek = self.seek_for(&locate, &net.cx)?;
+        self.storage.check_room_for(&name, &net.cx)?;
         let then = match locate.then {
             Located::Create(filter, settings) => {
                 if self.storage.ledger.subscriptions.contains_key(&name) {
                     let message = format!("another client has just created the durable subscription '{name}'");
                     return Err(RejectionKind::AlreadyExists.refusal(message));
                 }
-                self.define(&name, &filter, settings, Some(seek));
+                self.define(&name, &filter, settings, Some(seek), local, net);
                 Then::Force(client, request, filter)
             }
             Located::Seek { force } => {
-                let subscription = self.check_durable(&name)?;
+                let subscription = self.storage.check_durable(&name)?;
                 let (filter, settings) = (subscription.filter.clone(), subscription.details.settings.clone());
                 if !force && self.storage.consumers.get(&name).is_some_and(|it| it.has_members()) {
                     let message = format!("the durable subscription '{name}' has consumers, which a seek would end");
                     return Err(RejectionKind::InUse.refusal(message));
                 }
-                self.end_consumers(&name, None);
-                self.define(&name, &filter, settings, Some(seek));
+                self.storage.end_consumers(&name, None, &mut net.cx);
+                self.define(&name, &filter, settings, Some(seek), local, net);
                 Then::Reply(client, request, Reply::Stored)
             }
         };
         if let (StartPosition::Ago(_), Some(lost)) = (locate.start, locate.lost) {
-            self.record_gap(
+            self.storage.record_gap(
                 &name,
                 Gap {
-                    after: EventId { incarnation: 0, sequence: 0, ..self.net.cx.own_id(lost) },
-                    until: self.net.cx.own_id(lost),
+                    after: EventId { incarnation: 0, sequence: 0, ..net.cx.own_id(lost) },
+                    until: net.cx.own_id(lost),
                 },
+                &mut net.cx,
             );
         }
-        self.when_counted(&name, then);
+        self.when_counted(&name, then, local, net);
         Ok(())
     }
 
-    fn seek_for(&self, locate: &Locate) -> Result<Seek, Refusal> {
+    fn seek_for(&self, locate: &Locate, cx: &Context) -> Result<Seek, Refusal> {
         let ledger = &self.storage.ledger;
         let after = locate.found.map_or(locate.end, |(at, _)| before(at)).max(ledger.evicted_upto);
         let complete_after = ledger.subscriptions.get(&locate.caller.name).and_then(|it| it.details.complete_after);
         let is_local = complete_after.is_some_and(|complete| complete <= after);
-        let measured_at = self.net.cx.running().since(Time(0)) + ledger.away;
+        let measured_at = cx.running().since(Time(0)) + ledger.away;
         let network = |since, event| Seek::Network { after, reach: Reach { since, measured_at, after: event } };
         Ok(match (locate.start, locate.found) {
             (StartPosition::Start, _) => network(None, None),
@@ -219,7 +275,7 @@ impl Broker {
             (StartPosition::Ago(ago), _) => network(Some(ago), None),
             (StartPosition::Event(_), Some(_)) if is_local => Seek::Local(after),
             (StartPosition::Event(id), found) => {
-                let is_remote = id.origin != self.net.cx.identity.id;
+                let is_remote = id.origin != cx.identity.id;
                 // An existing subscription would have received the event by now, if it existed.
                 let is_new = !ledger.subscriptions.contains_key(&locate.caller.name);
                 let is_known_source = self.reached().any(|(origin, reached)| {
@@ -237,39 +293,34 @@ impl Broker {
         })
     }
 
-    pub(super) fn redeliver_dead_letters(&mut self, caller: Caller) -> Result<(), Refusal> {
-        let details = &self.check_durable(&caller.name)?.details;
+    pub(super) fn redeliver_dead_letters(
+        &mut self,
+        caller: Caller,
+        local: &mut Recipients,
+        net: &mut Network,
+    ) -> Result<(), Refusal> {
+        let details = &self.storage.check_durable(&caller.name)?.details;
         let after = if details.dead_letters == 0 { self.storage.stored } else { details.redelivered_upto };
-        self.start_scan(After::Position(after), Task::Redeliver(Redeliver { caller, events: 0, refusal: None }))
+        self.start_scan(
+            After::Position(after),
+            Task::Redeliver(Redeliver { caller, events: 0, refusal: None }),
+            local,
+            net,
+        )
     }
 
-    pub(super) fn visit_for_redelivery(&mut self, redeliver: &mut Redeliver, entry: &Entry) -> bool {
-        let (What::DeadLettered { name, id, age }, Some(event)) = (&entry.what, &entry.event) else { return true };
-        let Some(subscription) = self.storage.ledger.subscriptions.get(&redeliver.caller.name) else { return false };
-        if *name != redeliver.caller.name || entry.at <= subscription.details.redelivered_upto {
-            return true;
-        }
-        let is_wanted = subscription.filter.matches(event);
-        if let Err(refusal) = self.check_storage(event.as_bytes().len()) {
-            redeliver.refusal = Some(refusal);
-            return false;
-        }
-        let age = *age + self.age_with_downtime(entry.at, entry.stored);
-        let what = What::Redelivered { name: name.clone(), id: *id, age, from: entry.at };
-        if is_wanted {
-            redeliver.events += 1;
-            self.append_for(vec![name.clone()], &what, (*id, age), event);
-        } else {
-            self.net.cx.counters_ext.discarded += 1;
-            self.append(&what, None, Then::Nothing);
-        }
-        true
-    }
-
-    pub(super) fn finish_redelivery(&mut self, Redeliver { caller, events, refusal }: Redeliver, outcome: Outcome) {
+    pub(super) fn finish_redelivery(
+        &mut self,
+        Redeliver { caller, events, refusal }: Redeliver,
+        outcome: Outcome,
+        local: &mut Recipients,
+        net: &mut Network,
+    ) {
         match refusal.map_or_else(|| check_outcome(outcome), Err) {
-            Ok(()) => self.when_stored(Then::ReplyExt(caller.client, caller.request, ReplyExt::Count(events))),
-            Err(refusal) => self.net.cx.refuse(caller.client, caller.request, refusal),
+            Ok(()) => {
+                self.when_stored(Then::ReplyExt(caller.client, caller.request, ReplyExt::Count(events)), local, net)
+            }
+            Err(refusal) => net.cx.refuse(caller.client, caller.request, refusal),
         }
     }
 }

@@ -30,12 +30,15 @@ mod subscriptions;
 pub(crate) use entry::{Entry, What};
 pub(crate) use history::History;
 
-use crate::broker::Broker;
 use crate::common::Wanted;
+use crate::context::Context;
 use crate::context::Timer;
 use crate::envelope::{Origin, Stream};
 use crate::interest::Asker;
+use crate::interest::Network;
+use crate::recipients::Recipients;
 use crate::streams::Answer;
+use crate::streams::Streams;
 use crate::{
     After, BrokerId, ClientId, EventId, Fetched, Gap, Notice, Output, Position, Recovered, Refusal, Reply, ReplyExt,
     RequestId, Time,
@@ -173,102 +176,66 @@ pub(crate) struct Found {
     pub(crate) lost: Option<(Position, Time)>,
 }
 
-impl Broker {
-    /// There is a log, and this is what stands in it.
-    pub(crate) fn on_recovered(&mut self, recovered: Recovered) {
-        let Recovered { checkpoint, entries, stored, ran, away } = recovered;
-        let Some(ledger) = Ledger::from_checkpoint(&checkpoint) else {
-            let reason = "the log's checkpoint is of a newer version".to_owned();
-            return self.on_storage_failed(reason);
-        };
-        self.net.cx.ran = ran;
-        self.storage = Storage { is_there: true, ledger, stored, recovered: stored, ..Storage::default() };
-        self.begin_subscriptions();
-        for entry in entries {
-            match entry::read(&entry.bytes) {
-                Some((what, event)) => self.recover_entry((entry.at, Time(0) + entry.ran), &what, event.as_ref()),
-                None => self.tell_unreadable(entry.at),
-            }
-        }
-        self.storage.ledger.away += away;
-        for (origin, reached) in self.storage.ledger.reached.clone() {
-            self.streams.read_after(origin, reached);
-        }
-        if !self.storage.subscriptions.is_empty() {
-            self.storage.has_old_subscriptions = true;
-            self.net.cx.timers.set(Timer::Reached, Some(self.net.cx.now + REACHED));
-        }
-        if self.storage.ledger.publishes {
-            self.go_on_behind(stored);
-            // Of what others want nothing is known but that it may be in the log.
-            self.net.interest.widen_scope_to_anything(&mut self.net.router, &mut self.net.cx);
-        }
-        self.recount_all();
-        let backfilling = self.storage.ledger.subscriptions.iter().filter(|(_, it)| it.details.backfill.is_some());
-        for name in backfilling.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
-            self.do_later(self.net.cx.now + backfill::RESUME_DELAY, &name, Due::Backfill);
-        }
-    }
-
-    fn recover_entry(&mut self, (at, stored): (Position, Time), what: &What, event: Option<&Event>) {
+impl Storage {
+    fn recover_entry(&mut self, (at, stored): (Position, Time), what: &What, event: Option<&Event>, net: &mut Network) {
         match (what, event) {
             (What::Published { .. }, Some(event)) => {
-                let names = self.storage.subscriptions.that_want(event);
-                self.count_waiting(&names, Some(stored));
+                let names = self.subscriptions.that_want(event);
+                self.count_waiting(&names, Some(stored), &net.cx);
             }
             (What::Backfilled { name, .. } | What::Redelivered { name, .. }, Some(_)) => {
-                self.count_waiting(std::slice::from_ref(name), Some(stored));
+                self.count_waiting(std::slice::from_ref(name), Some(stored), &net.cx);
             }
             (What::Received { too_new, .. } | What::ReceivedLate { too_new, .. }, Some(event)) => {
-                let mut names = self.storage.subscriptions.that_want(event);
+                let mut names = self.subscriptions.that_want(event);
                 names.retain(|name| !too_new.contains(name));
-                self.count_waiting(&names, Some(stored));
+                self.count_waiting(&names, Some(stored), &net.cx);
             }
             (What::Subscribed { name, filter } | What::Defined { name, filter, .. }, _) => {
-                self.place_durable(name, &Arc::new(filter.clone()))
+                self.place_durable(name, &Arc::new(filter.clone()), net)
             }
-            (What::Forgotten { name }, _) => self.remove_durable(name),
+            (What::Forgotten { name }, _) => self.remove_durable(name, net),
             _ => {}
         }
-        self.storage.ledger.apply(at, what, event);
+        self.ledger.apply(at, what, event);
     }
 
-    fn tell_unreadable(&mut self, at: Position) {
+    fn tell_unreadable(&self, at: Position, cx: &mut Context) {
         let what = format!("entry {}.{} of its log", at.incarnation, at.number);
-        self.net.cx.out.push(Output::Notice(Notice::Unreadable { broker: self.net.cx.identity.id, what }));
+        cx.out.push(Output::Notice(Notice::Unreadable { broker: cx.identity.id, what }));
     }
 
     /// Appends to the log; in each life first for how long the broker has been away, which is known only until something is
     /// stored.
-    fn append(&mut self, what: &What, event: Option<&Event>, then: Then) {
-        if !std::mem::replace(&mut self.storage.has_begun, true) {
-            self.append(&What::Began { away: self.storage.ledger.away }, None, Then::Nothing);
+    fn append(&mut self, what: &What, event: Option<&Event>, then: Then, cx: &mut Context) {
+        if !std::mem::replace(&mut self.has_begun, true) {
+            self.append(&What::Began { away: self.ledger.away }, None, Then::Nothing, cx);
         }
-        let at = Position::from(self.net.cx.next_event_id());
-        self.storage.ledger.apply(at, what, event);
+        let at = Position::from(cx.next_event_id());
+        self.ledger.apply(at, what, event);
         // What is done to events is known at least while the broker lives.
-        if self.storage.failed.is_some() {
+        if self.failed.is_some() {
             return;
         }
-        self.storage.unstored_bytes += then.bytes();
-        self.storage.unstored.push_back((at, then));
-        self.net.cx.out.push(Output::Append { at, entry: entry::to_bytes(what, event) });
+        self.unstored_bytes += then.bytes();
+        self.unstored.push_back((at, then));
+        cx.out.push(Output::Append { at, entry: entry::to_bytes(what, event) });
     }
 
     /// Whether there is a log that has not failed.
     fn check_log(&self) -> Result<(), Refusal> {
-        match &self.storage.failed {
+        match &self.failed {
             Some(reason) => Err(Refusal::StorageFailed { reason: reason.to_string() }),
-            None if self.storage.is_there => Ok(()),
+            None if self.is_there => Ok(()),
             None => Err(Refusal::NothingStored),
         }
     }
 
     /// Whether the log works and has room for `more` bytes of events.
-    fn check_storage(&self, more: usize) -> Result<(), Refusal> {
+    fn check_storage(&self, more: usize, cx: &Context) -> Result<(), Refusal> {
         self.check_log()?;
-        let limit = self.net.cx.config.stream_bytes;
-        if self.storage.unstored_bytes + more > limit {
+        let limit = cx.config.stream_bytes;
+        if self.unstored_bytes + more > limit {
             Err(Refusal::Limit { what: "bytes of events that wait for the disk".into(), limit: limit as u64 })
         } else {
             Ok(())
@@ -276,209 +243,111 @@ impl Broker {
     }
 
     /// Whether what comes for durable subscriptions can be kept; what of it can be asked for again is not taken before.
-    pub(crate) fn may_store(&self) -> bool {
-        self.storage.unstored_bytes <= self.net.cx.config.stream_bytes && !self.storage.retention.holds_back_sources()
-            || self.storage.failed.is_some()
+    pub(crate) fn may_store(&self, cx: &Context) -> bool {
+        self.unstored_bytes <= cx.config.stream_bytes && !self.retention.holds_back_sources() || self.failed.is_some()
     }
 
     /// The position of the last stored entry.
     pub(crate) fn last_stored(&self) -> Position {
-        self.storage.stored
+        self.stored
     }
 
     /// What all durable subscriptions want together.
-    pub(crate) fn wanted_durably(&self) -> Filter {
-        let subscriptions = self.storage.ledger.subscriptions.values();
+    pub(crate) fn wanted_durably(&self, cx: &Context) -> Filter {
+        let subscriptions = self.ledger.subscriptions.values();
         let wanted = subscriptions.flat_map(|it| it.filter.conjunctions().iter().cloned());
-        Filter::any_of(wanted, &self.net.cx.config.limits).unwrap_or_else(|_| Filter::always())
+        Filter::any_of(wanted, &cx.config.limits).unwrap_or_else(|_| Filter::always())
     }
 
     /// Whether much waits for the disk.
-    pub(crate) fn is_storing_much(&self) -> bool {
-        4 * self.storage.unstored_bytes > self.net.cx.config.stream_bytes || self.storage.retention.holds_back_sources()
-    }
-
-    /// All up to a position is stored. `is_full` asks for a checkpoint.
-    pub(crate) fn on_stored(&mut self, upto: Position, is_full: bool) {
-        self.follow_stored(upto);
-        self.acknowledge_feed(1);
-        self.acknowledge_backfills();
-        self.record_sources();
-        if is_full {
-            let reached: Vec<_> = self.reached().collect();
-            self.storage.ledger.reached.extend(reached);
-            self.update_remote_homes();
-            self.refresh_sources();
-            self.net.cx.out.push(Output::Checkpoint(self.storage.ledger.to_checkpoint()));
-        }
-    }
-
-    /// Does something when all that has been appended is stored, perhaps at once.
-    fn when_stored(&mut self, then: Then) {
-        match self.storage.unstored.back() {
-            Some((at, _)) => self.storage.unstored.push_back((*at, then)),
-            None => self.follow(self.storage.stored, then),
-        }
-    }
-
-    /// Does what had to wait until all up to a position is stored.
-    fn follow_stored(&mut self, upto: Position) {
-        while let Some((at, then)) = self.storage.unstored.pop_front_if(|(at, _)| *at <= upto) {
-            self.storage.stored = at;
-            self.storage.unstored_bytes -= then.bytes();
-            self.follow(at, then);
-        }
-    }
-
-    fn follow(&mut self, at: Position, then: Then) {
-        match then {
-            Then::Publish(client, request, event, names) => {
-                self.publish_stored(at, Some((client, request)), &event, &names);
-            }
-            Then::DeadLetter(event, names) => self.publish_stored(at, None, &event, &names),
-            Then::Receipt(client, request) => self.acknowledge_known((client, request)),
-            Then::HandOver(id, event, names) => self.hand_over(at, id, &event, &names),
-            // Nobody waits for the answer of a client that has gone meanwhile.
-            Then::Force(client, ..) if !self.storage.users.contains_key(&client) => {}
-            Then::Force(client, request, filter) => self.net.interest.await_force(
-                Asker::Client(client, request),
-                filter,
-                &self.net.router,
-                &mut self.net.cx,
-            ),
-            Then::Reply(client, request, reply) => self.net.cx.reply(client, request, reply),
-            Then::ReplyExt(client, request, reply) => self.net.cx.reply_ext(client, request, reply),
-            Then::Scan(scan) => self.continue_scan(scan),
-            Then::Gap(gap) => self.hand_gap_over(at, gap),
-            Then::Nothing => {}
-        }
+    pub(crate) fn is_storing_much(&self, cx: &Context) -> bool {
+        4 * self.unstored_bytes > cx.config.stream_bytes || self.retention.holds_back_sources()
     }
 
     /// The log takes nothing more. What waits for it is refused.
-    pub(crate) fn on_storage_failed(&mut self, reason: String) {
-        self.storage.failed = Some(reason.as_str().into());
-        self.storage.unstored_bytes = 0;
-        let unstored = std::mem::take(&mut self.storage.unstored).into_iter().map(|(_, then)| then);
-        for then in unstored.chain(self.storage.counting.take_replies()) {
+    pub(crate) fn on_storage_failed(&mut self, reason: String, cx: &mut Context) {
+        self.failed = Some(reason.as_str().into());
+        self.unstored_bytes = 0;
+        let unstored = std::mem::take(&mut self.unstored).into_iter().map(|(_, then)| then);
+        for then in unstored.chain(self.counting.take_replies()) {
             match then {
-                Then::Force(client, ..) if !self.storage.users.contains_key(&client) => {}
+                Then::Force(client, ..) if !self.users.contains_key(&client) => {}
                 Then::Publish(client, request, ..)
                 | Then::Receipt(client, request)
                 | Then::Force(client, request, _)
                 | Then::ReplyExt(client, request, _)
                 | Then::Reply(client, request, _) => {
-                    self.net.cx.refuse(client, request, Refusal::StorageFailed { reason: reason.clone() });
+                    cx.refuse(client, request, Refusal::StorageFailed { reason: reason.clone() });
                 }
-                Then::Gap(gap) => self.keep_gap(gap),
-                Then::HandOver((id, _), ..) => self.note_dropped(id),
+                Then::Gap(gap) => self.keep_gap(gap, cx),
+                Then::HandOver((id, _), ..) => self.note_dropped(id, cx),
                 Then::DeadLetter(..) | Then::Scan(_) | Then::Nothing => {}
             }
         }
     }
 
     /// Reads on in the log. Gives the number of the reading.
-    pub(crate) fn fetch(&mut self, purpose: Read, after: After) -> u64 {
-        self.fetch_bytes(purpose, after, READ_BYTES)
+    pub(crate) fn fetch(&mut self, purpose: Read, after: After, cx: &mut Context) -> u64 {
+        self.fetch_bytes(purpose, after, READ_BYTES, cx)
     }
 
-    fn fetch_bytes(&mut self, purpose: Read, after: After, bytes: usize) -> u64 {
-        self.storage.last_read += 1;
-        let read = self.storage.last_read;
-        self.storage.reads.insert(read, purpose);
-        self.net.cx.out.push(Output::Fetch { read, after, bytes });
+    fn fetch_bytes(&mut self, purpose: Read, after: After, bytes: usize, cx: &mut Context) -> u64 {
+        self.last_read += 1;
+        let read = self.last_read;
+        self.reads.insert(read, purpose);
+        cx.out.push(Output::Fetch { read, after, bytes });
         read
-    }
-
-    /// Something has been read. What is stored, but not yet said to be, comes later.
-    pub(crate) fn on_fetched(&mut self, read: u64, fetched: Fetched) {
-        let Some(purpose) = self.storage.reads.remove(&read) else { return };
-        let (mut entries, last) = (Vec::with_capacity(fetched.entries.len()), self.storage.stored);
-        for entry in fetched.entries.into_iter().take_while(|entry| entry.at <= last) {
-            let stored = Time(0) + entry.ran;
-            match entry::read(&entry.bytes) {
-                Some((what, event)) => entries.push(Entry { at: entry.at, stored, what, event }),
-                None => {
-                    self.tell_unreadable(entry.at);
-                    entries.push(Entry {
-                        at: entry.at,
-                        stored,
-                        what: What::Missing(Gap {
-                            after: self.net.cx.own_id(acked::before(entry.at)),
-                            until: self.net.cx.own_id(entry.at),
-                        }),
-                        event: None,
-                    });
-                }
-            }
-        }
-        let stored = entries.first().map_or(self.net.cx.running(), |entry| entry.stored);
-        let found = Found { entries, is_end: fetched.end, lost: fetched.lost.map(|lost| (lost, stored)) };
-        match purpose {
-            Read::Answer(answer) => self.on_found_for_reader(answer, &found),
-            Read::Subscription(name, needed) => self.on_found_for_durable(&name, read, needed, found),
-            Read::Scan(scan) => self.on_found_for_scan(scan, found),
-        }
-    }
-
-    /// Stores how far the streams of others have been read, since a durable subscription depends on it.
-    pub(crate) fn store_reached(&mut self) {
-        let stored = &self.storage.ledger.reached;
-        let reached: Vec<_> = self.reached().filter(|(origin, at)| stored.get(origin) != Some(at)).collect();
-        if !reached.is_empty() && self.storage.failed.is_none() {
-            self.append(&What::Reached(reached), None, Then::Nothing);
-        }
-        self.net.cx.timers.set(Timer::Reached, Some(self.net.cx.now + REACHED));
     }
 
     /// A stream is read to its end. If the log does not know it yet, a crash would make all that has been in it come for durable
     /// subscriptions.
-    pub(crate) fn store_new_stream(&mut self, origin: Origin, reached: Position) {
-        let is_new = !self.storage.subscriptions.is_empty() && !self.storage.ledger.reached.contains_key(&origin);
-        if is_new && self.storage.failed.is_none() {
-            self.append(&What::Reached(vec![(origin, reached)]), None, Then::Nothing);
-        }
-    }
-
-    pub(crate) fn on_reached_due(&mut self) {
-        if !self.storage.subscriptions.is_empty() {
-            self.store_reached();
+    pub(crate) fn store_new_stream(&mut self, origin: Origin, reached: Position, cx: &mut Context) {
+        let is_new = !self.subscriptions.is_empty() && !self.ledger.reached.contains_key(&origin);
+        if is_new && self.failed.is_none() {
+            self.append(&What::Reached(vec![(origin, reached)]), None, Then::Nothing, cx);
         }
     }
 
     /// The incarnations that wrote the log, and its lost ranges.
     pub(crate) fn log_history(&self) -> &History {
-        &self.storage.ledger.history
+        &self.ledger.history
     }
 
     /// The time since an entry was stored, including the downtime that the wall clock has measured since then.
-    pub(crate) fn age_with_downtime(&self, at: Position, stored: Time) -> Duration {
-        let Ledger { away, history, .. } = &self.storage.ledger;
-        self.net.cx.running().since(stored) + away.saturating_sub(history.downtime_before(at).unwrap_or(*away))
+    pub(crate) fn age_with_downtime(&self, at: Position, stored: Time, cx: &Context) -> Duration {
+        let Ledger { away, history, .. } = &self.ledger;
+        cx.running().since(stored) + away.saturating_sub(history.downtime_before(at).unwrap_or(*away))
     }
 
     /// For how long somebody here has been interested in events, at the longest.
-    pub(crate) fn interested_since(&self) -> Duration {
-        match self.storage.has_old_subscriptions {
-            true => self.net.cx.running().since(Time(0)) + self.storage.ledger.away,
-            false => self.net.cx.now.since(self.net.cx.began),
+    pub(crate) fn interested_since(&self, cx: &Context) -> Duration {
+        match self.has_old_subscriptions {
+            true => cx.running().since(Time(0)) + self.ledger.away,
+            false => cx.now.since(cx.began),
         }
     }
 
     /// The names of the durable subscriptions that want an event.
     pub(crate) fn durable_that_want(&mut self, event: &Event) -> Vec<String> {
-        self.storage.subscriptions.that_want(event).iter().map(ToString::to_string).collect()
+        self.subscriptions.that_want(event).iter().map(ToString::to_string).collect()
     }
 
     pub(crate) fn has_durable_subscriptions(&self) -> bool {
-        !self.storage.subscriptions.is_empty()
+        !self.subscriptions.is_empty()
     }
 
     /// An event has come; if a durable subscription wants it, it is stored. Says for how many.
-    pub(crate) fn keep_for_durable(&mut self, id: EventId, stream: Option<Stream>, event: &Event) -> usize {
-        self.keep_late_for_durable(id, stream, event, Time(u64::MAX), Duration::ZERO)
+    pub(crate) fn keep_for_durable(
+        &mut self,
+        id: EventId,
+        stream: Option<Stream>,
+        event: &Event,
+        cx: &mut Context,
+    ) -> usize {
+        self.keep_late_for_durable(id, stream, event, Time(u64::MAX), Duration::ZERO, cx)
     }
 
-    /// As [`Broker::keep_for_durable`], but not for subscriptions that are newer than the event, which was published at `latest`.
+    /// As [`Storage::keep_for_durable`], but not for subscriptions that are newer than the event, which was published at `latest`.
     /// Its time to live counts from `age` ago.
     pub(crate) fn keep_late_for_durable(
         &mut self,
@@ -487,11 +356,12 @@ impl Broker {
         event: &Event,
         latest: Time,
         age: Duration,
+        cx: &mut Context,
     ) -> usize {
-        let matching = self.storage.subscriptions.that_want(event);
+        let matching = self.subscriptions.that_want(event);
         let is_excluded = |name: &Arc<str>| {
-            let subscription = self.storage.ledger.subscriptions.get(name);
-            self.storage.placed.get(name).is_some_and(|placed| *placed > latest)
+            let subscription = self.ledger.subscriptions.get(name);
+            self.placed.get(name).is_some_and(|placed| *placed > latest)
                 || stream == Some(Stream::Durable) && subscription.is_some_and(|it| it.is_backfilled(id))
         };
         let (too_new, names): (Vec<_>, Vec<_>) = matching.into_iter().partition(is_excluded);
@@ -499,49 +369,195 @@ impl Broker {
             return 0;
         }
         // A durable event is fetched from its source again after a restart, and is not accepted before there is room.
-        let has_room =
-            self.check_storage(event.as_bytes().len()).is_ok() && !self.storage.retention.holds_back_sources();
+        let has_room = self.check_storage(event.as_bytes().len(), cx).is_ok() && !self.retention.holds_back_sources();
         if !has_room && stream != Some(Stream::Durable) {
-            self.net.cx.counters.lost_overflow += 1;
-            self.note_dropped(id);
+            cx.counters.lost_overflow += 1;
+            self.note_dropped(id, cx);
             return 0;
         }
-        if self.storage.failed.is_some() {
+        if self.failed.is_some() {
             return 0;
         }
-        self.report_dropped();
+        self.report_dropped(cx);
         let what = match age {
             Duration::ZERO => What::Received { id, stream, too_new },
             _ => What::ReceivedLate { id, stream, too_new, age },
         };
         let count = names.len();
-        self.append_for(names, &what, (id, age), event);
+        self.append_for(names, &what, (id, age), event, cx);
         count
     }
 
     /// Appends an event to the backlogs of some subscriptions.
-    fn append_for(&mut self, names: Vec<Arc<str>>, what: &What, (id, age): (EventId, Duration), event: &Event) {
-        self.count_waiting(&names, None);
-        self.append(what, Some(event), Then::HandOver((id, age), event.unshared(), names));
+    fn append_for(
+        &mut self,
+        names: Vec<Arc<str>>,
+        what: &What,
+        (id, age): (EventId, Duration),
+        event: &Event,
+        cx: &mut Context,
+    ) {
+        self.count_waiting(&names, None, cx);
+        self.append(what, Some(event), Then::HandOver((id, age), event.unshared(), names), cx);
     }
 
     /// Reports the first event of an origin that is dropped for lack of room. Later ones are reported together.
-    fn note_dropped(&mut self, id: EventId) {
-        if let Some(gap) = self.storage.dropped.get_mut(&id.origin) {
+    fn note_dropped(&mut self, id: EventId, cx: &mut Context) {
+        if let Some(gap) = self.dropped.get_mut(&id.origin) {
             gap.until = id;
             return;
         }
-        self.storage.dropped.insert(id.origin, Gap { after: id, until: id });
-        self.net.cx.counters.gaps += 1;
-        self.keep_gap(Gap { after: EventId { sequence: id.sequence.saturating_sub(1), ..id }, until: id });
-        self.do_later(self.net.cx.now + redelivery::DISK_RETRY_DELAY, &"".into(), Due::Dropped);
+        self.dropped.insert(id.origin, Gap { after: id, until: id });
+        cx.counters.gaps += 1;
+        self.keep_gap(Gap { after: EventId { sequence: id.sequence.saturating_sub(1), ..id }, until: id }, cx);
+        self.do_later(cx.now + redelivery::DISK_RETRY_DELAY, &"".into(), Due::Dropped, cx);
     }
 
     /// Stores a gap for the events that were dropped after the first one.
-    fn report_dropped(&mut self) {
-        for gap in std::mem::take(&mut self.storage.dropped).into_values().filter(|gap| gap.after != gap.until) {
-            self.net.cx.counters.gaps += 1;
-            self.keep_gap(gap);
+    fn report_dropped(&mut self, cx: &mut Context) {
+        for gap in std::mem::take(&mut self.dropped).into_values().filter(|gap| gap.after != gap.until) {
+            cx.counters.gaps += 1;
+            self.keep_gap(gap, cx);
+        }
+    }
+}
+
+impl Streams {
+    /// There is a log, and this is what stands in it.
+    pub(crate) fn on_recovered(&mut self, recovered: Recovered, local: &mut Recipients, net: &mut Network) {
+        let Recovered { checkpoint, entries, stored, ran, away } = recovered;
+        let Some(ledger) = Ledger::from_checkpoint(&checkpoint) else {
+            let reason = "the log's checkpoint is of a newer version".to_owned();
+            return self.storage.on_storage_failed(reason, &mut net.cx);
+        };
+        net.cx.ran = ran;
+        self.storage = Storage { is_there: true, ledger, stored, recovered: stored, ..Storage::default() };
+        self.storage.begin_subscriptions(net);
+        for entry in entries {
+            match entry::read(&entry.bytes) {
+                Some((what, event)) => {
+                    self.storage.recover_entry((entry.at, Time(0) + entry.ran), &what, event.as_ref(), net)
+                }
+                None => self.storage.tell_unreadable(entry.at, &mut net.cx),
+            }
+        }
+        self.storage.ledger.away += away;
+        for (origin, reached) in self.storage.ledger.reached.clone() {
+            self.read_after(origin, reached);
+        }
+        if !self.storage.subscriptions.is_empty() {
+            self.storage.has_old_subscriptions = true;
+            net.cx.timers.set(Timer::Reached, Some(net.cx.now + REACHED));
+        }
+        if self.storage.ledger.publishes {
+            self.go_on_behind(stored, &net.cx);
+            // Of what others want nothing is known but that it may be in the log.
+            net.interest.widen_scope_to_anything(&mut net.router, &mut net.cx);
+        }
+        self.recount_all(local, net);
+        let backfilling = self.storage.ledger.subscriptions.iter().filter(|(_, it)| it.details.backfill.is_some());
+        for name in backfilling.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
+            self.storage.do_later(net.cx.now + backfill::RESUME_DELAY, &name, Due::Backfill, &mut net.cx);
+        }
+    }
+
+    /// All up to a position is stored. `is_full` asks for a checkpoint.
+    pub(crate) fn on_stored(&mut self, upto: Position, is_full: bool, local: &mut Recipients, net: &mut Network) {
+        self.follow_stored(upto, local, net);
+        self.acknowledge_feed(1, net);
+        self.acknowledge_backfills(net);
+        self.storage.record_sources(&mut net.cx);
+        if is_full {
+            let reached: Vec<_> = self.reached().collect();
+            self.storage.ledger.reached.extend(reached);
+            self.update_remote_homes(net);
+            self.refresh_sources(net);
+            net.cx.out.push(Output::Checkpoint(self.storage.ledger.to_checkpoint()));
+        }
+    }
+
+    /// Does something when all that has been appended is stored, perhaps at once.
+    fn when_stored(&mut self, then: Then, local: &mut Recipients, net: &mut Network) {
+        match self.storage.unstored.back() {
+            Some((at, _)) => self.storage.unstored.push_back((*at, then)),
+            None => self.follow(self.storage.stored, then, local, net),
+        }
+    }
+
+    /// Does what had to wait until all up to a position is stored.
+    fn follow_stored(&mut self, upto: Position, local: &mut Recipients, net: &mut Network) {
+        while let Some((at, then)) = self.storage.unstored.pop_front_if(|(at, _)| *at <= upto) {
+            self.storage.stored = at;
+            self.storage.unstored_bytes -= then.bytes();
+            self.follow(at, then, local, net);
+        }
+    }
+
+    fn follow(&mut self, at: Position, then: Then, local: &mut Recipients, net: &mut Network) {
+        match then {
+            Then::Publish(client, request, event, names) => {
+                self.publish_stored(at, Some((client, request)), &event, &names, local, net);
+            }
+            Then::DeadLetter(event, names) => self.publish_stored(at, None, &event, &names, local, net),
+            Then::Receipt(client, request) => self.storage.acknowledge_known((client, request), &mut net.cx),
+            Then::HandOver(id, event, names) => self.storage.hand_over(at, id, &event, &names, net),
+            // Nobody waits for the answer of a client that has gone meanwhile.
+            Then::Force(client, ..) if !self.storage.users.contains_key(&client) => {}
+            Then::Force(client, request, filter) => {
+                net.interest.await_force(Asker::Client(client, request), filter, &net.router, &mut net.cx)
+            }
+            Then::Reply(client, request, reply) => net.cx.reply(client, request, reply),
+            Then::ReplyExt(client, request, reply) => net.cx.reply_ext(client, request, reply),
+            Then::Scan(scan) => self.continue_scan(scan, local, net),
+            Then::Gap(gap) => self.storage.hand_gap_over(at, gap, &mut net.cx),
+            Then::Nothing => {}
+        }
+    }
+
+    /// Something has been read. What is stored, but not yet said to be, comes later.
+    pub(crate) fn on_fetched(&mut self, read: u64, fetched: Fetched, local: &mut Recipients, net: &mut Network) {
+        let Some(purpose) = self.storage.reads.remove(&read) else { return };
+        let (mut entries, last) = (Vec::with_capacity(fetched.entries.len()), self.storage.stored);
+        for entry in fetched.entries.into_iter().take_while(|entry| entry.at <= last) {
+            let stored = Time(0) + entry.ran;
+            match entry::read(&entry.bytes) {
+                Some((what, event)) => entries.push(Entry { at: entry.at, stored, what, event }),
+                None => {
+                    self.storage.tell_unreadable(entry.at, &mut net.cx);
+                    entries.push(Entry {
+                        at: entry.at,
+                        stored,
+                        what: What::Missing(Gap {
+                            after: net.cx.own_id(acked::before(entry.at)),
+                            until: net.cx.own_id(entry.at),
+                        }),
+                        event: None,
+                    });
+                }
+            }
+        }
+        let stored = entries.first().map_or(net.cx.running(), |entry| entry.stored);
+        let found = Found { entries, is_end: fetched.end, lost: fetched.lost.map(|lost| (lost, stored)) };
+        match purpose {
+            Read::Answer(answer) => self.on_found_for_reader(answer, &found, net),
+            Read::Subscription(name, needed) => self.storage.on_found_for_durable(&name, read, needed, found, net),
+            Read::Scan(scan) => self.on_found_for_scan(scan, found, local, net),
+        }
+    }
+
+    /// Stores how far the streams of others have been read, since a durable subscription depends on it.
+    pub(crate) fn store_reached(&mut self, cx: &mut Context) {
+        let stored = &self.storage.ledger.reached;
+        let reached: Vec<_> = self.reached().filter(|(origin, at)| stored.get(origin) != Some(at)).collect();
+        if !reached.is_empty() && self.storage.failed.is_none() {
+            self.storage.append(&What::Reached(reached), None, Then::Nothing, cx);
+        }
+        cx.timers.set(Timer::Reached, Some(cx.now + REACHED));
+    }
+
+    pub(crate) fn on_reached_due(&mut self, cx: &mut Context) {
+        if !self.storage.subscriptions.is_empty() {
+            self.store_reached(cx);
         }
     }
 }

@@ -1,9 +1,13 @@
 //! Durable publications: stored first, then sent. A publisher that has a name numbers them, so that none comes twice when it
 //! publishes again what it has no receipt for.
 
+use super::Storage;
 use super::{Then, What};
-use crate::broker::Broker;
+use crate::context::Context;
 use crate::envelope::{Stream, largest_event};
+use crate::interest::Network;
+use crate::recipients::Recipients;
+use crate::streams::Streams;
 use crate::subscribers::ANY_TIME;
 use crate::{ClientId, EventId, Position, ProducerInfo, Receipt, Refusal, RejectionKind, Reply, ReplyExt, RequestId};
 use enroute_filter::Event;
@@ -13,23 +17,67 @@ use std::time::Duration;
 /// Names of publishers that a broker knows.
 const MOST: usize = 65_536;
 
-impl Broker {
+impl Storage {
+    /// Frees a producer id. A client that still publishes under it is refused from then on.
+    pub(super) fn delete_producer(
+        &mut self,
+        client: ClientId,
+        request: RequestId,
+        name: Arc<str>,
+        cx: &mut Context,
+    ) -> Result<(), Refusal> {
+        self.check_log()?;
+        if !self.ledger.publishers.contains_key(&name) {
+            return Err(RejectionKind::InvalidArgument.refusal(format_args!("this broker has no producer '{name}'")));
+        }
+        if self.publishing.get(&name) != Some(&client) {
+            self.publishing.remove(&name);
+        }
+        self.append(&What::ProducerDeleted { name }, None, Then::Reply(client, request, Reply::Stored), cx);
+        Ok(())
+    }
+
+    fn name_of_publisher(&self, client: ClientId) -> Result<Arc<str>, Refusal> {
+        let name = self.users.get(&client).and_then(|user| user.publishes_as.clone()).unwrap_or_default();
+        match self.publishing.get(&name) {
+            Some(publishing) if *publishing == client => Ok(name),
+            // Whoever took it over may have gone since.
+            _ => Err(Refusal::TakenOver { name }),
+        }
+    }
+
+    /// An event that is published again is stored already. Its id is not known any more.
+    pub(super) fn acknowledge_known(&self, (client, request): (ClientId, RequestId), cx: &mut Context) {
+        let id = EventId { origin: cx.identity.id, incarnation: cx.identity.incarnation, sequence: 0 };
+        let receipt = Receipt { id, destinations: 0, complete: true };
+        cx.reply(client, request, Reply::Published(receipt));
+    }
+}
+
+impl Streams {
     /// A client publishes under a name from now on; whoever did so before does not any more.
-    pub(crate) fn on_publisher(&mut self, client: ClientId, request: RequestId, name: Arc<str>) {
+    pub(crate) fn on_publisher(
+        &mut self,
+        client: ClientId,
+        request: RequestId,
+        name: Arc<str>,
+        local: &mut Recipients,
+        net: &mut Network,
+    ) {
         let known = self.storage.ledger.publishers.get(&name).copied();
         let is_full = known.is_none() && self.storage.ledger.publishers.len() >= MOST;
         let limit = Refusal::Limit {
             what: "producer ids of this broker (`enroute producer delete` frees one)".into(),
             limit: MOST as u64,
         };
-        let refusal = self.check_storage(0).and(if is_full { Err(limit) } else { Ok(()) });
+        let refusal = self.storage.check_storage(0, &net.cx).and(if is_full { Err(limit) } else { Ok(()) });
         if let Err(refusal) = refusal {
-            return self.net.cx.refuse(client, request, refusal);
+            return net.cx.refuse(client, request, refusal);
         }
         self.storage.users.entry(client).or_default().publishes_as = Some(name.clone());
         self.storage.publishing.insert(name, client);
         // The publisher goes on behind the last one: that must be stored.
-        self.when_stored(Then::Reply(client, request, Reply::Publisher { last: known.unwrap_or(0) }));
+        self.when_stored(Then::Reply(client, request, Reply::Publisher { last: known.unwrap_or(0) }), local, net);
     }
 
     pub(super) fn describe_producer(
@@ -37,32 +85,16 @@ impl Broker {
         client: ClientId,
         request: RequestId,
         name: &str,
+        local: &mut Recipients,
+        net: &mut Network,
     ) -> Result<(), Refusal> {
-        self.check_log()?;
+        self.storage.check_log()?;
         let info = self.storage.ledger.publishers.get(name).map(|last| {
             let mut info = ProducerInfo::default();
             (info.last, info.digest) = (*last, self.storage.ledger.digests.get(name).copied());
             info
         });
-        self.when_stored(Then::ReplyExt(client, request, ReplyExt::Producer(info)));
-        Ok(())
-    }
-
-    /// Frees a producer id. A client that still publishes under it is refused from then on.
-    pub(super) fn delete_producer(
-        &mut self,
-        client: ClientId,
-        request: RequestId,
-        name: Arc<str>,
-    ) -> Result<(), Refusal> {
-        self.check_log()?;
-        if !self.storage.ledger.publishers.contains_key(&name) {
-            return Err(RejectionKind::InvalidArgument.refusal(format_args!("this broker has no producer '{name}'")));
-        }
-        if self.storage.publishing.get(&name) != Some(&client) {
-            self.storage.publishing.remove(&name);
-        }
-        self.append(&What::ProducerDeleted { name }, None, Then::Reply(client, request, Reply::Stored));
+        self.when_stored(Then::ReplyExt(client, request, ReplyExt::Producer(info)), local, net);
         Ok(())
     }
 
@@ -73,19 +105,21 @@ impl Broker {
         (client, request): (ClientId, RequestId),
         number: Option<u64>,
         event: &Event,
+        local: &mut Recipients,
+        net: &mut Network,
     ) -> Result<(), Refusal> {
-        self.check_storage(event.as_bytes().len())?;
+        self.storage.check_storage(event.as_bytes().len(), &net.cx)?;
         if event.as_bytes().len() > largest_event() {
             return Err(Refusal::Limit { what: "bytes of a durable event".into(), limit: largest_event() as u64 });
         }
         let publisher = match number {
-            Some(number) => Some((self.name_of_publisher(client)?, number)),
+            Some(number) => Some((self.storage.name_of_publisher(client)?, number)),
             None => None,
         };
         if let Some((name, number)) = &publisher {
             let last = self.storage.ledger.publishers.get(name).copied();
             if last.is_some_and(|last| *number <= last) {
-                self.when_stored(Then::Receipt(client, request));
+                self.when_stored(Then::Receipt(client, request), local, net);
                 return Ok(());
             }
             let last = last.unwrap_or(0);
@@ -96,20 +130,11 @@ impl Broker {
                 )));
             }
         }
-        self.check_retention()?;
-        let (event, names) = (event.unshared(), self.gather(event));
+        self.storage.check_retention(&mut net.cx)?;
+        let (event, names) = (event.unshared(), self.storage.gather(event, &net.cx));
         let what = What::Published { publisher };
-        self.append(&what, Some(&event.clone()), Then::Publish(client, request, event, names));
+        self.storage.append(&what, Some(&event.clone()), Then::Publish(client, request, event, names), &mut net.cx);
         Ok(())
-    }
-
-    fn name_of_publisher(&self, client: ClientId) -> Result<Arc<str>, Refusal> {
-        let name = self.storage.users.get(&client).and_then(|user| user.publishes_as.clone()).unwrap_or_default();
-        match self.storage.publishing.get(&name) {
-            Some(publishing) if *publishing == client => Ok(name),
-            // Whoever took it over may have gone since.
-            _ => Err(Refusal::TakenOver { name }),
-        }
     }
 
     /// An own event is stored: it goes out, and its receipt if a client has published it.
@@ -119,23 +144,17 @@ impl Broker {
         publisher: Option<(ClientId, RequestId)>,
         event: &Event,
         names: &[Arc<str>],
+        local: &mut Recipients,
+        net: &mut Network,
     ) {
-        let id = EventId { origin: self.net.cx.identity.id, incarnation: at.incarnation, sequence: at.number };
-        let here = self.clients.deliver_late((id, Some(Stream::Durable)), event, None, ANY_TIME, &mut self.net);
-        let beyond = self.publish_in_stream(Stream::Durable, id, event)
-            + self.groups.share_out(id, event, &mut self.requests, &mut self.net).copies;
-        self.hand_over(at, (id, Duration::ZERO), event, names);
-        self.hand_to_replays(id, Some(Stream::Durable), event);
+        let id = EventId { origin: net.cx.identity.id, incarnation: at.incarnation, sequence: at.number };
+        let here = local.clients.deliver_late((id, Some(Stream::Durable)), event, None, ANY_TIME, net);
+        let beyond = self.publish_in_stream(Stream::Durable, id, event, net)
+            + local.groups.share_out(id, event, &mut local.requests, net).copies;
+        self.storage.hand_over(at, (id, Duration::ZERO), event, names, net);
+        self.hand_to_replays(id, Some(Stream::Durable), event, net);
         if let Some(publisher) = publisher {
-            self.net.cx.give_receipt(publisher, id, here.leaves.copies + beyond, true);
+            net.cx.give_receipt(publisher, id, here.leaves.copies + beyond, true);
         }
-    }
-
-    /// An event that is published again is stored already. Its id is not known any more.
-    pub(super) fn acknowledge_known(&mut self, (client, request): (ClientId, RequestId)) {
-        let id =
-            EventId { origin: self.net.cx.identity.id, incarnation: self.net.cx.identity.incarnation, sequence: 0 };
-        let receipt = Receipt { id, destinations: 0, complete: true };
-        self.net.cx.reply(client, request, Reply::Published(receipt));
     }
 }

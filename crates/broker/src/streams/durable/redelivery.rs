@@ -4,11 +4,15 @@
 //! that whatever the work depends on can recover. When a consumer disconnects, only its oldest event counts as failed.
 //! After the subscription's `max_attempts` failures, the event is published again as a **dead letter**.
 
+use super::Storage;
 use super::{Then, What};
-use crate::broker::Broker;
+use crate::context::Context;
 use crate::context::Timer;
 use crate::envelope::largest_event;
 use crate::envelope::reserved::attribute::{EVENT, FAILED, ORIGINAL_PREFIX, REASON};
+use crate::interest::Network;
+use crate::recipients::Recipients;
+use crate::streams::Streams;
 use crate::{ClientId, EventId, Position, Refusal, Reply, RequestId, Time};
 use enroute_filter::{Event, Limits};
 use std::sync::Arc;
@@ -40,7 +44,7 @@ pub(super) enum Due {
     Dropped,
 }
 
-impl Broker {
+impl Storage {
     /// Handles a consumer's negative acknowledgement.
     pub(crate) fn on_refuse(
         &mut self,
@@ -48,56 +52,37 @@ impl Broker {
         name: &Arc<str>,
         at: Position,
         reason: &str,
+        net: &mut Network,
     ) {
-        let consumer = self.storage.consumers.get_mut(name).filter(|it| it.is_shared && it.has(client));
-        let Some((consumer, subscription)) = consumer.zip(self.storage.ledger.subscriptions.get(name)) else {
-            return self.net.cx.refuse(client, request, Refusal::TakenOver { name: name.clone() });
+        let consumer = self.consumers.get_mut(name).filter(|it| it.is_shared && it.has(client));
+        let Some((consumer, subscription)) = consumer.zip(self.ledger.subscriptions.get(name)) else {
+            return net.cx.refuse(client, request, Refusal::TakenOver { name: name.clone() });
         };
         let reason = &reason[..reason.floor_char_boundary(MAX_REASON_BYTES)];
-        match consumer.refuse(client, at, reason, &subscription.details.settings, self.net.cx.now) {
+        match consumer.refuse(client, at, reason, &subscription.details.settings, net.cx.now) {
             Some(Duration::ZERO) => consumer.try_again(at),
-            Some(backoff) => self.do_later(self.net.cx.now + backoff, name, Due::Again(at)),
+            Some(backoff) => self.do_later(net.cx.now + backoff, name, Due::Again(at), &mut net.cx),
             None => {}
         }
-        self.net.cx.reply(client, request, Reply::Stored);
-        self.read_on(name);
+        net.cx.reply(client, request, Reply::Stored);
+        self.read_on(name, net);
     }
 
-    pub(super) fn do_later(&mut self, at: Time, name: &Arc<str>, due: Due) {
-        self.storage.due.insert((at, name.clone(), due));
-        let first = self.storage.due.first().map(|(at, ..)| *at);
-        self.net.cx.timers.set(Timer::Tries, first);
+    pub(super) fn do_later(&mut self, at: Time, name: &Arc<str>, due: Due, cx: &mut Context) {
+        self.due.insert((at, name.clone(), due));
+        let first = self.due.first().map(|(at, ..)| *at);
+        cx.timers.set(Timer::Tries, first);
     }
 
-    pub(super) fn read_later(&mut self, name: &Arc<str>) {
-        self.do_later(self.net.cx.now + DISK_RETRY_DELAY, name, Due::Read);
-    }
-
-    pub(crate) fn on_tries_due(&mut self) {
-        while let Some(first) = self.storage.due.first().filter(|(at, ..)| *at <= self.net.cx.now).cloned() {
-            self.storage.due.remove(&first);
-            let (_, name, due) = first;
-            match (due, self.storage.consumers.get_mut(&name)) {
-                (Due::Again(at), Some(consumer)) => consumer.try_again(at),
-                (Due::Handover, Some(consumer)) => consumer.hand_over_keys(self.net.cx.now),
-                (Due::Watch(client), _) => self.watch_consumer(client, &name),
-                (Due::Backfill, _) => self.resume_backfill(&name, false),
-                (Due::Dropped, _) => self.report_dropped(),
-                (Due::Count, _) => self.count_backlogs(),
-                (Due::Announce, _) => self.announce_some_homes(),
-                (Due::Again(_) | Due::Handover | Due::Read, _) => {}
-            }
-            self.read_on(&name);
-        }
-        let first = self.storage.due.first().map(|(at, ..)| *at);
-        self.net.cx.timers.set(Timer::Tries, first);
+    pub(super) fn read_later(&mut self, name: &Arc<str>, cx: &mut Context) {
+        self.do_later(cx.now + DISK_RETRY_DELAY, name, Due::Read, cx);
     }
 
     /// Applies a consumer's ack timeout, if it has one, and schedules the next check.
-    pub(super) fn watch_consumer(&mut self, client: ClientId, name: &Arc<str>) {
-        let consumer = self.storage.consumers.get_mut(name);
-        if let Some(next) = consumer.and_then(|consumer| consumer.watch(client, self.net.cx.now)) {
-            self.do_later(next, name, Due::Watch(client));
+    pub(super) fn watch_consumer(&mut self, client: ClientId, name: &Arc<str>, cx: &mut Context) {
+        let consumer = self.consumers.get_mut(name);
+        if let Some(next) = consumer.and_then(|consumer| consumer.watch(client, cx.now)) {
+            self.do_later(next, name, Due::Watch(client), cx);
         }
     }
 
@@ -109,27 +94,50 @@ impl Broker {
         at: Position,
         (id, event, age): (EventId, &Event, Duration),
         reason: &str,
+        net: &mut Network,
     ) {
-        let has_room = self.check_storage(2 * event.as_bytes().len()).is_ok();
-        let Some(consumer) = self.storage.consumers.get_mut(name) else { return };
+        let has_room = self.check_storage(2 * event.as_bytes().len(), &net.cx).is_ok();
+        let Some(consumer) = self.consumers.get_mut(name) else { return };
         if !has_room {
             consumer.postpone(at);
-            return self.do_later(self.net.cx.now + DISK_RETRY_DELAY, name, Due::Again(at));
+            return self.do_later(net.cx.now + DISK_RETRY_DELAY, name, Due::Again(at), &mut net.cx);
         }
         consumer.given_up += 1;
-        self.net.cx.counters.given_up += 1;
+        net.cx.counters.given_up += 1;
         if event.get(FAILED).is_none() {
-            let letter = dead_letter_of(name, (id, event), reason, &self.net.cx.config.limits);
+            let letter = dead_letter_of(name, (id, event), reason, &net.cx.config.limits);
             // Brokers that were told that nothing like it is published here have not said whether they want it.
-            if !std::mem::replace(&mut self.storage.has_dead_letters, true) {
-                self.net.interest.widen_scope_to_anything(&mut self.net.router, &mut self.net.cx);
+            if !std::mem::replace(&mut self.has_dead_letters, true) {
+                net.interest.widen_scope_to_anything(&mut net.router, &mut net.cx);
             }
-            let names = self.gather(&letter);
+            let names = self.gather(&letter, &net.cx);
             let what = What::Published { publisher: None };
-            self.append(&what, Some(&letter.clone()), Then::DeadLetter(letter, names));
+            self.append(&what, Some(&letter.clone()), Then::DeadLetter(letter, names), &mut net.cx);
         }
-        self.append(&What::DeadLettered { name: name.clone(), id, age }, Some(event), Then::Nothing);
-        self.end_event(name, at);
+        self.append(&What::DeadLettered { name: name.clone(), id, age }, Some(event), Then::Nothing, &mut net.cx);
+        self.end_event(name, at, &mut net.cx);
+    }
+}
+
+impl Streams {
+    pub(crate) fn on_tries_due(&mut self, local: &mut Recipients, net: &mut Network) {
+        while let Some(first) = self.storage.due.first().filter(|(at, ..)| *at <= net.cx.now).cloned() {
+            self.storage.due.remove(&first);
+            let (_, name, due) = first;
+            match (due, self.storage.consumers.get_mut(&name)) {
+                (Due::Again(at), Some(consumer)) => consumer.try_again(at),
+                (Due::Handover, Some(consumer)) => consumer.hand_over_keys(net.cx.now),
+                (Due::Watch(client), _) => self.storage.watch_consumer(client, &name, &mut net.cx),
+                (Due::Backfill, _) => self.resume_backfill(&name, false, net),
+                (Due::Dropped, _) => self.storage.report_dropped(&mut net.cx),
+                (Due::Count, _) => self.count_backlogs(local, net),
+                (Due::Announce, _) => self.storage.announce_some_homes(net),
+                (Due::Again(_) | Due::Handover | Due::Read, _) => {}
+            }
+            self.storage.read_on(&name, net);
+        }
+        let first = self.storage.due.first().map(|(at, ..)| *at);
+        net.cx.timers.set(Timer::Tries, first);
     }
 }
 

@@ -5,12 +5,16 @@
 //! recorded as lost. Under [`RetentionPolicy::Refuse`] they keep the segment, and a full log refuses publishers. Either way,
 //! the cursors of subscriptions that had nothing in the segment move past it, so they see no false gap.
 
+use super::Storage;
 use super::entry::Eviction;
 use super::ledger::Subscription;
 use super::scan::{Outcome, Scan, Task};
 use super::{Entry, Then, What};
-use crate::broker::Broker;
 use crate::common::is_over;
+use crate::context::Context;
+use crate::interest::Network;
+use crate::recipients::Recipients;
+use crate::streams::Streams;
 use crate::{After, BrokerId, Gap, OutputExt, Position, Refusal, RejectionKind, RetentionPolicy, Time};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -80,43 +84,98 @@ struct Tally {
     dead_letters: u64,
 }
 
-impl Broker {
+impl Storage {
     /// Refuses a durable event while the log is full of unacknowledged ones.
-    pub(super) fn check_retention(&mut self) -> Result<(), Refusal> {
-        if !self.storage.retention.is_full {
+    pub(super) fn check_retention(&self, cx: &mut Context) -> Result<(), Refusal> {
+        if !self.retention.is_full {
             return Ok(());
         }
-        self.net.cx.counters_ext.refused_log_full += 1;
+        cx.counters_ext.refused_log_full += 1;
         Err(RejectionKind::LogFull.refusal(format_args!(
             "the broker's log is full: {}, and retention_policy is \"refuse\"; publish again when they are consumed",
-            self.storage.retention.describe_keeper()
+            self.retention.describe_keeper()
         )))
     }
 
     /// Starts to keep events for a broker that has announced a durable subscription, also while it is unreachable.
-    pub(super) fn note_remote_home(&mut self, broker: BrokerId) {
-        let is_new = !self.storage.ledger.remote_homes.contains_key(&broker);
-        if is_new && self.net.cx.config_ext.retention == RetentionPolicy::Refuse && self.check_log().is_ok() {
-            self.append(&What::RemoteHome(broker), None, Then::Nothing);
+    pub(super) fn note_remote_home(&mut self, broker: BrokerId, cx: &mut Context) {
+        let is_new = !self.ledger.remote_homes.contains_key(&broker);
+        if is_new && cx.config_ext.retention == RetentionPolicy::Refuse && self.check_log().is_ok() {
+            self.append(&What::RemoteHome(broker), None, Then::Nothing, cx);
         }
     }
 
+    pub(super) fn visit_for_sweep(&mut self, sweep: &mut Sweep, entry: &Entry, cx: &Context) {
+        match &entry.what {
+            What::Missing(_) => sweep.last_missing = entry.at,
+            What::DeadLettered { name, .. } => {
+                let subscription = self.ledger.subscriptions.get(name);
+                let is_pending = subscription.is_some_and(|it| it.details.redelivered_upto < entry.at);
+                if let Some(tally) = sweep.tallies.get_mut(name) {
+                    tally.dead_letters += u64::from(is_pending);
+                }
+            }
+            _ => {
+                for (name, age) in self.backlogs_with(entry, cx) {
+                    let Some(tally) = sweep.tallies.get_mut(&name).filter(|it| !it.open.contains(&entry.at)) else {
+                        continue;
+                    };
+                    match entry.event.as_ref().is_some_and(|event| is_over(event, age)) {
+                        true => tally.expired += 1,
+                        false => (tally.found, tally.last) = (tally.found + 1, entry.at),
+                    }
+                }
+            }
+        }
+    }
+
+    /// Whether a subscription that reaches into the segment was changed or moved during the sweep.
+    fn has_moved_back(&self, sweep: &Sweep) -> bool {
+        let mut subscriptions = self.ledger.subscriptions.values();
+        subscriptions.any(|it| it.defined_at > sweep.started && it.cursor() < sweep.upto)
+    }
+
+    /// The effects of deleting the segment, each with the subscription's last unacknowledged event in it.
+    fn losses_of(&self, sweep: &Sweep, cx: &Context) -> Vec<(Eviction, Position)> {
+        let loss_of = |(name, tally): (&Arc<str>, &Tally)| {
+            let subscription = self.ledger.subscriptions.get(name)?;
+            let cursor = subscription.cursor();
+            let open: Vec<_> = tally.open.iter().copied().filter(|at| !subscription.done.has(*at)).collect();
+            let events = open.len() as u64 + if cursor < tally.last { tally.found } else { 0 };
+            let expired = if cursor < sweep.upto { tally.expired } else { 0 };
+            let has_gap = events > 0 || cursor < sweep.last_missing || sweep.has_unreadable && cursor < sweep.upto;
+            let gap = has_gap.then(|| Gap { after: cx.own_id(cursor), until: cx.own_id(sweep.upto) });
+            let loss = Eviction { name: name.clone(), events, expired, dead_letters: tally.dead_letters, gap };
+            let last = open.last().map_or(tally.last, |last| tally.last.max(*last));
+            (has_gap || expired + tally.dead_letters > 0).then_some((loss, last))
+        };
+        sweep.tallies.iter().filter_map(loss_of).collect()
+    }
+}
+
+impl Streams {
     /// Records how far the reachable ones of those brokers have read. The next checkpoint stores it.
-    pub(super) fn update_remote_homes(&mut self) {
+    pub(super) fn update_remote_homes(&mut self, net: &Network) {
         let mut homes = std::mem::take(&mut self.storage.ledger.remote_homes);
         homes.retain(|broker, needs_after| {
-            let progress = self.progress_of(*broker);
+            let progress = self.progress_of(*broker, net);
             if let Some(progress) = progress {
                 *needs_after = progress.min(self.storage.stored).max(*needs_after);
             }
-            self.net.cx.config_ext.retention == RetentionPolicy::Refuse
+            net.cx.config_ext.retention == RetentionPolicy::Refuse
                 && (progress.is_none() || self.storage.homes.has_any(*broker))
         });
         self.storage.ledger.remote_homes = homes;
     }
 
-    pub(crate) fn on_retention_due(&mut self, upto: Position, is_over_size: bool) {
-        let is_needed_elsewhere = self.is_needed_elsewhere(upto);
+    pub(crate) fn on_retention_due(
+        &mut self,
+        upto: Position,
+        is_over_size: bool,
+        local: &mut Recipients,
+        net: &mut Network,
+    ) {
+        let is_needed_elsewhere = self.is_needed_elsewhere(upto, net);
         let retention = &mut self.storage.retention;
         retention.is_over_size = is_over_size;
         if retention.sweeping.is_some() || upto > self.storage.stored {
@@ -127,11 +186,11 @@ impl Broker {
             |(name, last): &(Arc<str>, Position)| subscriptions.get(name).is_some_and(|it| it.cursor() < *last);
         if let Some((keepers, swept)) = &mut retention.keepers {
             keepers.retain(still_keeps);
-            if (is_needed_elsewhere || !keepers.is_empty()) && self.net.cx.now < *swept + SWEEP_INTERVAL {
-                return self.set_log_full(is_over_size);
+            if (is_needed_elsewhere || !keepers.is_empty()) && net.cx.now < *swept + SWEEP_INTERVAL {
+                return self.set_log_full(is_over_size, net);
             }
         }
-        let is_evicting = self.net.cx.config_ext.retention == RetentionPolicy::Evict;
+        let is_evicting = net.cx.config_ext.retention == RetentionPolicy::Evict;
         let last_missing = self.storage.ledger.last_missing;
         let may_lose = |it: &Subscription| {
             let has_backlog = it.waiting > 0 || it.details.needs_count || it.cursor() < last_missing;
@@ -155,141 +214,92 @@ impl Broker {
         }
         (self.storage.retention.sweeping, self.storage.retention.is_counting) = (Some(upto), is_evicting);
         let after = After::Position(after.max(self.storage.ledger.evicted_upto));
-        self.continue_scan(Box::new(Scan { after, end: upto, task: Task::Sweep(sweep) }));
+        self.continue_scan(Box::new(Scan { after, end: upto, task: Task::Sweep(sweep) }), local, net);
     }
 
-    pub(super) fn visit_for_sweep(&mut self, sweep: &mut Sweep, entry: &Entry) {
-        match &entry.what {
-            What::Missing(_) => sweep.last_missing = entry.at,
-            What::DeadLettered { name, .. } => {
-                let subscription = self.storage.ledger.subscriptions.get(name);
-                let is_pending = subscription.is_some_and(|it| it.details.redelivered_upto < entry.at);
-                if let Some(tally) = sweep.tallies.get_mut(name) {
-                    tally.dead_letters += u64::from(is_pending);
-                }
-            }
-            _ => {
-                for (name, age) in self.backlogs_with(entry) {
-                    let Some(tally) = sweep.tallies.get_mut(&name).filter(|it| !it.open.contains(&entry.at)) else {
-                        continue;
-                    };
-                    match entry.event.as_ref().is_some_and(|event| is_over(event, age)) {
-                        true => tally.expired += 1,
-                        false => (tally.found, tally.last) = (tally.found + 1, entry.at),
-                    }
-                }
-            }
-        }
-    }
-
-    pub(super) fn finish_sweep(&mut self, sweep: Sweep, outcome: Outcome) {
+    pub(super) fn finish_sweep(&mut self, sweep: Sweep, outcome: Outcome, net: &mut Network) {
         self.storage.retention.sweeping = None;
         // After a failed read, the driver's next reminder starts another sweep.
-        if outcome == Outcome::Complete && !self.has_moved_back(&sweep) {
-            let losses = self.losses_of(&sweep);
+        if outcome == Outcome::Complete && !self.storage.has_moved_back(&sweep) {
+            let losses = self.storage.losses_of(&sweep, &net.cx);
             let keepers =
                 losses.iter().filter(|(loss, _)| loss.events > 0).map(|(loss, last)| (loss.name.clone(), *last));
             let keepers: Vec<_> = keepers.collect();
-            let is_needed_elsewhere = self.is_needed_elsewhere(sweep.upto);
-            if self.net.cx.config_ext.retention == RetentionPolicy::Refuse
-                && (!keepers.is_empty() || is_needed_elsewhere)
-            {
-                self.storage.retention.keepers = Some((keepers, self.net.cx.now));
-                self.set_log_full(self.storage.retention.is_over_size);
+            let is_needed_elsewhere = self.is_needed_elsewhere(sweep.upto, net);
+            if net.cx.config_ext.retention == RetentionPolicy::Refuse && (!keepers.is_empty() || is_needed_elsewhere) {
+                self.storage.retention.keepers = Some((keepers, net.cx.now));
+                self.set_log_full(self.storage.retention.is_over_size, net);
             } else {
-                self.evict(sweep.upto, losses.into_iter().map(|(loss, _)| loss).collect());
+                self.evict(sweep.upto, losses.into_iter().map(|(loss, _)| loss).collect(), net);
             }
         }
         for name in self.storage.consumers.keys().cloned().collect::<Vec<_>>() {
-            self.read_on(&name);
+            self.storage.read_on(&name, net);
         }
     }
 
     /// Whether another broker may still need own events up to a position.
-    fn is_needed_elsewhere(&mut self, upto: Position) -> bool {
-        self.update_remote_homes();
+    fn is_needed_elsewhere(&mut self, upto: Position, net: &Network) -> bool {
+        self.update_remote_homes(net);
         let ledger = &self.storage.ledger;
         let has_absent_home = ledger.remote_homes.values().any(|needs_after| *needs_after < upto);
-        ledger.publishes && (has_absent_home || self.has_reader_before(upto))
-    }
-
-    /// Whether a subscription that reaches into the segment was changed or moved during the sweep.
-    fn has_moved_back(&self, sweep: &Sweep) -> bool {
-        let mut subscriptions = self.storage.ledger.subscriptions.values();
-        subscriptions.any(|it| it.defined_at > sweep.started && it.cursor() < sweep.upto)
-    }
-
-    /// The effects of deleting the segment, each with the subscription's last unacknowledged event in it.
-    fn losses_of(&self, sweep: &Sweep) -> Vec<(Eviction, Position)> {
-        let loss_of = |(name, tally): (&Arc<str>, &Tally)| {
-            let subscription = self.storage.ledger.subscriptions.get(name)?;
-            let cursor = subscription.cursor();
-            let open: Vec<_> = tally.open.iter().copied().filter(|at| !subscription.done.has(*at)).collect();
-            let events = open.len() as u64 + if cursor < tally.last { tally.found } else { 0 };
-            let expired = if cursor < sweep.upto { tally.expired } else { 0 };
-            let has_gap = events > 0 || cursor < sweep.last_missing || sweep.has_unreadable && cursor < sweep.upto;
-            let gap = has_gap.then(|| Gap { after: self.net.cx.own_id(cursor), until: self.net.cx.own_id(sweep.upto) });
-            let loss = Eviction { name: name.clone(), events, expired, dead_letters: tally.dead_letters, gap };
-            let last = open.last().map_or(tally.last, |last| tally.last.max(*last));
-            (has_gap || expired + tally.dead_letters > 0).then_some((loss, last))
-        };
-        sweep.tallies.iter().filter_map(loss_of).collect()
+        ledger.publishes && (has_absent_home || self.has_reader_before(upto, net))
     }
 
     /// Records the deletion and allows it. That does not wait for the disk, which may need the room.
-    fn evict(&mut self, upto: Position, losses: Vec<Eviction>) {
+    fn evict(&mut self, upto: Position, losses: Vec<Eviction>, net: &mut Network) {
         for Eviction { name, events, expired, dead_letters, gap } in &losses {
-            self.net.cx.counters_ext.evicted += events;
-            self.net.cx.counters_ext.expired += expired;
+            net.cx.counters_ext.evicted += events;
+            net.cx.counters_ext.expired += expired;
             if let Some(gap) = gap {
-                self.net.cx.counters.gaps += 1;
-                self.tell_consumers(name, *gap);
+                net.cx.counters.gaps += 1;
+                self.storage.tell_consumers(name, *gap, &mut net.cx);
             }
             if events + dead_letters > 0 {
-                self.storage.retention.last_eviction = Some((self.net.cx.now, name.clone()));
-                self.net.cx.emit(OutputExt::Warning(format!(
+                self.storage.retention.last_eviction = Some((net.cx.now, name.clone()));
+                net.cx.emit(OutputExt::Warning(format!(
                     "retention deleted {events} unacknowledged events and {dead_letters} dead letters of the durable \
                      subscription {name:?}"
                 )));
             }
         }
         for consumer in self.storage.consumers.values_mut() {
-            consumer.discard_upto(upto, self.net.cx.now);
+            consumer.discard_upto(upto, net.cx.now);
         }
         if self.storage.ledger.subscriptions.is_empty() {
             self.storage.ledger.evicted_upto = upto;
         } else if upto > self.storage.ledger.evicted_upto {
-            self.append(&What::Evicted { upto, losses }, None, Then::Nothing);
+            self.storage.append(&What::Evicted { upto, losses }, None, Then::Nothing, &mut net.cx);
         }
-        self.net.cx.emit(OutputExt::Release { upto });
+        net.cx.emit(OutputExt::Release { upto });
         self.storage.retention.keepers = None;
-        self.set_log_full(false);
+        self.set_log_full(false, net);
     }
 
-    fn set_log_full(&mut self, is_full: bool) {
+    fn set_log_full(&mut self, is_full: bool, net: &mut Network) {
         let was_full = std::mem::replace(&mut self.storage.retention.is_full, is_full);
         if is_full && !was_full {
             let keeper = self.storage.retention.describe_keeper();
-            self.net.cx.emit(OutputExt::Warning(format!("the log is full and refuses durable events: {keeper}")));
+            net.cx.emit(OutputExt::Warning(format!("the log is full and refuses durable events: {keeper}")));
         } else if was_full && !self.storage.retention.holds_back_sources() {
-            self.acknowledge_feed(1);
-            self.acknowledge_backfills();
-            self.report_dropped();
+            self.acknowledge_feed(1, net);
+            self.acknowledge_backfills(net);
+            self.storage.report_dropped(&mut net.cx);
         }
     }
 
     /// Records a range of the log that is lost through damage or a restore.
-    pub(crate) fn on_log_gap(&mut self, after: Position, until: Position) {
+    pub(crate) fn on_log_gap(&mut self, after: Position, until: Position, local: &mut Recipients, net: &mut Network) {
         if self.storage.ledger.history.gaps.get(&after).is_none_or(|known| *known < until) {
-            self.net.cx.counters.gaps += 1;
-            self.net.cx.counters_ext.log_gaps += 1;
+            net.cx.counters.gaps += 1;
+            net.cx.counters_ext.log_gaps += 1;
             // The gap comes first: after a crash between the two entries, the driver reports the loss again.
-            self.keep_gap(Gap { after: self.net.cx.own_id(after), until: self.net.cx.own_id(until) });
-            self.append(&What::Lost { after, until }, None, Then::Nothing);
+            self.storage.keep_gap(Gap { after: net.cx.own_id(after), until: net.cx.own_id(until) }, &mut net.cx);
+            self.storage.append(&What::Lost { after, until }, None, Then::Nothing, &mut net.cx);
             if self.storage.ledger.publishes {
-                self.resume_own_stream();
+                self.resume_own_stream(net);
             }
-            self.recount_all();
+            self.recount_all(local, net);
         }
     }
 }

@@ -1,10 +1,14 @@
 //! Scans: reads of a range of the log, piece by piece, for tasks other than delivery.
 
+use super::Storage;
 use super::counting::Count;
 use super::inspect::{Locate, Peek, Redeliver};
 use super::retention::Sweep;
 use super::{Entry, Found, READ_BYTES, Read};
-use crate::broker::Broker;
+use crate::context::Context;
+use crate::interest::Network;
+use crate::recipients::Recipients;
+use crate::streams::Streams;
 use crate::{After, Position};
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,23 +42,60 @@ pub(super) enum Outcome {
     Unreadable,
 }
 
-impl Broker {
+impl Storage {
+    /// Returns false if the task needs no more entries.
+    fn visit(&mut self, task: &mut Task, entry: &Entry, cx: &mut Context) -> bool {
+        match task {
+            Task::Count(count) => self.visit_for_count(count, entry, cx),
+            Task::Sweep(sweep) => self.visit_for_sweep(sweep, entry, cx),
+            Task::Peek(peek) => return self.visit_for_peek(peek, entry, cx),
+            Task::Locate(locate) => return self.visit_for_locate(locate, entry, cx),
+            Task::Redeliver(redeliver) => return self.visit_for_redelivery(redeliver, entry, cx),
+        }
+        true
+    }
+
+    /// The subscriptions that have an entry's event in their backlog, expired or not.
+    pub(super) fn backlogs_with(&mut self, entry: &Entry, cx: &Context) -> Vec<(Arc<str>, Duration)> {
+        let Some(event) = &entry.event else { return Vec::new() };
+        let names = self.subscriptions.that_want(event);
+        let with_age = |name: Arc<str>| {
+            let subscription = self.ledger.subscriptions.get(&name).filter(|it| !it.done.has(entry.at))?;
+            let (_, age) = subscription.offer(&name, cx.identity.id, entry)?;
+            Some((name, age + self.age_with_downtime(entry.at, entry.stored, cx)))
+        };
+        names.into_iter().filter_map(with_age).collect()
+    }
+}
+
+impl Streams {
     /// Reads the next piece, or finishes the task.
-    pub(super) fn continue_scan(&mut self, scan: Box<Scan>) {
+    pub(super) fn continue_scan(&mut self, scan: Box<Scan>, local: &mut Recipients, net: &mut Network) {
         if matches!(scan.after, After::Position(after) if after >= scan.end) {
-            return self.finish_scan(scan.task, Outcome::Complete);
+            return self.finish_scan(scan.task, Outcome::Complete, local, net);
         }
         let (after, bytes) =
             (scan.after, if matches!(scan.task, Task::Sweep(_)) { SWEEP_READ_BYTES } else { READ_BYTES });
-        self.fetch_bytes(Read::Scan(scan), after, bytes);
+        self.storage.fetch_bytes(Read::Scan(scan), after, bytes, &mut net.cx);
     }
 
-    pub(super) fn on_found_for_scan(&mut self, mut scan: Box<Scan>, found: Found) {
+    pub(super) fn on_found_for_scan(
+        &mut self,
+        mut scan: Box<Scan>,
+        found: Found,
+        local: &mut Recipients,
+        net: &mut Network,
+    ) {
         let lost = found.lost.map(|(lost, _)| lost);
         let Some(last) = found.entries.last().map(|entry| entry.at).or(lost) else {
             // A read by time finds nothing if all entries are older.
             let is_complete = matches!(scan.after, After::Ran(_));
-            return self.finish_scan(scan.task, if is_complete { Outcome::Complete } else { Outcome::Unreadable });
+            return self.finish_scan(
+                scan.task,
+                if is_complete { Outcome::Complete } else { Outcome::Unreadable },
+                local,
+                net,
+            );
         };
         if let Some(lost) = lost {
             match &mut scan.task {
@@ -66,44 +107,20 @@ impl Broker {
         }
         scan.after = After::Position(last);
         for entry in found.entries.iter().take_while(|entry| entry.at <= scan.end) {
-            if !self.visit(&mut scan.task, entry) {
-                return self.finish_scan(scan.task, Outcome::Complete);
+            if !self.storage.visit(&mut scan.task, entry, &mut net.cx) {
+                return self.finish_scan(scan.task, Outcome::Complete, local, net);
             }
         }
-        self.continue_scan(scan);
+        self.continue_scan(scan, local, net);
     }
 
-    /// Returns false if the task needs no more entries.
-    fn visit(&mut self, task: &mut Task, entry: &Entry) -> bool {
+    fn finish_scan(&mut self, task: Task, outcome: Outcome, local: &mut Recipients, net: &mut Network) {
         match task {
-            Task::Count(count) => self.visit_for_count(count, entry),
-            Task::Sweep(sweep) => self.visit_for_sweep(sweep, entry),
-            Task::Peek(peek) => return self.visit_for_peek(peek, entry),
-            Task::Locate(locate) => return self.visit_for_locate(locate, entry),
-            Task::Redeliver(redeliver) => return self.visit_for_redelivery(redeliver, entry),
+            Task::Count(count) => self.finish_count(count, outcome, local, net),
+            Task::Sweep(sweep) => self.finish_sweep(sweep, outcome, net),
+            Task::Peek(peek) => self.storage.finish_peek(peek, outcome, &mut net.cx),
+            Task::Locate(locate) => self.finish_locate(locate, outcome, local, net),
+            Task::Redeliver(redeliver) => self.finish_redelivery(redeliver, outcome, local, net),
         }
-        true
-    }
-
-    fn finish_scan(&mut self, task: Task, outcome: Outcome) {
-        match task {
-            Task::Count(count) => self.finish_count(count, outcome),
-            Task::Sweep(sweep) => self.finish_sweep(sweep, outcome),
-            Task::Peek(peek) => self.finish_peek(peek, outcome),
-            Task::Locate(locate) => self.finish_locate(locate, outcome),
-            Task::Redeliver(redeliver) => self.finish_redelivery(redeliver, outcome),
-        }
-    }
-
-    /// The subscriptions that have an entry's event in their backlog, expired or not.
-    pub(super) fn backlogs_with(&mut self, entry: &Entry) -> Vec<(Arc<str>, Duration)> {
-        let Some(event) = &entry.event else { return Vec::new() };
-        let names = self.storage.subscriptions.that_want(event);
-        let with_age = |name: Arc<str>| {
-            let subscription = self.storage.ledger.subscriptions.get(&name).filter(|it| !it.done.has(entry.at))?;
-            let (_, age) = subscription.offer(&name, self.net.cx.identity.id, entry)?;
-            Some((name, age + self.age_with_downtime(entry.at, entry.stored)))
-        };
-        names.into_iter().filter_map(with_age).collect()
     }
 }

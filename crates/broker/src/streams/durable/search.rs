@@ -3,9 +3,11 @@
 //! Clients that ask at several brokers at once, before there is one, are to end up at the same: a broker that has told its client that
 //! there is none counts as having it soon. Of two that ask each other at the same time that is the one with the lower id.
 
+use super::Storage;
 use super::homes::{is_announcement, is_claim};
-use crate::broker::Broker;
+use crate::context::Context;
 use crate::envelope::{Location, LookupMessage};
+use crate::interest::Network;
 
 use crate::context::Timer;
 use crate::{BrokerId, ClientId, Home, Refusal, RejectionKind, Reply, RequestId, Time};
@@ -45,107 +47,106 @@ impl Searches {
     }
 }
 
-impl Broker {
+impl Storage {
     /// A client wants to know which other broker has a durable subscription. Leaf brokers keep theirs to themselves.
-    pub(crate) fn on_find_durable(&mut self, client: ClientId, request: RequestId, name: Arc<str>) {
-        let starting = if self.net.router.is_starting() { self.net.cx.config.starting } else { Duration::ZERO };
-        let until = self.net.cx.now + starting + PATIENCE;
+    pub(crate) fn on_find_durable(&mut self, client: ClientId, request: RequestId, name: Arc<str>, net: &mut Network) {
+        let starting = if net.router.is_starting() { net.cx.config.starting } else { Duration::ZERO };
+        let until = net.cx.now + starting + PATIENCE;
         let search =
             Search { client, request, name, silent: None, found: Default::default(), until, is_last_try: false };
         // Answers to an earlier life of this broker are for none of these.
-        let searches = &mut self.storage.searches;
-        searches.last = searches.last.max(self.net.cx.identity.incarnation) + 1;
+        let searches = &mut self.searches;
+        searches.last = searches.last.max(net.cx.identity.incarnation) + 1;
         let number = searches.last;
         searches.open.insert(number, search);
-        self.net.cx.timers.start(Timer::Search, until);
-        if !self.net.router.is_starting() {
-            self.ask_all(number);
+        net.cx.timers.start(Timer::Search, until);
+        if !net.router.is_starting() {
+            self.ask_all(number, net);
         }
     }
 
     /// This broker has found its place in the network: it can ask others what clients wanted to know meanwhile.
-    pub(crate) fn begin_searches(&mut self) {
-        let numbers: Vec<u64> = self.storage.searches.open.keys().copied().collect();
-        numbers.into_iter().for_each(|number| self.ask_all(number));
+    pub(crate) fn begin_searches(&mut self, net: &mut Network) {
+        let numbers: Vec<u64> = self.searches.open.keys().copied().collect();
+        numbers.into_iter().for_each(|number| self.ask_all(number, net));
     }
 
-    fn ask_all(&mut self, number: u64) {
-        let Some(Search { name, .. }) = self.storage.searches.open.get(&number) else { return };
-        let is_here = self.net.interest.uplink.is_some()
-            || self.storage.ledger.subscriptions.contains_key(name)
-            || self.storage.searches.expects(name, self.net.cx.now) && self.storage.homes.of(name).next().is_none();
-        let others =
-            self.net.router.topology().reachable().filter(|broker| !is_here && self.net.router.knows_streams(*broker));
+    fn ask_all(&mut self, number: u64, net: &mut Network) {
+        let Some(Search { name, .. }) = self.searches.open.get(&number) else { return };
+        let is_here = net.interest.uplink.is_some()
+            || self.ledger.subscriptions.contains_key(name)
+            || self.searches.expects(name, net.cx.now) && self.homes.of(name).next().is_none();
+        let others = net.router.topology().reachable().filter(|broker| !is_here && net.router.knows_streams(*broker));
         let others: BTreeSet<BrokerId> = others.collect();
-        self.ask_where(number, others);
+        self.ask_where(number, others, net);
     }
 
-    fn ask_where(&mut self, number: u64, others: BTreeSet<BrokerId>) {
-        let Some(search) = self.storage.searches.open.get_mut(&number) else { return };
+    fn ask_where(&mut self, number: u64, others: BTreeSet<BrokerId>, net: &mut Network) {
+        let Some(search) = self.searches.open.get_mut(&number) else { return };
         let name = search.name.clone();
         search.silent = Some(others.clone());
         match others.is_empty() {
-            true => self.end_search(number),
-            false => self.send_search(number, &name, &others),
+            true => self.end_search(number, net),
+            false => self.send_search(number, &name, &others, net),
         }
     }
 
-    pub(super) fn send_search(&mut self, number: u64, name: &str, to: &BTreeSet<BrokerId>) {
-        if !to.is_empty() && self.net.interest.uplink.is_none() {
+    pub(super) fn send_search(&self, number: u64, name: &str, to: &BTreeSet<BrokerId>, net: &mut Network) {
+        if !to.is_empty() && net.interest.uplink.is_none() {
             let query = LookupMessage::Query { number, name: name.into() };
-            self.net.router.send_control(to.iter().copied().collect(), query.to_bytes(), &mut self.net.cx);
+            net.router.send_control(to.iter().copied().collect(), query.to_bytes(), &mut net.cx);
         }
     }
 
     /// Another broker asks, or has answered.
-    pub(crate) fn on_search(&mut self, from: BrokerId, message: LookupMessage) {
+    pub(crate) fn on_search(&mut self, from: BrokerId, message: LookupMessage, net: &mut Network) {
         match message {
             LookupMessage::Query { number, name } => {
                 if is_announcement(number) {
-                    self.storage.homes.on_announcement(number, from, None);
+                    self.homes.on_announcement(number, from, None);
                 }
                 if is_claim(number) {
-                    self.note_remote_home(from);
+                    self.note_remote_home(from, &mut net.cx);
                 }
-                let answer = LookupMessage::Answer { number, location: self.whether_here(&name, from) };
-                self.net.router.send_control(smallvec![from], answer.to_bytes(), &mut self.net.cx);
+                let answer = LookupMessage::Answer { number, location: self.whether_here(&name, from, &net.cx) };
+                net.router.send_control(smallvec![from], answer.to_bytes(), &mut net.cx);
             }
             LookupMessage::Answer { number, location } if is_announcement(number) => {
-                self.storage.homes.on_announcement(number, from, Some(location == Location::Here))
+                self.homes.on_announcement(number, from, Some(location == Location::Here))
             }
-            LookupMessage::Answer { number, location } => self.on_location(from, number, location),
+            LookupMessage::Answer { number, location } => self.on_location(from, number, location, net),
         }
     }
 
-    fn on_location(&mut self, from: BrokerId, number: u64, location: Location) {
-        let Some(search) = self.storage.searches.open.get_mut(&number) else { return };
+    fn on_location(&mut self, from: BrokerId, number: u64, location: Location, net: &mut Network) {
+        let Some(search) = self.searches.open.get_mut(&number) else { return };
         let Some(silent) = &mut search.silent else { return };
         if !silent.remove(&from) {
             return;
         }
-        self.storage.homes.learn(&search.name, from, location == Location::Here);
+        self.homes.learn(&search.name, from, location == Location::Here);
         match location {
             Location::Here => search.found[0].push(from),
             Location::Soon => search.found[1].push(from),
             Location::No => {}
         }
         if silent.is_empty() {
-            self.end_search(number);
+            self.end_search(number, net);
         }
     }
 
-    fn whether_here(&self, name: &str, asker: BrokerId) -> Location {
-        let open = &self.storage.searches.open;
+    fn whether_here(&self, name: &str, asker: BrokerId, cx: &Context) -> Location {
+        let open = &self.searches.open;
         // Who has been answered by the asker knows that this is not the place; the asker will hear that it is here.
         let goes_first = |search: &Search| match &search.silent {
-            Some(silent) => !silent.contains(&asker) || self.net.cx.identity.id < asker,
+            Some(silent) => !silent.contains(&asker) || cx.identity.id < asker,
             None => false,
         };
-        if !self.storage.is_there {
+        if !self.is_there {
             Location::No
-        } else if self.storage.ledger.subscriptions.contains_key(name) {
+        } else if self.ledger.subscriptions.contains_key(name) {
             Location::Here
-        } else if self.storage.searches.expects(name, self.net.cx.now)
+        } else if self.searches.expects(name, cx.now)
             || open.values().any(|search| *search.name == *name && goes_first(search))
         {
             Location::Soon
@@ -154,40 +155,38 @@ impl Broker {
         }
     }
 
-    pub(crate) fn on_search_due(&mut self) {
-        let due = self.storage.searches.open.iter().filter(|(_, search)| search.until <= self.net.cx.now);
+    pub(crate) fn on_search_due(&mut self, net: &mut Network) {
+        let due = self.searches.open.iter().filter(|(_, search)| search.until <= net.cx.now);
         let due: Vec<u64> = due.map(|(number, _)| *number).collect();
         for number in due {
-            let Some(search) = self.storage.searches.open.get_mut(&number) else { continue };
+            let Some(search) = self.searches.open.get_mut(&number) else { continue };
             let is_last_try = std::mem::replace(&mut search.is_last_try, true);
             let silent = search.silent.take().unwrap_or_default();
             if is_last_try || silent.is_empty() || !search.found[0].is_empty() {
-                self.end_search(number);
+                self.end_search(number, net);
             } else {
-                search.until = self.net.cx.now + PATIENCE;
-                self.ask_where(number, silent);
+                search.until = net.cx.now + PATIENCE;
+                self.ask_where(number, silent, net);
             }
         }
-        let next = self.storage.searches.open.values().map(|search| search.until).min();
-        self.net.cx.timers.set(Timer::Search, next);
+        let next = self.searches.open.values().map(|search| search.until).min();
+        net.cx.timers.set(Timer::Search, next);
     }
 
-    fn end_search(&mut self, number: u64) {
-        let Some(Search { client, request, name, found: [here, soon], .. }) =
-            self.storage.searches.open.remove(&number)
-        else {
+    fn end_search(&mut self, number: u64, net: &mut Network) {
+        let Some(Search { client, request, name, found: [here, soon], .. }) = self.searches.open.remove(&number) else {
             return;
         };
         let is_not_found = here.is_empty();
         let found = if here.is_empty() { soon.into_iter().min().into_iter().collect() } else { here };
         let home = |broker: &BrokerId| {
-            let record = self.net.router.topology().link_state(*broker)?;
+            let record = net.router.topology().link_state(*broker)?;
             Some(Home { peer_id: record.peer_id.clone(), addresses: record.addresses.clone() })
         };
         let mut homes: Vec<Home> = found.iter().filter_map(home).collect();
         // Each broker that has answered "no" has been removed from the known homes.
-        let is_elsewhere = !self.storage.ledger.subscriptions.contains_key(&name);
-        let absent = self.storage.homes.of(&name).next().filter(|_| is_elsewhere && is_not_found);
+        let is_elsewhere = !self.ledger.subscriptions.contains_key(&name);
+        let absent = self.homes.of(&name).next().filter(|_| is_elsewhere && is_not_found);
         let reply = match homes.len() {
             _ if let Some(home) = absent => Reply::Refused(RejectionKind::HomeUnreachable.refusal(format_args!(
                 "the durable subscription '{name}' is stored at broker {home}, which is unreachable"
@@ -198,16 +197,16 @@ impl Broker {
                 Reply::Refused(Refusal::SeveralHomes { name: name.clone(), brokers })
             }
         };
-        let (now, expected) = (self.net.cx.now, &mut self.storage.searches.expected);
+        let (now, expected) = (net.cx.now, &mut self.searches.expected);
         expected.retain(|_, until| *until > now);
-        if reply == Reply::Home(None) && self.storage.is_there {
+        if reply == Reply::Home(None) && self.is_there {
             expected.insert(name, now + PATIENCE);
         }
-        self.net.cx.reply(client, request, reply);
+        net.cx.reply(client, request, reply);
     }
 
     /// A client has gone that may have looked for something.
     pub(super) fn forget_searches(&mut self, client: ClientId) {
-        self.storage.searches.open.retain(|_, search| search.client != client);
+        self.searches.open.retain(|_, search| search.client != client);
     }
 }

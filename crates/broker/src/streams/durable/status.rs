@@ -1,8 +1,10 @@
 //! The status of durable subscriptions, and the problems of the storage.
 
+use super::Storage;
 use super::ledger::Subscription;
 use super::subscriptions::check_readable;
-use crate::broker::Broker;
+use crate::context::Context;
+use crate::interest::Network;
 use crate::{DurableInfo, DurablePage, DurableStatus, DurableSubscriptionStatus, Problem, StatusExt};
 use enroute_filter::Filter;
 use std::cmp::Reverse;
@@ -24,17 +26,16 @@ fn and_more(count: usize) -> String {
     if count > 1 { format!(" (and {} more)", count - 1) } else { String::new() }
 }
 
-impl Broker {
-    pub(crate) fn durable_status(&self) -> DurableStatus {
-        let storage = &self.storage;
+impl Storage {
+    pub(crate) fn durable_status(&self, cx: &Context) -> DurableStatus {
+        let storage = &self;
         let subscriptions = storage.ledger.subscriptions.iter().take(MAX_LISTED).map(|(name, it)| {
-            let counts =
-                storage.consumers.get(name).map(|consumer| consumer.counts(self.net.cx.now)).unwrap_or_default();
+            let counts = storage.consumers.get(name).map(|consumer| consumer.counts(cx.now)).unwrap_or_default();
             DurableSubscriptionStatus {
                 name: name.to_string(),
                 filter: it.filter.to_string(),
                 waiting: it.waiting,
-                oldest_seconds: self.oldest_seconds(name, it),
+                oldest_seconds: self.oldest_seconds(name, it, cx),
                 taken: counts.takers > 0,
                 takers: counts.takers,
                 in_hand: counts.in_hand,
@@ -51,25 +52,24 @@ impl Broker {
         }
     }
 
-    fn oldest_seconds(&self, name: &str, subscription: &Subscription) -> Option<u64> {
-        let open = self.storage.consumers.get(name).and_then(|consumer| consumer.oldest());
-        open.or(subscription.oldest).map(|oldest| self.net.cx.running().since(oldest).as_secs())
+    fn oldest_seconds(&self, name: &str, subscription: &Subscription, cx: &Context) -> Option<u64> {
+        let open = self.consumers.get(name).and_then(|consumer| consumer.oldest());
+        open.or(subscription.oldest).map(|oldest| cx.running().since(oldest).as_secs())
     }
 
-    pub(super) fn durable_info(&self, name: &str, subscription: &Subscription) -> DurableInfo {
-        let counts =
-            self.storage.consumers.get(name).map(|consumer| consumer.counts(self.net.cx.now)).unwrap_or_default();
+    pub(super) fn durable_info(&self, name: &str, subscription: &Subscription, cx: &Context) -> DurableInfo {
+        let counts = self.consumers.get(name).map(|consumer| consumer.counts(cx.now)).unwrap_or_default();
         let (details, settings) = (&subscription.details, &subscription.details.settings);
         let mut info = DurableInfo::default();
         info.name = name.to_owned();
-        info.broker = self.net.cx.identity.id.to_string();
+        info.broker = cx.identity.id.to_string();
         info.filter = subscription.filter.to_string();
         info.key = settings.key.as_deref().map(str::to_owned);
         info.max_attempts = settings.max_attempts;
         info.backoff_ms = settings.backoff.as_millis() as u64;
         info.max_backoff_ms = settings.max_backoff.as_millis() as u64;
         info.waiting = subscription.waiting;
-        info.oldest_seconds = self.oldest_seconds(name, subscription);
+        info.oldest_seconds = self.oldest_seconds(name, subscription, cx);
         info.consumers = counts.takers;
         info.in_flight = counts.in_hand;
         info.retrying = counts.again;
@@ -83,13 +83,13 @@ impl Broker {
     }
 
     /// The subscriptions after a name that a client may read.
-    pub(super) fn durable_page(&self, after: Option<&str>, readable: Option<&Filter>) -> DurablePage {
+    pub(super) fn durable_page(&self, after: Option<&str>, readable: Option<&Filter>, cx: &Context) -> DurablePage {
         let start = after.map_or(Bound::Unbounded, Bound::Excluded);
-        let mut rest = self.storage.ledger.subscriptions.range::<str, _>((start, Bound::Unbounded)).peekable();
+        let mut rest = self.ledger.subscriptions.range::<str, _>((start, Bound::Unbounded)).peekable();
         let (mut page, mut bytes, mut visited) = (DurablePage::default(), 0, 0);
         while let Some((name, subscription)) = rest.next() {
             if check_readable(name, &subscription.filter, readable).is_ok() {
-                let info = self.durable_info(name, subscription);
+                let info = self.durable_info(name, subscription, cx);
                 bytes += info.filter.len();
                 page.subscriptions.push(info);
                 visited += 1;
@@ -102,8 +102,8 @@ impl Broker {
         page
     }
 
-    pub(crate) fn add_storage_status(&self, status: &mut StatusExt) {
-        let subscriptions = &self.storage.ledger.subscriptions;
+    pub(crate) fn add_storage_status(&self, status: &mut StatusExt, net: &Network) {
+        let subscriptions = &self.ledger.subscriptions;
         status.durable_subscriptions = subscriptions.len() as u64;
         status.durable_waiting = subscriptions.values().map(|it| it.waiting).sum();
         let mut listed: Vec<(&Arc<str>, &Subscription)> = subscriptions.iter().collect();
@@ -113,18 +113,18 @@ impl Broker {
             listed.sort_unstable_by_key(|(name, _)| *name);
         }
         for (name, subscription) in listed {
-            let mut info = self.durable_info(name, subscription);
+            let mut info = self.durable_info(name, subscription, &net.cx);
             info.filter.truncate(info.filter.floor_char_boundary(MAX_STATUS_FILTER));
             status.durable.push(info);
         }
-        status.problems.extend(self.retention_problems());
-        status.problems.extend(self.stall_problem());
-        status.problems.extend(self.home_problem());
+        status.problems.extend(self.retention_problems(&net.cx));
+        status.problems.extend(self.stall_problem(&net.cx));
+        status.problems.extend(self.home_problem(net));
     }
 
-    fn retention_problems(&self) -> impl Iterator<Item = Problem> {
-        let retention = &self.storage.retention;
-        let recent = retention.last_eviction.as_ref().filter(|(at, _)| self.net.cx.now < *at + EVICTION_ALERT_TIME);
+    fn retention_problems(&self, cx: &Context) -> impl Iterator<Item = Problem> {
+        let retention = &self.retention;
+        let recent = retention.last_eviction.as_ref().filter(|(at, _)| cx.now < *at + EVICTION_ALERT_TIME);
         let evicted = recent.map(|(_, name)| {
             Problem::new(
                 "events_evicted",
@@ -142,10 +142,9 @@ impl Broker {
         evicted.into_iter().chain(full)
     }
 
-    fn stall_problem(&self) -> Option<Problem> {
-        let consumers = self.storage.consumers.iter();
-        let stalled: Vec<_> =
-            consumers.filter_map(|(name, it)| Some((it.counts(self.net.cx.now).stalled?, name))).collect();
+    fn stall_problem(&self, cx: &Context) -> Option<Problem> {
+        let consumers = self.consumers.iter();
+        let stalled: Vec<_> = consumers.filter_map(|(name, it)| Some((it.counts(cx.now).stalled?, name))).collect();
         let (time, name) = stalled.iter().max()?;
         let (seconds, more) = (time.as_secs(), and_more(stalled.len()));
         Some(Problem::new(
@@ -157,8 +156,8 @@ impl Broker {
         ))
     }
 
-    fn home_problem(&self) -> Option<Problem> {
-        let rivals = self.second_homes();
+    fn home_problem(&self, net: &Network) -> Option<Problem> {
+        let rivals = self.second_homes(net);
         let (name, other) = rivals.first()?;
         Some(Problem::new(
             "two_homes",

@@ -1,11 +1,15 @@
 //! Creating, changing and deleting durable subscriptions, and attaching consumers to them.
 
+use super::Storage;
 use super::consumer::Consumer;
 use super::entry::{Seek, Settings};
 use super::ledger::Subscription;
 use super::{Then, What};
-use crate::broker::Broker;
+use crate::context::Context;
 use crate::interest::Asker;
+use crate::interest::Network;
+use crate::recipients::Recipients;
+use crate::streams::Streams;
 use crate::{Attachment, ClientId, FilterChange, Output, Portion, Refusal, RejectionKind, Reply, RequestId, Time};
 use enroute_covering::filter_covers;
 use enroute_filter::{Event, Filter};
@@ -25,45 +29,40 @@ pub(super) fn check_readable(name: &str, filter: &Filter, readable: Option<&Filt
     }
 }
 
-impl Broker {
+impl Storage {
     /// Registers the subscriptions of a checkpoint with the matcher.
-    pub(super) fn begin_subscriptions(&mut self) {
-        let subscriptions = self.storage.ledger.subscriptions.iter();
+    pub(super) fn begin_subscriptions(&mut self, net: &mut Network) {
+        let subscriptions = self.ledger.subscriptions.iter();
         let subscriptions: Vec<_> = subscriptions.map(|(name, it)| (name.clone(), it.filter.clone())).collect();
         for (name, filter) in subscriptions {
-            self.place_durable(&name, &filter);
+            self.place_durable(&name, &filter, net);
         }
     }
 
     /// Registers a subscription's filter with the matcher and the network, in place of its previous one.
-    pub(super) fn place_durable(&mut self, name: &Arc<str>, filter: &Arc<Filter>) {
-        let id = self.net.cx.new_subscription_id();
-        let replaced = self.storage.subscriptions.insert(id, name.clone(), filter);
-        self.net.interest.interest_replaced(
-            &[(id, filter.clone())],
-            replaced.as_slice(),
-            &mut self.net.router,
-            &mut self.net.cx,
-        );
+    pub(super) fn place_durable(&mut self, name: &Arc<str>, filter: &Arc<Filter>, net: &mut Network) {
+        let id = net.cx.new_subscription_id();
+        let replaced = self.subscriptions.insert(id, name.clone(), filter);
+        net.interest.interest_replaced(&[(id, filter.clone())], replaced.as_slice(), &mut net.router, &mut net.cx);
     }
 
-    pub(super) fn remove_durable(&mut self, name: &Arc<str>) {
-        let removed = self.storage.subscriptions.remove(name);
-        self.net.interest.interest_replaced(&[], removed.as_slice(), &mut self.net.router, &mut self.net.cx);
+    pub(super) fn remove_durable(&mut self, name: &Arc<str>, net: &mut Network) {
+        let removed = self.subscriptions.remove(name);
+        net.interest.interest_replaced(&[], removed.as_slice(), &mut net.router, &mut net.cx);
     }
 
     /// Adds an event that is about to be appended to the backlogs of the subscriptions that match it, and returns them.
-    pub(super) fn gather(&mut self, event: &Event) -> Vec<Arc<str>> {
-        let names = self.storage.subscriptions.that_want(event);
-        self.count_waiting(&names, None);
+    pub(super) fn gather(&mut self, event: &Event, cx: &Context) -> Vec<Arc<str>> {
+        let names = self.subscriptions.that_want(event);
+        self.count_waiting(&names, None, cx);
         names
     }
 
     /// Adds an event to backlogs. `stored` is `None` for an event that is about to be appended.
-    pub(super) fn count_waiting(&mut self, names: &[Arc<str>], stored: Option<Time>) {
-        let time = stored.unwrap_or_else(|| self.net.cx.running());
+    pub(super) fn count_waiting(&mut self, names: &[Arc<str>], stored: Option<Time>, cx: &Context) {
+        let time = stored.unwrap_or_else(|| cx.running());
         for name in names {
-            if let Some(subscription) = self.storage.ledger.subscriptions.get_mut(name) {
+            if let Some(subscription) = self.ledger.subscriptions.get_mut(name) {
                 subscription.gather(time);
                 subscription.unstored += u64::from(stored.is_none());
             }
@@ -73,79 +72,7 @@ impl Broker {
     /// The subscription of this name, if the log works.
     pub(super) fn check_durable(&self, name: &Arc<str>) -> Result<&Subscription, Refusal> {
         self.check_log()?;
-        self.storage.ledger.subscriptions.get(name).ok_or_else(|| Refusal::UnknownName { name: name.clone() })
-    }
-
-    pub(crate) fn on_subscribe_durably(
-        &mut self,
-        (client, request): (ClientId, RequestId),
-        name: &Arc<str>,
-        filter: Filter,
-        shared: Option<Portion>,
-    ) {
-        let mut attachment = Attachment::default();
-        (attachment.filter, attachment.shared) = (Some(filter), shared);
-        if let Err(refusal) = self.attach((client, request), name, attachment) {
-            self.net.cx.refuse(client, request, refusal);
-        }
-    }
-
-    /// Attaches a consumer, after creating or changing the subscription if the attachment asks for that.
-    pub(super) fn attach(
-        &mut self,
-        (client, request): (ClientId, RequestId),
-        name: &Arc<str>,
-        attachment: Attachment,
-    ) -> Result<(), Refusal> {
-        let Attachment { filter, shared, key, change, must_exist, .. } = attachment;
-        self.check_log()?;
-        if key.is_some() && shared.is_none() {
-            let message = "an ordering key needs a shared subscription: a single consumer gets all events in order";
-            return Err(RejectionKind::InvalidArgument.refusal(message));
-        }
-        let existing = self.storage.ledger.subscriptions.get(name);
-        let filter = filter.map(Arc::new).filter(|_| existing.is_some() || !must_exist);
-        let filter = filter.or_else(|| existing.map(|it| it.filter.clone()));
-        let filter = filter.ok_or_else(|| Refusal::UnknownName { name: name.clone() })?;
-        let mut settings = existing.map(|it| it.details.settings.clone()).unwrap_or_default();
-        if let Some(key) = key {
-            let key = Some(key).filter(|key| !key.is_empty());
-            if let Some(current) =
-                settings.key.as_ref().filter(|_| settings.key != key && change != FilterChange::Force)
-            {
-                let message =
-                    format!("the durable subscription '{name}' is ordered by '{current}'; update it to change that");
-                return Err(RejectionKind::FilterChange.refusal(message));
-            }
-            settings.key = key;
-        }
-        if existing.is_some() {
-            self.check_change(client, name, &filter, &settings, change)?;
-        }
-        match existing.filter(|it| it.filter == filter && it.details.settings == settings) {
-            // Nothing has to be written, so this works on a full disk too.
-            Some(unchanged) if unchanged.defined_at <= self.storage.stored => {
-                self.begin_consuming(name, client, shared);
-                self.net.interest.await_force(
-                    Asker::Client(client, request),
-                    filter,
-                    &self.net.router,
-                    &mut self.net.cx,
-                );
-            }
-            Some(_) => {
-                self.begin_consuming(name, client, shared);
-                self.when_stored(Then::Force(client, request, filter));
-            }
-            None => {
-                self.check_room_for(name)?;
-                self.stop_taking(client, name);
-                self.define(name, &filter, settings, None);
-                self.begin_consuming(name, client, shared);
-                self.when_stored(Then::Force(client, request, filter));
-            }
-        }
-        Ok(())
+        self.ledger.subscriptions.get(name).ok_or_else(|| Refusal::UnknownName { name: name.clone() })
     }
 
     /// Refuses a change of a subscription that `change` does not accept.
@@ -161,7 +88,7 @@ impl Broker {
         if change == FilterChange::Force {
             return Ok(());
         }
-        let has_others = self.storage.consumers.get(name).is_some_and(|it| it.clients().any(|other| other != client));
+        let has_others = self.consumers.get(name).is_some_and(|it| it.clients().any(|other| other != client));
         if has_others && settings.key != subscription.details.settings.key {
             let message =
                 format!("the ordering key of '{name}' cannot change while consumers are attached; stop them first");
@@ -184,9 +111,9 @@ impl Broker {
     }
 
     /// Whether the subscription may be defined: it exists, or there is room for one more.
-    pub(super) fn check_room_for(&self, name: &str) -> Result<(), Refusal> {
-        self.check_storage(0)?;
-        let subscriptions = &self.storage.ledger.subscriptions;
+    pub(super) fn check_room_for(&self, name: &str, cx: &Context) -> Result<(), Refusal> {
+        self.check_storage(0, cx)?;
+        let subscriptions = &self.ledger.subscriptions;
         match subscriptions.contains_key(name) || subscriptions.len() < MAX_SUBSCRIPTIONS {
             true => Ok(()),
             false => Err(Refusal::Limit {
@@ -196,121 +123,215 @@ impl Broker {
         }
     }
 
+    /// Adds a consumer, which starts with the oldest unacknowledged event. It joins the others if all share the
+    /// subscription, and otherwise replaces them.
+    fn begin_consuming(&mut self, name: &Arc<str>, client: ClientId, shared: Option<Portion>, net: &mut Network) {
+        self.stop_taking(client, name, net);
+        if self.consumers.get(name).is_some_and(|consumer| !consumer.is_shared || shared.is_none()) {
+            self.end_consumers(name, None, &mut net.cx);
+        }
+        let Some(subscription) = self.ledger.subscriptions.get(name) else { return };
+        self.users.entry(client).or_default().takes.insert(name.clone());
+        let new = || Consumer::new(shared.is_some(), subscription.cursor());
+        let consumer = self.consumers.entry(name.clone()).or_insert_with(new);
+        consumer.add(client, shared.unwrap_or(Portion { at_once: u16::MAX, within: None }), net.cx.now);
+        let gaps = subscription.details.pending_gaps.iter().chain(consumer.gaps.iter().map(|(_, gap)| gap));
+        net.cx.out.extend(gaps.map(|&gap| Output::Gap { client, gap }));
+        self.watch_consumer(client, name, &mut net.cx);
+        self.read_on(name, net);
+    }
+
+    /// Detaches all consumers, and notifies all but `except`.
+    pub(super) fn end_consumers(&mut self, name: &Arc<str>, except: Option<ClientId>, cx: &mut Context) {
+        let consumer = self.consumers.remove(name);
+        let others = consumer.iter().flat_map(Consumer::clients).filter(|client| Some(*client) != except);
+        cx.out.extend(others.map(|client| Output::TakenOver { client, name: name.clone() }));
+    }
+
+    /// Detaches a client from a subscription, and returns whether it was attached.
+    pub(crate) fn stop_taking(&mut self, client: ClientId, name: &Arc<str>, net: &mut Network) -> bool {
+        self.detach(client, name, false, net)
+    }
+
+    fn detach(&mut self, client: ClientId, name: &Arc<str>, crashed: bool, net: &mut Network) -> bool {
+        let Some(consumer) = self.consumers.get_mut(name).filter(|it| it.has(client)) else { return false };
+        if consumer.is_shared {
+            consumer.remove(client, crashed);
+            self.read_on(name, net);
+        } else {
+            self.consumers.remove(name);
+        }
+        true
+    }
+
+    /// Releases the subscriptions and the producer id of a client that has disconnected.
+    pub(crate) fn end_taking(&mut self, client: ClientId, net: &mut Network) {
+        self.forget_searches(client);
+        let Some(user) = self.users.remove(&client) else { return };
+        for name in &user.takes {
+            self.detach(client, name, true, net);
+        }
+        if let Some(name) = user.publishes_as
+            && self.publishing.get(&name) == Some(&client)
+        {
+            self.publishing.remove(&name);
+        }
+    }
+}
+
+impl Streams {
+    pub(crate) fn on_subscribe_durably(
+        &mut self,
+        (client, request): (ClientId, RequestId),
+        name: &Arc<str>,
+        filter: Filter,
+        shared: Option<Portion>,
+        local: &mut Recipients,
+        net: &mut Network,
+    ) {
+        let mut attachment = Attachment::default();
+        (attachment.filter, attachment.shared) = (Some(filter), shared);
+        if let Err(refusal) = self.attach((client, request), name, attachment, local, net) {
+            net.cx.refuse(client, request, refusal);
+        }
+    }
+
+    /// Attaches a consumer, after creating or changing the subscription if the attachment asks for that.
+    pub(super) fn attach(
+        &mut self,
+        (client, request): (ClientId, RequestId),
+        name: &Arc<str>,
+        attachment: Attachment,
+        local: &mut Recipients,
+        net: &mut Network,
+    ) -> Result<(), Refusal> {
+        let Attachment { filter, shared, key, change, must_exist, .. } = attachment;
+        self.storage.check_log()?;
+        if key.is_some() && shared.is_none() {
+            let message = "an ordering key needs a shared subscription: a single consumer gets all events in order";
+            return Err(RejectionKind::InvalidArgument.refusal(message));
+        }
+        let existing = self.storage.ledger.subscriptions.get(name);
+        let filter = filter.map(Arc::new).filter(|_| existing.is_some() || !must_exist);
+        let filter = filter.or_else(|| existing.map(|it| it.filter.clone()));
+        let filter = filter.ok_or_else(|| Refusal::UnknownName { name: name.clone() })?;
+        let mut settings = existing.map(|it| it.details.settings.clone()).unwrap_or_default();
+        if let Some(key) = key {
+            let key = Some(key).filter(|key| !key.is_empty());
+            if let Some(current) =
+                settings.key.as_ref().filter(|_| settings.key != key && change != FilterChange::Force)
+            {
+                let message =
+                    format!("the durable subscription '{name}' is ordered by '{current}'; update it to change that");
+                return Err(RejectionKind::FilterChange.refusal(message));
+            }
+            settings.key = key;
+        }
+        if existing.is_some() {
+            self.storage.check_change(client, name, &filter, &settings, change)?;
+        }
+        match existing.filter(|it| it.filter == filter && it.details.settings == settings) {
+            // Nothing has to be written, so this works on a full disk too.
+            Some(unchanged) if unchanged.defined_at <= self.storage.stored => {
+                self.storage.begin_consuming(name, client, shared, net);
+                net.interest.await_force(Asker::Client(client, request), filter, &net.router, &mut net.cx);
+            }
+            Some(_) => {
+                self.storage.begin_consuming(name, client, shared, net);
+                self.when_stored(Then::Force(client, request, filter), local, net);
+            }
+            None => {
+                self.storage.check_room_for(name, &net.cx)?;
+                self.storage.stop_taking(client, name, net);
+                self.define(name, &filter, settings, None, local, net);
+                self.storage.begin_consuming(name, client, shared, net);
+                self.when_stored(Then::Force(client, request, filter), local, net);
+            }
+        }
+        Ok(())
+    }
+
     /// Creates, changes or moves a subscription. Another ordering key, or a move other than to the end, ends its consumers.
-    pub(super) fn define(&mut self, name: &Arc<str>, filter: &Arc<Filter>, settings: Settings, seek: Option<Seek>) {
+    pub(super) fn define(
+        &mut self,
+        name: &Arc<str>,
+        filter: &Arc<Filter>,
+        settings: Settings,
+        seek: Option<Seek>,
+        local: &mut Recipients,
+        net: &mut Network,
+    ) {
         let existing = self.storage.ledger.subscriptions.get(name);
         let (is_new, has_new_filter) = (existing.is_none(), existing.is_none_or(|it| it.filter != *filter));
         let had_no_backlog = existing.is_none_or(|it| it.waiting == 0 && !it.details.needs_count);
         let has_new_key = existing.is_some_and(|it| it.details.settings.key != settings.key);
         if has_new_key || seek.as_ref().is_some_and(|seek| *seek != Seek::End) {
-            self.end_consumers(name, None);
+            self.storage.end_consumers(name, None, &mut net.cx);
         }
         if is_new {
-            self.storage.placed.insert(name.clone(), self.net.cx.now);
+            self.storage.placed.insert(name.clone(), net.cx.now);
         }
         if has_new_filter {
-            self.store_reached();
-            self.place_durable(name, filter);
+            self.store_reached(&mut net.cx);
+            self.storage.place_durable(name, filter, net);
         }
         let (is_moved, restarts_backfill) = (seek.is_some(), has_new_filter || seek.is_some());
-        self.append(
+        self.storage.append(
             &What::Defined { name: name.clone(), filter: Filter::clone(filter), settings, seek },
             None,
             Then::Nothing,
+            &mut net.cx,
         );
         if has_new_filter {
-            self.ask_for_feed();
+            self.ask_for_feed(net);
         }
         if is_new {
-            self.announce_home(name, true);
+            self.storage.announce_home(name, true, net);
         }
         if let Some(subscription) = self.storage.ledger.subscriptions.get(name)
             && let Some(consumer) = self.storage.consumers.get_mut(name)
         {
             consumer.is_live &= !subscription.details.needs_count;
             if is_moved {
-                consumer.discard_upto(subscription.cursor(), self.net.cx.now);
+                consumer.discard_upto(subscription.cursor(), net.cx.now);
             }
         }
         if restarts_backfill {
-            self.stop_backfill(name);
-            self.resume_backfill(name, is_moved && had_no_backlog);
-            self.recount(name, is_moved);
+            self.stop_backfill(name, net);
+            self.resume_backfill(name, is_moved && had_no_backlog, net);
+            self.recount(name, is_moved, local, net);
         }
-        self.read_on(name);
+        self.storage.read_on(name, net);
     }
 
-    /// Adds a consumer, which starts with the oldest unacknowledged event. It joins the others if all share the
-    /// subscription, and otherwise replaces them.
-    fn begin_consuming(&mut self, name: &Arc<str>, client: ClientId, shared: Option<Portion>) {
-        self.stop_taking(client, name);
-        if self.storage.consumers.get(name).is_some_and(|consumer| !consumer.is_shared || shared.is_none()) {
-            self.end_consumers(name, None);
-        }
-        let Some(subscription) = self.storage.ledger.subscriptions.get(name) else { return };
-        self.storage.users.entry(client).or_default().takes.insert(name.clone());
-        let new = || Consumer::new(shared.is_some(), subscription.cursor());
-        let consumer = self.storage.consumers.entry(name.clone()).or_insert_with(new);
-        consumer.add(client, shared.unwrap_or(Portion { at_once: u16::MAX, within: None }), self.net.cx.now);
-        let gaps = subscription.details.pending_gaps.iter().chain(consumer.gaps.iter().map(|(_, gap)| gap));
-        self.net.cx.out.extend(gaps.map(|&gap| Output::Gap { client, gap }));
-        self.watch_consumer(client, name);
-        self.read_on(name);
-    }
-
-    /// Detaches all consumers, and notifies all but `except`.
-    pub(super) fn end_consumers(&mut self, name: &Arc<str>, except: Option<ClientId>) {
-        let consumer = self.storage.consumers.remove(name);
-        let others = consumer.iter().flat_map(Consumer::clients).filter(|client| Some(*client) != except);
-        self.net.cx.out.extend(others.map(|client| Output::TakenOver { client, name: name.clone() }));
-    }
-
-    pub(crate) fn on_forget(&mut self, client: ClientId, request: RequestId, name: &Arc<str>) {
-        match self.check_durable(name).map(|subscription| subscription.waiting) {
+    pub(crate) fn on_forget(
+        &mut self,
+        client: ClientId,
+        request: RequestId,
+        name: &Arc<str>,
+        local: &mut Recipients,
+        net: &mut Network,
+    ) {
+        match self.storage.check_durable(name).map(|subscription| subscription.waiting) {
             // Its deletion may not be stored yet: a crash would bring it back.
             Err(refusal @ Refusal::UnknownName { .. }) => {
-                return self.when_stored(Then::Reply(client, request, Reply::Refused(refusal)));
+                return self.when_stored(Then::Reply(client, request, Reply::Refused(refusal)), local, net);
             }
-            Err(refusal) => return self.net.cx.refuse(client, request, refusal),
-            Ok(waiting) => self.net.cx.counters_ext.discarded += waiting,
+            Err(refusal) => return net.cx.refuse(client, request, refusal),
+            Ok(waiting) => net.cx.counters_ext.discarded += waiting,
         }
-        self.remove_durable(name);
+        self.storage.remove_durable(name, net);
         self.storage.placed.remove(name);
-        self.end_consumers(name, Some(client));
-        self.stop_backfill(name);
-        self.append(&What::Forgotten { name: name.clone() }, None, Then::Reply(client, request, Reply::Stored));
-        self.recount(name, true);
-        self.announce_home(name, false);
-        self.ask_for_feed();
-    }
-
-    /// Detaches a client from a subscription, and returns whether it was attached.
-    pub(crate) fn stop_taking(&mut self, client: ClientId, name: &Arc<str>) -> bool {
-        self.detach(client, name, false)
-    }
-
-    fn detach(&mut self, client: ClientId, name: &Arc<str>, crashed: bool) -> bool {
-        let Some(consumer) = self.storage.consumers.get_mut(name).filter(|it| it.has(client)) else { return false };
-        if consumer.is_shared {
-            consumer.remove(client, crashed);
-            self.read_on(name);
-        } else {
-            self.storage.consumers.remove(name);
-        }
-        true
-    }
-
-    /// Releases the subscriptions and the producer id of a client that has disconnected.
-    pub(crate) fn end_taking(&mut self, client: ClientId) {
-        self.forget_searches(client);
-        let Some(user) = self.storage.users.remove(&client) else { return };
-        for name in &user.takes {
-            self.detach(client, name, true);
-        }
-        if let Some(name) = user.publishes_as
-            && self.storage.publishing.get(&name) == Some(&client)
-        {
-            self.storage.publishing.remove(&name);
-        }
+        self.storage.end_consumers(name, Some(client), &mut net.cx);
+        self.stop_backfill(name, net);
+        self.storage.append(
+            &What::Forgotten { name: name.clone() },
+            None,
+            Then::Reply(client, request, Reply::Stored),
+            &mut net.cx,
+        );
+        self.recount(name, true, local, net);
+        self.storage.announce_home(name, false, net);
+        self.ask_for_feed(net);
     }
 }
