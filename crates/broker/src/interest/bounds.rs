@@ -57,6 +57,7 @@ impl Interests {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use enroute_filter::Filter;
 
     #[test]
     fn only_events_for_brokers_alone_pass_a_bound_that_they_do_not_match() {
