@@ -402,10 +402,7 @@ impl Client {
         let (sender, answer) = oneshot::channel();
         let command = Command::Subscribe { name: queue.name.clone(), filter };
         let open = || self.shared.inbox.open_stream(queue.clone());
-        self.shared
-            .requests
-            .enqueue_with(Request::Command { command: Box::new(command), answer: sender }, open)
-            .await?;
+        self.shared.requests.put_with(Request::Command { command: Box::new(command), answer: sender }, open).await?;
         Subscribed::from_reply(answer.await.map_err(|_| self.shared.requests.reason())??)
     }
 
@@ -418,7 +415,7 @@ impl Client {
 
     /// Sends a command and ignores the reply.
     pub(crate) fn command_nowait(&self, command: Command) {
-        self.shared.requests.enqueue_now(Request::Command { command: Box::new(command), answer: oneshot::channel().0 });
+        self.shared.requests.put_now(Request::Command { command: Box::new(command), answer: oneshot::channel().0 });
     }
 
     /// Sends a command immediately, and returns a future for the reply.
@@ -427,7 +424,7 @@ impl Client {
         command: Command,
     ) -> impl Future<Output = Result<Reply, ClientError>> + Send + use<> {
         let (sender, answer) = oneshot::channel();
-        self.shared.requests.enqueue_now(Request::Command { command: Box::new(command), answer: sender });
+        self.shared.requests.put_now(Request::Command { command: Box::new(command), answer: sender });
         let requests = self.shared.requests.clone();
         async move { answer.await.map_err(|_| requests.reason())? }
     }

@@ -126,11 +126,11 @@ impl State {
 impl RequestQueue {
     /// Queues a request, waiting for capacity.
     pub(crate) async fn put(&self, request: Request) -> Result<(), ClientError> {
-        self.enqueue_with(request, || {}).await
+        self.put_with(request, || {}).await
     }
 
     /// Like [`RequestQueue::put`], and calls `before` under the lock just before the request is queued.
-    pub(crate) async fn enqueue_with(&self, request: Request, before: impl FnOnce()) -> Result<(), ClientError> {
+    pub(crate) async fn put_with(&self, request: Request, before: impl FnOnce()) -> Result<(), ClientError> {
         let state = self.room().await?;
         before();
         self.push_and_wake(state, request);
@@ -139,7 +139,7 @@ impl RequestQueue {
 
     /// Queues a request regardless of capacity. This is for unsubscribing and acknowledging, whose number is limited by
     /// earlier requests and deliveries.
-    pub(crate) fn enqueue_now(&self, request: Request) {
+    pub(crate) fn put_now(&self, request: Request) {
         let state = self.state.lock();
         if state.ended.is_none() {
             self.push_and_wake(state, request);
