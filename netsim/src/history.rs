@@ -3,7 +3,8 @@
 //! A replay delivers each acknowledged durable event that matches and is not older than its start, once and in the order
 //! of the event's source. It resumes after a reconnect without duplicates. When it reports that it has caught up, each
 //! earlier event from a source that its broker knows has been delivered or is covered by a gap, which may be the gap of
-//! an unreachable source. The module [`loss`](crate::loss) has the rule for events that a log has lost.
+//! an unreachable source. A leaf that cannot reach the core does not know the sources there, so a gap that reports its core
+//! broker or the leaf itself as unreachable covers them all. The module [`loss`](crate::loss) has the rule for events that a log has lost.
 
 use crate::book::Book;
 use crate::client::Answer;
@@ -40,6 +41,8 @@ struct Replay {
     /// The last event from each source.
     last: BTreeMap<BrokerId, EventId>,
     gaps: Vec<Gap>,
+    /// The number of gaps that earlier connections have received.
+    earlier_gaps: usize,
     /// The publications that the client's verdict counts.
     judged: BTreeSet<usize>,
 }
@@ -169,6 +172,7 @@ impl World {
             received: BTreeSet::new(),
             last: BTreeMap::new(),
             gaps: Vec::new(),
+            earlier_gaps: 0,
             judged: BTreeSet::new(),
         };
         self.oracle.replays.by_client.insert(client, replay);
@@ -184,6 +188,7 @@ impl World {
         let Replays { by_client, known_sources, .. } = &mut self.oracle.replays;
         let Some(replay) = by_client.get_mut(&client) else { return };
         replay.requested = Some(self.oracle.book.moment());
+        replay.earlier_gaps = replay.gaps.len();
         replay.known_sources = known_sources.get(&replay.host).cloned().unwrap_or_default();
         let (since, after) = (replay.since + self.now.since(replay.placed), replay.last.values().copied().collect());
         let command = Command::Replay { name: REPLAY.into(), filter: replay.filter.clone(), since, after };
@@ -228,16 +233,33 @@ impl World {
         self.complain(format!("a replay delivered publication {number} {fault} to client {client}"));
     }
 
+    /// Whether a gap reports that a leaf cannot reach the core: it names the leaf or a broker above it as unreachable.
+    fn reports_no_core(&self, leaf: usize, gap: &Gap) -> bool {
+        let mut above = vec![leaf];
+        let mut next = 0;
+        while let Some(&host) = above.get(next) {
+            for edge in self.hosts[host].uplinks.edges.iter().map(|&edge| &self.edges[edge]) {
+                if !above.contains(&edge.hosts[1]) {
+                    above.push(edge.hosts[1]);
+                }
+            }
+            next += 1;
+        }
+        self.is_leaf(leaf) && gap.is_unreachable() && above.iter().any(|&host| self.hosts[host].id == gap.after.origin)
+    }
+
     /// Checks that a replay which has caught up has delivered or reported the earlier events.
     pub(crate) fn on_caught_up(&mut self, session: ClientId) {
         let client = self.sessions.get(&session).copied();
         let Some((client, replay)) = client.and_then(|it| Some((it, self.oracle.replays.by_client.get(&it)?))) else {
             return self.complain(format!("connection {} has caught up without a replay", session.0));
         };
+        let is_cut_off = replay.gaps[replay.earlier_gaps..].iter().any(|gap| self.reports_no_core(replay.host, gap));
         let is_missing = |(number, event): &(usize, &Promised)| {
             let is_due = event.was_acknowledged_by(replay.requested.unwrap_or(0))
                 && replay.wants(event, &self.oracle.replays.clock_jumps);
-            let is_reported = replay.gaps.iter().any(|gap| event.is_in(gap));
+            let is_reported =
+                replay.gaps.iter().any(|gap| event.is_in(gap)) || is_cut_off && event.host() != replay.host;
             // The next settle judges the events that their source has lost.
             let is_available =
                 replay.known_sources.contains(&event.host()) && self.log(event.host()).lost(event).is_none();

@@ -47,6 +47,8 @@ pub(super) struct Reading {
     has_been_live: bool,
     /// Whether the source has been reported as unreachable since it was last read to its end.
     pub(super) is_given_up: bool,
+    /// Whether that outage has been counted as a gap.
+    pub(super) is_outage_counted: bool,
 }
 
 impl Reading {
@@ -66,6 +68,7 @@ impl Reading {
             lower_invitation: None,
             has_been_live: reached != Position::default(),
             is_given_up: false,
+            is_outage_counted: false,
         }
     }
 
@@ -148,13 +151,16 @@ impl Streams {
             }
             return;
         }
-        reading.invitation = invitation;
+        let known = std::mem::replace(&mut reading.invitation, invitation);
         reading.doubt();
-        let before = reading.speaker.replace(speaker);
+        let (before, read) = (reading.speaker.replace(speaker), reading.reached);
         self.spoken_for.remove(&(before.unwrap_or(speaker), origin));
         if speaker != origin.0 {
             self.spoken_for.insert((speaker, origin));
             self.replay_source(origin.0, net);
+        }
+        if origin.1 == Stream::Durable && known.incarnation != invitation.incarnation {
+            self.revalidate_replays(origin.0, read, known.number > 0, net);
         }
         match present.filter(|&present| invitation.incarnation < present) {
             Some(present) => self.end_reading(origin.0, present, local, &mut net.cx),
@@ -355,7 +361,7 @@ impl Streams {
     /// Nothing is in doubt any more.
     fn on_live(&mut self, origin: Origin, net: &mut Network) {
         if let Some(reading) = self.readings.get_mut(&origin) {
-            (reading.in_doubt, reading.is_given_up) = (false, false);
+            (reading.in_doubt, reading.is_given_up, reading.is_outage_counted) = (false, false, false);
             let is_first = !std::mem::replace(&mut reading.has_been_live, true);
             if is_first && self.storage.has_durable_subscriptions() {
                 // Without a stored position, a crash would make this broker fetch all events of the source.

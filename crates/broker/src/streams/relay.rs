@@ -193,7 +193,7 @@ impl Streams {
             }
             Relayed::Missing { after, until } => {
                 relay.reached.insert(until.origin, until.into());
-                net.cx.counters.gaps += u64::from(after != Position::default());
+                net.cx.counters.gaps += 1;
                 net.cx.out.push(Output::Gap { client: key.0, gap: gap_between(until.origin, after, until.into()) });
             }
             Relayed::Status { is_caught_up } => {
@@ -241,10 +241,10 @@ impl Streams {
     fn on_relay_unavailable(&mut self, key: &Key, net: &mut Network) {
         let own = net.cx.identity.id;
         let path = net.interest.uplink.as_ref().map_or(&[][..], |uplink| uplink.last_path());
-        // The core broker stands for the sources that are not known here.
-        let core = path.last().copied();
-        let mut sources: BTreeSet<BrokerId> =
-            self.durable_sources(&net.cx).chain(core).filter(|it| *it != own).collect();
+        // The core broker stands for the sources that are not known here. A leaf that has never had a path names itself.
+        let stand_in = path.last().copied().unwrap_or(own);
+        let mut sources: BTreeSet<BrokerId> = self.durable_sources(&net.cx).filter(|it| *it != own).collect();
+        sources.insert(stand_in);
         let has_parent = net.interest.has_way_up() || net.interest.has_old_parent();
         let Some(relay) = self.relay(key) else { return };
         relay.state = State::Unavailable;
@@ -252,9 +252,6 @@ impl Streams {
         // An outage after the replay has caught up loses nothing, unless the next parent cannot relay.
         if !std::mem::replace(&mut relay.is_done, true) || has_parent {
             sources.extend(relay.reached.keys());
-            if sources.is_empty() {
-                sources.insert(own);
-            }
             let gaps: Vec<Gap> = sources.into_iter().map(|source| relay.unreachable(source)).collect();
             net.cx.out.extend(gaps.into_iter().map(|gap| Output::Gap { client: key.0, gap }));
         }

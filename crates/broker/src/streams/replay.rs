@@ -265,12 +265,13 @@ impl Replays {
         !clients.is_empty()
     }
 
-    /// Reports a source that is given up to all replays that do not know yet. Returns whether there are any.
+    /// Reports a source that is given up to all replays that do not know yet. Returns whether any replay lacks it.
     pub(super) fn tell_replays_of_unreachable(&mut self, source: BrokerId, read: Position, net: &mut Network) -> bool {
         // The source's next answer ends the outage.
         self.suspend_live_replays(source, read);
         let keys: Vec<Key> = self.replays.keys().cloned().collect();
-        keys.iter().filter(|key| self.tell_unreachable(key, source, net)).count() > 0
+        let is_news = keys.iter().filter(|key| self.tell_unreachable(key, source, net)).count() > 0;
+        is_news || self.replays.values().any(|replay| !replay.target.is_feed() && replay.sources.contains_key(&source))
     }
 
     /// Reports an unreachable source to a replay, once per outage. Returns whether it did.
@@ -299,8 +300,7 @@ impl Replays {
         if replay.target != Target::Client {
             return self.send_to_feed(key, until, 0, |feed, number| Parcel::Missing { feed, number, after }, net);
         }
-        // A time window that merely starts before retention is not a loss for the operator.
-        net.cx.counters.gaps += u64::from(after != Position::default());
+        net.cx.counters.gaps += 1;
         net.cx.out.push(Output::Gap { client: key.0, gap: gap_between(until.origin, after, until.into()) });
     }
 
@@ -561,6 +561,9 @@ impl Streams {
         let missing: Vec<BrokerId> = missing.filter(|source| !target.is_feed() || is_given_up(*source)).collect();
         for source in missing {
             self.replays.tell_unreachable(key, source, net);
+            if !target.is_feed() {
+                self.count_outage((source, Stream::Durable), &mut net.cx);
+            }
         }
         if let Some(replay) = self.replays.replays.get_mut(key) {
             replay.is_caught_up = true;
@@ -668,6 +671,22 @@ impl Streams {
         }
         self.replays.suspend_live_replays(source, read);
         self.replay_source(source, net);
+    }
+
+    /// Makes the replays that are ahead of this broker's position `read` ask a restarted source again. The source may have
+    /// lost the events in between, and it validates only the positions that it is asked for. Open questions are replaced
+    /// if the source `was_known` in an earlier incarnation, whose answers may still arrive.
+    pub(super) fn revalidate_replays(&mut self, source: BrokerId, read: Position, was_known: bool, net: &mut Network) {
+        let keys: Vec<Key> = self.replays.replays.keys().cloned().collect();
+        for key in keys {
+            let replay = self.replays.replays.get_mut(&key);
+            let Some(progress) = replay.and_then(|replay| replay.sources.get_mut(&source)) else { continue };
+            progress.is_live &= progress.reached <= read;
+            if let Some(question) = progress.question.filter(|_| was_known) {
+                self.replays.close_question(question, &mut net.cx);
+            }
+            self.ask_back(&key, source, net);
+        }
     }
 
     /// The client has dealt with what it got up to a position, and has room for more. False if there is no such subscription.

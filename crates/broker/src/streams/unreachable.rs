@@ -63,7 +63,16 @@ impl Streams {
         if !(is_from_log && self.storage.log_history().was_unreachable(gap.after)) {
             is_reported |= self.keep_gap_and_positions(gap, &mut net.cx);
         }
-        net.cx.counters.gaps += u64::from(is_reported);
+        if is_reported {
+            self.count_outage(origin, &mut net.cx);
+        }
+    }
+
+    /// Counts the gap of a source that is given up, once per outage. A shorter outage only delays events.
+    pub(super) fn count_outage(&mut self, origin: Origin, cx: &mut Context) {
+        if let Some(reading) = self.readings.get_mut(&origin).filter(|reading| reading.is_given_up) {
+            cx.counters.gaps += u64::from(!std::mem::replace(&mut reading.is_outage_counted, true));
+        }
     }
 
     /// Stores a gap for the durable subscriptions, and the current positions so that a restart does not repeat it.

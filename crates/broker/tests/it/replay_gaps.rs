@@ -232,3 +232,38 @@ fn a_recorded_loss_is_reported_only_to_the_windows_that_reach_it() {
         }
     }
 }
+
+#[test]
+fn a_window_that_reaches_deleted_events_is_counted_as_a_gap() {
+    for layout in LAYOUTS {
+        let mut site = Site::new(layout);
+        site.publish([1]);
+        let disk = site.world.disks.get_mut(&site.source).expect("a log");
+        disk.released = disk.end();
+        site.restart(site.source);
+        site.publish([2]);
+        let before = site.world.status(site.reader).counters.gaps;
+        replay(&mut site, HOUR, vec![]);
+        assert_eq!(replayed(&site), (vec![2], vec![1]), "{layout:?}");
+        assert_eq!(site.world.status(site.reader).counters.gaps, before + 1, "{layout:?}");
+    }
+}
+
+#[test]
+fn an_unreachable_source_is_counted_once_when_it_is_given_up() {
+    for starts_early in [true, false] {
+        let mut site = Site::new(LAYOUTS[0]);
+        site.publish([1]);
+        site.world.cut(site.source, site.hub);
+        if starts_early {
+            replay(&mut site, HOUR, vec![]);
+            assert_eq!((inbox(&site).gaps.len(), site.world.status(site.reader).counters.gaps), (1, 0));
+        }
+        site.world.advance(HOUR);
+        assert_eq!(site.world.status(site.reader).counters.gaps, u64::from(starts_early));
+        for _ in 0..2 {
+            replay(&mut site, 2 * HOUR, vec![]);
+            assert_eq!((inbox(&site).gaps.len(), site.world.status(site.reader).counters.gaps), (1, 1));
+        }
+    }
+}
