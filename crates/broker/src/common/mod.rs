@@ -7,7 +7,7 @@ mod cleanup;
 mod consumer;
 mod publications;
 
-pub(crate) use backoff::{Backoff, INITIAL_RETRY_DELAY};
+pub(crate) use backoff::{Backoff, INITIAL_RETRY_DELAY, MAX_RETRY_DELAY};
 pub(crate) use batch_match::{Ahead, EVENTS, PREFETCH_BATCH};
 pub use bound::{Bound, is_revocation};
 pub use cleanup::Room;

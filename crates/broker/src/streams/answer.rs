@@ -5,7 +5,7 @@ use super::FOREVER;
 use super::Streams;
 use super::positions::Probe;
 use super::source::{Kept, Standing};
-use crate::common::{Backoff, INITIAL_RETRY_DELAY, is_over};
+use crate::common::{Backoff, INITIAL_RETRY_DELAY, MAX_RETRY_DELAY, is_over};
 use crate::envelope::{Age, Origin, Parcel, Step, Stream, Then};
 use crate::interest::Network;
 use crate::streams::durable::{Entry, Found, Read, What};
@@ -94,6 +94,9 @@ impl Streams {
         reader.again = Backoff::INITIAL;
         reader.take(after);
         reader.leave_behind();
+        // The answer may have to wait for a leaf or the log. A reminder in that time would make the reader ask again, and
+        // that question would meet the next reminder, without end. The late reminder covers an answer that is lost.
+        self.reminders.set((from, origin), Some(net.cx.now + MAX_RETRY_DELAY));
         let answer = Answer::new((from, origin), question, None, after);
         self.begin_answer(answer, (after == Position::default()).then_some(since + ON_ITS_WAY), net);
     }

@@ -1,7 +1,7 @@
 //! Reliable and durable events that are published at leaf brokers.
 
 use crate::world::{World, event};
-use enroute_broker::{BrokerId, ClientId, Command, Mode, Purpose, Reply};
+use enroute_broker::*;
 use enroute_filter::{Event, Filter, Limits, ValueRef};
 use std::time::Duration;
 
@@ -196,4 +196,30 @@ fn a_durable_subscription_at_a_leaf_gets_what_is_published_below_it() {
     publish(&mut world, device, Mode::Durable, 3);
     world.advance(LATER);
     assert_eq!([site, core[0], core[1]].map(|broker| gathered(&world, broker)), [[1, 2, 3], [1, 2, 3], [1, 2, 3]]);
+}
+
+#[test]
+fn readers_stop_fetching_when_every_fetch_needs_a_slow_round_trip_to_the_leaf() {
+    for delay_ms in (100..400).step_by(15) {
+        let (mut world, core, leaf) = site();
+        publish(&mut world, leaf, Mode::Durable, 1);
+        world.advance(LATER);
+        world.cut(leaf, core[0]);
+        publish(&mut world, leaf, Mode::Durable, 2);
+        gather(&mut world, leaf);
+        world.advance(2 * world.config.stream_age);
+        // The gap ends after the last event, at a position that only the leaf can validate.
+        let disk = world.disks.get_mut(&leaf).expect("a log");
+        disk.released = disk.end();
+        world.delay = Duration::from_millis(delay_ms);
+        world.attach(leaf, core[0]);
+        world.advance(3 * LATER);
+        assert_eq!(core.map(|broker| world.gaps(broker, 2).is_empty()), [false; 2]);
+        world.cut(core[0], core[1]);
+        world.link(core[0], core[1]);
+        world.advance(3 * LATER);
+        world.crossings.clear();
+        world.advance(LATER);
+        assert_eq!(world.crossings.len(), 0, "{delay_ms} ms");
+    }
 }

@@ -120,6 +120,8 @@ pub(crate) struct Inbox {
 
 pub(crate) struct World {
     pub(crate) now: Time,
+    /// The one-way delay of all links. It must not shrink while messages are in flight.
+    pub(crate) delay: Duration,
     pub(crate) brokers: BTreeMap<BrokerId, Broker>,
     pub(crate) names: BTreeMap<BrokerId, String>,
     pub(crate) incarnations: BTreeMap<BrokerId, u64>,
@@ -151,6 +153,7 @@ impl World {
     pub(crate) fn new() -> World {
         World {
             now: Time(0),
+            delay: DELAY,
             brokers: BTreeMap::new(),
             names: BTreeMap::new(),
             incarnations: BTreeMap::new(),
@@ -519,7 +522,7 @@ impl World {
             self.crossings.push((from, to, frame.id));
         }
         self.sent += 1;
-        self.travelling.insert((self.now + DELAY, self.sent), (to, over, what));
+        self.travelling.insert((self.now + self.delay, self.sent), (to, over, what));
     }
 
     pub(crate) fn command(&mut self, broker: BrokerId, client: u64, command: Command) -> u64 {
