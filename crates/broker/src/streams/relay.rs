@@ -54,6 +54,8 @@ pub(super) struct Relay {
     /// Whether the relay has caught up, or has reported to the client that it cannot.
     pub(super) is_done: bool,
     reached: BTreeMap<BrokerId, Position>,
+    /// The sources that have answered since they were last reported as unreachable.
+    answered: BTreeSet<BrokerId>,
     /// The sources whose events have reached the replay's time window, or that it reads from a position.
     in_window: BTreeSet<BrokerId>,
     /// New events that are delivered if the request gets no answer.
@@ -112,6 +114,12 @@ fn key_of(leaf: BrokerId, feed: Position) -> Key {
 impl Streams {
     fn relay(&mut self, key: &Key) -> Option<&mut Relay> {
         self.replays.replays.get_mut(key)?.relay.as_mut()
+    }
+
+    /// Whether a source has answered a replay's relay since it was last reported as unreachable.
+    pub(crate) fn has_answered_relay(&self, key: &Key, source: BrokerId) -> bool {
+        let relay = self.replays.replays.get(key).and_then(|replay| replay.relay.as_ref());
+        relay.is_some_and(|relay| relay.answered.contains(&source))
     }
 
     /// Requests all relays again, because the path has changed.
@@ -173,6 +181,7 @@ impl Streams {
             Relayed::Fed { id, age, .. } if Position::from(id) == Position::default() => relay.downtime = age,
             Relayed::Fed { id, age, event } => {
                 relay.reached.insert(id.origin, id.into());
+                relay.answered.insert(id.origin);
                 let age = Age { running: age, downtime: relay.downtime };
                 if relay.is_done || (!event.is_empty() && age.total() <= window) {
                     relay.in_window.insert(id.origin);
@@ -188,6 +197,7 @@ impl Streams {
                 }
             }
             Relayed::Missing { until, .. } if Position::from(until) == Position::default() => {
+                relay.answered.remove(&until.origin);
                 let gap = relay.unreachable(until.origin);
                 net.cx.out.push(Output::Gap { client: key.0, gap });
             }
@@ -248,6 +258,7 @@ impl Streams {
         let has_parent = net.interest.has_way_up() || net.interest.has_old_parent();
         let Some(relay) = self.relay(key) else { return };
         relay.state = State::Unavailable;
+        relay.answered.clear();
         let held = std::mem::take(&mut relay.held);
         // An outage after the replay has caught up loses nothing, unless the next parent cannot relay.
         if !std::mem::replace(&mut relay.is_done, true) || has_parent {

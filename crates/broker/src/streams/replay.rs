@@ -324,7 +324,7 @@ impl Streams {
             &key,
             Target::Client,
             filter,
-            (since, after.into_iter().map(source_and_position).collect()),
+            (since, after.into_iter().map(|id| (id.origin, id.into())).collect()),
             net,
         );
         net.interest.await_force(Asker::Client(key.0, request), filter, &net.router, &mut net.cx);
@@ -481,6 +481,7 @@ impl Streams {
         let Some(replay) = replays.replays.get_mut(&key) else { return };
         // No wall clock decides what durable subscriptions get.
         let window = if replay.target.is_feed() { Duration::MAX } else { replay.reaches_back(net.cx.now) };
+        let is_relay = matches!(replay.target, Target::Relay(..));
         let Some(progress) = replay.sources.get_mut(&source) else { return };
         if progress.barrier != Barrier::Done {
             if matches!(step.then, Then::More | Then::Live) {
@@ -514,6 +515,10 @@ impl Streams {
             {
                 self.replays.hand_back(&key, id, &event, (true, age), net);
             }
+        }
+        if is_relay && step.then == Then::Live && step.at != Position::default() {
+            // The leaf has no other way to learn that a source without new events is reachable.
+            self.replays.send_mark(&key, event_id(source, step.at.max(before)), Duration::ZERO, net);
         }
         if matches!(step.then, Then::More | Then::Live) {
             self.on_answered_back(&key, source, number, step.then == Then::Live, net);
@@ -725,8 +730,4 @@ impl Streams {
         let keys: Vec<Key> = self.replays.replays_of(client).cloned().collect();
         keys.iter().for_each(|key| _ = self.end_replay(key, net));
     }
-}
-
-fn source_and_position(id: EventId) -> (BrokerId, Position) {
-    (id.origin, id.into())
 }

@@ -223,3 +223,27 @@ fn readers_stop_fetching_when_every_fetch_needs_a_slow_round_trip_to_the_leaf() 
         assert_eq!(world.crossings.len(), 0, "{delay_ms} ms");
     }
 }
+
+#[test]
+fn a_backfill_at_a_leaf_ends_when_its_source_returns_without_a_matching_event() {
+    let (mut world, core, leaf) = site();
+    gather(&mut world, leaf);
+    publish(&mut world, core[1], Mode::Durable, 1);
+    world.advance(LATER);
+    let filters = world.status(core[0]).forest_nodes;
+    world.cut(core[0], core[1]);
+    let (filter, options) = (Filter::parse("x = 7").expect("a filter"), DurableOptions::default());
+    let command = DurableCommand::Create { filter, start: StartPosition::Start, options };
+    let command = CommandExt::Durable { name: "sevens".into(), command };
+    world.input_ext(leaf, InputExt::Command { client: ClientId(3), request: RequestId(1), command, readable: None });
+    // After a restart, the backfill no longer knows that the event is older than its request.
+    world.advance(Duration::from_millis(9));
+    world.kill(leaf);
+    world.start_leaf_with_log("leaf");
+    world.attach(leaf, core[0]);
+    world.advance(3 * LATER);
+    assert_eq!(world.status(core[0]).forest_nodes, filters + 1, "the relay waits for the source");
+    world.link(core[0], core[1]);
+    world.advance(LATER);
+    assert_eq!(world.status(core[0]).forest_nodes, filters);
+}

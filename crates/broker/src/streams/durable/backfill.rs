@@ -173,9 +173,11 @@ impl Streams {
     /// were any.
     fn conclude_backfills(&mut self, net: &mut Network) -> bool {
         let mut concluded = Vec::new();
-        for backfill in self.storage.backfills.running.values().filter(|it| it.is_caught_up) {
-            let awaited = self.awaited_sources(backfill);
-            if backfill.has_source_returned || awaited.iter().any(|source| self.has_speaker_in_reach(*source, net)) {
+        for (client, backfill) in self.storage.backfills.running.iter().filter(|(_, it)| it.is_caught_up) {
+            let (awaited, key) = (self.awaited_sources(backfill), (*client, backfill.name.clone()));
+            // A leaf broker has no routes, so only its relay shows that a source is back.
+            let is_back = |source| self.has_speaker_in_reach(source, net) || self.has_answered_relay(&key, source);
+            if backfill.has_source_returned || awaited.iter().copied().any(is_back) {
                 concluded.push((backfill.name.clone(), Some(backfill.requested_at.clone())));
             } else if awaited.is_empty() {
                 concluded.push((backfill.name.clone(), None));
