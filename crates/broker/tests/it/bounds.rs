@@ -1,4 +1,4 @@
-//! A broker with bounds, among others that hold it to these.
+//! A restricted broker that ignores its restriction, among brokers that enforce it.
 
 use crate::durable::{gathered, replay};
 use crate::world::{World, event};
@@ -15,15 +15,15 @@ fn filter(text: &str) -> Filter {
     Filter::parse(text).expect("a filter")
 }
 
-/// All others hold a broker to these filters.
+/// Makes all other brokers enforce these publish and subscribe filters for `broker`.
 fn bind(world: &mut World, broker: BrokerId, [publish, subscribe]: [&str; 2]) {
     let bound = Arc::new(Bound { publish: filter(publish), subscribe: filter(subscribe) });
     let others: Vec<BrokerId> = world.brokers.keys().copied().filter(|other| *other != broker).collect();
     others.into_iter().for_each(|other| world.input(other, Input::Bound { broker, bound: Some(bound.clone()) }));
 }
 
-/// Three brokers in a line with a subscriber to everything each. The last one may publish up to 9, and get from 10 to 19: it does not keep to
-/// that.
+/// Three brokers in a line, each with a subscriber to all events. The last one may publish values up to 9 and receive
+/// 10 to 19, but ignores that restriction.
 fn line() -> (World, [BrokerId; 3]) {
     let mut world = World::new();
     let line = ["b0", "b1", "liar"].map(|name| world.start_with_log(name));
@@ -49,7 +49,7 @@ fn publish(world: &mut World, broker: BrokerId, mode: Mode, values: &[i64]) {
     world.advance(LATER);
 }
 
-/// What a subscriber has got, and what a durable subscription has.
+/// The values delivered to a broker's plain subscription and to its durable one.
 fn got(world: &World, broker: BrokerId) -> [Vec<i64>; 2] {
     let value = |event: &Event| match event.get("x") {
         Some(ValueRef::Int(value)) => value,
@@ -58,7 +58,7 @@ fn got(world: &World, broker: BrokerId) -> [Vec<i64>; 2] {
     [world.deliveries(broker, 1).iter().map(|(_, event, _)| value(event)).collect(), gathered(world, broker, 2)]
 }
 
-/// Nobody asks for anything any more, nor is reminded of it.
+/// Asserts that no broker fetches events or sends reminders any more.
 fn assert_at_rest(world: &mut World) {
     let before = world.crossings.len();
     world.advance(10 * LATER);
@@ -136,7 +136,7 @@ fn a_request_beyond_a_bound_is_heard_by_nobody() {
     world.publish_as(line[2], 4, Purpose::Request(0x7000_0000_0000_0007), event("x", 15));
     world.advance(Duration::from_millis(200));
     assert_eq!([line[0], line[1]].map(|broker| got(&world, broker)[0].len()), [0, 0]);
-    // Its own subscriber may still answer; when that has, the asker learns that nobody else will.
+    // The local subscriber may still reply. After that, the requester learns that no more replies follow.
     let (id, ..) = world.deliveries(line[2], 1)[0];
     world.publish_as(line[2], 1, Purpose::Answer(id), event("y", 1));
     world.command(line[2], 2, Command::Unsubscribe { name: "all".into() });
@@ -167,7 +167,7 @@ fn nothing_for_others_goes_through_a_bound_broker_if_there_is_another_way() {
     for (from, to) in [(a, bound), (bound, c)] {
         world.link(from, to);
     }
-    // Costlier, and taken all the same once the other way is one through a bound broker.
+    // This path costs more, but wins once the other one leads through a restricted broker.
     world.link_with_cost(c, d, 100);
     world.link_with_cost(d, a, 100);
     world.advance(LATER);

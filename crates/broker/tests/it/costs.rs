@@ -1,13 +1,13 @@
-//! Measured round trips become costs, and costs move routes: seldom. Addresses are told when they change.
+//! Measured round trips set link costs, which change routes only rarely. Address changes are announced.
 
 use crate::world::World;
 use enroute_broker::*;
 use std::time::Duration;
 
-/// Between two measurements of a link.
+/// The interval between two measurements of a link.
 const PROBE: Duration = Duration::from_secs(15);
 
-/// A square: from a to c by way of b or of d.
+/// Four brokers in a square, so that `a` reaches `c` through `b` or through `d`.
 struct Square {
     world: World,
     brokers: [BrokerId; 4],
@@ -24,7 +24,7 @@ impl Square {
         Square { world, brokers }
     }
 
-    /// Measures all links from both ends: those of d take so many milliseconds, the others 4.
+    /// Measures all links from both ends. The links of `d` take `of_d` milliseconds, and the others 4.
     fn probe(&mut self, of_d: u64) {
         let [_, _, _, d] = self.brokers;
         for broker in self.brokers {
@@ -37,7 +37,7 @@ impl Square {
         self.world.advance(PROBE);
     }
 
-    /// Where events from a to c go first.
+    /// The next hop from `a` to `c`.
     fn way(&mut self) -> BrokerId {
         let [a, b, c, d] = self.brokers;
         let status = self.world.status(a);
@@ -45,7 +45,7 @@ impl Square {
         [b, d].into_iter().find(|next| Some(next.to_string()) == to_c.next_hop).expect("over one of them")
     }
 
-    /// What the links of d cost, as their two ends say.
+    /// The costs of the links of `d`, as reported by both ends.
     fn costs_of_d(&mut self) -> Vec<u32> {
         let [a, _, c, d] = self.brokers;
         let mut costs: Vec<u32> = self.world.status(d).links.iter().map(|link| link.cost).collect();
@@ -56,7 +56,7 @@ impl Square {
         costs
     }
 
-    /// Link states told so far, as a has counted them.
+    /// The number of control messages that `a` has received on each link.
     fn sequences(&mut self) -> Vec<u64> {
         let [a, ..] = self.brokers;
         self.world.status(a).links.iter().map(|link| link.control_received).collect()
@@ -97,7 +97,7 @@ fn a_lasting_change_moves_one_link_of_a_broker_in_ten_minutes() {
     let [_, b, _, d] = square.brokers;
     (0..8).for_each(|_| square.probe(2));
     assert_eq!(square.way(), d);
-    // Five probes are more than a minute: the slow ones are all that counts then.
+    // Five probes span more than a minute, so only slow samples remain.
     (0..6).for_each(|_| square.probe(64));
     let costs = square.costs_of_d();
     assert_eq!(
@@ -117,7 +117,8 @@ fn a_link_that_replaces_another_between_the_same_lives_keeps_its_cost() {
     let mut square = Square::new();
     let [a, .., d] = square.brokers;
     (0..8).for_each(|_| square.probe(32));
-    // Who hears of the new one first closes the old one; the other may hear of that before, and begins anew.
+    // The end that sees the new link first closes the old one. If the other end sees the close first, it measures from
+    // scratch.
     square.world.link(d, a);
     square.world.run();
     let status = square.world.status(d);

@@ -1,4 +1,4 @@
-//! Durable events and subscriptions, step by step; `netsim explore` shakes them.
+//! Durable events and subscriptions in fixed scenarios. `netsim explore` covers random ones.
 
 use crate::world::{World, event};
 use enroute_broker::{
@@ -49,7 +49,7 @@ fn subscribe_durably(world: &mut World, broker: BrokerId, client: u64) -> Reply 
     world.answer(broker, client, request)
 }
 
-/// Acknowledges what a client has got, but for the last few.
+/// Acknowledges a client's deliveries except for the last `but`.
 fn acknowledge(world: &mut World, broker: BrokerId, client: u64, but: usize) -> Reply {
     let durable = &world.inboxes[&(broker, ClientId(client))].durable;
     let upto = durable[durable.len() - 1 - but].0;
@@ -57,7 +57,7 @@ fn acknowledge(world: &mut World, broker: BrokerId, client: u64, but: usize) -> 
     world.answer(broker, client, request)
 }
 
-/// Acknowledges all that a subscription has brought which begins in the past.
+/// Acknowledges all deliveries of a client's replay.
 pub(crate) fn acknowledge_all(world: &mut World, broker: BrokerId, client: u64) {
     let last = world.inboxes.get(&(broker, ClientId(client))).and_then(|inbox| inbox.durable.last());
     if let Some(&(upto, _)) = last {
@@ -65,7 +65,7 @@ pub(crate) fn acknowledge_all(world: &mut World, broker: BrokerId, client: u64) 
     }
 }
 
-/// A line of three with logs, with a subscriber at its end that has got the first event.
+/// A line of three brokers with logs. A subscriber at the far end has received the first event.
 fn reading() -> (World, Vec<BrokerId>) {
     let mut world = World::new();
     world.config.stream_bytes = 4_096;
@@ -80,7 +80,7 @@ fn reading() -> (World, Vec<BrokerId>) {
     (world, line)
 }
 
-/// A broker starts again and finds its neighbour.
+/// Restarts a broker and links it to its neighbour again.
 fn restart(world: &mut World, broker: BrokerId, neighbour: BrokerId) {
     let name = world.names[&broker].clone();
     world.kill(broker);
@@ -90,7 +90,7 @@ fn restart(world: &mut World, broker: BrokerId, neighbour: BrokerId) {
     world.advance(LATER);
 }
 
-/// Else a crash would make the answer wrong.
+/// Otherwise a crash could undo what the reply has confirmed.
 #[test]
 fn no_answer_speaks_of_a_subscription_or_of_its_end_before_that_is_stored() {
     let mut world = World::new();
@@ -168,7 +168,7 @@ fn what_comes_while_the_subscribers_broker_is_down_comes_later() {
     subscribe_durably(&mut world, line[2], 5);
     world.kill(line[2]);
     (2..300).for_each(|value| _ = publish(&mut world, line[0], value));
-    // The first durable events of this broker are published while nobody is there to hear of it.
+    // This broker publishes its first durable events while the subscriber's broker is down.
     (300..310).for_each(|value| _ = publish(&mut world, line[1], value));
     world.start("b2");
     world.link(line[2], line[1]);
@@ -219,7 +219,7 @@ fn a_short_life_does_not_make_a_broker_forget_for_how_long_it_was_away() {
     let (mut world, line) = reading();
     subscribe_durably(&mut world, line[2], 5);
     world.kill(line[2]);
-    // Nobody there has heard of this broker's events.
+    // The stopped broker has never read this source.
     publish(&mut world, line[1], 2);
     world.advance(Duration::from_secs(300));
     world.start("b2");
@@ -377,13 +377,13 @@ fn when_the_disk_fails_all_else_goes_on() {
     assert!(matches!(world.answer(line[0], 1, request), Reply::Published(_)));
     world.advance(LATER);
     assert_eq!(values(&world, line[2], 1), [1, 4]);
-    // What a durable subscription wants is not kept in memory instead.
+    // Events for a durable subscription are not buffered in memory instead.
     publish(&mut world, line[2], 5);
     world.advance(LATER);
     assert_eq!((gathered(&world, line[0], 5), world.status(line[0]).durable.unstored_bytes), (vec![], 0));
 }
 
-/// Subscribes to what was published since then, and after these events.
+/// Starts a replay that reaches back by `since`, or resumes after the given events.
 pub(crate) fn replay(world: &mut World, broker: BrokerId, client: u64, since: Duration, after: Vec<EventId>) {
     let filter = Filter::parse("x > 0").expect("a filter");
     let request = world.command(broker, client, Command::Replay { name: "past".into(), filter, since, after });
@@ -403,7 +403,7 @@ fn a_subscription_can_begin_in_the_past() {
     world.advance(LATER);
     assert_eq!(gathered(&world, line[2], 7), (101..=1_001).collect::<Vec<_>>());
     assert_eq!(world.inboxes[&(line[2], ClientId(7))].caught_up.len(), 1);
-    // Where it is published, and after an event that is known.
+    // Replay at the source itself, after a known event.
     let known = world.deliveries(line[2], 1)[499].0;
     replay(&mut world, line[0], 8, Duration::ZERO, vec![known]);
     publish(&mut world, line[0], 1_002);
@@ -418,7 +418,7 @@ fn a_slow_client_that_begins_in_the_past_gets_all_at_its_own_pace() {
     world.advance(LATER);
     let mut got = gathered(&world, line[2], 7).len();
     assert!((4_096..9_000).contains(&got), "{got}");
-    // The second time it has caught up, and is too slow for what is new.
+    // In the second round the client has caught up, but is too slow for the live events.
     for last in [9_001, 14_000] {
         (got as i64 + 1..=last)
             .filter(|value| *value > 9_000)
@@ -476,7 +476,7 @@ fn the_broker_is_found_that_has_a_durable_subscription() {
         }
     };
     assert_eq!(find(&mut world, line[0], "all"), Ok(None));
-    // Who has asked does not place it.
+    // The lookup expires, since this client never creates the subscription.
     world.advance(LATER);
     subscribe_durably(&mut world, home, 1);
     assert_eq!(find(&mut world, line[0], "all"), Ok(Some("home".into())));
@@ -523,7 +523,7 @@ fn clients_that_ask_everywhere_at_once_end_up_at_one_broker() {
         reply => panic!("{reply:?}"),
     });
     assert!(homes.iter().all(|home| *home == homes[0]), "{homes:?}");
-    // Also who asks a moment later, before it is placed.
+    // Later lookups get the same home, even before the subscription exists.
     let late = brokers.map(|broker| (broker, ask(&mut world, broker)));
     let late = late.map(|(broker, request)| match world.answer(broker, 9, request) {
         Reply::Home(home) => home.map_or(world.names[&broker].clone(), |home| home.peer_id.to_string()),

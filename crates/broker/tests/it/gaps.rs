@@ -12,7 +12,7 @@ pub(crate) const LATER: Duration = Duration::from_secs(12);
 pub(crate) const HOUR: Duration = Duration::from_secs(3_600);
 const CONSUMER: u64 = 5;
 
-/// The places of the source and the reader. Each leaf hangs off the hub.
+/// The places of the source and the reader. A leaf attaches to the hub.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Layout {
     source_is_leaf: bool,

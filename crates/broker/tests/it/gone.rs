@@ -1,14 +1,14 @@
-//! Who has gone gets nothing more, and what it wanted is forgotten in pieces.
+//! A departed client or broker receives no more events, and its filters are removed incrementally.
 
 use crate::world::{World, event};
 use enroute_broker::*;
 use enroute_filter::Filter;
 use std::time::Duration;
 
-/// More than are forgotten at a time, several times over.
+/// Several times the number of filters that one cleanup step removes.
 const FILTERS: i64 = 900;
 
-/// How many times a broker acts from this moment on without a pause.
+/// Runs a broker's pending cleanup steps and returns their number.
 fn pieces(world: &mut World, broker: BrokerId) -> usize {
     let next = Duration::from_micros(1);
     let mut pieces = 1;
@@ -19,7 +19,7 @@ fn pieces(world: &mut World, broker: BrokerId) -> usize {
     pieces
 }
 
-/// A publisher at a core broker; there, at a leaf below, and at another core broker a client each that wants much.
+/// A core broker with a publisher. That broker, its leaf and another core broker each have a client with many filters.
 fn crowd() -> (World, [BrokerId; 3]) {
     let mut world = World::new();
     let core = world.line(2);
@@ -37,7 +37,7 @@ fn crowd() -> (World, [BrokerId; 3]) {
     (world, brokers)
 }
 
-/// Publishes an event that all want, and says to how many clients here and other brokers it goes.
+/// Publishes an event that matches at all brokers. Returns the numbers of local deliveries and of copies sent on links.
 fn reach(world: &mut World, from: BrokerId) -> (usize, usize) {
     let (delivered, crossed) = (world.deliveries(from, 2).len(), world.crossings.len());
     world.publish(from, 1, event("n", FILTERS - 1));
@@ -70,7 +70,7 @@ fn who_has_gone_gets_nothing_while_it_is_forgotten() {
     assert_eq!(nobody, Some(Interested::No));
 }
 
-/// A broker that comes back while it is forgotten, and wants the same again, gets it.
+/// A broker that returns with the same filters during their cleanup still receives events.
 #[test]
 fn who_comes_back_meanwhile_is_not_forgotten() {
     let (mut world, [core, leaf, _]) = crowd();
@@ -81,8 +81,8 @@ fn who_comes_back_meanwhile_is_not_forgotten() {
     assert_eq!(world.status(core).forest_roots, FILTERS as u64);
 }
 
-/// What covers very much is announced at once, and what it covers is withdrawn in pieces. When it goes, that comes back in pieces, and
-/// nothing is missing meanwhile.
+/// A filter that covers many others is announced immediately, and the covered ones are withdrawn incrementally. When it
+/// is removed they return incrementally, and no event is missed meanwhile.
 #[test]
 fn a_filter_above_very_many_comes_and_goes_in_pieces() {
     for above in ["TRUE", "n IS NOT NULL"] {
@@ -107,8 +107,8 @@ fn a_filter_above_very_many_comes_and_goes_in_pieces() {
     }
 }
 
-/// A leaf broker and a client of the one above both want everything, beside very many other filters. When one no longer does, the other
-/// one still gets it, and what is told of it comes out right.
+/// A leaf and a client of its parent both subscribe to all events, beside many other filters. When one unsubscribes,
+/// the other still receives events and the announced interest stays correct.
 #[test]
 fn two_who_want_everything_do_not_depend_on_each_other() {
     let mut world = World::new();
@@ -139,7 +139,7 @@ fn two_who_want_everything_do_not_depend_on_each_other() {
     assert_eq!(want(leaf, 3, false), [3, 4]);
 }
 
-/// Another interest comes in several steps, of which the first only add.
+/// A replaced interest arrives in several steps, of which the first ones only add filters.
 #[test]
 fn a_leaf_with_a_small_table_keeps_up_with_another_interest() {
     let mut world = World::new();

@@ -1,4 +1,4 @@
-//! Groups, step by step; `netsim explore` shakes them.
+//! Queue groups in fixed scenarios. `netsim explore` covers random ones.
 
 use crate::world::{NO_PUBLISHERS, World, event};
 use enroute_broker::{BrokerId, ClientId, Command, Purpose, Refusal, Reply, Sharing};
@@ -15,7 +15,7 @@ fn join(world: &mut World, broker: BrokerId, client: u64, at_once: u16, by: Opti
     assert!(matches!(answer, Reply::InForce { .. }), "{answer:?}");
 }
 
-/// What each member has got, in order.
+/// The values delivered to each member, in order.
 fn taken(world: &World) -> BTreeMap<u64, Vec<i64>> {
     let value = |event: &Event| match event.get("x") {
         Some(ValueRef::Int(value)) => value,
@@ -29,7 +29,7 @@ fn taken(world: &World) -> BTreeMap<u64, Vec<i64>> {
     inboxes.map(|((_, client), inbox)| (client.0, values(inbox))).collect()
 }
 
-/// All members acknowledge what they have got.
+/// Makes all members acknowledge their deliveries.
 fn acknowledge(world: &mut World) {
     let all = |(key, inbox): (&(BrokerId, ClientId), &crate::world::Inbox)| {
         inbox.durable.iter().rev().take(16).map(|(at, _)| (*key, *at)).collect::<Vec<_>>()
@@ -40,7 +40,7 @@ fn acknowledge(world: &mut World) {
     }
 }
 
-/// Publishes these numbers; members acknowledge all the while.
+/// Publishes these numbers while the members keep acknowledging.
 fn work(world: &mut World, broker: BrokerId, numbers: std::ops::RangeInclusive<i64>) {
     for number in numbers {
         world.publish(broker, 100, event("x", number));
@@ -53,7 +53,7 @@ fn work(world: &mut World, broker: BrokerId, numbers: std::ops::RangeInclusive<i
     });
 }
 
-/// Each number has come to one member.
+/// Asserts that each number was delivered to exactly one member.
 fn assert_each_once(world: &World, numbers: std::ops::RangeInclusive<i64>) {
     let mut all: Vec<i64> = taken(world).into_values().flatten().collect();
     all.sort_unstable();
@@ -92,7 +92,7 @@ fn near_members_come_first_and_far_ones_get_what_those_have_no_room_for() {
     join(&mut world, far, 2, 4, None);
     work(&mut world, here, 1..=20);
     assert_eq!(taken(&world), [(1, (1..=20).collect())].into());
-    // The near one does nothing any more.
+    // The near member stops acknowledging.
     for number in 21..=30 {
         world.publish(here, 100, event("x", number));
     }
@@ -157,7 +157,7 @@ fn a_publisher_that_comes_back_knows_who_is_a_member_now() {
     let line = world.line(3);
     join(&mut world, line[2], 1, 16, None);
     work(&mut world, line[0], 1..=1);
-    // Nobody publishes any more, and what others want is forgotten.
+    // Without publishers, the broker drops the interest of the others.
     world.input(line[0], enroute_broker::Input::ClientDisconnected { client: ClientId(100) });
     world.advance(Duration::from_secs(600));
     assert_eq!(world.status(line[0]).scope, NO_PUBLISHERS);
@@ -260,7 +260,7 @@ fn keyed_event(number: i64) -> Event {
     Event::builder().attribute("x", number).attribute("key", number % 20).build().unwrap()
 }
 
-/// Acknowledges every delivery of these members, a few times over, so that they work off what waits.
+/// Repeatedly acknowledges all deliveries of these members, so that they drain their queues.
 fn drain(world: &mut World, members: &[(BrokerId, u64)], acknowledged: &mut BTreeMap<u64, usize>) {
     for _ in 0..30 {
         for &(broker, client) in members {
@@ -299,7 +299,7 @@ fn assert_in_key_order(numbers: &[i64], case: &str) {
 #[test]
 fn a_replacement_gets_each_key_in_order_wherever_the_two_members_are() {
     let placements = (0..5).flat_map(|old| (0..5).map(move |new| (old, new)));
-    // The longer stall exceeds the time for which a broker keeps waiting shares.
+    // The longer stall exceeds the time for which a broker queues assignments.
     for ((old, new), stall) in placements.flat_map(|placement| [(placement, 0), (placement, 6)]) {
         let case = format!("from broker {old} to broker {new} after {stall} s");
         let (mut world, brokers) = tree();
@@ -313,7 +313,7 @@ fn a_replacement_gets_each_key_in_order_wherever_the_two_members_are() {
         drain(&mut world, &[(new, 2)], &mut acknowledged);
         world.advance(SECOND * stall);
         world.command(old, 1, Command::Unsubscribe { name: "jobs".into() });
-        // These are on their way while the earlier ones come back.
+        // These events are in flight while the earlier ones are returned.
         (121..=160).for_each(|number| _ = world.publish(publisher, 100, keyed_event(number)));
         drain(&mut world, &[(new, 2)], &mut acknowledged);
         let mut numbers = taken(&world).remove(&2).unwrap_or_default();

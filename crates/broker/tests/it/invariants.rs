@@ -1,4 +1,4 @@
-//! The protocol's promises on small networks; the simulator tries them on large and random ones.
+//! The protocol's guarantees on small networks. The simulator checks them on large and random ones.
 
 use crate::world::{DELAY, NO_PUBLISHERS, World, event};
 use enroute_broker::*;
@@ -46,7 +46,7 @@ fn a_subscription_covered_by_one_under_way_waits_for_that_one() {
     }
 }
 
-/// What nobody acknowledges is sent again after `resend`, then after twice as long each time, up to `resend_max`.
+/// An unacknowledged control message is resent after `resend`. The delay then doubles up to `resend_max`.
 #[test]
 fn the_unacknowledged_is_sent_again_ever_more_seldom() {
     let mut world = World::new();
@@ -163,7 +163,7 @@ fn restarting_any_position_of_a_chain_heals_both_directions() {
 
 #[test]
 fn a_partition_that_heals_equals_a_fresh_network() {
-    // All tables, as far as they do not tell of versions and counts.
+    // All tables, without versions and counters.
     let tables = |world: &mut World| -> Vec<(String, Vec<BrokerStatus>)> {
         world.brokers.values_mut().map(|broker| broker.status()).map(|status| (status.scope, status.brokers)).collect()
     };
@@ -207,7 +207,7 @@ fn neighbours_that_forget_each_other_at_different_moments_agree_again() {
         world.subscribe(broker, 2, "s", "x > 0");
     }
     world.run();
-    // The middle loses its left neighbour 30 seconds before its right one; each purges on its own clock.
+    // The middle broker loses its left neighbour 30 seconds before its right one. Each broker purges by its own clock.
     world.cut(line[0], line[1]);
     world.advance(Duration::from_secs(30));
     world.cut(line[1], line[2]);
@@ -337,7 +337,7 @@ fn a_publication_waits_for_a_broker_that_does_not_answer_only_so_long() {
     assert!(matches!(reply, Reply::Published(receipt) if !receipt.complete), "{reply:?}");
     let waited = world.now.since(start);
     assert!(waited >= world.config.publish_wait && waited < world.config.publish_wait + 2 * DELAY, "{waited:?}");
-    // It is not waited for again.
+    // The second publication does not wait for the silent broker.
     let second = world.publish(line[0], 1, event("x", 2));
     assert!(matches!(world.reply(line[0], 1, second), Some(Reply::Published(receipt)) if !receipt.complete));
     world.run();
@@ -356,7 +356,7 @@ fn bounds_are_kept_and_named() {
         let refused = matches!(world.reply(broker, 1, request), Some(Reply::Refused(Refusal::Limit { limit: 3, .. })));
         assert_eq!(refused, number == 3);
     }
-    // Replacing is no new name.
+    // Replacing a subscription does not count as a new name.
     let request = world.subscribe(broker, 1, "s0", "x = 2");
     assert!(matches!(world.reply(broker, 1, request), Some(Reply::InForce { .. })));
     world.subscribe(broker, 2, "s", "x = 1");
@@ -434,7 +434,7 @@ fn what_is_parked_is_bounded_by_its_destinations_too() {
     let pair = world.line(2);
     let status = world.brokers.get_mut(&pair[1]).expect("it lives").status();
     let (origin, link) = (pair[0], LinkId(status.links[0].link));
-    // Destinations that nobody knows: far fewer bytes of events than may be parked.
+    // The destinations are unknown, and the events alone are far below the limit for parked bytes.
     let destinations: Vec<BrokerId> = (1..=2_000).map(BrokerId).collect();
     for sequence in 1..=10 {
         let id = EventId { origin, incarnation: 1, sequence };
@@ -487,7 +487,7 @@ fn a_newcomer_that_is_answered_misses_nothing_its_neighbours_publish() {
         world.link(newcomer, line[1]);
         world.input(newcomer, Input::PeersTried);
         let request = world.subscribe(newcomer, 1, "s", "x = 1");
-        // No later than the answer: the newcomer's own link state may still be under way to the publisher.
+        // Publish right after the reply, while the newcomer's link state may still be in flight to the publisher.
         world.answer(newcomer, 1, request);
         world.publish(line[publisher], 1, event("x", 1));
         world.advance(Duration::from_secs(10));
@@ -496,7 +496,7 @@ fn a_newcomer_that_is_answered_misses_nothing_its_neighbours_publish() {
     }
 }
 
-/// What it wanted is forgotten piece by piece, so that nobody waits for it.
+/// The client's filters are removed incrementally, so that other clients do not wait.
 #[test]
 fn a_client_that_goes_gets_nothing_more_and_leaves_nothing_behind() {
     let mut world = World::new();

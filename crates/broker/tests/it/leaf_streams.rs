@@ -33,7 +33,7 @@ fn gathered(world: &World, broker: BrokerId) -> Vec<i64> {
     durable.iter().map(|(_, delivery)| read(delivery.event.clone())).collect()
 }
 
-/// Two core brokers with a subscriber and a durable subscription each, and a leaf broker below the first.
+/// Two core brokers, each with a plain and a durable subscription, and a leaf below the first.
 fn site() -> (World, [BrokerId; 2], BrokerId) {
     let mut world = World::new();
     let core = ["a", "b"].map(|name| world.start_with_log(name));
@@ -76,7 +76,7 @@ fn events_that_are_lost_on_the_way_up_come_again() {
     let (mut world, core, leaf) = site();
     publish(&mut world, leaf, Mode::Durable, 1);
     world.advance(LATER);
-    // The leaf and its parent go on with the link.
+    // The link stays up although the event is lost.
     publish(&mut world, leaf, Mode::Durable, 2);
     world.lose_travelling();
     publish(&mut world, leaf, Mode::Durable, 3);

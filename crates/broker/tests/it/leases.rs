@@ -1,4 +1,4 @@
-//! What leases allow and what they hold up; which events go up and down between a leaf and its parent.
+//! The effects of leases, and the flow of events between a leaf and its parent.
 
 use crate::invariants::{link_mute, mute_link_state};
 use crate::leaves::{LINK, arrival, attach, below_a_parent, beside_a_leaf, but, frame, lines, neighbour, says, whole};
@@ -19,7 +19,7 @@ fn held(step: u64) -> LeafMessage {
     LeafMessage::Held { step, brokers: 0, missing: Vec::new() }
 }
 
-/// A mute leaf is attached, and publishes anything.
+/// Attaches a fake leaf that may publish anything.
 fn attach_publisher(world: &mut World, broker: BrokerId, link: LinkId, name: &str) {
     world.input(broker, Input::LinkUp { link, neighbour: neighbour(name, Role::Leaf) });
     assert!(over(world, broker, link, attach(1)).contains("path to the core"));
@@ -27,7 +27,7 @@ fn attach_publisher(world: &mut World, broker: BrokerId, link: LinkId, name: &st
     over(world, broker, link, held(1));
 }
 
-/// A leaf broker between a mute parent, which has given it a lease, and a mute leaf that publishes.
+/// A leaf between a fake parent, which has granted it a lease, and a fake leaf that publishes.
 fn between() -> (World, BrokerId) {
     let (mut world, middle) = below_a_parent();
     attach_publisher(&mut world, middle, SECOND, "below");
@@ -42,7 +42,7 @@ fn interested(world: &mut World, leaf: BrokerId, value: i64) -> Interested {
     world.brokers.get_mut(&leaf).expect("it lives").interested(&event("x", value), now)
 }
 
-/// A leaf below a mute parent, with a client that has published and a lease by which only `x = 2` is wanted.
+/// A leaf below a fake parent, with a publisher and a lease. The parent's interest is `x = 2`.
 fn leased() -> (World, BrokerId) {
     let (mut world, leaf) = below_a_parent();
     world.publish(leaf, 1, event("x", 1));
@@ -52,7 +52,7 @@ fn leased() -> (World, BrokerId) {
     (world, leaf)
 }
 
-/// A lease is given while the view is complete; when a broker appears that has not said what it wants, it is revoked.
+/// A lease is granted while the view is complete. It is revoked when a broker appears whose interest is unknown.
 #[test]
 fn a_lease_goes_with_the_complete_view() {
     let mut world = World::new();
@@ -71,7 +71,7 @@ fn a_lease_goes_with_the_complete_view() {
     assert!(said.contains("lease 2"), "{said}");
 }
 
-/// A leaf does not rely on what it holds when the lease is revoked, the uplink lost, or the scope another one.
+/// A leaf stops relying on the parent's interest when the lease is revoked, the uplink is lost or its scope changes.
 #[test]
 fn a_lease_ends_with_what_it_was_given_for() {
     let parts: [(&str, Input); 3] = [
@@ -99,7 +99,7 @@ fn a_lease_ends_with_what_it_was_given_for() {
         world.input(leaf, input);
         assert_eq!(interested(&mut world, leaf, 1), Interested::Unknown, "{what}");
     }
-    // Nor is there a lease while what it holds answers an earlier scope.
+    // A lease also does not count while the parent's interest refers to an earlier scope.
     let (mut world, leaf) = below_a_parent();
     world.publish(leaf, 1, event("x", 1));
     says(&mut world, leaf, LeafMessage::Interest(whole(1, 0, &["x = 2"])));
@@ -107,8 +107,8 @@ fn a_lease_ends_with_what_it_was_given_for() {
     assert_eq!(interested(&mut world, leaf, 1), Interested::Unknown);
 }
 
-/// When the last publisher is gone a leaf forgets what others want. A change of it that was on its way then says
-/// nothing, also not when somebody publishes again; but what answers the present scope must come out right.
+/// A leaf drops the parent's interest when its last publisher has gone. It ignores updates that were in flight, even
+/// after a client publishes again. Updates for the current scope must still match their digest.
 #[test]
 fn a_leaf_that_has_fallen_silent_takes_no_changes_of_what_it_has_forgotten() {
     let change = |version, scope_version| {
@@ -135,8 +135,8 @@ fn a_leaf_that_has_fallen_silent_takes_no_changes_of_what_it_has_forgotten() {
     assert!(wrong.contains("closes the link") && wrong.contains("violation"), "{wrong}");
 }
 
-/// A step that does not come out right ends the attachment, and yet the next parent's words are taken for what they add
-/// to it: what they find there already must count.
+/// A step with a wrong digest ends the attachment. The next parent's interest is applied as a difference to the stored
+/// one, so the filters that the wrong step stored must take effect.
 #[test]
 fn a_wrong_step_leaves_nothing_that_is_held_and_not_heeded() {
     let (mut world, leaf) = leased();
@@ -160,7 +160,7 @@ fn a_wrong_step_leaves_nothing_that_is_held_and_not_heeded() {
     assert!(said.contains("for second"), "{said}");
 }
 
-/// Without a lease what a leaf holds says nothing: what has waited long enough goes up, wanted or not.
+/// Without a lease the stored interest is not trusted, so an event goes up after its timeout whether or not it matches.
 #[test]
 fn without_a_lease_nothing_is_held_back() {
     let (mut world, leaf) = leased();
@@ -175,7 +175,7 @@ fn without_a_lease_nothing_is_held_back() {
     assert!(unquenched.contains("event leaf/2 for parent") && unquenched.contains("view incomplete"), "{unquenched}");
 }
 
-/// A leaf gives leases that end with its own, from whenever they are asked for.
+/// The leases that a leaf grants end with its own, whenever they are requested.
 #[test]
 fn a_lease_does_not_outlast_that_of_the_one_who_gives_it() {
     let (mut world, middle) = between();
@@ -186,8 +186,7 @@ fn a_lease_does_not_outlast_that_of_the_one_who_gives_it() {
     assert_eq!(over(&mut world, middle, SECOND, LeafMessage::Renew { number: 2 }), "");
 }
 
-/// Nobody is told that an interest is held before the leaves below that rely on theirs hold it: neither the parent, nor
-/// another core broker, nor another leaf.
+/// An interest is acknowledged to the parent, a core broker or another leaf only after all leased leaves below have it.
 #[test]
 fn acknowledgements_wait_for_the_leaves_below() {
     let (mut world, middle) = between();
@@ -222,7 +221,7 @@ fn acknowledgements_wait_for_the_leaves_below() {
     assert!(says(&mut world, core, held(3)).contains("interest 1 is held"));
 }
 
-/// A leaf is not told what only it wants itself, neither in the whole nor in a step.
+/// Filters that only the leaf itself has are not announced to it, in a full sync or in an update.
 #[test]
 fn a_leaf_is_not_told_its_own_interest() {
     let (mut world, core) = beside_a_leaf();
@@ -236,7 +235,7 @@ fn a_leaf_is_not_told_its_own_interest() {
     assert!(!said.contains("x = 3"), "{said}");
 }
 
-/// An event goes to whoever is here and above, and not back to the leaf it came from; the second time it is known.
+/// An event from a leaf is delivered once and is not sent back. A second copy is recognised as a duplicate.
 #[test]
 fn what_comes_up_goes_once_and_not_back() {
     let (mut world, core) = beside_a_leaf();
@@ -248,7 +247,7 @@ fn what_comes_up_goes_once_and_not_back() {
     assert_eq!(world.brokers.get_mut(&core).expect("it lives").status().counters.seen_again, 1);
 }
 
-/// What comes down is delivered once, whoever it comes from, and what was published here not at all.
+/// An event from the parent is delivered once, and not at all if it was published at this leaf.
 #[test]
 fn what_comes_down_is_known_again() {
     let (mut world, leaf) = leased();
@@ -266,8 +265,8 @@ fn what_comes_down_is_known_again() {
     assert_eq!(lines(&mut world, leaf, other(2)), "leaf delivers event far/2 to client 2: s");
 }
 
-/// What a leaf has seen from above goes up again if it comes from below, but is not delivered again; with no hops left
-/// nothing goes up.
+/// An event that came from above and arrives again from below is forwarded up but not delivered again. It is dropped at
+/// the hop limit.
 #[test]
 fn what_comes_round_goes_up_and_is_not_delivered_again() {
     let (mut world, middle) = below_a_parent();
@@ -283,7 +282,7 @@ fn what_comes_round_goes_up_and_is_not_delivered_again() {
     assert_eq!(world.brokers.get_mut(&middle).expect("it lives").status().counters.lost_hop_limit, 1);
 }
 
-/// What was kept goes up when there is a lease, and only what is wanted.
+/// Buffered events go up once there is a lease, and only if they match.
 #[test]
 fn what_was_kept_waits_for_a_lease() {
     let (mut world, leaf) = below_a_parent();
@@ -298,8 +297,7 @@ fn what_was_kept_waits_for_a_lease() {
     assert_eq!(says(&mut world, leaf, LEASE), "leaf -> nowhere: event leaf/2 for parent, 31 hops");
 }
 
-/// What a leaf had sent before it moved still counts, over the link that it has left; what it sends to a parent that
-/// has not taken it in does not.
+/// An event that a leaf sent over its old link before it moved is still delivered.
 #[test]
 fn what_was_sent_before_a_move_counts() {
     let (mut world, core) = beside_a_leaf();
@@ -311,8 +309,8 @@ fn what_was_sent_before_a_move_counts() {
     assert_eq!(said, "core delivers event leaf/1 to client 1: s");
 }
 
-/// Nobody else speaks for a leaf that hangs here and has hung nowhere else in this life; for one that has moved, others
-/// may.
+/// No other leaf may send events in the name of an attached leaf, unless that leaf had another parent in this
+/// incarnation.
 #[test]
 fn nobody_publishes_under_the_name_of_a_leaf_that_never_moved() {
     for (previous, incarnation, said) in [
@@ -337,7 +335,7 @@ fn nobody_publishes_under_the_name_of_a_leaf_that_never_moved() {
     }
 }
 
-/// What leaves may publish is part of the scope while they are there, and no longer than any scope afterwards.
+/// A leaf's scope is part of its parent's. After the leaf has left, it expires like any other scope.
 #[test]
 fn the_scope_of_a_leaf_goes_with_it() {
     let (mut world, core) = beside_a_leaf();
@@ -349,7 +347,7 @@ fn the_scope_of_a_leaf_goes_with_it() {
     assert_eq!(scope(&mut world), NO_PUBLISHERS);
 }
 
-/// A core broker with a leaf that publishes and has a lease, and with a mute neighbour over the link that is given.
+/// A core broker with a leased leaf that publishes, and a fake core neighbour on the returned link.
 fn between_a_leaf_and_a_mute() -> (World, BrokerId, BrokerId, LinkId) {
     let mut world = World::new();
     let core = world.start("core");
@@ -367,22 +365,22 @@ fn data(source: BrokerId, destination: BrokerId, epoch: u64, sequence: u64, payl
     Routed { source: life(source), destination: life(destination), passed: 0, body, mac: None }
 }
 
-/// However often somebody says something while a leaf has not taken in what it is told, it is owed one acknowledgement
-/// for all.
+/// While a leaf has not acknowledged an update, any number of control messages from a broker share one deferred
+/// acknowledgement.
 #[test]
 fn acknowledgements_that_wait_for_a_leaf_do_not_pile_up() {
     let (mut world, core, mute, link) = between_a_leaf_and_a_mute();
     let letter = |epoch, sequence, payload| data(mute, core, epoch, sequence, payload);
     let interest = letter(1, 1, Payload::Interest(whole(1, 1, &["x = 2"])));
     let more = (2..1_000).map(|sequence| letter(1, sequence, Payload::Resync { version: 1 }));
-    // Nor if it begins anew all the time.
+    // The same holds if the sender keeps restarting its channel.
     let anew = (2..20).map(|epoch| letter(epoch, 1, Payload::Resync { version: 1 }));
     let letters = Letters([interest].into_iter().chain(more).chain(anew).collect());
     let said = lines(&mut world, core, Input::Message { link, message: Message::Routed(letters) });
     assert!(said.contains("x = 2") && !said.contains("got "), "{said}");
     let said = over(&mut world, core, SECOND, held(2));
     assert_eq!((said.matches("got ").count(), said.matches("got 19:1").count()), (1, 1), "{said}");
-    // If what is wanted changes each time, it is owed some, each for more than the one before.
+    // If each message changes the interest, a bounded number of cumulative acknowledgements is deferred.
     for sequence in 2..100 {
         let filter = format!("x = {sequence}");
         let letter = letter(19, sequence, Payload::Interest(whole(1, sequence, &[&filter])));
@@ -397,7 +395,7 @@ fn acknowledgements_that_wait_for_a_leaf_do_not_pile_up() {
     assert_eq!((said.matches("got 19:").count(), said.contains("got 19:99")), (16, true), "{said}");
 }
 
-/// What is said again while its acknowledgement is owed is acknowledged when the first would be, and once.
+/// A retransmission neither delays nor duplicates the deferred acknowledgement of the original.
 #[test]
 fn what_is_said_again_puts_no_acknowledgement_off() {
     let (mut world, core, mute, link) = between_a_leaf_and_a_mute();

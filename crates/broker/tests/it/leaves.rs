@@ -1,4 +1,4 @@
-//! Leaf brokers: what holds between a leaf and its parent, and what either takes from the other.
+//! The protocol between a leaf and its parent, and how each validates the other's messages.
 
 use crate::invariants::{link_mute, mute_link_state};
 use crate::world::{World, event};
@@ -105,7 +105,7 @@ pub(crate) fn arrival(frame: EventFrame) -> Input {
     Input::Event { link: LINK, frame }
 }
 
-/// Whatever a leaf does wrong, its link is closed and nothing of it is left.
+/// Any protocol violation closes the leaf's link and removes all its state.
 #[test]
 fn what_a_leaf_says_is_checked() {
     let long = vec![BrokerId(1); MAX_PATH + 1];
@@ -144,7 +144,7 @@ fn what_a_leaf_says_is_checked() {
         assert!(last.contains("closes the link") && last.contains("violation"), "{what}: {last}");
         let status = world.brokers.get_mut(&core).expect("it lives").status();
         assert_eq!((status.leaves.len(), status.forest_roots), (0, 0), "{what}");
-        // What still comes over the closed link does nothing.
+        // Later messages on the closed link have no effect.
         for input in [message(attach(3)), arrival(frame("leaf", "core", &event("x", 1)))] {
             assert_eq!(lines(&mut world, core, input), "", "{what}");
         }
@@ -188,7 +188,7 @@ fn what_a_parent_says_is_checked() {
         let uplink = world.brokers.get_mut(&leaf).expect("it lives").status().uplink.expect("a leaf broker");
         assert_eq!((uplink.link, uplink.path.len()), (None, 0), "{what}");
     }
-    // More than the leaf can hold.
+    // The interest exceeds the leaf's table.
     let mut world = World::new();
     world.config.leaf_table = 2;
     let leaf = world.start_leaf("leaf");
@@ -222,7 +222,7 @@ fn who_cannot_be_a_parent_is_left_and_who_cannot_be_a_leaf_refused() {
     assert!(lines(&mut world, core, parent).contains("a core broker has no uplink"));
 }
 
-/// Whoever stands on a parent's own path cannot hang below it.
+/// A broker on the parent's own path cannot attach below it.
 #[test]
 fn a_leaf_that_the_own_path_leads_through_is_refused() {
     let (mut world, leaf) = below_a_parent();
@@ -236,7 +236,7 @@ fn a_leaf_that_the_own_path_leads_through_is_refused() {
     }
 }
 
-/// What has gathered since too many steps are under way has to be told before there is a lease again.
+/// Changes that were held back because too many steps were in flight must be announced before the next lease.
 #[test]
 fn there_is_no_lease_before_all_is_told() {
     let (mut world, core) = beside_a_leaf();
@@ -250,7 +250,7 @@ fn there_is_no_lease_before_all_is_told() {
     assert!(said.find("lease 1").expect("a lease") > told, "{said}");
 }
 
-/// Of two attachments of one leaf the later one stays, in whichever order they come.
+/// The later of two attachments of a leaf wins, in either order of arrival.
 #[test]
 fn the_later_attachment_stays() {
     for (second_epoch, stays) in [(2, LinkId(501)), (1, LINK)] {
@@ -261,7 +261,7 @@ fn the_later_attachment_stays() {
         let status = world.brokers.get_mut(&core).expect("it lives").status();
         assert_eq!(status.leaves.iter().map(|leaf| leaf.link).collect::<Vec<_>>(), [stays.0]);
     }
-    // Word from elsewhere; an earlier attachment than the present one changes nothing.
+    // A `Detach` from another link has no effect unless it is newer than the current attachment.
     for (epoch, left) in [(1, 1), (2, 0)] {
         let (mut world, core) = beside_a_leaf();
         world.input(core, Input::LinkUp { link: LinkId(501), neighbour: neighbour("other", Role::Leaf) });
@@ -274,11 +274,11 @@ fn the_later_attachment_stays() {
     }
 }
 
-/// Steps that a leaf tells without waiting for answers are bounded.
+/// The number of unacknowledged steps from a leaf is limited.
 #[test]
 fn a_leaf_that_tells_without_waiting_is_closed() {
     let (mut world, core) = beside_a_leaf();
-    // A publisher that never acknowledges, so that no step is in force.
+    // This publisher never acknowledges, so no step completes.
     let other = world.start("other");
     world.link(core, other);
     world.run();
@@ -294,7 +294,7 @@ fn a_leaf_that_tells_without_waiting_is_closed() {
     assert!((64..80).contains(&step), "closed after {step} steps");
 }
 
-/// A parent may be long in acknowledging: after a while it is told all that has gathered meanwhile, as one step.
+/// If the parent is slow to acknowledge, the leaf announces the accumulated changes in one step after a delay.
 #[test]
 fn what_has_gathered_goes_up_after_a_while() {
     let (mut world, leaf) = below_a_parent();
@@ -312,7 +312,7 @@ fn what_has_gathered_goes_up_after_a_while() {
     assert_eq!(said(1_000), "");
 }
 
-/// A client of the parent is answered when the leaf holds its subscription, or can rely on nothing any more.
+/// The parent confirms a subscription when the leaf has acknowledged it or the leaf's lease has expired.
 #[test]
 fn a_subscription_waits_for_a_quenched_leaf_as_long_as_its_lease() {
     let (mut world, core) = beside_a_leaf();
@@ -330,7 +330,7 @@ fn a_subscription_waits_for_a_quenched_leaf_as_long_as_its_lease() {
     assert_eq!(world.reply(core, 1, second), Some(&Reply::InForce { brokers: 0 }));
 }
 
-/// One that renews its lease and acknowledges nothing is waited for a little longer, but not for ever.
+/// A leaf that renews its lease without acknowledging delays a subscription for longer, but not forever.
 #[test]
 fn a_leaf_that_acknowledges_nothing_holds_up_nobody_for_long() {
     let (mut world, core) = beside_a_leaf();
@@ -347,7 +347,7 @@ fn a_leaf_that_acknowledges_nothing_holds_up_nobody_for_long() {
     assert_eq!(world.reply(core, 1, request), Some(&Reply::InForce { brokers: 0 }));
 }
 
-/// What a leaf had not begun to send over an uplink that it closed itself goes up over the next one, in order.
+/// Events that were still unsent when the leaf closed its uplink go up over the next one, in order.
 #[test]
 fn unsent_events_of_a_closed_uplink_are_kept() {
     let (mut world, leaf) = below_a_parent();
@@ -373,7 +373,7 @@ fn unsent_events_of_a_closed_uplink_are_kept() {
     assert_eq!((sequences, kept(&mut world)), (vec![1, 2], 0));
 }
 
-/// A leaf relies on what it holds from the time it asked, and no longer than it is told.
+/// A lease runs from the time of the request, for the granted duration.
 #[test]
 fn a_lease_runs_from_the_question() {
     let (mut world, leaf) = below_a_parent();
@@ -395,17 +395,17 @@ fn a_lease_runs_from_the_question() {
     assert_eq!(interested(&mut world, 1), Interested::No);
     world.advance(Duration::from_millis(1));
     assert_eq!(interested(&mut world, 1), Interested::Unknown);
-    // An answer to a question that was never asked, and one to another scope, say nothing.
+    // A repeated grant and a grant that was never requested have no effect.
     says(&mut world, leaf, LeafMessage::Lease { number: 1, lasts_us: 2_000_000 });
     says(&mut world, leaf, LeafMessage::Lease { number: 99, lasts_us: 2_000_000 });
     assert_eq!(interested(&mut world, 1), Interested::Unknown);
-    // Nor do clients here need the parent.
+    // Local subscriptions count without the parent.
     let request = world.subscribe(leaf, 2, "own", "x = 1");
     assert_eq!(interested(&mut world, 1), Interested::Yes);
     assert!(world.reply(leaf, 2, request).is_none());
 }
 
-/// What the last parent told may be out of date.
+/// The previous parent's interest may be out of date.
 #[test]
 fn a_new_parent_has_to_tell_its_interest_before_its_lease_counts() {
     let (mut world, leaf) = below_a_parent();
@@ -473,7 +473,7 @@ fn what_is_kept_is_bounded_and_the_oldest_go() {
     assert_eq!((status.counters.lost_kept, status.uplink.expect("a leaf").kept_events), (15, 0));
 }
 
-/// A leaf and the one below it change places; what the lower one could not send up then goes up over the other.
+/// Two nested leaves swap places. Events that the former upper leaf has buffered then go up through the other.
 #[test]
 fn what_was_kept_above_goes_up_over_who_was_below() {
     let mut world = World::new();
@@ -502,11 +502,12 @@ fn what_was_kept_above_goes_up_over_who_was_below() {
     world.attach(upper, lower);
     world.advance(Duration::from_secs(1));
     assert_eq!(world.deliveries(core, 1).len(), 5);
-    // The upper one's client also got the first event of the lower one's.
+    // The upper leaf's client also received the first event from the lower leaf.
     assert_eq!([upper, lower].map(|leaf| world.deliveries(leaf, 2).len()), [4, 3], "nothing comes twice");
 }
 
-/// A core broker does not acknowledge: the leaf is told so in time, and does not take it for an answer the next time.
+/// If a core broker does not acknowledge, the leaf gets a partial confirmation in time and does not reuse it for the
+/// next subscription.
 #[test]
 fn a_partial_answer_comes_through_a_leaf_and_is_asked_for_again() {
     let mut world = World::new();
@@ -534,8 +535,8 @@ fn a_partial_answer_comes_through_a_leaf_and_is_asked_for_again() {
     assert_eq!(world.answer(leaf, 1, request), Reply::InForce { brokers: 1 });
 }
 
-/// Without an uplink a subscription waits for one for two seconds, counted from when the last one was lost; after that
-/// it is answered at once, also that of a leaf below. With the next uplink it is in force again.
+/// A subscription waits for an uplink until two seconds after the last one was lost. After that it gets a partial
+/// confirmation immediately, at lower leaves too. With a new uplink, confirmations are complete again.
 #[test]
 fn who_has_been_without_an_uplink_is_answered_at_once() {
     let mut world = World::new();
@@ -554,7 +555,7 @@ fn who_has_been_without_an_uplink_is_answered_at_once() {
     let own = world.subscribe(upper, 1, "own", "x = 2");
     let below = world.subscribe(lower, 1, "below", "x = 3");
     world.advance(Duration::from_millis(1_000));
-    // One that has no path itself makes no difference.
+    // A parent without a path does not restart the timeout.
     let lonely = world.start_leaf("lonely");
     world.attach(upper, lonely);
     world.advance(Duration::from_millis(900));

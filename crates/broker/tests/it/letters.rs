@@ -1,4 +1,4 @@
-//! What many tell one, and one tells many, goes over a link together.
+//! Control messages between one broker and many others share batches on each link.
 
 use crate::world::{DELAY, World, event};
 use enroute_broker::*;
@@ -7,7 +7,7 @@ use std::time::Duration;
 
 const PUBLISHERS: usize = 40;
 
-/// A subscriber's broker, a hub, and behind it publishers' brokers, at rest.
+/// A converged star: the subscriber's broker and all publishers' brokers are linked to a hub.
 fn star() -> (World, BrokerId, BrokerId, Vec<BrokerId>) {
     let mut world = World::new();
     let [subscriber, hub] = ["subscriber", "hub"].map(|name| world.start(name));
@@ -23,7 +23,7 @@ fn star() -> (World, BrokerId, BrokerId, Vec<BrokerId>) {
     (world, subscriber, hub, publishers)
 }
 
-/// Control that a broker has had from another.
+/// The number of control messages that `broker` has received from its neighbour `from`.
 fn received(world: &mut World, broker: BrokerId, from: BrokerId) -> u64 {
     let links = world.status(broker).links;
     links.iter().find(|link| link.neighbour == from.to_string()).expect("neighbours").control_received
@@ -47,8 +47,7 @@ fn a_subscription_goes_to_all_publishers_at_once_and_they_acknowledge_together()
     assert_eq!(world.deliveries(subscriber, 1).len(), PUBLISHERS);
 }
 
-/// When a link is replaced, goes down or is closed while what it was to carry waits, nothing need be sent again for
-/// that.
+/// A pending batch needs no retransmission when its link is replaced, fails or is closed.
 #[test]
 fn what_gathers_for_a_link_that_is_gone_goes_another_way_at_once() {
     for fate in ["replaced", "cut", "closed"] {
@@ -71,7 +70,7 @@ fn what_gathers_for_a_link_that_is_gone_goes_another_way_at_once() {
             let (name, filter) = (format!("s{number}"), format!("x = {number}"));
             requests.extend([one, other].map(|broker| (broker, world.subscribe(broker, 1, &name, &filter))));
         }
-        // Some have gone on from where the ways meet, and some wait there.
+        // At the broker where the paths join, some messages have been forwarded and some are still batched.
         let carried = received(&mut world, hub, near);
         world.advance(DELAY * 5 / 2);
         assert_eq!(received(&mut world, hub, near), carried + 4);
@@ -93,8 +92,8 @@ fn what_gathers_for_a_link_that_is_gone_goes_another_way_at_once() {
     }
 }
 
-/// A letter that claims to be from the broker that it is for comes from anywhere: no link is closed over it, and what
-/// comes with it counts.
+/// A message whose source is its destination can come from anywhere. It does not close the link, and the rest of its
+/// batch is processed.
 #[test]
 fn a_letter_from_oneself_is_passed_over() {
     let (mut world, subscriber, hub, publishers) = star();

@@ -1,18 +1,18 @@
-//! What is said under a broker's name by somebody else: believed as far as it can be true, outdone, and never the end
-//! of a broker.
+//! Forged messages in a broker's name. Implausible ones are rejected, the broker supersedes the others, and it never
+//! stops because of them.
 
 use crate::world::{World, event};
 use enroute_broker::*;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The latest incarnation that can have begun when a test begins.
+/// The highest plausible incarnation at the start of a test.
 const LATEST: u64 = 1_000_000;
 
-/// Over this link of [`pair`] the second broker hears of the first.
+/// The second broker's end of the link in [`pair`].
 const LINK: LinkId = LinkId(2);
 
-/// Two brokers in sync that have been told the time.
+/// Two synchronised brokers that know the highest plausible incarnation.
 fn pair(world: &mut World) -> [BrokerId; 2] {
     let line = world.line(2);
     for broker in world.brokers.values_mut() {
@@ -21,7 +21,7 @@ fn pair(world: &mut World) -> [BrokerId; 2] {
     [line[0], line[1]]
 }
 
-/// Words under the name of a broker that are not its own.
+/// A forged link state and scope in the name of a broker.
 fn forged(name: &str, incarnation: u64) -> [Message; 2] {
     let (origin, version) = (BrokerId::of_peer(name), Version { incarnation, sequence: 9 });
     let (peer_id, starting, addresses, links) = (name.into(), false, vec![], vec![]);
@@ -41,7 +41,7 @@ fn forged(name: &str, incarnation: u64) -> [Message; 2] {
     [Message::LinkState(Arc::new(links)), Message::Scope(Arc::new(scope))]
 }
 
-/// Whether an event published at one of two brokers reaches a client of the other.
+/// Whether an event from the first broker reaches a client of the second.
 fn is_whole(world: &mut World, [publisher, subscriber]: [BrokerId; 2]) -> bool {
     let request = world.subscribe(subscriber, 1, "s", "x = 1");
     let answer = world.answer(subscriber, 1, request);
@@ -91,7 +91,7 @@ fn a_record_of_a_clock_that_is_ahead_is_taken_when_its_time_has_come() {
     };
     let id = ahead.id;
     world.start_as(ahead, world.config.clone());
-    // Another neighbour of b0 believes it, b1 not yet.
+    // b0 accepts the record, but b1 does not yet.
     world.brokers.get_mut(&line[0]).expect("it lives").set_latest_incarnation(2 * LATEST, world.now);
     world.link(id, line[0]);
     world.advance(Duration::from_secs(1));
@@ -134,7 +134,8 @@ fn who_keeps_speaking_as_a_broker_is_outdone_ever_again_and_never_ends_it() {
         for message in forged("b1", heard) {
             world.input(pair[1], Input::Message { link: LINK, message });
         }
-        // The first two are outdone at once, and others after a pause, of which the driver is told.
+        // The first two forgeries are superseded immediately. Later ones wait for a delay and are reported to the
+        // driver.
         assert_eq!(world.brokers[&pair[1]].incarnation() > heard, jump < 2);
         assert_eq!(world.in_use.contains(&pair[1]), jump >= 2);
         world.advance(Duration::from_secs(11));
@@ -157,7 +158,7 @@ fn words_that_only_look_like_an_echo_are_outdone() {
     assert_eq!(world.brokers[&pair[1]].incarnation(), 2);
 }
 
-/// "I want nothing", in a subscriber's name, on a channel that is far ahead of its own.
+/// An empty interest is forged in a subscriber's name, with an epoch far ahead of the real channel's.
 #[test]
 fn words_on_a_channel_that_was_never_begun_silence_nobody_for_good() {
     for epoch in [2, 1 << 63, u64::MAX] {

@@ -1,4 +1,4 @@
-//! The protocol core as its driver sees it.
+//! Tests of the protocol core through its public API, as a driver uses it.
 
 mod administration;
 mod bounds;

@@ -1,4 +1,4 @@
-//! Merging: fewer filters are announced, and what is delivered stays the same.
+//! Merging announces fewer filters without changing the deliveries.
 
 use crate::world::World;
 use enroute_broker::*;
@@ -12,7 +12,7 @@ fn status(world: &mut World, broker: BrokerId) -> Status {
     world.brokers.get_mut(&broker).expect("it lives").status()
 }
 
-/// The roots at a broker, what it makes of them, and what it has told the others.
+/// A broker's numbers of roots, of merged filters, and of filters announced to other brokers.
 fn sizes(world: &mut World, broker: BrokerId) -> (u64, u64, u64) {
     let status = status(world, broker);
     let told: u64 = status.brokers.iter().map(|it| it.announced).sum();
@@ -42,7 +42,7 @@ fn publish_all(world: &mut World, broker: BrokerId) -> usize {
     world.crossings.len()
 }
 
-/// What a client was given since it was last asked.
+/// Removes and returns the points delivered to the client.
 fn received(world: &mut World, broker: BrokerId) -> Vec<(i64, i64)> {
     let Some(inbox) = world.inboxes.get_mut(&(broker, ClientId(1))) else { return Vec::new() };
     let values = |event: &Event| match (event.get("d"), event.get("x")) {
@@ -75,7 +75,7 @@ fn what_is_merged_comes_apart_again_and_nobody_gets_anything_else() {
         assert_eq!(publish_all(&mut world, line[0]), 6 * hops);
         assert_eq!(received(&mut world, reader), [(1, 2), (1, 3), (2, 2), (2, 3), (3, 2), (3, 3)]);
 
-        // One value of the union goes; then one that comes along in another attribute.
+        // Remove one value of the union, then add a filter that differs in another attribute.
         unsubscribe(&mut world, reader, "d2");
         assert_eq!(sizes(&mut world, reader), (2, 1, 1));
         assert_eq!(publish_all(&mut world, line[0]), 4 * hops);
@@ -85,7 +85,7 @@ fn what_is_merged_comes_apart_again_and_nobody_gets_anything_else() {
         assert_eq!(publish_all(&mut world, line[0]), 5 * hops);
         assert_eq!(received(&mut world, reader), [(1, 2), (1, 3), (3, 0), (3, 2), (3, 3)]);
 
-        // What is covered adds nothing, and what covers all leaves one.
+        // A covered filter adds nothing, and a filter that covers all others replaces them.
         subscribe(&mut world, reader, "covered", "d = 1 AND x = 3");
         assert_eq!(sizes(&mut world, reader), (3, 2, 2));
         subscribe(&mut world, reader, "all", "d >= 0");
@@ -109,7 +109,7 @@ fn imperfect_merging_learns_from_what_comes_and_takes_back_what_brings_too_much(
     world.answer(line[0], 9, request);
     subscribe(&mut world, line[1], "1", "d = 1 AND x = 1");
     subscribe(&mut world, line[1], "2", "d = 2 AND x = 2");
-    // Nothing is known yet of what comes.
+    // Nothing is merged before events have been sampled.
     assert_eq!(sizes(&mut world, line[1]), (2, 2, 2));
     let publish = |world: &mut World, d: i64, x: i64| {
         let request = world.publish(line[0], 9, point(d, x));
@@ -117,7 +117,7 @@ fn imperfect_merging_learns_from_what_comes_and_takes_back_what_brings_too_much(
         world.run();
     };
     (0..40).for_each(|_| publish(&mut world, 1, 1));
-    // Then it is, and told, though nobody has subscribed since.
+    // The samples alone trigger the merge, without a new subscription.
     assert_eq!(sizes(&mut world, line[1]), (2, 1, 1));
     let used = |world: &mut World| {
         let status = status(world, line[1]);
@@ -128,7 +128,7 @@ fn imperfect_merging_learns_from_what_comes_and_takes_back_what_brings_too_much(
     assert_eq!(used(&mut world), (40, 0, Some(0.0)));
     assert_eq!(received(&mut world, line[1]).len(), 40);
 
-    // What only the merged filter matches comes, too, is counted and not delivered, until it is too much.
+    // False positives are counted but not delivered. The merge is undone when they exceed the budget.
     (0..5).for_each(|_| publish(&mut world, 1, 2));
     let (arrived, unwanted, estimate) = used(&mut world);
     assert_eq!((arrived, unwanted), (45, 5));

@@ -1,13 +1,13 @@
-//! An interest that takes many messages, and what happens meanwhile.
+//! A full sync that takes many messages, with changes and failures while it runs.
 
 use crate::world::{World, event};
 use enroute_broker::*;
 use enroute_filter::{Event, Filter};
 use std::time::Duration;
 
-/// So many long filters take more messages than may be under way at a time, twice over.
+/// Enough long filters to fill the window of messages in flight twice.
 const FILTERS: i64 = 70;
-/// Of these a message takes two.
+/// The length of a filter's string. Two such filters fit in one message.
 const LONG: usize = 15_000;
 
 fn long(n: i64) -> String {
@@ -18,7 +18,7 @@ fn wanted(n: i64) -> Event {
     Event::builder().attribute("n", n).attribute("text", "x".repeat(LONG)).build().expect("an event")
 }
 
-/// Two linked brokers, and what the second one wants.
+/// Two linked brokers. The second has the long filters.
 fn with_long_filters() -> (World, BrokerId, BrokerId) {
     let mut world = World::new();
     let brokers = world.line(2);
@@ -40,7 +40,7 @@ fn what_is_told_in_many_messages_is_right_wherever_it_is_broken_off() {
         let (mut world, a, b) = with_long_filters();
         advertise(&mut world, a, "n >= 40");
         world.advance(Duration::from_secs(1));
-        // Everything is told anew, and some of it changes meanwhile.
+        // The wider scope starts a full sync, and the interest changes during it.
         advertise(&mut world, a, "n >= 0");
         while held(&world, a) == 30 {
             world.advance(Duration::from_millis(1));

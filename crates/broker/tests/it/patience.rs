@@ -1,4 +1,4 @@
-//! A member that answers nobody holds up others once, not ever again.
+//! A broker that never responds delays the others only once.
 
 use crate::world::{World, event};
 use enroute_broker::*;
@@ -7,7 +7,7 @@ use std::time::Duration;
 
 const MUTE: &str = "mute";
 
-/// A member that says where it is linked and that it publishes, and nothing else, begins a life.
+/// Starts an incarnation of a fake broker that floods its link state and scope, and then stays silent.
 fn begin_mute_life(world: &mut World, to: BrokerId, incarnation: u64) {
     let (broker, link) = (BrokerId::of_peer(MUTE), LinkId(500 + incarnation));
     let (peer_id, start_nonce, version): (Arc<str>, _, _) =
@@ -50,7 +50,7 @@ fn begin_mute_life(world: &mut World, to: BrokerId, incarnation: u64) {
     }
 }
 
-/// How long a subscription and a publication at a broker take.
+/// Measures the latencies of a subscription and of a publication.
 fn take(world: &mut World, broker: BrokerId, name: &str) -> [Duration; 2] {
     let start = world.now;
     let request = world.subscribe(broker, 1, name, &format!("x = {}", start.0));
@@ -115,7 +115,7 @@ fn who_begins_anew_again_and_again_wins_no_time_by_it() {
                 world.advance(Duration::from_millis(10));
             }
             if world.reply(line[0], 1, request).is_none() {
-                // It goes away before the wait is over, and publications go on.
+                // The silent broker leaves before the timeout, and publications continue.
                 waits += 1;
             }
             held_up += world.now.since(start);
@@ -135,7 +135,7 @@ fn who_answers_is_waited_for_again() {
     world.run();
     take(&mut world, line[0], "first");
     world.input(line[1], Input::LinkDown { link: LinkId(501), unsent: vec![] });
-    // An honest broker of that name, in a later life: it is waited for from its first answer on.
+    // An honest broker with the same name and a later incarnation is waited for again after its first response.
     let identity = Identity {
         id: BrokerId::of_peer(MUTE),
         peer_id: MUTE.into(),

@@ -1,4 +1,4 @@
-//! Reliable events, step by step; `netsim explore` shakes them.
+//! Reliable events in fixed scenarios. `netsim explore` covers random ones.
 
 use crate::world::{World, event};
 use enroute_broker::{BrokerId, ClientId, Input, Mode, Purpose, Refusal, Reply, RequestId};
@@ -24,7 +24,7 @@ fn values(world: &World, broker: BrokerId, client: u64) -> Vec<i64> {
     world.deliveries(broker, client).iter().map(|(_, event, _)| value(event)).collect()
 }
 
-/// A line of three, with a subscriber at its end that has got the first event.
+/// A line of three brokers. A subscriber at the far end has received the first event.
 fn reading() -> (World, Vec<BrokerId>) {
     let mut world = World::new();
     world.config.stream_bytes = 4_096;
@@ -57,7 +57,7 @@ fn what_goes_down_with_a_link_comes_again_in_order() {
 fn the_last_event_is_missed_though_none_follows() {
     let (mut world, line) = reading();
     publish(&mut world, line[0], 2);
-    // Both ends of the link go on with it; only what is under way is lost.
+    // The link stays up. Only the messages in flight are lost.
     world.lose_travelling();
     world.advance(LATER);
     assert_eq!(values(&world, line[2], 1), [1, 2]);
@@ -98,7 +98,7 @@ fn a_publisher_waits_for_readers_within_reach_but_not_for_long() {
     let (mut world, line) = reading();
     let size = event("x", 1).as_bytes().len();
     let kept = world.config.stream_bytes / size;
-    // Nothing comes through, and nobody has noticed.
+    // The link drops all traffic, and neither end notices.
     world.mute(line[1], line[2]);
     (2..=kept as i64).for_each(|value| _ = publish(&mut world, line[0], value));
     let before = world.now;

@@ -1,4 +1,4 @@
-//! Subscriptions that begin in the past, while links and brokers fail at random.
+//! Replays while links and brokers fail at random.
 
 use crate::durable::{acknowledge_all, gathered, publish, replay};
 use crate::world::World;
@@ -8,7 +8,7 @@ use std::time::Duration;
 /// Longer than the longest pause between two attempts at anything.
 const LATER: Duration = Duration::from_secs(12);
 
-/// Numbers that follow from a seed.
+/// A seeded pseudo-random generator.
 struct Random(u64);
 
 impl Random {
@@ -18,7 +18,7 @@ impl Random {
     }
 }
 
-/// A source, a broker between, and one with a client that reads the past.
+/// A source, a transit broker, and a broker with a replaying client.
 struct Line {
     world: World,
     brokers: [BrokerId; 3],

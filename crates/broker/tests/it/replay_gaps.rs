@@ -1,4 +1,4 @@
-//! A replay is complete or says what it lacks, at core brokers and at leaves.
+//! A replay is complete or reports a gap, at core brokers and at leaves.
 
 use crate::durable::{acknowledge_all, gathered, publish};
 use crate::gaps::{HOUR, LATER, LAYOUTS, Site};

@@ -1,4 +1,4 @@
-//! Requests and their answers, step by step; `netsim explore` shakes them.
+//! Requests and replies in fixed scenarios. `netsim explore` covers random ones.
 
 use crate::world::{World, event};
 use enroute_broker::{BrokerId, ClientId, Command, EventId, Purpose, Reply, Sharing};
@@ -6,10 +6,10 @@ use enroute_filter::{Event, Filter, ValueRef};
 use std::time::Duration;
 
 const TOKEN: u64 = 0x7000_0000_0000_0007;
-/// Longer than anything is under way.
+/// Longer than any message is in flight.
 const SOON: Duration = Duration::from_millis(200);
 
-/// A client publishes, and all others say what they want of that.
+/// Publishes an event, so that the other brokers announce their interest to `broker`.
 fn publish_first(world: &mut World, broker: BrokerId) {
     world.publish(broker, 1, event("z", 0));
     world.advance(Duration::from_secs(1));
@@ -19,7 +19,7 @@ fn ask(world: &mut World, broker: BrokerId, value: i64) {
     world.publish_as(broker, 1, Purpose::Request(TOKEN), event("x", value));
 }
 
-/// What the client has been answered: the values, and last `None` if there will be no more.
+/// The values of the replies that the requester has received. `None` marks the end of the replies.
 fn answers(world: &World, broker: BrokerId) -> Vec<Option<i64>> {
     let value = |event: &Event| match event.get("y") {
         Some(ValueRef::Int(value)) => value,
@@ -30,7 +30,7 @@ fn answers(world: &World, broker: BrokerId) -> Vec<Option<i64>> {
     answers.map(|(token, event)| (assert_eq!(*token, TOKEN), event.as_ref().map(value)).1).collect()
 }
 
-/// All clients that have got a request answer it, once. Says how many did while somebody waited.
+/// Makes each client that has received a request reply once. Returns the number of replies with a destination.
 fn answer_all(world: &mut World) -> usize {
     let got = |(&(broker, client), inbox): (&(BrokerId, ClientId), &crate::world::Inbox)| {
         let last = inbox.deliveries.last()?;
@@ -85,7 +85,7 @@ fn that_nobody_listens_any_more_is_said_when_the_others_have_said_so() {
     let line = world.line(3);
     serve(&mut world, line[2], 3);
     publish_first(&mut world, line[0]);
-    // The broker at the other end of the line still reckons with the subscription.
+    // The requester's broker does not know yet that the subscription has ended.
     let unsubscribe = Command::Unsubscribe { name: "s".into() };
     world.command(line[2], 3, unsubscribe);
     ask(&mut world, line[0], 1);
@@ -94,7 +94,7 @@ fn that_nobody_listens_any_more_is_said_when_the_others_have_said_so() {
     assert_eq!(answers(&world, line[0]), [None]);
 }
 
-/// A line of two core brokers with a leaf broker at each end, one of which has another one below it.
+/// Two linked core brokers with one leaf each, and a third leaf below the second leaf.
 fn with_leaves() -> (World, [BrokerId; 5]) {
     let mut world = World::new();
     let line = world.line(2);
@@ -152,7 +152,7 @@ fn an_older_parent_is_asked_nothing() {
     assert_eq!(world.deliveries(old, 3).len(), 1, "the link still stands");
 }
 
-/// A client answers a request that it has got.
+/// Makes a client reply to a request.
 fn answer_as(world: &mut World, (broker, client): (BrokerId, u64), id: EventId) {
     world.publish_as(broker, client, Purpose::Answer(id), event("y", client as i64));
     world.advance(SOON);

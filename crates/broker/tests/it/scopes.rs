@@ -1,4 +1,4 @@
-//! What waits while another scope is still to be told, and what does not.
+//! Publications during a change of scope.
 
 use crate::invariants::{link_mute, mute_link_state};
 use crate::leaves::{LINK, beside_a_leaf, frame};
@@ -12,14 +12,14 @@ fn advertise(world: &mut World, broker: BrokerId, filter: &str) -> u64 {
     world.command(broker, 1, Command::Advertise { name, filter: Filter::parse(filter).expect("a filter") })
 }
 
-/// Whether a publication has its receipt, and that says that the view was complete.
+/// Whether a publication's receipt reports a complete view, or `None` if there is no receipt yet.
 fn receipt(world: &World, broker: BrokerId, request: u64) -> Option<bool> {
     let complete = |reply: &Reply| matches!(reply, Reply::Published(receipt) if receipt.complete);
     world.reply(broker, 1, request).map(complete)
 }
 
-/// All have answered for what is within the scope that they know: it goes, and for certain. What they have not been
-/// told of waits, and what comes after it waits behind it.
+/// An event within the acknowledged scope is published immediately, with a complete view. An event outside it waits,
+/// and later events queue behind that one.
 #[test]
 fn what_is_within_the_scope_that_was_told_does_not_wait_for_the_next() {
     let mut world = World::new();
@@ -43,7 +43,7 @@ fn what_is_within_the_scope_that_was_told_does_not_wait_for_the_next() {
     assert_eq!(values.collect::<Vec<_>>(), [1, 2, 3].map(|value| Some(value.into())));
 }
 
-/// A broker that publications are not held up for any more holds them up no longer because a scope is still to be told.
+/// A pending change of scope does not make publications wait again for an overdue broker.
 #[test]
 fn who_is_overdue_is_not_waited_for_while_the_scope_changes() {
     let mut world = World::new();
@@ -69,8 +69,8 @@ fn who_is_overdue_is_not_waited_for_while_the_scope_changes() {
     assert_eq!(receipt(&world, core, beyond), Some(false));
 }
 
-/// What comes up from a leaf although nobody publishes, since it was kept for long, is answered by nobody: it does not
-/// wait, and those who were not asked then are waited for when somebody publishes.
+/// An event that a leaf has buffered for long can arrive while the scope is empty. It does not wait, and the brokers
+/// that were not asked for their interest do not become overdue.
 #[test]
 fn who_was_not_asked_is_not_overdue() {
     let (mut world, core) = beside_a_leaf();
@@ -93,7 +93,7 @@ fn who_was_not_asked_is_not_overdue() {
     assert_eq!(world.deliveries(other, 1).len(), 1);
 }
 
-/// Whoever only asks where an event would go advertises it and publishes nothing: that must not pile up.
+/// A client that only traces an event advertises it without publishing. Such advertisements must not accumulate.
 #[test]
 fn an_advertisement_that_is_withdrawn_unused_leaves_the_scope_at_once() {
     let mut world = World::new();
@@ -111,8 +111,8 @@ fn an_advertisement_that_is_withdrawn_unused_leaves_the_scope_at_once() {
     }
 }
 
-/// As long as a leaf keeps an event it says that such events come, however long ago its publisher left: those far away
-/// are asked what they want of it.
+/// A leaf keeps its scope while it buffers events, even after their publisher has left, so that remote brokers still
+/// announce their interest.
 #[test]
 fn a_leaf_does_not_narrow_its_scope_while_it_keeps_events() {
     let mut world = World::new();

@@ -1,4 +1,4 @@
-//! Clients that share a durable subscription.
+//! Shared durable subscriptions.
 
 use crate::durable::publish;
 use crate::world::World;
@@ -8,10 +8,10 @@ use enroute_broker::{
 use enroute_filter::{Event, Filter, Limits, ValueRef};
 use std::time::Duration;
 
-/// Longer than the disk takes, and shorter than the first pause after a refusal.
+/// Longer than a disk write, and shorter than the first redelivery delay.
 const SOON: Duration = Duration::from_millis(50);
 
-/// A broker with a log, some of whose clients share a subscription.
+/// A broker with a log, whose clients share a durable subscription.
 struct Home {
     world: World,
     broker: BrokerId,
@@ -31,7 +31,7 @@ impl Home {
         assert!(matches!(self.world.answer(self.broker, client, request), Reply::InForce { .. }));
     }
 
-    /// A client takes its part, so many events at once.
+    /// Attaches a consumer with a window of `at_once` events.
     fn take(&mut self, client: u64, at_once: u16) {
         self.take_with(client, "x > 0", Portion { at_once, within: None });
         self.world.advance(SOON);
@@ -42,7 +42,7 @@ impl Home {
         self.world.advance(SOON);
     }
 
-    /// What a client has got: each event's value, and how often it had been handed over before.
+    /// A client's deliveries: each event's value and its number of earlier attempts.
     fn got(&self, client: u64) -> Vec<(i64, u8)> {
         let Some(inbox) = self.world.inboxes.get(&(self.broker, ClientId(client))) else { return Vec::new() };
         let value = |bytes: &bytes::Bytes| {
@@ -55,7 +55,7 @@ impl Home {
         inbox.durable.iter().zip(&inbox.tries).map(|((_, delivery), tries)| (value(&delivery.event), *tries)).collect()
     }
 
-    /// The values alone.
+    /// The values of a client's deliveries.
     fn values(&self, client: u64) -> Vec<i64> {
         self.got(client).into_iter().map(|(value, _)| value).collect()
     }
@@ -82,13 +82,13 @@ impl Home {
         self.ask(client, Command::Refuse { name: "all".into(), at, reason: "out of paper".into() })
     }
 
-    /// A client is gone without a word.
+    /// Disconnects a client abruptly.
     fn lose(&mut self, client: u64) {
         self.world.input(self.broker, Input::ClientDisconnected { client: ClientId(client) });
         self.world.advance(SOON);
     }
 
-    /// The broker is killed, and starts again.
+    /// Kills and restarts the broker.
     fn restart(&mut self) {
         self.world.kill(self.broker);
         self.world.start("home");
@@ -128,7 +128,7 @@ fn what_a_lost_taker_had_goes_to_another_one_at_once() {
     home.acknowledge(5, 2);
     home.lose(5);
     assert_eq!(home.got(6), [(4, 0), (1, 1), (3, 1)]);
-    // Without any taker all waits for the next one.
+    // Without consumers, the events wait for the next one.
     home.acknowledge(6, 4);
     home.lose(6);
     assert_eq!((home.status().taken, home.status().again, home.status().waiting), (false, 2, 2));
@@ -159,7 +159,7 @@ fn an_acknowledgement_counts_in_the_next_life_of_the_broker() {
     home.publish([1, 2]);
     let upto = home.position(5, 1);
     home.restart();
-    // Its taker comes back, and says what it has done before anything is read.
+    // The consumer reconnects and acknowledges before the log has been read.
     home.take_with(6, "x > 0", Portion::default());
     assert_eq!(home.ask(6, Command::Acknowledge { name: "all".into(), upto }), Reply::Stored);
     assert_eq!((home.values(6), home.status().waiting), (vec![2], 1));
@@ -175,7 +175,7 @@ fn a_refused_event_comes_again_after_a_pause_and_holds_up_nobody() {
     home.world.advance(Duration::from_secs(1));
     home.acknowledge(5, 2);
     assert_eq!(home.got(5), [(1, 0), (2, 0), (1, 1)], "it comes before those that were never delivered");
-    // Who does not have it cannot refuse it, and who does not take the subscription nothing.
+    // A nack for another consumer's event has no effect, and a client that is not attached is refused.
     home.take(6, 1);
     assert_eq!(home.refuse(6, 3), Reply::Stored);
     let at = home.position(5, 1);
@@ -187,7 +187,7 @@ fn a_refused_event_comes_again_after_a_pause_and_holds_up_nobody() {
     assert_eq!(home.status().waiting, 1, "3");
 }
 
-/// Refuses an event as often as it comes; how often that is.
+/// Nacks every delivery of an event, and returns the number of deliveries.
 fn refuse_for_good(home: &mut Home, client: u64, value: i64) -> usize {
     for tries in 0.. {
         let came = home.values(client).iter().filter(|it| **it == value).count();
@@ -225,7 +225,7 @@ fn what_was_set_aside_and_comes_back_is_not_set_aside_again() {
     let mut home = Home::new();
     home.take_with(5, "TRUE", Portion::default());
     home.publish([1]);
-    // Sixteen times as it was, and sixteen times as the event that says so.
+    // Sixteen attempts for the event, and sixteen for its dead letter.
     assert_eq!(refuse_for_good(&mut home, 5, 1), 32);
     assert_eq!((home.status().waiting, home.status().given_up), (0, 2));
 }
@@ -235,7 +235,7 @@ fn an_event_that_ends_its_takers_is_set_aside_and_those_behind_it_are_not() {
     let mut home = Home::new();
     home.take(5, 16);
     home.publish(1..=3);
-    // Whoever begins with 2 is lost.
+    // Each consumer that starts with event 2 disconnects.
     home.acknowledge(5, 1);
     for client in 6..22 {
         home.lose(client - 1);
@@ -260,7 +260,7 @@ fn who_takes_too_long_loses_what_it_has_until_it_shows_that_it_works() {
     assert_eq!(home.got(6), [(2, 1)]);
     home.publish([4]);
     assert_eq!(home.values(5), [1, 2, 3]);
-    // The first acknowledgement counts, whoever has the event.
+    // The first acknowledgement counts, even if the event has moved to another consumer.
     home.acknowledge(5, 2);
     assert_eq!((home.values(5), home.values(6)), (vec![1, 2, 3, 3], vec![2, 4]));
     home.acknowledge(6, 2);

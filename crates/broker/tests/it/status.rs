@@ -1,4 +1,4 @@
-//! What a broker says of itself.
+//! A broker's status.
 
 use crate::world::World;
 

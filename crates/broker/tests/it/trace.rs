@@ -1,4 +1,4 @@
-//! Where an event would go, and why not elsewhere.
+//! Tracing: where an event would be delivered, and why other filters reject it.
 
 use crate::world::{World, event};
 use enroute_broker::{BrokerId, Trace, Verdict};

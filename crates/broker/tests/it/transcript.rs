@@ -1,5 +1,5 @@
-//! Transcripts: what is done to a few brokers, and below each step every message that follows. `UPDATE_EXPECT=1` writes
-//! them anew. They read as documentation of the protocol.
+//! Transcripts list steps on a few brokers, each followed by all resulting messages. They also document the protocol.
+//! `UPDATE_EXPECT=1` rewrites them.
 
 use crate::world::World;
 use enroute_broker::*;
@@ -7,7 +7,7 @@ use enroute_filter::{Event, Filter};
 use std::fmt::Write;
 use std::time::Duration;
 
-/// One output as a line.
+/// Formats an output as one line.
 pub(crate) fn describe(world: &World, id: BrokerId, output: &Output) -> String {
     let name = |id: BrokerId| world.names.get(&id).cloned().unwrap_or_else(|| id.to_string());
     let peer = |link: LinkId| world.peer_of(id, link).map_or("nowhere".into(), |(peer, _)| name(peer));
@@ -203,7 +203,7 @@ fn step(world: &mut World, line: &str) {
     }
 }
 
-/// Runs the steps of a transcript (lines that begin with `>`; lines that begin with `#` are words for the reader).
+/// Runs the steps of a transcript and returns its new text. Steps start with `>`, and comments with `#`.
 fn rerun(text: &str) -> String {
     let mut world = World::new();
     world.transcript = Some(Vec::new());

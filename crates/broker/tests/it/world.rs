@@ -1,4 +1,4 @@
-//! A few brokers on virtual time, joined by links that take ten milliseconds each way.
+//! A small simulated network in virtual time.
 
 use bytes::Bytes;
 use enroute_broker::*;
@@ -7,49 +7,49 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long a message is under way.
+/// The default one-way delay of a link.
 pub(crate) const DELAY: Duration = Duration::from_millis(10);
 
 pub(crate) use enroute_broker::NO_PUBLISHERS;
 
-/// Something on its way to a broker.
+/// An input in flight to a broker.
 enum Travelling {
     Control(Message),
     Event(EventFrame),
-    /// All that was appended to the log is stored.
+    /// The log has stored all entries up to this position.
     Stored(Position),
-    /// Some of the log is to be read: the number of the reading, from where on, and how many bytes.
+    /// A log read with its number, its start and its size limit.
     Read(u64, After, usize),
 }
 
-/// How long it takes until something is stored, or read.
+/// The latency of a disk read or write.
 const SYNC: Duration = Duration::from_millis(2);
 
 /// A broker's log.
 #[derive(Clone, Default)]
 pub(crate) struct Disk {
     checkpoint: Bytes,
-    /// Where the entries begin that the checkpoint does not count.
+    /// The number of entries that the checkpoint covers.
     counted: usize,
     entries: Vec<LogEntry>,
-    /// How many of them a crash leaves.
+    /// The number of entries that survive a crash.
     stored: usize,
-    /// When the broker began, and for how long it had run before.
+    /// The broker's start time, and its total running time before that start.
     began: (Time, Duration),
-    /// When something was last stored.
+    /// The time of the last completed write.
     written: Time,
     /// The position up to which retention has deleted the entries.
     pub(crate) released: Position,
     /// The number of entries that reads have returned.
     pub(crate) entries_read: std::cell::Cell<usize>,
-    /// Whether writes wait for room.
+    /// Whether writes block because the disk is full.
     pub(crate) is_full: bool,
     /// The downtime that a wrong clock measures at the next start.
     pub(crate) measured_downtime: Option<Duration>,
 }
 
 impl Disk {
-    /// What the broker finds when it starts.
+    /// Returns the state that a starting broker recovers.
     fn recover(&mut self, now: Time) -> Recovered {
         self.entries.truncate(self.stored);
         let last = self.entries.last();
@@ -91,22 +91,22 @@ impl Disk {
 #[derive(Clone, Copy)]
 struct Connection {
     ends: [(BrokerId, LinkId); 2],
-    /// Whether one end has found it dead, and the other not.
+    /// Whether the connection drops all traffic although at least one end still uses it.
     lost: bool,
 }
 
-/// What a client has been given.
+/// The outputs that a client has received.
 #[derive(Default)]
 pub(crate) struct Inbox {
     pub(crate) deliveries: Vec<(EventId, Event, Vec<Arc<str>>)>,
     pub(crate) replies: BTreeMap<u64, Reply>,
     pub(crate) replies_ext: BTreeMap<u64, ReplyExt>,
     pub(crate) gaps: Vec<Gap>,
-    /// What durable subscriptions brought, with the positions to acknowledge.
+    /// The deliveries that need an acknowledgement, with their positions.
     pub(crate) durable: Vec<(Position, Delivery)>,
-    /// How often each of them had been handed over before.
+    /// The number of earlier attempts for each entry of `durable`.
     pub(crate) tries: Vec<u8>,
-    /// The age of each of them.
+    /// The age of each entry of `durable`.
     pub(crate) ages: Vec<Duration>,
     /// The sizes of the reports of dropped events.
     pub(crate) dropped: Vec<u64>,
@@ -114,7 +114,7 @@ pub(crate) struct Inbox {
     pub(crate) gaps_when_caught_up: Vec<usize>,
     pub(crate) taken_over: Vec<Arc<str>>,
     pub(crate) caught_up: Vec<Arc<str>>,
-    /// Answers to its requests, by their tokens; none when there will be no more.
+    /// The replies to the client's requests, with their tokens. `None` marks the end of the replies.
     pub(crate) answers: Vec<(u64, Option<Event>)>,
 }
 
@@ -125,12 +125,12 @@ pub(crate) struct World {
     pub(crate) brokers: BTreeMap<BrokerId, Broker>,
     pub(crate) names: BTreeMap<BrokerId, String>,
     pub(crate) incarnations: BTreeMap<BrokerId, u64>,
-    /// Brokers whose logs cannot be read, and how often that was tried.
+    /// The brokers whose log reads fail, with the number of attempts.
     pub(crate) unreadable: BTreeMap<BrokerId, u64>,
-    /// Brokers that say that they are of the first version.
+    /// The brokers that present themselves as the first release.
     pub(crate) are_old: BTreeSet<BrokerId>,
     connections: Vec<Connection>,
-    /// Under way, by arrival and then by the order of sending: the broker and the link it arrives at.
+    /// The inputs in flight with their broker and link, ordered by arrival time and then by the order of sending.
     travelling: BTreeMap<(Time, u64), (BrokerId, LinkId, Travelling)>,
     sent: u64,
     last_link: u64,
@@ -141,7 +141,7 @@ pub(crate) struct World {
     pub(crate) in_use: BTreeSet<BrokerId>,
     /// Every event copy that crossed a link: from, to, event.
     pub(crate) crossings: Vec<(BrokerId, BrokerId, EventId)>,
-    /// A line for each output, if a transcript is wanted.
+    /// One line per output while a transcript is recorded.
     pub(crate) transcript: Option<Vec<String>>,
     pub(crate) config: Config,
     pub(crate) config_ext: ConfigExt,
@@ -176,12 +176,12 @@ impl World {
         }
     }
 
-    /// Starts a core broker, in its next life if it had one; its configured peers count as tried at once.
+    /// Starts the next incarnation of a core broker. Its configured peers count as tried immediately.
     pub(crate) fn start(&mut self, name: &str) -> BrokerId {
         self.start_with(name, self.config.clone())
     }
 
-    /// Starts a leaf broker, likewise.
+    /// As [`World::start`], for a leaf broker.
     pub(crate) fn start_leaf(&mut self, name: &str) -> BrokerId {
         self.start_with(name, Config { leaf: true, ..self.config.clone() })
     }
@@ -227,7 +227,7 @@ impl World {
         self.brokers.insert(broker.id(), broker);
     }
 
-    /// A broker dies without a word; its neighbours find the links dead at once.
+    /// Crashes a broker. Its neighbours detect the dead links immediately.
     pub(crate) fn kill(&mut self, id: BrokerId) {
         self.brokers.remove(&id);
         self.drop_travelling(id, LinkId(0));
@@ -283,7 +283,7 @@ impl World {
         }
     }
 
-    /// All connections between two brokers break; what is under way on them is lost, and both ends know at once.
+    /// Breaks all connections between two brokers. Messages in flight are lost, and both ends notice immediately.
     pub(crate) fn cut(&mut self, a: BrokerId, b: BrokerId) {
         let joins = |connection: &Connection| connection.ends.iter().all(|end| end.0 == a || end.0 == b);
         let (dead, alive): (Vec<_>, Vec<_>) = self.connections.iter().copied().partition(joins);
@@ -294,7 +294,7 @@ impl World {
         }
     }
 
-    /// `a` finds its connection to `b` dead; `b` has not noticed, and what it sends into it is lost.
+    /// Makes `a` detect its connection to `b` as dead. `b` does not notice, and its messages are lost.
     pub(crate) fn lose(&mut self, a: BrokerId, b: BrokerId) {
         let joins = |connection: &Connection| connection.ends.iter().all(|end| end.0 == a || end.0 == b);
         for connection in self.connections.iter_mut().filter(|connection| joins(connection)) {
@@ -309,12 +309,12 @@ impl World {
         }
     }
 
-    /// All that is under way is lost.
+    /// Drops all inputs in flight.
     pub(crate) fn lose_travelling(&mut self) {
         self.travelling.clear();
     }
 
-    /// From now on nothing comes through between two brokers, which neither notices.
+    /// Silently drops all further traffic between two brokers.
     pub(crate) fn mute(&mut self, a: BrokerId, b: BrokerId) {
         for connection in &mut self.connections {
             connection.lost |= connection.ends.iter().all(|end| end.0 == a || end.0 == b);
@@ -325,14 +325,14 @@ impl World {
         self.travelling.retain(|_, (to, over, _)| (*to, *over) != (broker, link));
     }
 
-    /// Runs until nothing is under way, timers included that come due meanwhile.
+    /// Runs until nothing is in flight. Timers that expire meanwhile fire too.
     pub(crate) fn run(&mut self) {
         while let Some(&(at, _)) = self.travelling.keys().next() {
             self.run_until(at);
         }
     }
 
-    /// Lets time pass.
+    /// Advances virtual time.
     pub(crate) fn advance(&mut self, span: Duration) {
         self.run_until(self.now + span);
     }
@@ -486,7 +486,7 @@ impl World {
         }
     }
 
-    /// All up to a position is stored from now on.
+    /// Completes the writes up to a position.
     fn store(&mut self, id: BrokerId, upto: Position) -> Input {
         let disk = self.disks.get_mut(&id).expect("it has a log");
         disk.written = self.now;
@@ -494,7 +494,7 @@ impl World {
         Input::Stored { upto, is_full: disk.stored >= disk.counted + 50 }
     }
 
-    /// One end closes: what it has sent still arrives, then the other end learns of it.
+    /// Closes a connection from one end. The other end notices immediately.
     fn close(&mut self, id: BrokerId, link: LinkId) {
         let Some(index) = self.connections.iter().position(|connection| connection.ends.contains(&(id, link))) else {
             return;
@@ -548,12 +548,12 @@ impl World {
         self.last_request
     }
 
-    /// The answer to a request, once there is one.
+    /// The reply to a command, if it has arrived.
     pub(crate) fn reply(&self, broker: BrokerId, client: u64, request: u64) -> Option<&Reply> {
         self.inboxes.get(&(broker, ClientId(client)))?.replies.get(&request)
     }
 
-    /// Lets time pass until a request is answered.
+    /// Advances time until a command has its reply.
     pub(crate) fn answer(&mut self, broker: BrokerId, client: u64, request: u64) -> Reply {
         let give_up = self.now + Duration::from_secs(60);
         while self.reply(broker, client, request).is_none() {
@@ -567,17 +567,16 @@ impl World {
         self.inboxes.get(&(broker, ClientId(client))).map_or(&[], |inbox| &inbox.deliveries)
     }
 
-    /// What a client has been told that it may lack.
+    /// The gaps reported to a client.
     pub(crate) fn gaps(&self, broker: BrokerId, client: u64) -> &[Gap] {
         self.inboxes.get(&(broker, ClientId(client))).map_or(&[], |inbox| &inbox.gaps)
     }
 
-    /// What a broker says of itself.
     pub(crate) fn status(&mut self, broker: BrokerId) -> Status {
         self.brokers.get_mut(&broker).expect("it runs").status()
     }
 
-    /// A line of brokers, linked and settled.
+    /// Starts a line of linked brokers and lets it converge.
     pub(crate) fn line(&mut self, length: usize) -> Vec<BrokerId> {
         let brokers: Vec<BrokerId> = (0..length).map(|index| self.start(&format!("b{index}"))).collect();
         for pair in brokers.windows(2) {
