@@ -1,12 +1,11 @@
 //! Administration of durable subscriptions: filter changes, seek, retention, ordering keys, dead letters and producers.
 
-use crate::world::World;
+use crate::support::{SECOND, World, decode, durable_subscription, int, parse};
 use enroute_broker::*;
-use enroute_filter::{Event, EventBuilder, Filter, Limits};
+use enroute_filter::{Event, EventBuilder};
 use std::time::Duration;
 
 const SOON: Duration = Duration::from_millis(50);
-const SECOND: Duration = Duration::from_secs(1);
 const ADMIN: u64 = 99;
 const PRODUCER: u64 = 98;
 
@@ -16,16 +15,12 @@ struct Home {
     id: BrokerId,
 }
 
-fn filter(text: &str) -> Filter {
-    Filter::parse(text).unwrap()
-}
-
 fn order(n: i64) -> EventBuilder {
     Event::builder().attribute("n", n)
 }
 
 fn number_in(event: &bytes::Bytes) -> i64 {
-    Event::from_bytes(event.clone(), &Limits::default()).unwrap().get("n").unwrap().as_i64().unwrap()
+    int(&decode(event), "n")
 }
 
 fn rejection(reply: &Reply) -> Option<RejectionKind> {
@@ -76,7 +71,7 @@ impl Home {
     }
 
     fn create_with(&mut self, text: &str, start: StartPosition, options: DurableOptions) {
-        let reply = self.call(DurableCommand::Create { filter: filter(text), start, options });
+        let reply = self.call(DurableCommand::Create { filter: parse(text), start, options });
         assert!(matches!(reply, Err(Reply::InForce { .. })), "{reply:?}");
     }
 
@@ -100,7 +95,7 @@ impl Home {
     }
 
     fn detach(&mut self, client: u64) {
-        self.world.input(self.id, Input::ClientDisconnected { client: ClientId(client) });
+        self.world.disconnect(self.id, client);
     }
 
     fn seek(&mut self, to: StartPosition) {
@@ -192,7 +187,7 @@ fn a_filter_that_could_discard_the_backlog_needs_force() {
     let mut home = Home::new();
     home.create("n > 0");
     home.publish(1..=4);
-    let narrow = |change| move |it: &mut Attachment| (it.filter, it.change) = (Some(filter("n > 2")), change);
+    let narrow = |change| move |it: &mut Attachment| (it.filter, it.change) = (Some(parse("n > 2")), change);
     assert_eq!(rejection(&home.attach_with(1, narrow(FilterChange::Safe))), Some(RejectionKind::FilterChange));
     assert_eq!((home.got(1), home.peek()), (vec![], vec![1, 2, 3, 4]));
     assert_eq!(rejection(&home.attach_with(1, narrow(FilterChange::Force))), None);
@@ -206,8 +201,7 @@ fn a_filter_may_widen_and_may_change_freely_only_while_nobody_depends_on_it() {
     let mut home = Home::new();
     home.create("n > 5");
     home.share(1, 8, None);
-    let with =
-        |text| move |it: &mut Attachment| (it.filter, it.shared) = (Some(filter(text)), Some(Portion::default()));
+    let with = |text| move |it: &mut Attachment| (it.filter, it.shared) = (Some(parse(text)), Some(Portion::default()));
     assert_eq!(rejection(&home.attach_with(2, with("n < 0"))), Some(RejectionKind::FilterChange));
     home.detach(1);
     assert_eq!(rejection(&home.attach_with(2, with("n > 7"))), None);
@@ -298,7 +292,7 @@ fn a_backfill_resumes_after_a_crash() {
     home.publish_at(other, (1..=3).map(order));
     home.world.advance(3 * SECOND);
     let (start, options) = (StartPosition::Start, DurableOptions::default());
-    let command = DurableCommand::Create { filter: filter("n > 0"), start, options };
+    let command = DurableCommand::Create { filter: parse("n > 0"), start, options };
     let command = CommandExt::Durable { name: "orders".into(), command };
     home.world
         .input_ext(home.id, InputExt::Command { client: ClientId(1), request: RequestId(1), command, readable: None });
@@ -367,7 +361,7 @@ fn the_refuse_policy_stops_publishers_until_the_oldest_events_are_acknowledged()
 fn the_refuse_policy_keeps_events_for_a_subscription_whose_broker_is_down() {
     let mut home = Home::with_policy(RetentionPolicy::Refuse);
     let other = home.neighbour();
-    let subscribe = Command::SubscribeDurably { name: "remote".into(), filter: filter("n > 0"), shared: None };
+    let subscribe = durable_subscription("remote", "n > 0");
     home.world.command(other, 1, subscribe.clone());
     home.world.advance(SECOND);
     home.world.kill(other);
@@ -386,7 +380,7 @@ fn the_refuse_policy_keeps_events_for_a_subscription_whose_broker_is_down() {
 fn two_full_brokers_that_keep_events_for_each_other_drain() {
     let mut home = Home::with_policy(RetentionPolicy::Refuse);
     let other = home.neighbour();
-    let subscribe = Command::SubscribeDurably { name: "remote".into(), filter: filter("n < 0"), shared: None };
+    let subscribe = durable_subscription("remote", "n < 0");
     home.world.command(other, 1, subscribe);
     home.create("n > 0");
     home.world.advance(SECOND);
@@ -611,8 +605,7 @@ fn a_lookup_is_refused_while_the_home_is_unreachable_and_not_after_a_deletion() 
     let other = home.neighbour();
     let find = |home: &mut Home| {
         home.world.cut(other, home.id);
-        let request = home.world.command(other, 1, Command::FindDurable { name: "orders".into() });
-        home.world.answer(other, 1, request)
+        home.world.await_command(other, 1, Command::FindDurable { name: "orders".into() })
     };
     assert_eq!(rejection(&find(&mut home)), Some(RejectionKind::HomeUnreachable));
     home.world.link(other, home.id);
@@ -627,11 +620,7 @@ fn two_homes_are_a_problem_until_one_is_deleted() {
     let mut home = Home::new();
     home.create("n > 0");
     let other = home.neighbour();
-    home.world.command(
-        other,
-        1,
-        Command::SubscribeDurably { name: "orders".into(), filter: filter("n > 0"), shared: None },
-    );
+    home.world.command(other, 1, durable_subscription("orders", "n > 0"));
     home.world.advance(SECOND);
     assert_eq!(home.problems(), ["two_homes"]);
     assert_eq!(home.world.brokers[&other].status_ext().problems.len(), 1);
@@ -645,7 +634,7 @@ fn the_list_has_all_subscriptions_in_pages() {
     let mut home = Home::new();
     for n in 0..1_001 {
         let command =
-            Command::SubscribeDurably { name: format!("s{n:04}").into(), filter: filter("n > 0"), shared: None };
+            Command::SubscribeDurably { name: format!("s{n:04}").into(), filter: parse("n > 0"), shared: None };
         home.world.command(home.id, 1, command);
     }
     let mut list = |after| match home.world.call(home.id, ADMIN, CommandExt::ListDurable { after }) {

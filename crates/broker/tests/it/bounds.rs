@@ -1,25 +1,20 @@
 //! A restricted broker that ignores its restriction, among brokers that enforce it.
 
-use crate::durable::{gathered, replay};
-use crate::world::{World, event};
-use enroute_broker::{Bound, BrokerId, ClientId, Command, Input, Mode, Purpose, Reply, Sharing};
-use enroute_filter::{Event, Filter, ValueRef};
+use crate::durable::replay;
+use crate::support::{HOUR, LATER, World, durable_subscription, event, parse};
+use enroute_broker::*;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Longer than the longest pause between two attempts at anything.
-const LATER: Duration = Duration::from_secs(12);
 const MODES: [Mode; 3] = [Mode::BestEffort, Mode::Reliable, Mode::Durable];
-
-fn filter(text: &str) -> Filter {
-    Filter::parse(text).expect("a filter")
-}
 
 /// Makes all other brokers enforce these publish and subscribe filters for `broker`.
 fn bind(world: &mut World, broker: BrokerId, [publish, subscribe]: [&str; 2]) {
-    let bound = Arc::new(Bound { publish: filter(publish), subscribe: filter(subscribe) });
+    let bound = Arc::new(Bound { publish: parse(publish), subscribe: parse(subscribe) });
     let others: Vec<BrokerId> = world.brokers.keys().copied().filter(|other| *other != broker).collect();
-    others.into_iter().for_each(|other| world.input(other, Input::Bound { broker, bound: Some(bound.clone()) }));
+    for other in others {
+        world.input(other, Input::Bound { broker, bound: Some(bound.clone()) });
+    }
 }
 
 /// Three brokers in a line, each with a subscriber to all events. The last one may publish values up to 9 and receive
@@ -28,34 +23,28 @@ fn line() -> (World, [BrokerId; 3]) {
     let mut world = World::new();
     let line = ["b0", "b1", "liar"].map(|name| world.start_with_log(name));
     bind(&mut world, line[2], ["x < 10", "x >= 10 AND x < 20"]);
-    line.windows(2).for_each(|pair| world.link(pair[0], pair[1]));
+    for pair in line.windows(2) {
+        world.link(pair[0], pair[1]);
+    }
     world.advance(LATER);
     for broker in line {
-        let request = world.subscribe(broker, 1, "all", "TRUE");
-        world.answer(broker, 1, request);
-        let durable = Command::SubscribeDurably { name: "all".into(), filter: filter("TRUE"), shared: None };
-        let request = world.command(broker, 2, durable);
-        world.answer(broker, 2, request);
+        world.await_subscribe(broker, 1, "all", "TRUE");
+        let durable = durable_subscription("all", "TRUE");
+        world.await_command(broker, 2, durable);
     }
     (world, line)
 }
 
 fn publish(world: &mut World, broker: BrokerId, mode: Mode, values: &[i64]) {
     for &value in values {
-        let request = world.publish_as(broker, 9, Purpose::Event(mode), event("x", value));
-        let reply = world.answer(broker, 9, request);
-        assert!(matches!(reply, Reply::Published(_)), "{reply:?}");
+        world.publish_in(mode, broker, value);
     }
     world.advance(LATER);
 }
 
 /// The values delivered to a broker's plain subscription and to its durable one.
 fn got(world: &World, broker: BrokerId) -> [Vec<i64>; 2] {
-    let value = |event: &Event| match event.get("x") {
-        Some(ValueRef::Int(value)) => value,
-        other => panic!("{other:?}"),
-    };
-    [world.deliveries(broker, 1).iter().map(|(_, event, _)| value(event)).collect(), gathered(world, broker, 2)]
+    [world.values(broker, 1), world.consumed(broker, 2)]
 }
 
 /// Asserts that no broker fetches events or sends reminders any more.
@@ -101,9 +90,9 @@ fn what_is_past_is_held_to_the_same() {
         publish(&mut world, broker, Mode::Durable, &[5, 15, 25]);
     }
     for (broker, expected) in [(line[1], vec![5, 5, 5, 15, 15, 25, 25]), (line[2], vec![5, 15, 15, 15, 25])] {
-        replay(&mut world, broker, 7, Duration::from_secs(3_600), vec![]);
+        replay(&mut world, broker, 7, HOUR, vec![]);
         world.advance(LATER);
-        let mut past = gathered(&world, broker, 7);
+        let mut past = world.consumed(broker, 7);
         past.sort_unstable();
         assert_eq!(past, expected);
         assert_eq!(world.inboxes[&(broker, ClientId(7))].caught_up.len(), 1);
@@ -116,17 +105,16 @@ fn no_share_of_a_group_leads_beyond_a_bound() {
     let (mut world, line) = line();
     for broker in line {
         let sharing = Sharing { at_once: 100, by: None };
-        let join = Command::Join { name: "jobs".into(), filter: filter("TRUE"), sharing };
-        let request = world.command(broker, 3, join);
-        world.answer(broker, 3, request);
+        let join = Command::Join { name: "jobs".into(), filter: parse("TRUE"), sharing };
+        world.await_command(broker, 3, join);
     }
     publish(&mut world, line[0], Mode::BestEffort, &[15, 25, 16, 26, 17, 27, 18, 28, 19, 29]);
-    let shares = line.map(|broker| gathered(&world, broker, 3));
+    let shares = line.map(|broker| world.consumed(broker, 3));
     assert_eq!(shares.iter().map(Vec::len).sum::<usize>(), 10);
     assert!(!shares[2].is_empty() && shares[2].iter().all(|value| *value < 20), "{shares:?}");
     publish(&mut world, line[2], Mode::BestEffort, &[5, 15, 25, 35, 45, 55, 65, 75]);
     for (broker, before) in [line[0], line[1]].into_iter().zip(shares) {
-        assert!(gathered(&world, broker, 3)[before.len()..].iter().all(|value| *value < 10));
+        assert!(world.consumed(broker, 3)[before.len()..].iter().all(|value| *value < 10));
     }
 }
 
@@ -139,7 +127,7 @@ fn a_request_beyond_a_bound_is_heard_by_nobody() {
     // The local subscriber may still reply. After that, the requester learns that no more replies follow.
     let (id, ..) = world.deliveries(line[2], 1)[0];
     world.publish_as(line[2], 1, Purpose::Answer(id), event("y", 1));
-    world.command(line[2], 2, Command::Unsubscribe { name: "all".into() });
+    world.unsubscribe(line[2], 2, "all");
     world.advance(LATER);
     assert!(!world.inboxes[&(line[2], ClientId(4))].answers.is_empty());
 }
@@ -147,8 +135,7 @@ fn a_request_beyond_a_bound_is_heard_by_nobody() {
 #[test]
 fn a_bound_can_be_lifted_and_is_told_to_whoever_traces() {
     let (mut world, line) = line();
-    let now = world.now;
-    let trace = world.brokers.get_mut(&line[0]).expect("it runs").trace(&event("x", 5), now);
+    let trace = world.trace(line[0], 5);
     let verdict = &trace.brokers.iter().find(|it| it.id == line[2].to_string()).expect("it is listed").verdict;
     assert!(!verdict.wants && verdict.filter.as_deref() == Some("x >= 10 AND x < 20"), "{verdict:?}");
     for honest in [line[0], line[1]] {
@@ -171,8 +158,7 @@ fn nothing_for_others_goes_through_a_bound_broker_if_there_is_another_way() {
     world.link_with_cost(c, d, 100);
     world.link_with_cost(d, a, 100);
     world.advance(LATER);
-    let request = world.subscribe(c, 1, "all", "TRUE");
-    world.answer(c, 1, request);
+    world.await_subscribe(c, 1, "all", "TRUE");
     let way = |world: &mut World| {
         world.crossings.clear();
         publish(world, a, Mode::BestEffort, &[1]);

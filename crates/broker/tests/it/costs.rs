@@ -1,6 +1,6 @@
 //! Measured round trips set link costs, which change routes only rarely. Address changes are announced.
 
-use crate::world::World;
+use crate::support::{SECOND, World};
 use enroute_broker::*;
 use std::time::Duration;
 
@@ -80,13 +80,17 @@ fn routes_follow_measured_round_trips() {
 fn a_burst_of_slow_probes_moves_no_route_and_tells_nobody_anything() {
     let mut square = Square::new();
     let [.., d] = square.brokers;
-    (0..8).for_each(|_| square.probe(2));
+    for _ in 0..8 {
+        square.probe(2);
+    }
     let told = square.sequences();
     for _ in 0..3 {
         square.probe(900);
         assert_eq!((square.costs_of_d(), square.way()), (vec![2; 4], d));
     }
-    (0..100).for_each(|round| square.probe(if round % 4 == 0 { 2 } else { 900 }));
+    for round in 0..100 {
+        square.probe(if round % 4 == 0 { 2 } else { 900 });
+    }
     assert_eq!((square.costs_of_d(), square.way()), (vec![2; 4], d));
     assert_eq!(square.sequences(), told);
 }
@@ -95,10 +99,14 @@ fn a_burst_of_slow_probes_moves_no_route_and_tells_nobody_anything() {
 fn a_lasting_change_moves_one_link_of_a_broker_in_ten_minutes() {
     let mut square = Square::new();
     let [_, b, _, d] = square.brokers;
-    (0..8).for_each(|_| square.probe(2));
+    for _ in 0..8 {
+        square.probe(2);
+    }
     assert_eq!(square.way(), d);
     // Five probes span more than a minute, so only slow samples remain.
-    (0..6).for_each(|_| square.probe(64));
+    for _ in 0..6 {
+        square.probe(64);
+    }
     let costs = square.costs_of_d();
     assert_eq!(
         costs.iter().filter(|&&cost| cost == 64).count(),
@@ -106,9 +114,13 @@ fn a_lasting_change_moves_one_link_of_a_broker_in_ten_minutes() {
         "one of the two that d lists, and both others: {costs:?}"
     );
     assert_eq!(square.way(), b, "the larger of two ends counts");
-    (0..36).for_each(|_| square.probe(64));
+    for _ in 0..36 {
+        square.probe(64);
+    }
     assert_eq!(square.costs_of_d().iter().filter(|&&cost| cost == 64).count(), 3, "for nearly ten minutes");
-    (0..6).for_each(|_| square.probe(64));
+    for _ in 0..6 {
+        square.probe(64);
+    }
     assert_eq!(square.costs_of_d(), [64; 4]);
 }
 
@@ -116,7 +128,9 @@ fn a_lasting_change_moves_one_link_of_a_broker_in_ten_minutes() {
 fn a_link_that_replaces_another_between_the_same_lives_keeps_its_cost() {
     let mut square = Square::new();
     let [a, .., d] = square.brokers;
-    (0..8).for_each(|_| square.probe(32));
+    for _ in 0..8 {
+        square.probe(32);
+    }
     // The end that sees the new link first closes the old one. If the other end sees the close first, it measures from
     // scratch.
     square.world.link(d, a);
@@ -148,7 +162,7 @@ fn new_addresses_are_told_to_all() {
     for told in [vec!["/ip4/192.0.2.1/tcp/7440".to_owned()], vec!["/ip4/192.0.2.2/tcp/7440".to_owned()], vec![]] {
         world.input(line[0], Input::Addresses(told.clone()));
         world.run();
-        world.advance(Duration::from_secs(1));
+        world.advance(SECOND);
         assert_eq!(addresses(&mut world), Some(told));
     }
 }

@@ -1,21 +1,14 @@
 //! Durable events and subscriptions in fixed scenarios. `netsim explore` covers random ones.
 
-use crate::world::{World, event};
-use enroute_broker::{
-    BrokerId, ClientId, Command, Delivery, EventId, Input, Mode, Position, Purpose, Refusal, Reply, RequestId,
-};
-use enroute_filter::{Event, Filter, Limits, ValueRef};
+use crate::support::{HOUR, LATER, SECOND, World, durable_subscription, event, replay_command};
+use enroute_broker::*;
+use enroute_filter::{Event, Limits};
 use std::time::Duration;
 
-/// Longer than the longest pause between two attempts at anything.
-const LATER: Duration = Duration::from_secs(12);
-
 fn publish_as(world: &mut World, broker: BrokerId, number: Option<u64>, value: i64) -> u64 {
-    let (client, request) = (ClientId(1), RequestId(1_000_000 + value as u64));
     let event = event("x", value).with_payload(&[7; 200], &Limits::default()).expect("a small event");
     let purpose = number.map_or(Purpose::Event(Mode::Durable), Purpose::Numbered);
-    world.input(broker, Input::PublishAs { client, request, purpose, event });
-    request.0
+    world.publish_as(broker, 1, purpose, event)
 }
 
 pub(crate) fn publish(world: &mut World, broker: BrokerId, value: i64) -> Reply {
@@ -23,38 +16,11 @@ pub(crate) fn publish(world: &mut World, broker: BrokerId, value: i64) -> Reply 
     world.answer(broker, 1, request)
 }
 
-fn value(event: &Event) -> i64 {
-    match event.get("x") {
-        Some(ValueRef::Int(value)) => value,
-        other => panic!("{other:?}"),
-    }
-}
-
-/// What a client has got, in order.
-fn values(world: &World, broker: BrokerId, client: u64) -> Vec<i64> {
-    world.deliveries(broker, client).iter().map(|(_, event, _)| value(event)).collect()
-}
-
-/// What its durable subscriptions have brought a client, in order.
-pub(crate) fn gathered(world: &World, broker: BrokerId, client: u64) -> Vec<i64> {
-    let read = |(_, delivery): &(Position, Delivery)| {
-        value(&Event::from_bytes(delivery.event.clone(), &Limits::default()).expect("an event"))
-    };
-    world.inboxes.get(&(broker, ClientId(client))).map_or(Vec::new(), |it| it.durable.iter().map(read).collect())
-}
-
-fn subscribe_durably(world: &mut World, broker: BrokerId, client: u64) -> Reply {
-    let filter = Filter::parse("x > 0").expect("a filter");
-    let request = world.command(broker, client, Command::SubscribeDurably { name: "all".into(), filter, shared: None });
-    world.answer(broker, client, request)
-}
-
 /// Acknowledges a client's deliveries except for the last `but`.
 fn acknowledge(world: &mut World, broker: BrokerId, client: u64, but: usize) -> Reply {
     let durable = &world.inboxes[&(broker, ClientId(client))].durable;
     let upto = durable[durable.len() - 1 - but].0;
-    let request = world.command(broker, client, Command::Acknowledge { name: "all".into(), upto });
-    world.answer(broker, client, request)
+    world.await_command(broker, client, Command::Acknowledge { name: "all".into(), upto })
 }
 
 /// Acknowledges all deliveries of a client's replay.
@@ -70,13 +36,14 @@ fn reading() -> (World, Vec<BrokerId>) {
     let mut world = World::new();
     world.config.stream_bytes = 4_096;
     let line: Vec<BrokerId> = ["b0", "b1", "b2"].map(|name| world.start_with_log(name)).into();
-    line.windows(2).for_each(|pair| world.link(pair[0], pair[1]));
+    for pair in line.windows(2) {
+        world.link(pair[0], pair[1]);
+    }
     world.advance(LATER);
-    let request = world.subscribe(line[2], 1, "s", "x > 0");
-    world.answer(line[2], 1, request);
+    world.await_subscribe(line[2], 1, "s", "x > 0");
     publish(&mut world, line[0], 1);
     world.advance(LATER);
-    assert_eq!(values(&world, line[2], 1), [1]);
+    assert_eq!(world.values(line[2], 1), [1]);
     (world, line)
 }
 
@@ -84,7 +51,7 @@ fn reading() -> (World, Vec<BrokerId>) {
 fn restart(world: &mut World, broker: BrokerId, neighbour: BrokerId) {
     let name = world.names[&broker].clone();
     world.kill(broker);
-    world.advance(Duration::from_secs(1));
+    world.advance(SECOND);
     assert_eq!(world.start(&name), broker);
     world.link(broker, neighbour);
     world.advance(LATER);
@@ -96,8 +63,7 @@ fn no_answer_speaks_of_a_subscription_or_of_its_end_before_that_is_stored() {
     let mut world = World::new();
     let broker = world.start_with_log("home");
     world.advance(LATER);
-    let filter = Filter::parse("x > 0").expect("a filter");
-    let place = Command::SubscribeDurably { name: "all".into(), filter, shared: None };
+    let place = durable_subscription("all", "x > 0");
     for command in [place, Command::Forget { name: "all".into() }] {
         let asked = [1, 2].map(|client| (client, world.command(broker, client, command.clone())));
         let answers = |world: &World| asked.map(|(client, request)| world.reply(broker, client, request).is_some());
@@ -116,66 +82,74 @@ fn nothing_goes_out_before_it_is_stored_and_then_a_crash_takes_nothing() {
     world.start("b0");
     world.link(line[0], line[1]);
     world.advance(LATER);
-    assert_eq!(values(&world, line[2], 1), [1], "the event was never acknowledged");
+    assert_eq!(world.values(line[2], 1), [1], "the event was never acknowledged");
     assert!(matches!(publish(&mut world, line[0], 3), Reply::Published(_)));
     world.lose_travelling();
     restart(&mut world, line[0], line[1]);
     publish(&mut world, line[0], 4);
     world.advance(LATER);
-    assert_eq!((values(&world, line[2], 1), world.gaps(line[2], 1)), (vec![1, 3, 4], &[][..]));
+    assert_eq!((world.values(line[2], 1), world.gaps(line[2], 1)), (vec![1, 3, 4], &[][..]));
 }
 
 #[test]
 fn what_memory_has_forgotten_is_in_the_log() {
     let (mut world, line) = reading();
     world.cut(line[1], line[2]);
-    (2..=1_000).for_each(|value| _ = publish(&mut world, line[0], value));
+    for value in 2..=1_000 {
+        publish(&mut world, line[0], value);
+    }
     restart(&mut world, line[0], line[1]);
-    (1_001..=1_010).for_each(|value| _ = publish(&mut world, line[0], value));
+    for value in 1_001..=1_010 {
+        publish(&mut world, line[0], value);
+    }
     world.link(line[1], line[2]);
     world.advance(LATER);
-    assert_eq!(values(&world, line[2], 1), (1..=1_010).collect::<Vec<_>>());
+    assert_eq!(world.values(line[2], 1), (1..=1_010).collect::<Vec<_>>());
     assert!(world.gaps(line[2], 1).is_empty());
 }
 
 #[test]
 fn a_durable_subscription_gathers_while_nobody_takes_it() {
     let (mut world, line) = reading();
-    assert!(matches!(subscribe_durably(&mut world, line[2], 5), Reply::InForce { .. }));
+    assert!(matches!(world.subscribe_durably(line[2], 5), Reply::InForce { .. }));
     publish(&mut world, line[0], 2);
     world.advance(LATER);
     publish(&mut world, line[2], 3);
     world.publish(line[1], 1, event("x", 4));
     world.advance(LATER);
-    assert_eq!(gathered(&world, line[2], 5), [2, 3, 4]);
+    assert_eq!(world.consumed(line[2], 5), [2, 3, 4]);
     assert_eq!(acknowledge(&mut world, line[2], 5, 1), Reply::Stored);
-    world.input(line[2], Input::ClientDisconnected { client: ClientId(5) });
+    world.disconnect(line[2], 5);
     publish(&mut world, line[0], 5);
     world.advance(LATER);
     restart(&mut world, line[2], line[1]);
     publish(&mut world, line[0], 6);
     world.advance(LATER);
-    subscribe_durably(&mut world, line[2], 6);
+    world.subscribe_durably(line[2], 6);
     publish(&mut world, line[0], 7);
     world.advance(LATER);
-    assert_eq!(gathered(&world, line[2], 6), [4, 5, 6, 7]);
+    assert_eq!(world.consumed(line[2], 6), [4, 5, 6, 7]);
     assert!(world.inboxes[&(line[2], ClientId(6))].gaps.is_empty());
 }
 
 #[test]
 fn what_comes_while_the_subscribers_broker_is_down_comes_later() {
     let (mut world, line) = reading();
-    subscribe_durably(&mut world, line[2], 5);
+    world.subscribe_durably(line[2], 5);
     world.kill(line[2]);
-    (2..300).for_each(|value| _ = publish(&mut world, line[0], value));
+    for value in 2..300 {
+        publish(&mut world, line[0], value);
+    }
     // This broker publishes its first durable events while the subscriber's broker is down.
-    (300..310).for_each(|value| _ = publish(&mut world, line[1], value));
+    for value in 300..310 {
+        publish(&mut world, line[1], value);
+    }
     world.start("b2");
     world.link(line[2], line[1]);
     world.advance(LATER);
-    subscribe_durably(&mut world, line[2], 5);
+    world.subscribe_durably(line[2], 5);
     world.advance(LATER);
-    let mut got = gathered(&world, line[2], 5);
+    let mut got = world.consumed(line[2], 5);
     got.sort_unstable();
     assert_eq!(got, (2..310).collect::<Vec<_>>());
 }
@@ -184,40 +158,38 @@ fn what_comes_while_the_subscribers_broker_is_down_comes_later() {
 fn reliable_events_are_gathered_once_whatever_becomes_of_the_subscribers_broker() {
     let (mut world, line) = reading();
     let publish_reliably = |world: &mut World, value| {
-        let (client, request) = (ClientId(1), RequestId(2_000_000 + value as u64));
-        let publish =
-            Input::PublishAs { client, request, purpose: Purpose::Event(Mode::Reliable), event: event("x", value) };
-        world.input(line[0], publish);
+        world.publish_in(Mode::Reliable, line[0], value);
         world.advance(LATER);
     };
-    subscribe_durably(&mut world, line[2], 5);
+    world.subscribe_durably(line[2], 5);
     publish_reliably(&mut world, 2);
     assert_eq!(acknowledge(&mut world, line[2], 5, 0), Reply::Stored);
     restart(&mut world, line[2], line[1]);
     publish_reliably(&mut world, 3);
-    subscribe_durably(&mut world, line[2], 6);
+    world.subscribe_durably(line[2], 6);
     world.advance(LATER);
-    assert_eq!(gathered(&world, line[2], 6), [3]);
+    assert_eq!(world.consumed(line[2], 6), [3]);
 }
 
 #[test]
 fn who_takes_a_subscription_twice_in_a_moment_gets_nothing_twice() {
     let (mut world, line) = reading();
-    subscribe_durably(&mut world, line[2], 5);
-    world.input(line[2], Input::ClientDisconnected { client: ClientId(5) });
-    (2..=4).for_each(|value| _ = publish(&mut world, line[2], value));
+    world.subscribe_durably(line[2], 5);
+    world.disconnect(line[2], 5);
+    for value in 2..=4 {
+        publish(&mut world, line[2], value);
+    }
     for _ in 0..2 {
-        let filter = Filter::parse("x > 0").expect("a filter");
-        world.command(line[2], 6, Command::SubscribeDurably { name: "all".into(), filter, shared: None });
+        world.command(line[2], 6, durable_subscription("all", "x > 0"));
     }
     world.advance(LATER);
-    assert_eq!(gathered(&world, line[2], 6), [2, 3, 4]);
+    assert_eq!(world.consumed(line[2], 6), [2, 3, 4]);
 }
 
 #[test]
 fn a_short_life_does_not_make_a_broker_forget_for_how_long_it_was_away() {
     let (mut world, line) = reading();
-    subscribe_durably(&mut world, line[2], 5);
+    world.subscribe_durably(line[2], 5);
     world.kill(line[2]);
     // The stopped broker has never read this source.
     publish(&mut world, line[1], 2);
@@ -226,39 +198,40 @@ fn a_short_life_does_not_make_a_broker_forget_for_how_long_it_was_away() {
     world.advance(LATER);
     publish(&mut world, line[2], 3);
     restart(&mut world, line[2], line[1]);
-    subscribe_durably(&mut world, line[2], 5);
+    world.subscribe_durably(line[2], 5);
     world.advance(LATER);
-    assert_eq!(gathered(&world, line[2], 5), [3, 2]);
+    assert_eq!(world.consumed(line[2], 5), [3, 2]);
 }
 
 #[test]
 fn a_new_durable_subscription_gets_nothing_older_whatever_becomes_of_its_broker() {
     let (mut world, line) = reading();
-    (2..=4).for_each(|value| _ = publish(&mut world, line[0], value));
+    for value in 2..=4 {
+        publish(&mut world, line[0], value);
+    }
     world.advance(LATER);
     world.kill(line[2]);
     world.start("b2");
-    let filter = Filter::parse("x > 0").expect("a filter");
-    world.command(line[2], 5, Command::SubscribeDurably { name: "all".into(), filter, shared: None });
+    world.command(line[2], 5, durable_subscription("all", "x > 0"));
     world.link(line[2], line[1]);
     world.advance(LATER);
-    assert_eq!(gathered(&world, line[2], 5), [0; 0]);
+    assert_eq!(world.consumed(line[2], 5), [0; 0]);
     restart(&mut world, line[2], line[1]);
     publish(&mut world, line[0], 5);
-    subscribe_durably(&mut world, line[2], 5);
+    world.subscribe_durably(line[2], 5);
     world.advance(LATER);
-    assert_eq!(gathered(&world, line[2], 5), [5]);
+    assert_eq!(world.consumed(line[2], 5), [5]);
 }
 
 #[test]
 fn what_came_before_a_durable_subscription_does_not_come_after_a_crash() {
     let (mut world, line) = reading();
-    subscribe_durably(&mut world, line[2], 5);
+    world.subscribe_durably(line[2], 5);
     restart(&mut world, line[2], line[1]);
-    subscribe_durably(&mut world, line[2], 5);
+    world.subscribe_durably(line[2], 5);
     publish(&mut world, line[0], 2);
     world.advance(LATER);
-    assert_eq!(gathered(&world, line[2], 5), [2]);
+    assert_eq!(world.consumed(line[2], 5), [2]);
 }
 
 #[test]
@@ -266,8 +239,7 @@ fn a_leaf_gets_nothing_again_when_its_parent_comes_back() {
     let (mut world, line) = reading();
     let leaf = world.start_leaf("leaf");
     world.attach(leaf, line[2]);
-    let request = world.subscribe(leaf, 1, "s", "x > 0");
-    world.answer(leaf, 1, request);
+    world.await_subscribe(leaf, 1, "s", "x > 0");
     publish(&mut world, line[0], 2);
     world.advance(LATER);
     world.kill(line[2]);
@@ -277,15 +249,14 @@ fn a_leaf_gets_nothing_again_when_its_parent_comes_back() {
     publish(&mut world, line[0], 3);
     world.link(line[2], line[1]);
     world.advance(LATER);
-    assert_eq!(values(&world, leaf, 1), [2, 3]);
+    assert_eq!(world.values(leaf, 1), [2, 3]);
 }
 
 #[test]
 fn a_client_that_goes_before_its_subscription_is_stored_is_not_answered() {
     let (mut world, line) = reading();
-    let filter = Filter::parse("x > 0").expect("a filter");
-    let request = world.command(line[2], 5, Command::SubscribeDurably { name: "all".into(), filter, shared: None });
-    world.input(line[2], Input::ClientDisconnected { client: ClientId(5) });
+    let request = world.command(line[2], 5, durable_subscription("all", "x > 0"));
+    world.disconnect(line[2], 5);
     world.advance(LATER);
     assert_eq!(world.reply(line[2], 5, request), None);
 }
@@ -293,40 +264,43 @@ fn a_client_that_goes_before_its_subscription_is_stored_is_not_answered() {
 #[test]
 fn a_client_gets_no_more_than_it_acknowledges() {
     let (mut world, line) = reading();
-    subscribe_durably(&mut world, line[2], 5);
-    (2..=5_000).for_each(|value| _ = publish(&mut world, line[2], value));
+    world.subscribe_durably(line[2], 5);
+    for value in 2..=5_000 {
+        publish(&mut world, line[2], value);
+    }
     world.advance(LATER);
-    assert_eq!(gathered(&world, line[2], 5).len(), 4_096);
+    assert_eq!(world.consumed(line[2], 5).len(), 4_096);
     acknowledge(&mut world, line[2], 5, 0);
-    (5_001..=5_010).for_each(|value| _ = publish(&mut world, line[2], value));
+    for value in 5_001..=5_010 {
+        publish(&mut world, line[2], value);
+    }
     world.advance(LATER);
-    assert_eq!(gathered(&world, line[2], 5), (2..=5_010).collect::<Vec<_>>());
+    assert_eq!(world.consumed(line[2], 5), (2..=5_010).collect::<Vec<_>>());
 }
 
 #[test]
 fn who_acknowledges_what_never_was_ends_nothing_that_comes_later() {
     let mut world = World::new();
     let broker = world.start_with_log("a");
-    subscribe_durably(&mut world, broker, 2);
+    world.subscribe_durably(broker, 2);
     let upto = Position { incarnation: u64::MAX >> 1, number: 1 };
-    let request = world.command(broker, 2, Command::Acknowledge { name: "all".into(), upto });
-    assert_eq!(world.answer(broker, 2, request), Reply::Stored);
-    world.input(broker, Input::ClientDisconnected { client: ClientId(2) });
+    assert_eq!(world.await_command(broker, 2, Command::Acknowledge { name: "all".into(), upto }), Reply::Stored);
+    world.disconnect(broker, 2);
     publish(&mut world, broker, 1);
-    subscribe_durably(&mut world, broker, 3);
+    world.subscribe_durably(broker, 3);
     world.advance(LATER);
-    assert_eq!(gathered(&world, broker, 3), [1]);
+    assert_eq!(world.consumed(broker, 3), [1]);
 }
 
 #[test]
 fn a_later_client_takes_over() {
     let (mut world, line) = reading();
-    subscribe_durably(&mut world, line[2], 5);
+    world.subscribe_durably(line[2], 5);
     publish(&mut world, line[2], 2);
-    subscribe_durably(&mut world, line[2], 6);
+    world.subscribe_durably(line[2], 6);
     publish(&mut world, line[2], 3);
     world.advance(LATER);
-    assert_eq!((gathered(&world, line[2], 5), gathered(&world, line[2], 6)), (vec![2], vec![2, 3]));
+    assert_eq!((world.consumed(line[2], 5), world.consumed(line[2], 6)), (vec![2], vec![2, 3]));
     assert_eq!(*world.inboxes[&(line[2], ClientId(5))].taken_over[0], *"all");
     assert_eq!(acknowledge(&mut world, line[2], 5, 0), Reply::Refused(Refusal::TakenOver { name: "all".into() }));
 }
@@ -334,10 +308,8 @@ fn a_later_client_takes_over() {
 #[test]
 fn a_publisher_goes_on_where_it_was() {
     let (mut world, line) = reading();
-    let publisher = |world: &mut World, client| {
-        let request = world.command(line[0], client, Command::Publisher { name: "import".into() });
-        world.answer(line[0], client, request)
-    };
+    let publisher =
+        |world: &mut World, client| world.await_command(line[0], client, Command::Publisher { name: "import".into() });
     assert_eq!(publisher(&mut world, 1), Reply::Publisher { last: 0 });
     for number in 1..=4 {
         let request = publish_as(&mut world, line[0], Some(number), number as i64 + 1);
@@ -350,7 +322,7 @@ fn a_publisher_goes_on_where_it_was() {
         assert!(matches!(world.answer(line[0], 1, request), Reply::Published(_)));
     }
     world.advance(LATER);
-    assert_eq!(values(&world, line[2], 1), [1, 2, 3, 4, 5, 6, 7]);
+    assert_eq!(world.values(line[2], 1), [1, 2, 3, 4, 5, 6, 7]);
     assert_eq!(publisher(&mut world, 9), Reply::Publisher { last: 6 });
     let request = publish_as(&mut world, line[0], Some(7), 7);
     assert_eq!(world.answer(line[0], 1, request), Reply::Refused(Refusal::TakenOver { name: "import".into() }));
@@ -361,90 +333,94 @@ fn without_a_log_nothing_durable_is_promised() {
     let mut world = World::new();
     let broker = world.start("b");
     assert_eq!(publish(&mut world, broker, 1), Reply::Refused(Refusal::NothingStored));
-    assert_eq!(subscribe_durably(&mut world, broker, 1), Reply::Refused(Refusal::NothingStored));
+    assert_eq!(world.subscribe_durably(broker, 1), Reply::Refused(Refusal::NothingStored));
 }
 
 #[test]
 fn when_the_disk_fails_all_else_goes_on() {
     let (mut world, line) = reading();
-    subscribe_durably(&mut world, line[0], 5);
+    world.subscribe_durably(line[0], 5);
     let request = publish_as(&mut world, line[0], None, 2);
     let refusal = Refusal::StorageFailed { reason: "the disk is broken".into() };
     world.input(line[0], Input::StorageFailed { reason: "the disk is broken".into() });
     assert_eq!(world.answer(line[0], 1, request), Reply::Refused(refusal.clone()));
     assert_eq!(publish(&mut world, line[0], 3), Reply::Refused(refusal));
-    let request = world.publish(line[0], 1, event("x", 4));
-    assert!(matches!(world.answer(line[0], 1, request), Reply::Published(_)));
+    assert!(matches!(world.await_publish(line[0], 1, event("x", 4)), Reply::Published(_)));
     world.advance(LATER);
-    assert_eq!(values(&world, line[2], 1), [1, 4]);
+    assert_eq!(world.values(line[2], 1), [1, 4]);
     // Events for a durable subscription are not buffered in memory instead.
     publish(&mut world, line[2], 5);
     world.advance(LATER);
-    assert_eq!((gathered(&world, line[0], 5), world.status(line[0]).durable.unstored_bytes), (vec![], 0));
+    assert_eq!((world.consumed(line[0], 5), world.status(line[0]).durable.unstored_bytes), (vec![], 0));
 }
 
 /// Starts a replay that reaches back by `since`, or resumes after the given events.
 pub(crate) fn replay(world: &mut World, broker: BrokerId, client: u64, since: Duration, after: Vec<EventId>) {
-    let filter = Filter::parse("x > 0").expect("a filter");
-    let request = world.command(broker, client, Command::Replay { name: "past".into(), filter, since, after });
-    assert!(matches!(world.answer(broker, client, request), Reply::InForce { .. }));
+    assert!(matches!(world.await_command(broker, client, replay_command(since, after)), Reply::InForce { .. }));
 }
 
 #[test]
 fn a_subscription_can_begin_in_the_past() {
     let (mut world, line) = reading();
-    (2..=100).for_each(|value| _ = publish(&mut world, line[0], value));
+    for value in 2..=100 {
+        publish(&mut world, line[0], value);
+    }
     world.advance(LATER);
     let now = world.now;
-    (101..=1_000).for_each(|value| _ = publish(&mut world, line[0], value));
-    let since = world.now.since(now) + Duration::from_secs(1);
+    for value in 101..=1_000 {
+        publish(&mut world, line[0], value);
+    }
+    let since = world.now.since(now) + SECOND;
     replay(&mut world, line[2], 7, since, vec![]);
     publish(&mut world, line[0], 1_001);
     world.advance(LATER);
-    assert_eq!(gathered(&world, line[2], 7), (101..=1_001).collect::<Vec<_>>());
+    assert_eq!(world.consumed(line[2], 7), (101..=1_001).collect::<Vec<_>>());
     assert_eq!(world.inboxes[&(line[2], ClientId(7))].caught_up.len(), 1);
     // Replay at the source itself, after a known event.
     let known = world.deliveries(line[2], 1)[499].0;
     replay(&mut world, line[0], 8, Duration::ZERO, vec![known]);
     publish(&mut world, line[0], 1_002);
-    assert_eq!(gathered(&world, line[0], 8), (501..=1_002).collect::<Vec<_>>());
+    assert_eq!(world.consumed(line[0], 8), (501..=1_002).collect::<Vec<_>>());
 }
 
 #[test]
 fn a_slow_client_that_begins_in_the_past_gets_all_at_its_own_pace() {
     let (mut world, line) = reading();
-    (2..=9_000).for_each(|value| _ = publish(&mut world, line[0], value));
-    replay(&mut world, line[2], 7, Duration::from_secs(3_600), vec![]);
+    for value in 2..=9_000 {
+        publish(&mut world, line[0], value);
+    }
+    replay(&mut world, line[2], 7, HOUR, vec![]);
     world.advance(LATER);
-    let mut got = gathered(&world, line[2], 7).len();
+    let mut got = world.consumed(line[2], 7).len();
     assert!((4_096..9_000).contains(&got), "{got}");
     // In the second round the client has caught up, but is too slow for the live events.
     for last in [9_001, 14_000] {
-        (got as i64 + 1..=last)
-            .filter(|value| *value > 9_000)
-            .for_each(|value| _ = publish(&mut world, line[0], value));
+        for value in got.max(9_000) as i64 + 1..=last {
+            publish(&mut world, line[0], value);
+        }
         world.advance(LATER);
         while got < last as usize {
             let upto = world.inboxes[&(line[2], ClientId(7))].durable[got - 1].0;
-            let request = world.command(line[2], 7, Command::Acknowledge { name: "past".into(), upto });
-            assert_eq!(world.answer(line[2], 7, request), Reply::Stored);
+            assert_eq!(
+                world.await_command(line[2], 7, Command::Acknowledge { name: "past".into(), upto }),
+                Reply::Stored
+            );
             world.advance(LATER);
-            let before = std::mem::replace(&mut got, gathered(&world, line[2], 7).len());
+            let before = std::mem::replace(&mut got, world.consumed(line[2], 7).len());
             assert!(got > before, "it has stopped at {got}");
         }
     }
-    assert_eq!(gathered(&world, line[2], 7), (1..=14_000).collect::<Vec<_>>());
+    assert_eq!(world.consumed(line[2], 7), (1..=14_000).collect::<Vec<_>>());
 }
 
 #[test]
 fn an_event_comes_out_of_the_log_only_while_it_is_worth_something() {
     let (mut world, line) = reading();
-    subscribe_durably(&mut world, line[2], 5);
-    world.input(line[2], Input::ClientDisconnected { client: ClientId(5) });
+    world.subscribe_durably(line[2], 5);
+    world.disconnect(line[2], 5);
     for (value, life) in [(2, 1), (3, 3_600)] {
         let event = Event::builder().attribute("x", value).attribute("enroute.ttl", life).build().expect("an event");
-        let (client, request) = (ClientId(1), RequestId(77 + value as u64));
-        world.input(line[0], Input::PublishAs { client, request, purpose: Purpose::Event(Mode::Durable), event });
+        world.publish_as(line[0], 1, Purpose::Event(Mode::Durable), event);
     }
     world.advance(LATER);
     let waiting = |world: &mut World| {
@@ -452,9 +428,9 @@ fn an_event_comes_out_of_the_log_only_while_it_is_worth_something() {
         (status.waiting, status.oldest_seconds.is_some())
     };
     assert_eq!(waiting(&mut world), (2, true));
-    subscribe_durably(&mut world, line[2], 6);
+    world.subscribe_durably(line[2], 6);
     world.advance(LATER);
-    assert_eq!(gathered(&world, line[2], 6), [3]);
+    assert_eq!(world.consumed(line[2], 6), [3]);
     acknowledge(&mut world, line[2], 6, 0);
     assert_eq!(waiting(&mut world), (0, false));
 }
@@ -467,24 +443,25 @@ fn the_broker_is_found_that_has_a_durable_subscription() {
     world.link(line[0], home);
     world.link(line[0], other);
     world.advance(LATER);
-    let find = |world: &mut World, broker, name: &str| {
-        let request = world.command(broker, 9, Command::FindDurable { name: name.into() });
-        match world.answer(broker, 9, request) {
-            Reply::Home(home) => Ok(home.map(|home| home.peer_id.to_string())),
-            Reply::Refused(refusal) => Err(refusal.to_string()),
-            reply => panic!("{reply:?}"),
-        }
+    let find = |world: &mut World, broker, name: &str| match world.await_command(
+        broker,
+        9,
+        Command::FindDurable { name: name.into() },
+    ) {
+        Reply::Home(home) => Ok(home.map(|home| home.peer_id.to_string())),
+        Reply::Refused(refusal) => Err(refusal.to_string()),
+        reply => panic!("{reply:?}"),
     };
     assert_eq!(find(&mut world, line[0], "all"), Ok(None));
     // The lookup expires, since this client never creates the subscription.
     world.advance(LATER);
-    subscribe_durably(&mut world, home, 1);
+    world.subscribe_durably(home, 1);
     assert_eq!(find(&mut world, line[0], "all"), Ok(Some("home".into())));
     assert_eq!(find(&mut world, other, "all"), Ok(Some("home".into())));
     assert_eq!(find(&mut world, other, "al"), Ok(None));
     assert_eq!(find(&mut world, home, "all"), Ok(None), "it is here");
 
-    subscribe_durably(&mut world, other, 1);
+    world.subscribe_durably(other, 1);
     let refused = find(&mut world, line[0], "all").unwrap_err();
     assert!(refused.contains("home") && refused.contains("other"), "{refused}");
     world.mute(line[0], other);
@@ -495,17 +472,17 @@ fn the_broker_is_found_that_has_a_durable_subscription() {
 fn a_log_that_cannot_be_read_for_a_while_is_read_again_after_a_pause() {
     let mut world = World::new();
     let broker = world.start_with_log("b");
-    subscribe_durably(&mut world, broker, 2);
-    world.input(broker, Input::ClientDisconnected { client: ClientId(2) });
+    world.subscribe_durably(broker, 2);
+    world.disconnect(broker, 2);
     publish(&mut world, broker, 1);
     world.unreadable.insert(broker, 0);
-    subscribe_durably(&mut world, broker, 3);
+    world.subscribe_durably(broker, 3);
     world.advance(Duration::from_secs(30));
-    assert!(gathered(&world, broker, 3).is_empty());
+    assert!(world.consumed(broker, 3).is_empty());
     assert!((2..10).contains(&world.unreadable[&broker]), "{} times", world.unreadable[&broker]);
     world.unreadable.clear();
     world.advance(LATER);
-    assert_eq!(gathered(&world, broker, 3), [1]);
+    assert_eq!(world.consumed(broker, 3), [1]);
 }
 
 #[test]
@@ -516,20 +493,17 @@ fn clients_that_ask_everywhere_at_once_end_up_at_one_broker() {
     world.link(brokers[1], brokers[2]);
     world.advance(LATER);
     let find = Command::FindDurable { name: "all".into() };
-    let ask = |world: &mut World, broker| world.command(broker, 9, find.clone());
-    let asked = brokers.map(|broker| (broker, ask(&mut world, broker)));
-    let homes = asked.map(|(broker, request)| match world.answer(broker, 9, request) {
-        Reply::Home(home) => home.map_or(world.names[&broker].clone(), |home| home.peer_id.to_string()),
-        reply => panic!("{reply:?}"),
-    });
+    let find_everywhere = |world: &mut World| {
+        let asked = brokers.map(|broker| (broker, world.command(broker, 9, find.clone())));
+        asked.map(|(broker, request)| match world.answer(broker, 9, request) {
+            Reply::Home(home) => home.map_or(world.names[&broker].clone(), |home| home.peer_id.to_string()),
+            reply => panic!("{reply:?}"),
+        })
+    };
+    let homes = find_everywhere(&mut world);
     assert!(homes.iter().all(|home| *home == homes[0]), "{homes:?}");
     // Later lookups get the same home, even before the subscription exists.
-    let late = brokers.map(|broker| (broker, ask(&mut world, broker)));
-    let late = late.map(|(broker, request)| match world.answer(broker, 9, request) {
-        Reply::Home(home) => home.map_or(world.names[&broker].clone(), |home| home.peer_id.to_string()),
-        reply => panic!("{reply:?}"),
-    });
-    assert_eq!(late, homes);
+    assert_eq!(find_everywhere(&mut world), homes);
 }
 
 #[test]
@@ -539,7 +513,11 @@ fn who_stores_nothing_is_not_taken_for_the_place_of_a_durable_subscription() {
     world.link(without, with);
     world.advance(LATER);
     for broker in [without, with] {
-        let request = world.command(broker, 9, Command::FindDurable { name: "all".into() });
-        assert_eq!(world.answer(broker, 9, request), Reply::Home(None), "asked at {}", world.names[&broker]);
+        assert_eq!(
+            world.await_command(broker, 9, Command::FindDurable { name: "all".into() }),
+            Reply::Home(None),
+            "asked at {}",
+            world.names[&broker]
+        );
     }
 }

@@ -1,15 +1,12 @@
 //! An acknowledged event is delivered or reported as a gap: after restores, with wrong clocks, and when its source
 //! never returns.
 
-use crate::durable::{gathered, publish};
-use crate::world::{Disk, World, event};
-use enroute_broker::{BrokerId, ClientId, Command, InputExt, Mode, Position, Purpose, Reply};
-use enroute_filter::{Event, Filter};
+use crate::durable::publish;
+use crate::support::{Disk, HOUR, LATER, World, durable_subscription, event, parse};
+use enroute_broker::*;
+use enroute_filter::Event;
 use std::time::Duration;
 
-/// Longer than the longest pause between two attempts at anything.
-pub(crate) const LATER: Duration = Duration::from_secs(12);
-pub(crate) const HOUR: Duration = Duration::from_secs(3_600);
 const CONSUMER: u64 = 5;
 
 /// The places of the source and the reader. A leaf attaches to the hub.
@@ -86,15 +83,14 @@ impl Site {
 
     /// Attaches the consumer to the reader's durable subscription, which is created if necessary.
     fn consume(&mut self) {
-        let filter = Filter::parse("x > 0").expect("a filter");
-        let command = Command::SubscribeDurably { name: "all".into(), filter, shared: None };
+        let command = durable_subscription("all", "x > 0");
         self.world.command(self.reader, CONSUMER, command);
         self.world.advance(LATER);
     }
 
     /// The events and the number of gaps that the consumer has got since it attached.
     fn consumed(&self) -> (Vec<i64>, usize) {
-        (gathered(&self.world, self.reader, CONSUMER), self.world.gaps(self.reader, CONSUMER).len())
+        (self.world.consumed(self.reader, CONSUMER), self.world.gaps(self.reader, CONSUMER).len())
     }
 
     pub(crate) fn backup(&self) -> Disk {
@@ -353,7 +349,7 @@ fn a_burst_of_durable_subscriptions_at_a_leaf_shares_feed_requests_and_misses_no
     site.world.advance(LATER);
     let before = site.world.crossings.len();
     for value in 1..=100 {
-        let (name, filter) = (format!("s{value}").into(), Filter::parse(&format!("x = {value}")).expect("a filter"));
+        let (name, filter) = (format!("s{value}").into(), parse(&format!("x = {value}")));
         site.world.command(site.reader, CONSUMER, Command::SubscribeDurably { name, filter, shared: None });
     }
     site.publish([100, 1]);

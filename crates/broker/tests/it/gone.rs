@@ -1,8 +1,7 @@
 //! A departed client or broker receives no more events, and its filters are removed incrementally.
 
-use crate::world::{World, event};
+use crate::support::{SECOND, World, event};
 use enroute_broker::*;
-use enroute_filter::Filter;
 use std::time::Duration;
 
 /// Several times the number of filters that one cleanup step removes.
@@ -25,15 +24,15 @@ fn crowd() -> (World, [BrokerId; 3]) {
     let core = world.line(2);
     let leaf = world.start_leaf("leaf");
     world.attach(leaf, core[0]);
-    world.command(core[0], 1, Command::Advertise { name: "all".into(), filter: Filter::always() });
-    world.advance(Duration::from_secs(1));
+    world.advertise(core[0], "TRUE");
+    world.advance(SECOND);
     let brokers = [core[0], leaf, core[1]];
     for broker in brokers {
         for n in 0..FILTERS {
             world.subscribe(broker, 2, &n.to_string(), &format!("n = {n}"));
         }
     }
-    world.advance(Duration::from_secs(1));
+    world.advance(SECOND);
     (world, brokers)
 }
 
@@ -49,7 +48,7 @@ fn who_has_gone_gets_nothing_while_it_is_forgotten() {
     let (mut world, [core, leaf, other]) = crowd();
     assert_eq!(reach(&mut world, core), (1, 2));
 
-    world.input(core, Input::ClientDisconnected { client: ClientId(2) });
+    world.disconnect(core, 2);
     assert_eq!(reach(&mut world, core), (0, 2));
     assert!(pieces(&mut world, core) > 2);
 
@@ -76,7 +75,7 @@ fn who_comes_back_meanwhile_is_not_forgotten() {
     let (mut world, [core, leaf, _]) = crowd();
     world.cut(core, leaf);
     world.attach(leaf, core);
-    world.advance(Duration::from_secs(1));
+    world.advance(SECOND);
     assert_eq!(reach(&mut world, core), (1, 2));
     assert_eq!(world.status(core).forest_roots, FILTERS as u64);
 }
@@ -94,15 +93,15 @@ fn a_filter_above_very_many_comes_and_goes_in_pieces() {
         assert!(held(&world) > 1);
         assert_eq!(reach(&mut world, core), (1, 2));
         assert!(pieces(&mut world, other) > 1);
-        world.advance(Duration::from_secs(1));
+        world.advance(SECOND);
         assert_eq!((held(&world), reach(&mut world, core)), (1, (1, 2)));
 
-        world.command(other, 3, Command::Unsubscribe { name: "above".into() });
+        world.unsubscribe(other, 3, "above");
         while world.brokers[&other].wake_at() == Some(world.now + Duration::from_micros(1)) {
             assert_eq!(reach(&mut world, core), (1, 2));
             world.advance(Duration::from_micros(1));
         }
-        world.advance(Duration::from_secs(1));
+        world.advance(SECOND);
         assert_eq!((held(&world), reach(&mut world, core)), (FILTERS as u64, (1, 2)));
     }
 }
@@ -116,20 +115,20 @@ fn two_who_want_everything_do_not_depend_on_each_other() {
     let [leaf, below] = ["leaf", "below"].map(|name| world.start_leaf(name));
     for (leaf, parent) in [(leaf, core), (below, leaf)] {
         world.attach(leaf, parent);
-        world.advance(Duration::from_secs(1));
+        world.advance(SECOND);
     }
-    world.command(core, 1, Command::Advertise { name: "all".into(), filter: Filter::always() });
+    world.advertise(core, "TRUE");
     for n in 0..FILTERS {
         world.subscribe(leaf, 2, &n.to_string(), &format!("n = {n}"));
     }
     let mut want = |broker, client, wants| {
         match wants {
             true => world.subscribe(broker, client, "all", "TRUE"),
-            false => world.command(broker, client, Command::Unsubscribe { name: "all".into() }),
+            false => world.unsubscribe(broker, client, "all"),
         };
-        world.advance(Duration::from_secs(1));
+        world.advance(SECOND);
         world.publish(core, 1, event("n", -1));
-        world.advance(Duration::from_secs(1));
+        world.advance(SECOND);
         [(leaf, 3), (below, 4)].map(|(broker, client)| world.deliveries(broker, client).len())
     };
     assert_eq!(want(below, 4, true), [0, 1]);
@@ -147,7 +146,7 @@ fn a_leaf_with_a_small_table_keeps_up_with_another_interest() {
     let core = world.line(1)[0];
     let leaf = world.start_leaf("leaf");
     world.attach(leaf, core);
-    world.command(leaf, 1, Command::Advertise { name: "all".into(), filter: Filter::always() });
+    world.advertise(leaf, "TRUE");
     let link = world.status(core).leaves[0].link;
     for first in [0, 10_000] {
         for name in 0..20 {
@@ -155,7 +154,7 @@ fn a_leaf_with_a_small_table_keeps_up_with_another_interest() {
             let filter: Vec<String> = (0..45).map(|n| one(first + 45 * name + n)).collect();
             world.subscribe(core, 2, &name.to_string(), &filter.join(" OR "));
         }
-        world.advance(Duration::from_secs(1));
+        world.advance(SECOND);
         let leaf = &world.status(core).leaves[0];
         assert_eq!((leaf.told, leaf.link), (900, link));
     }

@@ -1,37 +1,20 @@
 //! Queue groups in fixed scenarios. `netsim explore` covers random ones.
 
-use crate::world::{NO_PUBLISHERS, World, event};
-use enroute_broker::{BrokerId, ClientId, Command, Purpose, Refusal, Reply, Sharing};
-use enroute_filter::{Event, Filter, ValueRef};
+use crate::support::{Inbox, SECOND, World, event, parse, with_leaves};
+use enroute_broker::*;
+use enroute_filter::{Event, Filter};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-const SECOND: Duration = Duration::from_secs(1);
-
-fn join(world: &mut World, broker: BrokerId, client: u64, at_once: u16, by: Option<&str>) {
-    let (filter, sharing) = (Filter::parse("x > 0").unwrap(), Sharing { at_once, by: by.map(Into::into) });
-    let request = world.command(broker, client, Command::Join { name: "jobs".into(), filter, sharing });
-    let answer = world.answer(broker, client, request);
-    assert!(matches!(answer, Reply::InForce { .. }), "{answer:?}");
-}
-
 /// The values delivered to each member, in order.
 fn taken(world: &World) -> BTreeMap<u64, Vec<i64>> {
-    let value = |event: &Event| match event.get("x") {
-        Some(ValueRef::Int(value)) => value,
-        other => panic!("{other:?}"),
-    };
-    let read = |bytes| Event::from_bytes(bytes, &enroute_filter::Limits::default()).unwrap();
-    let inboxes = world.inboxes.iter().filter(|(_, inbox)| !inbox.durable.is_empty());
-    let values = |inbox: &crate::world::Inbox| {
-        inbox.durable.iter().map(|(_, delivery)| value(&read(delivery.event.clone()))).collect()
-    };
-    inboxes.map(|((_, client), inbox)| (client.0, values(inbox))).collect()
+    let members = world.inboxes.iter().filter(|(_, inbox)| !inbox.durable.is_empty());
+    members.map(|(&(broker, client), _)| (client.0, world.consumed(broker, client.0))).collect()
 }
 
 /// Makes all members acknowledge their deliveries.
 fn acknowledge(world: &mut World) {
-    let all = |(key, inbox): (&(BrokerId, ClientId), &crate::world::Inbox)| {
+    let all = |(key, inbox): (&(BrokerId, ClientId), &Inbox)| {
         inbox.durable.iter().rev().take(16).map(|(at, _)| (*key, *at)).collect::<Vec<_>>()
     };
     let all: Vec<_> = world.inboxes.iter().flat_map(all).collect();
@@ -47,10 +30,10 @@ fn work(world: &mut World, broker: BrokerId, numbers: std::ops::RangeInclusive<i
         world.advance(Duration::from_millis(5));
         acknowledge(world);
     }
-    (0..20).for_each(|_| {
+    for _ in 0..20 {
         world.advance(SECOND);
         acknowledge(world);
-    });
+    }
 }
 
 /// Asserts that each number was delivered to exactly one member.
@@ -65,10 +48,9 @@ fn each_event_goes_to_one_member_wherever_that_is() {
     let mut world = World::new();
     let line = world.line(4);
     for (client, broker) in [(1, line[0]), (2, line[2]), (3, line[2]), (4, line[3])] {
-        join(&mut world, broker, client, 16, None);
+        world.join(broker, client, 16, None);
     }
-    let request = world.subscribe(line[3], 9, "all", "x > 0");
-    world.answer(line[3], 9, request);
+    world.await_subscribe(line[3], 9, "all", "x > 0");
     work(&mut world, line[1], 1..=400);
     assert_each_once(&world, 1..=400);
     let each: Vec<usize> = taken(&world).values().map(Vec::len).collect();
@@ -88,8 +70,8 @@ fn near_members_come_first_and_far_ones_get_what_those_have_no_room_for() {
     world.link_with_cost(here, near, 2);
     world.link_with_cost(here, far, 64);
     world.run();
-    join(&mut world, near, 1, 4, None);
-    join(&mut world, far, 2, 4, None);
+    world.join(near, 1, 4, None);
+    world.join(far, 2, 4, None);
     work(&mut world, here, 1..=20);
     assert_eq!(taken(&world), [(1, (1..=20).collect())].into());
     // The near member stops acknowledging.
@@ -106,12 +88,14 @@ fn near_members_come_first_and_far_ones_get_what_those_have_no_room_for() {
 fn what_a_member_leaves_behind_is_for_others_unless_it_is_gone_without_a_word() {
     let mut world = World::new();
     let line = world.line(2);
-    join(&mut world, line[0], 1, 4, None);
-    (1..=6).for_each(|number| _ = world.publish(line[1], 100, event("x", number)));
+    world.join(line[0], 1, 4, None);
+    for number in 1..=6 {
+        world.publish(line[1], 100, event("x", number));
+    }
     world.advance(Duration::from_millis(50));
     assert_eq!(taken(&world)[&1], [1, 2, 3, 4]);
-    join(&mut world, line[1], 2, 16, None);
-    world.command(line[0], 1, Command::Unsubscribe { name: "jobs".into() });
+    world.join(line[1], 2, 16, None);
+    world.unsubscribe(line[0], 1, "jobs");
     work(&mut world, line[1], 7..=7);
     let mut second = taken(&world)[&2].clone();
     second.sort_unstable();
@@ -119,8 +103,8 @@ fn what_a_member_leaves_behind_is_for_others_unless_it_is_gone_without_a_word() 
 
     world.publish(line[1], 100, event("x", 8));
     world.advance(Duration::from_millis(50));
-    world.input(line[1], enroute_broker::Input::ClientDisconnected { client: ClientId(2) });
-    join(&mut world, line[0], 3, 16, None);
+    world.disconnect(line[1], 2);
+    world.join(line[0], 3, 16, None);
     work(&mut world, line[1], 9..=9);
     assert_eq!(taken(&world)[&3], [9]);
     assert_eq!(world.status(line[1]).counters.lost_with_member, 1);
@@ -133,15 +117,17 @@ fn what_waits_for_a_lone_member_is_for_the_next_one_wherever_that_is() {
     for (client, next) in [(1, line[2]), (2, line[0]), (3, line[1])] {
         let last = world.inboxes.keys().find(|(_, member)| member.0 == client - 1).copied();
         if client == 1 {
-            join(&mut world, next, client, 4, None);
-            (1..=20).for_each(|number| _ = world.publish(line[1], 100, event("x", number)));
+            world.join(next, client, 4, None);
+            for number in 1..=20 {
+                world.publish(line[1], 100, event("x", number));
+            }
             world.advance(SECOND);
             continue;
         }
         let (broker, member) = last.expect("it has joined");
-        world.command(broker, member.0, Command::Unsubscribe { name: "jobs".into() });
+        world.unsubscribe(broker, member.0, "jobs");
         world.advance(SECOND);
-        join(&mut world, next, client, 4, None);
+        world.join(next, client, 4, None);
         world.advance(Duration::from_millis(100));
         assert_eq!(taken(&world)[&client].len(), 4, "member {client} begins at once");
     }
@@ -155,15 +141,15 @@ fn what_waits_for_a_lone_member_is_for_the_next_one_wherever_that_is() {
 fn a_publisher_that_comes_back_knows_who_is_a_member_now() {
     let mut world = World::new();
     let line = world.line(3);
-    join(&mut world, line[2], 1, 16, None);
+    world.join(line[2], 1, 16, None);
     work(&mut world, line[0], 1..=1);
     // Without publishers, the broker drops the interest of the others.
-    world.input(line[0], enroute_broker::Input::ClientDisconnected { client: ClientId(100) });
+    world.disconnect(line[0], 100);
     world.advance(Duration::from_secs(600));
     assert_eq!(world.status(line[0]).scope, NO_PUBLISHERS);
     work(&mut world, line[0], 2..=2);
-    world.command(line[2], 1, Command::Unsubscribe { name: "jobs".into() });
-    join(&mut world, line[1], 2, 16, None);
+    world.unsubscribe(line[2], 1, "jobs");
+    world.join(line[1], 2, 16, None);
     world.crossings.clear();
     work(&mut world, line[0], 3..=20);
     assert_eq!(taken(&world)[&2], (3..=20).collect::<Vec<_>>());
@@ -172,18 +158,11 @@ fn a_publisher_that_comes_back_knows_who_is_a_member_now() {
 
 #[test]
 fn members_at_leaf_brokers_take_their_part() {
-    let mut world = World::new();
-    let line = world.line(2);
-    let [left, right, below] = ["left", "right", "below"].map(|name| world.start_leaf(name));
-    world.attach(left, line[0]);
-    world.attach(right, line[1]);
-    world.run();
-    world.attach(below, right);
-    world.advance(SECOND);
-    for (client, broker) in (1..).zip([left, line[0], right, below, below]) {
-        join(&mut world, broker, client, 16, None);
+    let (mut world, [left, a, b, right, below]) = with_leaves();
+    for (client, broker) in (1..).zip([left, a, right, below, below]) {
+        world.join(broker, client, 16, None);
     }
-    work(&mut world, line[1], 1..=200);
+    work(&mut world, b, 1..=200);
     work(&mut world, left, 201..=400);
     work(&mut world, below, 401..=500);
     assert_each_once(&world, 1..=500);
@@ -196,20 +175,19 @@ fn the_events_of_one_key_go_to_one_member_in_order() {
     let mut world = World::new();
     let line = world.line(3);
     for (client, broker) in (1..).zip([line[0], line[1], line[1], line[2]]) {
-        join(&mut world, broker, client, 2, Some("key"));
+        world.join(broker, client, 2, Some("key"));
     }
     for number in 1..=400 {
-        let event = Event::builder().attribute("x", number).attribute("key", number % 20).build().unwrap();
-        world.publish(line[0], 100, event);
+        world.publish(line[0], 100, keyed_event(number));
         if number % 4 == 0 {
             world.advance(Duration::from_millis(20));
             acknowledge(&mut world);
         }
     }
-    (0..200).for_each(|_| {
+    for _ in 0..200 {
         world.advance(Duration::from_millis(100));
         acknowledge(&mut world);
-    });
+    }
     assert_each_once(&world, 1..=400);
     let mut owners: BTreeMap<i64, u64> = BTreeMap::new();
     for (client, numbers) in taken(&world) {
@@ -229,7 +207,7 @@ fn a_group_answers_a_request_once() {
     let mut world = World::new();
     let line = world.line(3);
     for (client, broker) in (1..).zip([line[0], line[2], line[2]]) {
-        join(&mut world, broker, client, 16, None);
+        world.join(broker, client, 16, None);
     }
     world.publish(line[1], 100, event("z", 0));
     world.advance(SECOND);
@@ -248,12 +226,16 @@ fn a_group_answers_a_request_once() {
 fn nobody_pretends_to_be_a_broker() {
     let mut world = World::new();
     let broker = world.start("a");
-    let filter = Filter::parse("`\u{1}group\u{1}e5\u{1}1\u{1}\u{1}jobs` is not null").unwrap();
-    let request = world.command(broker, 1, Command::Subscribe { name: "s".into(), filter });
-    assert_eq!(world.answer(broker, 1, request), Reply::Refused(Refusal::Reserved));
+    let filter = parse("`\u{1}group\u{1}e5\u{1}1\u{1}\u{1}jobs` is not null");
+    assert_eq!(
+        world.await_command(broker, 1, Command::Subscribe { name: "s".into(), filter }),
+        Reply::Refused(Refusal::Reserved)
+    );
     let (filter, sharing) = (Filter::always(), Sharing::default());
-    let request = world.command(broker, 1, Command::Join { name: "a\u{1}b".into(), filter, sharing });
-    assert_eq!(world.answer(broker, 1, request), Reply::Refused(Refusal::Reserved));
+    assert_eq!(
+        world.await_command(broker, 1, Command::Join { name: "a\u{1}b".into(), filter, sharing }),
+        Reply::Refused(Refusal::Reserved)
+    );
 }
 
 fn keyed_event(number: i64) -> Event {
@@ -305,16 +287,22 @@ fn a_replacement_gets_each_key_in_order_wherever_the_two_members_are() {
         let (mut world, brokers) = tree();
         let (publisher, old, new) = (brokers[0], brokers[old], brokers[new]);
         let mut acknowledged = BTreeMap::new();
-        join(&mut world, old, 1, 16, Some("key"));
-        (1..=60).for_each(|number| _ = world.publish(publisher, 100, keyed_event(number)));
+        world.join(old, 1, 16, Some("key"));
+        for number in 1..=60 {
+            world.publish(publisher, 100, keyed_event(number));
+        }
         world.advance(Duration::from_millis(50));
-        join(&mut world, new, 2, 16, Some("key"));
-        (61..=120).for_each(|number| _ = world.publish(publisher, 100, keyed_event(number)));
+        world.join(new, 2, 16, Some("key"));
+        for number in 61..=120 {
+            world.publish(publisher, 100, keyed_event(number));
+        }
         drain(&mut world, &[(new, 2)], &mut acknowledged);
         world.advance(SECOND * stall);
-        world.command(old, 1, Command::Unsubscribe { name: "jobs".into() });
+        world.unsubscribe(old, 1, "jobs");
         // These events are in flight while the earlier ones are returned.
-        (121..=160).for_each(|number| _ = world.publish(publisher, 100, keyed_event(number)));
+        for number in 121..=160 {
+            world.publish(publisher, 100, keyed_event(number));
+        }
         drain(&mut world, &[(new, 2)], &mut acknowledged);
         let mut numbers = taken(&world).remove(&2).unwrap_or_default();
         assert_in_key_order(&numbers, &case);
@@ -329,12 +317,16 @@ fn a_key_moves_when_its_member_has_drained_it_or_has_stalled_for_too_long() {
         let (mut world, brokers) = tree();
         let (publisher, old, new) = (brokers[0], brokers[1], brokers[new]);
         let mut acknowledged = BTreeMap::new();
-        join(&mut world, old, 1, 64, Some("key"));
+        world.join(old, 1, 64, Some("key"));
         // The first member holds the keys 0 to 9.
-        (20..30).for_each(|number| _ = world.publish(publisher, 100, keyed_event(number)));
+        for number in 20..30 {
+            world.publish(publisher, 100, keyed_event(number));
+        }
         world.advance(Duration::from_millis(50));
-        join(&mut world, new, 2, 64, Some("key"));
-        (40..60).for_each(|number| _ = world.publish(publisher, 100, keyed_event(number)));
+        world.join(new, 2, 64, Some("key"));
+        for number in 40..60 {
+            world.publish(publisher, 100, keyed_event(number));
+        }
         world.advance(SECOND);
         let early = taken(&world).remove(&2).unwrap_or_default();
         assert!(!early.is_empty() && early.iter().all(|number| number % 20 >= 10), "{early:?}");
@@ -351,8 +343,10 @@ fn a_key_moves_when_its_member_has_drained_it_or_has_stalled_for_too_long() {
 fn keyed_events_that_no_member_takes_are_counted_as_lost() {
     let mut world = World::new();
     let line = world.line(2);
-    join(&mut world, line[1], 1, 1, Some("key"));
-    (1..=5).for_each(|number| _ = world.publish(line[0], 100, keyed_event(number * 20)));
+    world.join(line[1], 1, 1, Some("key"));
+    for number in 1..=5 {
+        world.publish(line[0], 100, keyed_event(number * 20));
+    }
     world.advance(SECOND * 10);
     let waiting = |world: &mut World| -> u64 {
         line.iter().flat_map(|broker| world.status(*broker).groups).map(|group| group.waiting).sum()

@@ -1,8 +1,8 @@
 //! The protocol's guarantees on small networks. The simulator checks them on large and random ones.
 
-use crate::world::{DELAY, NO_PUBLISHERS, World, event};
+use crate::support::peers::{join_mute, link_mute, link_state, mute_link_state, neighbour};
+use crate::support::{DELAY, SECOND, World, event, identity, parse};
 use enroute_broker::*;
-use enroute_filter::Filter;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,8 +17,10 @@ fn an_event_published_right_after_the_answer_is_not_missed() {
     let line = world.line(6);
     let (near, far) = (line[0], line[5]);
     for round in 0..200 {
-        let request = world.subscribe(near, 1, &format!("s{round}"), &format!("x = {round}"));
-        assert!(matches!(world.answer(near, 1, request), Reply::InForce { .. }));
+        assert!(matches!(
+            world.await_subscribe(near, 1, &format!("s{round}"), &format!("x = {round}")),
+            Reply::InForce { .. }
+        ));
         world.publish(far, 1, event("x", round));
     }
     world.advance(Duration::from_secs(10));
@@ -30,8 +32,7 @@ fn a_subscription_covered_by_one_under_way_waits_for_that_one() {
     let mut world = World::new();
     let line = world.line(6);
     let (near, far) = (line[0], line[5]);
-    let opening = world.publish(far, 9, event("y", 0));
-    world.answer(far, 9, opening);
+    world.await_publish(far, 9, event("y", 0));
     for round in 0..200 {
         let wide = world.subscribe(near, 1, "wide", &format!("x >= {round}"));
         let narrow = world.subscribe(near, 2, "narrow", &format!("x = {round}"));
@@ -41,7 +42,7 @@ fn a_subscription_covered_by_one_under_way_waits_for_that_one() {
         world.run();
         assert_eq!(world.deliveries(near, 2).last().map(|(_, event, _)| event.get("x")), Some(Some(round.into())));
         world.answer(near, 1, wide);
-        world.command(near, 1, Command::Unsubscribe { name: "wide".into() });
+        world.unsubscribe(near, 1, "wide");
         world.run();
     }
 }
@@ -51,8 +52,7 @@ fn a_subscription_covered_by_one_under_way_waits_for_that_one() {
 fn the_unacknowledged_is_sent_again_ever_more_seldom() {
     let mut world = World::new();
     let line = world.line(2);
-    let opening = world.publish(line[1], 1, event("x", 0));
-    world.answer(line[1], 1, opening);
+    world.await_publish(line[1], 1, event("x", 0));
     world.run();
     world.lose(line[1], line[0]);
     world.subscribe(line[0], 1, "s", "x = 1");
@@ -71,8 +71,7 @@ fn the_unacknowledged_is_sent_again_ever_more_seldom() {
 fn nothing_is_left_when_all_have_unsubscribed() {
     let mut world = World::new();
     let line = world.line(3);
-    let opening = world.publish(line[2], 1, event("x", 0));
-    world.answer(line[2], 1, opening);
+    world.await_publish(line[2], 1, event("x", 0));
     for number in 0..2_000 {
         world.subscribe(line[0], 1, &format!("s{number}"), &format!("x >= {number} AND y = {number}"));
         world.subscribe(line[1], 1, &format!("s{number}"), &format!("x >= {number} AND y = {}", number % 50));
@@ -88,11 +87,11 @@ fn nothing_is_left_when_all_have_unsubscribed() {
     for number in 0..2_000 {
         world.command(line[0], 1, Command::Unsubscribe { name: format!("s{number}").into() });
     }
-    world.input(line[1], Input::ClientDisconnected { client: ClientId(1) });
+    world.disconnect(line[1], 1);
     world.run();
     assert_eq!(interest(&mut world, line[2]), 0);
     for &broker in &line {
-        let status = world.brokers.get_mut(&broker).expect("it lives").status();
+        let status = world.status(broker);
         assert_eq!((status.subscriptions, status.forest_nodes, status.forest_roots), (0, 0, 0));
         assert!(status.brokers.iter().all(|it| it.announced == 0));
     }
@@ -107,14 +106,12 @@ fn events_go_only_where_they_are_wanted_and_by_the_shortest_paths() {
         world.link(ring[index], ring[(index + 1) % 6]);
     }
     world.run();
-    world.advance(Duration::from_secs(1));
+    world.advance(SECOND);
     for (index, filter) in [(1, "x > 0"), (2, "x > 1"), (5, "x > 2")] {
-        let request = world.subscribe(ring[index], 1, "s", filter);
-        world.answer(ring[index], 1, request);
+        world.await_subscribe(ring[index], 1, "s", filter);
     }
     for (value, wanted) in [(0, 0), (1, 1), (2, 2), (3, 3)] {
-        let request = world.publish(ring[0], 1, event("x", value));
-        world.answer(ring[0], 1, request);
+        world.await_publish(ring[0], 1, event("x", value));
         world.run();
         world.crossings.clear();
         let request = world.publish(ring[0], 1, event("x", value));
@@ -148,13 +145,11 @@ fn restarting_any_position_of_a_chain_heals_both_directions() {
         world.run();
         world.advance(Duration::from_secs(3));
         if ends.contains(&line[position]) {
-            let request = world.subscribe(line[position], 1, "s", "x > 0");
-            world.answer(line[position], 1, request);
+            world.await_subscribe(line[position], 1, "s", "x > 0");
         }
         for (from, to) in [(ends[0], ends[1]), (ends[1], ends[0])] {
             let before = received(&world, to, 1).len();
-            let request = world.publish(from, 1, event("x", 1));
-            world.answer(from, 1, request);
+            world.await_publish(from, 1, event("x", 1));
             world.run();
             assert_eq!(received(&world, to, 1).len(), before + 1, "position {position}");
         }
@@ -170,7 +165,7 @@ fn a_partition_that_heals_equals_a_fresh_network() {
     let populate = |world: &mut World, line: &[BrokerId]| {
         for (index, &broker) in line.iter().enumerate() {
             world.subscribe(broker, 1, "s", &format!("x > {index}"));
-            let filter = Filter::parse(&format!("x < {}", index * 3)).expect("a filter");
+            let filter = parse(&format!("x < {}", index * 3));
             world.command(broker, 1, Command::Advertise { name: "a".into(), filter });
         }
     };
@@ -178,7 +173,7 @@ fn a_partition_that_heals_equals_a_fresh_network() {
     let line = fresh.line(4);
     populate(&mut fresh, &line);
     fresh.advance(Duration::from_secs(30));
-    for away in [Duration::from_secs(1), Duration::from_secs(100)] {
+    for away in [SECOND, Duration::from_secs(100)] {
         for late in [false, true] {
             let mut world = World::new();
             let line = world.line(4);
@@ -233,81 +228,16 @@ fn an_old_life_never_overwrites_a_new_one() {
     world.start("b0");
     world.link(left, middle);
     world.run();
-    let old = Arc::new(LinkState {
-        origin: left,
-        peer_id: "b0".into(),
-        start_nonce: 1,
-        version: Version { incarnation: 1, sequence: 1_000 },
-        starting: false,
-        addresses: vec![],
-        links: vec![],
-        invitation: None,
-        letter_key: None,
-        seal: None,
-    });
+    let old = Arc::new(LinkState { version: Version { incarnation: 1, sequence: 1_000 }, ..link_state("b0") });
     world.link(line[2], middle);
     let link = LinkId(1_000_000);
-    let neighbour = Neighbour {
-        broker: left,
-        role: Role::Core,
-        peer_id: "b0".into(),
-        incarnation: 1,
-        start_nonce: 1,
-        dialled_by: left,
-        dial: 99,
-        cost: 1,
-        told_incarnation: 1,
-    };
-    world.transcript = Some(vec![]);
-    world.input(middle, Input::LinkUp { link, neighbour });
-    let closed = world.transcript.take().expect("a transcript");
-    assert!(closed.iter().any(|line| line.contains("incarnation older")), "{closed:?}");
-    let known = world.brokers.get_mut(&middle).expect("it lives").status();
+    let neighbour = Neighbour { dial: 99, ..neighbour("b0", Role::Core) };
+    let closed = world.outputs_of(middle, Input::LinkUp { link, neighbour });
+    assert!(closed.contains("incarnation older"), "{closed}");
+    let known = world.status(middle);
     world.input(middle, Input::Message { link: LinkId(2), message: Message::LinkState(old) });
-    let after = world.brokers.get_mut(&middle).expect("it lives").status();
+    let after = world.status(middle);
     assert_eq!(known.brokers, after.brokers);
-}
-
-/// A broker that is linked to `to` and in sync with it, but says nothing by itself; gives its id and the link.
-pub(crate) fn link_mute(world: &mut World, to: BrokerId) -> (BrokerId, LinkId) {
-    let mute = BrokerId::of_peer("mute");
-    let link = LinkId(500);
-    let neighbour = Neighbour {
-        broker: mute,
-        role: Role::Core,
-        peer_id: "mute".into(),
-        incarnation: 1,
-        start_nonce: 1,
-        dialled_by: mute,
-        dial: 1,
-        cost: 1,
-        told_incarnation: world.brokers[&to].incarnation(),
-    };
-    world.names.insert(mute, "mute".into());
-    world.input(to, Input::LinkUp { link, neighbour });
-    for message in [Message::Offer { held: vec![], last: true }, Message::Synced, Message::SyncedAck] {
-        world.input(to, Input::Message { link, message });
-    }
-    let status = world.brokers.get_mut(&to).expect("it lives").status();
-    assert!(status.links.iter().all(|link| link.in_sync));
-    (mute, link)
-}
-
-/// The mute broker's link state, which lists its link.
-pub(crate) fn mute_link_state(world: &World, mute: BrokerId, to: BrokerId) -> Message {
-    let nonce = world.brokers[&to].link_nonce(mute).expect("a link");
-    Message::LinkState(Arc::new(LinkState {
-        origin: mute,
-        peer_id: "mute".into(),
-        start_nonce: 1,
-        version: Version { incarnation: 1, sequence: 1 },
-        starting: false,
-        addresses: vec![],
-        links: vec![LinkEnd { neighbour: to, cost: 1, nonce }],
-        invitation: None,
-        letter_key: None,
-        seal: None,
-    }))
 }
 
 #[test]
@@ -327,9 +257,7 @@ fn a_publication_waits_for_a_neighbour_whose_end_of_the_link_is_not_listed_yet()
 fn a_publication_waits_for_a_broker_that_does_not_answer_only_so_long() {
     let mut world = World::new();
     let line = world.line(2);
-    let (mute, link) = link_mute(&mut world, line[0]);
-    let message = mute_link_state(&world, mute, line[0]);
-    world.input(line[0], Input::Message { link, message });
+    join_mute(&mut world, line[0]);
     world.subscribe(line[1], 1, "s", "TRUE");
     let start = world.now;
     let first = world.publish(line[0], 1, event("x", 1));
@@ -377,9 +305,9 @@ fn long_filters_are_bounded_in_bytes_and_those_withdrawn_do_not_count() {
     assert!((2_100..2_160).contains(&taken), "{taken} of 16 kB, where 32 MiB may be");
     assert!(is_taken(&mut world, 1, 0), "one takes the place of another");
     assert!(is_taken(&mut world, 2, 0), "others have a bound of their own");
-    world.command(broker, 1, Command::Unsubscribe { name: "s1".into() });
+    world.unsubscribe(broker, 1, "s1");
     assert!(is_taken(&mut world, 1, taken) && !is_taken(&mut world, 1, taken + 1));
-    world.input(broker, Input::ClientDisconnected { client: ClientId(1) });
+    world.disconnect(broker, 1);
     assert!(is_taken(&mut world, 1, taken + 1));
 }
 
@@ -387,14 +315,12 @@ fn long_filters_are_bounded_in_bytes_and_those_withdrawn_do_not_count() {
 fn transit_holds_no_interest_and_copies_are_disjoint() {
     let mut world = World::new();
     let line = world.line(4);
-    let request = world.publish(line[0], 1, event("warm", 0));
-    world.answer(line[0], 1, request);
+    world.await_publish(line[0], 1, event("warm", 0));
     for &broker in &line[1..] {
-        let request = world.subscribe(broker, 1, "s", "x > 0");
-        world.answer(broker, 1, request);
+        world.await_subscribe(broker, 1, "s", "x > 0");
     }
     for &transit in &line[1..3] {
-        let status = world.brokers.get_mut(&transit).expect("it lives").status();
+        let status = world.status(transit);
         assert!(status.brokers.iter().all(|it| it.interest == 0));
     }
     world.crossings.clear();
@@ -408,21 +334,18 @@ fn transit_holds_no_interest_and_copies_are_disjoint() {
 fn parked_events_find_the_new_path_and_are_lost_without_one() {
     let mut world = World::new();
     let line = world.line(3);
-    let request = world.publish(line[0], 1, event("warm", 0));
-    world.answer(line[0], 1, request);
-    let request = world.subscribe(line[2], 1, "s", "x > 0");
-    world.answer(line[2], 1, request);
+    world.await_publish(line[0], 1, event("warm", 0));
+    world.await_subscribe(line[2], 1, "s", "x > 0");
     world.cut(line[1], line[2]);
     world.publish(line[0], 1, event("x", 1));
     world.link(line[0], line[2]);
     world.run();
     assert_eq!(received(&world, line[2], 1).len(), 1);
     world.cut(line[0], line[2]);
-    let request = world.publish(line[0], 1, event("x", 2));
-    let receipt = world.answer(line[0], 1, request);
+    let receipt = world.await_publish(line[0], 1, event("x", 2));
     assert!(matches!(receipt, Reply::Published(receipt) if receipt.destinations == 0), "{receipt:?}");
     world.advance(Duration::from_secs(2));
-    let status = world.brokers.get_mut(&line[0]).expect("it lives").status();
+    let status = world.status(line[0]);
     assert_eq!((status.counters.lost_no_path, status.parked_events), (1, 0));
     assert_eq!(received(&world, line[2], 1).len(), 1);
 }
@@ -432,7 +355,7 @@ fn what_is_parked_is_bounded_by_its_destinations_too() {
     let mut world = World::new();
     world.config.waiting_bytes = 64 << 10;
     let pair = world.line(2);
-    let status = world.brokers.get_mut(&pair[1]).expect("it lives").status();
+    let status = world.status(pair[1]);
     let (origin, link) = (pair[0], LinkId(status.links[0].link));
     // The destinations are unknown, and the events alone are far below the limit for parked bytes.
     let destinations: Vec<BrokerId> = (1..=2_000).map(BrokerId).collect();
@@ -442,10 +365,10 @@ fn what_is_parked_is_bounded_by_its_destinations_too() {
         let frame = EventFrame { hop_limit: 16, destinations: destinations.clone().into(), id, event };
         world.input(pair[1], Input::Event { link, frame });
     }
-    let status = world.brokers.get_mut(&pair[1]).expect("it lives").status();
+    let status = world.status(pair[1]);
     assert_eq!((status.parked_events, status.counters.lost_overflow), (4, 6 * 2_000));
     world.advance(Duration::from_secs(2));
-    let status = world.brokers.get_mut(&pair[1]).expect("it lives").status();
+    let status = world.status(pair[1]);
     assert_eq!((status.parked_events, status.counters.lost_no_path), (0, 4 * 2_000));
 }
 
@@ -456,14 +379,14 @@ fn the_scope_narrows_late() {
     world.publish(line[0], 1, event("x", 0));
     world.subscribe(line[1], 1, "s", "x > 0");
     world.run();
-    let scope = |world: &mut World| world.brokers.get_mut(&line[0]).expect("it lives").status().scope;
+    let scope = |world: &mut World| world.status(line[0]).scope;
     assert_eq!(scope(&mut world), "anything");
-    world.input(line[0], Input::ClientDisconnected { client: ClientId(1) });
+    world.disconnect(line[0], 1);
     world.advance(Duration::from_secs(599));
     assert_eq!(scope(&mut world), "anything");
     world.advance(Duration::from_secs(2));
     assert_eq!(scope(&mut world), NO_PUBLISHERS);
-    let status = world.brokers.get_mut(&line[1]).expect("it lives").status();
+    let status = world.status(line[1]);
     assert!(status.brokers.iter().all(|it| it.announced == 0));
 }
 
@@ -472,18 +395,7 @@ fn a_newcomer_that_is_answered_misses_nothing_its_neighbours_publish() {
     for publisher in 0..2 {
         let mut world = World::new();
         let line = world.line(2);
-        let newcomer = BrokerId::of_peer("newcomer");
-        let peer_id = "newcomer".into();
-        let identity = Identity {
-            id: newcomer,
-            peer_id,
-            incarnation: 1,
-            start_nonce: enroute_broker::start_nonce(0),
-            addresses: vec![],
-            invitation: None,
-            letter_key: None,
-        };
-        world.start_as(identity, world.config.clone());
+        let newcomer = world.start_as(identity("newcomer", 1), world.config.clone());
         world.link(newcomer, line[1]);
         world.input(newcomer, Input::PeersTried);
         let request = world.subscribe(newcomer, 1, "s", "x = 1");
@@ -492,7 +404,7 @@ fn a_newcomer_that_is_answered_misses_nothing_its_neighbours_publish() {
         world.publish(line[publisher], 1, event("x", 1));
         world.advance(Duration::from_secs(10));
         assert_eq!(received(&world, newcomer, 1).len(), 1, "published at {publisher}");
-        assert!(world.brokers.get_mut(&line[publisher]).expect("it lives").status().complete);
+        assert!(world.status(line[publisher]).complete);
     }
 }
 
@@ -502,9 +414,11 @@ fn a_client_that_goes_gets_nothing_more_and_leaves_nothing_behind() {
     let mut world = World::new();
     let line = world.line(2);
     let count = 5_000;
-    (0..count).for_each(|number| _ = world.subscribe(line[0], 1, &format!("s{number}"), &format!("x >= {number}")));
+    for number in 0..count {
+        world.subscribe(line[0], 1, &format!("s{number}"), &format!("x >= {number}"));
+    }
     world.run();
-    world.input(line[0], Input::ClientDisconnected { client: ClientId(1) });
+    world.disconnect(line[0], 1);
     assert!(world.status(line[0]).forest_nodes > count / 2, "all at once");
     world.publish(line[0], 2, event("x", count as i64));
     world.publish(line[1], 2, event("x", count as i64));

@@ -1,27 +1,21 @@
 //! The effects of leases, and the flow of events between a leaf and its parent.
 
-use crate::invariants::{link_mute, mute_link_state};
-use crate::leaves::{LINK, arrival, attach, below_a_parent, beside_a_leaf, but, frame, lines, neighbour, says, whole};
-use crate::world::{NO_PUBLISHERS, World, event};
+use crate::support::peers::{
+    LINK, arrival, attach, below_a_parent, beside_a_leaf, but, data, frame, held, join_mute, link_fake, link_mute,
+    mute_link_state, over, says, whole,
+};
+use crate::support::{SECOND, World, event, parse};
 use enroute_broker::*;
 use std::time::Duration;
 
 /// The link of a second leaf.
-const SECOND: LinkId = LinkId(501);
+const SECOND_LINK: LinkId = LinkId(501);
 
 const LEASE: LeafMessage = LeafMessage::Lease { number: 1, lasts_us: 2_000_000 };
 
-fn over(world: &mut World, broker: BrokerId, link: LinkId, message: LeafMessage) -> String {
-    lines(world, broker, Input::Message { link, message: Message::Leaf(message) })
-}
-
-fn held(step: u64) -> LeafMessage {
-    LeafMessage::Held { step, brokers: 0, missing: Vec::new() }
-}
-
 /// Attaches a fake leaf that may publish anything.
 fn attach_publisher(world: &mut World, broker: BrokerId, link: LinkId, name: &str) {
-    world.input(broker, Input::LinkUp { link, neighbour: neighbour(name, Role::Leaf) });
+    link_fake(world, broker, link, name, Role::Leaf);
     assert!(over(world, broker, link, attach(1)).contains("path to the core"));
     over(world, broker, link, LeafMessage::Scope { version: 1, scope: Scope::Anything });
     over(world, broker, link, held(1));
@@ -30,16 +24,11 @@ fn attach_publisher(world: &mut World, broker: BrokerId, link: LinkId, name: &st
 /// A leaf between a fake parent, which has granted it a lease, and a fake leaf that publishes.
 fn between() -> (World, BrokerId) {
     let (mut world, middle) = below_a_parent();
-    attach_publisher(&mut world, middle, SECOND, "below");
+    attach_publisher(&mut world, middle, SECOND_LINK, "below");
     says(&mut world, middle, LeafMessage::Interest(whole(1, 1, &["x = 2"])));
-    over(&mut world, middle, SECOND, held(2));
+    over(&mut world, middle, SECOND_LINK, held(2));
     assert_eq!(says(&mut world, middle, LEASE), "");
     (world, middle)
-}
-
-fn interested(world: &mut World, leaf: BrokerId, value: i64) -> Interested {
-    let now = world.now;
-    world.brokers.get_mut(&leaf).expect("it lives").interested(&event("x", value), now)
 }
 
 /// A leaf below a fake parent, with a publisher and a lease. The parent's interest is `x = 2`.
@@ -48,7 +37,7 @@ fn leased() -> (World, BrokerId) {
     world.publish(leaf, 1, event("x", 1));
     says(&mut world, leaf, LeafMessage::Interest(whole(1, 1, &["x = 2"])));
     says(&mut world, leaf, LEASE);
-    assert_eq!(interested(&mut world, leaf, 1), Interested::No);
+    assert_eq!(world.interested(leaf, 1), Interested::No);
     (world, leaf)
 }
 
@@ -57,17 +46,17 @@ fn leased() -> (World, BrokerId) {
 fn a_lease_goes_with_the_complete_view() {
     let mut world = World::new();
     let core = world.start("core");
-    attach_publisher(&mut world, core, SECOND, "second");
-    let renew = |world: &mut World, number| over(world, core, SECOND, LeafMessage::Renew { number });
+    attach_publisher(&mut world, core, SECOND_LINK, "second");
+    let renew = |world: &mut World, number| over(world, core, SECOND_LINK, LeafMessage::Renew { number });
     assert!(renew(&mut world, 1).contains("lease 1"));
-    world.transcript = Some(Vec::new());
+    world.start_recording();
     let (mute, link) = link_mute(&mut world, core);
-    let said = world.transcript.take().unwrap_or_default().join("\n");
+    let said = world.take_recording();
     assert_eq!(said.matches("no lease until the next").count(), 1, "{said}");
     let state = mute_link_state(&world, mute, core);
     world.input(core, Input::Message { link, message: state });
     assert_eq!(renew(&mut world, 2), "");
-    let said = lines(&mut world, core, Input::LinkDown { link, unsent: vec![] });
+    let said = world.outputs_of(core, Input::LinkDown { link, unsent: vec![] });
     assert!(said.contains("lease 2"), "{said}");
 }
 
@@ -82,29 +71,26 @@ fn a_lease_ends_with_what_it_was_given_for() {
             Input::Command {
                 client: ClientId(2),
                 request: RequestId(99),
-                command: Command::Advertise {
-                    name: "wide".into(),
-                    filter: enroute_filter::Filter::parse("y = 1").expect("a filter"),
-                },
+                command: Command::Advertise { name: "wide".into(), filter: parse("y = 1") },
             },
         ),
     ];
     for (what, input) in parts {
         let (mut world, leaf) = below_a_parent();
-        let narrow = enroute_filter::Filter::parse("x >= 0").expect("a filter");
+        let narrow = parse("x >= 0");
         world.command(leaf, 1, Command::Advertise { name: "narrow".into(), filter: narrow });
         says(&mut world, leaf, LeafMessage::Interest(whole(1, 1, &["x = 2"])));
         says(&mut world, leaf, LEASE);
-        assert_eq!(interested(&mut world, leaf, 1), Interested::No, "{what}");
+        assert_eq!(world.interested(leaf, 1), Interested::No, "{what}");
         world.input(leaf, input);
-        assert_eq!(interested(&mut world, leaf, 1), Interested::Unknown, "{what}");
+        assert_eq!(world.interested(leaf, 1), Interested::Unknown, "{what}");
     }
     // A lease also does not count while the parent's interest refers to an earlier scope.
     let (mut world, leaf) = below_a_parent();
     world.publish(leaf, 1, event("x", 1));
     says(&mut world, leaf, LeafMessage::Interest(whole(1, 0, &["x = 2"])));
     says(&mut world, leaf, LEASE);
-    assert_eq!(interested(&mut world, leaf, 1), Interested::Unknown);
+    assert_eq!(world.interested(leaf, 1), Interested::Unknown);
 }
 
 /// A leaf drops the parent's interest when its last publisher has gone. It ignores updates that were in flight, even
@@ -118,11 +104,11 @@ fn a_leaf_that_has_fallen_silent_takes_no_changes_of_what_it_has_forgotten() {
         }))
     };
     let (mut world, leaf) = leased();
-    world.input(leaf, Input::ClientDisconnected { client: ClientId(1) });
-    world.transcript = Some(Vec::new());
+    world.disconnect(leaf, 1);
+    world.start_recording();
     let narrowing = world.config.narrowing;
-    world.advance(narrowing + Duration::from_secs(1));
-    let said = world.transcript.take().unwrap_or_default().join("\n");
+    world.advance(narrowing + SECOND);
+    let said = world.take_recording();
     assert!(said.contains("scope 2: none"), "{said}");
     assert_eq!(says(&mut world, leaf, change(2, 1)), "");
     world.publish(leaf, 2, event("x", 1));
@@ -140,23 +126,23 @@ fn a_leaf_that_has_fallen_silent_takes_no_changes_of_what_it_has_forgotten() {
 #[test]
 fn a_wrong_step_leaves_nothing_that_is_held_and_not_heeded() {
     let (mut world, leaf) = leased();
-    let filter = enroute_filter::Filter::parse("x = 1").expect("a filter");
-    world.brokers.get_mut(&leaf).expect("it lives").watch(WatchId(1), filter);
+    let filter = parse("x = 1");
+    world.broker(leaf).watch(WatchId(1), filter);
     let gone = whole(1, 1, &["x = 2"]).part.added.clone();
     let wrong = but(whole(2, 1, &["x = 1"]), |part| {
         (part.whole, part.removed, part.digest) = (false, gone, Digest(1));
     });
     let said = says(&mut world, leaf, LeafMessage::Interest(wrong));
     assert!(said.contains("closes the link") && said.contains("violation"), "{said}");
-    world.input(leaf, Input::LinkUp { link: LINK, neighbour: neighbour("second", Role::Parent) });
+    link_fake(&mut world, leaf, LINK, "second", Role::Parent);
     says(&mut world, leaf, LeafMessage::Path(vec![BrokerId::of_peer("second")]));
     says(&mut world, leaf, LeafMessage::Interest(whole(1, 1, &["x = 1"])));
     says(&mut world, leaf, LeafMessage::Lease { number: 2, lasts_us: 2_000_000 });
-    assert_eq!([1, 2].map(|value| interested(&mut world, leaf, value)), [Interested::Yes, Interested::No]);
-    let watched = world.brokers.get_mut(&leaf).expect("it lives").take_watched();
+    assert_eq!([1, 2].map(|value| world.interested(leaf, value)), [Interested::Yes, Interested::No]);
+    let watched = world.broker(leaf).take_watched();
     assert_eq!(watched, [(WatchId(1), Interested::Yes)]);
     let said =
-        lines(&mut world, leaf, Input::Publish { client: ClientId(1), request: RequestId(99), event: event("x", 1) });
+        world.outputs_of(leaf, Input::Publish { client: ClientId(1), request: RequestId(99), event: event("x", 1) });
     assert!(said.contains("for second"), "{said}");
 }
 
@@ -165,10 +151,10 @@ fn a_wrong_step_leaves_nothing_that_is_held_and_not_heeded() {
 fn without_a_lease_nothing_is_held_back() {
     let (mut world, leaf) = leased();
     let said = |world: &mut World| {
-        world.transcript = Some(Vec::new());
+        world.start_recording();
         world.publish(leaf, 1, event("x", 1));
         world.advance(Duration::from_secs(6));
-        world.transcript.take().unwrap_or_default().join("\n")
+        world.take_recording()
     };
     world.advance(Duration::from_secs(2));
     let unquenched = said(&mut world);
@@ -180,23 +166,23 @@ fn without_a_lease_nothing_is_held_back() {
 fn a_lease_does_not_outlast_that_of_the_one_who_gives_it() {
     let (mut world, middle) = between();
     world.advance(Duration::from_millis(1_200));
-    let said = over(&mut world, middle, SECOND, LeafMessage::Renew { number: 1 });
+    let said = over(&mut world, middle, SECOND_LINK, LeafMessage::Renew { number: 1 });
     assert!(said.contains("lease 1, 800 ms"), "{said}");
     world.advance(Duration::from_millis(800));
-    assert_eq!(over(&mut world, middle, SECOND, LeafMessage::Renew { number: 2 }), "");
+    assert_eq!(over(&mut world, middle, SECOND_LINK, LeafMessage::Renew { number: 2 }), "");
 }
 
 /// An interest is acknowledged to the parent, a core broker or another leaf only after all leased leaves below have it.
 #[test]
 fn acknowledgements_wait_for_the_leaves_below() {
     let (mut world, middle) = between();
-    assert!(over(&mut world, middle, SECOND, LeafMessage::Renew { number: 1 }).contains("lease 1"));
+    assert!(over(&mut world, middle, SECOND_LINK, LeafMessage::Renew { number: 1 }).contains("lease 1"));
     let more = whole(2, 1, &["x = 3"]);
     let digest = whole(2, 1, &["x = 2", "x = 3"]).part.digest;
     let said =
         says(&mut world, middle, LeafMessage::Interest(but(more, |part| (part.whole, part.digest) = (false, digest))));
     assert!(said.contains("interest 3 for scope 1: +[x = 3]") && !said.contains("is held"), "{said}");
-    let said = over(&mut world, middle, SECOND, held(3));
+    let said = over(&mut world, middle, SECOND_LINK, held(3));
     assert!(said.contains("interest 2 is held"), "{said}");
 
     let (mut world, core) = beside_a_leaf();
@@ -205,7 +191,7 @@ fn acknowledgements_wait_for_the_leaves_below() {
     let other = world.start("other");
     world.link(core, other);
     world.run();
-    world.advance(Duration::from_secs(1));
+    world.advance(SECOND);
     assert!(says(&mut world, core, LeafMessage::Renew { number: 1 }).contains("lease 1"));
     let request = world.subscribe(other, 1, "s", "x = 1");
     world.run();
@@ -214,9 +200,9 @@ fn acknowledgements_wait_for_the_leaves_below() {
     world.run();
     assert_eq!(world.reply(other, 1, request), Some(&Reply::InForce { brokers: 1 }));
 
-    attach_publisher(&mut world, core, SECOND, "second");
+    attach_publisher(&mut world, core, SECOND_LINK, "second");
     says(&mut world, core, LeafMessage::Renew { number: 2 });
-    let said = over(&mut world, core, SECOND, LeafMessage::Interest(whole(1, 0, &["y = 1"])));
+    let said = over(&mut world, core, SECOND_LINK, LeafMessage::Interest(whole(1, 0, &["y = 1"])));
     assert!(said.contains("+[y = 1]") && !said.contains("is held"), "{said}");
     assert!(says(&mut world, core, held(3)).contains("interest 1 is held"));
 }
@@ -241,10 +227,10 @@ fn what_comes_up_goes_once_and_not_back() {
     let (mut world, core) = beside_a_leaf();
     says(&mut world, core, LeafMessage::Interest(whole(1, 0, &["x = 1"])));
     world.subscribe(core, 1, "s", "x = 1");
-    let said = lines(&mut world, core, arrival(frame("leaf", "core", &event("x", 1))));
+    let said = world.outputs_of(core, arrival(frame("leaf", "core", &event("x", 1))));
     assert_eq!(said, "core delivers event leaf/1 to client 1: s");
-    assert_eq!(lines(&mut world, core, arrival(frame("leaf", "core", &event("x", 1)))), "");
-    assert_eq!(world.brokers.get_mut(&core).expect("it lives").status().counters.seen_again, 1);
+    assert_eq!(world.outputs_of(core, arrival(frame("leaf", "core", &event("x", 1)))), "");
+    assert_eq!(world.status(core).counters.seen_again, 1);
 }
 
 /// An event from the parent is delivered once, and not at all if it was published at this leaf.
@@ -257,12 +243,12 @@ fn what_comes_down_is_known_again() {
         frame.id.sequence = sequence;
         arrival(frame)
     };
-    assert_eq!(lines(&mut world, leaf, other(1)), "leaf delivers event far/1 to client 2: s");
-    assert_eq!(lines(&mut world, leaf, other(1)), "");
+    assert_eq!(world.outputs_of(leaf, other(1)), "leaf delivers event far/1 to client 2: s");
+    assert_eq!(world.outputs_of(leaf, other(1)), "");
     let mut own = frame("leaf", "leaf", &event("x", 1));
     own.id.incarnation = world.brokers[&leaf].incarnation();
-    assert_eq!(lines(&mut world, leaf, arrival(own)), "");
-    assert_eq!(lines(&mut world, leaf, other(2)), "leaf delivers event far/2 to client 2: s");
+    assert_eq!(world.outputs_of(leaf, arrival(own)), "");
+    assert_eq!(world.outputs_of(leaf, other(2)), "leaf delivers event far/2 to client 2: s");
 }
 
 /// An event that came from above and arrives again from below is forwarded up but not delivered again. It is dropped at
@@ -270,16 +256,17 @@ fn what_comes_down_is_known_again() {
 #[test]
 fn what_comes_round_goes_up_and_is_not_delivered_again() {
     let (mut world, middle) = below_a_parent();
-    attach_publisher(&mut world, middle, SECOND, "below");
+    attach_publisher(&mut world, middle, SECOND_LINK, "below");
     world.subscribe(middle, 1, "s", "x = 2");
     says(&mut world, middle, LeafMessage::Interest(whole(1, 1, &["x = 2"])));
     says(&mut world, middle, LEASE);
     let from_above = frame("far", "leaf", &event("x", 2));
-    assert!(lines(&mut world, middle, arrival(from_above.clone())).contains("leaf delivers event far/1"));
-    let from_below = |hop_limit| Input::Event { link: SECOND, frame: EventFrame { hop_limit, ..from_above.clone() } };
-    assert_eq!(lines(&mut world, middle, from_below(3)), "leaf -> nowhere: event far/1 for parent, 2 hops");
-    assert_eq!(lines(&mut world, middle, from_below(0)), "");
-    assert_eq!(world.brokers.get_mut(&middle).expect("it lives").status().counters.lost_hop_limit, 1);
+    assert!(world.outputs_of(middle, arrival(from_above.clone())).contains("leaf delivers event far/1"));
+    let from_below =
+        |hop_limit| Input::Event { link: SECOND_LINK, frame: EventFrame { hop_limit, ..from_above.clone() } };
+    assert_eq!(world.outputs_of(middle, from_below(3)), "leaf -> nowhere: event far/1 for parent, 2 hops");
+    assert_eq!(world.outputs_of(middle, from_below(0)), "");
+    assert_eq!(world.status(middle).counters.lost_hop_limit, 1);
 }
 
 /// Buffered events go up once there is a lease, and only if they match.
@@ -290,7 +277,7 @@ fn what_was_kept_waits_for_a_lease() {
     for value in 1..=2 {
         world.publish(leaf, 1, event("x", value));
     }
-    world.input(leaf, Input::LinkUp { link: LINK, neighbour: neighbour("parent", Role::Parent) });
+    link_fake(&mut world, leaf, LINK, "parent", Role::Parent);
     let said = says(&mut world, leaf, LeafMessage::Path(vec![BrokerId::of_peer("parent")]));
     assert!(said.contains("question 1 for a lease") && !said.contains("event"), "{said}");
     says(&mut world, leaf, LeafMessage::Interest(whole(1, 1, &["x = 2"])));
@@ -302,10 +289,10 @@ fn what_was_kept_waits_for_a_lease() {
 fn what_was_sent_before_a_move_counts() {
     let (mut world, core) = beside_a_leaf();
     world.subscribe(core, 1, "s", "x = 1");
-    world.input(core, Input::LinkUp { link: SECOND, neighbour: neighbour("leaf", Role::Leaf) });
+    link_fake(&mut world, core, SECOND_LINK, "leaf", Role::Leaf);
     let moved = LeafMessage::Attach(Attach { epoch: 2, previous: vec![core], table: 100 });
-    assert!(over(&mut world, core, SECOND, moved).contains("attached elsewhere by now"));
-    let said = lines(&mut world, core, arrival(frame("leaf", "core", &event("x", 1))));
+    assert!(over(&mut world, core, SECOND_LINK, moved).contains("attached elsewhere by now"));
+    let said = world.outputs_of(core, arrival(frame("leaf", "core", &event("x", 1))));
     assert_eq!(said, "core delivers event leaf/1 to client 1: s");
 }
 
@@ -322,15 +309,15 @@ fn nobody_publishes_under_the_name_of_a_leaf_that_never_moved() {
         world.subscribe(core, 1, "s", "x = 1");
         if !previous.is_empty() {
             world.input(core, Input::LinkDown { link: LINK, unsent: vec![] });
-            world.input(core, Input::LinkUp { link: LINK, neighbour: neighbour("leaf", Role::Leaf) });
+            link_fake(&mut world, core, LINK, "leaf", Role::Leaf);
             says(&mut world, core, LeafMessage::Attach(Attach { epoch: 2, previous, table: 100 }));
         }
-        world.input(core, Input::LinkUp { link: SECOND, neighbour: neighbour("second", Role::Leaf) });
-        over(&mut world, core, SECOND, attach(1));
+        link_fake(&mut world, core, SECOND_LINK, "second", Role::Leaf);
+        over(&mut world, core, SECOND_LINK, attach(1));
         let mut claimed = frame("leaf", "core", &event("x", 1));
         claimed.id.incarnation = incarnation;
-        assert_eq!(lines(&mut world, core, Input::Event { link: SECOND, frame: claimed }), said);
-        let own = lines(&mut world, core, arrival(frame("leaf", "core", &event("x", 1))));
+        assert_eq!(world.outputs_of(core, Input::Event { link: SECOND_LINK, frame: claimed }), said);
+        let own = world.outputs_of(core, arrival(frame("leaf", "core", &event("x", 1))));
         assert_eq!(own.is_empty(), incarnation == 1 && !said.is_empty(), "{own}");
     }
 }
@@ -339,7 +326,7 @@ fn nobody_publishes_under_the_name_of_a_leaf_that_never_moved() {
 #[test]
 fn the_scope_of_a_leaf_goes_with_it() {
     let (mut world, core) = beside_a_leaf();
-    let scope = |world: &mut World| world.brokers.get_mut(&core).expect("it lives").status().scope;
+    let scope = |world: &mut World| world.status(core).scope;
     says(&mut world, core, LeafMessage::Scope { version: 1, scope: Scope::Anything });
     assert_eq!(scope(&mut world), "anything");
     world.input(core, Input::LinkDown { link: LINK, unsent: vec![] });
@@ -351,18 +338,10 @@ fn the_scope_of_a_leaf_goes_with_it() {
 fn between_a_leaf_and_a_mute() -> (World, BrokerId, BrokerId, LinkId) {
     let mut world = World::new();
     let core = world.start("core");
-    attach_publisher(&mut world, core, SECOND, "second");
-    assert!(over(&mut world, core, SECOND, LeafMessage::Renew { number: 1 }).contains("lease 1"));
-    let (mute, link) = link_mute(&mut world, core);
-    let state = mute_link_state(&world, mute, core);
-    world.input(core, Input::Message { link, message: state });
+    attach_publisher(&mut world, core, SECOND_LINK, "second");
+    assert!(over(&mut world, core, SECOND_LINK, LeafMessage::Renew { number: 1 }).contains("lease 1"));
+    let (mute, link) = join_mute(&mut world, core);
     (world, core, mute, link)
-}
-
-fn data(source: BrokerId, destination: BrokerId, epoch: u64, sequence: u64, payload: Payload) -> Routed {
-    let life = |broker| Life { broker, incarnation: 1 };
-    let body = RoutedBody::Data { epoch, sequence, payload };
-    Routed { source: life(source), destination: life(destination), passed: 0, body, mac: None }
 }
 
 /// While a leaf has not acknowledged an update, any number of control messages from a broker share one deferred
@@ -376,9 +355,9 @@ fn acknowledgements_that_wait_for_a_leaf_do_not_pile_up() {
     // The same holds if the sender keeps restarting its channel.
     let anew = (2..20).map(|epoch| letter(epoch, 1, Payload::Resync { version: 1 }));
     let letters = Letters([interest].into_iter().chain(more).chain(anew).collect());
-    let said = lines(&mut world, core, Input::Message { link, message: Message::Routed(letters) });
+    let said = world.outputs_of(core, Input::Message { link, message: Message::Routed(letters) });
     assert!(said.contains("x = 2") && !said.contains("got "), "{said}");
-    let said = over(&mut world, core, SECOND, held(2));
+    let said = over(&mut world, core, SECOND_LINK, held(2));
     assert_eq!((said.matches("got ").count(), said.matches("got 19:1").count()), (1, 1), "{said}");
     // If each message changes the interest, a bounded number of cumulative acknowledgements is deferred.
     for sequence in 2..100 {
@@ -386,12 +365,12 @@ fn acknowledgements_that_wait_for_a_leaf_do_not_pile_up() {
         let letter = letter(19, sequence, Payload::Interest(whole(1, sequence, &[&filter])));
         world.input(core, Input::Message { link, message: Message::Routed(Letters(vec![letter])) });
     }
-    world.transcript = Some(Vec::new());
+    world.start_recording();
     for step in 3..=11 {
-        world.input(core, Input::Message { link: SECOND, message: Message::Leaf(held(step)) });
+        world.input(core, Input::Message { link: SECOND_LINK, message: Message::Leaf(held(step)) });
     }
     world.advance(Duration::from_millis(5));
-    let said = world.transcript.take().unwrap_or_default().join("\n");
+    let said = world.take_recording();
     assert_eq!((said.matches("got 19:").count(), said.contains("got 19:99")), (16, true), "{said}");
 }
 
@@ -404,6 +383,6 @@ fn what_is_said_again_puts_no_acknowledgement_off() {
     world.input(core, say());
     world.subscribe(core, 1, "s", "x = 7");
     world.input(core, say());
-    let acknowledged = [2, 3].map(|step| over(&mut world, core, SECOND, held(step)).matches("got 1:1").count());
+    let acknowledged = [2, 3].map(|step| over(&mut world, core, SECOND_LINK, held(step)).matches("got 1:1").count());
     assert_eq!(acknowledged, [1, 0]);
 }

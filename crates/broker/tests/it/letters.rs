@@ -1,8 +1,7 @@
 //! Control messages between one broker and many others share batches on each link.
 
-use crate::world::{DELAY, World, event};
+use crate::support::{DELAY, SECOND, World, event};
 use enroute_broker::*;
-use enroute_filter::Filter;
 use std::time::Duration;
 
 const PUBLISHERS: usize = 40;
@@ -13,13 +12,14 @@ fn star() -> (World, BrokerId, BrokerId, Vec<BrokerId>) {
     let [subscriber, hub] = ["subscriber", "hub"].map(|name| world.start(name));
     world.link(subscriber, hub);
     let publishers: Vec<BrokerId> = (0..PUBLISHERS).map(|number| world.start(&format!("publisher {number}"))).collect();
-    publishers.iter().for_each(|&publisher| world.link(publisher, hub));
     for &publisher in &publishers {
-        let filter = Filter::parse("x >= 0").expect("a filter");
-        world.command(publisher, 1, Command::Advertise { name: "all".into(), filter });
+        world.link(publisher, hub);
+    }
+    for &publisher in &publishers {
+        world.advertise(publisher, "x >= 0");
     }
     world.run();
-    world.advance(Duration::from_secs(1));
+    world.advance(SECOND);
     (world, subscriber, hub, publishers)
 }
 
@@ -59,10 +59,9 @@ fn what_gathers_for_a_link_that_is_gone_goes_another_way_at_once() {
         {
             world.link_with_cost(from, to, cost);
         }
-        let filter = Filter::parse("x >= 0").expect("a filter");
-        world.command(publisher, 1, Command::Advertise { name: "all".into(), filter });
+        world.advertise(publisher, "x >= 0");
         world.run();
-        world.advance(Duration::from_secs(1));
+        world.advance(SECOND);
         let resent = |world: &mut World| [one, other].map(|broker| world.status(broker).counters.resent);
         let before = resent(&mut world);
         let mut requests = Vec::new();
@@ -104,12 +103,9 @@ fn a_letter_from_oneself_is_passed_over() {
     };
     let letters = Letters(vec![letter(subscriber), letter(publishers[0])]);
     let to_hub = world.status(subscriber).links[0].link;
-    world.transcript = Some(Vec::new());
-    world.input(subscriber, Input::Message { link: LinkId(to_hub), message: Message::Routed(letters) });
-    let said = world.transcript.take().unwrap_or_default().join("\n");
+    let said = world.outputs_of(subscriber, Input::Message { link: LinkId(to_hub), message: Message::Routed(letters) });
     assert_eq!((said.matches("got 99:1").count(), said.contains("closes")), (1, false), "{said}");
     assert_eq!(world.status(subscriber).links.len(), 1);
-    let request = world.subscribe(subscriber, 1, "s", "x > 5");
-    assert_eq!(world.answer(subscriber, 1, request), Reply::InForce { brokers: PUBLISHERS as u32 });
+    assert_eq!(world.await_subscribe(subscriber, 1, "s", "x > 5"), Reply::InForce { brokers: PUBLISHERS as u32 });
     assert_eq!(world.status(hub).links.len(), PUBLISHERS + 1);
 }

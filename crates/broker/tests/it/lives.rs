@@ -1,7 +1,8 @@
 //! Forged messages in a broker's name. Implausible ones are rejected, the broker supersedes the others, and it never
 //! stops because of them.
 
-use crate::world::{World, event};
+use crate::support::peers::{data, link_state, neighbour, whole};
+use crate::support::{SECOND, World, event, identity};
 use enroute_broker::*;
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,30 +25,16 @@ fn pair(world: &mut World) -> [BrokerId; 2] {
 /// A forged link state and scope in the name of a broker.
 fn forged(name: &str, incarnation: u64) -> [Message; 2] {
     let (origin, version) = (BrokerId::of_peer(name), Version { incarnation, sequence: 9 });
-    let (peer_id, starting, addresses, links) = (name.into(), false, vec![], vec![]);
-    let links = LinkState {
-        origin,
-        peer_id,
-        start_nonce: 777,
-        version,
-        starting,
-        addresses,
-        links,
-        invitation: None,
-        letter_key: None,
-        seal: None,
-    };
+    let links = LinkState { start_nonce: 777, version, ..link_state(name) };
     let scope = ScopeRecord { origin, version, scope: Scope::Nobody, seal: None };
     [Message::LinkState(Arc::new(links)), Message::Scope(Arc::new(scope))]
 }
 
 /// Whether an event from the first broker reaches a client of the second.
 fn is_whole(world: &mut World, [publisher, subscriber]: [BrokerId; 2]) -> bool {
-    let request = world.subscribe(subscriber, 1, "s", "x = 1");
-    let answer = world.answer(subscriber, 1, request);
+    let answer = world.await_subscribe(subscriber, 1, "s", "x = 1");
     let before = world.deliveries(subscriber, 1).len();
-    let request = world.publish(publisher, 1, event("x", 1));
-    world.answer(publisher, 1, request);
+    world.await_publish(publisher, 1, event("x", 1));
     world.run();
     matches!(answer, Reply::InForce { .. }) && world.deliveries(subscriber, 1).len() == before + 1
 }
@@ -80,21 +67,12 @@ fn without_a_clock_there_is_a_later_life_all_the_same() {
 fn a_record_of_a_clock_that_is_ahead_is_taken_when_its_time_has_come() {
     let mut world = World::new();
     let line = pair(&mut world);
-    let ahead = Identity {
-        id: BrokerId::of_peer("ahead"),
-        peer_id: "ahead".into(),
-        incarnation: LATEST + 30_000,
-        start_nonce: enroute_broker::start_nonce(0),
-        addresses: vec![],
-        invitation: None,
-        letter_key: None,
-    };
-    let id = ahead.id;
-    world.start_as(ahead, world.config.clone());
+    let id = world.start_as(identity("ahead", LATEST + 30_000), world.config.clone());
     // b0 accepts the record, but b1 does not yet.
-    world.brokers.get_mut(&line[0]).expect("it lives").set_latest_incarnation(2 * LATEST, world.now);
+    let now = world.now;
+    world.broker(line[0]).set_latest_incarnation(2 * LATEST, now);
     world.link(id, line[0]);
-    world.advance(Duration::from_secs(1));
+    world.advance(SECOND);
     let knows = |world: &World| world.brokers[&line[1]].members().any(|(record, _)| record.origin == id);
     assert!(!knows(&world) && world.notices.len() == 1, "{:?}", world.notices);
     world.advance(Duration::from_secs(70));
@@ -105,24 +83,11 @@ fn a_record_of_a_clock_that_is_ahead_is_taken_when_its_time_has_come() {
 fn a_neighbour_of_a_life_that_cannot_have_begun_is_refused() {
     let mut world = World::new();
     let line = pair(&mut world);
-    let peer_id: Arc<str> = "b9".into();
-    let neighbour = Neighbour {
-        broker: BrokerId::of_peer(&peer_id),
-        role: Role::Core,
-        peer_id,
-        incarnation: u64::MAX,
-        start_nonce: 1,
-        dialled_by: line[0],
-        dial: 99,
-        cost: 1,
-        told_incarnation: 1,
-    };
     for role in [Role::Core, Role::Leaf] {
-        let mut out = Vec::new();
-        let input = Input::LinkUp { link: LinkId(99), neighbour: Neighbour { role, ..neighbour.clone() } };
-        world.brokers.get_mut(&line[0]).expect("it lives").handle(input, world.now, &mut out);
-        let [Output::CloseLink { reason: CloseReason::Violation(reason), .. }] = &out[..] else { panic!("{out:?}") };
-        assert!(reason.contains("clock"), "{reason}");
+        let input =
+            Input::LinkUp { link: LinkId(99), neighbour: Neighbour { incarnation: u64::MAX, ..neighbour("b9", role) } };
+        let said = world.outputs_of(line[0], input);
+        assert!(said.lines().count() == 1 && said.contains("violation") && said.contains("clock"), "{said}");
     }
 }
 
@@ -165,25 +130,13 @@ fn words_on_a_channel_that_was_never_begun_silence_nobody_for_good() {
         let mut world = World::new();
         let [publisher, subscriber] = pair(&mut world);
         assert!(is_whole(&mut world, [publisher, subscriber]));
-        let part = InterestPart {
-            version: 9,
-            whole: true,
-            added: vec![],
-            removed: vec![],
-            last: true,
-            digest: Digest::default(),
-        };
-        let payload = Payload::Interest(Interest::new(1, part));
-        let life = |broker| Life { broker, incarnation: 1 };
-        let body = RoutedBody::Data { epoch, sequence: 1, payload };
-        let letter = Routed { source: life(subscriber), destination: life(publisher), passed: 0, body, mac: None };
-        let message = Message::Routed(Letters(vec![letter]));
+        let payload = Payload::Interest(whole(9, 1, &[]));
+        let message = Message::Routed(Letters(vec![data(subscriber, publisher, epoch, 1, payload)]));
         world.input(publisher, Input::Message { link: LinkId(1), message });
         world.run();
         assert_eq!(world.brokers[&subscriber].incarnation(), 2);
         let before = world.deliveries(subscriber, 1).len();
-        let request = world.publish(publisher, 1, event("x", 1));
-        world.answer(publisher, 1, request);
+        world.await_publish(publisher, 1, event("x", 1));
         world.run();
         assert_eq!(world.deliveries(subscriber, 1).len(), before + 1, "epoch {epoch}");
     }

@@ -23,6 +23,6 @@ mod requests;
 mod scopes;
 mod shared;
 mod status;
+mod support;
 mod trace;
 mod transcript;
-mod world;

@@ -1,33 +1,28 @@
 //! Merging announces fewer filters without changing the deliveries.
 
-use crate::world::World;
+use crate::support::{World, int};
 use enroute_broker::*;
-use enroute_filter::{Event, ValueRef};
+use enroute_filter::Event;
 
 fn point(d: i64, x: i64) -> Event {
     Event::builder().attribute("d", d).attribute("x", x).build().expect("a small event")
 }
 
-fn status(world: &mut World, broker: BrokerId) -> Status {
-    world.brokers.get_mut(&broker).expect("it lives").status()
-}
-
 /// A broker's numbers of roots, of merged filters, and of filters announced to other brokers.
 fn sizes(world: &mut World, broker: BrokerId) -> (u64, u64, u64) {
-    let status = status(world, broker);
+    let status = world.status(broker);
     let told: u64 = status.brokers.iter().map(|it| it.announced).sum();
     let told_up = status.uplink.as_ref().map_or(0, |uplink| uplink.announced);
     (status.forest_roots, status.announced, told + told_up)
 }
 
 fn subscribe(world: &mut World, broker: BrokerId, name: &str, filter: &str) {
-    let request = world.subscribe(broker, 1, name, filter);
-    let reply = world.answer(broker, 1, request);
+    let reply = world.await_subscribe(broker, 1, name, filter);
     assert!(matches!(reply, Reply::InForce { .. }), "{reply:?}");
 }
 
 fn unsubscribe(world: &mut World, broker: BrokerId, name: &str) {
-    world.command(broker, 1, Command::Unsubscribe { name: name.into() });
+    world.unsubscribe(broker, 1, name);
     world.run();
 }
 
@@ -35,8 +30,7 @@ fn unsubscribe(world: &mut World, broker: BrokerId, name: &str) {
 fn publish_all(world: &mut World, broker: BrokerId) -> usize {
     world.crossings.clear();
     for (d, x) in (0..4).flat_map(|d| (0..4).map(move |x| (d, x))) {
-        let request = world.publish(broker, 9, point(d, x));
-        world.answer(broker, 9, request);
+        world.await_publish(broker, 9, point(d, x));
     }
     world.run();
     world.crossings.len()
@@ -45,11 +39,7 @@ fn publish_all(world: &mut World, broker: BrokerId) -> usize {
 /// Removes and returns the points delivered to the client.
 fn received(world: &mut World, broker: BrokerId) -> Vec<(i64, i64)> {
     let Some(inbox) = world.inboxes.get_mut(&(broker, ClientId(1))) else { return Vec::new() };
-    let values = |event: &Event| match (event.get("d"), event.get("x")) {
-        (Some(ValueRef::Int(d)), Some(ValueRef::Int(x))) => Some((d, x)),
-        _ => None,
-    };
-    inbox.deliveries.drain(..).filter_map(|(_, event, _)| values(&event)).collect()
+    inbox.deliveries.drain(..).map(|(_, event, _)| (int(&event, "d"), int(&event, "x"))).collect()
 }
 
 #[test]
@@ -69,7 +59,7 @@ fn what_is_merged_comes_apart_again_and_nobody_gets_anything_else() {
             subscribe(&mut world, reader, &format!("d{d}"), &format!("d = {d} AND x >= 2"));
         }
         assert_eq!(sizes(&mut world, reader), (3, 1, 1));
-        let held: u64 = status(&mut world, line[0]).brokers.iter().map(|it| it.interest).sum();
+        let held: u64 = world.status(line[0]).brokers.iter().map(|it| it.interest).sum();
         assert_eq!(held, 1);
         let hops = if at_leaf { 2 } else { 1 };
         assert_eq!(publish_all(&mut world, line[0]), 6 * hops);
@@ -105,22 +95,22 @@ fn imperfect_merging_learns_from_what_comes_and_takes_back_what_brings_too_much(
     let budget = Budget { filters: 1, false_interest: 0.25 };
     world.config.merging.imperfect = Some(budget);
     let line = world.line(2);
-    let request = world.publish(line[0], 9, point(0, 0));
-    world.answer(line[0], 9, request);
+    world.await_publish(line[0], 9, point(0, 0));
     subscribe(&mut world, line[1], "1", "d = 1 AND x = 1");
     subscribe(&mut world, line[1], "2", "d = 2 AND x = 2");
     // Nothing is merged before events have been sampled.
     assert_eq!(sizes(&mut world, line[1]), (2, 2, 2));
     let publish = |world: &mut World, d: i64, x: i64| {
-        let request = world.publish(line[0], 9, point(d, x));
-        world.answer(line[0], 9, request);
+        world.await_publish(line[0], 9, point(d, x));
         world.run();
     };
-    (0..40).for_each(|_| publish(&mut world, 1, 1));
+    for _ in 0..40 {
+        publish(&mut world, 1, 1);
+    }
     // The samples alone trigger the merge, without a new subscription.
     assert_eq!(sizes(&mut world, line[1]), (2, 1, 1));
     let used = |world: &mut World| {
-        let status = status(world, line[1]);
+        let status = world.status(line[1]);
         let imperfect = status.merging.and_then(|merging| merging.imperfect).expect("it is configured");
         assert_eq!((imperfect.filters, imperfect.false_interest), (1, 0.25));
         (status.counters.arrived, status.counters.unwanted, imperfect.estimate)
@@ -129,15 +119,21 @@ fn imperfect_merging_learns_from_what_comes_and_takes_back_what_brings_too_much(
     assert_eq!(received(&mut world, line[1]).len(), 40);
 
     // False positives are counted but not delivered. The merge is undone when they exceed the budget.
-    (0..5).for_each(|_| publish(&mut world, 1, 2));
+    for _ in 0..5 {
+        publish(&mut world, 1, 2);
+    }
     let (arrived, unwanted, estimate) = used(&mut world);
     assert_eq!((arrived, unwanted), (45, 5));
     assert!(estimate.is_some_and(|share| share > 0.0 && share <= budget.false_interest), "{estimate:?}");
-    (0..40).for_each(|_| publish(&mut world, 1, 2));
+    for _ in 0..40 {
+        publish(&mut world, 1, 2);
+    }
     assert_eq!(sizes(&mut world, line[1]), (2, 2, 2));
     let (arrived, unwanted, estimate) = used(&mut world);
     assert!(arrived < 85 && unwanted == arrived - 40, "{arrived}, {unwanted}");
     assert_eq!(estimate, Some(0.0));
-    (0..3).for_each(|_| publish(&mut world, 2, 2));
+    for _ in 0..3 {
+        publish(&mut world, 2, 2);
+    }
     assert_eq!(received(&mut world, line[1]), [(2, 2); 3]);
 }

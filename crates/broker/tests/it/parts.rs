@@ -1,8 +1,8 @@
 //! A full sync that takes many messages, with changes and failures while it runs.
 
-use crate::world::{World, event};
+use crate::support::{SECOND, World, event};
 use enroute_broker::*;
-use enroute_filter::{Event, Filter};
+use enroute_filter::Event;
 use std::time::Duration;
 
 /// Enough long filters to fill the window of messages in flight twice.
@@ -22,14 +22,11 @@ fn wanted(n: i64) -> Event {
 fn with_long_filters() -> (World, BrokerId, BrokerId) {
     let mut world = World::new();
     let brokers = world.line(2);
-    (0..FILTERS).for_each(|n| _ = world.subscribe(brokers[1], 2, &n.to_string(), &long(n)));
+    for n in 0..FILTERS {
+        world.subscribe(brokers[1], 2, &n.to_string(), &long(n));
+    }
     world.run();
     (world, brokers[0], brokers[1])
-}
-
-fn advertise(world: &mut World, broker: BrokerId, filter: &str) {
-    let filter = Filter::parse(filter).expect("a filter");
-    world.command(broker, 1, Command::Advertise { name: filter.to_string().into(), filter });
 }
 
 #[test]
@@ -38,21 +35,23 @@ fn what_is_told_in_many_messages_is_right_wherever_it_is_broken_off() {
     let mut broken_off = 0;
     for later in 0..4 {
         let (mut world, a, b) = with_long_filters();
-        advertise(&mut world, a, "n >= 40");
-        world.advance(Duration::from_secs(1));
+        world.advertise(a, "n >= 40");
+        world.advance(SECOND);
         // The wider scope starts a full sync, and the interest changes during it.
-        advertise(&mut world, a, "n >= 0");
+        world.advertise(a, "n >= 0");
         while held(&world, a) == 30 {
             world.advance(Duration::from_millis(1));
         }
         world.advance(Duration::from_millis(10 * later));
         broken_off += usize::from(held(&world, a) < FILTERS);
-        world.command(b, 2, Command::Unsubscribe { name: "69".into() });
+        world.unsubscribe(b, 2, "69");
         world.cut(a, b);
         world.link(a, b);
         world.advance(Duration::from_secs(2));
         assert_eq!(held(&world, a), FILTERS - 1);
-        (0..FILTERS).for_each(|n| _ = world.publish(a, 1, wanted(n)));
+        for n in 0..FILTERS {
+            world.publish(a, 1, wanted(n));
+        }
         world.run();
         assert_eq!(world.deliveries(b, 2).len() as i64, FILTERS - 1, "{later}");
     }
@@ -62,9 +61,9 @@ fn what_is_told_in_many_messages_is_right_wherever_it_is_broken_off() {
 #[test]
 fn nothing_is_missing_while_everything_is_told_anew() {
     let (mut world, a, b) = with_long_filters();
-    advertise(&mut world, a, "n >= 40");
-    world.advance(Duration::from_secs(1));
-    advertise(&mut world, a, "n >= 0");
+    world.advertise(a, "n >= 40");
+    world.advance(SECOND);
+    world.advertise(a, "n >= 0");
     for moment in 1..=20 {
         world.advance(Duration::from_millis(1));
         world.publish(a, 1, wanted(moment));

@@ -1,6 +1,7 @@
 //! A broker that never responds delays the others only once.
 
-use crate::world::{World, event};
+use crate::support::peers::{link_state, neighbour};
+use crate::support::{SECOND, World, event, identity};
 use enroute_broker::*;
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,35 +11,15 @@ const MUTE: &str = "mute";
 /// Starts an incarnation of a fake broker that floods its link state and scope, and then stays silent.
 fn begin_mute_life(world: &mut World, to: BrokerId, incarnation: u64) {
     let (broker, link) = (BrokerId::of_peer(MUTE), LinkId(500 + incarnation));
-    let (peer_id, start_nonce, version): (Arc<str>, _, _) =
-        (MUTE.into(), incarnation, Version { incarnation, sequence: 1 });
-    let neighbour = Neighbour {
-        broker,
-        role: Role::Core,
-        peer_id: peer_id.clone(),
-        incarnation,
-        start_nonce,
-        dialled_by: broker,
-        dial: incarnation,
-        cost: 1,
-        told_incarnation: world.brokers[&to].incarnation(),
-    };
+    let (start_nonce, version) = (incarnation, Version { incarnation, sequence: 1 });
+    let told_incarnation = world.brokers[&to].incarnation();
+    let neighbour =
+        Neighbour { incarnation, start_nonce, dial: incarnation, told_incarnation, ..neighbour(MUTE, Role::Core) };
     world.names.insert(broker, MUTE.into());
     world.input(to, Input::LinkUp { link, neighbour });
     let nonce = world.brokers[&to].link_nonce(broker).expect("a link");
     let links = vec![LinkEnd { neighbour: to, cost: 1, nonce }];
-    let record = LinkState {
-        origin: broker,
-        peer_id,
-        start_nonce,
-        version,
-        starting: false,
-        addresses: vec![],
-        links,
-        invitation: None,
-        letter_key: None,
-        seal: None,
-    };
+    let record = LinkState { start_nonce, version, links, ..link_state(MUTE) };
     for message in [
         Message::Offer { held: vec![], last: true },
         Message::Synced,
@@ -53,11 +34,9 @@ fn begin_mute_life(world: &mut World, to: BrokerId, incarnation: u64) {
 /// Measures the latencies of a subscription and of a publication.
 fn take(world: &mut World, broker: BrokerId, name: &str) -> [Duration; 2] {
     let start = world.now;
-    let request = world.subscribe(broker, 1, name, &format!("x = {}", start.0));
-    world.answer(broker, 1, request);
+    world.await_subscribe(broker, 1, name, &format!("x = {}", start.0));
     let subscribed = world.now;
-    let request = world.publish(broker, 2, event("x", 1));
-    world.answer(broker, 2, request);
+    world.await_publish(broker, 2, event("x", 1));
     [subscribed.since(start), world.now.since(subscribed)]
 }
 
@@ -85,8 +64,7 @@ fn who_lets_a_wait_run_out_is_not_waited_for_again_in_any_life() {
 fn a_stranger_that_joins_while_others_publish_holds_up_no_publication() {
     let mut world = World::new();
     let line = world.line(2);
-    let request = world.publish(line[0], 2, event("x", 1));
-    world.answer(line[0], 2, request);
+    world.await_publish(line[0], 2, event("x", 1));
     for to in [line[1], line[0]] {
         begin_mute_life(&mut world, to, 1);
         let start = world.now;
@@ -124,7 +102,7 @@ fn who_begins_anew_again_and_again_wins_no_time_by_it() {
         world.input(line[1], Input::LinkDown { link: LinkId(500 + life), unsent: vec![] });
         world.advance(Duration::from_millis(500));
     }
-    assert!(held_up <= world.config.publish_wait + Duration::from_secs(1) && waits <= 2, "{held_up:?}, {waits} times");
+    assert!(held_up <= world.config.publish_wait + SECOND && waits <= 2, "{held_up:?}, {waits} times");
 }
 
 #[test]
@@ -136,22 +114,10 @@ fn who_answers_is_waited_for_again() {
     take(&mut world, line[0], "first");
     world.input(line[1], Input::LinkDown { link: LinkId(501), unsent: vec![] });
     // An honest broker with the same name and a later incarnation is waited for again after its first response.
-    let identity = Identity {
-        id: BrokerId::of_peer(MUTE),
-        peer_id: MUTE.into(),
-        incarnation: 2,
-        start_nonce: enroute_broker::start_nonce(0),
-        addresses: vec![],
-        invitation: None,
-        letter_key: None,
-    };
-    let honest = identity.id;
-    world.start_as(identity, world.config.clone());
+    let honest = world.start_as(identity(MUTE, 2), world.config.clone());
     world.input(honest, Input::PeersTried);
     world.link(honest, line[1]);
-    world.advance(Duration::from_secs(1));
-    let request = world.subscribe(line[0], 1, "second", "x = 2");
-    assert_eq!(world.answer(line[0], 1, request), Reply::InForce { brokers: 0 });
-    let request = world.publish(line[0], 2, event("x", 1));
-    assert!(matches!(world.answer(line[0], 2, request), Reply::Published(receipt) if receipt.complete));
+    world.advance(SECOND);
+    assert_eq!(world.await_subscribe(line[0], 1, "second", "x = 2"), Reply::InForce { brokers: 0 });
+    assert!(matches!(world.await_publish(line[0], 2, event("x", 1)), Reply::Published(receipt) if receipt.complete));
 }

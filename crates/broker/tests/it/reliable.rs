@@ -1,27 +1,12 @@
 //! Reliable events in fixed scenarios. `netsim explore` covers random ones.
 
-use crate::world::{World, event};
-use enroute_broker::{BrokerId, ClientId, Input, Mode, Purpose, Refusal, Reply, RequestId};
-use enroute_filter::{Event, Limit, ValueRef};
+use crate::support::{LATER, World, event};
+use enroute_broker::*;
+use enroute_filter::{Event, Limit};
 use std::time::Duration;
 
-/// Longer than the longest pause between two attempts at anything.
-const LATER: Duration = Duration::from_secs(12);
-
-fn publish(world: &mut World, broker: BrokerId, value: i64) -> Reply {
-    let (client, request) = (ClientId(1), RequestId(1_000_000 + value as u64));
-    let input = Input::PublishAs { client, request, purpose: Purpose::Event(Mode::Reliable), event: event("x", value) };
-    world.input(broker, input);
-    world.answer(broker, 1, request.0)
-}
-
-/// What a client has got, in order.
-fn values(world: &World, broker: BrokerId, client: u64) -> Vec<i64> {
-    let value = |event: &Event| match event.get("x") {
-        Some(ValueRef::Int(value)) => value,
-        other => panic!("{other:?}"),
-    };
-    world.deliveries(broker, client).iter().map(|(_, event, _)| value(event)).collect()
+fn publish(world: &mut World, broker: BrokerId, value: i64) {
+    world.publish_in(Mode::Reliable, broker, value);
 }
 
 /// A line of three brokers. A subscriber at the far end has received the first event.
@@ -29,11 +14,10 @@ fn reading() -> (World, Vec<BrokerId>) {
     let mut world = World::new();
     world.config.stream_bytes = 4_096;
     let line = world.line(3);
-    let request = world.subscribe(line[2], 1, "s", "x > 0");
-    world.answer(line[2], 1, request);
+    world.await_subscribe(line[2], 1, "s", "x > 0");
     publish(&mut world, line[0], 1);
     world.advance(LATER);
-    assert_eq!(values(&world, line[2], 1), [1]);
+    assert_eq!(world.values(line[2], 1), [1]);
     (world, line)
 }
 
@@ -48,7 +32,7 @@ fn what_goes_down_with_a_link_comes_again_in_order() {
     world.link(line[0], line[2]);
     publish(&mut world, line[0], 5);
     world.advance(LATER);
-    assert_eq!(values(&world, line[2], 1), [1, 2, 3, 4, 5]);
+    assert_eq!(world.values(line[2], 1), [1, 2, 3, 4, 5]);
     let status = world.status(line[0]).reliable;
     assert_eq!((status.kept, status.behind, status.asking), (6, 0, 0));
 }
@@ -60,7 +44,7 @@ fn the_last_event_is_missed_though_none_follows() {
     // The link stays up. Only the messages in flight are lost.
     world.lose_travelling();
     world.advance(LATER);
-    assert_eq!(values(&world, line[2], 1), [1, 2]);
+    assert_eq!(world.values(line[2], 1), [1, 2]);
 }
 
 #[test]
@@ -69,12 +53,11 @@ fn a_subscription_gets_nothing_that_is_older() {
     world.cut(line[1], line[2]);
     publish(&mut world, line[0], 2);
     world.advance(LATER);
-    let request = world.subscribe(line[2], 2, "new", "x > 0");
-    world.answer(line[2], 2, request);
+    world.await_subscribe(line[2], 2, "new", "x > 0");
     publish(&mut world, line[0], 3);
     world.link(line[1], line[2]);
     world.advance(LATER);
-    assert_eq!((values(&world, line[2], 1), values(&world, line[2], 2)), (vec![1, 2, 3], vec![3]));
+    assert_eq!((world.values(line[2], 1), world.values(line[2], 2)), (vec![1, 2, 3], vec![3]));
 }
 
 #[test]
@@ -83,10 +66,12 @@ fn what_there_was_no_room_for_is_told() {
     world.cut(line[1], line[2]);
     let size = event("x", 1).as_bytes().len() as i64;
     let kept = world.config.stream_bytes as i64 / size;
-    (2..kept + 12).for_each(|value| _ = publish(&mut world, line[0], value));
+    for value in 2..kept + 12 {
+        publish(&mut world, line[0], value);
+    }
     world.link(line[1], line[2]);
     world.advance(LATER);
-    let got = values(&world, line[2], 1);
+    let got = world.values(line[2], 1);
     assert_eq!((got[0], got[1], got.len() as i64), (1, 12, 1 + kept));
     let gaps = world.gaps(line[2], 1);
     assert_eq!((gaps.len(), gaps[0].after.sequence, gaps[0].until.sequence), (1, 1, 11));
@@ -100,7 +85,9 @@ fn a_publisher_waits_for_readers_within_reach_but_not_for_long() {
     let kept = world.config.stream_bytes / size;
     // The link drops all traffic, and neither end notices.
     world.mute(line[1], line[2]);
-    (2..=kept as i64).for_each(|value| _ = publish(&mut world, line[0], value));
+    for value in 2..=kept as i64 {
+        publish(&mut world, line[0], value);
+    }
     let before = world.now;
     publish(&mut world, line[0], 1 + kept as i64);
     assert!(world.now.since(before) < Duration::from_millis(10), "the first event has been taken");
@@ -108,7 +95,9 @@ fn a_publisher_waits_for_readers_within_reach_but_not_for_long() {
     let waited = world.now.since(before);
     assert!(waited >= world.config.publish_wait && waited < 2 * world.config.publish_wait, "{waited:?}");
     let before = world.now;
-    (3..kept as i64).for_each(|value| _ = publish(&mut world, line[0], value + kept as i64));
+    for value in 3..kept as i64 {
+        publish(&mut world, line[0], value + kept as i64);
+    }
     assert!(world.now.since(before) < Duration::from_millis(10), "no publisher is blocked twice");
 }
 
@@ -124,7 +113,7 @@ fn the_end_of_the_source_is_told() {
     assert_eq!((gaps.len(), gaps[0].after.sequence, gaps[0].until.sequence), (1, 1, 0));
     publish(&mut world, line[0], 2);
     world.advance(LATER);
-    assert_eq!(values(&world, line[2], 1), [1, 2]);
+    assert_eq!(world.values(line[2], 1), [1, 2]);
 }
 
 #[test]
@@ -133,8 +122,7 @@ fn an_event_that_fits_no_frame_with_what_is_said_of_it_is_refused() {
     let text = "x".repeat(Limit::AttributeData.default_maximum() - 13);
     let payload = vec![0; Limit::Payload.default_maximum()];
     let event = Event::builder().attribute("a", text).payload(payload).build().expect("the largest event");
-    let (client, request) = (ClientId(1), RequestId(7));
-    world.input(line[0], Input::PublishAs { client, request, purpose: Purpose::Event(Mode::Reliable), event });
-    let reply = world.answer(line[0], 1, request.0);
+    let request = world.publish_as(line[0], 1, Purpose::Event(Mode::Reliable), event);
+    let reply = world.answer(line[0], 1, request);
     assert!(matches!(reply, Reply::Refused(Refusal::Limit { .. })), "{reply:?}");
 }

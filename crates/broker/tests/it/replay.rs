@@ -1,22 +1,10 @@
 //! Replays while links and brokers fail at random.
 
-use crate::durable::{acknowledge_all, gathered, publish, replay};
-use crate::world::World;
-use enroute_broker::BrokerId;
+use crate::durable::{acknowledge_all, publish, replay};
+use crate::support::{HOUR, LATER, World};
+use enroute_broker::*;
+use enroute_testkit::Random;
 use std::time::Duration;
-
-/// Longer than the longest pause between two attempts at anything.
-const LATER: Duration = Duration::from_secs(12);
-
-/// A seeded pseudo-random generator.
-struct Random(u64);
-
-impl Random {
-    fn below(&mut self, bound: u64) -> u64 {
-        self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        (self.0 >> 33) % bound
-    }
-}
 
 /// A source, a transit broker, and a broker with a replaying client.
 struct Line {
@@ -30,7 +18,9 @@ impl Line {
         let mut world = World::new();
         world.config.stream_bytes = 8_192;
         let brokers = ["b0", "b1", "b2"].map(|name| world.start_with_log(name));
-        brokers.windows(2).for_each(|pair| world.link(pair[0], pair[1]));
+        for pair in brokers.windows(2) {
+            world.link(pair[0], pair[1]);
+        }
         world.advance(LATER);
         Line { world, brokers, published: 0 }
     }
@@ -71,16 +61,20 @@ impl Line {
 fn what_began_in_the_past_lacks_nothing_whatever_fails() {
     for seed in 0..150 {
         let (mut line, mut random) = (Line::new(), Random(seed));
-        (0..random.below(8)).for_each(|_| line.step(&mut random));
+        for _ in 0..random.below(8) {
+            line.step(&mut random);
+        }
         line.heal();
         line.world.advance(LATER);
-        replay(&mut line.world, line.brokers[2], 7, Duration::from_secs(3_600), vec![]);
-        (0..30).for_each(|_| line.step(&mut random));
+        replay(&mut line.world, line.brokers[2], 7, HOUR, vec![]);
+        for _ in 0..30 {
+            line.step(&mut random);
+        }
         line.heal();
         line.world.advance(LATER);
         acknowledge_all(&mut line.world, line.brokers[2], 7);
         line.world.advance(LATER);
         let expected: Vec<i64> = (1..=line.published).collect();
-        assert_eq!(gathered(&line.world, line.brokers[2], 7), expected, "seed {seed}");
+        assert_eq!(line.world.consumed(line.brokers[2], 7), expected, "seed {seed}");
     }
 }

@@ -1,18 +1,16 @@
 //! A replay is complete or reports a gap, at core brokers and at leaves.
 
-use crate::durable::{acknowledge_all, gathered, publish};
-use crate::gaps::{HOUR, LATER, LAYOUTS, Site};
-use crate::world::{Inbox, event};
-use enroute_broker::{ClientId, Command, EventId, Mode, Purpose};
-use enroute_filter::Filter;
+use crate::durable::{acknowledge_all, publish};
+use crate::gaps::{LAYOUTS, Site};
+use crate::support::{HOUR, Inbox, LATER, SECOND, event, replay_command};
+use enroute_broker::*;
 use std::time::Duration;
 
 const CLIENT: u64 = 7;
 
 fn replay(site: &mut Site, since: Duration, after: Vec<EventId>) {
     site.world.inboxes.remove(&(site.reader, ClientId(CLIENT)));
-    let filter = Filter::parse("x > 0").expect("a filter");
-    site.world.command(site.reader, CLIENT, Command::Replay { name: "past".into(), filter, since, after });
+    site.world.command(site.reader, CLIENT, replay_command(since, after));
     site.world.advance(LATER);
 }
 
@@ -22,7 +20,7 @@ fn inbox(site: &Site) -> &Inbox {
 
 /// The replayed events, and the number of gaps that were reported before each `CaughtUp`.
 fn replayed(site: &Site) -> (Vec<i64>, Vec<usize>) {
-    (gathered(&site.world, site.reader, CLIENT), inbox(site).gaps_when_caught_up.clone())
+    (site.world.consumed(site.reader, CLIENT), inbox(site).gaps_when_caught_up.clone())
 }
 
 #[test]
@@ -53,12 +51,7 @@ fn a_replay_that_starts_with_its_broker_waits_for_the_sources() {
     while site.world.brokers[&site.reader].members().filter(|(_, is_reachable)| *is_reachable).count() < 3 {
         site.world.advance(Duration::from_millis(1));
     }
-    let filter = Filter::parse("x > 0").expect("a filter");
-    site.world.command(
-        site.reader,
-        CLIENT,
-        Command::Replay { name: "past".into(), filter, since: HOUR, after: vec![] },
-    );
+    site.world.command(site.reader, CLIENT, replay_command(HOUR, vec![]));
     let is_caught_up = |site: &Site| site.world.inboxes.values().any(|inbox| !inbox.caught_up.is_empty());
     for _ in 0..10_000 {
         if !is_caught_up(&site) {
@@ -107,7 +100,7 @@ fn a_replay_at_a_leaf_has_each_event_from_below_once() {
     replay(&mut site, HOUR, vec![]);
     publish(&mut site.world, device, 2);
     site.world.cut(site.reader, site.hub);
-    site.world.advance(Duration::from_secs(1));
+    site.world.advance(SECOND);
     assert_eq!(replayed(&site), (vec![1, 2], vec![0]));
     site.connect(site.reader);
     publish(&mut site.world, device, 3);
@@ -119,14 +112,9 @@ fn a_replay_at_a_leaf_has_each_event_from_below_once() {
 fn a_leaf_whose_parent_cannot_relay_says_so_and_delivers_new_events() {
     let mut site = Site::new(LAYOUTS[2]);
     site.publish([1]);
-    let filter = Filter::parse("x > 0").expect("a filter");
     site.world.subscribe(site.reader, 1, "s", "x > 0");
     site.world.advance(LATER);
-    site.world.command(
-        site.reader,
-        CLIENT,
-        Command::Replay { name: "past".into(), filter, since: HOUR, after: vec![] },
-    );
+    site.world.command(site.reader, CLIENT, replay_command(HOUR, vec![]));
     // A parent of release 0.1.1 discards the request.
     site.world.lose_travelling();
     site.publish([2]);

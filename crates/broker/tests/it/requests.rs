@@ -1,8 +1,7 @@
 //! Requests and replies in fixed scenarios. `netsim explore` covers random ones.
 
-use crate::world::{World, event};
-use enroute_broker::{BrokerId, ClientId, Command, EventId, Purpose, Reply, Sharing};
-use enroute_filter::{Event, Filter, ValueRef};
+use crate::support::{Inbox, SECOND, World, event, int, parse, with_leaves};
+use enroute_broker::*;
 use std::time::Duration;
 
 const TOKEN: u64 = 0x7000_0000_0000_0007;
@@ -12,7 +11,7 @@ const SOON: Duration = Duration::from_millis(200);
 /// Publishes an event, so that the other brokers announce their interest to `broker`.
 fn publish_first(world: &mut World, broker: BrokerId) {
     world.publish(broker, 1, event("z", 0));
-    world.advance(Duration::from_secs(1));
+    world.advance(SECOND);
 }
 
 fn ask(world: &mut World, broker: BrokerId, value: i64) {
@@ -21,10 +20,7 @@ fn ask(world: &mut World, broker: BrokerId, value: i64) {
 
 /// The values of the replies that the requester has received. `None` marks the end of the replies.
 fn answers(world: &World, broker: BrokerId) -> Vec<Option<i64>> {
-    let value = |event: &Event| match event.get("y") {
-        Some(ValueRef::Int(value)) => value,
-        other => panic!("{other:?}"),
-    };
+    let value = |event| int(event, "y");
     let inbox = world.inboxes.get(&(broker, ClientId(1)));
     let answers = inbox.into_iter().flat_map(|inbox| &inbox.answers);
     answers.map(|(token, event)| (assert_eq!(*token, TOKEN), event.as_ref().map(value)).1).collect()
@@ -32,7 +28,7 @@ fn answers(world: &World, broker: BrokerId) -> Vec<Option<i64>> {
 
 /// Makes each client that has received a request reply once. Returns the number of replies with a destination.
 fn answer_all(world: &mut World) -> usize {
-    let got = |(&(broker, client), inbox): (&(BrokerId, ClientId), &crate::world::Inbox)| {
+    let got = |(&(broker, client), inbox): (&(BrokerId, ClientId), &Inbox)| {
         let last = inbox.deliveries.last()?;
         Some((broker, client, last.0))
     };
@@ -47,17 +43,12 @@ fn answer_all(world: &mut World) -> usize {
     answered
 }
 
-fn serve(world: &mut World, broker: BrokerId, client: u64) {
-    let request = world.subscribe(broker, client, "s", "x > 0");
-    world.answer(broker, client, request);
-}
-
 #[test]
 fn each_who_gets_a_request_may_answer_and_then_it_is_over() {
     let mut world = World::new();
     let line = world.line(3);
     for (broker, client) in [(line[0], 2), (line[2], 3), (line[2], 4)] {
-        serve(&mut world, broker, client);
+        world.await_subscribe(broker, client, "s", "x > 0");
     }
     publish_first(&mut world, line[0]);
     ask(&mut world, line[0], 1);
@@ -73,7 +64,7 @@ fn each_who_gets_a_request_may_answer_and_then_it_is_over() {
 fn that_nobody_listens_is_said_at_once() {
     let mut world = World::new();
     let line = world.line(2);
-    serve(&mut world, line[1], 3);
+    world.await_subscribe(line[1], 3, "s", "x > 0");
     publish_first(&mut world, line[0]);
     ask(&mut world, line[0], 0);
     assert_eq!(answers(&world, line[0]), [None]);
@@ -83,7 +74,7 @@ fn that_nobody_listens_is_said_at_once() {
 fn that_nobody_listens_any_more_is_said_when_the_others_have_said_so() {
     let mut world = World::new();
     let line = world.line(3);
-    serve(&mut world, line[2], 3);
+    world.await_subscribe(line[2], 3, "s", "x > 0");
     publish_first(&mut world, line[0]);
     // The requester's broker does not know yet that the subscription has ended.
     let unsubscribe = Command::Unsubscribe { name: "s".into() };
@@ -94,25 +85,12 @@ fn that_nobody_listens_any_more_is_said_when_the_others_have_said_so() {
     assert_eq!(answers(&world, line[0]), [None]);
 }
 
-/// Two linked core brokers with one leaf each, and a third leaf below the second leaf.
-fn with_leaves() -> (World, [BrokerId; 5]) {
-    let mut world = World::new();
-    let line = world.line(2);
-    let [left, right, below] = ["left", "right", "below"].map(|name| world.start_leaf(name));
-    world.attach(left, line[0]);
-    world.attach(right, line[1]);
-    world.run();
-    world.attach(below, right);
-    world.advance(Duration::from_secs(1));
-    (world, [left, line[0], line[1], right, below])
-}
-
 #[test]
 fn leaf_brokers_ask_and_answer() {
     for asker in [0, 1, 4] {
         let (mut world, brokers) = with_leaves();
         for (client, broker) in (10..).zip(brokers) {
-            serve(&mut world, broker, client);
+            world.await_subscribe(broker, client, "s", "x > 0");
         }
         publish_first(&mut world, brokers[asker]);
         ask(&mut world, brokers[asker], 1);
@@ -140,10 +118,10 @@ fn an_older_parent_is_asked_nothing() {
     let mut world = World::new();
     let old = world.start("old");
     world.are_old.insert(old);
-    serve(&mut world, old, 3);
+    world.await_subscribe(old, 3, "s", "x > 0");
     let leaf = world.start_leaf("leaf");
     world.attach(leaf, old);
-    world.advance(Duration::from_secs(1));
+    world.advance(SECOND);
     ask(&mut world, leaf, 1);
     world.advance(SOON);
     assert_eq!((answers(&world, leaf).len(), world.deliveries(old, 3).len()), (0, 0));
@@ -159,7 +137,7 @@ fn answer_as(world: &mut World, (broker, client): (BrokerId, u64), id: EventId) 
 }
 
 fn join(world: &mut World, broker: BrokerId, client: u64) {
-    let (filter, sharing) = (Filter::parse("x > 0").unwrap(), Sharing { at_once: 1, by: None });
+    let (filter, sharing) = (parse("x > 0"), Sharing { at_once: 1, by: None });
     world.command(broker, client, Command::Join { name: "jobs".into(), filter, sharing });
 }
 
@@ -169,7 +147,7 @@ fn that_nobody_joins_in_place_of_the_last_member_is_said() {
     let line = world.line(3);
     join(&mut world, line[2], 9);
     publish_first(&mut world, line[0]);
-    world.command(line[2], 9, Command::Unsubscribe { name: "jobs".into() });
+    world.unsubscribe(line[2], 9, "jobs");
     ask(&mut world, line[0], 1);
     world.advance(SOON);
     assert_eq!(answers(&world, line[0]), [], "another member may join");
@@ -181,7 +159,7 @@ fn that_nobody_joins_in_place_of_the_last_member_is_said() {
 fn a_member_of_a_group_is_waited_for_wherever_it_is() {
     for (asker, member) in [(0, 0), (4, 4), (4, 3), (3, 4), (0, 4), (1, 0), (1, 1)] {
         let (mut world, brokers) = with_leaves();
-        serve(&mut world, brokers[2], 3);
+        world.await_subscribe(brokers[2], 3, "s", "x > 0");
         join(&mut world, brokers[member], 9);
         publish_first(&mut world, brokers[asker]);
         ask(&mut world, brokers[asker], 1);

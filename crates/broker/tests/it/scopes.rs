@@ -1,16 +1,9 @@
 //! Publications during a change of scope.
 
-use crate::invariants::{link_mute, mute_link_state};
-use crate::leaves::{LINK, beside_a_leaf, frame};
-use crate::world::{DELAY, NO_PUBLISHERS, World, event};
+use crate::support::peers::{LINK, beside_a_leaf, frame, join_mute};
+use crate::support::{DELAY, SECOND, World, event};
 use enroute_broker::*;
-use enroute_filter::Filter;
 use std::time::Duration;
-
-fn advertise(world: &mut World, broker: BrokerId, filter: &str) -> u64 {
-    let name = filter.into();
-    world.command(broker, 1, Command::Advertise { name, filter: Filter::parse(filter).expect("a filter") })
-}
 
 /// Whether a publication's receipt reports a complete view, or `None` if there is no receipt yet.
 fn receipt(world: &World, broker: BrokerId, request: u64) -> Option<bool> {
@@ -26,9 +19,9 @@ fn what_is_within_the_scope_that_was_told_does_not_wait_for_the_next() {
     let line = world.line(2);
     let (here, there) = (line[0], line[1]);
     world.subscribe(there, 1, "s", "x >= 0 OR y >= 0");
-    advertise(&mut world, here, "x >= 0");
+    world.advertise(here, "x >= 0");
     world.advance(3 * DELAY);
-    let wider = advertise(&mut world, here, "y >= 0");
+    let wider = world.advertise(here, "y >= 0");
     let within = world.publish(here, 1, event("x", 1));
     assert_eq!(receipt(&world, here, within), Some(true));
     let beyond = [world.publish(here, 1, event("y", 2)), world.publish(here, 1, event("x", 3))];
@@ -48,10 +41,8 @@ fn what_is_within_the_scope_that_was_told_does_not_wait_for_the_next() {
 fn who_is_overdue_is_not_waited_for_while_the_scope_changes() {
     let mut world = World::new();
     let core = world.start("core");
-    let (mute, link) = link_mute(&mut world, core);
-    let state = mute_link_state(&world, mute, core);
-    world.input(core, Input::Message { link, message: state });
-    advertise(&mut world, core, "x >= 0");
+    join_mute(&mut world, core);
+    world.advertise(core, "x >= 0");
     let first = world.publish(core, 1, event("x", 1));
     let (wait, pause) = (world.config.publish_wait, world.config.scope_pause);
     world.advance(wait - Duration::from_millis(1));
@@ -59,7 +50,7 @@ fn who_is_overdue_is_not_waited_for_while_the_scope_changes() {
     world.advance(Duration::from_millis(1));
     assert_eq!(receipt(&world, core, first), Some(false));
     for attribute in ["y", "z"] {
-        advertise(&mut world, core, &format!("{attribute} >= 0"));
+        world.advertise(core, &format!("{attribute} >= 0"));
         let within = world.publish(core, 1, event("x", 1));
         assert_eq!(receipt(&world, core, within), Some(false), "{attribute}");
     }
@@ -77,8 +68,7 @@ fn who_was_not_asked_is_not_overdue() {
     let other = world.start("other");
     world.link(core, other);
     world.run();
-    let subscribed = world.subscribe(core, 2, "s", "x >= 0");
-    world.answer(core, 2, subscribed);
+    world.await_subscribe(core, 2, "s", "x >= 0");
     let up = EventFrame { hop_limit: 31, ..frame("leaf", "core", &event("x", 1)) };
     world.input(core, Input::Event { link: LINK, frame: up });
     assert_eq!(world.deliveries(core, 2).len(), 1);
@@ -99,12 +89,12 @@ fn an_advertisement_that_is_withdrawn_unused_leaves_the_scope_at_once() {
     let mut world = World::new();
     let line = world.line(2);
     for (number, publishes, scope) in [(1, false, NO_PUBLISHERS), (2, false, NO_PUBLISHERS), (3, true, "x = 3")] {
-        advertise(&mut world, line[0], &format!("x = {number}"));
+        world.advertise(line[0], &format!("x = {number}"));
         if publishes {
             world.publish(line[0], 1, event("x", number));
         }
         world.command(line[0], 1, Command::Unadvertise { name: format!("x = {number}").into() });
-        world.advance(Duration::from_secs(1));
+        world.advance(SECOND);
         assert_eq!(world.status(line[0]).scope, scope);
         let there = world.status(line[1]).brokers.into_iter().find(|broker| broker.id == line[0].to_string());
         assert_eq!(there.expect("it is known").scope, scope);
@@ -119,13 +109,12 @@ fn a_leaf_does_not_narrow_its_scope_while_it_keeps_events() {
     world.config.narrowing = Duration::from_secs(10);
     let line = world.line(2);
     let leaf = world.start_leaf("leaf");
-    let request = world.subscribe(line[1], 1, "s", "x >= 0");
-    world.answer(line[1], 1, request);
+    world.await_subscribe(line[1], 1, "s", "x >= 0");
     world.publish(leaf, 1, event("x", 1));
-    world.input(leaf, Input::ClientDisconnected { client: ClientId(1) });
+    world.disconnect(leaf, 1);
     world.advance(Duration::from_secs(60));
     world.attach(leaf, line[0]);
-    world.advance(Duration::from_secs(1));
+    world.advance(SECOND);
     assert_eq!(world.deliveries(line[1], 1).len(), 1);
     let asked = |world: &mut World| world.status(line[1]).brokers.iter().map(|broker| broker.announced).sum::<u64>();
     assert_eq!(asked(&mut world), 1);

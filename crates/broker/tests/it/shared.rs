@@ -1,11 +1,9 @@
 //! Shared durable subscriptions.
 
 use crate::durable::publish;
-use crate::world::World;
-use enroute_broker::{
-    BrokerId, ClientId, Command, DurableSubscriptionStatus, Input, Portion, Position, Refusal, Reply,
-};
-use enroute_filter::{Event, Filter, Limits, ValueRef};
+use crate::support::{SECOND, World, decode, int, parse};
+use enroute_broker::*;
+use enroute_filter::ValueRef;
 use std::time::Duration;
 
 /// Longer than a disk write, and shorter than the first redelivery delay.
@@ -25,10 +23,9 @@ impl Home {
     }
 
     fn take_with(&mut self, client: u64, filter: &str, portion: Portion) {
-        let filter = Filter::parse(filter).expect("a filter");
+        let filter = parse(filter);
         let command = Command::SubscribeDurably { name: "all".into(), filter, shared: Some(portion) };
-        let request = self.world.command(self.broker, client, command);
-        assert!(matches!(self.world.answer(self.broker, client, request), Reply::InForce { .. }));
+        assert!(matches!(self.world.await_command(self.broker, client, command), Reply::InForce { .. }));
     }
 
     /// Attaches a consumer with a window of `at_once` events.
@@ -38,7 +35,9 @@ impl Home {
     }
 
     fn publish(&mut self, values: impl IntoIterator<Item = i64>) {
-        values.into_iter().for_each(|value| _ = publish(&mut self.world, self.broker, value));
+        for value in values {
+            publish(&mut self.world, self.broker, value);
+        }
         self.world.advance(SOON);
     }
 
@@ -46,11 +45,8 @@ impl Home {
     fn got(&self, client: u64) -> Vec<(i64, u8)> {
         let Some(inbox) = self.world.inboxes.get(&(self.broker, ClientId(client))) else { return Vec::new() };
         let value = |bytes: &bytes::Bytes| {
-            let event = Event::from_bytes(bytes.clone(), &Limits::default()).expect("an event");
-            match event.get("x").or(event.get("failed.x")) {
-                Some(ValueRef::Int(value)) => value,
-                other => panic!("{other:?}"),
-            }
+            let event = decode(bytes);
+            int(&event, if event.get("x").is_some() { "x" } else { "failed.x" })
         };
         inbox.durable.iter().zip(&inbox.tries).map(|((_, delivery), tries)| (value(&delivery.event), *tries)).collect()
     }
@@ -66,8 +62,7 @@ impl Home {
     }
 
     fn ask(&mut self, client: u64, command: Command) -> Reply {
-        let request = self.world.command(self.broker, client, command);
-        let reply = self.world.answer(self.broker, client, request);
+        let reply = self.world.await_command(self.broker, client, command);
         self.world.advance(SOON);
         reply
     }
@@ -84,7 +79,7 @@ impl Home {
 
     /// Disconnects a client abruptly.
     fn lose(&mut self, client: u64) {
-        self.world.input(self.broker, Input::ClientDisconnected { client: ClientId(client) });
+        self.world.disconnect(self.broker, client);
         self.world.advance(SOON);
     }
 
@@ -103,7 +98,9 @@ impl Home {
 #[test]
 fn each_event_goes_to_one_taker_and_is_acknowledged_by_itself() {
     let mut home = Home::new();
-    [(5, 2), (6, 2)].into_iter().for_each(|(client, at_once)| home.take(client, at_once));
+    for (client, at_once) in [(5, 2), (6, 2)] {
+        home.take(client, at_once);
+    }
     home.publish(1..=6);
     assert_eq!((home.values(5), home.values(6)), (vec![1, 3], vec![2, 4]), "each has room for two");
     assert_eq!(home.acknowledge(5, 3), Reply::Stored);
@@ -172,7 +169,7 @@ fn a_refused_event_comes_again_after_a_pause_and_holds_up_nobody() {
     home.publish(1..=3);
     assert_eq!(home.refuse(5, 1), Reply::Stored);
     assert_eq!(home.values(5), [1, 2]);
-    home.world.advance(Duration::from_secs(1));
+    home.world.advance(SECOND);
     home.acknowledge(5, 2);
     assert_eq!(home.got(5), [(1, 0), (2, 0), (1, 1)], "it comes before those that were never delivered");
     // A nack for another consumer's event has no effect, and a client that is not attached is refused.
@@ -183,7 +180,7 @@ fn a_refused_event_comes_again_after_a_pause_and_holds_up_nobody() {
     assert_eq!(home.ask(7, refuse.clone()), Reply::Refused(Refusal::TakenOver { name: "all".into() }));
     assert_eq!(home.ask(6, refuse), Reply::Stored);
     home.acknowledge(5, 1);
-    home.world.advance(Duration::from_secs(1));
+    home.world.advance(SECOND);
     assert_eq!(home.status().waiting, 1, "3");
 }
 
@@ -203,8 +200,7 @@ fn refuse_for_good(home: &mut Home, client: u64, value: i64) -> usize {
 #[test]
 fn what_nobody_can_deal_with_is_set_aside_as_an_event_that_says_so() {
     let mut home = Home::new();
-    let request = home.world.subscribe(home.broker, 1, "failed", "enroute.failed = 'all'");
-    home.world.answer(home.broker, 1, request);
+    home.world.await_subscribe(home.broker, 1, "failed", "enroute.failed = 'all'");
     home.take(5, 4);
     home.publish(1..=3);
     assert_eq!(refuse_for_good(&mut home, 5, 2), 16);

@@ -1,14 +1,13 @@
 //! A broker's status.
 
-use crate::world::World;
+use crate::support::World;
 
 #[test]
 fn the_own_status_tells_of_the_forest_and_not_of_others() {
     let mut world = World::new();
     let line = world.line(2);
-    let request = world.subscribe(line[0], 1, "s", "x > 0");
-    world.answer(line[0], 1, request);
-    let broker = world.brokers.get_mut(&line[0]).expect("it runs");
+    world.await_subscribe(line[0], 1, "s", "x > 0");
+    let broker = world.broker(line[0]);
     let (whole, own) = (broker.status(), broker.own_status());
     assert_eq!((own.predicates.len(), own.roots.len(), own.brokers.len()), (1, 1, 0));
     assert_eq!((whole.predicates, whole.roots, whole.brokers.len()), (own.predicates, own.roots, 2));

@@ -1,13 +1,7 @@
 //! Tracing: where an event would be delivered, and why other filters reject it.
 
-use crate::world::{World, event};
-use enroute_broker::{BrokerId, Trace, Verdict};
-use std::time::Duration;
-
-fn trace(world: &mut World, broker: BrokerId, value: i64) -> Trace {
-    let now = world.now;
-    world.brokers.get_mut(&broker).expect("it runs").trace(&event("x", value), now)
-}
+use crate::support::{SECOND, World, event};
+use enroute_broker::*;
 
 fn verdict(wants: bool, filter: &str, fails: &[&str]) -> Verdict {
     Verdict { wants, filter: Some(filter.into()), fails: fails.iter().map(ToString::to_string).collect() }
@@ -25,10 +19,10 @@ fn it_names_who_wants_an_event_and_what_keeps_it_from_the_others() {
     {
         world.subscribe(broker, 2, "s", filter);
     }
-    world.advance(Duration::from_secs(1));
+    world.advance(SECOND);
     let before = world.status(line[0]).counters;
 
-    let trace = trace(&mut world, line[0], 4);
+    let trace = world.trace(line[0], 4);
     assert!(trace.complete);
     let [here] = &trace.subscriptions[..] else { panic!("{trace:?}") };
     assert_eq!((here.client, &*here.name, &here.verdict), (2, "s", &verdict(false, "x > 5", &["x > 5"])));
@@ -52,9 +46,9 @@ fn a_leaf_broker_knows_whether_anybody_above_wants_an_event() {
     world.attach(leaf, line[0]);
     world.publish(leaf, 1, event("z", 0));
     world.subscribe(line[1], 2, "s", "x > 5");
-    world.advance(Duration::from_secs(1));
+    world.advance(SECOND);
     for (value, wants) in [(7, true), (3, false)] {
-        let parent = trace(&mut world, leaf, value).parent.expect("it has one");
+        let parent = world.trace(leaf, value).parent.expect("it has one");
         let fails: &[&str] = if wants { &[] } else { &["x > 5"] };
         assert_eq!((parent.id, parent.verdict), (line[0].to_string(), verdict(wants, "x > 5", fails)), "{value}");
     }
@@ -74,8 +68,8 @@ fn of_several_filters_the_one_that_fails_by_the_least_is_named() {
             world.subscribe(broker, client, "far", filters[0]);
             world.subscribe(broker, client, "near", filters[1]);
         }
-        world.advance(Duration::from_secs(1));
-        let trace = trace(&mut world, line[0], 50);
+        world.advance(SECOND);
+        let trace = world.trace(line[0], 50);
         assert_eq!(trace.brokers[0].verdict.fails, [closest], "{filters:?}");
         let here: Vec<&str> = trace.subscriptions.iter().map(|one| &*one.name).collect();
         assert_eq!(here, ["near", "far"], "{filters:?}");
@@ -89,6 +83,6 @@ fn what_is_reckoned_fails_by_more_or_less_too() {
     for (name, filter) in [("far", "x * 2 > 901"), ("near", "x * 2 > 101"), ("never", "a * 2 > 0")] {
         world.subscribe(line[0], 2, name, filter);
     }
-    let trace = trace(&mut world, line[0], 50);
+    let trace = world.trace(line[0], 50);
     assert_eq!(trace.subscriptions.iter().map(|one| &*one.name).collect::<Vec<_>>(), ["near", "far", "never"]);
 }

@@ -1,16 +1,14 @@
 //! A small simulated network in virtual time.
 
-use bytes::Bytes;
+use super::{Disk, SECOND, identity};
 use enroute_broker::*;
-use enroute_filter::{Event, Filter};
+use enroute_filter::Event;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 /// The default one-way delay of a link.
 pub(crate) const DELAY: Duration = Duration::from_millis(10);
-
-pub(crate) use enroute_broker::NO_PUBLISHERS;
 
 /// An input in flight to a broker.
 enum Travelling {
@@ -24,68 +22,6 @@ enum Travelling {
 
 /// The latency of a disk read or write.
 const SYNC: Duration = Duration::from_millis(2);
-
-/// A broker's log.
-#[derive(Clone, Default)]
-pub(crate) struct Disk {
-    checkpoint: Bytes,
-    /// The number of entries that the checkpoint covers.
-    counted: usize,
-    entries: Vec<LogEntry>,
-    /// The number of entries that survive a crash.
-    stored: usize,
-    /// The broker's start time, and its total running time before that start.
-    began: (Time, Duration),
-    /// The time of the last completed write.
-    written: Time,
-    /// The position up to which retention has deleted the entries.
-    pub(crate) released: Position,
-    /// The number of entries that reads have returned.
-    pub(crate) entries_read: std::cell::Cell<usize>,
-    /// Whether writes block because the disk is full.
-    pub(crate) is_full: bool,
-    /// The downtime that a wrong clock measures at the next start.
-    pub(crate) measured_downtime: Option<Duration>,
-}
-
-impl Disk {
-    /// Returns the state that a starting broker recovers.
-    fn recover(&mut self, now: Time) -> Recovered {
-        self.entries.truncate(self.stored);
-        let last = self.entries.last();
-        self.began = (now, last.map_or(Duration::ZERO, |entry| entry.ran));
-        Recovered {
-            checkpoint: self.checkpoint.clone(),
-            entries: self.entries[self.counted..].to_vec(),
-            stored: last.map_or(Position::default(), |entry| entry.at),
-            ran: last.map_or(Duration::ZERO, |entry| entry.ran),
-            away: self.measured_downtime.take().unwrap_or(now.since(self.written)),
-        }
-    }
-
-    /// The position of the last stored entry.
-    pub(crate) fn end(&self) -> Position {
-        self.entries[..self.stored].last().map(|entry| entry.at).unwrap_or_default()
-    }
-
-    fn read(&self, after: After, bytes: usize) -> Fetched {
-        let behind = |entry: &&LogEntry| match after {
-            After::Position(position) => entry.at > position,
-            After::Ran(ran) => entry.ran >= ran.since(Time(0)),
-        };
-        let (mut entries, mut read) = (Vec::new(), 0);
-        let is_lost = self.entries.iter().any(|entry| entry.at <= self.released && behind(&entry));
-        for entry in self.entries[..self.stored].iter().filter(behind).filter(|entry| entry.at > self.released) {
-            if read < bytes {
-                read += entry.bytes.len();
-                entries.push(entry.clone());
-            }
-        }
-        self.entries_read.set(self.entries_read.get() + entries.len());
-        let (last, lost) = (self.entries[..self.stored].last().map(|entry| entry.at), is_lost.then_some(self.released));
-        Fetched { end: entries.is_empty() || entries.last().map(|entry| entry.at) == last, entries, lost }
-    }
-}
 
 /// A connection between two brokers: the link number at each end.
 #[derive(Clone, Copy)]
@@ -118,6 +54,7 @@ pub(crate) struct Inbox {
     pub(crate) answers: Vec<(u64, Option<Event>)>,
 }
 
+#[derive(Default)]
 pub(crate) struct World {
     pub(crate) now: Time,
     /// The one-way delay of all links. It must not shrink while messages are in flight.
@@ -135,7 +72,7 @@ pub(crate) struct World {
     sent: u64,
     last_link: u64,
     dials: u64,
-    last_request: u64,
+    pub(super) last_request: u64,
     pub(crate) inboxes: BTreeMap<(BrokerId, ClientId), Inbox>,
     pub(crate) notices: Vec<(BrokerId, Notice)>,
     pub(crate) in_use: BTreeSet<BrokerId>,
@@ -151,29 +88,7 @@ pub(crate) struct World {
 
 impl World {
     pub(crate) fn new() -> World {
-        World {
-            now: Time(0),
-            delay: DELAY,
-            brokers: BTreeMap::new(),
-            names: BTreeMap::new(),
-            incarnations: BTreeMap::new(),
-            unreadable: BTreeMap::new(),
-            are_old: BTreeSet::new(),
-            connections: Vec::new(),
-            travelling: BTreeMap::new(),
-            sent: 0,
-            last_link: 0,
-            dials: 0,
-            last_request: 0,
-            inboxes: BTreeMap::new(),
-            notices: Vec::new(),
-            in_use: BTreeSet::new(),
-            crossings: Vec::new(),
-            transcript: None,
-            config: Config::default(),
-            config_ext: ConfigExt::default(),
-            disks: BTreeMap::new(),
-        }
+        World { delay: DELAY, ..World::default() }
     }
 
     /// Starts the next incarnation of a core broker. Its configured peers count as tried immediately.
@@ -190,15 +105,7 @@ impl World {
         let id = BrokerId::of_peer(name);
         let incarnation = self.incarnations.entry(id).or_insert(0);
         *incarnation += 1;
-        let identity = Identity {
-            id,
-            peer_id: name.into(),
-            incarnation: *incarnation,
-            start_nonce: start_nonce(*incarnation as u32),
-            addresses: vec![],
-            invitation: None,
-            letter_key: None,
-        };
+        let identity = Identity { start_nonce: start_nonce(*incarnation as u32), ..identity(name, *incarnation) };
         self.start_as(identity, config);
         if let Some(recovered) = self.disks.get_mut(&id).map(|disk| disk.recover(self.now)) {
             self.input(id, Input::Recovered(recovered));
@@ -220,11 +127,13 @@ impl World {
     }
 
     /// Starts a broker under any identity.
-    pub(crate) fn start_as(&mut self, identity: Identity, config: Config) {
+    pub(crate) fn start_as(&mut self, identity: Identity, config: Config) -> BrokerId {
+        let id = identity.id;
         self.names.insert(identity.id, identity.peer_id.to_string());
         let mut broker = Broker::new(identity, config, self.now);
         broker.configure(self.config_ext.clone());
-        self.brokers.insert(broker.id(), broker);
+        self.brokers.insert(id, broker);
+        id
     }
 
     /// Crashes a broker. Its neighbours detect the dead links immediately.
@@ -404,25 +313,9 @@ impl World {
         }
     }
 
-    /// Sends an extension command, and lets time pass until it is answered with data or with a plain reply.
-    pub(crate) fn call(&mut self, broker: BrokerId, client: u64, command: CommandExt) -> Result<ReplyExt, Reply> {
-        self.last_request += 1;
-        let (client, request, give_up) = (ClientId(client), self.last_request, self.now + Duration::from_secs(60));
-        self.input_ext(broker, InputExt::Command { client, request: RequestId(request), command, readable: None });
-        loop {
-            let inbox = self.inboxes.entry((broker, client)).or_default();
-            if let Some(answer) = inbox.replies_ext.remove(&request).map(Ok).or(inbox.replies.remove(&request).map(Err))
-            {
-                return answer;
-            }
-            assert!(self.now < give_up, "request {request} is not answered");
-            self.advance(Duration::from_millis(1));
-        }
-    }
-
     fn output(&mut self, id: BrokerId, output: Output) {
         if self.transcript.is_some() {
-            let line = crate::transcript::describe(self, id, &output);
+            let line = super::describe::describe(self, id, &output);
             self.transcript.get_or_insert_default().push(line);
         }
         match output {
@@ -525,55 +418,28 @@ impl World {
         self.travelling.insert((self.now + self.delay, self.sent), (to, over, what));
     }
 
-    pub(crate) fn command(&mut self, broker: BrokerId, client: u64, command: Command) -> u64 {
-        self.last_request += 1;
-        let (client, request) = (ClientId(client), RequestId(self.last_request));
-        self.input(broker, Input::Command { client, request, command });
-        self.last_request
-    }
-
-    pub(crate) fn subscribe(&mut self, broker: BrokerId, client: u64, name: &str, filter: &str) -> u64 {
-        let filter = Filter::parse(filter).expect("a filter");
-        self.command(broker, client, Command::Subscribe { name: name.into(), filter })
-    }
-
-    pub(crate) fn publish(&mut self, broker: BrokerId, client: u64, event: Event) -> u64 {
-        self.publish_as(broker, client, Purpose::default(), event)
-    }
-
-    pub(crate) fn publish_as(&mut self, broker: BrokerId, client: u64, purpose: Purpose, event: Event) -> u64 {
-        self.last_request += 1;
-        let (client, request) = (ClientId(client), RequestId(self.last_request));
-        self.input(broker, Input::PublishAs { client, request, purpose, event });
-        self.last_request
-    }
-
-    /// The reply to a command, if it has arrived.
-    pub(crate) fn reply(&self, broker: BrokerId, client: u64, request: u64) -> Option<&Reply> {
-        self.inboxes.get(&(broker, ClientId(client)))?.replies.get(&request)
-    }
-
-    /// Advances time until a command has its reply.
-    pub(crate) fn answer(&mut self, broker: BrokerId, client: u64, request: u64) -> Reply {
-        let give_up = self.now + Duration::from_secs(60);
-        while self.reply(broker, client, request).is_none() {
-            assert!(self.now < give_up, "request {request} at {} is not answered", self.names[&broker]);
-            self.advance(Duration::from_millis(1));
-        }
-        self.reply(broker, client, request).expect("checked").clone()
-    }
-
-    pub(crate) fn deliveries(&self, broker: BrokerId, client: u64) -> &[(EventId, Event, Vec<Arc<str>>)] {
-        self.inboxes.get(&(broker, ClientId(client))).map_or(&[], |inbox| &inbox.deliveries)
-    }
-
-    /// The gaps reported to a client.
-    pub(crate) fn gaps(&self, broker: BrokerId, client: u64) -> &[Gap] {
-        self.inboxes.get(&(broker, ClientId(client))).map_or(&[], |inbox| &inbox.gaps)
-    }
-
     pub(crate) fn status(&mut self, broker: BrokerId) -> Status {
-        self.brokers.get_mut(&broker).expect("it runs").status()
+        self.broker(broker).status()
+    }
+
+    pub(crate) fn broker(&mut self, id: BrokerId) -> &mut Broker {
+        self.brokers.get_mut(&id).expect("a running broker")
+    }
+
+    pub(crate) fn start_recording(&mut self) {
+        self.transcript = Some(Vec::new());
+    }
+
+    /// Stops recording and returns the outputs, one per line.
+    pub(crate) fn take_recording(&mut self) -> String {
+        self.transcript.take().unwrap_or_default().join("\n")
+    }
+
+    /// Gives a broker an input and returns its outputs, one per line.
+    pub(crate) fn outputs_of(&mut self, broker: BrokerId, input: Input) -> String {
+        self.start_recording();
+        self.input(broker, input);
+        self.take_recording()
     }
 
     /// Starts a line of linked brokers and lets it converge.
@@ -583,12 +449,7 @@ impl World {
             self.link(pair[0], pair[1]);
         }
         self.run();
-        self.advance(Duration::from_secs(1));
+        self.advance(SECOND);
         brokers
     }
-}
-
-/// An event with one integer attribute.
-pub(crate) fn event(attribute: &str, value: i64) -> Event {
-    Event::builder().attribute(attribute, value).build().expect("an event")
 }
