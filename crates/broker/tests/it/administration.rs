@@ -90,7 +90,7 @@ impl Home {
     }
 
     fn share(&mut self, client: u64, at_once: u16, within: Option<Duration>) {
-        let reply = self.attach_with(client, |it| it.shared = Some(Portion { at_once, within }));
+        let reply = self.attach_with(client, |it| it.shared = Some(ConsumerLimits { at_once, within }));
         assert!(matches!(reply, Reply::InForce { .. }), "{reply:?}");
     }
 
@@ -138,7 +138,7 @@ impl Home {
         self.world.inboxes.get(&(self.id, ClientId(client))).map_or(&[], |inbox| &inbox.durable)
     }
 
-    fn got(&self, client: u64) -> Vec<i64> {
+    fn received(&self, client: u64) -> Vec<i64> {
         self.deliveries(client).iter().map(|(_, delivery)| number_in(&delivery.event)).collect()
     }
 
@@ -189,26 +189,27 @@ fn a_filter_that_could_discard_the_backlog_needs_force() {
     home.publish(1..=4);
     let narrow = |change| move |it: &mut Attachment| (it.filter, it.change) = (Some(parse("n > 2")), change);
     assert_eq!(rejection(&home.attach_with(1, narrow(FilterChange::Safe))), Some(RejectionKind::FilterChange));
-    assert_eq!((home.got(1), home.peek()), (vec![], vec![1, 2, 3, 4]));
+    assert_eq!((home.received(1), home.peek()), (vec![], vec![1, 2, 3, 4]));
     assert_eq!(rejection(&home.attach_with(1, narrow(FilterChange::Force))), None);
-    assert_eq!((home.got(1), home.show().waiting, home.status().counters.discarded), (vec![3, 4], 2, 2));
+    assert_eq!((home.received(1), home.show().waiting, home.status().counters.discarded), (vec![3, 4], 2, 2));
     home.restart();
     assert_eq!(home.show().waiting, 2);
 }
 
 #[test]
-fn a_filter_may_widen_and_may_change_freely_only_while_nobody_depends_on_it() {
+fn a_filter_may_always_widen_but_changes_freely_only_while_unused() {
     let mut home = Home::new();
     home.create("n > 5");
     home.share(1, 8, None);
-    let with = |text| move |it: &mut Attachment| (it.filter, it.shared) = (Some(parse(text)), Some(Portion::default()));
+    let with =
+        |text| move |it: &mut Attachment| (it.filter, it.shared) = (Some(parse(text)), Some(ConsumerLimits::default()));
     assert_eq!(rejection(&home.attach_with(2, with("n < 0"))), Some(RejectionKind::FilterChange));
     home.detach(1);
     assert_eq!(rejection(&home.attach_with(2, with("n > 7"))), None);
     home.detach(2);
     home.publish([6, 8]);
     assert_eq!(rejection(&home.attach_with(3, with("n > 0"))), None);
-    assert_eq!((home.got(3), home.show().waiting), (vec![6, 8], 2));
+    assert_eq!((home.received(3), home.show().waiting), (vec![6, 8], 2));
 }
 
 #[test]
@@ -236,7 +237,7 @@ fn a_consumer_reads_its_backlog_while_the_disk_is_full() {
     home.world.disks.get_mut(&home.id).unwrap().is_full = true;
     home.world.publish_as(home.id, PRODUCER, Purpose::Event(Mode::Durable), order(3).build().unwrap());
     home.attach(1);
-    assert_eq!(home.got(1), [1, 2]);
+    assert_eq!(home.received(1), [1, 2]);
 }
 
 #[test]
@@ -263,7 +264,7 @@ fn seek_and_purge_move_the_cursor_and_survive_a_restart() {
     assert_eq!(rejection(&busy), Some(RejectionKind::InUse));
     let to = StartPosition::Event(EventId { sequence: 999, ..ids[0] });
     let unknown = home.call(DurableCommand::Seek { to, force: true }).unwrap_err();
-    assert_eq!((rejection(&unknown), home.got(1)), (Some(RejectionKind::InvalidArgument), vec![1, 2, 3, 4, 5]));
+    assert_eq!((rejection(&unknown), home.received(1)), (Some(RejectionKind::InvalidArgument), vec![1, 2, 3, 4, 5]));
 }
 
 #[test]
@@ -318,7 +319,7 @@ fn eviction_is_counted_and_reported_until_a_consumer_acknowledges() {
     let info = home.show();
     assert_eq!((info.waiting, info.evicted, info.gaps), (1, 2, 1));
     home.attach(1);
-    assert_eq!((home.got(1), home.gaps(1)), (vec![3], 1));
+    assert_eq!((home.received(1), home.gaps(1)), (vec![3], 1));
     home.ack(1, 3);
     home.attach(2);
     assert_eq!(home.gaps(2), 0);
@@ -334,7 +335,7 @@ fn retention_reports_no_gap_to_a_subscription_that_lost_nothing() {
     assert!(home.retain(upto));
     home.restart();
     home.attach(1);
-    assert_eq!((home.got(1), home.gaps(1), home.problems().len()), (vec![1], 0, 0));
+    assert_eq!((home.received(1), home.gaps(1), home.problems().len()), (vec![1], 0, 0));
 }
 
 #[test]
@@ -353,7 +354,7 @@ fn the_refuse_policy_stops_publishers_until_the_oldest_events_are_acknowledged()
     home.ack(1, 2);
     assert!(home.retain(upto));
     home.publish([5]);
-    assert_eq!((home.got(1), home.gaps(1)), (vec![1, 2, 5], 1), "the event that was not durable is reported");
+    assert_eq!((home.received(1), home.gaps(1)), (vec![1, 2, 5], 1), "the event that was not durable is reported");
     assert_eq!((home.status().counters.evicted, home.problems().len()), (0, 0));
 }
 
@@ -422,7 +423,7 @@ fn the_gap_for_an_event_that_a_full_log_dropped_survives_a_restart() {
     home.world.advance(SOON);
     home.restart();
     home.attach(1);
-    assert_eq!((home.got(1), home.gaps(1)), (vec![1], 1));
+    assert_eq!((home.received(1), home.gaps(1)), (vec![1], 1));
 }
 
 #[test]
@@ -474,7 +475,7 @@ fn expired_events_leave_the_backlog_and_downtime_counts_towards_their_age() {
     home.world.advance(60 * SECOND);
     home.restart();
     home.attach(1);
-    assert_eq!((home.got(1), home.show().waiting, home.status().counters.expired), (vec![2], 1, 1));
+    assert_eq!((home.received(1), home.show().waiting, home.status().counters.expired), (vec![2], 1, 1));
 }
 
 #[test]
@@ -486,16 +487,16 @@ fn a_key_is_delivered_one_event_at_a_time_and_holds_up_no_other_key() {
         home.id,
         [(1, "a"), (2, "a"), (3, "b"), (4, "b")].map(|(n, key)| order(n).attribute("customer", key)),
     );
-    assert_eq!(home.got(1), [1, 3]);
+    assert_eq!(home.received(1), [1, 3]);
     home.nack(1, 1);
     home.ack(1, 3);
-    assert_eq!(home.got(1), [1, 3, 4], "2 waits for the redelivery of 1");
+    assert_eq!(home.received(1), [1, 3, 4], "2 waits for the redelivery of 1");
     home.detach(1);
     home.share(2, 8, None);
     home.world.advance(SECOND);
-    assert_eq!(home.got(2), [4, 1]);
+    assert_eq!(home.received(2), [4, 1]);
     home.ack(2, 1);
-    assert_eq!(home.got(2), [4, 1, 2]);
+    assert_eq!(home.received(2), [4, 1, 2]);
 }
 
 #[test]
@@ -505,9 +506,9 @@ fn the_keys_of_a_stuck_consumer_move_to_others() {
     home.share(1, 1, None);
     home.share(2, 100, None);
     home.publish(1..=20);
-    assert!(home.got(2).len() < 19, "some keys belong to the first consumer");
+    assert!(home.received(2).len() < 19, "some keys belong to the first consumer");
     home.world.advance(3 * SECOND);
-    assert_eq!((home.got(1).len(), home.got(2).len()), (1, 19));
+    assert_eq!((home.received(1).len(), home.received(2).len()), (1, 19));
     home.world.advance(60 * SECOND);
     home.world.input(home.id, Input::Timer);
     assert_eq!(home.problems(), ["consumer_stalled"]);
@@ -522,7 +523,7 @@ fn an_event_on_which_all_consumers_hang_does_not_stop_later_ones() {
     home.publish([1]);
     home.world.advance(10 * SECOND);
     home.publish([2]);
-    assert_eq!((home.got(1), home.got(2)), (vec![1, 2], vec![1]));
+    assert_eq!((home.received(1), home.received(2)), (vec![1, 2], vec![1]));
 }
 
 #[test]
@@ -538,11 +539,11 @@ fn attempts_and_backoff_are_settings_and_dead_letters_are_redelivered_once() {
     home.publish([1]);
     home.nack(1, 1);
     home.world.advance(4 * SECOND);
-    assert_eq!(home.got(1), [1]);
+    assert_eq!(home.received(1), [1]);
     home.world.advance(2 * SECOND);
     home.nack(1, 1);
     let info = home.show();
-    assert_eq!((home.got(1), info.waiting, info.dead_letters), (vec![1, 1], 0, 1));
+    assert_eq!((home.received(1), info.waiting, info.dead_letters), (vec![1, 1], 0, 1));
     home.restart();
     for count in [1, 0] {
         assert_eq!(home.call(DurableCommand::RedeliverDeadLetters), Ok(ReplyExt::Count(count)));

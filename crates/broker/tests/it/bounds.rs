@@ -1,7 +1,7 @@
 //! A restricted broker that ignores its restriction, among brokers that enforce it.
 
 use crate::durable::replay;
-use crate::support::{HOUR, LATER, World, durable_subscription, event, parse};
+use crate::support::{HOUR, SETTLE_TIME, World, durable_subscription, event, parse};
 use enroute_broker::*;
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,7 +26,7 @@ fn line() -> (World, [BrokerId; 3]) {
     for pair in line.windows(2) {
         world.link(pair[0], pair[1]);
     }
-    world.advance(LATER);
+    world.advance(SETTLE_TIME);
     for broker in line {
         world.await_subscribe(broker, 1, "all", "TRUE");
         let durable = durable_subscription("all", "TRUE");
@@ -39,18 +39,18 @@ fn publish(world: &mut World, broker: BrokerId, mode: Mode, values: &[i64]) {
     for &value in values {
         world.publish_in(mode, broker, value);
     }
-    world.advance(LATER);
+    world.advance(SETTLE_TIME);
 }
 
 /// The values delivered to a broker's plain subscription and to its durable one.
-fn got(world: &World, broker: BrokerId) -> [Vec<i64>; 2] {
+fn received(world: &World, broker: BrokerId) -> [Vec<i64>; 2] {
     [world.values(broker, 1), world.consumed(broker, 2)]
 }
 
 /// Asserts that no broker fetches events or sends reminders any more.
-fn assert_at_rest(world: &mut World) {
+fn assert_converged(world: &mut World) {
     let before = world.crossings.len();
-    world.advance(10 * LATER);
+    world.advance(10 * SETTLE_TIME);
     assert_eq!(world.crossings.len(), before);
     for broker in world.brokers.keys().copied().collect::<Vec<_>>() {
         let reliable = world.status(broker).reliable;
@@ -59,52 +59,52 @@ fn assert_at_rest(world: &mut World) {
 }
 
 #[test]
-fn who_announces_everything_gets_its_part() {
+fn a_restricted_broker_receives_only_permitted_events() {
     for mode in MODES {
         let (mut world, line) = line();
         publish(&mut world, line[0], mode, &[5, 15, 25, 16, 26]);
-        assert_eq!(got(&world, line[1]), [[5, 15, 25, 16, 26]; 2], "{mode:?}");
-        assert_eq!(got(&world, line[2]), [[15, 16]; 2], "{mode:?}");
-        assert_at_rest(&mut world);
+        assert_eq!(received(&world, line[1]), [[5, 15, 25, 16, 26]; 2], "{mode:?}");
+        assert_eq!(received(&world, line[2]), [[15, 16]; 2], "{mode:?}");
+        assert_converged(&mut world);
     }
 }
 
 #[test]
-fn who_publishes_everything_is_heard_for_its_part() {
+fn only_permitted_events_of_a_restricted_broker_are_delivered() {
     for mode in MODES {
         let (mut world, line) = line();
         publish(&mut world, line[2], mode, &[5, 15, 6, 16, 25]);
         for honest in [line[0], line[1]] {
-            assert_eq!(got(&world, honest), [[5, 6]; 2], "{mode:?}");
+            assert_eq!(received(&world, honest), [[5, 6]; 2], "{mode:?}");
             assert_eq!(world.status(honest).counters.not_permitted, 3, "{mode:?}");
         }
-        assert_eq!(got(&world, line[2]), [[5, 15, 6, 16, 25]; 2], "its own clients are its own affair");
-        assert_at_rest(&mut world);
+        assert_eq!(received(&world, line[2]), [[5, 15, 6, 16, 25]; 2], "its own clients are its own affair");
+        assert_converged(&mut world);
     }
 }
 
 #[test]
-fn what_is_past_is_held_to_the_same() {
+fn restrictions_apply_to_replays() {
     let (mut world, line) = line();
     for broker in line {
         publish(&mut world, broker, Mode::Durable, &[5, 15, 25]);
     }
     for (broker, expected) in [(line[1], vec![5, 5, 5, 15, 15, 25, 25]), (line[2], vec![5, 15, 15, 15, 25])] {
         replay(&mut world, broker, 7, HOUR, vec![]);
-        world.advance(LATER);
+        world.advance(SETTLE_TIME);
         let mut past = world.consumed(broker, 7);
         past.sort_unstable();
         assert_eq!(past, expected);
         assert_eq!(world.inboxes[&(broker, ClientId(7))].caught_up.len(), 1);
     }
-    assert_at_rest(&mut world);
+    assert_converged(&mut world);
 }
 
 #[test]
-fn no_share_of_a_group_leads_beyond_a_bound() {
+fn restrictions_apply_to_groups() {
     let (mut world, line) = line();
     for broker in line {
-        let sharing = Sharing { at_once: 100, by: None };
+        let sharing = MemberOptions { at_once: 100, by: None };
         let join = Command::Join { name: "jobs".into(), filter: parse("TRUE"), sharing };
         world.await_command(broker, 3, join);
     }
@@ -119,21 +119,21 @@ fn no_share_of_a_group_leads_beyond_a_bound() {
 }
 
 #[test]
-fn a_request_beyond_a_bound_is_heard_by_nobody() {
+fn restrictions_apply_to_requests() {
     let (mut world, line) = line();
     world.publish_as(line[2], 4, Purpose::Request(0x7000_0000_0000_0007), event("x", 15));
     world.advance(Duration::from_millis(200));
-    assert_eq!([line[0], line[1]].map(|broker| got(&world, broker)[0].len()), [0, 0]);
+    assert_eq!([line[0], line[1]].map(|broker| received(&world, broker)[0].len()), [0, 0]);
     // The local subscriber may still reply. After that, the requester learns that no more replies follow.
     let (id, ..) = world.deliveries(line[2], 1)[0];
     world.publish_as(line[2], 1, Purpose::Answer(id), event("y", 1));
     world.unsubscribe(line[2], 2, "all");
-    world.advance(LATER);
+    world.advance(SETTLE_TIME);
     assert!(!world.inboxes[&(line[2], ClientId(4))].answers.is_empty());
 }
 
 #[test]
-fn a_bound_can_be_lifted_and_is_told_to_whoever_traces() {
+fn a_restriction_shows_in_traces_and_can_be_lifted() {
     let (mut world, line) = line();
     let trace = world.trace(line[0], 5);
     let verdict = &trace.brokers.iter().find(|it| it.id == line[2].to_string()).expect("it is listed").verdict;
@@ -143,11 +143,11 @@ fn a_bound_can_be_lifted_and_is_told_to_whoever_traces() {
     }
     publish(&mut world, line[0], Mode::BestEffort, &[5]);
     publish(&mut world, line[2], Mode::BestEffort, &[25]);
-    assert_eq!(line.map(|broker| got(&world, broker)[0].clone()), [[5, 25]; 3]);
+    assert_eq!(line.map(|broker| received(&world, broker)[0].clone()), [[5, 25]; 3]);
 }
 
 #[test]
-fn nothing_for_others_goes_through_a_bound_broker_if_there_is_another_way() {
+fn routes_avoid_a_restricted_broker_if_possible() {
     let mut world = World::new();
     let square = ["a", "bound", "c", "d"].map(|name| world.start(name));
     let [a, bound, c, d] = square;
@@ -157,7 +157,7 @@ fn nothing_for_others_goes_through_a_bound_broker_if_there_is_another_way() {
     // This path costs more, but wins once the other one leads through a restricted broker.
     world.link_with_cost(c, d, 100);
     world.link_with_cost(d, a, 100);
-    world.advance(LATER);
+    world.advance(SETTLE_TIME);
     world.await_subscribe(c, 1, "all", "TRUE");
     let way = |world: &mut World| {
         world.crossings.clear();
@@ -166,9 +166,9 @@ fn nothing_for_others_goes_through_a_bound_broker_if_there_is_another_way() {
     };
     assert_eq!(way(&mut world), [bound, c]);
     bind(&mut world, bound, ["TRUE", "FALSE"]);
-    world.advance(LATER);
+    world.advance(SETTLE_TIME);
     assert_eq!(way(&mut world), [d, c]);
     world.kill(d);
-    world.advance(LATER);
+    world.advance(SETTLE_TIME);
     assert_eq!(way(&mut world), [bound, c]);
 }

@@ -77,7 +77,7 @@ fn routes_follow_measured_round_trips() {
 }
 
 #[test]
-fn a_burst_of_slow_probes_moves_no_route_and_tells_nobody_anything() {
+fn a_burst_of_slow_probes_changes_no_route_and_floods_nothing() {
     let mut square = Square::new();
     let [.., d] = square.brokers;
     for _ in 0..8 {
@@ -125,7 +125,7 @@ fn a_lasting_change_moves_one_link_of_a_broker_in_ten_minutes() {
 }
 
 #[test]
-fn a_link_that_replaces_another_between_the_same_lives_keeps_its_cost() {
+fn a_replacement_link_between_the_same_incarnations_keeps_its_cost() {
     let mut square = Square::new();
     let [a, .., d] = square.brokers;
     for _ in 0..8 {
@@ -140,7 +140,7 @@ fn a_link_that_replaces_another_between_the_same_lives_keeps_its_cost() {
 }
 
 #[test]
-fn who_does_not_measure_goes_by_what_is_said() {
+fn round_trips_are_ignored_when_measuring_is_off() {
     let mut world = World::new();
     world.config = Config { measured: false, ..Config::default() };
     let line = world.line(2);
@@ -151,7 +151,7 @@ fn who_does_not_measure_goes_by_what_is_said() {
 }
 
 #[test]
-fn new_addresses_are_told_to_all() {
+fn new_addresses_are_flooded() {
     let mut world = World::new();
     let line = world.line(3);
     let addresses = |world: &mut World| {

@@ -2,7 +2,7 @@
 //! never returns.
 
 use crate::durable::publish;
-use crate::support::{Disk, HOUR, LATER, World, durable_subscription, event, parse};
+use crate::support::{Disk, HOUR, SETTLE_TIME, World, durable_subscription, event, parse};
 use enroute_broker::*;
 use enroute_filter::Event;
 use std::time::Duration;
@@ -66,7 +66,7 @@ impl Site {
         } else {
             self.world.link(broker, self.hub);
         }
-        self.world.advance(LATER);
+        self.world.advance(SETTLE_TIME);
     }
 
     pub(crate) fn restart(&mut self, broker: BrokerId) {
@@ -78,14 +78,14 @@ impl Site {
         for value in values {
             publish(&mut self.world, self.source, value);
         }
-        self.world.advance(LATER);
+        self.world.advance(SETTLE_TIME);
     }
 
     /// Attaches the consumer to the reader's durable subscription, which is created if necessary.
     fn consume(&mut self) {
         let command = durable_subscription("all", "x > 0");
         self.world.command(self.reader, CONSUMER, command);
-        self.world.advance(LATER);
+        self.world.advance(SETTLE_TIME);
     }
 
     /// The events and the number of gaps that the consumer has got since it attached.
@@ -254,13 +254,13 @@ fn a_source_that_stays_away_is_reported_once_and_loses_nothing_if_it_returns() {
 fn a_source_of_reliable_events_is_reported_when_it_is_forgotten() {
     let mut site = Site::new(LAYOUTS[0]);
     site.world.subscribe(site.reader, 1, "s", "x > 0");
-    site.world.advance(LATER);
+    site.world.advance(SETTLE_TIME);
     site.world.publish_as(site.source, 1, Purpose::Event(Mode::Reliable), event("x", 1));
-    site.world.advance(LATER);
+    site.world.advance(SETTLE_TIME);
     site.world.kill(site.source);
-    site.world.advance(site.world.config.grace - LATER);
+    site.world.advance(site.world.config.grace - SETTLE_TIME);
     assert_eq!(site.world.gaps(site.reader, 1), []);
-    site.world.advance(2 * LATER);
+    site.world.advance(2 * SETTLE_TIME);
     let last = site.world.deliveries(site.reader, 1)[0].0;
     assert!(matches!(site.world.gaps(site.reader, 1), [gap] if gap.is_unreachable() && gap.after == last));
 }
@@ -314,7 +314,7 @@ fn the_downtime_of_the_source_counts_towards_ttl_and_age() {
             let event = Event::builder().attribute("x", value).attribute("enroute.ttl", ttl).build().expect("an event");
             site.world.publish_as(site.source, 1, Purpose::Event(Mode::Durable), event);
         }
-        site.world.advance(LATER);
+        site.world.advance(SETTLE_TIME);
         site.world.kill(site.source);
         site.world.advance(Duration::from_secs(300));
         site.start(site.source);
@@ -346,7 +346,7 @@ fn the_time_at_an_offline_source_counts_towards_ttl_and_age() {
 #[test]
 fn a_burst_of_durable_subscriptions_at_a_leaf_shares_feed_requests_and_misses_nothing() {
     let mut site = Site::new(LAYOUTS[2]);
-    site.world.advance(LATER);
+    site.world.advance(SETTLE_TIME);
     let before = site.world.crossings.len();
     for value in 1..=100 {
         let (name, filter) = (format!("s{value}").into(), parse(&format!("x = {value}")));

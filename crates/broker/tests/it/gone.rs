@@ -8,7 +8,7 @@ use std::time::Duration;
 const FILTERS: i64 = 900;
 
 /// Runs a broker's pending cleanup steps and returns their number.
-fn pieces(world: &mut World, broker: BrokerId) -> usize {
+fn run_cleanup_steps(world: &mut World, broker: BrokerId) -> usize {
     let next = Duration::from_micros(1);
     let mut pieces = 1;
     while world.brokers[&broker].wake_at() == Some(world.now + next) {
@@ -19,7 +19,7 @@ fn pieces(world: &mut World, broker: BrokerId) -> usize {
 }
 
 /// A core broker with a publisher. That broker, its leaf and another core broker each have a client with many filters.
-fn crowd() -> (World, [BrokerId; 3]) {
+fn world_with_many_filters() -> (World, [BrokerId; 3]) {
     let mut world = World::new();
     let core = world.line(2);
     let leaf = world.start_leaf("leaf");
@@ -37,24 +37,24 @@ fn crowd() -> (World, [BrokerId; 3]) {
 }
 
 /// Publishes an event that matches at all brokers. Returns the numbers of local deliveries and of copies sent on links.
-fn reach(world: &mut World, from: BrokerId) -> (usize, usize) {
+fn fan_out(world: &mut World, from: BrokerId) -> (usize, usize) {
     let (delivered, crossed) = (world.deliveries(from, 2).len(), world.crossings.len());
     world.publish(from, 1, event("n", FILTERS - 1));
     (world.deliveries(from, 2).len() - delivered, world.crossings.len() - crossed)
 }
 
 #[test]
-fn who_has_gone_gets_nothing_while_it_is_forgotten() {
-    let (mut world, [core, leaf, other]) = crowd();
-    assert_eq!(reach(&mut world, core), (1, 2));
+fn a_departed_subscriber_gets_no_events_during_cleanup() {
+    let (mut world, [core, leaf, other]) = world_with_many_filters();
+    assert_eq!(fan_out(&mut world, core), (1, 2));
 
     world.disconnect(core, 2);
-    assert_eq!(reach(&mut world, core), (0, 2));
-    assert!(pieces(&mut world, core) > 2);
+    assert_eq!(fan_out(&mut world, core), (0, 2));
+    assert!(run_cleanup_steps(&mut world, core) > 2);
 
     world.cut(core, leaf);
-    assert_eq!(reach(&mut world, core), (0, 1));
-    assert!(pieces(&mut world, core) > 2);
+    assert_eq!(fan_out(&mut world, core), (0, 1));
+    assert!(run_cleanup_steps(&mut world, core) > 2);
     assert_eq!(world.status(core).forest_roots, 0);
 
     world.kill(other);
@@ -62,8 +62,8 @@ fn who_has_gone_gets_nothing_while_it_is_forgotten() {
         let next = world.brokers[&core].wake_at().expect("it is to be forgotten");
         world.advance(next.since(world.now));
     }
-    assert_eq!(reach(&mut world, core), (0, 0));
-    assert!(pieces(&mut world, core) > 2);
+    assert_eq!(fan_out(&mut world, core), (0, 0));
+    assert!(run_cleanup_steps(&mut world, core) > 2);
     let now = world.now;
     let nobody = world.brokers.get_mut(&core).map(|core| core.interested(&event("n", 1), now));
     assert_eq!(nobody, Some(Interested::No));
@@ -71,45 +71,45 @@ fn who_has_gone_gets_nothing_while_it_is_forgotten() {
 
 /// A broker that returns with the same filters during their cleanup still receives events.
 #[test]
-fn who_comes_back_meanwhile_is_not_forgotten() {
-    let (mut world, [core, leaf, _]) = crowd();
+fn a_leaf_that_returns_during_cleanup_keeps_its_filters() {
+    let (mut world, [core, leaf, _]) = world_with_many_filters();
     world.cut(core, leaf);
     world.attach(leaf, core);
     world.advance(SECOND);
-    assert_eq!(reach(&mut world, core), (1, 2));
+    assert_eq!(fan_out(&mut world, core), (1, 2));
     assert_eq!(world.status(core).forest_roots, FILTERS as u64);
 }
 
 /// A filter that covers many others is announced immediately, and the covered ones are withdrawn incrementally. When it
 /// is removed they return incrementally, and no event is missed meanwhile.
 #[test]
-fn a_filter_above_very_many_comes_and_goes_in_pieces() {
+fn a_filter_that_covers_many_is_added_and_removed_incrementally() {
     for above in ["TRUE", "n IS NOT NULL"] {
-        let (mut world, [core, _, other]) = crowd();
+        let (mut world, [core, _, other]) = world_with_many_filters();
         let held = |world: &World| world.brokers[&core].interest_held_and_told()[0];
         assert_eq!(held(&world), FILTERS as u64);
 
         world.subscribe(other, 3, "above", above);
         assert!(held(&world) > 1);
-        assert_eq!(reach(&mut world, core), (1, 2));
-        assert!(pieces(&mut world, other) > 1);
+        assert_eq!(fan_out(&mut world, core), (1, 2));
+        assert!(run_cleanup_steps(&mut world, other) > 1);
         world.advance(SECOND);
-        assert_eq!((held(&world), reach(&mut world, core)), (1, (1, 2)));
+        assert_eq!((held(&world), fan_out(&mut world, core)), (1, (1, 2)));
 
         world.unsubscribe(other, 3, "above");
         while world.brokers[&other].wake_at() == Some(world.now + Duration::from_micros(1)) {
-            assert_eq!(reach(&mut world, core), (1, 2));
+            assert_eq!(fan_out(&mut world, core), (1, 2));
             world.advance(Duration::from_micros(1));
         }
         world.advance(SECOND);
-        assert_eq!((held(&world), reach(&mut world, core)), (FILTERS as u64, (1, 2)));
+        assert_eq!((held(&world), fan_out(&mut world, core)), (FILTERS as u64, (1, 2)));
     }
 }
 
 /// A leaf and a client of its parent both subscribe to all events, beside many other filters. When one unsubscribes,
 /// the other still receives events and the announced interest stays correct.
 #[test]
-fn two_who_want_everything_do_not_depend_on_each_other() {
+fn two_match_all_subscriptions_are_independent() {
     let mut world = World::new();
     let core = world.line(1)[0];
     let [leaf, below] = ["leaf", "below"].map(|name| world.start_leaf(name));
@@ -140,7 +140,7 @@ fn two_who_want_everything_do_not_depend_on_each_other() {
 
 /// A replaced interest arrives in several steps, of which the first ones only add filters.
 #[test]
-fn a_leaf_with_a_small_table_keeps_up_with_another_interest() {
+fn a_leaf_with_a_small_table_survives_a_replaced_interest() {
     let mut world = World::new();
     world.config.leaf_table = 1_000;
     let core = world.line(1)[0];

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The values delivered to each member, in order.
-fn taken(world: &World) -> BTreeMap<u64, Vec<i64>> {
+fn values_by_member(world: &World) -> BTreeMap<u64, Vec<i64>> {
     let members = world.inboxes.iter().filter(|(_, inbox)| !inbox.durable.is_empty());
     members.map(|(&(broker, client), _)| (client.0, world.consumed(broker, client.0))).collect()
 }
@@ -38,13 +38,13 @@ fn work(world: &mut World, broker: BrokerId, numbers: std::ops::RangeInclusive<i
 
 /// Asserts that each number was delivered to exactly one member.
 fn assert_each_once(world: &World, numbers: std::ops::RangeInclusive<i64>) {
-    let mut all: Vec<i64> = taken(world).into_values().flatten().collect();
+    let mut all: Vec<i64> = values_by_member(world).into_values().flatten().collect();
     all.sort_unstable();
     assert_eq!(all, numbers.collect::<Vec<_>>());
 }
 
 #[test]
-fn each_event_goes_to_one_member_wherever_that_is() {
+fn each_event_goes_to_one_member_across_brokers() {
     let mut world = World::new();
     let line = world.line(4);
     for (client, broker) in [(1, line[0]), (2, line[2]), (3, line[2]), (4, line[3])] {
@@ -53,7 +53,7 @@ fn each_event_goes_to_one_member_wherever_that_is() {
     world.await_subscribe(line[3], 9, "all", "x > 0");
     work(&mut world, line[1], 1..=400);
     assert_each_once(&world, 1..=400);
-    let each: Vec<usize> = taken(&world).values().map(Vec::len).collect();
+    let each: Vec<usize> = values_by_member(&world).values().map(Vec::len).collect();
     assert!(each.iter().all(|count| (95..=105).contains(count)), "{each:?}");
     assert_eq!(world.deliveries(line[3], 9).len(), 400, "who is in no group gets all");
     let status = world.status(line[2]);
@@ -64,7 +64,7 @@ fn each_event_goes_to_one_member_wherever_that_is() {
 }
 
 #[test]
-fn near_members_come_first_and_far_ones_get_what_those_have_no_room_for() {
+fn near_members_are_preferred_and_far_ones_get_the_overflow() {
     let mut world = World::new();
     let [near, here, far] = ["near", "here", "far"].map(|name| world.start(name));
     world.link_with_cost(here, near, 2);
@@ -73,19 +73,19 @@ fn near_members_come_first_and_far_ones_get_what_those_have_no_room_for() {
     world.join(near, 1, 4, None);
     world.join(far, 2, 4, None);
     work(&mut world, here, 1..=20);
-    assert_eq!(taken(&world), [(1, (1..=20).collect())].into());
+    assert_eq!(values_by_member(&world), [(1, (1..=20).collect())].into());
     // The near member stops acknowledging.
     for number in 21..=30 {
         world.publish(here, 100, event("x", number));
     }
     world.advance(SECOND);
-    assert_eq!(taken(&world).values().map(Vec::len).collect::<Vec<_>>(), [24, 4]);
+    assert_eq!(values_by_member(&world).values().map(Vec::len).collect::<Vec<_>>(), [24, 4]);
     work(&mut world, here, 31..=31);
     assert_each_once(&world, 1..=31);
 }
 
 #[test]
-fn what_a_member_leaves_behind_is_for_others_unless_it_is_gone_without_a_word() {
+fn unacknowledged_events_are_reassigned_after_a_leave_but_not_after_a_disconnect() {
     let mut world = World::new();
     let line = world.line(2);
     world.join(line[0], 1, 4, None);
@@ -93,11 +93,11 @@ fn what_a_member_leaves_behind_is_for_others_unless_it_is_gone_without_a_word() 
         world.publish(line[1], 100, event("x", number));
     }
     world.advance(Duration::from_millis(50));
-    assert_eq!(taken(&world)[&1], [1, 2, 3, 4]);
+    assert_eq!(values_by_member(&world)[&1], [1, 2, 3, 4]);
     world.join(line[1], 2, 16, None);
     world.unsubscribe(line[0], 1, "jobs");
     work(&mut world, line[1], 7..=7);
-    let mut second = taken(&world)[&2].clone();
+    let mut second = values_by_member(&world)[&2].clone();
     second.sort_unstable();
     assert_eq!(second, (1..=7).collect::<Vec<_>>());
 
@@ -106,12 +106,12 @@ fn what_a_member_leaves_behind_is_for_others_unless_it_is_gone_without_a_word() 
     world.disconnect(line[1], 2);
     world.join(line[0], 3, 16, None);
     work(&mut world, line[1], 9..=9);
-    assert_eq!(taken(&world)[&3], [9]);
+    assert_eq!(values_by_member(&world)[&3], [9]);
     assert_eq!(world.status(line[1]).counters.lost_with_member, 1);
 }
 
 #[test]
-fn what_waits_for_a_lone_member_is_for_the_next_one_wherever_that_is() {
+fn the_queue_of_a_sole_member_moves_to_its_successor_at_any_broker() {
     let mut world = World::new();
     let line = world.line(3);
     for (client, next) in [(1, line[2]), (2, line[0]), (3, line[1])] {
@@ -129,16 +129,16 @@ fn what_waits_for_a_lone_member_is_for_the_next_one_wherever_that_is() {
         world.advance(SECOND);
         world.join(next, client, 4, None);
         world.advance(Duration::from_millis(100));
-        assert_eq!(taken(&world)[&client].len(), 4, "member {client} begins at once");
+        assert_eq!(values_by_member(&world)[&client].len(), 4, "member {client} begins at once");
     }
     work(&mut world, line[1], 21..=21);
-    let mut last = taken(&world)[&3].clone();
+    let mut last = values_by_member(&world)[&3].clone();
     last.sort_unstable();
     assert_eq!(last, (1..=21).collect::<Vec<_>>());
 }
 
 #[test]
-fn a_publisher_that_comes_back_knows_who_is_a_member_now() {
+fn a_returning_publisher_learns_the_current_members() {
     let mut world = World::new();
     let line = world.line(3);
     world.join(line[2], 1, 16, None);
@@ -152,12 +152,12 @@ fn a_publisher_that_comes_back_knows_who_is_a_member_now() {
     world.join(line[1], 2, 16, None);
     world.crossings.clear();
     work(&mut world, line[0], 3..=20);
-    assert_eq!(taken(&world)[&2], (3..=20).collect::<Vec<_>>());
+    assert_eq!(values_by_member(&world)[&2], (3..=20).collect::<Vec<_>>());
     assert!(world.crossings.iter().all(|(_, to, _)| *to != line[2]), "that broker has no subscriptions");
 }
 
 #[test]
-fn members_at_leaf_brokers_take_their_part() {
+fn members_at_leaf_brokers_get_an_equal_share() {
     let (mut world, [left, a, b, right, below]) = with_leaves();
     for (client, broker) in (1..).zip([left, a, right, below, below]) {
         world.join(broker, client, 16, None);
@@ -166,7 +166,7 @@ fn members_at_leaf_brokers_take_their_part() {
     work(&mut world, left, 201..=400);
     work(&mut world, below, 401..=500);
     assert_each_once(&world, 1..=500);
-    let each: Vec<usize> = taken(&world).values().map(Vec::len).collect();
+    let each: Vec<usize> = values_by_member(&world).values().map(Vec::len).collect();
     assert!(each.iter().all(|count| (90..=110).contains(count)), "{each:?}");
 }
 
@@ -190,7 +190,7 @@ fn the_events_of_one_key_go_to_one_member_in_order() {
     }
     assert_each_once(&world, 1..=400);
     let mut owners: BTreeMap<i64, u64> = BTreeMap::new();
-    for (client, numbers) in taken(&world) {
+    for (client, numbers) in values_by_member(&world) {
         for key in 0..20 {
             let of_key: Vec<i64> = numbers.iter().copied().filter(|number| number % 20 == key).collect();
             assert!(of_key.is_sorted(), "{of_key:?}");
@@ -199,7 +199,7 @@ fn the_events_of_one_key_go_to_one_member_in_order() {
             }
         }
     }
-    assert_eq!(taken(&world).len(), 4, "each has some keys");
+    assert_eq!(values_by_member(&world).len(), 4, "each has some keys");
 }
 
 #[test]
@@ -223,7 +223,7 @@ fn a_group_answers_a_request_once() {
 }
 
 #[test]
-fn nobody_pretends_to_be_a_broker() {
+fn clients_cannot_use_the_reserved_group_marker() {
     let mut world = World::new();
     let broker = world.start("a");
     let filter = parse("`\u{1}group\u{1}e5\u{1}1\u{1}\u{1}jobs` is not null");
@@ -231,7 +231,7 @@ fn nobody_pretends_to_be_a_broker() {
         world.await_command(broker, 1, Command::Subscribe { name: "s".into(), filter }),
         Reply::Refused(Refusal::Reserved)
     );
-    let (filter, sharing) = (Filter::always(), Sharing::default());
+    let (filter, sharing) = (Filter::always(), MemberOptions::default());
     assert_eq!(
         world.await_command(broker, 1, Command::Join { name: "a\u{1}b".into(), filter, sharing }),
         Reply::Refused(Refusal::Reserved)
@@ -304,7 +304,7 @@ fn a_replacement_gets_each_key_in_order_wherever_the_two_members_are() {
             world.publish(publisher, 100, keyed_event(number));
         }
         drain(&mut world, &[(new, 2)], &mut acknowledged);
-        let mut numbers = taken(&world).remove(&2).unwrap_or_default();
+        let mut numbers = values_by_member(&world).remove(&2).unwrap_or_default();
         assert_in_key_order(&numbers, &case);
         numbers.sort_unstable();
         assert_eq!(numbers, (1..=160).collect::<Vec<_>>(), "{case}");
@@ -328,14 +328,14 @@ fn a_key_moves_when_its_member_has_drained_it_or_has_stalled_for_too_long() {
             world.publish(publisher, 100, keyed_event(number));
         }
         world.advance(SECOND);
-        let early = taken(&world).remove(&2).unwrap_or_default();
+        let early = values_by_member(&world).remove(&2).unwrap_or_default();
         assert!(!early.is_empty() && early.iter().all(|number| number % 20 >= 10), "{early:?}");
         match is_stalled {
             true => world.advance(SECOND * 31),
             false => drain(&mut world, &[(old, 1)], &mut acknowledged),
         }
-        assert!(taken(&world)[&2].iter().any(|number| number % 20 < 10), "no key has moved");
-        assert_eq!(taken(&world).values().map(Vec::len).sum::<usize>(), 30);
+        assert!(values_by_member(&world)[&2].iter().any(|number| number % 20 < 10), "no key has moved");
+        assert_eq!(values_by_member(&world).values().map(Vec::len).sum::<usize>(), 30);
     }
 }
 

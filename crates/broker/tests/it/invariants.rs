@@ -12,7 +12,7 @@ fn received(world: &World, broker: BrokerId, client: u64) -> Vec<u64> {
 }
 
 #[test]
-fn an_event_published_right_after_the_answer_is_not_missed() {
+fn an_event_published_right_after_the_confirmation_is_delivered() {
     let mut world = World::new();
     let line = world.line(6);
     let (near, far) = (line[0], line[5]);
@@ -28,7 +28,7 @@ fn an_event_published_right_after_the_answer_is_not_missed() {
 }
 
 #[test]
-fn a_subscription_covered_by_one_under_way_waits_for_that_one() {
+fn a_covered_subscription_waits_for_its_covering_filter_to_propagate() {
     let mut world = World::new();
     let line = world.line(6);
     let (near, far) = (line[0], line[5]);
@@ -49,7 +49,7 @@ fn a_subscription_covered_by_one_under_way_waits_for_that_one() {
 
 /// An unacknowledged control message is resent after `resend`. The delay then doubles up to `resend_max`.
 #[test]
-fn the_unacknowledged_is_sent_again_ever_more_seldom() {
+fn control_messages_are_retransmitted_with_exponential_backoff() {
     let mut world = World::new();
     let line = world.line(2);
     world.await_publish(line[1], 1, event("x", 0));
@@ -220,7 +220,7 @@ fn neighbours_that_forget_each_other_at_different_moments_agree_again() {
 }
 
 #[test]
-fn an_old_life_never_overwrites_a_new_one() {
+fn an_old_incarnation_never_overwrites_a_new_one() {
     let mut world = World::new();
     let line = world.line(3);
     let (left, middle) = (line[0], line[1]);
@@ -254,7 +254,7 @@ fn a_publication_waits_for_a_neighbour_whose_end_of_the_link_is_not_listed_yet()
 }
 
 #[test]
-fn a_publication_waits_for_a_broker_that_does_not_answer_only_so_long() {
+fn a_publication_waits_for_a_silent_broker_until_the_timeout() {
     let mut world = World::new();
     let line = world.line(2);
     join_mute(&mut world, line[0]);
@@ -273,7 +273,7 @@ fn a_publication_waits_for_a_broker_that_does_not_answer_only_so_long() {
 }
 
 #[test]
-fn bounds_are_kept_and_named() {
+fn limits_are_enforced_and_named_in_the_refusal() {
     let mut world = World::new();
     world.config.names_per_client = 3;
     world.config.waiting_publications = 2;
@@ -351,7 +351,7 @@ fn parked_events_find_the_new_path_and_are_lost_without_one() {
 }
 
 #[test]
-fn what_is_parked_is_bounded_by_its_destinations_too() {
+fn destinations_count_towards_the_limit_for_parked_bytes() {
     let mut world = World::new();
     world.config.waiting_bytes = 64 << 10;
     let pair = world.line(2);
@@ -391,7 +391,7 @@ fn the_scope_narrows_late() {
 }
 
 #[test]
-fn a_newcomer_that_is_answered_misses_nothing_its_neighbours_publish() {
+fn a_confirmed_subscription_at_a_new_broker_misses_no_event() {
     for publisher in 0..2 {
         let mut world = World::new();
         let line = world.line(2);
@@ -410,7 +410,7 @@ fn a_newcomer_that_is_answered_misses_nothing_its_neighbours_publish() {
 
 /// The client's filters are removed incrementally, so that other clients do not wait.
 #[test]
-fn a_client_that_goes_gets_nothing_more_and_leaves_nothing_behind() {
+fn a_disconnected_client_gets_no_events_and_leaves_no_state() {
     let mut world = World::new();
     let line = world.line(2);
     let count = 5_000;

@@ -1,6 +1,6 @@
 //! Reliable and durable events that are published at leaf brokers.
 
-use crate::support::{LATER, World, parse};
+use crate::support::{SETTLE_TIME, World, parse};
 use enroute_broker::*;
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ fn site() -> (World, [BrokerId; 2], BrokerId) {
     world.link(core[0], core[1]);
     let leaf = world.start_leaf_with_log("leaf");
     world.attach(leaf, core[0]);
-    world.advance(LATER);
+    world.advance(SETTLE_TIME);
     for broker in core {
         world.await_subscribe(broker, 1, "s", "x > 0");
         world.subscribe_durably(broker, 2);
@@ -20,21 +20,21 @@ fn site() -> (World, [BrokerId; 2], BrokerId) {
 }
 
 #[test]
-fn what_is_published_while_a_leaf_is_offline_comes_later_once_and_in_order() {
+fn events_of_an_offline_leaf_arrive_later_once_and_in_order() {
     for mode in [Mode::Reliable, Mode::Durable] {
         let (mut world, core, leaf) = site();
         world.publish_in(mode, leaf, 1);
-        world.advance(LATER);
+        world.advance(SETTLE_TIME);
         assert_eq!(core.map(|broker| world.values(broker, 1)), [[1], [1]]);
         world.cut(leaf, core[0]);
         for value in 2..=4 {
             world.publish_in(mode, leaf, value);
         }
         world.publish_in(mode, leaf, 0);
-        world.advance(LATER);
+        world.advance(SETTLE_TIME);
         world.attach(leaf, core[1]);
         world.publish_in(mode, leaf, 5);
-        world.advance(LATER);
+        world.advance(SETTLE_TIME);
         assert_eq!(core.map(|broker| world.values(broker, 1)), [[1, 2, 3, 4, 5], [1, 2, 3, 4, 5]], "{mode:?}");
         assert_eq!(core.map(|broker| world.consumed(broker, 2)), [[1, 2, 3, 4, 5], [1, 2, 3, 4, 5]], "{mode:?}");
         assert_eq!(world.gaps(core[0], 1), []);
@@ -42,84 +42,84 @@ fn what_is_published_while_a_leaf_is_offline_comes_later_once_and_in_order() {
 }
 
 #[test]
-fn events_that_are_lost_on_the_way_up_come_again() {
+fn events_lost_on_the_uplink_are_fetched_again() {
     let (mut world, core, leaf) = site();
     world.publish_in(Mode::Durable, leaf, 1);
-    world.advance(LATER);
+    world.advance(SETTLE_TIME);
     // The link stays up although the event is lost.
     world.publish_in(Mode::Durable, leaf, 2);
-    world.lose_travelling();
+    world.drop_all_in_flight();
     world.publish_in(Mode::Durable, leaf, 3);
-    world.advance(LATER);
+    world.advance(SETTLE_TIME);
     assert_eq!(core.map(|broker| world.values(broker, 1)), [[1, 2, 3], [1, 2, 3]]);
 }
 
 #[test]
-fn a_leaf_that_starts_again_goes_on_from_its_log() {
+fn a_restarted_leaf_resumes_from_its_log() {
     let (mut world, core, leaf) = site();
     world.publish_in(Mode::Durable, leaf, 1);
-    world.advance(LATER);
+    world.advance(SETTLE_TIME);
     world.cut(leaf, core[0]);
     world.publish_in(Mode::Durable, leaf, 2);
     world.kill(leaf);
     world.start_leaf_with_log("leaf");
     world.attach(leaf, core[0]);
-    world.advance(LATER);
+    world.advance(SETTLE_TIME);
     world.publish_in(Mode::Durable, leaf, 3);
-    world.advance(LATER);
+    world.advance(SETTLE_TIME);
     assert_eq!(core.map(|broker| world.values(broker, 1)), [[1, 2, 3], [1, 2, 3]]);
 }
 
 #[test]
-fn a_leaf_below_a_leaf_is_heard_in_the_core_and_on_the_way() {
+fn events_of_a_nested_leaf_reach_its_parent_and_the_core() {
     let (mut world, core, middle) = site();
     world.await_subscribe(middle, 1, "s", "x > 0");
     let leaf = world.start_leaf_with_log("below");
     world.attach(leaf, middle);
-    world.advance(LATER);
+    world.advance(SETTLE_TIME);
     world.publish_in(Mode::Durable, leaf, 1);
-    world.advance(LATER);
+    world.advance(SETTLE_TIME);
     world.cut(middle, core[0]);
     world.publish_in(Mode::Durable, leaf, 2);
     world.attach(middle, core[1]);
-    world.advance(LATER);
+    world.advance(SETTLE_TIME);
     world.publish_in(Mode::Durable, leaf, 3);
-    world.advance(LATER);
+    world.advance(SETTLE_TIME);
     assert_eq!([core[0], core[1], middle].map(|broker| world.values(broker, 1)), [[1, 2, 3], [1, 2, 3], [1, 2, 3]]);
 }
 
 #[test]
-fn the_past_of_a_leaf_can_be_had_in_the_core() {
+fn core_brokers_replay_the_events_of_a_leaf() {
     let (mut world, core, leaf) = site();
     for value in 1..=3 {
         world.publish_in(Mode::Durable, leaf, value);
     }
-    world.advance(LATER);
+    world.advance(SETTLE_TIME);
     for broker in core {
         let filter = parse("x > 1");
         let (name, since) = ("past".into(), Duration::from_secs(60));
         world.command(broker, 2, Command::Replay { name, filter, since, after: vec![] });
     }
-    world.advance(LATER);
+    world.advance(SETTLE_TIME);
     assert_eq!(core.map(|broker| world.consumed(broker, 2)), [[1, 2, 3, 2, 3], [1, 2, 3, 2, 3]]);
 }
 
 #[test]
-fn a_durable_subscription_at_a_leaf_misses_nothing_while_that_is_offline() {
+fn a_durable_subscription_at_an_offline_leaf_misses_nothing() {
     let (mut world, core, leaf) = site();
     world.subscribe_durably(leaf, 2);
     world.publish_in(Mode::Durable, core[0], 1);
     world.publish_in(Mode::Durable, core[1], 2);
-    world.advance(LATER);
+    world.advance(SETTLE_TIME);
     world.cut(leaf, core[0]);
     world.publish_in(Mode::Durable, core[0], 3);
     world.publish_in(Mode::Durable, core[0], 0);
     world.publish_in(Mode::Durable, leaf, 4);
     world.publish_in(Mode::Durable, core[0], 5);
-    world.advance(LATER);
+    world.advance(SETTLE_TIME);
     assert_eq!(world.consumed(leaf, 2), [1, 2, 4]);
     world.attach(leaf, core[1]);
-    world.advance(LATER);
+    world.advance(SETTLE_TIME);
     assert_eq!(world.consumed(leaf, 2), [1, 2, 4, 3, 5]);
     world.kill(leaf);
     world.publish_in(Mode::Durable, core[1], 6);
@@ -127,38 +127,38 @@ fn a_durable_subscription_at_a_leaf_misses_nothing_while_that_is_offline() {
     world.attach(leaf, core[1]);
     world.subscribe_durably(leaf, 2);
     world.publish_in(Mode::Durable, core[1], 7);
-    world.advance(LATER);
+    world.advance(SETTLE_TIME);
     assert_eq!(world.consumed(leaf, 2), [1, 2, 4, 3, 5, 6, 7], "nothing was acknowledged");
 }
 
 #[test]
-fn what_falls_out_of_a_feed_comes_again() {
+fn events_lost_from_a_feed_are_fetched_again() {
     let (mut world, core, leaf) = site();
     world.subscribe_durably(leaf, 2);
     world.publish_in(Mode::Durable, core[1], 1);
-    world.advance(LATER);
+    world.advance(SETTLE_TIME);
     world.publish_in(Mode::Durable, core[0], 2);
-    world.lose_travelling();
+    world.drop_all_in_flight();
     world.publish_in(Mode::Durable, core[0], 3);
-    world.advance(LATER);
+    world.advance(SETTLE_TIME);
     assert_eq!(world.consumed(leaf, 2), [1, 2, 3]);
 }
 
 #[test]
-fn a_durable_subscription_at_a_leaf_gets_what_is_published_below_it() {
+fn a_durable_subscription_at_a_leaf_gets_the_events_of_lower_leaves() {
     let (mut world, core, site) = site();
     world.subscribe_durably(site, 2);
     let device = world.start_leaf_with_log("device");
     world.attach(device, site);
-    world.advance(LATER);
+    world.advance(SETTLE_TIME);
     world.publish_in(Mode::Durable, device, 1);
-    world.advance(LATER);
+    world.advance(SETTLE_TIME);
     world.cut(site, core[0]);
     world.publish_in(Mode::Durable, device, 2);
     world.attach(site, core[1]);
-    world.advance(LATER);
+    world.advance(SETTLE_TIME);
     world.publish_in(Mode::Durable, device, 3);
-    world.advance(LATER);
+    world.advance(SETTLE_TIME);
     assert_eq!([site, core[0], core[1]].map(|broker| world.consumed(broker, 2)), [[1, 2, 3], [1, 2, 3], [1, 2, 3]]);
 }
 
@@ -167,7 +167,7 @@ fn readers_stop_fetching_when_every_fetch_needs_a_slow_round_trip_to_the_leaf() 
     for delay_ms in (100..400).step_by(15) {
         let (mut world, core, leaf) = site();
         world.publish_in(Mode::Durable, leaf, 1);
-        world.advance(LATER);
+        world.advance(SETTLE_TIME);
         world.cut(leaf, core[0]);
         world.publish_in(Mode::Durable, leaf, 2);
         world.subscribe_durably(leaf, 2);
@@ -177,13 +177,13 @@ fn readers_stop_fetching_when_every_fetch_needs_a_slow_round_trip_to_the_leaf() 
         disk.released = disk.end();
         world.delay = Duration::from_millis(delay_ms);
         world.attach(leaf, core[0]);
-        world.advance(3 * LATER);
+        world.advance(3 * SETTLE_TIME);
         assert_eq!(core.map(|broker| world.gaps(broker, 2).is_empty()), [false; 2]);
         world.cut(core[0], core[1]);
         world.link(core[0], core[1]);
-        world.advance(3 * LATER);
+        world.advance(3 * SETTLE_TIME);
         world.crossings.clear();
-        world.advance(LATER);
+        world.advance(SETTLE_TIME);
         assert_eq!(world.crossings.len(), 0, "{delay_ms} ms");
     }
 }
@@ -193,7 +193,7 @@ fn a_backfill_at_a_leaf_ends_when_its_source_returns_without_a_matching_event() 
     let (mut world, core, leaf) = site();
     world.subscribe_durably(leaf, 2);
     world.publish_in(Mode::Durable, core[1], 1);
-    world.advance(LATER);
+    world.advance(SETTLE_TIME);
     let filters = world.status(core[0]).forest_nodes;
     world.cut(core[0], core[1]);
     let (filter, options) = (parse("x = 7"), DurableOptions::default());
@@ -205,9 +205,9 @@ fn a_backfill_at_a_leaf_ends_when_its_source_returns_without_a_matching_event() 
     world.kill(leaf);
     world.start_leaf_with_log("leaf");
     world.attach(leaf, core[0]);
-    world.advance(3 * LATER);
+    world.advance(3 * SETTLE_TIME);
     assert_eq!(world.status(core[0]).forest_nodes, filters + 1, "the relay waits for the source");
     world.link(core[0], core[1]);
-    world.advance(LATER);
+    world.advance(SETTLE_TIME);
     assert_eq!(world.status(core[0]).forest_nodes, filters);
 }

@@ -1,8 +1,8 @@
 //! The protocol between a leaf and its parent, and how each validates the other's messages.
 
 use crate::support::peers::{
-    LINK, arrival, attach, below_a_parent, beside_a_leaf, but, frame, held, join_mute, link_fake, message, neighbour,
-    says, whole,
+    LINK, arrival, attach, core_with_fake_leaf, frame, full_interest, held, join_mute, leaf_with_fake_parent,
+    link_fake, message, modified, neighbour, send,
 };
 use crate::support::{SECOND, World, event};
 use enroute_broker::*;
@@ -10,12 +10,12 @@ use std::time::Duration;
 
 /// Any protocol violation closes the leaf's link and removes all its state.
 #[test]
-fn what_a_leaf_says_is_checked() {
+fn messages_from_a_leaf_are_validated() {
     let long = vec![BrokerId(1); MAX_PATH + 1];
     let detach = Detach { leaf: BrokerId(1), incarnation: 1, epoch: 1, path: long.clone() };
     let unreadable = AnnouncedFilter(vec![0xff; 4].into());
     let digest = Digest::default().with(&unreadable);
-    let garbled = but(whole(2, 0, &[]), |part| (part.added, part.digest) = (vec![unreadable], digest));
+    let garbled = modified(full_interest(2, 0, &[]), |part| (part.added, part.digest) = (vec![unreadable], digest));
     let held = held(u64::MAX);
     let long_attach = LeafMessage::Attach(Attach { epoch: 2, previous: long, table: 1 });
     let scope = || LeafMessage::Scope { version: 1, scope: Scope::Anything };
@@ -27,7 +27,12 @@ fn what_a_leaf_says_is_checked() {
         ("lease", vec![message(LeafMessage::Lease { number: 1, lasts_us: 1 })]),
         ("revoke", vec![message(LeafMessage::Revoke)]),
         ("long detach", vec![message(LeafMessage::Detach(detach))]),
-        ("digest", vec![message(LeafMessage::Interest(but(whole(2, 0, &["x = 1"]), |part| part.digest = Digest(1))))]),
+        (
+            "digest",
+            vec![message(LeafMessage::Interest(modified(full_interest(2, 0, &["x = 1"]), |part| {
+                part.digest = Digest(1)
+            })))],
+        ),
         ("filter", vec![message(LeafMessage::Interest(garbled))]),
         ("old scope", vec![message(scope()), message(scope())]),
         ("core talk", vec![message(held), Input::Message { link: LINK, message: Message::Synced }]),
@@ -40,8 +45,8 @@ fn what_a_leaf_says_is_checked() {
         ),
     ];
     for (what, inputs) in wrong {
-        let (mut world, core) = beside_a_leaf();
-        says(&mut world, core, LeafMessage::Interest(whole(1, 0, &["x > 1", "y = 1"])));
+        let (mut world, core) = core_with_fake_leaf();
+        send(&mut world, core, LeafMessage::Interest(full_interest(1, 0, &["x > 1", "y = 1"])));
         assert_eq!(world.status(core).forest_roots, 2, "{what}");
         let last = inputs.into_iter().map(|input| world.outputs_of(core, input)).last().unwrap_or_default();
         assert!(last.contains("closes the link") && last.contains("violation"), "{what}: {last}");
@@ -55,8 +60,10 @@ fn what_a_leaf_says_is_checked() {
 }
 
 #[test]
-fn a_leaf_that_is_not_taken_in_says_nothing() {
-    for early in [message(LeafMessage::Renew { number: 1 }), message(LeafMessage::Interest(whole(1, 0, &["x = 1"])))] {
+fn a_leaf_must_attach_before_it_sends_anything() {
+    for early in
+        [message(LeafMessage::Renew { number: 1 }), message(LeafMessage::Interest(full_interest(1, 0, &["x = 1"])))]
+    {
         let mut world = World::new();
         let core = world.start("core");
         link_fake(&mut world, core, LINK, "leaf", Role::Leaf);
@@ -68,7 +75,7 @@ fn a_leaf_that_is_not_taken_in_says_nothing() {
 }
 
 #[test]
-fn what_a_parent_says_is_checked() {
+fn messages_from_a_parent_are_validated() {
     let path = |names: &[&str]| message(LeafMessage::Path(names.iter().map(|name| BrokerId::of_peer(name)).collect()));
     let wrong: [(&str, Vec<Input>); 9] = [
         ("attach", vec![message(attach(1))]),
@@ -76,7 +83,12 @@ fn what_a_parent_says_is_checked() {
         ("scope", vec![message(LeafMessage::Scope { version: 1, scope: Scope::Anything })]),
         ("another's path", vec![path(&["other"])]),
         ("a long path", vec![message(LeafMessage::Path(vec![BrokerId::of_peer("parent"); MAX_PATH + 1]))]),
-        ("digest", vec![message(LeafMessage::Interest(but(whole(1, 0, &["x = 1"]), |part| part.digest = Digest(1))))]),
+        (
+            "digest",
+            vec![message(LeafMessage::Interest(modified(full_interest(1, 0, &["x = 1"]), |part| {
+                part.digest = Digest(1)
+            })))],
+        ),
         ("core talk", vec![Input::Message { link: LINK, message: Message::SyncedAck }]),
         ("event for another", vec![arrival(frame("far", "other", &event("x", 1)))]),
         (
@@ -85,7 +97,7 @@ fn what_a_parent_says_is_checked() {
         ),
     ];
     for (what, inputs) in wrong {
-        let (mut world, leaf) = below_a_parent();
+        let (mut world, leaf) = leaf_with_fake_parent();
         let last = inputs.into_iter().map(|input| world.outputs_of(leaf, input)).last().unwrap_or_default();
         assert!(last.contains("closes the link") && last.contains("violation"), "{what}: {last}");
         let uplink = world.status(leaf).uplink.expect("a leaf broker");
@@ -97,15 +109,15 @@ fn what_a_parent_says_is_checked() {
     let leaf = world.start_leaf("leaf");
     link_fake(&mut world, leaf, LINK, "parent", Role::Parent);
     world.outputs_of(leaf, path(&["parent"]));
-    let interest = LeafMessage::Interest(whole(1, 0, &["x = 1", "x = 2", "x = 3"]));
-    assert!(says(&mut world, leaf, interest).contains("violation"));
+    let interest = LeafMessage::Interest(full_interest(1, 0, &["x = 1", "x = 2", "x = 3"]));
+    assert!(send(&mut world, leaf, interest).contains("violation"));
 }
 
 #[test]
-fn who_cannot_be_a_parent_is_left_and_who_cannot_be_a_leaf_refused() {
-    let (mut world, leaf) = below_a_parent();
+fn unsuitable_parents_and_leaves_are_refused() {
+    let (mut world, leaf) = leaf_with_fake_parent();
     let cycle = ["parent", "leaf", "core"].map(BrokerId::of_peer).to_vec();
-    assert!(says(&mut world, leaf, LeafMessage::Path(cycle)).contains("leads back through the leaf"));
+    assert!(send(&mut world, leaf, LeafMessage::Path(cycle)).contains("leads back through the leaf"));
     for (role, name, reason) in [
         (Role::Core, "core", "connects only to its parent"),
         (Role::Parent, "leaf", "a connection to oneself"),
@@ -127,11 +139,11 @@ fn who_cannot_be_a_parent_is_left_and_who_cannot_be_a_leaf_refused() {
 
 /// A broker on the parent's own path cannot attach below it.
 #[test]
-fn a_leaf_that_the_own_path_leads_through_is_refused() {
-    let (mut world, leaf) = below_a_parent();
+fn a_leaf_that_would_form_a_cycle_is_refused() {
+    let (mut world, leaf) = leaf_with_fake_parent();
     let below = LinkId(501);
     let path = ["parent", "upper", "core"].map(BrokerId::of_peer).to_vec();
-    says(&mut world, leaf, LeafMessage::Path(path));
+    send(&mut world, leaf, LeafMessage::Path(path));
     for (name, answer) in [("upper", "leads back through the leaf"), ("other", "path to the core")] {
         link_fake(&mut world, leaf, below, name, Role::Leaf);
         let said = world.outputs_of(leaf, Input::Message { link: below, message: Message::Leaf(attach(1)) });
@@ -141,14 +153,14 @@ fn a_leaf_that_the_own_path_leads_through_is_refused() {
 
 /// Changes that were held back because too many steps were in flight must be announced before the next lease.
 #[test]
-fn there_is_no_lease_before_all_is_told() {
-    let (mut world, core) = beside_a_leaf();
-    says(&mut world, core, LeafMessage::Scope { version: 1, scope: Scope::Anything });
+fn no_lease_is_granted_while_announcements_are_pending() {
+    let (mut world, core) = core_with_fake_leaf();
+    send(&mut world, core, LeafMessage::Scope { version: 1, scope: Scope::Anything });
     for number in 0..10 {
         world.subscribe(core, 1, &format!("s{number}"), &format!("x = {number}"));
     }
-    assert_eq!(says(&mut world, core, LeafMessage::Renew { number: 1 }), "");
-    let said = says(&mut world, core, held(8));
+    assert_eq!(send(&mut world, core, LeafMessage::Renew { number: 1 }), "");
+    let said = send(&mut world, core, held(8));
     let told = said.find("interest 9 for scope 1").expect("the rest is announced");
     assert!(said.find("lease 1").expect("a lease") > told, "{said}");
 }
@@ -157,7 +169,7 @@ fn there_is_no_lease_before_all_is_told() {
 #[test]
 fn the_later_attachment_stays() {
     for (second_epoch, stays) in [(2, LinkId(501)), (1, LINK)] {
-        let (mut world, core) = beside_a_leaf();
+        let (mut world, core) = core_with_fake_leaf();
         link_fake(&mut world, core, LinkId(501), "leaf", Role::Leaf);
         let input = Input::Message { link: LinkId(501), message: Message::Leaf(attach(second_epoch)) };
         assert!(world.outputs_of(core, input).contains("attached elsewhere by now"));
@@ -166,7 +178,7 @@ fn the_later_attachment_stays() {
     }
     // A `Detach` from another link has no effect unless it is newer than the current attachment.
     for (epoch, left) in [(1, 1), (2, 0)] {
-        let (mut world, core) = beside_a_leaf();
+        let (mut world, core) = core_with_fake_leaf();
         link_fake(&mut world, core, LinkId(501), "other", Role::Leaf);
         world.input(core, Input::Message { link: LinkId(501), message: Message::Leaf(attach(7)) });
         let path = vec![core];
@@ -179,8 +191,8 @@ fn the_later_attachment_stays() {
 
 /// The number of unacknowledged steps from a leaf is limited.
 #[test]
-fn a_leaf_that_tells_without_waiting_is_closed() {
-    let (mut world, core) = beside_a_leaf();
+fn a_leaf_with_too_many_unacknowledged_steps_is_disconnected() {
+    let (mut world, core) = core_with_fake_leaf();
     // This publisher never acknowledges, so no step completes.
     let other = world.start("other");
     world.link(core, other);
@@ -192,15 +204,15 @@ fn a_leaf_that_tells_without_waiting_is_closed() {
     let mut step = 0;
     while !said.contains("violation") && step < 100 {
         step += 1;
-        said = says(&mut world, core, LeafMessage::Interest(whole(step, 0, &[&format!("x = {step}")])));
+        said = send(&mut world, core, LeafMessage::Interest(full_interest(step, 0, &[&format!("x = {step}")])));
     }
     assert!((64..80).contains(&step), "closed after {step} steps");
 }
 
 /// If the parent is slow to acknowledge, the leaf announces the accumulated changes in one step after a delay.
 #[test]
-fn what_has_gathered_goes_up_after_a_while() {
-    let (mut world, leaf) = below_a_parent();
+fn accumulated_changes_are_announced_after_a_delay() {
+    let (mut world, leaf) = leaf_with_fake_parent();
     for number in 0..10 {
         world.subscribe(leaf, 1, &format!("s{number}"), &format!("x = {number}"));
     }
@@ -218,13 +230,13 @@ fn what_has_gathered_goes_up_after_a_while() {
 /// The parent confirms a subscription when the leaf has acknowledged it or the leaf's lease has expired.
 #[test]
 fn a_subscription_waits_for_a_quenched_leaf_as_long_as_its_lease() {
-    let (mut world, core) = beside_a_leaf();
-    says(&mut world, core, LeafMessage::Scope { version: 1, scope: Scope::Anything });
-    says(&mut world, core, held(1));
-    assert!(says(&mut world, core, LeafMessage::Renew { number: 1 }).contains("lease 1, 2000 ms"));
+    let (mut world, core) = core_with_fake_leaf();
+    send(&mut world, core, LeafMessage::Scope { version: 1, scope: Scope::Anything });
+    send(&mut world, core, held(1));
+    assert!(send(&mut world, core, LeafMessage::Renew { number: 1 }).contains("lease 1, 2000 ms"));
     let first = world.subscribe(core, 1, "first", "x = 1");
     assert!(world.reply(core, 1, first).is_none());
-    says(&mut world, core, held(2));
+    send(&mut world, core, held(2));
     assert_eq!(world.reply(core, 1, first), Some(&Reply::InForce { brokers: 0 }));
     let second = world.subscribe(core, 1, "second", "x = 2");
     world.advance(Duration::from_millis(2_900));
@@ -235,15 +247,15 @@ fn a_subscription_waits_for_a_quenched_leaf_as_long_as_its_lease() {
 
 /// A leaf that renews its lease without acknowledging delays a subscription for longer, but not forever.
 #[test]
-fn a_leaf_that_acknowledges_nothing_holds_up_nobody_for_long() {
-    let (mut world, core) = beside_a_leaf();
-    says(&mut world, core, LeafMessage::Scope { version: 1, scope: Scope::Anything });
-    says(&mut world, core, held(1));
-    says(&mut world, core, LeafMessage::Renew { number: 1 });
+fn a_leaf_that_never_acknowledges_delays_subscriptions_for_a_limited_time() {
+    let (mut world, core) = core_with_fake_leaf();
+    send(&mut world, core, LeafMessage::Scope { version: 1, scope: Scope::Anything });
+    send(&mut world, core, held(1));
+    send(&mut world, core, LeafMessage::Renew { number: 1 });
     let request = world.subscribe(core, 1, "s", "x = 1");
     for number in 2..18 {
         world.advance(Duration::from_millis(500));
-        says(&mut world, core, LeafMessage::Renew { number });
+        send(&mut world, core, LeafMessage::Renew { number });
     }
     assert_eq!(world.reply(core, 1, request), None);
     world.advance(Duration::from_millis(500));
@@ -253,8 +265,8 @@ fn a_leaf_that_acknowledges_nothing_holds_up_nobody_for_long() {
 /// Events that were still unsent when the leaf closed its uplink go up over the next one, in order.
 #[test]
 fn unsent_events_of_a_closed_uplink_are_kept() {
-    let (mut world, leaf) = below_a_parent();
-    says(&mut world, leaf, LeafMessage::Path(vec![]));
+    let (mut world, leaf) = leaf_with_fake_parent();
+    send(&mut world, leaf, LeafMessage::Path(vec![]));
     world.advance(Duration::from_secs(3));
     let up = |sequence| {
         let mut up = EventFrame { hop_limit: 31, ..frame("leaf", "parent", &event("x", 1)) };
@@ -275,16 +287,16 @@ fn unsent_events_of_a_closed_uplink_are_kept() {
 
 /// A lease runs from the time of the request, for the granted duration.
 #[test]
-fn a_lease_runs_from_the_question() {
-    let (mut world, leaf) = below_a_parent();
+fn a_lease_runs_from_its_request() {
+    let (mut world, leaf) = leaf_with_fake_parent();
     let publish = |world: &mut World| {
         let request = world.publish(leaf, 1, event("x", 1));
         world.reply(leaf, 1, request).cloned()
     };
     assert_eq!(publish(&mut world), None, "it waits for a lease");
-    says(&mut world, leaf, LeafMessage::Interest(whole(1, 1, &["x = 2"])));
+    send(&mut world, leaf, LeafMessage::Interest(full_interest(1, 1, &["x = 2"])));
     world.advance(Duration::from_millis(400));
-    let said = says(&mut world, leaf, LeafMessage::Lease { number: 1, lasts_us: 2_000_000 });
+    let said = send(&mut world, leaf, LeafMessage::Lease { number: 1, lasts_us: 2_000_000 });
     assert!(said.contains("published 1, 0 destinations"), "{said}");
     assert_eq!((world.interested(leaf, 1), world.interested(leaf, 2)), (Interested::No, Interested::Yes));
     world.advance(Duration::from_millis(1_599));
@@ -292,8 +304,8 @@ fn a_lease_runs_from_the_question() {
     world.advance(Duration::from_millis(1));
     assert_eq!(world.interested(leaf, 1), Interested::Unknown);
     // A repeated grant and a grant that was never requested have no effect.
-    says(&mut world, leaf, LeafMessage::Lease { number: 1, lasts_us: 2_000_000 });
-    says(&mut world, leaf, LeafMessage::Lease { number: 99, lasts_us: 2_000_000 });
+    send(&mut world, leaf, LeafMessage::Lease { number: 1, lasts_us: 2_000_000 });
+    send(&mut world, leaf, LeafMessage::Lease { number: 99, lasts_us: 2_000_000 });
     assert_eq!(world.interested(leaf, 1), Interested::Unknown);
     // Local subscriptions count without the parent.
     let request = world.subscribe(leaf, 2, "own", "x = 1");
@@ -303,26 +315,26 @@ fn a_lease_runs_from_the_question() {
 
 /// The previous parent's interest may be out of date.
 #[test]
-fn a_new_parent_has_to_tell_its_interest_before_its_lease_counts() {
-    let (mut world, leaf) = below_a_parent();
+fn a_new_parent_must_announce_its_interest_before_its_lease_counts() {
+    let (mut world, leaf) = leaf_with_fake_parent();
     world.publish(leaf, 1, event("x", 1));
-    says(&mut world, leaf, LeafMessage::Interest(whole(1, 1, &["x = 2"])));
-    says(&mut world, leaf, LeafMessage::Lease { number: 1, lasts_us: 2_000_000 });
+    send(&mut world, leaf, LeafMessage::Interest(full_interest(1, 1, &["x = 2"])));
+    send(&mut world, leaf, LeafMessage::Lease { number: 1, lasts_us: 2_000_000 });
     assert_eq!(world.interested(leaf, 1), Interested::No);
     world.input(leaf, Input::LinkDown { link: LINK, unsent: vec![] });
     link_fake(&mut world, leaf, LINK, "second", Role::Parent);
-    says(&mut world, leaf, LeafMessage::Path(vec![BrokerId::of_peer("second")]));
+    send(&mut world, leaf, LeafMessage::Path(vec![BrokerId::of_peer("second")]));
     let lease = |number| LeafMessage::Lease { number, lasts_us: 2_000_000 };
-    says(&mut world, leaf, lease(2));
+    send(&mut world, leaf, lease(2));
     assert_eq!(world.interested(leaf, 1), Interested::Unknown);
-    says(&mut world, leaf, LeafMessage::Interest(whole(1, 1, &["x = 1"])));
+    send(&mut world, leaf, LeafMessage::Interest(full_interest(1, 1, &["x = 1"])));
     world.advance(SECOND);
-    says(&mut world, leaf, lease(3));
+    send(&mut world, leaf, lease(3));
     assert_eq!(world.interested(leaf, 1), Interested::Yes);
 }
 
 #[test]
-fn above_its_table_a_leaf_is_told_anything() {
+fn a_leaf_whose_table_overflows_is_sent_a_match_all_filter() {
     let mut world = World::new();
     world.config.leaf_table = 3;
     let core = world.start("core");
@@ -347,7 +359,7 @@ fn above_its_table_a_leaf_is_told_anything() {
 }
 
 #[test]
-fn what_is_kept_is_bounded_and_the_oldest_go() {
+fn a_full_offline_buffer_drops_its_oldest_events() {
     let mut world = World::new();
     world.config.kept_events = 10;
     let core = world.start("core");
@@ -369,7 +381,7 @@ fn what_is_kept_is_bounded_and_the_oldest_go() {
 
 /// Two nested leaves swap places. Events that the former upper leaf has buffered then go up through the other.
 #[test]
-fn what_was_kept_above_goes_up_over_who_was_below() {
+fn buffered_events_go_up_after_two_leaves_swap_places() {
     let mut world = World::new();
     let core = world.start("core");
     let (upper, lower) = (world.start_leaf("upper"), world.start_leaf("lower"));
@@ -401,7 +413,7 @@ fn what_was_kept_above_goes_up_over_who_was_below() {
 /// If a core broker does not acknowledge, the leaf gets a partial confirmation in time and does not reuse it for the
 /// next subscription.
 #[test]
-fn a_partial_answer_comes_through_a_leaf_and_is_asked_for_again() {
+fn a_partial_confirmation_reaches_a_leaf_and_is_not_reused() {
     let mut world = World::new();
     let core = world.start("core");
     let (mute, link) = join_mute(&mut world, core);
@@ -426,7 +438,7 @@ fn a_partial_answer_comes_through_a_leaf_and_is_asked_for_again() {
 /// A subscription waits for an uplink until two seconds after the last one was lost. After that it gets a partial
 /// confirmation immediately, at lower leaves too. With a new uplink, confirmations are complete again.
 #[test]
-fn who_has_been_without_an_uplink_is_answered_at_once() {
+fn an_offline_leaf_confirms_partially_after_a_timeout() {
     let mut world = World::new();
     let core = world.start("core");
     let (upper, lower) = (world.start_leaf("upper"), world.start_leaf("lower"));

@@ -30,7 +30,7 @@ fn received(world: &mut World, broker: BrokerId, from: BrokerId) -> u64 {
 }
 
 #[test]
-fn a_subscription_goes_to_all_publishers_at_once_and_they_acknowledge_together() {
+fn a_subscription_and_its_acknowledgements_are_batched() {
     let (mut world, subscriber, hub, publishers) = star();
     let (to_hub, to_subscriber) = (received(&mut world, hub, subscriber), received(&mut world, subscriber, hub));
     let request = world.subscribe(subscriber, 1, "s", "x > 5");
@@ -49,7 +49,7 @@ fn a_subscription_goes_to_all_publishers_at_once_and_they_acknowledge_together()
 
 /// A pending batch needs no retransmission when its link is replaced, fails or is closed.
 #[test]
-fn what_gathers_for_a_link_that_is_gone_goes_another_way_at_once() {
+fn the_batch_of_a_lost_link_is_rerouted_immediately() {
     for fate in ["replaced", "cut", "closed"] {
         let mut world = World::new();
         world.config.gather = Duration::from_millis(100);
@@ -94,14 +94,14 @@ fn what_gathers_for_a_link_that_is_gone_goes_another_way_at_once() {
 /// A message whose source is its destination can come from anywhere. It does not close the link, and the rest of its
 /// batch is processed.
 #[test]
-fn a_letter_from_oneself_is_passed_over() {
+fn a_control_message_from_its_own_destination_is_ignored() {
     let (mut world, subscriber, hub, publishers) = star();
-    let life = |broker| Life { broker, incarnation: world.brokers[&broker].incarnation() };
+    let life = |broker| BrokerIncarnation { broker, incarnation: world.brokers[&broker].incarnation() };
     let letter = |source| {
         let body = RoutedBody::Data { epoch: 99, sequence: 1, payload: Payload::Resync { version: 1 } };
         Routed { source: life(source), destination: life(subscriber), passed: 0, body, mac: None }
     };
-    let letters = Letters(vec![letter(subscriber), letter(publishers[0])]);
+    let letters = ControlBatch(vec![letter(subscriber), letter(publishers[0])]);
     let to_hub = world.status(subscriber).links[0].link;
     let said = world.outputs_of(subscriber, Input::Message { link: LinkId(to_hub), message: Message::Routed(letters) });
     assert_eq!((said.matches("got 99:1").count(), said.contains("closes")), (1, false), "{said}");

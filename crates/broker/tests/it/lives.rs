@@ -1,7 +1,7 @@
 //! Forged messages in a broker's name. Implausible ones are rejected, the broker supersedes the others, and it never
 //! stops because of them.
 
-use crate::support::peers::{data, link_state, neighbour, whole};
+use crate::support::peers::{data, full_interest, link_state, neighbour};
 use crate::support::{SECOND, World, event, identity};
 use enroute_broker::*;
 use std::sync::Arc;
@@ -31,7 +31,7 @@ fn forged(name: &str, incarnation: u64) -> [Message; 2] {
 }
 
 /// Whether an event from the first broker reaches a client of the second.
-fn is_whole(world: &mut World, [publisher, subscriber]: [BrokerId; 2]) -> bool {
+fn delivers(world: &mut World, [publisher, subscriber]: [BrokerId; 2]) -> bool {
     let answer = world.await_subscribe(subscriber, 1, "s", "x = 1");
     let before = world.deliveries(subscriber, 1).len();
     world.await_publish(publisher, 1, event("x", 1));
@@ -40,7 +40,7 @@ fn is_whole(world: &mut World, [publisher, subscriber]: [BrokerId; 2]) -> bool {
 }
 
 #[test]
-fn a_life_that_cannot_have_begun_changes_nothing() {
+fn an_implausible_incarnation_changes_nothing() {
     for incarnation in [u64::MAX, u64::MAX - 1, LATEST + 1_000_000] {
         let mut world = World::new();
         let pair = pair(&mut world);
@@ -49,12 +49,12 @@ fn a_life_that_cannot_have_begun_changes_nothing() {
         }
         world.run();
         assert_eq!(world.brokers[&pair[1]].incarnation(), 1);
-        assert!(is_whole(&mut world, pair), "after words of life {incarnation}");
+        assert!(delivers(&mut world, pair), "after words of life {incarnation}");
     }
 }
 
 #[test]
-fn without_a_clock_there_is_a_later_life_all_the_same() {
+fn the_highest_incarnation_is_implausible_even_without_a_clock() {
     let mut world = World::new();
     let line = world.line(2);
     for message in forged("b1", u64::MAX) {
@@ -64,7 +64,7 @@ fn without_a_clock_there_is_a_later_life_all_the_same() {
 }
 
 #[test]
-fn a_record_of_a_clock_that_is_ahead_is_taken_when_its_time_has_come() {
+fn a_record_from_a_fast_clock_is_accepted_later() {
     let mut world = World::new();
     let line = pair(&mut world);
     let id = world.start_as(identity("ahead", LATEST + 30_000), world.config.clone());
@@ -80,7 +80,7 @@ fn a_record_of_a_clock_that_is_ahead_is_taken_when_its_time_has_come() {
 }
 
 #[test]
-fn a_neighbour_of_a_life_that_cannot_have_begun_is_refused() {
+fn a_neighbour_with_an_implausible_incarnation_is_refused() {
     let mut world = World::new();
     let line = pair(&mut world);
     for role in [Role::Core, Role::Leaf] {
@@ -92,7 +92,7 @@ fn a_neighbour_of_a_life_that_cannot_have_begun_is_refused() {
 }
 
 #[test]
-fn who_keeps_speaking_as_a_broker_is_outdone_ever_again_and_never_ends_it() {
+fn repeated_forgeries_are_superseded_and_never_stop_the_broker() {
     let mut world = World::new();
     let pair = pair(&mut world);
     for (jump, heard) in [10, 20, 30, 40].into_iter().enumerate() {
@@ -106,12 +106,12 @@ fn who_keeps_speaking_as_a_broker_is_outdone_ever_again_and_never_ends_it() {
         world.advance(Duration::from_secs(11));
         assert_eq!(world.brokers[&pair[1]].incarnation(), heard + 1);
         assert_eq!(world.notices.len(), jump + 1);
-        assert!(is_whole(&mut world, pair), "after {heard}");
+        assert!(delivers(&mut world, pair), "after {heard}");
     }
 }
 
 #[test]
-fn words_that_only_look_like_an_echo_are_outdone() {
+fn a_modified_echo_of_the_own_record_is_superseded() {
     let mut world = World::new();
     let pair = pair(&mut world);
     let (own, _) = world.brokers[&pair[1]].members().find(|(record, _)| record.origin == pair[1]).expect("its own");
@@ -125,13 +125,13 @@ fn words_that_only_look_like_an_echo_are_outdone() {
 
 /// An empty interest is forged in a subscriber's name, with an epoch far ahead of the real channel's.
 #[test]
-fn words_on_a_channel_that_was_never_begun_silence_nobody_for_good() {
+fn a_forged_channel_epoch_does_not_silence_a_broker() {
     for epoch in [2, 1 << 63, u64::MAX] {
         let mut world = World::new();
         let [publisher, subscriber] = pair(&mut world);
-        assert!(is_whole(&mut world, [publisher, subscriber]));
-        let payload = Payload::Interest(whole(9, 1, &[]));
-        let message = Message::Routed(Letters(vec![data(subscriber, publisher, epoch, 1, payload)]));
+        assert!(delivers(&mut world, [publisher, subscriber]));
+        let payload = Payload::Interest(full_interest(9, 1, &[]));
+        let message = Message::Routed(ControlBatch(vec![data(subscriber, publisher, epoch, 1, payload)]));
         world.input(publisher, Input::Message { link: LinkId(1), message });
         world.run();
         assert_eq!(world.brokers[&subscriber].incarnation(), 2);

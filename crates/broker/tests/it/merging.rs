@@ -43,7 +43,7 @@ fn received(world: &mut World, broker: BrokerId) -> Vec<(i64, i64)> {
 }
 
 #[test]
-fn what_is_merged_comes_apart_again_and_nobody_gets_anything_else() {
+fn perfect_merging_is_reversible_and_changes_no_delivery() {
     for at_leaf in [false, true] {
         let mut world = World::new();
         world.config.merging.perfect = true;
@@ -90,7 +90,7 @@ fn what_is_merged_comes_apart_again_and_nobody_gets_anything_else() {
 }
 
 #[test]
-fn imperfect_merging_learns_from_what_comes_and_takes_back_what_brings_too_much() {
+fn imperfect_merging_adapts_to_the_observed_events() {
     let mut world = World::new();
     let budget = Budget { filters: 1, false_interest: 0.25 };
     world.config.merging.imperfect = Some(budget);

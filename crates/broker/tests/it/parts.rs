@@ -30,7 +30,7 @@ fn with_long_filters() -> (World, BrokerId, BrokerId) {
 }
 
 #[test]
-fn what_is_told_in_many_messages_is_right_wherever_it_is_broken_off() {
+fn a_full_sync_survives_an_interruption_at_any_point() {
     let held = |world: &World, by: BrokerId| world.brokers[&by].interest_held_and_told()[0] as i64;
     let mut broken_off = 0;
     for later in 0..4 {
@@ -59,7 +59,7 @@ fn what_is_told_in_many_messages_is_right_wherever_it_is_broken_off() {
 }
 
 #[test]
-fn nothing_is_missing_while_everything_is_told_anew() {
+fn no_event_is_missed_during_a_full_sync() {
     let (mut world, a, b) = with_long_filters();
     world.advertise(a, "n >= 40");
     world.advance(SECOND);

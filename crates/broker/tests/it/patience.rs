@@ -6,20 +6,20 @@ use enroute_broker::*;
 use std::sync::Arc;
 use std::time::Duration;
 
-const MUTE: &str = "mute";
+const SILENT: &str = "mute";
 
 /// Starts an incarnation of a fake broker that floods its link state and scope, and then stays silent.
-fn begin_mute_life(world: &mut World, to: BrokerId, incarnation: u64) {
-    let (broker, link) = (BrokerId::of_peer(MUTE), LinkId(500 + incarnation));
+fn start_silent_broker(world: &mut World, to: BrokerId, incarnation: u64) {
+    let (broker, link) = (BrokerId::of_peer(SILENT), LinkId(500 + incarnation));
     let (start_nonce, version) = (incarnation, Version { incarnation, sequence: 1 });
     let told_incarnation = world.brokers[&to].incarnation();
     let neighbour =
-        Neighbour { incarnation, start_nonce, dial: incarnation, told_incarnation, ..neighbour(MUTE, Role::Core) };
-    world.names.insert(broker, MUTE.into());
+        Neighbour { incarnation, start_nonce, dial: incarnation, told_incarnation, ..neighbour(SILENT, Role::Core) };
+    world.names.insert(broker, SILENT.into());
     world.input(to, Input::LinkUp { link, neighbour });
     let nonce = world.brokers[&to].link_nonce(broker).expect("a link");
     let links = vec![LinkEnd { neighbour: to, cost: 1, nonce }];
-    let record = LinkState { start_nonce, version, links, ..link_state(MUTE) };
+    let record = LinkState { start_nonce, version, links, ..link_state(SILENT) };
     for message in [
         Message::Offer { held: vec![], last: true },
         Message::Synced,
@@ -32,7 +32,7 @@ fn begin_mute_life(world: &mut World, to: BrokerId, incarnation: u64) {
 }
 
 /// Measures the latencies of a subscription and of a publication.
-fn take(world: &mut World, broker: BrokerId, name: &str) -> [Duration; 2] {
+fn latencies(world: &mut World, broker: BrokerId, name: &str) -> [Duration; 2] {
     let start = world.now;
     world.await_subscribe(broker, 1, name, &format!("x = {}", start.0));
     let subscribed = world.now;
@@ -41,32 +41,32 @@ fn take(world: &mut World, broker: BrokerId, name: &str) -> [Duration; 2] {
 }
 
 #[test]
-fn who_lets_a_wait_run_out_is_not_waited_for_again_in_any_life() {
+fn a_broker_that_timed_out_is_not_awaited_in_later_incarnations() {
     let mut world = World::new();
     let line = world.line(2);
-    begin_mute_life(&mut world, line[1], 1);
+    start_silent_broker(&mut world, line[1], 1);
     world.run();
     let Config { subscribe_wait, publish_wait, .. } = world.config;
-    let first = take(&mut world, line[0], "first");
+    let first = latencies(&mut world, line[0], "first");
     assert!(first[0] >= subscribe_wait && first[1] >= publish_wait, "{first:?}");
     let soon = Duration::from_millis(100);
     for life in 1..10 {
         if life > 1 {
-            begin_mute_life(&mut world, line[1], life);
+            start_silent_broker(&mut world, line[1], life);
         }
         world.advance(soon);
-        let next = take(&mut world, line[0], &format!("in life {life}"));
+        let next = latencies(&mut world, line[0], &format!("in life {life}"));
         assert!(next < [soon; 2], "{next:?} in life {life}");
     }
 }
 
 #[test]
-fn a_stranger_that_joins_while_others_publish_holds_up_no_publication() {
+fn a_silent_newcomer_delays_no_running_publisher() {
     let mut world = World::new();
     let line = world.line(2);
     world.await_publish(line[0], 2, event("x", 1));
     for to in [line[1], line[0]] {
-        begin_mute_life(&mut world, to, 1);
+        start_silent_broker(&mut world, to, 1);
         let start = world.now;
         let request = world.publish(line[0], 2, event("x", 1));
         assert!(
@@ -78,12 +78,12 @@ fn a_stranger_that_joins_while_others_publish_holds_up_no_publication() {
 }
 
 #[test]
-fn who_begins_anew_again_and_again_wins_no_time_by_it() {
+fn repeated_restarts_do_not_extend_the_deadline() {
     let mut world = World::new();
     let line = world.line(2);
     let (mut held_up, mut waits) = (Duration::ZERO, 0);
     for life in 1..20 {
-        begin_mute_life(&mut world, line[1], life);
+        start_silent_broker(&mut world, line[1], life);
         world.run();
         let end = world.now + Duration::from_secs(4);
         while world.now < end {
@@ -106,15 +106,15 @@ fn who_begins_anew_again_and_again_wins_no_time_by_it() {
 }
 
 #[test]
-fn who_answers_is_waited_for_again() {
+fn a_broker_that_responds_is_awaited_again() {
     let mut world = World::new();
     let line = world.line(2);
-    begin_mute_life(&mut world, line[1], 1);
+    start_silent_broker(&mut world, line[1], 1);
     world.run();
-    take(&mut world, line[0], "first");
+    latencies(&mut world, line[0], "first");
     world.input(line[1], Input::LinkDown { link: LinkId(501), unsent: vec![] });
     // An honest broker with the same name and a later incarnation is waited for again after its first response.
-    let honest = world.start_as(identity(MUTE, 2), world.config.clone());
+    let honest = world.start_as(identity(SILENT, 2), world.config.clone());
     world.input(honest, Input::PeersTried);
     world.link(honest, line[1]);
     world.advance(SECOND);

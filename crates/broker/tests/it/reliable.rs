@@ -1,6 +1,6 @@
 //! Reliable events in fixed scenarios. `netsim explore` covers random ones.
 
-use crate::support::{LATER, World, event};
+use crate::support::{SETTLE_TIME, World, event};
 use enroute_broker::*;
 use enroute_filter::{Event, Limit};
 use std::time::Duration;
@@ -10,20 +10,20 @@ fn publish(world: &mut World, broker: BrokerId, value: i64) {
 }
 
 /// A line of three brokers. A subscriber at the far end has received the first event.
-fn reading() -> (World, Vec<BrokerId>) {
+fn line_with_subscriber() -> (World, Vec<BrokerId>) {
     let mut world = World::new();
     world.config.stream_bytes = 4_096;
     let line = world.line(3);
     world.await_subscribe(line[2], 1, "s", "x > 0");
     publish(&mut world, line[0], 1);
-    world.advance(LATER);
+    world.advance(SETTLE_TIME);
     assert_eq!(world.values(line[2], 1), [1]);
     (world, line)
 }
 
 #[test]
-fn what_goes_down_with_a_link_comes_again_in_order() {
-    let (mut world, line) = reading();
+fn events_lost_with_a_link_are_fetched_in_order() {
+    let (mut world, line) = line_with_subscriber();
     publish(&mut world, line[0], 2);
     publish(&mut world, line[0], 0);
     publish(&mut world, line[0], 3);
@@ -31,38 +31,38 @@ fn what_goes_down_with_a_link_comes_again_in_order() {
     publish(&mut world, line[0], 4);
     world.link(line[0], line[2]);
     publish(&mut world, line[0], 5);
-    world.advance(LATER);
+    world.advance(SETTLE_TIME);
     assert_eq!(world.values(line[2], 1), [1, 2, 3, 4, 5]);
     let status = world.status(line[0]).reliable;
     assert_eq!((status.kept, status.behind, status.asking), (6, 0, 0));
 }
 
 #[test]
-fn the_last_event_is_missed_though_none_follows() {
-    let (mut world, line) = reading();
+fn the_loss_of_the_last_event_is_detected() {
+    let (mut world, line) = line_with_subscriber();
     publish(&mut world, line[0], 2);
     // The link stays up. Only the messages in flight are lost.
-    world.lose_travelling();
-    world.advance(LATER);
+    world.drop_all_in_flight();
+    world.advance(SETTLE_TIME);
     assert_eq!(world.values(line[2], 1), [1, 2]);
 }
 
 #[test]
 fn a_subscription_gets_nothing_that_is_older() {
-    let (mut world, line) = reading();
+    let (mut world, line) = line_with_subscriber();
     world.cut(line[1], line[2]);
     publish(&mut world, line[0], 2);
-    world.advance(LATER);
+    world.advance(SETTLE_TIME);
     world.await_subscribe(line[2], 2, "new", "x > 0");
     publish(&mut world, line[0], 3);
     world.link(line[1], line[2]);
-    world.advance(LATER);
+    world.advance(SETTLE_TIME);
     assert_eq!((world.values(line[2], 1), world.values(line[2], 2)), (vec![1, 2, 3], vec![3]));
 }
 
 #[test]
-fn what_there_was_no_room_for_is_told() {
-    let (mut world, line) = reading();
+fn evicted_events_are_reported_as_a_gap() {
+    let (mut world, line) = line_with_subscriber();
     world.cut(line[1], line[2]);
     let size = event("x", 1).as_bytes().len() as i64;
     let kept = world.config.stream_bytes as i64 / size;
@@ -70,7 +70,7 @@ fn what_there_was_no_room_for_is_told() {
         publish(&mut world, line[0], value);
     }
     world.link(line[1], line[2]);
-    world.advance(LATER);
+    world.advance(SETTLE_TIME);
     let got = world.values(line[2], 1);
     assert_eq!((got[0], got[1], got.len() as i64), (1, 12, 1 + kept));
     let gaps = world.gaps(line[2], 1);
@@ -80,7 +80,7 @@ fn what_there_was_no_room_for_is_told() {
 
 #[test]
 fn a_publisher_waits_for_readers_within_reach_but_not_for_long() {
-    let (mut world, line) = reading();
+    let (mut world, line) = line_with_subscriber();
     let size = event("x", 1).as_bytes().len();
     let kept = world.config.stream_bytes / size;
     // The link drops all traffic, and neither end notices.
@@ -102,23 +102,23 @@ fn a_publisher_waits_for_readers_within_reach_but_not_for_long() {
 }
 
 #[test]
-fn the_end_of_the_source_is_told() {
-    let (mut world, line) = reading();
+fn a_restart_of_the_source_is_reported_as_a_gap() {
+    let (mut world, line) = line_with_subscriber();
     world.kill(line[0]);
     let again = world.start("b0");
     assert_eq!(again, line[0]);
     world.link(line[0], line[1]);
-    world.advance(LATER);
+    world.advance(SETTLE_TIME);
     let gaps = world.gaps(line[2], 1);
     assert_eq!((gaps.len(), gaps[0].after.sequence, gaps[0].until.sequence), (1, 1, 0));
     publish(&mut world, line[0], 2);
-    world.advance(LATER);
+    world.advance(SETTLE_TIME);
     assert_eq!(world.values(line[2], 1), [1, 2]);
 }
 
 #[test]
-fn an_event_that_fits_no_frame_with_what_is_said_of_it_is_refused() {
-    let (mut world, line) = reading();
+fn an_event_that_leaves_no_room_for_the_stream_header_is_refused() {
+    let (mut world, line) = line_with_subscriber();
     let text = "x".repeat(Limit::AttributeData.default_maximum() - 13);
     let payload = vec![0; Limit::Payload.default_maximum()];
     let event = Event::builder().attribute("a", text).payload(payload).build().expect("the largest event");

@@ -1,7 +1,7 @@
 //! Replays while links and brokers fail at random.
 
 use crate::durable::{acknowledge_all, publish, replay};
-use crate::support::{HOUR, LATER, World};
+use crate::support::{HOUR, SETTLE_TIME, World};
 use enroute_broker::*;
 use enroute_testkit::Random;
 use std::time::Duration;
@@ -21,7 +21,7 @@ impl Line {
         for pair in brokers.windows(2) {
             world.link(pair[0], pair[1]);
         }
-        world.advance(LATER);
+        world.advance(SETTLE_TIME);
         Line { world, brokers, published: 0 }
     }
 
@@ -44,7 +44,7 @@ impl Line {
             1 => self.world.cut(self.brokers[1], self.brokers[2]),
             2 | 3 => self.heal(),
             4 => self.restart(random.below(2) as usize),
-            5 => self.world.lose_travelling(),
+            5 => self.world.drop_all_in_flight(),
             6 => acknowledge_all(&mut self.world, self.brokers[2], 7),
             7 => self.world.advance(Duration::from_millis(random.below(3_000))),
             _ => {
@@ -58,22 +58,22 @@ impl Line {
 }
 
 #[test]
-fn what_began_in_the_past_lacks_nothing_whatever_fails() {
+fn a_replay_is_complete_despite_random_failures() {
     for seed in 0..150 {
         let (mut line, mut random) = (Line::new(), Random(seed));
         for _ in 0..random.below(8) {
             line.step(&mut random);
         }
         line.heal();
-        line.world.advance(LATER);
+        line.world.advance(SETTLE_TIME);
         replay(&mut line.world, line.brokers[2], 7, HOUR, vec![]);
         for _ in 0..30 {
             line.step(&mut random);
         }
         line.heal();
-        line.world.advance(LATER);
+        line.world.advance(SETTLE_TIME);
         acknowledge_all(&mut line.world, line.brokers[2], 7);
-        line.world.advance(LATER);
+        line.world.advance(SETTLE_TIME);
         let expected: Vec<i64> = (1..=line.published).collect();
         assert_eq!(line.world.consumed(line.brokers[2], 7), expected, "seed {seed}");
     }

@@ -2,7 +2,7 @@
 
 use crate::durable::{acknowledge_all, publish};
 use crate::gaps::{LAYOUTS, Site};
-use crate::support::{HOUR, Inbox, LATER, SECOND, event, replay_command};
+use crate::support::{HOUR, Inbox, SECOND, SETTLE_TIME, event, replay_command};
 use enroute_broker::*;
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ const CLIENT: u64 = 7;
 fn replay(site: &mut Site, since: Duration, after: Vec<EventId>) {
     site.world.inboxes.remove(&(site.reader, ClientId(CLIENT)));
     site.world.command(site.reader, CLIENT, replay_command(since, after));
-    site.world.advance(LATER);
+    site.world.advance(SETTLE_TIME);
 }
 
 fn inbox(site: &Site) -> &Inbox {
@@ -95,7 +95,7 @@ fn a_replay_at_a_leaf_has_each_event_from_below_once() {
     let mut site = Site::new(LAYOUTS[2]);
     let device = site.world.start_leaf_with_log("device");
     site.world.attach(device, site.reader);
-    site.world.advance(LATER);
+    site.world.advance(SETTLE_TIME);
     publish(&mut site.world, device, 1);
     replay(&mut site, HOUR, vec![]);
     publish(&mut site.world, device, 2);
@@ -104,7 +104,7 @@ fn a_replay_at_a_leaf_has_each_event_from_below_once() {
     assert_eq!(replayed(&site), (vec![1, 2], vec![0]));
     site.connect(site.reader);
     publish(&mut site.world, device, 3);
-    site.world.advance(LATER);
+    site.world.advance(SETTLE_TIME);
     assert_eq!(replayed(&site), (vec![1, 2, 3], vec![0]));
 }
 
@@ -113,10 +113,10 @@ fn a_leaf_whose_parent_cannot_relay_says_so_and_delivers_new_events() {
     let mut site = Site::new(LAYOUTS[2]);
     site.publish([1]);
     site.world.subscribe(site.reader, 1, "s", "x > 0");
-    site.world.advance(LATER);
+    site.world.advance(SETTLE_TIME);
     site.world.command(site.reader, CLIENT, replay_command(HOUR, vec![]));
     // A parent of release 0.1.1 discards the request.
-    site.world.lose_travelling();
+    site.world.drop_all_in_flight();
     site.publish([2]);
     site.publish([3]);
     assert_eq!(replayed(&site), (vec![2, 3], vec![1]));
@@ -130,11 +130,11 @@ fn a_slow_client_of_a_leaf_gets_a_long_replay_at_its_own_pace() {
     let mut site = Site::new(LAYOUTS[2]);
     site.publish(1..=14_000);
     replay(&mut site, HOUR, vec![]);
-    site.world.advance(10 * LATER);
+    site.world.advance(10 * SETTLE_TIME);
     assert!(replayed(&site).0.len() < 14_000);
     for _ in 0..4 {
         acknowledge_all(&mut site.world, site.reader, CLIENT);
-        site.world.advance(LATER);
+        site.world.advance(SETTLE_TIME);
     }
     assert_eq!(replayed(&site), ((1..=14_000).collect(), vec![0]));
 }
@@ -146,7 +146,7 @@ fn best_effort_events_that_do_not_fit_the_window_are_reported_together() {
     for value in 1..=5_000 {
         site.world.publish(site.reader, 1, event("x", value));
     }
-    site.world.advance(LATER);
+    site.world.advance(SETTLE_TIME);
     assert_eq!(inbox(&site).dropped, [5_000 - inbox(&site).durable.len() as u64]);
 }
 

@@ -44,7 +44,7 @@ fn answer_all(world: &mut World) -> usize {
 }
 
 #[test]
-fn each_who_gets_a_request_may_answer_and_then_it_is_over() {
+fn a_request_ends_when_all_responders_have_replied() {
     let mut world = World::new();
     let line = world.line(3);
     for (broker, client) in [(line[0], 2), (line[2], 3), (line[2], 4)] {
@@ -61,7 +61,7 @@ fn each_who_gets_a_request_may_answer_and_then_it_is_over() {
 }
 
 #[test]
-fn that_nobody_listens_is_said_at_once() {
+fn a_request_without_responders_ends_immediately() {
     let mut world = World::new();
     let line = world.line(2);
     world.await_subscribe(line[1], 3, "s", "x > 0");
@@ -71,7 +71,7 @@ fn that_nobody_listens_is_said_at_once() {
 }
 
 #[test]
-fn that_nobody_listens_any_more_is_said_when_the_others_have_said_so() {
+fn a_request_ends_when_remote_brokers_report_no_responders() {
     let mut world = World::new();
     let line = world.line(3);
     world.await_subscribe(line[2], 3, "s", "x > 0");
@@ -86,7 +86,7 @@ fn that_nobody_listens_any_more_is_said_when_the_others_have_said_so() {
 }
 
 #[test]
-fn leaf_brokers_ask_and_answer() {
+fn leaf_brokers_send_requests_and_replies() {
     for asker in [0, 1, 4] {
         let (mut world, brokers) = with_leaves();
         for (client, broker) in (10..).zip(brokers) {
@@ -104,7 +104,7 @@ fn leaf_brokers_ask_and_answer() {
 }
 
 #[test]
-fn a_leaf_broker_that_is_cut_off_does_not_say_that_nobody_listens() {
+fn an_offline_leaf_does_not_report_no_responders() {
     let (mut world, brokers) = with_leaves();
     world.cut(brokers[0], brokers[1]);
     world.advance(Duration::from_secs(10));
@@ -114,10 +114,10 @@ fn a_leaf_broker_that_is_cut_off_does_not_say_that_nobody_listens() {
 }
 
 #[test]
-fn an_older_parent_is_asked_nothing() {
+fn requests_are_not_sent_to_an_old_parent() {
     let mut world = World::new();
     let old = world.start("old");
-    world.are_old.insert(old);
+    world.old_releases.insert(old);
     world.await_subscribe(old, 3, "s", "x > 0");
     let leaf = world.start_leaf("leaf");
     world.attach(leaf, old);
@@ -137,12 +137,12 @@ fn answer_as(world: &mut World, (broker, client): (BrokerId, u64), id: EventId) 
 }
 
 fn join(world: &mut World, broker: BrokerId, client: u64) {
-    let (filter, sharing) = (parse("x > 0"), Sharing { at_once: 1, by: None });
+    let (filter, sharing) = (parse("x > 0"), MemberOptions { at_once: 1, by: None });
     world.command(broker, client, Command::Join { name: "jobs".into(), filter, sharing });
 }
 
 #[test]
-fn that_nobody_joins_in_place_of_the_last_member_is_said() {
+fn a_request_ends_if_the_last_group_member_is_not_replaced() {
     let mut world = World::new();
     let line = world.line(3);
     join(&mut world, line[2], 9);

@@ -1,6 +1,6 @@
 //! Publications during a change of scope.
 
-use crate::support::peers::{LINK, beside_a_leaf, frame, join_mute};
+use crate::support::peers::{LINK, core_with_fake_leaf, frame, join_mute};
 use crate::support::{DELAY, SECOND, World, event};
 use enroute_broker::*;
 use std::time::Duration;
@@ -14,7 +14,7 @@ fn receipt(world: &World, broker: BrokerId, request: u64) -> Option<bool> {
 /// An event within the acknowledged scope is published immediately, with a complete view. An event outside it waits,
 /// and later events queue behind that one.
 #[test]
-fn what_is_within_the_scope_that_was_told_does_not_wait_for_the_next() {
+fn events_within_the_announced_scope_do_not_wait_for_the_next_one() {
     let mut world = World::new();
     let line = world.line(2);
     let (here, there) = (line[0], line[1]);
@@ -38,7 +38,7 @@ fn what_is_within_the_scope_that_was_told_does_not_wait_for_the_next() {
 
 /// A pending change of scope does not make publications wait again for an overdue broker.
 #[test]
-fn who_is_overdue_is_not_waited_for_while_the_scope_changes() {
+fn an_overdue_broker_is_not_awaited_while_the_scope_changes() {
     let mut world = World::new();
     let core = world.start("core");
     join_mute(&mut world, core);
@@ -63,8 +63,8 @@ fn who_is_overdue_is_not_waited_for_while_the_scope_changes() {
 /// An event that a leaf has buffered for long can arrive while the scope is empty. It does not wait, and the brokers
 /// that were not asked for their interest do not become overdue.
 #[test]
-fn who_was_not_asked_is_not_overdue() {
-    let (mut world, core) = beside_a_leaf();
+fn a_broker_that_was_not_asked_is_not_overdue() {
+    let (mut world, core) = core_with_fake_leaf();
     let other = world.start("other");
     world.link(core, other);
     world.run();
@@ -104,7 +104,7 @@ fn an_advertisement_that_is_withdrawn_unused_leaves_the_scope_at_once() {
 /// A leaf keeps its scope while it buffers events, even after their publisher has left, so that remote brokers still
 /// announce their interest.
 #[test]
-fn a_leaf_does_not_narrow_its_scope_while_it_keeps_events() {
+fn a_leaf_does_not_narrow_its_scope_while_it_buffers_events() {
     let mut world = World::new();
     world.config.narrowing = Duration::from_secs(10);
     let line = world.line(2);

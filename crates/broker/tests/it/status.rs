@@ -3,7 +3,7 @@
 use crate::support::World;
 
 #[test]
-fn the_own_status_tells_of_the_forest_and_not_of_others() {
+fn the_own_status_has_the_forest_but_no_other_brokers() {
     let mut world = World::new();
     let line = world.line(2);
     world.await_subscribe(line[0], 1, "s", "x > 0");

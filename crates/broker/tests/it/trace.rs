@@ -8,7 +8,7 @@ fn verdict(wants: bool, filter: &str, fails: &[&str]) -> Verdict {
 }
 
 #[test]
-fn it_names_who_wants_an_event_and_what_keeps_it_from_the_others() {
+fn a_trace_names_the_matches_and_the_failing_predicates() {
     let mut world = World::new();
     let line = world.line(4);
     let leaf = world.start_leaf("leaf");
@@ -39,7 +39,7 @@ fn it_names_who_wants_an_event_and_what_keeps_it_from_the_others() {
 }
 
 #[test]
-fn a_leaf_broker_knows_whether_anybody_above_wants_an_event() {
+fn a_trace_at_a_leaf_shows_the_interest_of_its_parent() {
     let mut world = World::new();
     let line = world.line(2);
     let leaf = world.start_leaf("leaf");
@@ -55,7 +55,7 @@ fn a_leaf_broker_knows_whether_anybody_above_wants_an_event() {
 }
 
 #[test]
-fn of_several_filters_the_one_that_fails_by_the_least_is_named() {
+fn a_trace_names_the_closest_failing_filter() {
     for (filters, closest) in [
         (["x > 900 AND a IS NULL", "x > 60 AND b IS NULL"], "x > 60"),
         (["x > 60 AND b = 1", "x > 900"], "x > 900"),
@@ -77,7 +77,7 @@ fn of_several_filters_the_one_that_fails_by_the_least_is_named() {
 }
 
 #[test]
-fn what_is_reckoned_fails_by_more_or_less_too() {
+fn expressions_are_ranked_by_distance_too() {
     let mut world = World::new();
     let line = world.line(1);
     for (name, filter) in [("far", "x * 2 > 901"), ("near", "x * 2 > 101"), ("never", "a * 2 > 0")] {

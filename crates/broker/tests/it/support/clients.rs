@@ -111,7 +111,7 @@ impl World {
 
     /// Joins the group "jobs" for `x > 0`, and waits for the confirmation.
     pub(crate) fn join(&mut self, broker: BrokerId, client: u64, at_once: u16, key: Option<&str>) {
-        let (filter, sharing) = (parse("x > 0"), Sharing { at_once, by: key.map(Into::into) });
+        let (filter, sharing) = (parse("x > 0"), MemberOptions { at_once, by: key.map(Into::into) });
         let reply = self.await_command(broker, client, Command::Join { name: "jobs".into(), filter, sharing });
         assert!(matches!(reply, Reply::InForce { .. }), "{reply:?}");
     }

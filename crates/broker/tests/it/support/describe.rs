@@ -55,7 +55,9 @@ fn filters(filters: &[AnnouncedFilter]) -> String {
 fn describe_message(message: &Message, name: &dyn Fn(BrokerId) -> String) -> String {
     match message {
         Message::Offer { held, last: _ } => {
-            let one = |held: &Held| format!("{} {} {}", name(held.origin), version(held.links), version(held.scope));
+            let one = |held: &RecordVersions| {
+                format!("{} {} {}", name(held.origin), version(held.links), version(held.scope))
+            };
             format!("offer [{}]", held.iter().map(one).collect::<Vec<_>>().join("; "))
         }
         Message::Synced => "synced".into(),

@@ -17,7 +17,7 @@ use std::time::Duration;
 pub(crate) const SECOND: Duration = Duration::from_secs(1);
 pub(crate) const HOUR: Duration = Duration::from_secs(3_600);
 /// Longer than the longest retry delay of any protocol.
-pub(crate) const LATER: Duration = Duration::from_secs(12);
+pub(crate) const SETTLE_TIME: Duration = Duration::from_secs(12);
 
 /// An event with one integer attribute.
 pub(crate) fn event(attribute: &str, value: i64) -> Event {

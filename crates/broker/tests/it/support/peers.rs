@@ -22,8 +22,8 @@ pub(crate) fn neighbour(name: &str, role: Role) -> Neighbour {
     }
 }
 
-pub(crate) fn says(world: &mut World, broker: BrokerId, message: LeafMessage) -> String {
-    over(world, broker, LINK, message)
+pub(crate) fn send(world: &mut World, broker: BrokerId, message: LeafMessage) -> String {
+    send_on(world, broker, LINK, message)
 }
 
 pub(crate) fn attach(epoch: u64) -> LeafMessage {
@@ -40,21 +40,21 @@ fn world_of_names() -> World {
 }
 
 /// A core broker with a fake leaf below it.
-pub(crate) fn beside_a_leaf() -> (World, BrokerId) {
+pub(crate) fn core_with_fake_leaf() -> (World, BrokerId) {
     let mut world = world_of_names();
     let core = world.start("core");
     link_fake(&mut world, core, LINK, "leaf", Role::Leaf);
-    assert!(says(&mut world, core, attach(1)).contains("path to the core [core]"));
+    assert!(send(&mut world, core, attach(1)).contains("path to the core [core]"));
     (world, core)
 }
 
 /// A leaf broker with a fake parent above it.
-pub(crate) fn below_a_parent() -> (World, BrokerId) {
+pub(crate) fn leaf_with_fake_parent() -> (World, BrokerId) {
     let mut world = world_of_names();
     let leaf = world.start_leaf("leaf");
     link_fake(&mut world, leaf, LINK, "parent", Role::Parent);
     let path = LeafMessage::Path(vec![BrokerId::of_peer("parent")]);
-    assert!(says(&mut world, leaf, path).contains("whole interest 1"));
+    assert!(send(&mut world, leaf, path).contains("whole interest 1"));
     (world, leaf)
 }
 
@@ -63,7 +63,7 @@ fn announced(text: &str) -> AnnouncedFilter {
 }
 
 /// A full sync in one step, with a correct digest.
-pub(crate) fn whole(version: u64, scope_version: u64, filters: &[&str]) -> Interest {
+pub(crate) fn full_interest(version: u64, scope_version: u64, filters: &[&str]) -> Interest {
     let added: Vec<AnnouncedFilter> = filters.iter().map(|text| announced(text)).collect();
     let digest = added.iter().fold(Digest::default(), Digest::with);
     let part = InterestPart { version, whole: true, added, removed: Vec::new(), last: true, digest };
@@ -71,7 +71,7 @@ pub(crate) fn whole(version: u64, scope_version: u64, filters: &[&str]) -> Inter
 }
 
 /// Applies a change to an interest without correcting its digest.
-pub(crate) fn but(mut interest: Interest, change: impl FnOnce(&mut InterestPart)) -> Interest {
+pub(crate) fn modified(mut interest: Interest, change: impl FnOnce(&mut InterestPart)) -> Interest {
     change(Arc::make_mut(&mut interest.part));
     interest
 }
@@ -95,7 +95,7 @@ pub(crate) fn arrival(frame: EventFrame) -> Input {
 }
 
 /// Delivers a fake peer's message on a link, and returns the broker's outputs.
-pub(crate) fn over(world: &mut World, broker: BrokerId, link: LinkId, message: LeafMessage) -> String {
+pub(crate) fn send_on(world: &mut World, broker: BrokerId, link: LinkId, message: LeafMessage) -> String {
     world.outputs_of(broker, Input::Message { link, message: Message::Leaf(message) })
 }
 
@@ -104,7 +104,7 @@ pub(crate) fn held(step: u64) -> LeafMessage {
 }
 
 pub(crate) fn data(source: BrokerId, destination: BrokerId, epoch: u64, sequence: u64, payload: Payload) -> Routed {
-    let life = |broker| Life { broker, incarnation: 1 };
+    let life = |broker| BrokerIncarnation { broker, incarnation: 1 };
     let body = RoutedBody::Data { epoch, sequence, payload };
     Routed { source: life(source), destination: life(destination), passed: 0, body, mac: None }
 }

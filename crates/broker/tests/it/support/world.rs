@@ -11,7 +11,7 @@ use std::time::Duration;
 pub(crate) const DELAY: Duration = Duration::from_millis(10);
 
 /// An input in flight to a broker.
-enum Travelling {
+enum InFlight {
     Control(Message),
     Event(EventFrame),
     /// The log has stored all entries up to this position.
@@ -21,7 +21,7 @@ enum Travelling {
 }
 
 /// The latency of a disk read or write.
-const SYNC: Duration = Duration::from_millis(2);
+const DISK_LATENCY: Duration = Duration::from_millis(2);
 
 /// A connection between two brokers: the link number at each end.
 #[derive(Clone, Copy)]
@@ -65,10 +65,10 @@ pub(crate) struct World {
     /// The brokers whose log reads fail, with the number of attempts.
     pub(crate) unreadable: BTreeMap<BrokerId, u64>,
     /// The brokers that present themselves as the first release.
-    pub(crate) are_old: BTreeSet<BrokerId>,
+    pub(crate) old_releases: BTreeSet<BrokerId>,
     connections: Vec<Connection>,
     /// The inputs in flight with their broker and link, ordered by arrival time and then by the order of sending.
-    travelling: BTreeMap<(Time, u64), (BrokerId, LinkId, Travelling)>,
+    in_flight: BTreeMap<(Time, u64), (BrokerId, LinkId, InFlight)>,
     sent: u64,
     last_link: u64,
     dials: u64,
@@ -139,14 +139,14 @@ impl World {
     /// Crashes a broker. Its neighbours detect the dead links immediately.
     pub(crate) fn kill(&mut self, id: BrokerId) {
         self.brokers.remove(&id);
-        self.drop_travelling(id, LinkId(0));
+        self.drop_in_flight(id, LinkId(0));
         self.inboxes.retain(|&(broker, _), _| broker != id);
         let (dead, alive): (Vec<_>, Vec<_>) =
             self.connections.iter().copied().partition(|connection| connection.ends.iter().any(|end| end.0 == id));
         self.connections = alive;
         for connection in dead {
             for (broker, link) in connection.ends {
-                self.drop_travelling(broker, link);
+                self.drop_in_flight(broker, link);
                 if broker != id {
                     self.input(broker, Input::LinkDown { link, unsent: vec![] });
                 }
@@ -179,7 +179,7 @@ impl World {
                 role,
                 peer_id: self.names[&other].as_str().into(),
                 incarnation: self.brokers[&other].incarnation(),
-                start_nonce: match self.are_old.contains(&other) {
+                start_nonce: match self.old_releases.contains(&other) {
                     true => 7,
                     false => start_nonce(self.incarnations.get(&other).copied().unwrap_or(0) as u32),
                 },
@@ -198,7 +198,7 @@ impl World {
         let (dead, alive): (Vec<_>, Vec<_>) = self.connections.iter().copied().partition(joins);
         self.connections = alive;
         for (broker, link) in dead.into_iter().flat_map(|connection| connection.ends) {
-            self.drop_travelling(broker, link);
+            self.drop_in_flight(broker, link);
             self.input(broker, Input::LinkDown { link, unsent: vec![] });
         }
     }
@@ -211,7 +211,7 @@ impl World {
         }
         let lost: Vec<Connection> = self.connections.iter().copied().filter(joins).collect();
         for (broker, link) in lost.into_iter().flat_map(|connection| connection.ends) {
-            self.drop_travelling(broker, link);
+            self.drop_in_flight(broker, link);
             if broker == a {
                 self.input(a, Input::LinkDown { link, unsent: vec![] });
             }
@@ -219,8 +219,8 @@ impl World {
     }
 
     /// Drops all inputs in flight.
-    pub(crate) fn lose_travelling(&mut self) {
-        self.travelling.clear();
+    pub(crate) fn drop_all_in_flight(&mut self) {
+        self.in_flight.clear();
     }
 
     /// Silently drops all further traffic between two brokers.
@@ -230,13 +230,13 @@ impl World {
         }
     }
 
-    fn drop_travelling(&mut self, broker: BrokerId, link: LinkId) {
-        self.travelling.retain(|_, (to, over, _)| (*to, *over) != (broker, link));
+    fn drop_in_flight(&mut self, broker: BrokerId, link: LinkId) {
+        self.in_flight.retain(|_, (to, over, _)| (*to, *over) != (broker, link));
     }
 
     /// Runs until nothing is in flight. Timers that expire meanwhile fire too.
     pub(crate) fn run(&mut self) {
-        while let Some(&(at, _)) = self.travelling.keys().next() {
+        while let Some(&(at, _)) = self.in_flight.keys().next() {
             self.run_until(at);
         }
     }
@@ -248,17 +248,17 @@ impl World {
 
     fn run_until(&mut self, end: Time) {
         loop {
-            let arrival = self.travelling.keys().next().map(|&(at, _)| at);
+            let arrival = self.in_flight.keys().next().map(|&(at, _)| at);
             let wake = self.brokers.iter().filter_map(|(&id, broker)| Some((broker.wake_at()?, id))).min();
             match (arrival, wake) {
                 (Some(at), wake) if at <= end && wake.is_none_or(|(wake, _)| at <= wake) => {
-                    let (_, (broker, link, what)) = self.travelling.pop_first().expect("there is a first");
+                    let (_, (broker, link, what)) = self.in_flight.pop_first().expect("there is a first");
                     self.now = self.now.max(at);
                     let input = match what {
-                        Travelling::Control(message) => Input::Message { link, message },
-                        Travelling::Event(frame) => Input::Event { link, frame },
-                        Travelling::Stored(upto) => self.store(broker, upto),
-                        Travelling::Read(read, after, bytes) => {
+                        InFlight::Control(message) => Input::Message { link, message },
+                        InFlight::Event(frame) => Input::Event { link, frame },
+                        InFlight::Stored(upto) => self.store(broker, upto),
+                        InFlight::Read(read, after, bytes) => {
                             let fetched = match self.unreadable.get_mut(&broker) {
                                 Some(tries) => {
                                     *tries += 1;
@@ -319,8 +319,8 @@ impl World {
             self.transcript.get_or_insert_default().push(line);
         }
         match output {
-            Output::Send { link, message } => self.travel(id, link, Travelling::Control(message)),
-            Output::Forward { link, frame } => self.travel(id, link, Travelling::Event(frame)),
+            Output::Send { link, message } => self.transmit(id, link, InFlight::Control(message)),
+            Output::Forward { link, frame } => self.transmit(id, link, InFlight::Event(frame)),
             Output::Deliver { client, delivery } => {
                 let event =
                     Event::from_bytes(delivery.event, &self.config.limits).expect("delivered events are checked");
@@ -355,7 +355,7 @@ impl World {
                 disk.entries.push(LogEntry { at, ran, bytes: entry });
                 if !disk.is_full {
                     self.sent += 1;
-                    self.travelling.insert((self.now + SYNC, self.sent), (id, LinkId(0), Travelling::Stored(at)));
+                    self.in_flight.insert((self.now + DISK_LATENCY, self.sent), (id, LinkId(0), InFlight::Stored(at)));
                 }
             }
             Output::Checkpoint(checkpoint) => {
@@ -364,8 +364,8 @@ impl World {
             }
             Output::Fetch { read, after, bytes } => {
                 self.sent += 1;
-                let reading = Travelling::Read(read, after, bytes);
-                self.travelling.insert((self.now + SYNC, self.sent), (id, LinkId(0), reading));
+                let reading = InFlight::Read(read, after, bytes);
+                self.in_flight.insert((self.now + DISK_LATENCY, self.sent), (id, LinkId(0), reading));
             }
             Output::Gap { client, gap } => self.inboxes.entry((id, client)).or_default().gaps.push(gap),
             Output::CloseLink { link, reason: _ } => self.close(id, link),
@@ -405,17 +405,17 @@ impl World {
         connection.ends.iter().copied().find(|&end| end != (id, link))
     }
 
-    fn travel(&mut self, from: BrokerId, link: LinkId, what: Travelling) {
+    fn transmit(&mut self, from: BrokerId, link: LinkId, what: InFlight) {
         let lost = |connection: &Connection| connection.lost && connection.ends.contains(&(from, link));
         let Some((to, over)) = self.peer_of(from, link) else { return };
         if self.connections.iter().any(lost) {
             return;
         }
-        if let Travelling::Event(frame) = &what {
+        if let InFlight::Event(frame) = &what {
             self.crossings.push((from, to, frame.id));
         }
         self.sent += 1;
-        self.travelling.insert((self.now + self.delay, self.sent), (to, over, what));
+        self.in_flight.insert((self.now + self.delay, self.sent), (to, over, what));
     }
 
     pub(crate) fn status(&mut self, broker: BrokerId) -> Status {
