@@ -1,6 +1,6 @@
 //! A restricted broker that ignores its restriction, among brokers that enforce it.
 
-use crate::durable::replay;
+use crate::streams::durable::replay;
 use crate::support::{HOUR, SETTLE_TIME, World, durable_subscription, event, parse};
 use enroute_broker::*;
 use std::sync::Arc;

@@ -1,7 +1,7 @@
 //! An acknowledged event is delivered or reported as a gap: after restores, with wrong clocks, and when its source
 //! never returns.
 
-use crate::durable::publish;
+use super::durable::publish;
 use crate::support::{Disk, HOUR, SETTLE_TIME, World, durable_subscription, event, parse};
 use enroute_broker::*;
 use enroute_filter::Event;

@@ -1,6 +1,6 @@
 //! Shared durable subscriptions.
 
-use crate::durable::publish;
+use super::durable::publish;
 use crate::support::{SECOND, World, decode, int, parse};
 use enroute_broker::*;
 use enroute_filter::ValueRef;

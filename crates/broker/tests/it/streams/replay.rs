@@ -1,6 +1,6 @@
 //! Replays while links and brokers fail at random.
 
-use crate::durable::{acknowledge_all, publish, replay};
+use super::durable::{acknowledge_all, publish, replay};
 use crate::support::{HOUR, SETTLE_TIME, World};
 use enroute_broker::*;
 use enroute_testkit::Random;

@@ -1,7 +1,7 @@
 //! A replay is complete or reports a gap, at core brokers and at leaves.
 
-use crate::durable::{acknowledge_all, publish};
-use crate::gaps::{LAYOUTS, Site};
+use super::durable::{acknowledge_all, publish};
+use super::gaps::{LAYOUTS, Site};
 use crate::support::{HOUR, Inbox, SECOND, SETTLE_TIME, event, replay_command};
 use enroute_broker::*;
 use std::time::Duration;

@@ -1,0 +1,8 @@
+//! The propagation of subscriptions and scopes between core brokers.
+
+mod cleanup;
+mod deadlines;
+mod full_sync;
+mod merging;
+mod restrictions;
+mod scopes;

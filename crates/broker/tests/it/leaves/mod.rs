@@ -1,0 +1,4 @@
+//! Leaf brokers and their parents.
+
+mod leases;
+mod protocol;

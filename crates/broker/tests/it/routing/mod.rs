@@ -1,0 +1,5 @@
+//! Link states, costs, control channels and incarnations.
+
+mod batching;
+mod costs;
+mod incarnations;

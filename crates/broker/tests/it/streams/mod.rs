@@ -1,0 +1,10 @@
+//! Reliable and durable events, replays and durable subscriptions.
+
+mod administration;
+pub(crate) mod durable;
+mod gaps;
+mod leaves;
+mod reliable;
+mod replay;
+mod replay_gaps;
+mod shared;
