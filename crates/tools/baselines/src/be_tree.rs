@@ -1,20 +1,23 @@
 //! BE-tree: M. Sadoghi, H.-A. Jacobsen, *BE-Tree: An Index Structure to Efficiently Match Boolean Expressions over
 //! High-Dimensional Discrete Space*, SIGMOD 2011.
 //!
-//! A c-node has a leaf, a short list of conjunctions, and p-nodes, one for an attribute each. A p-node divides its
-//! attribute's domain by halving, over and over, into intervals with a c-node each. Inserting goes to the p-node that
-//! has the most conjunctions below it, among the attributes of the conjunction, down to the smallest interval that
-//! encloses its predicate, and so on from the c-node there; without such a p-node it stays in the leaf. A leaf that
-//! overflows is relieved by halving its interval: what fits a half moves there; if it is still over, by a new p-node
-//! on the attribute that most of its conjunctions have. Matching tests the leaf, and goes down each p-node the event
-//! has an attribute for, along the intervals that hold the value. Empty nodes go.
+//! A c-node has a leaf (a short list of conjunctions) and p-nodes, one per attribute. A p-node halves its attribute's
+//! domain recursively, and each interval has a c-node. An insertion picks, among the conjunction's attributes, the
+//! p-node with the most conjunctions. It descends to the smallest interval that encloses the predicate and continues
+//! from that interval's c-node. If no p-node applies, the conjunction stays in the leaf.
 //!
-//! Silent: what a leaf that nothing relieves does (we: holds twice as many from then on), ties (the attribute known
-//! first), predicates that are no intervals (of sets of points the hull is taken, `<>` and absence are tested in the
-//! leaf only), and the domain, which is given there. Here it is all values. So an interval without an end is not
-//! halved, but divided in the middle of the bounds of what is in its leaf, or, if that is farther, at twice the width
-//! that was divided off before it. And if all in a leaf has the same bounds, the halvings down to these are made at
-//! once. Leaves test all that codes can say, so only the rest is left to the check.
+//! When a leaf overflows, its interval is halved and the conjunctions that fit into a half move there. If it still
+//! overflows, it gets a new p-node on its most common attribute. Matching tests the leaf, then descends into each
+//! p-node whose attribute the event has, along the intervals that contain the value. Empty nodes are removed.
+//!
+//! Our choices where the paper is silent:
+//!
+//! - A leaf that cannot be split doubles its capacity. Ties go to the attribute that was seen first.
+//! - Sets of points are indexed by their hull. `<>` and absence are tested only in the leaf.
+//! - The paper assumes a known domain, but ours is unbounded. An open-ended interval is split in the middle of its
+//!   leaf's bounds, or at twice the width of the previous split if that is farther out. If all conjunctions of a leaf
+//!   have the same bounds, the interval is split directly at those bounds.
+//! - Leaves test everything that codes can express, so only the rest needs verification.
 
 use crate::code::{self, ABSENT, GREATEST, LEAST};
 use crate::coded::{CodedEvent, Kind, Predicate, is_numeric};
@@ -22,16 +25,16 @@ use crate::indexed::{Conjunctions, Grasp, Index};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-/// So many conjunctions a leaf holds at first.
+/// Number of conjunctions that a new leaf can hold.
 const MAX_CAP: usize = 5;
 
-/// Nodes by number; the root is c-node 0.
+/// The nodes of the tree. The root is c-node 0.
 #[derive(Debug)]
 pub(crate) struct BeTree {
     c_nodes: Arena<CNode>,
     p_nodes: Arena<PNode>,
     intervals: Arena<Interval>,
-    /// By conjunction: the c-node that has it in its leaf.
+    /// For each conjunction, the c-node whose leaf contains it.
     place: Vec<u32>,
 }
 
@@ -40,7 +43,7 @@ struct CNode {
     leaf: Vec<u32>,
     capacity: usize,
     p_nodes: Vec<u32>,
-    /// The interval whose c-node it is; none of the root.
+    /// The interval that owns this c-node, or `None` for the root.
     interval: Option<u32>,
 }
 
@@ -50,7 +53,7 @@ struct PNode {
     /// The interval of the whole domain.
     top: u32,
     c_node: u32,
-    /// How many conjunctions are below.
+    /// Number of conjunctions below this node.
     size: usize,
 }
 
@@ -58,7 +61,7 @@ struct PNode {
 struct Interval {
     low: u64,
     high: u64,
-    /// The end of its lower half, once it is divided.
+    /// Upper end of the lower half, once the interval is split.
     middle: Option<u64>,
     c_node: u32,
     halves: [Option<u32>; 2],
@@ -110,18 +113,18 @@ impl Default for BeTree {
     }
 }
 
-/// Where a code lies on a line on which halving is meant: numbers by value, as their codes are a logarithmic scale.
+/// Maps a code to a linear scale for halving. Numbers map to their value, because their codes are logarithmic.
 fn position(slot: u32, code: u64) -> f64 {
     if is_numeric(slot) { code::to_float(code) } else { code as f64 }
 }
 
-/// A code near a position.
+/// Approximate inverse of [`position`].
 fn code_at(slot: u32, position: f64) -> u64 {
     let number = enroute_filter::Number::from_f64(position).filter(|_| is_numeric(slot));
     number.map_or(position as u64, code::of_number)
 }
 
-/// The interval a conjunction allows on a slot, if it can be told by one.
+/// The interval that a conjunction allows on a slot, if its predicate can be indexed.
 fn bounds(number: u32, slot: u32, conjunctions: &Conjunctions) -> Option<(u64, u64)> {
     let coded = conjunctions.coded(number);
     let predicate = coded.predicates.iter().find(|predicate| predicate.slot == slot)?;
@@ -136,7 +139,7 @@ fn is_indexed(predicate: &Predicate) -> bool {
 }
 
 impl BeTree {
-    /// Puts a conjunction where it belongs in or below a c-node.
+    /// Inserts a conjunction into the subtree of a c-node.
     fn insert_below(&mut self, mut c_node: u32, number: u32, conjunctions: &Conjunctions) {
         loop {
             let usable = self.c_nodes[c_node].p_nodes.iter().copied().filter_map(|p_node| {
@@ -159,7 +162,7 @@ impl BeTree {
         }
     }
 
-    /// The half of an interval, if it exists, that encloses some bounds.
+    /// The existing half of an interval that encloses `bounds`, if any.
     fn half_around(&self, interval: u32, bounds: (u64, u64)) -> Option<u32> {
         let halves = self.intervals[interval].halves;
         halves.into_iter().flatten().find(|&half| {
@@ -168,7 +171,7 @@ impl BeTree {
         })
     }
 
-    /// Makes room in a leaf that overflows.
+    /// Moves conjunctions out of an overflowing leaf, or else raises its capacity.
     fn relieve(&mut self, c_node: u32, conjunctions: &Conjunctions) {
         if let Some(interval) = self.c_nodes[c_node].interval {
             self.halve(interval, conjunctions);
@@ -182,7 +185,7 @@ impl BeTree {
         }
     }
 
-    /// Moves what fits a half that does not exist yet into it.
+    /// Creates the missing halves of an interval and moves the conjunctions that fit into them.
     fn halve(&mut self, interval: u32, conjunctions: &Conjunctions) {
         let Interval { low, high, c_node, p_node, .. } = self.intervals[interval];
         let slot = self.p_nodes[p_node].slot;
@@ -207,7 +210,7 @@ impl BeTree {
         }
     }
 
-    /// Where an interval is divided; none if that would help nothing.
+    /// The code at which to split an interval, or `None` if splitting would not help.
     fn middle(&self, interval: u32, slot: u32, conjunctions: &Conjunctions) -> Option<u64> {
         let Interval { low, high, c_node, parent, .. } = self.intervals[interval];
         let all = self.c_nodes[c_node].leaf.iter().filter_map(|&number| bounds(number, slot, conjunctions));
@@ -244,8 +247,8 @@ impl BeTree {
         interval
     }
 
-    /// The slot, not used on the way to this c-node, that most of its leaf have bounds on; none if it would not
-    /// gather two.
+    /// The most common indexable slot in a leaf, among those not yet used on the path to this c-node. Returns `None`
+    /// unless at least two conjunctions share it.
     fn commonest_unused(&self, c_node: u32, conjunctions: &Conjunctions) -> Option<u32> {
         let mut used = Vec::new();
         let mut current = c_node;
@@ -263,7 +266,7 @@ impl BeTree {
         counts.into_iter().max_by_key(|&(slot, count)| (count, Reverse(slot))).map(|(slot, _)| slot)
     }
 
-    /// Moves what has bounds on the slot from the leaf to a new p-node.
+    /// Moves the leaf's conjunctions that have bounds on `slot` to a new p-node.
     fn add_p_node(&mut self, c_node: u32, slot: u32, conjunctions: &Conjunctions) {
         let leaf = std::mem::take(&mut self.c_nodes[c_node].leaf);
         let (moved, kept): (Vec<u32>, Vec<u32>) =
@@ -275,7 +278,7 @@ impl BeTree {
         moved.into_iter().for_each(|number| self.insert_below(c_node, number, conjunctions));
     }
 
-    /// From a c-node up: conjunctions below are one less, and empty nodes go.
+    /// After a removal, walks up from a c-node, decrements the sizes and removes empty nodes.
     fn prune(&mut self, mut c_node: u32) {
         while let Some(mut interval) = self.c_nodes[c_node].interval {
             let p_node = self.intervals[interval].p_node;
@@ -375,7 +378,7 @@ mod tests {
     fn six_are_one_more_than_a_leaf_holds() {
         let mut engine = engine::<BeTree>(&PAPER);
         let tree = &engine.index;
-        // The commonest attribute is B, of s1, s3, s4 and s6; those fit its leaf. The others stay.
+        // B is the most common attribute (s1, s3, s4 and s6), so these move to its leaf. The others stay.
         assert_eq!((live(&tree.p_nodes), live(&tree.intervals), live(&tree.c_nodes)), (1, 1, 2));
         assert_eq!((&tree.c_nodes[0].leaf[..], &tree.c_nodes[1].leaf[..]), (&[1, 4][..], &[0, 2, 3, 5][..]));
         assert_eq!(found(&mut engine, &event(&[("B", 1), ("C", 6), ("E", 5)])), [3]);
@@ -395,7 +398,7 @@ mod tests {
                 (value.saturating_sub(3)..=value).filter(|id| *id < 1_000 && id % 5 == 2).collect();
             assert_eq!(found(&mut engine, &event), expected);
         }
-        // One is kept, as an engine without any begins anew.
+        // Keep one subscription, because an empty engine resets itself.
         (1..1_000).for_each(|id| assert!(engine.remove(SubscriptionId(id))));
         let tree = &engine.index;
         assert!(

@@ -1,36 +1,38 @@
-//! SIENA's covering poset: A. Carzaniga, D. S. Rosenblum, A. L. Wolf, *Design and Evaluation of a Wide-Area Event
-//! Notification Service*, ACM TOCS 19(3), 2001; as it is matched with.
+//! Matching with SIENA's covering poset: A. Carzaniga, D. S. Rosenblum, A. L. Wolf, *Design and Evaluation of a
+//! Wide-Area Event Notification Service*, ACM TOCS 19(3), 2001.
 //!
-//! Each distinct conjunction is a node with those that are equal to it; edges lead to its immediate covers and to
-//! what it immediately covers. A new node goes between its immediate predecessors and successors, and edges that this
-//! makes indirect go. When a node is empty, its predecessors are joined to its successors where no other path is
-//! left. An event is tested on a queue, of the roots at first: a node that matches reports its conjunctions and
-//! queues the successors that are not yet visited; one that fails ends the way. Inner nodes are results too.
+//! Equal conjunctions share a node. Edges lead to a node's immediate covers and to the nodes that it immediately
+//! covers. A new node is inserted between its immediate predecessors and successors, and edges that become transitive
+//! are removed. When a node becomes empty, its predecessors are linked to its successors unless another path exists.
+//! Matching starts with a queue of the roots. A matching node reports its conjunctions and queues its unvisited
+//! successors; the successors of a failing node are skipped.
 //!
-//! Silent: how predecessors and successors are found. SIENA walks the poset; we scan signatures of all
-//! nodes, bits for their slots and their equalities, which gives the same and takes less time, as what a new node
-//! covers may lie below nodes that it does not. The roots' first predicates stand in a column, so that most roots fail without being looked up.
+//! The paper does not say how predecessors and successors are found. SIENA walks the poset. We scan the signatures of
+//! all nodes (bits for slots and equalities), which gives the same result faster, because a new node may cover nodes
+//! below others that it does not cover. The first predicates of the roots are stored in a column, so most roots fail
+//! without a lookup.
 //!
-//! Covering is decided on what codes say, of all kinds of predicates; nothing but what codes cannot say is left to
-//! the check.
+//! Covering is decided on codes, for all kinds of predicates. Only conditions that codes cannot express need
+//! verification.
 
 use crate::coded::{Coded, CodedEvent, Kind, Predicate};
 use crate::indexed::{Conjunctions, Grasp, Index};
 use std::collections::HashMap;
 use std::sync::Arc;
 
-/// Nodes by number.
+/// The covering poset.
 #[derive(Debug, Default)]
 pub(crate) struct Poset {
     nodes: Vec<Node>,
-    /// By node: bits for its slots, and for its equalities. What covers another has no bit that the other lacks.
+    /// For each node, bits for its slots and equalities. A node's bits are a subset of those of any node that it
+    /// covers.
     signatures: Vec<u128>,
     vacant: Vec<u32>,
     roots: Vec<Root>,
     by_coded: HashMap<Arc<Coded>, u32>,
-    /// By conjunction: its node.
+    /// The node of each conjunction.
     node_of: Vec<u32>,
-    /// By node: the event that visited it last.
+    /// For each node, the last event that visited it.
     visited: Vec<u32>,
     event: u32,
     queue: Vec<u32>,
@@ -39,12 +41,12 @@ pub(crate) struct Poset {
 #[derive(Debug, Default)]
 struct Node {
     coded: Arc<Coded>,
-    /// Conjunctions equal to it. Empty if the node is vacant.
+    /// The conjunctions that share this node. Empty if the node is vacant.
     members: Vec<u32>,
-    /// Its immediate covers, and what it immediately covers.
+    /// The immediate covers of this node, and the nodes that it immediately covers.
     above: Vec<u32>,
     below: Vec<u32>,
-    /// Its place among the roots, if it has no cover.
+    /// Position in `roots`, if the node has no cover.
     root: Option<u32>,
 }
 
@@ -84,7 +86,7 @@ impl Predicate {
 }
 
 impl Coded {
-    /// Whether every event that fits `other` fits this.
+    /// Whether every event that matches `other` also matches this conjunction.
     fn covers(&self, other: &Coded) -> bool {
         self.predicates
             .iter()
@@ -94,7 +96,7 @@ impl Coded {
     fn signature(&self) -> u128 {
         let bits = |predicate: &Predicate| {
             let slot = 1 << (predicate.slot % u64::BITS);
-            // An equality covers nothing but the same.
+            // An equality covers only the same equality.
             let mixed = (predicate.low ^ u64::from(predicate.slot)).wrapping_mul(0x9e37_79b9_7f4a_7c15);
             let equality = if predicate.is_equality() { 1 << (u64::BITS + (mixed >> 58) as u32) } else { 0 };
             slot | equality
@@ -120,7 +122,7 @@ impl Poset {
                 covered.push(number as u32);
             }
         }
-        // A vacant node is TRUE to look at, but nobody's.
+        // A vacant node looks like TRUE, so exclude it.
         covers.retain(|&number| !self.node(number).members.is_empty());
         covered.retain(|&number| !self.node(number).members.is_empty());
         (covers, covered)
@@ -140,13 +142,13 @@ impl Poset {
         self.nodes.len() as u32 - 1
     }
 
-    /// The node of a conjunction, made now if none is equal.
+    /// Finds or creates the node for a conjunction.
     fn node_for(&mut self, coded: &Coded) -> u32 {
         if let Some(&number) = self.by_coded.get(coded) {
             return number;
         }
         let (covers, covered) = self.covers_and_covered(coded);
-        // Equal, though it is said otherwise.
+        // Two conjunctions that cover each other are equivalent, even if they are written differently.
         if let Some(&equal) = covers.iter().find(|number| covered.binary_search(number).is_ok()) {
             return equal;
         }
@@ -178,7 +180,7 @@ impl Poset {
         number
     }
 
-    /// Takes out a node without members.
+    /// Removes a node that has no members.
     fn remove_node(&mut self, number: u32) {
         self.remove_root(number);
         let Node { coded, above, below, .. } = std::mem::take(&mut self.nodes[number as usize]);
@@ -209,7 +211,7 @@ impl Poset {
     fn add_root(&mut self, number: u32) {
         let always = Predicate::new(0, Kind::In, 0, u64::MAX);
         let first = self.node(number).coded.predicates.iter().copied();
-        // The points of a set are elsewhere, and an event lacks what is absent: these are tested with the rest.
+        // Sets of points and absence cannot be tested in the column, so they are tested with the other predicates.
         let first = first.min_by_key(|predicate| (!predicate.is_equality(), predicate.kind != Kind::In));
         let first = first.filter(|first| matches!(first.kind, Kind::In | Kind::NotIn)).unwrap_or(always);
         self.nodes[number as usize].root = Some(self.roots.len() as u32);
@@ -300,7 +302,7 @@ mod tests {
     use enroute_matcher::SubscriptionId;
     use std::collections::BTreeSet;
 
-    /// The edges as they are, which must be the covering relation without what follows from it.
+    /// Returns the edges, after checking that they are the transitive reduction of the covering relation.
     fn edges(poset: &Poset) -> BTreeSet<(u32, u32)> {
         let live: Vec<u32> = (0..poset.nodes.len() as u32).filter(|&n| !poset.node(n).members.is_empty()).collect();
         let covers = |a: u32, b: u32| a != b && poset.node(a).coded.covers(&poset.node(b).coded);

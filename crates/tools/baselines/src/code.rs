@@ -1,19 +1,19 @@
-//! Values as 64-bit codes that keep their order, and whether a bound's code says all about it.
+//! Order-preserving 64-bit codes for values.
 //!
-//! Within one class, a smaller value never has the greater code. Codes of different values may be equal: of integers
-//! beyond 2^53, and of strings that begin with the same seven bytes and are longer. A bound is *exact* if no value
-//! but itself has its code; then comparing codes is comparing values, whatever the value.
+//! Within one type, a smaller value never has a greater code. Different values may share a code: integers beyond 2^53,
+//! and longer strings with the same first seven bytes. A bound is *exact* if no other value has its code. Comparing a
+//! code with an exact bound then gives the same result as comparing the values.
 
 use enroute_filter::{Number, Timestamp};
 
-/// The code of an attribute that the event does not have. No value has it.
+/// The code of a missing attribute. No value has this code.
 pub(crate) const ABSENT: u64 = 0;
-/// At most the code of any value: a lower bound that bounds nothing.
+/// A lower bound that excludes no value.
 pub(crate) const LEAST: u64 = 1;
-/// Above the code of every value: an upper bound that bounds nothing.
+/// An upper bound that excludes no value. No value has this code.
 pub(crate) const GREATEST: u64 = u64::MAX;
 
-/// So many bytes of a string are in its code.
+/// Number of leading bytes of a string that its code contains.
 const STRING_BYTES: usize = 7;
 
 /// An interval of codes, both ends included.
@@ -21,7 +21,7 @@ const STRING_BYTES: usize = 7;
 pub(crate) struct Span {
     pub(crate) low: u64,
     pub(crate) high: u64,
-    /// Whether exactly the values with these codes are meant; else some of them.
+    /// Whether the span contains only the intended values. Otherwise it is a superset.
     pub(crate) exact: bool,
 }
 
@@ -29,23 +29,23 @@ pub(crate) fn of_bool(bool: bool) -> u64 {
     LEAST + u64::from(bool)
 }
 
-/// The bits of the nearest float, made to ascend.
+/// The bits of the nearest float, transformed so that they sort like the number.
 pub(crate) fn of_number(number: Number) -> u64 {
     let bits = number.to_f64_rounded().to_bits();
     if bits >> 63 == 1 { !bits } else { bits | 1 << 63 }
 }
 
-/// The float whose code it is.
+/// Inverse of [`of_number`].
 pub(crate) fn to_float(code: u64) -> f64 {
     f64::from_bits(if code >> 63 == 1 { code & !(1 << 63) } else { !code })
 }
 
-/// Nanoseconds, from 1 on; the first two moments there are share their code, and so do the last two.
+/// Nanoseconds, shifted to start at 1. The two earliest timestamps share a code, and so do the two latest.
 pub(crate) fn of_time(time: Timestamp) -> u64 {
     ((time.0 as u64) ^ (1 << 63)).clamp(LEAST, GREATEST - 1)
 }
 
-/// The first seven bytes, then the length up to eight, since "a" comes before "a\0".
+/// The first seven bytes, then the length capped at eight, because "a" sorts before "a\0".
 pub(crate) fn of_string(string: &str) -> u64 {
     let bytes = string.as_bytes();
     let mut code = [0; STRING_BYTES + 1];
@@ -56,7 +56,7 @@ pub(crate) fn of_string(string: &str) -> u64 {
 }
 
 pub(crate) fn of_numbers((first, last): (Number, Number)) -> Span {
-    // Integers that are no floats lie between these, and are rounded to a float in between or at the ends.
+    // Only in this range can an integer be inexact as a float. It rounds to a float in the range or at its ends.
     let is_exact = |number: Number| {
         let size = number.to_f64_rounded().abs();
         size < 2_f64.powi(53) || size > 2_f64.powi(63)
@@ -73,7 +73,7 @@ pub(crate) fn of_times((first, last): (Timestamp, Timestamp)) -> Span {
     Span { low: of_time(first), high, exact }
 }
 
-/// From a first string to before another, or to the end of all.
+/// The strings from `first` up to but excluding `end`, or without an upper bound.
 pub(crate) fn of_strings((first, end): (&str, Option<&str>)) -> Span {
     let low = of_string(first);
     if end.is_some_and(|end| end.strip_prefix(first) == Some("\0")) {
@@ -84,8 +84,8 @@ pub(crate) fn of_strings((first, end): (&str, Option<&str>)) -> Span {
     Span { low, high, exact: first.len() <= STRING_BYTES && end_is_exact }
 }
 
-/// The strings that begin like one of at most seven bytes, given its code. None if no string lies behind them, or for
-/// "".
+/// The strings that start with a prefix of at most seven bytes, given the prefix's code. Returns `None` for the empty
+/// prefix, or if no string sorts after them.
 pub(crate) fn of_prefix(code: u64) -> Option<Span> {
     let bytes = (code - LEAST).to_be_bytes();
     let prefix = std::str::from_utf8(bytes.get(..usize::from(bytes[STRING_BYTES]))?).ok()?;
@@ -97,12 +97,12 @@ pub(crate) fn of_prefix(code: u64) -> Option<Span> {
     span.exact.then_some(span)
 }
 
-/// How many bytes the string with this code has, at most eight.
+/// Length in bytes of the string with this code, capped at eight.
 pub(crate) fn length(code: u64) -> usize {
     (code - LEAST) as usize & 0xff
 }
 
-/// The code of the first bytes of the string with this code: of at most seven, and of no more than it has.
+/// The code of a string's first `length` bytes. `length` must not exceed seven or the string's length.
 pub(crate) fn first_bytes(code: u64, length: usize) -> u64 {
     ((code - LEAST) & !(u64::MAX >> (8 * length)) | length as u64) + LEAST
 }

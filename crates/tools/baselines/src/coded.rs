@@ -1,8 +1,8 @@
-//! Conjunctions and events in codes, which is what the indexes work on.
+//! Conjunctions and events translated to codes, the form that the indexes work on.
 //!
-//! Each pair of an attribute and a class is a *slot*, and each attribute has one more, for its presence. An event
-//! sets the slot of each of its attributes' values, and of their presence; a constraint becomes one predicate about
-//! one slot.
+//! Each pair of attribute and value type is a *slot*, and each attribute has one more slot for its presence. For each
+//! of its attributes, an event sets the value's slot and the presence slot. A constraint becomes one predicate on one
+//! slot.
 
 use crate::code::{self, ABSENT, GREATEST, LEAST, Span};
 use enroute_filter::{Class, Conjunction, Event, Number, Test, ValueRef, ValueSet};
@@ -11,10 +11,10 @@ use std::sync::Arc;
 
 const SLOTS_PER_ATTRIBUTE: u32 = 5;
 const PRESENCE: u32 = 4;
-/// Sets of more points than this, or of points and wider intervals, are known by their hull only.
+/// Larger sets, and sets that mix points with intervals, are approximated by their hull.
 const MOST_POINTS: usize = 1_000;
 
-/// What is said of one slot.
+/// A condition on one slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Predicate {
     pub(crate) slot: u32,
@@ -23,40 +23,40 @@ pub(crate) struct Predicate {
     pub(crate) high: u64,
 }
 
-/// How a predicate reads its two numbers.
+/// The meaning of a predicate's `low` and `high`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Kind {
     /// At least `low` and at most `high`.
     In,
-    /// There, but not in that interval.
+    /// Present, but outside that interval.
     NotIn,
-    /// One of the conjunction's points, from number `low` to before number `high`.
+    /// One of the conjunction's `points[low..high]`.
     Points,
-    /// There, but none of those points.
+    /// Present, but none of those points.
     NotPoints,
-    /// Not there.
+    /// Not present.
     Absent,
 }
 
 /// A conjunction in codes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Coded {
-    /// At most one for each slot; none is always true.
+    /// At most one predicate per slot. An empty list is always true.
     pub(crate) predicates: Box<[Predicate]>,
-    /// Sorted within each predicate's part.
+    /// The points of all predicates. Each predicate's range is sorted.
     pub(crate) points: Box<[u64]>,
 }
 
 /// An event in codes.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct CodedEvent {
-    /// The slots that the event has, each with the code of its value, in the order of the attributes' names.
+    /// The event's slots with their codes, ordered by attribute name.
     pub(crate) seen: Vec<(u32, u64)>,
-    /// The same by slot; [`ABSENT`] in all others.
+    /// The codes indexed by slot, with [`ABSENT`] for missing ones.
     by_slot: Vec<u64>,
 }
 
-/// Gives out the slots.
+/// Assigns slots to attributes, and translates conjunctions and events to codes.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Coder {
     attributes: HashMap<Arc<str>, u32>,
@@ -67,7 +67,7 @@ impl Predicate {
         Predicate { slot, kind, low, high }
     }
 
-    /// Whether it is true of what an event has in its slot.
+    /// Whether the predicate holds for the event's code in its slot.
     #[inline]
     pub(crate) fn holds(&self, value: u64, points: &[u64]) -> bool {
         let within = value.wrapping_sub(self.low) <= self.high.wrapping_sub(self.low);
@@ -80,12 +80,12 @@ impl Predicate {
         }
     }
 
-    /// The points it allows, or does not.
+    /// The points that the predicate allows or excludes.
     pub(crate) fn points<'p>(&self, points: &'p [u64]) -> &'p [u64] {
         &points[self.low as usize..self.high as usize]
     }
 
-    /// An interval that holds all it allows; none if it allows absence.
+    /// An interval that contains all allowed values, or `None` if the predicate allows absence.
     pub(crate) fn hull(&self, points: &[u64]) -> Option<Predicate> {
         let (low, high) = match self.kind {
             Kind::In => (self.low, self.high),
@@ -111,7 +111,7 @@ pub(crate) enum Primitive {
     AtLeast(u64),
     AtMost(u64),
     NotEqual(u64),
-    /// Begins with the string that has this code, of at most seven bytes; only where a paper has such an operator.
+    /// Starts with the string of at most seven bytes that has this code. Only used by systems with a prefix operator.
     Prefix(u64),
 }
 
@@ -128,16 +128,17 @@ impl Primitive {
     }
 }
 
-/// A predicate as the papers' operators, all of them distinct.
+/// A predicate split into distinct primitives.
 pub(crate) enum Primitives {
     /// All must be true.
     All(Vec<Primitive>),
-    /// One must be true; no two ever are.
+    /// One must be true. They are mutually exclusive.
     One(Vec<Primitive>),
 }
 
 impl Predicate {
-    /// Splits an interval into its ends, a set into its points. None if absence is allowed: no paper has that.
+    /// Splits an interval into its bounds and a set into its points. Returns `None` for absence, which no paper
+    /// supports.
     pub(crate) fn primitives(&self, points: &[u64]) -> Option<Primitives> {
         let (low, high) = (self.low, self.high);
         Some(match self.kind {
@@ -167,7 +168,7 @@ impl Coded {
 }
 
 impl CodedEvent {
-    /// What the event has in a slot, or [`ABSENT`].
+    /// The event's code in a slot, or [`ABSENT`].
     #[inline]
     pub(crate) fn value(&self, slot: u32) -> u64 {
         self.by_slot.get(slot as usize).copied().unwrap_or(ABSENT)
@@ -175,7 +176,8 @@ impl CodedEvent {
 }
 
 impl Coder {
-    /// Codes of a conjunction, and whether they say all of it: if not, some events that fit them do not match.
+    /// Encodes a conjunction and reports whether the encoding is exact. If not, it also admits events that do not
+    /// match.
     pub(crate) fn conjunction(&mut self, conjunction: &Conjunction) -> (Coded, bool) {
         let (mut predicates, mut points, mut exact) = (Vec::new(), Vec::new(), true);
         for constraint in conjunction.constraints() {
@@ -197,7 +199,7 @@ impl Coder {
         slot
     }
 
-    /// The codes of an event, in place of those of another.
+    /// Encodes an event into `coded`, replacing the previous one.
     pub(crate) fn read(&self, event: &Event, coded: &mut CodedEvent) {
         for (slot, _) in coded.seen.drain(..) {
             coded.by_slot[slot as usize] = ABSENT;
@@ -209,7 +211,7 @@ impl Coder {
             let value = match value {
                 ValueRef::Bool(bool) => Some((Class::Bool, code::of_bool(bool))),
                 ValueRef::Int(int) => of_number(Number::from(int)),
-                // NaN is there, but in no set of values.
+                // NaN is present, but belongs to no set of values.
                 ValueRef::Float(float) => Number::from_f64(float).and_then(of_number),
                 ValueRef::String(string) => Some((Class::String, code::of_string(string))),
                 ValueRef::Time(time) => Some((Class::Time, code::of_time(time))),
@@ -230,12 +232,12 @@ impl Coder {
     }
 }
 
-/// Whether the slot is about numbers.
+/// Whether the slot holds numbers.
 pub(crate) fn is_numeric(slot: u32) -> bool {
     slot % SLOTS_PER_ATTRIBUTE == Class::Number as u32
 }
 
-/// Whether the slot is about strings.
+/// Whether the slot holds strings.
 pub(crate) fn is_text(slot: u32) -> bool {
     slot % SLOTS_PER_ATTRIBUTE == Class::String as u32
 }
@@ -281,7 +283,7 @@ fn predicate(attribute: u32, test: &Test, points: &mut Vec<u64>) -> (Predicate, 
     (Predicate::new(slot, Kind::In, low, high), false)
 }
 
-/// What a set has of a class, ascending; with what its patterns lie within.
+/// The intervals of one type in a set, in ascending order, followed by the intervals that enclose its patterns.
 fn spans(class: Class, set: &ValueSet) -> Vec<Span> {
     match class {
         Class::Bool => {

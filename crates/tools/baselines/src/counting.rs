@@ -1,14 +1,14 @@
-//! Counting: T. W. Yan, H. Garcia-Molina, *Index Structures for Selective Dissemination of Information Under the
-//! Boolean Model*, ACM TODS 19(2), 1994; in the form for predicates that the later papers compare themselves with.
+//! The counting algorithm: T. W. Yan, H. Garcia-Molina, *Index Structures for Selective Dissemination of Information
+//! Under the Boolean Model*, ACM TODS 19(2), 1994. This is the variant for predicates that later papers use as their
+//! baseline.
 //!
-//! Each distinct predicate is stored once, in a list by attribute and operator, sorted by operand. An event finds in
-//! each list of its attributes by one binary search the predicates that are true: all operands from one end up to the
-//! value, the equal one, or (of inequalities) all but the equal one. Each true predicate takes one off the counts of
-//! its users, and a count of zero is a match.
+//! Each distinct predicate is stored once, in a list per attribute and operator that is sorted by operand. One binary
+//! search per list finds the true predicates: all operands from one end up to the value, the equal operand, or for `<>`
+//! all others. Each true predicate decrements the counters of its conjunctions, and a counter of zero is a match.
 //!
-//! Silent: how counts are reset (we: all are copied anew after each event). An interval is two predicates; a set of
-//! points, or an interval left out, counts one for any of its alternatives, of which at most one is true. Absence is
-//! left to the check.
+//! The paper does not say how counters are reset; we copy all of them after each event. An interval is two predicates.
+//! A set of points or an excluded interval counts once, because at most one of its alternatives is true. Absence is
+//! left to verification.
 
 use crate::coded::{CodedEvent, Kind, Predicate, Primitives};
 use crate::indexed::{Conjunctions, Grasp, Index};
@@ -19,15 +19,12 @@ use crate::users::Users;
 #[derive(Debug, Default)]
 pub(crate) struct Counting {
     users: Users,
-    /// By slot.
+    /// Indexed by slot.
     lists: Vec<OperatorLists>,
-    /// How many predicates are true of every match; 0 also of numbers that are no conjunctions.
     counts: Vec<u16>,
-    /// The counts less what the event has taken off; equal to them between events.
     left: Vec<u16>,
-    /// The conjunctions that need nothing.
     always: Vec<u32>,
-    /// The users of what is true of one attribute of an event.
+    /// The conjunctions of the predicates that are true for one attribute of the event.
     hits: Vec<u32>,
 }
 
@@ -84,7 +81,7 @@ impl Index for Counting {
         found.extend(&*always);
         for &(slot, value) in &event.seen {
             let Some(lists) = lists.get(slot as usize) else { continue };
-            // Gathering first lets the machine wait for many lists of users at once.
+            // Collecting the hits first lets the CPU overlap the cache misses of many lists.
             hits.clear();
             lists.each_true(value, |predicates| {
                 predicates.iter().for_each(|&predicate| hits.extend_from_slice(users.of(predicate)));
@@ -117,7 +114,7 @@ mod tests {
     #[test]
     fn each_distinct_predicate_is_stored_once() {
         let mut engine = engine::<Counting>(&PAPER);
-        // 10 for 15 uses, as in algorithm 2 of the Enindex paper.
+        // 10 predicates for 15 uses, as in algorithm 2 of the Enindex paper.
         assert_eq!(engine.index.users.counts(), (10, 15));
         assert_eq!(engine.index.counts, [2, 3, 4, 1, 2, 3]);
         assert_eq!(found(&mut engine, &event(&[("B", 1), ("C", 6), ("E", 5)])), [3]);

@@ -1,20 +1,20 @@
-//! The Enindex to the letter: W. Cui, Y. Wu, Z. Zhou et al., Knowledge-Based Systems 110, 2016, 110-120.
+//! Enindex exactly as published: W. Cui, Y. Wu, Z. Zhou et al., Knowledge-Based Systems 110, 2016, 110-120.
 //!
-//! Subscriptions stand in the list L(a) of one of their attributes, a key; each has pointers to its predicates, which
-//! are stored once, and their count. Algorithm 4 as printed: for each key attribute of the event and each
-//! subscription in its list, every predicate on an attribute of the event is evaluated, anew for each subscription,
-//! and each true one taken off the count; zero is a match. Nothing is given up early. (The variant that finds each
-//! predicate's truth once per event is the engine `enindex`.)
+//! Each subscription is in the list L(a) of one of its attributes, its key. It has a count and pointers to its
+//! predicates, which are stored once. Matching follows algorithm 4 as printed. For each key attribute of the event and
+//! each subscription in that list, every predicate is evaluated again, and each true one decrements the count. Zero is
+//! a match, and there is no early exit. The engine `enindex` is the variant that evaluates each predicate once per
+//! event.
 //!
-//! Algorithm 5 and the balance of section 4.1: an emptied list leaves the key set. Silent are the thresholds; we: a
-//! new subscription opens a list, under the attribute that most subscriptions use, while |A|² < |S| or if it has no
-//! key, else goes to its shortest; while |A|² > 4 |S|, each update moves a few entries of the shortest list
-//! elsewhere. Ties go to the attribute known first. Counts are copied, so that there is nothing to restore.
+//! Updates follow algorithm 5 and the balancing of section 4.1: an empty list leaves the key set. The paper gives no
+//! thresholds, so these are ours. While |A|² < |S|, or if none of its attributes is a key, a new subscription opens a
+//! list under its most used attribute. Otherwise it joins its shortest list. While |A|² > 4 |S|, each update moves a
+//! few entries out of the shortest list. Ties go to the attribute that was seen first. Counts are copied, so they need
+//! no reset.
 //!
-//! A set of points is a disjunction (section 4.2): its pointers share a colour, which is taken off once. All pointers
-//! of a colour are on one attribute here, so any attribute of a subscription may be its key. An interval left out is
-//! a colour too, of `<=` and `>=`. Absence is left to the check. A conjunction of
-//! no attribute is tested against every event.
+//! A set of points is a disjunction (section 4.2): its pointers share a colour, which counts once. Here all pointers of
+//! a colour are on one attribute, so any attribute of a subscription can be its key. An excluded interval is a colour
+//! of `<=` and `>=`. Absence is left to verification. A conjunction without attributes is tested against every event.
 
 use crate::coded::{CodedEvent, Kind, Predicate, Primitive, Primitives};
 use crate::indexed::{Conjunctions, Grasp, Index};
@@ -22,25 +22,25 @@ use std::cmp::Reverse;
 use std::collections::{BTreeSet, HashMap};
 use std::ops::Bound;
 
-/// Subscription lists, predicate lists, and pointers in between.
+/// Subscription lists, predicate lists, and the pointers between them.
 #[derive(Debug, Default)]
 pub(crate) struct Enindex {
     predicates: Vec<Stored>,
     numbers: HashMap<(u32, Primitive), u32>,
     vacant: Vec<u32>,
-    /// By conjunction.
+    /// Indexed by conjunction.
     entries: Vec<Entry>,
-    /// How many entries there are.
+    /// Number of live entries.
     len: usize,
-    /// L(a) by slot.
+    /// L(a), indexed by slot.
     lists: Vec<Vec<u32>>,
-    /// By slot: how many entries may be listed there.
+    /// For each slot, the number of entries that could use it as their key.
     users: Vec<u32>,
     /// The lists that are not empty: (length, slot).
     by_length: BTreeSet<(usize, u32)>,
     /// The entries without any attribute.
     unkeyed: Vec<u32>,
-    /// Up to here, in the order of `by_length`, no list could be dissolved.
+    /// The lists up to this one, in the order of `by_length`, could not be dissolved.
     stuck: Option<(usize, u32)>,
 }
 
@@ -51,12 +51,12 @@ struct Stored {
     users: u32,
 }
 
-/// What the paper calls a subscription.
+/// A subscription in the paper's sense.
 #[derive(Clone, Debug, Default)]
 struct Entry {
     pointers: Box<[Pointer]>,
     count: u32,
-    /// The slot of its list; none for the entries without any.
+    /// The slot of the entry's list, or `None` if it has no attribute.
     key: Option<u32>,
     place: u32,
 }
@@ -64,12 +64,12 @@ struct Entry {
 #[derive(Clone, Copy, Debug)]
 struct Pointer {
     predicate: u32,
-    /// [`PLAIN`], or from 1 the disjunction that it belongs to.
+    /// [`PLAIN`], or the number of the pointer's disjunction, starting at 1.
     colour: u32,
 }
 
 const PLAIN: u32 = 0;
-/// How many entries an update tries to move out of a list that is to be dissolved.
+/// Number of entries that one update tries to move out of a list that is being dissolved.
 const MOVES: usize = 4;
 
 impl Enindex {
@@ -117,7 +117,7 @@ impl Enindex {
         Entry { pointers: pointers.into(), count, key: None, place: 0 }
     }
 
-    /// The list for a new entry.
+    /// Chooses the list for a new entry.
     fn choose(&self, candidates: impl Iterator<Item = u32> + Clone) -> Option<u32> {
         let length = |slot: u32| self.lists[slot as usize].len();
         let closed = candidates.clone().filter(|&slot| length(slot) == 0);
@@ -177,7 +177,7 @@ impl Enindex {
         }
     }
 
-    /// Algorithm 4 for one entry: its count, less one for each true plain pointer and each colour with a true one.
+    /// Algorithm 4 for one entry: its count, minus one per true plain pointer and per colour with a true pointer.
     fn left_over(&self, number: u32, event: &CodedEvent) -> u32 {
         let entry = &self.entries[number as usize];
         let (mut left, mut last_taken) = (entry.count, PLAIN);
@@ -273,7 +273,7 @@ mod tests {
     use enroute_matcher::SubscriptionId;
     use std::collections::BTreeMap;
 
-    /// The slot of numbers of the paper's attribute.
+    /// The numeric slot of one of the paper's attributes.
     fn slot(engine: &Indexed<Enindex>, attribute: char) -> u32 {
         let event = event(&[(&attribute.to_string(), 1)]);
         let mut coded = CodedEvent::default();
@@ -281,7 +281,7 @@ mod tests {
         coded.seen[0].0
     }
 
-    /// Lists s1 to s6 where algorithm 1 does. (Conjunction i is subscription i + 1.)
+    /// Moves s1 to s6 to the lists that algorithm 1 chooses. Conjunction i is subscription i + 1.
     fn as_algorithm_1(engine: &mut Indexed<Enindex>) {
         for (attribute, numbers) in [('B', vec![0, 2, 3, 5]), ('E', vec![1, 4])] {
             let key = slot(engine, attribute);
@@ -329,7 +329,7 @@ mod tests {
     fn updates() {
         let mut engine = engine::<Enindex>(&PAPER);
         as_algorithm_1(&mut engine);
-        // Only B <= 4 goes; then D >= 6 is there already.
+        // Only B <= 4 is removed, and D >= 6 already exists.
         engine.remove(SubscriptionId(3));
         assert_eq!(stored(&engine.index), (9, 11));
         engine.insert(SubscriptionId(7), &Filter::parse("D >= 6").unwrap());
@@ -339,7 +339,7 @@ mod tests {
             list.sort_unstable();
             list
         });
-        // Conjunction 2, once s3, is s7 now.
+        // s7 reuses conjunction number 2, which s3 had.
         assert_eq!(lists, [vec![], vec![0, 3, 5], vec![], vec![2], vec![1, 4]]);
     }
 

@@ -1,4 +1,5 @@
-//! What all systems share: subscriptions and their conjunctions, numbered and coded, and the check of candidates.
+//! The parts that all algorithms share: numbering and encoding of conjunctions, verification of candidates, and data
+//! structures.
 
 use crate::Engine;
 use crate::coded::{Coded, CodedEvent, Coder, Kind, Predicate};
@@ -6,35 +7,35 @@ use enroute_filter::{Conjunction, Event, Filter};
 use enroute_matcher::SubscriptionId;
 use std::collections::HashMap;
 
-/// A system of the literature: it indexes numbered conjunctions, of what its paper can say.
+/// A published algorithm. It indexes numbered conjunctions, limited to the predicates that its paper supports.
 pub(crate) trait Index: Default {
-    /// What the system is called on a command line.
+    /// The algorithm's name on the command line.
     const NAME: &'static str;
 
-    /// How well the index can say a predicate.
+    /// How precisely the index can represent a predicate.
     fn grasp(predicate: &Predicate) -> Grasp;
 
-    /// Adds the conjunction `number`, which is in `conjunctions` already.
+    /// Adds the conjunction `number`, which is already in `conjunctions`.
     fn insert(&mut self, number: u32, conjunctions: &Conjunctions);
 
-    /// Removes the conjunction `number`, which is in `conjunctions` still.
+    /// Removes the conjunction `number`, which is still in `conjunctions`.
     fn remove(&mut self, number: u32, conjunctions: &Conjunctions);
 
-    /// Appends the numbers of the conjunctions that the event fits, each once, in any order.
+    /// Appends the numbers of the conjunctions that the event matches, each once, in any order.
     fn find(&mut self, event: &CodedEvent, conjunctions: &Conjunctions, found: &mut Vec<u32>);
 
     /// An estimate of the bytes in use.
     fn memory_usage(&self) -> usize;
 }
 
-/// How well an index can say a predicate.
+/// How precisely an index can represent a predicate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Grasp {
-    /// Wholly.
+    /// The index evaluates the predicate exactly.
     Exact,
-    /// Some events that fail it are taken to satisfy it.
+    /// The index also admits some events that fail the predicate.
     Wider,
-    /// Not; its hull is tried instead, and if that is not grasped either, the conjunction goes without.
+    /// The predicate's hull is indexed instead. If that is unsupported too, the predicate is dropped from the index.
     Not,
 }
 
@@ -44,12 +45,12 @@ pub(crate) struct Conjunctions(Vec<Stored>);
 
 #[derive(Debug)]
 struct Stored {
-    /// As far as the index grasps it.
+    /// The predicates that the index supports.
     coded: Coded,
     subscription: SubscriptionId,
     /// The subscription's next conjunction.
     next: Option<u32>,
-    /// The conjunction itself, if candidates must be checked.
+    /// The original conjunction, if the index is inexact and its candidates need verification.
     check: Option<Box<Conjunction>>,
 }
 
@@ -68,7 +69,7 @@ pub(crate) struct Indexed<I> {
     vacant: Vec<u32>,
     /// The first conjunction of each subscription.
     subscriptions: HashMap<SubscriptionId, Option<u32>>,
-    /// How many conjunctions are not the first of their subscription, so that it may be found twice.
+    /// Number of conjunctions beyond the first of each subscription. If there are any, results need deduplication.
     further: usize,
     event: CodedEvent,
     found: Vec<u32>,

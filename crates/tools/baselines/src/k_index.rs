@@ -1,17 +1,19 @@
 //! K-index: S. E. Whang, C. Brower, J. Shanmugasundaram et al., *Indexing Boolean Expressions*, PVLDB 2(1), 2009.
 //!
-//! A conjunction is made of `in` and `not in` sets of values; K is the number of its `in`. For each K there are
-//! posting lists by (attribute, value), of conjunctions and whether they have the value `in` or `not in`, sorted,
-//! `not in` first. An event goes through K from the largest there is, or its own size, down to 0. It takes the lists
-//! of its values; for K = 0 also the list Z of all conjunctions without `in`, and then K counts as 1. With fewer than
-//! K lists the K is done. Otherwise, over and over: the lists are ordered by their current entries; if the K-th is at
-//! its end, the K is done; if the first and the K-th are at different conjunctions, none before the K-th's can match,
-//! and the first K lists skip to that; else the conjunction is rejected if its first entry is a `not in`, and
-//! reported if not, and all lists at it move on.
+//! A conjunction consists of `in` and `not in` sets of values, and K is its number of `in` sets. For each K there is a
+//! sorted posting list per (attribute, value). An entry names a conjunction and says whether the value is `in` or `not
+//! in`; `not in` sorts first. Matching goes from the largest K down to 0, and takes the lists of the event's values.
+//! For K = 0 it adds the list Z of all conjunctions without `in`, and treats K as 1. It skips a K with fewer than K
+//! lists, and otherwise repeats these steps:
 //!
-//! Ranges are enumerated, which suits small domains only. We: in cells of the codes (for numbers sixteen to each
-//! power of two), up to 64 of them, and the check decides; longer ranges are left to the check altogether. So is
-//! absence; and that the attribute of a `not in` is present, which the paper does not ask for.
+//! 1. Sort the lists by their current entries. Stop if the K-th list is exhausted.
+//! 2. If the first and the K-th list are at different conjunctions, no earlier conjunction can match, so the first K
+//!    lists skip to that of the K-th.
+//! 3. Otherwise report the conjunction, unless its first entry is a `not in`, and advance all lists that are at it.
+//!
+//! The paper enumerates ranges, which suits only small domains. We enumerate up to 64 cells of codes (sixteen per power
+//! of two for numbers) and verify the candidates. Longer ranges and absence are left to verification entirely. So is
+//! the presence of a `not in` attribute, which the paper does not require.
 
 use crate::coded::{CodedEvent, Kind, Predicate};
 use crate::indexed::{Conjunctions, Grasp, Index};
@@ -25,7 +27,7 @@ pub(crate) struct KIndex {
     without_in: Vec<Entry>,
 }
 
-/// The entries of one K; sorted.
+/// The sorted entries for one K.
 #[derive(Clone, Debug)]
 struct List {
     k: u32,
@@ -40,7 +42,7 @@ struct Key {
     value: u64,
 }
 
-/// A conjunction that has a value `in` or `not in`, in one number; its order is the lists'.
+/// A conjunction number and its `in` flag, packed so that entries sort in list order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Entry(u32);
 
@@ -58,17 +60,17 @@ impl Entry {
     }
 }
 
-/// So many low bits are the place within a cell.
+/// Number of low bits of a code that vary within a cell.
 const CELL: u32 = 48;
 const MOST_CELLS: u64 = 64;
 
 impl Predicate {
-    /// How many cells its interval meets.
+    /// Number of cells that the interval overlaps.
     fn cells(&self) -> u64 {
         (self.high >> CELL) - (self.low >> CELL) + 1
     }
 
-    /// The keys it is listed under, and whether these are its `in`.
+    /// The predicate's posting keys, and whether they are `in` rather than `not in`.
     fn keys(&self, points: &[u64]) -> (Vec<Key>, bool) {
         let slot = self.slot;
         let exact = |value| Key { slot, is_cell: false, value };
@@ -87,7 +89,7 @@ impl Predicate {
 }
 
 impl KIndex {
-    /// The number of `in`, and all postings, of a conjunction.
+    /// A conjunction's K and all its postings.
     fn postings(number: u32, conjunctions: &Conjunctions) -> (u32, Vec<(Key, bool)>) {
         let coded = conjunctions.coded(number);
         let (mut k, mut postings) = (0, Vec::new());
@@ -111,9 +113,9 @@ fn remove(entries: &mut Vec<Entry>, entry: Entry) {
     }
 }
 
-/// The rest of a list from the first entry of this conjunction, or a later one, on.
+/// Skips the entries of all conjunctions before `conjunction`.
 fn skip_to(list: &[Entry], conjunction: u32) -> &[Entry] {
-    // Gallops, as the next is mostly near.
+    // Galloping search, because the target is usually close.
     let mut bound = 1;
     while bound < list.len() && list[bound].conjunction() < conjunction {
         bound *= 2;
@@ -122,12 +124,12 @@ fn skip_to(list: &[Entry], conjunction: u32) -> &[Entry] {
     &list[near.partition_point(|entry| entry.conjunction() < conjunction)..]
 }
 
-/// By current entry; what is at its end comes last.
+/// Sort key of a list: its current entry, with exhausted lists last.
 fn order(list: &[Entry]) -> (bool, Option<&Entry>) {
     (list.is_empty(), list.first())
 }
 
-/// Restores the order after the first lists moved on.
+/// Restores the order after the first `moved` lists have advanced.
 fn sort_first(lists: &mut [&[Entry]], moved: usize) {
     for index in (0..moved).rev() {
         let mut place = index;
@@ -138,7 +140,7 @@ fn sort_first(lists: &mut [&[Entry]], moved: usize) {
     }
 }
 
-/// The conjunctions that stand in at least K lists with `in`, and in none with `not in`.
+/// Finds the conjunctions that are in at least K lists with `in`, and in none with `not in`.
 fn conjunctions_in(lists: &mut [&[Entry]], k: usize, found: &mut Vec<u32>) {
     if lists.len() < k {
         return;
@@ -268,7 +270,7 @@ mod tests {
         assert_eq!(found(&mut engine, &event(4, "TX")), [5, 6]);
         assert_eq!(found(&mut engine, &event(3, "TX")), [3, 5, 6]);
         (1..6).for_each(|id| assert!(engine.remove(SubscriptionId(id))));
-        // c6 alone is left: its two values, and Z.
+        // Only c6 remains, in the lists of its two values and in Z.
         assert_eq!((engine.index.lists.len(), engine.index.without_in.len()), (2, 1));
     }
 

@@ -1,33 +1,34 @@
-//! The matching systems of the literature, each in a file of its own, for comparison and for differential tests.
+//! Published matching algorithms, for benchmarks and differential tests. Their sources are in `src/algorithms`.
 //!
-//! | name | system | file |
+//! | name | algorithm | file |
 //! | --- | --- | --- |
-//! | `naive`, `naive-rows` | a scan over coded predicates: no index, but a good layout | `naive.rs` |
+//! | `naive`, `naive-rows` | a scan over encoded predicates, with a cache-friendly layout | `naive.rs` |
 //! | `counting` | Yan, Garcia-Molina 1994 | `counting.rs` |
-//! | `enindex-letter` | Cui et al. 2016, algorithm 4 to the letter | `enindex.rs` |
-//! | `enindex` | the same with colours, each predicate's truth found once | `truth_once/` |
+//! | `enindex-letter` | Cui et al. 2016, algorithm 4 exactly as published | `enindex.rs` |
+//! | `enindex` | Enindex with colours, evaluating each predicate once per event | `memoised_enindex/` |
 //! | `ppsmtboad`, `ppsmtboad-parallel` | Zhang, Gao, Zeng | `ppsmtboad.rs` |
 //! | `carzaniga` | Carzaniga, Rosenblum, Wolf 2001: SIENA's poset | `carzaniga.rs` |
 //! | `k-index` | Whang et al. 2009 | `k_index.rs` |
 //! | `be-tree` | Sadoghi, Jacobsen 2011 | `be_tree.rs` |
 //! | `opindex` | Zhang, Chan, Tan 2014 | `opindex.rs` |
 //! | `rein` | Qian et al. 2014 | `rein.rs` |
-//! | `scan` | `enroute-matcher`'s naive scan, the truth | `matcher.rs` |
+//! | `scan` | `enroute-matcher`'s naive scan, the reference for tests | `matcher.rs` |
 //! | `enroute` | `enroute-matcher`'s Enindex, which brokers use | `matcher.rs` |
 //!
-//! # What they share
+//! # Common design
 //!
-//! The papers know attributes with values of one kind and a few operators; here values are of four classes, and a
-//! constraint may be any set of values, presence, or absence. So that each system is measured at what it is about:
+//! The papers assume one value type and a few operators. Enroute has four value types, and a constraint can be any set
+//! of values, presence or absence. These rules ensure that each algorithm is measured on the problem that it was
+//! designed for:
 //!
-//! - Every attribute and class is a small number, a *slot*, and every value a 64-bit code that keeps the order
-//!   (`code.rs`, `coded.rs`). An event is coded once, into an array by slot.
-//! - A filter is a disjunction of conjunctions; each conjunction is indexed by itself, and a subscription reported
+//! - Each pair of attribute and type is a small number, a *slot*. Each value is an order-preserving 64-bit code
+//!   (`index/code.rs`, `index/coded.rs`). An event is encoded once, into an array indexed by slot.
+//! - A filter is a disjunction of conjunctions. Each conjunction is indexed separately, and a subscription is reported
 //!   once.
-//! - What a system's paper cannot say is left out of the index, or widened to an interval that it can say. Then the
-//!   events that fit the index are only candidates, and `Conjunction::matches` decides. The same holds for what no
-//!   code says exactly: patterns, integers beyond 2^53, strings longer than seven bytes, sets of several classes.
-//!   Each file's page names what else its system leaves to that check.
+//! - A predicate that an algorithm does not support is dropped from its index, or widened to an interval. The index
+//!   then returns candidates, and `Conjunction::matches` verifies them. Verification also handles whatever codes cannot
+//!   express exactly: patterns, integers beyond 2^53, strings longer than seven bytes, and sets of several types. Each
+//!   algorithm's module lists what else it leaves to verification.
 //!
 //! ```
 //! use enroute_baselines::{Engine, all};
@@ -69,21 +70,21 @@ use enroute_matcher::{Enindex, NaiveScan, SubscriptionId};
 use indexed::{Index, Indexed};
 use matcher::Ours;
 
-/// One face for all systems.
+/// The common interface of all matching algorithms.
 pub trait Engine {
-    /// What the system is called on a command line.
+    /// The algorithm's name on the command line.
     fn name(&self) -> &'static str;
 
-    /// Adds a subscription; false, and nothing changes, if the id is there already.
+    /// Adds a subscription. Returns false and changes nothing if the id already exists.
     fn insert(&mut self, id: SubscriptionId, filter: &Filter) -> bool;
 
-    /// Removes a subscription; false if there is none of this id.
+    /// Removes a subscription. Returns false if the id is unknown.
     fn remove(&mut self, id: SubscriptionId) -> bool;
 
-    /// The subscriptions that the event matches, each once, in any order, in place of what `out` held.
+    /// Replaces the contents of `out` with the subscriptions that the event matches, each once, in any order.
     fn matches(&mut self, event: &Event, out: &mut Vec<SubscriptionId>);
 
-    /// How many subscriptions there are.
+    /// Number of subscriptions.
     fn len(&self) -> usize;
 
     /// Whether there is no subscription.
@@ -91,11 +92,11 @@ pub trait Engine {
         self.len() == 0
     }
 
-    /// An estimate of the bytes in use. Linear in the subscriptions.
+    /// Estimates the bytes in use. Takes time linear in the number of subscriptions.
     fn memory_usage(&self) -> usize;
 }
 
-/// A new engine of every kind, the truth (`scan`) first.
+/// Creates one engine of every kind. The first is the reference, `scan`.
 pub fn all() -> Vec<Box<dyn Engine>> {
     vec![
         Box::new(Ours::<NaiveScan>::default()),
@@ -115,7 +116,7 @@ pub fn all() -> Vec<Box<dyn Engine>> {
     ]
 }
 
-/// A new engine of the kind with this name.
+/// Creates the engine with this name.
 pub fn engine(name: &str) -> Option<Box<dyn Engine>> {
     all().into_iter().find(|engine| engine.name() == name)
 }

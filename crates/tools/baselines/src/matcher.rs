@@ -1,10 +1,10 @@
-//! The engines of `enroute-matcher` behind the face of this crate.
+//! Implements [`Engine`] for the engines of `enroute-matcher`.
 
 use crate::Engine;
 use enroute_filter::{Event, Filter};
 use enroute_matcher::{Enindex, NaiveScan, Owner, Scratch, SubscriptionId};
 
-/// An engine with the scratch it is matched with.
+/// An engine and its scratch buffers.
 #[derive(Debug, Default)]
 pub(crate) struct Ours<E> {
     engine: E,

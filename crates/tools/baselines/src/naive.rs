@@ -1,38 +1,37 @@
-//! The best scan without an index: every conjunction is tested, in a layout that suits the machine.
+//! The fastest scan without an index: it tests every conjunction, in a cache-friendly layout.
 //!
-//! A predicate is tested in twelve bytes: an interval of 32-bit codes, the upper halves of the 64-bit ones, or, of an
-//! equality, a hash. `naive-rows` tests conjunction by conjunction, each a row, up to the first predicate that is
-//! false. `naive` has the first predicates of all conjunctions side by side in a column, since most conjunctions fail
-//! there, and the others in rows. Within a conjunction equalities come first and inequalities last, as these are
-//! likely to fail, and to hold: that is all that is known beforehand. What passes so far is tested exactly, on the
-//! 64-bit codes.
+//! A test takes twelve bytes: an interval of 32-bit codes (the upper halves of the 64-bit ones), or a hash for an
+//! equality. `naive-rows` stores each conjunction as a row and stops at its first false predicate. `naive` stores the
+//! first predicates of all conjunctions in a column, because most conjunctions fail there, and the rest in rows.
+//! Equalities come first in a conjunction because they are likely to fail, and inequalities come last. A conjunction
+//! that passes is then tested exactly, on the 64-bit codes.
 //!
-//! Everything but what codes cannot say is tested here.
+//! Only conditions that codes cannot express need verification.
 
 use crate::coded::{Coded, CodedEvent, Kind, Predicate};
 use crate::indexed::{Conjunctions, Grasp, Index};
 
-/// Rows of predicates; with a `COLUMN` for the first of each, or without.
+/// Rows of tests. With `COLUMN`, the first test of each row is stored in a separate column.
 #[derive(Debug, Default)]
 pub(crate) struct Naive<const COLUMN: bool> {
-    /// The first test of each row, if they are a column.
+    /// The first test of each row. Empty without `COLUMN`.
     firsts: Vec<Test>,
-    /// Where in `others` each row's other tests are.
+    /// For each row, the range of its remaining tests in `others`.
     others_of: Vec<Part>,
     /// The conjunction of each row.
     numbers: Vec<u32>,
     /// The row of each conjunction.
     rows: Vec<u32>,
     others: Vec<Test>,
-    /// How many of `others` belong to no row any more.
+    /// Number of tests in `others` whose row was removed.
     garbage: usize,
-    /// What the event has, by place.
+    /// The current event's values, indexed by `Test::position`.
     values: Vec<u32>,
-    /// Which of `values` are not 0.
+    /// The positions in `values` that are not 0.
     set: Vec<u32>,
 }
 
-/// That the value at a place is at least `low` and at most `low + span`. All that satisfies the predicate passes.
+/// Checks that the value at `position` is in `low..=low + span`. It has false positives but no false negatives.
 #[derive(Clone, Copy, Debug)]
 struct Test {
     place: u32,
@@ -46,23 +45,23 @@ struct Part {
     len: u32,
 }
 
-/// The upper half of a code; not 0, which is what an absent attribute has.
+/// The upper half of a code. Never 0, which stands for a missing attribute.
 fn upper_half(code: u64) -> u32 {
     ((code >> 32) as u32).max(1)
 }
 
-/// A hash of a code; not 0 either.
+/// A hash of a code. Never 0.
 fn hash(code: u64) -> u32 {
     ((code.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32) as u32).max(1)
 }
 
-/// Where the upper half of what an event has in a slot is; its hash comes next.
+/// The position of a slot's upper half in `values`. Its hash is at the next position.
 fn place(slot: u32) -> u32 {
     2 * slot
 }
 
 impl Test {
-    /// True of any event, as the test of the conjunction TRUE.
+    /// The test for the conjunction TRUE.
     const ALWAYS: Test = Test { place: 0, low: 0, span: u32::MAX };
 
     fn new(predicate: &Predicate, points: &[u64]) -> Test {
@@ -78,13 +77,13 @@ impl Test {
     }
 
     fn holds(&self, values: &[u32]) -> bool {
-        // Of a place that no event has reached yet.
+        // `values` grows only when an event sets a position.
         let value = values.get(self.place as usize).copied().unwrap_or(0);
         value.wrapping_sub(self.low) <= self.span
     }
 }
 
-/// Whether a predicate is likely to be false: 0 most.
+/// Sort key that puts the predicates first that are most likely to be false.
 fn rank(predicate: &Predicate) -> u8 {
     match predicate.kind {
         Kind::In if predicate.is_equality() => 0,
@@ -114,7 +113,7 @@ impl<const COLUMN: bool> Naive<COLUMN> {
         self.rows[number as usize] = self.numbers.len() as u32 - 1;
     }
 
-    /// Lays all rows out anew, without gaps.
+    /// Rebuilds all rows without gaps.
     fn compact(&mut self, conjunctions: &Conjunctions) {
         let old = std::mem::take(self);
         for number in old.numbers {

@@ -1,9 +1,9 @@
-//! The predicates about one slot, a sorted list for each operator.
+//! The predicates on one slot, in a sorted list per operator.
 
 use crate::coded::Primitive;
 use crate::sorted::SortedList;
 
-/// Numbers of predicates, or of their users, by operator and operand.
+/// Numbers of predicates or conjunctions, by operator and operand.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct OperatorLists {
     pub(crate) equal: SortedList,
@@ -33,7 +33,7 @@ impl OperatorLists {
         }
     }
 
-    /// Calls with the numbers of all that is true of a value, in runs: each list is entered by one binary search.
+    /// Calls `each` with runs of the numbers whose predicate holds for `value`. Each run starts with one binary search.
     pub(crate) fn each_true(&self, value: u64, mut each: impl FnMut(&[u32])) {
         self.equal.equal(value).for_each(&mut each);
         self.at_most.at_least(value).for_each(&mut each);

@@ -1,15 +1,14 @@
 //! OpIndex: D. Zhang, C.-Y. Chan, K.-L. Tan, *An Efficient Publish/Subscribe Index for E-Commerce Databases*, PVLDB
 //! 7(8), 2014.
 //!
-//! Two levels. Each conjunction has a *pivot*, the attribute of its own that the fewest conjunctions use. Under a
-//! pivot there is for each operator and attribute a list of (operand, conjunction), sorted by operand, and an array
-//! of counters. An event looks at the pivots that it has: there it finds in each list of its attributes the true
-//! entries, takes each off the counter of its conjunction, and reports those that reach zero. Counters are copied
-//! before.
+//! The index has two levels. Each conjunction has a *pivot*, its least used attribute. A pivot has an array of
+//! counters, and a list of (operand, conjunction) for each operator and attribute, sorted by operand. Matching visits
+//! the pivots that the event has. It copies their counters, decrements a counter for each true entry, and reports the
+//! conjunctions that reach zero.
 //!
-//! Silent: what "rarest" means while conjunctions come and go (we: of those there are when the conjunction is
-//! inserted; ties to the attribute known first). An interval is two entries. Of a set of points each is an entry, of
-//! which one counts, as of the two sides of an interval left out. Absence is left to the check.
+//! The paper does not define "least used" for a changing set of conjunctions. We count at the time of insertion, and
+//! ties go to the attribute that was seen first. An interval is two entries. A set of points or an excluded interval
+//! has an entry per alternative and counts once. Absence is left to verification.
 
 use crate::coded::{CodedEvent, Kind, Predicate, Primitive, Primitives};
 use crate::indexed::{Conjunctions, Grasp, Index};
@@ -20,22 +19,22 @@ use std::collections::HashMap;
 #[derive(Debug, Default)]
 pub(crate) struct OpIndex {
     pivots: Vec<Option<Box<Pivot>>>,
-    /// By slot: how many conjunctions use it.
+    /// For each slot, the number of conjunctions that use it.
     uses: Vec<u32>,
-    /// By conjunction: its pivot, and its number there.
+    /// For each conjunction, its pivot and its number within that pivot.
     places: Vec<Place>,
     /// The conjunctions without attributes.
     always: Vec<u32>,
-    /// The counters while an event is matched.
+    /// Working copy of a pivot's counts during matching.
     counters: Vec<u16>,
 }
 
 /// The conjunctions of one pivot.
 #[derive(Debug, Default)]
 struct Pivot {
-    /// By slot: entries (operand, number within the pivot).
+    /// For each slot, the entries (operand, number within the pivot).
     lists: HashMap<u32, OperatorLists>,
-    /// By number within the pivot: how many entries are true of every match.
+    /// For each number within the pivot, the count of true entries that a match needs.
     counts: Vec<u16>,
     conjunctions: Vec<u32>,
     vacant: Vec<u32>,
@@ -47,7 +46,6 @@ struct Place {
     number: u32,
 }
 
-/// A conjunction's entries, and how many of them are true of every match.
 fn entries(number: u32, conjunctions: &Conjunctions) -> (Vec<(u32, Primitive)>, u16) {
     let coded = conjunctions.coded(number);
     let (mut entries, mut count) = (Vec::new(), 0);
@@ -200,11 +198,11 @@ mod tests {
     fn the_pivot_is_the_rarest_attribute() {
         let mut engine = engine::<OpIndex>(&PAPER);
         let pivots: Vec<u32> = engine.index.places.iter().map(|place| place.pivot.unwrap()).collect();
-        // Attributes in the order they came. When s1 came, A and B had one user each: A, the first, is its pivot.
+        // Slots follow the order of first use. When s1 was inserted, A and B were tied, so A became its pivot.
         let [a, b, c, e, d] = [0, 1, 2, 3, 4].map(|attribute| attribute * 5 + 1);
         assert_eq!(pivots, [a, c, b, b, d, d]);
         assert_eq!(engine.index.uses[e as usize], 3);
-        // D alone has two conjunctions with five entries.
+        // Pivot D has two conjunctions with five entries in total.
         let pivot = engine.index.pivots[d as usize].as_ref().unwrap();
         assert_eq!(pivot.counts, [2, 3]);
         assert_eq!(found(&mut engine, &event(&[("D", 10), ("E", 5)])), [5]);

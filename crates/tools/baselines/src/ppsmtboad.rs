@@ -1,24 +1,24 @@
 //! PPSMTBOAD, the Parallel Predicate Set Matching Tree Based on Attribute Division, of Zhang, Gao and Zeng.
 //!
-//! Equal predicates are stored once, divided by attribute, and arranged by covering into *predicate-set trees*: the
-//! widest are roots, and each node stands under one closest cover. An event's values walk the trees of their
-//! attributes, all attributes in parallel: a true predicate records its hits and passes on to its children, a false
-//! one cuts off its subtree. Hits go from the *predicate-subscriber list* (here [`Users`]) into the *predicate match
-//! table*, a row for each attribute; if no row has any, that is the end.
+//! Equal predicates are stored once, partitioned by attribute, and arranged by covering into *predicate-set trees*. The
+//! widest predicates are roots, and each node is below one closest cover. An event's values walk the trees of their
+//! attributes in parallel. A true predicate records its hits and continues to its children; a false one prunes its
+//! subtree. Hits are copied from the *predicate-subscriber list* ([`PredicateTable`]) into the *predicate match table*,
+//! which has a row per attribute. If all rows are empty, nothing matches.
 //!
-//! The trees of one attribute are kept as the paper's shapes allow. `>=` and `<=` form chains, and a chain is a
-//! sorted array: the walk from the widest stops at the first that is false, which is a binary search. Equalities
-//! stand under the narrowest prefix, else the closest `>=`, else `<=`; they are sorted, so that of the children of a
-//! true node the one that can be true is found by search. Prefixes stand under shorter prefixes, in a trie. `<>` are
-//! roots without children (silent: of several closest covers these are the ones we take).
+//! We store the trees of an attribute in equivalent flat forms. `>=` and `<=` form chains, and a chain is a sorted
+//! array, so walking to the first false predicate is a binary search. An equality is below the narrowest prefix, else
+//! the closest `>=`, else the closest `<=`. Equalities are sorted, so a search finds the only child that can be true.
+//! Prefixes form a trie, and `<>` predicates are roots without children. The paper leaves open which of several closest
+//! covers to take.
 //!
-//! "Intersecting" the rows, as the paper says, loses matches and reports wrong ones; meant is counting: a conjunction
-//! matches when as many of its predicates are recorded as it has, and an attribute without hits does not end the
-//! match. The *subscriber-subscription list* turns hits into subscriptions; here each subscription is a subscriber
-//! of its own, and its conjunctions are numbered throughout.
+//! The paper says to "intersect" the rows, which would lose matches and report false ones, so we count instead. A
+//! conjunction matches when all its predicates are recorded, and an attribute without hits does not end the match. The
+//! paper's *subscriber-subscription list* maps hits to subscriptions. Here each subscription is its own subscriber, and
+//! conjunctions have global numbers.
 //!
-//! An interval of numbers is two predicates. Sets of points and intervals left out are left to the check, within
-//! their hull; so is absence.
+//! A numeric interval is two predicates. Sets of points and excluded intervals are indexed by their hull and verified.
+//! Absence is left to verification.
 
 use crate::code;
 use crate::coded::{CodedEvent, Kind, Predicate, Primitive, Primitives, is_text};
@@ -27,22 +27,18 @@ use crate::operators::OperatorLists;
 use crate::users::Users;
 use std::collections::HashMap;
 
-/// Predicate-set trees; `PARALLEL` walks them with as many threads as the machine runs at once, started for each
-/// event.
+/// Predicate-set trees. With `PARALLEL`, each event spawns one thread per CPU to walk them.
 #[derive(Debug, Default)]
 pub(crate) struct Ppsmtboad<const PARALLEL: bool> {
     users: Users,
-    /// By slot.
+    /// Indexed by slot.
     trees: Vec<Trees>,
-    /// The predicate match table: hits by place of the attribute in the event.
+    /// The predicate match table: the hits for each slot of the event.
     rows: Vec<Vec<u32>>,
-    /// By conjunction: how many distinct predicates it has.
     counts: Vec<u16>,
-    /// The counts less what is recorded; equal to them between events.
     left: Vec<u16>,
-    /// The conjunctions without predicates.
     always: Vec<u32>,
-    /// How many threads walk; 0 before the first event.
+    /// Number of threads that walk the trees, or 0 before the first event.
     workers: usize,
 }
 
@@ -50,9 +46,9 @@ pub(crate) struct Ppsmtboad<const PARALLEL: bool> {
 #[derive(Clone, Debug, Default)]
 struct Trees {
     chains: OperatorLists,
-    /// By the code of the prefix itself.
+    /// Predicate numbers, keyed by the code of the prefix.
     prefixes: HashMap<u64, u32>,
-    /// How many prefixes there are of each length in bytes.
+    /// Number of prefixes of each length in bytes.
     lengths: [u32; 8],
 }
 
@@ -100,7 +96,7 @@ impl Trees {
     }
 }
 
-/// A conjunction's predicates as the paper has them.
+/// Splits a conjunction into the paper's operators.
 fn primitives(number: u32, conjunctions: &Conjunctions) -> Vec<(u32, Primitive)> {
     let coded = conjunctions.coded(number);
     let mut all = Vec::new();
@@ -227,7 +223,7 @@ mod tests {
 
     type Sequential = Ppsmtboad<false>;
 
-    /// The closest cover that a predicate stands under, among those stored for its slot.
+    /// The closest cover of a predicate among those stored for its slot.
     fn cover(primitive: Primitive, stored: &[Primitive]) -> Option<Primitive> {
         let prefixes = stored.iter().copied().filter(|&other| match (other, primitive) {
             (Primitive::Prefix(_), Primitive::Equal(operand)) => other.holds(operand),
@@ -251,7 +247,7 @@ mod tests {
         prefixes.max().or(at_least).or(at_most)
     }
 
-    /// The walk of the paper over the trees as `cover` makes them: what is true, and how many tests that took.
+    /// Walks the trees that `cover` defines, as the paper does. Returns the true predicates and the number of tests.
     fn literal_walk(value: u64, parent: Option<Primitive>, stored: &[Primitive]) -> (Vec<Primitive>, usize) {
         let (mut all, mut tests) = (Vec::new(), 0);
         for &child in stored.iter().filter(|&&child| cover(child, stored) == parent) {
@@ -266,7 +262,7 @@ mod tests {
         (all, tests)
     }
 
-    /// Walks the trees of all of an event's attributes as the paper does; checks that the engine records the same.
+    /// Checks that the engine records the same hits as the paper's walk, and returns that walk's number of tests.
     fn tests(engine: &mut Indexed<Sequential>, event: &Event) -> usize {
         let mut coded = CodedEvent::default();
         engine.coder.read(event, &mut coded);
@@ -314,7 +310,7 @@ mod tests {
     fn the_match_table_of_the_example() {
         let mut engine = engine::<Sequential>(&PAPER);
         assert_eq!(tests(&mut engine, &event(EVENTS[3].0)), 6);
-        // By attribute; each value's row is followed by that of its presence, which nobody asks for. 2 is s3.
+        // Each attribute has a row for its value and an unused row for its presence. Conjunction 2 is s3.
         let mut rows = engine.index.rows.clone();
         rows.iter_mut().for_each(|row| row.sort_unstable());
         assert_eq!(rows, [vec![2], vec![], vec![1, 2], vec![], vec![1, 2, 2, 4], vec![]]);

@@ -1,38 +1,38 @@
 //! REIN: S. Qian, J. Cao, Y. Zhu, M. Li, *REIN: A Fast Event Matching Approach for Content-Based Publish/Subscribe
 //! Systems*, INFOCOM 2014.
 //!
-//! Looks for what does not match. Each attribute has buckets of the low ends of the intervals on it, and of the high
-//! ends. A value marks all conjunctions whose low end is above it: in its own bucket by comparing, of the buckets
-//! behind it all; and all whose high end is below it. An absent attribute marks all its users. What is unmarked at
-//! the end matches.
+//! REIN searches for the conjunctions that do not match. Each attribute has buckets for the lower bounds of its
+//! intervals and buckets for the upper bounds. A value marks every conjunction whose lower bound is above it: by
+//! comparison in its own bucket, and wholesale in later buckets. It marks those whose upper bound is below it in the
+//! same way. A missing attribute marks all its conjunctions. The unmarked conjunctions match.
 //!
-//! Silent: how many buckets, over what domain; we: each as soon as it is full is halved, so that all hold a like
-//! number (which is what a [`SortedList`] is), and within a bucket entries are sorted. Conjunctions are all
-//! intervals: an equality is one of a single point. Of sets of points the hull is, of values left out the class; both
-//! are left to the check, and so is absence.
+//! The paper leaves the number and domain of the buckets open. We use a [`SortedList`], whose sorted blocks split when
+//! full and so have similar sizes. Every predicate is an interval, and an equality is an interval of one point. Sets of
+//! points are indexed by their hull and exclusions by their whole type; both are verified. Absence is left to
+//! verification.
 
 use crate::code::{ABSENT, GREATEST};
 use crate::coded::{CodedEvent, Kind, Predicate};
 use crate::indexed::{Conjunctions, Grasp, Index};
 use crate::sorted::SortedList;
 
-/// Ends of intervals, and bits.
+/// Sorted interval bounds, and bitmaps of conjunctions.
 #[derive(Debug, Default)]
 pub(crate) struct Rein {
-    /// By slot.
+    /// Indexed by slot.
     ends: Vec<Ends>,
-    /// By conjunction: set if there is none of this number.
+    /// Bitmap of the unused conjunction numbers.
     vacant: Vec<u64>,
-    /// The same with all conjunctions that an event has been found to fail.
+    /// Copy of `vacant` in which matching also sets the conjunctions that fail.
     marked: Vec<u64>,
 }
 
 /// The intervals on one slot.
 #[derive(Clone, Debug, Default)]
 struct Ends {
-    /// Of all users.
+    /// The lower bounds of all conjunctions on this slot.
     lows: SortedList,
-    /// Of those that have one.
+    /// The upper bounds of the conjunctions that have one.
     highs: SortedList,
 }
 
@@ -117,7 +117,7 @@ mod tests {
     #[test]
     fn what_fails_is_marked() {
         let mut engine = engine::<Rein>(&PAPER);
-        // s3 alone is unmarked; the bits above belong to no conjunction.
+        // Only s3 is unmarked. The higher bits belong to no conjunction.
         assert_eq!(found(&mut engine, &event(EVENTS[3].0)), [3]);
         assert_eq!(engine.index.marked, [!(1 << 2)]);
         assert_eq!(found(&mut engine, &event(EVENTS[0].0)), [0; 0]);

@@ -1,7 +1,7 @@
-//! A sorted list that is read by long runs and changed one entry at a time.
+//! A sorted list that is optimised for reading long runs and for changing single entries.
 
-/// Entries (code, number), ascending, in blocks: inserting and removing cost one block's length and the logarithm of
-/// their number.
+/// Entries (code, number) in ascending order, stored in blocks. An update costs a binary search over the blocks and a
+/// shift within one block.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct SortedList {
     /// The last entry of each block.
@@ -16,7 +16,7 @@ struct Block {
     numbers: Vec<u32>,
 }
 
-/// Longer blocks are halved.
+/// A block that grows beyond this length is split in half.
 const BLOCK: usize = 512;
 
 impl SortedList {
@@ -41,7 +41,7 @@ impl SortedList {
         }
     }
 
-    /// Removes an entry that is there.
+    /// Removes an entry, which must exist.
     pub(crate) fn remove(&mut self, code: u64, number: u32) {
         let entry = (code, number);
         let index = self.lasts.partition_point(|&last| last < entry);
@@ -89,7 +89,7 @@ impl SortedList {
         self.blocks.iter().map(|block| &block.numbers[..])
     }
 
-    /// Block and place of the first entry with at least this code.
+    /// The block and position of the first entry with at least this code.
     fn first_at_least(&self, code: u64) -> (usize, usize) {
         let index = self.lasts.partition_point(|&(last, _)| last < code);
         let place = self.blocks.get(index).map_or(0, |block| block.codes.partition_point(|&other| other < code));
@@ -128,7 +128,7 @@ mod tests {
         for step in 0..20_000_u32 {
             random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
             let entry = (random >> 57, (random >> 40) as u32 % 50);
-            // Grows for a while, then shrinks to little.
+            // The list grows for the first half of the steps and then shrinks.
             if set.contains(&entry) && (step > 10_000 || step % 2 == 0) {
                 set.remove(&entry);
                 list.remove(entry.0, entry.1);

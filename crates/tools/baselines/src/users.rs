@@ -4,15 +4,15 @@ use crate::coded::Primitive;
 use crate::small::SmallList;
 use std::collections::HashMap;
 
-/// The predicates of an index by number, with their users.
+/// The numbered predicates of an index, with the conjunctions that use them.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Users {
     numbers: HashMap<(u32, Primitive), u32>,
     predicates: Vec<Used>,
-    /// By predicate: the conjunctions that use it.
+    /// For each predicate, the conjunctions that use it.
     users: Vec<SmallList>,
     vacant: Vec<u32>,
-    /// By conjunction: its predicates, each with its place among the predicate's users.
+    /// For each conjunction, its predicates and its position among the users of each.
     needs: Vec<Box<[Need]>>,
 }
 
@@ -20,7 +20,7 @@ pub(crate) struct Users {
 struct Used {
     slot: u32,
     primitive: Primitive,
-    /// Beside each user: which of its needs this is.
+    /// Parallel to the predicate's `users`: the index of this predicate in that user's `refs`.
     need: SmallList,
 }
 
@@ -31,8 +31,8 @@ struct Need {
 }
 
 impl Users {
-    /// Makes the conjunction a user of some predicates, no two of them equal. Calls for each that is new with its
-    /// number, slot and itself.
+    /// Registers a conjunction with its predicates, which must be distinct. Calls `new` with the number, slot and
+    /// primitive of each predicate that was not stored yet.
     pub(crate) fn add(
         &mut self,
         conjunction: u32,
@@ -70,7 +70,7 @@ impl Users {
         self.needs[conjunction as usize] = predicates.iter().enumerate().map(acquire).collect();
     }
 
-    /// The conjunction uses nothing any more. Calls for each predicate that nobody else uses, as it goes.
+    /// Unregisters a conjunction. Calls `gone` for each predicate that is no longer used.
     pub(crate) fn remove(&mut self, conjunction: u32, mut gone: impl FnMut(u32, u32, Primitive)) {
         for Need { predicate, place } in std::mem::take(&mut self.needs[conjunction as usize]) {
             let (used, users) = (&mut self.predicates[predicate as usize], &mut self.users[predicate as usize]);
@@ -110,13 +110,13 @@ impl Users {
 
 #[cfg(test)]
 impl Users {
-    /// The slot and the predicate of a number.
+    /// The slot and primitive of a predicate.
     pub(crate) fn predicate(&self, predicate: u32) -> (u32, Primitive) {
         let used = &self.predicates[predicate as usize];
         (used.slot, used.primitive)
     }
 
-    /// How many distinct predicates there are, and how many uses of them.
+    /// The number of distinct predicates and the number of references to them.
     pub(crate) fn counts(&self) -> (usize, usize) {
         (self.numbers.len(), self.needs.iter().map(|needs| needs.len()).sum())
     }

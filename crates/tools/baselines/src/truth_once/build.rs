@@ -1,5 +1,5 @@
-//! Algorithm 1 of the paper: few, long lists for subscriptions that are all known beforehand. The paper's examples are built with it;
-//! elsewhere subscriptions come one by one (algorithm 5).
+//! Algorithm 1 of the paper, which builds few long lists from subscriptions that are known in advance. Only the tests
+//! of the paper's examples use it. The engine inserts subscriptions one by one (algorithm 5).
 
 use super::entry::Keys;
 use super::slab::Slab;
@@ -10,10 +10,10 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 impl Enindex {
-    /// An index of subscriptions known beforehand; of two with one id the first counts.
+    /// Builds an index from all subscriptions at once. If an id repeats, the first subscription wins.
     ///
-    /// Takes the attribute that most of them have as the first key, the one that most of the rest have as the next, and
-    /// so on; ties go to the smaller name. Costs all predicates, times the logarithm of the attributes.
+    /// The first key is the most common attribute, the next is the most common among the remaining subscriptions, and
+    /// so on. Ties go to the smaller name. The cost is O(predicates × log attributes).
     pub(crate) fn build<'f>(subscriptions: impl IntoIterator<Item = (SubscriptionId, &'f Filter)>) -> Enindex {
         let mut index = Enindex::default();
         let mut waiting: BTreeMap<u32, Vec<u32>> = BTreeMap::new();
@@ -34,7 +34,7 @@ impl Enindex {
         index
     }
 
-    /// Lists the entries that wait under each of their candidates.
+    /// Assigns each entry to a list. `waiting` has the entries for each candidate key.
     fn choose_keys(&mut self, waiting: &BTreeMap<u32, Vec<u32>>) {
         let mut counts: BTreeMap<u32, usize> = waiting.iter().map(|(&attribute, all)| (attribute, all.len())).collect();
         let rank =

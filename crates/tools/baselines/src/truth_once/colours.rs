@@ -1,9 +1,9 @@
-//! From filters to coloured groups (section 4.2 of the paper).
+//! Converts filters to coloured groups (section 4.2 of the paper).
 //!
-//! A filter arrives as a disjunction of conjunctions; the paper's subscription is the opposite, a conjunction of small
-//! disjunctions: `(B in (3, 6) or E >= 2) and (A <= 8 or D >= 6) and C <= 4` reaches us as four conjunctions. Here the
-//! conjunctions are recognised as such a product where they are one. Where they are not, as in `A = 1 and B = 2 or C = 3`,
-//! the filter becomes one entry for each conjunction.
+//! A filter is a disjunction of conjunctions, but the paper's subscription is a conjunction of small disjunctions. For
+//! example, `(B in (3, 6) or E >= 2) and (A <= 8 or D >= 6) and C <= 4` arrives as four conjunctions. This module
+//! recovers such a product. A filter that is not a product, such as `A = 1 and B = 2 or C = 3`, gets one entry per
+//! conjunction.
 
 use super::entry::{Keys, PLAIN, Pointer};
 use super::predicate::Predicate;
@@ -27,7 +27,7 @@ pub(super) fn entries(filter: &Filter) -> Vec<Vec<Group>> {
     conjunctions.iter().map(single).collect()
 }
 
-/// Constraints of which one must hold, as groups of predicates.
+/// Converts alternative constraints to groups of predicates.
 fn groups(alternatives: &[&Constraint]) -> Vec<Group> {
     let name = |constraint: &Constraint, predicates: Vec<Predicate>| -> Group {
         predicates.into_iter().map(|predicate| (constraint.attribute().clone(), predicate)).collect()
@@ -40,9 +40,9 @@ fn groups(alternatives: &[&Constraint]) -> Vec<Group> {
 
 /// The conjunctions as a product of disjunctions, if they are one.
 ///
-/// Constraints that never stand in one conjunction are taken for alternatives. They are a factor if one of them stands
-/// in every conjunction; and if all are factors, and there are as many conjunctions as the factors have combinations,
-/// the conjunctions, being distinct, are exactly these combinations.
+/// Constraints that never share a conjunction are treated as alternatives. They form a factor if every conjunction
+/// contains one of them. Conjunctions are distinct, so if all constraints are in factors and the number of conjunctions
+/// equals the number of combinations, the conjunctions are exactly those combinations.
 fn product(conjunctions: &[Conjunction]) -> Option<Vec<Vec<&Constraint>>> {
     let width = conjunctions.first()?.constraints().len();
     if conjunctions.iter().any(|conjunction| conjunction.constraints().len() != width) {
@@ -76,11 +76,11 @@ fn product(conjunctions: &[Conjunction]) -> Option<Vec<Vec<&Constraint>>> {
 
 /// The attributes that an entry with these pointers may be listed under.
 ///
-/// The paper lists an entry under any of its attributes, and so loses matches: an event need not have the attribute of a
-/// coloured pointer. A key must be an attribute that every match contains: that of a plain pointer, or one shared by all
-/// pointers of a colour. If there is none, but a colour whose predicates all want their attribute present, every match
-/// contains at least one of that colour's attributes; the entry is listed under all of them, of the colour with the
-/// fewest.
+/// The paper lists an entry under any of its attributes, which loses matches, because an event need not have the
+/// attribute of a coloured pointer. A key must be present in every matching event: the attribute of a plain pointer, or
+/// one shared by all pointers of a colour. Without such a key, we take the colour with the fewest attributes among
+/// those that never test for absence. Every matching event has one of its attributes, so the entry is listed under all
+/// of them.
 pub(super) fn keys(pointers: &[Pointer], predicates: &PredicateLists) -> Keys {
     let mut any = Vec::new();
     let mut all: Option<Vec<u32>> = None;

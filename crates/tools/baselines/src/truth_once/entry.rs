@@ -1,4 +1,4 @@
-//! What the subscription lists hold.
+//! The entries of the subscription lists.
 
 /// One subscription of the paper: pointers to predicates, plain or coloured, and their count.
 ///
@@ -6,20 +6,20 @@
 #[derive(Clone, Debug)]
 pub(super) struct Entry {
     pub(super) subscription: u32,
-    /// Plain pointers, plus one for each colour.
+    /// Number of plain pointers plus number of colours.
     pub(super) count: u32,
-    /// Plain ones first, then colour by colour.
+    /// The plain pointers come first, then the others grouped by colour.
     pub(super) pointers: Box<[Pointer]>,
     pub(super) keys: Keys,
-    /// Where the entry is listed now.
+    /// The entry's current positions in the lists.
     pub(super) postings: Vec<Posting>,
 }
 
-/// From an entry to a predicate.
+/// A reference from an entry to a predicate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Pointer {
     pub(super) predicate: u32,
-    /// [`PLAIN`], or the disjunction within the entry that the predicate belongs to, from 1.
+    /// [`PLAIN`], or the number of the predicate's disjunction within the entry, starting at 1.
     pub(super) colour: u32,
 }
 
@@ -29,16 +29,16 @@ pub(super) const PLAIN: u32 = 0;
 /// The attributes that an entry may be listed under.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Keys {
-    /// Under one of these, any: every event that matches contains each of them.
+    /// Any one of these attributes, because every matching event has all of them.
     Any(Vec<u32>),
-    /// Under all of these: every event that matches contains at least one of them, but none is in all such events.
+    /// All of these attributes, because a matching event is only known to have at least one of them.
     All(Vec<u32>),
-    /// Under none: an event may match without an attribute that the entry names.
+    /// No attribute, because an event can match without any of the entry's attributes.
     None,
 }
 
 impl Keys {
-    /// Bytes that it owns.
+    /// Heap bytes in use.
     pub(super) fn memory_usage(&self) -> usize {
         match self {
             Keys::Any(attributes) | Keys::All(attributes) => attributes.capacity() * size_of::<u32>(),
@@ -47,10 +47,10 @@ impl Keys {
     }
 }
 
-/// A place in a subscription list.
+/// A position in a subscription list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Posting {
-    /// The attribute of the list; none for the list of the entries without a key.
+    /// The list's attribute, or `None` for the list of entries without a key.
     pub(super) key: Option<u32>,
     pub(super) position: u32,
 }

@@ -1,4 +1,4 @@
-//! The subscription lists L(a), and what keeps their number and their lengths in balance (section 4.1 of the paper).
+//! The subscription lists L(a), and the balancing of their number and lengths (section 4.1 of the paper).
 
 use super::entry::{Entry, Keys, Posting};
 use super::predicates::PredicateLists;
@@ -7,32 +7,33 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::ops::Bound;
 
-/// How many entries one update tries to move out of a list that is to be dissolved, and out of those that are too long.
+/// Number of entries that one update tries to move out of a list that is being dissolved, and again out of overlong
+/// lists.
 const MOVES: usize = 4;
 
 /// Entries under their key attributes. An attribute is a key exactly while its list holds entries.
 ///
-/// An event costs about |A| + |L|, key attributes and mean length, which is least where both are near the root of the
-/// number of entries. So an update opens a list while |A|² < |S|; empties the shortest, a few entries at a time, while
-/// |A|² > 4 |S|; and moves a few entries out of lists with |L|² > 4 |S|.
+/// Matching costs about |A| + |L|: the number of key attributes plus the mean list length. That is minimal when both
+/// are near the square root of the number of entries |S|. An update therefore opens a list while |A|² < |S|, gradually
+/// empties the shortest list while |A|² > 4 |S|, and moves a few entries out of lists with |L|² > 4 |S|.
 #[derive(Clone, Debug, Default)]
 pub(super) struct SubscriptionLists {
     /// L(a) by attribute.
     lists: Vec<Vec<u32>>,
-    /// By attribute: the entries that may be listed under it.
+    /// For each attribute, the number of entries that could use it as their key.
     users: Vec<u32>,
     /// The lists that are not empty, as (length, attribute).
     by_length: BTreeSet<(usize, u32)>,
     /// Entries that no attribute can be the key of.
     unkeyed: Vec<u32>,
-    /// Up to here, in the order of `by_length`, no list could be dissolved.
+    /// The lists up to this one, in the order of `by_length`, could not be dissolved.
     stuck: Option<(usize, u32)>,
-    /// The attribute of a list that was found too long, and the place in it to go on from.
+    /// The attribute of the overlong list that is being shortened, and the position at which to resume.
     relieving: (u32, usize),
 }
 
 impl SubscriptionLists {
-    /// L(a): empty if the attribute is no key.
+    /// L(a), which is empty if the attribute is not a key.
     pub(super) fn list(&self, attribute: u32) -> &[u32] {
         self.lists.get(attribute as usize).map_or(&[], Vec::as_slice)
     }
@@ -42,7 +43,7 @@ impl SubscriptionLists {
         &self.unkeyed
     }
 
-    /// Lists a new, counted entry where the rules want it, then restores the balance a little.
+    /// Lists a new entry and does one step of rebalancing. The caller has already called [`Self::count_users`].
     pub(super) fn add(&mut self, number: u32, entries: &mut Slab<Entry>, predicates: &PredicateLists) {
         match entries[number].keys.clone() {
             Keys::Any(candidates) => {
@@ -56,7 +57,7 @@ impl SubscriptionLists {
         self.relieve(entries, predicates);
     }
 
-    /// Takes an entry, no longer among the others, off its lists, then restores the balance a little.
+    /// Unlists an entry that was removed from `entries`, and does one step of rebalancing.
     pub(super) fn remove(&mut self, entry: &Entry, entries: &mut Slab<Entry>, predicates: &PredicateLists) {
         if let Keys::Any(candidates) = &entry.keys {
             candidates.iter().for_each(|&attribute| self.users[attribute as usize] -= 1);
@@ -79,8 +80,8 @@ impl SubscriptionLists {
         }
     }
 
-    /// The list for an entry: a new one, under the attribute most entries use, while there are too few or if none of its
-    /// own is open; else the shortest of those that are open. Ties go to the smaller name.
+    /// Chooses the list for an entry. While there are too few lists, or if no candidate has one, it opens a list under
+    /// the most used candidate. Otherwise it takes the shortest open list. Ties go to the smaller name.
     fn choose(&self, candidates: &[u32], entries: usize, predicates: &PredicateLists) -> u32 {
         let length = |attribute: u32| self.list(attribute).len();
         let closed = candidates.iter().copied().filter(|&attribute| length(attribute) == 0);
@@ -109,7 +110,7 @@ impl SubscriptionLists {
         }
     }
 
-    /// Takes away one place in a list; the list's last entry moves into it.
+    /// Removes a posting. The list's last entry takes its position.
     fn unpost(&mut self, posting: Posting, entries: &mut Slab<Entry>) {
         let list = match posting.key {
             Some(attribute) => &mut self.lists[attribute as usize],
@@ -135,8 +136,8 @@ impl SubscriptionLists {
 
     /// If there are too many lists, moves a few entries of the smallest into other lists that are open.
     ///
-    /// A list whose entries have nowhere else to go is passed over in favour of the next smallest, and looked at again
-    /// after all the others: so an update's work stays bounded and no list blocks the rest for ever.
+    /// A list whose entries cannot move is skipped, and retried after all others. This bounds the work per update and
+    /// keeps one list from blocking the rest.
     fn dissolve(&mut self, entries: &mut Slab<Entry>, predicates: &PredicateLists) {
         if self.by_length.len().pow(2) <= 4 * entries.len() {
             return;
@@ -156,10 +157,10 @@ impl SubscriptionLists {
         }
     }
 
-    /// Looks at a few entries in lists that are too long, and moves those that may go to a list at most half as long.
+    /// Examines a few entries of overlong lists, and moves each to a list at most half as long, if it has one.
     ///
-    /// Long lists come about when entries could go nowhere else at their time. They are walked one after the other, again
-    /// and again, since a list opened since may be the place for an entry that had none.
+    /// A list grows too long when its entries had no alternative at insertion. The scan is cyclic, because a list that
+    /// was opened later may suit such an entry.
     fn relieve(&mut self, entries: &mut Slab<Entry>, predicates: &PredicateLists) {
         let bound = 4 * entries.len();
         let too_long = |length: usize| length.pow(2) > bound;

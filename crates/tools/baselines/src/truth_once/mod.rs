@@ -1,27 +1,24 @@
-//! The Enindex of Cui, Wu, Zhou et al. (Knowledge-Based Systems 110, 2016, 110-120) with colours and balance, each predicate's truth
-//! found once. (To the letter, anew for each subscription: `enindex.rs`.) Four structures:
+//! Enindex (Cui, Wu, Zhou et al., Knowledge-Based Systems 110, 2016, 110-120) with colours and balancing, evaluating
+//! each predicate at most once per event. `enindex.rs` has the algorithm exactly as published. There are four
+//! structures:
 //!
-//! - **Predicate lists.** A conjunction's constraints are split into predicates (attribute, operator, operand): `E between 2
-//!   and 9` into `E >= 2` and `E <= 9`. Each distinct predicate is stored once, sorted by attribute, operator and operand.
-//! - **Entries.** What the paper calls a subscription: pointers to predicates, and their count. A filter that is a
-//!   conjunction is one entry. A disjunction is one entry if it is a product of small disjunctions: the pointers of such a
-//!   disjunction share a *colour*, which adds one to the count and is taken off it once. Any other disjunction is an entry
-//!   for each conjunction, and the subscription is reported once.
-//! - **Key attributes and subscription lists.** Each entry is in the list L(a) of one of its attributes, a *key* that every
-//!   event it matches must contain. If all such events contain one of several attributes, but none contains always the
-//!   same, it is in the list of each. If events may match without any attribute (TRUE, `a IS NULL`), it is in a short list
-//!   that every event is tested against.
-//! - **Counts.** An event visits the lists of its own attributes. It takes one off an entry's count for each plain pointer
-//!   to a true predicate and for each colour that has one; nothing left is a match. The count taken down is a copy, so
-//!   that there is nothing to restore, and an entry is given up at the first plain pointer to a false predicate.
+//! - **Predicate lists.** Constraints are split into predicates (attribute, operator, operand), so `E between 2 and 9`
+//!   becomes `E >= 2` and `E <= 9`. Each distinct predicate is stored once, sorted by attribute, operator and operand.
+//! - **Entries.** An entry is the paper's subscription: pointers to predicates, and a count. A conjunction is one
+//!   entry. So is a product of small disjunctions: the pointers of each disjunction share a *colour*, which counts
+//!   once. Any other filter has one entry per conjunction, and its subscription is reported once.
+//! - **Key attributes and subscription lists.** Each entry is in the list L(a) of a *key*, an attribute that every
+//!   matching event has. If matching events only have one of several attributes, the entry is in the list of each. If
+//!   an event can match without any attribute (TRUE, `a IS NULL`), the entry is in a short list that every event
+//!   visits.
+//! - **Counts.** An event visits the lists of its attributes. An entry's count is decremented for each true plain
+//!   pointer and for each colour with a true pointer, and zero is a match. Matching works on a copy of the count, and
+//!   abandons an entry at its first false plain pointer.
 //!
-//! Each predicate's truth is found at most once for an event, when first asked for.
+//! A predicate is evaluated when the event first needs it, and the result is cached.
 //!
-//! An event costs about |A| + |L|: the key attributes, and the mean length of a list. [`Enindex::build`] takes few keys, as
-//! the paper's algorithm 1 does; inserting and removing keep both numbers near the root of the number of entries. A new
-//! entry opens a list while |A|² < |S|, under the attribute most entries have; else it goes to the shortest list that may
-//! hold it. While |A|² > 4 |S|, each update moves a few entries out of the shortest list; from lists with |L|² > 4 |S|, a
-//! few to ones at most half as long. There is no rebuild.
+//! The `lists` module keeps the number and length of the lists near the square root of the number of entries, without
+//! ever rebuilding the index.
 //!
 //! # From constraints to predicates
 //!
@@ -63,10 +60,10 @@ use scratch::Scratch;
 use slab::Slab;
 use std::collections::HashMap;
 
-/// Subscriptions grouped by key attribute, over predicates that are stored once. See the [module page](self).
+/// Subscriptions grouped by key attribute, over shared predicates. See the [module documentation](self).
 ///
-/// Inserting and removing cost about the predicates of the subscription, each times the logarithm of a list; nothing is
-/// ever rebuilt. The same inserts and removes always give the same index.
+/// An update costs O(log list length) per predicate of the subscription. The same sequence of updates always gives the
+/// same index.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Enindex {
     predicates: PredicateLists,
@@ -84,7 +81,8 @@ struct Subscription {
 }
 
 impl Enindex {
-    /// Stores a subscription with its entries and predicates, listed nowhere yet. None if the id is there already.
+    /// Stores a subscription with its entries and predicates, without listing it. Returns `None` if the id already
+    /// exists.
     fn store(&mut self, id: SubscriptionId, filter: &Filter) -> Option<Box<[u32]>> {
         if self.by_id.contains_key(&id) {
             return None;
@@ -123,7 +121,8 @@ impl Enindex {
         Entry { subscription, count, pointers: plain.into(), keys, postings: Vec::new() }
     }
 
-    /// Algorithm 4 but for the counting: every entry in the lists of the event's attributes, and those without a key.
+    /// The outer loop of algorithm 4: calls `test` for every entry that is listed under one of the event's attributes
+    /// or has no key.
     fn visit<'e>(
         &self,
         event: &'e Event,
@@ -143,10 +142,9 @@ impl Enindex {
         }
     }
 
-    /// The count of an entry, less what the event takes off it: one for each plain pointer to a true predicate, and one
-    /// for each colour with such a pointer. The entry matches if nothing is left.
+    /// An entry's count, minus one per true plain pointer and per colour with a true pointer. Zero is a match.
     ///
-    /// `STOP`s at the first plain pointer to a false predicate, after which something is left in any case.
+    /// With `STOP`, returns at the first false plain pointer, because the count can no longer reach zero.
     fn left_over<const STOP: bool>(&self, entry: &Entry, readings: &[Reading<'_>], scratch: &mut Scratch) -> u32 {
         let mut left = entry.count;
         let mut last_taken = PLAIN;
@@ -175,8 +173,6 @@ impl Engine for Enindex {
         "enindex"
     }
 
-    /// Costs about the predicates of the subscription, each times the logarithm of a list; nothing is ever rebuilt. The same
-    /// inserts and removes always give the same index.
     fn insert(&mut self, id: SubscriptionId, filter: &Filter) -> bool {
         let Some(entries) = self.store(id, filter) else { return false };
         for number in entries {

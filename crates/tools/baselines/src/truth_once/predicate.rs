@@ -1,4 +1,4 @@
-//! Predicates: an operator and an operand, about one attribute.
+//! Predicates, each an operator and an operand for one attribute.
 
 use enroute_filter::{Number, Timestamp, ValueRef, ValueSet};
 use std::cmp::Ordering;
@@ -6,22 +6,23 @@ use std::sync::Arc;
 
 /// A test of one attribute. Every predicate but [`Absent`](Predicate::Absent) implies that the attribute is present.
 ///
-/// The order (operator, class of the operand, operand) makes each list P(operator) of an attribute, per class, a run.
+/// Predicates sort by operator, operand type and operand, so each of the paper's lists P(operator) is contiguous per
+/// type.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Predicate {
     /// `=`
     Equal(Operand),
     /// `>=`
     AtLeast(Operand),
-    /// `<=`, of numbers and times.
+    /// `<=`, for numbers and times.
     AtMost(Operand),
-    /// `<`, of strings: their intervals have no last element to name.
+    /// `<`, for strings, whose intervals have no last element.
     Below(Arc<str>),
-    /// `<>`, within the operand's class.
+    /// `<>`, within the operand's type.
     NotEqual(Operand),
-    /// Strings that begin like this.
+    /// Strings with this prefix.
     Prefix(Arc<str>),
-    /// Any other set of values: many points, several intervals or classes, patterns.
+    /// Any other set of values: many points, several intervals or types, or patterns.
     OneOf(Arc<ValueSet>),
     /// `IS NOT NULL`
     Present,
@@ -29,7 +30,7 @@ pub(crate) enum Predicate {
     Absent,
 }
 
-/// What a predicate compares with, ordered class by class.
+/// The constant of a predicate. Operands sort by type first.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Operand {
     Bool(bool),
@@ -38,19 +39,19 @@ pub(crate) enum Operand {
     String(Arc<str>),
 }
 
-/// The value of an event's attribute, made ready for comparing once per event.
+/// The value of an event's attribute, converted once per event for comparisons.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Reading<'e> {
     Bool(bool),
     Number(Number),
-    /// NaN: there, but in no set of values.
+    /// NaN is present, but belongs to no set of values.
     NotANumber,
     Time(Timestamp),
     String(&'e str),
 }
 
 impl Predicate {
-    /// Whether an event satisfies the predicate that has this reading of its attribute, or no such attribute.
+    /// Whether the predicate holds for this value, which is `None` if the attribute is missing.
     pub(crate) fn holds(&self, reading: Option<Reading<'_>>) -> bool {
         let Some(reading) = reading else { return *self == Predicate::Absent };
         match self {
@@ -66,7 +67,7 @@ impl Predicate {
         }
     }
 
-    /// An estimate of the bytes that it owns.
+    /// Estimates the heap bytes in use.
     pub(crate) fn heap(&self) -> usize {
         match self {
             Predicate::Equal(operand)
@@ -84,7 +85,7 @@ impl Predicate {
 }
 
 impl Operand {
-    /// The least value of its class.
+    /// The least value of this type.
     pub(crate) fn least(&self) -> Operand {
         match self {
             Operand::Bool(_) => Operand::Bool(false),
@@ -94,7 +95,7 @@ impl Operand {
         }
     }
 
-    /// The greatest value of its class; strings have none.
+    /// The greatest value of this type. Strings have none.
     pub(crate) fn greatest(&self) -> Option<Operand> {
         match self {
             Operand::Bool(_) => Some(Operand::Bool(true)),
@@ -128,7 +129,7 @@ impl<'e> Reading<'e> {
         }
     }
 
-    /// How the reading compares with an operand of its class; none if that is of another class.
+    /// Compares the value with an operand. Returns `None` if their types differ.
     fn compare(self, operand: &Operand) -> Option<Ordering> {
         match (self, operand) {
             (Reading::Bool(bool), Operand::Bool(operand)) => Some(bool.cmp(operand)),
@@ -140,7 +141,7 @@ impl<'e> Reading<'e> {
     }
 }
 
-/// An estimate of the bytes that a set owns.
+/// Estimates the heap bytes of a set.
 fn set_heap(set: &ValueSet) -> usize {
     let text = |(start, end): (&str, Option<&str>)| {
         start.len() + end.map_or(0, str::len) + size_of::<(Box<str>, Option<Box<str>>)>()

@@ -6,13 +6,12 @@ use enroute_filter::Event;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
-/// The distinct predicates of an engine, numbered, each with the count of its users.
+/// The distinct predicates of an engine, numbered and reference-counted.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct PredicateLists {
     predicates: Slab<Stored>,
     attributes: Slab<AttributeLists>,
     by_name: HashMap<Arc<str>, u32>,
-    /// The attributes with a predicate [`Predicate::Absent`].
     missed: BTreeSet<u32>,
 }
 
@@ -31,7 +30,7 @@ struct AttributeLists {
 }
 
 impl PredicateLists {
-    /// The number of a predicate, stored now if it is new; one user more.
+    /// Finds or stores a predicate, increments its reference count and returns its number.
     pub(crate) fn acquire(&mut self, name: &Arc<str>, predicate: &Predicate) -> u32 {
         let attribute = match self.by_name.get(name) {
             Some(&attribute) => attribute,
@@ -54,8 +53,8 @@ impl PredicateLists {
         number
     }
 
-    /// One user less: with the last one the predicate goes, with its last predicate the attribute.
-    /// Whether the predicate went.
+    /// Decrements a predicate's reference count. Removes the predicate at zero, and an attribute with its last
+    /// predicate.
     pub(crate) fn release(&mut self, number: u32) -> bool {
         self.predicates[number].users -= 1;
         if self.predicates[number].users > 0 {
@@ -74,7 +73,7 @@ impl PredicateLists {
         true
     }
 
-    /// Calls with the attribute number and reading of each of the event's attributes that some predicate is about.
+    /// Calls `each` with the number and value of every attribute of the event that has predicates.
     pub(crate) fn read<'e>(&self, event: &'e Event, mut each: impl FnMut(u32, Reading<'e>)) {
         for (name, value) in event.attributes() {
             if let Some(&attribute) = self.by_name.get(name) {
@@ -87,7 +86,7 @@ impl PredicateLists {
         &self.predicates[number].predicate
     }
 
-    /// The attribute that a predicate is about.
+    /// The attribute that a predicate tests.
     pub(crate) fn attribute(&self, predicate: u32) -> u32 {
         self.predicates[predicate].attribute
     }
@@ -96,17 +95,17 @@ impl PredicateLists {
         &self.attributes[attribute].name
     }
 
-    /// Every predicate's number is smaller.
+    /// Exclusive upper bound of the predicate numbers.
     pub(crate) fn predicate_bound(&self) -> usize {
         self.predicates.bound()
     }
 
-    /// Every attribute's number is smaller.
+    /// Exclusive upper bound of the attribute numbers.
     pub(crate) fn attribute_bound(&self) -> usize {
         self.attributes.bound()
     }
 
-    /// How many distinct predicates there are.
+    /// Number of distinct predicates.
     pub(crate) fn len(&self) -> usize {
         self.predicates.len()
     }

@@ -1,25 +1,25 @@
-//! What matching writes while it runs.
+//! Working memory for matching.
 
-/// Buffers that are used again for each event.
+/// Buffers that are reused for each event.
 ///
-/// Everything that must be fresh for each event carries the number of the event it was written for, so that nothing is
-/// cleared in between: this is how counts and truths are "restored".
+/// Each value is stamped with the number of its event, so nothing needs clearing between events. This replaces the
+/// paper's step of restoring the counts.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Scratch {
     event: u32,
-    /// By predicate: the event it was tested for, doubled, plus one if it was true.
+    /// For each predicate, the last event that evaluated it, shifted left by one bit, with the result in the low bit.
     truths: Vec<u32>,
-    /// By attribute: the event it was seen in, and its place among the readings of that event.
+    /// For each attribute, the last event that had it and the position of its value.
     attributes: Vec<(u32, u32)>,
-    /// By subscription: the event that reported it.
+    /// For each subscription, the last event that reported it.
     reported: Vec<u32>,
 }
 
 impl Scratch {
-    /// Events have 31 bits here, to leave one for the truth; then the numbers begin anew.
+    /// Event numbers wrap after 31 bits, which leaves one bit for a predicate's result.
     const LAST_EVENT: u32 = u32::MAX >> 1;
 
-    /// Starts an event on an engine with at most so many predicates, attributes, and subscriptions.
+    /// Starts a new event, given upper bounds for the numbers of predicates, attributes and subscriptions.
     pub(crate) fn begin(&mut self, predicates: usize, attributes: usize, reported: usize) {
         if self.event == Self::LAST_EVENT {
             self.truths.clear();
@@ -37,13 +37,13 @@ impl Scratch {
         self.attributes[attribute as usize] = (self.event, place as u32);
     }
 
-    /// The place of the attribute's reading, if the event has the attribute.
+    /// The position of the attribute's value, if the event has the attribute.
     pub(crate) fn reading(&self, attribute: u32) -> Option<usize> {
         let (event, place) = self.attributes[attribute as usize];
         (event == self.event).then_some(place as usize)
     }
 
-    /// The truth of a predicate: found by `test` when the event first asks for it, remembered from then on.
+    /// Evaluates a predicate with `test`, or returns the cached result for this event.
     pub(crate) fn truth(&mut self, predicate: u32, test: impl FnOnce(&Scratch) -> bool) -> bool {
         let known = self.truths[predicate as usize];
         if known >> 1 == self.event {
@@ -73,7 +73,7 @@ mod tests {
     #[test]
     fn nothing_of_an_earlier_event_survives_the_wrap_of_event_numbers() {
         let mut scratch = Scratch::default();
-        // The second round has the number of the first again.
+        // The second round reuses the event number of the first.
         for truth in [false, true] {
             scratch.begin(1, 1, 1);
             assert_eq!(scratch.event, 1);

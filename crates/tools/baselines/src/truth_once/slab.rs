@@ -1,8 +1,8 @@
-//! Numbered places that are used again.
+//! A slab allocator with `u32` keys.
 
-/// Values under small dense numbers; the number of a removed value goes to a later one.
+/// Stores values under small dense numbers, and reuses the numbers of removed values.
 ///
-/// Takes as many places as it ever held values at once. An engine that becomes empty starts anew, so that memory returns.
+/// A slab never shrinks. An engine resets itself when it becomes empty, which frees the memory.
 #[derive(Clone, Debug)]
 pub(crate) struct Slab<T> {
     places: Vec<Option<T>>,
@@ -31,7 +31,7 @@ impl<T> Slab<T> {
         self.places[number as usize].take().expect("the number is in use")
     }
 
-    /// How many numbers were ever in use at once: every number is smaller.
+    /// Exclusive upper bound of the numbers in use.
     pub(crate) fn bound(&self) -> usize {
         self.places.len()
     }
@@ -44,7 +44,7 @@ impl<T> Slab<T> {
         self.places.iter().flatten()
     }
 
-    /// Bytes of the slab itself, without what its values own.
+    /// Bytes of the slab itself, excluding the heap memory of its values.
     pub(crate) fn memory_usage(&self) -> usize {
         self.places.capacity() * size_of::<Option<T>>() + self.vacant.capacity() * size_of::<u32>()
     }

@@ -1,4 +1,4 @@
-//! From constraints to predicates.
+//! Splits constraints into predicates.
 //!
 //! | the constraint allows | becomes |
 //! | --- | --- |
@@ -14,11 +14,11 @@ use super::predicate::{Operand, Predicate};
 use enroute_filter::{Class, Number, Test, Timestamp, ValueSet};
 use std::sync::Arc;
 
-/// More points than this are cheaper to find in their sorted set than to follow pointers to, one by one.
+/// A larger set is cheaper to search than to test with one pointer per point.
 pub(crate) const MOST_POINTS: usize = 8;
 
-/// The predicates of a constraint as groups: it holds where each group has a true predicate. In a group of several at
-/// most one is ever true.
+/// Splits a constraint into groups of predicates. The constraint holds if each group has a true predicate. The
+/// predicates of a group are mutually exclusive.
 pub(crate) fn groups(test: &Test) -> Vec<Vec<Predicate>> {
     let set = match test {
         Test::Absent => return vec![vec![Predicate::Absent]],
@@ -37,7 +37,7 @@ pub(crate) fn groups(test: &Test) -> Vec<Vec<Predicate>> {
     }
 }
 
-/// The predicates of a constraint as one disjunction: it holds where one of them is true.
+/// Converts a constraint to one disjunction of predicates.
 pub(crate) fn alternatives(test: &Test) -> Vec<Predicate> {
     let mut groups = groups(test);
     match test {
@@ -50,7 +50,8 @@ fn whole(set: &ValueSet) -> Predicate {
     Predicate::OneOf(Arc::new(set.clone()))
 }
 
-/// Each point and interval of the set as the predicates that must hold together. None if there are too many, or patterns.
+/// Converts each point and interval of a set to a conjunction of predicates. Returns `None` if the set has patterns or
+/// too many pieces.
 fn pieces(set: &ValueSet) -> Option<Vec<Vec<Predicate>>> {
     let (numbers, times, strings) = (set.numbers().intervals(), set.times().intervals(), set.strings().intervals());
     if set.has_patterns() || numbers.len() + times.len() + strings.len() > MOST_POINTS {
@@ -64,7 +65,7 @@ fn pieces(set: &ValueSet) -> Option<Vec<Vec<Predicate>>> {
     Some(bools.chain(numbers).chain(times).chain(strings).collect())
 }
 
-/// A closed interval of a class that has a greatest value.
+/// A closed interval of a type that has a greatest value.
 fn interval(first: Operand, last: Operand) -> Vec<Predicate> {
     if first == last {
         return vec![Predicate::Equal(first)];
@@ -92,7 +93,7 @@ fn string_interval(first: &str, end: Option<&str>) -> Vec<Predicate> {
     }
 }
 
-/// The one point that a set leaves out of the one class it is about, if that is all it leaves out.
+/// The excluded point, if the set contains all values of one type except one.
 fn hole(set: &ValueSet) -> Option<Operand> {
     let mut classes = set.classes();
     let (class, None) = (classes.next()?, classes.next()) else { return None };
@@ -131,7 +132,6 @@ fn is_next(string: &str, next: &str) -> bool {
     next.strip_prefix(string) == Some("\0")
 }
 
-/// The first string behind all that begin with `prefix`; none if nothing is behind them.
 fn prefix_end(prefix: &str) -> Option<String> {
     let stem = prefix.trim_end_matches(char::MAX);
     let last = stem.chars().next_back()?;
@@ -172,7 +172,7 @@ mod tests {
         }
     }
 
-    /// Groups by commas, the alternatives of a group by bars.
+    /// Formats groups with commas, and the alternatives of a group with bars.
     fn shown(test: &Test) -> String {
         let group = |group: &Vec<Predicate>| group.iter().map(show).collect::<Vec<_>>().join("|");
         groups(test).iter().map(group).collect::<Vec<_>>().join(", ")
@@ -229,7 +229,7 @@ mod tests {
         {
             assert_eq!(groups(&Test::prefix(prefix)), [[Predicate::Prefix(prefix.into())]], "{prefix:?}");
         }
-        // Nothing lies behind these.
+        // No string sorts after those with this prefix.
         let last = Test::prefix("\u{10ffff}");
         assert_eq!(groups(&last), [[Predicate::AtLeast(Operand::String("\u{10ffff}".into()))]]);
     }

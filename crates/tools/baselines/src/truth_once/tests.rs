@@ -1,4 +1,4 @@
-//! The paper's examples, step by step, and the index's own invariants.
+//! The paper's examples, step by step, and the invariants of the index.
 
 use super::entry::Keys;
 use super::predicate::{Operand, Predicate};
@@ -54,7 +54,7 @@ impl Enindex {
         self.predicates.all().into_iter().map(text).collect()
     }
 
-    /// Algorithm 4 to the end: what is left of the count of each entry visited, list by list.
+    /// Runs algorithm 4 without early exit, and returns the remaining count of each visited entry.
     fn left_overs(&self, event: &Event) -> Vec<(u64, u32)> {
         let mut scratch = Scratch::default();
         scratch.begin(self.predicates.predicate_bound(), self.predicates.attribute_bound(), 0);
@@ -71,7 +71,7 @@ impl Enindex {
         self.entries.values().map(|entry| entry.pointers.len()).sum()
     }
 
-    /// That all structures say the same.
+    /// Asserts that all structures are consistent.
     fn check(&self) {
         let mut users: BTreeMap<u32, u32> = BTreeMap::new();
         let mut listed = 0;
@@ -109,7 +109,7 @@ impl Enindex {
     }
 }
 
-/// Algorithm 1: first A2 B4 C3 D2 E3, so B; of the rest A1 C1 D1 E2, so E.
+/// Algorithm 1: the counts are A2 B4 C3 D2 E3, so B is the first key. The rest has A1 C1 D1 E2, so E is the second.
 #[test]
 fn subscription_lists() {
     let uses = |index: &Enindex| -> Vec<(char, u32)> {
@@ -126,7 +126,7 @@ fn subscription_lists() {
     index.check();
 }
 
-/// Algorithm 1, silent in the paper: of attributes that as many have, the smallest name.
+/// The paper does not say how algorithm 1 breaks ties.
 #[test]
 fn ties_between_keys_go_to_the_smaller_name() {
     let index = build(&[(1, "Z = 1 and B = 1"), (2, "B = 2 and Z = 2"), (3, "Y = 1 and X = 1")]);
@@ -161,7 +161,7 @@ fn counts() {
     assert_eq!(counts, BTreeMap::from([(1, 2), (2, 3), (3, 4), (4, 1), (5, 2), (6, 3)]));
 }
 
-/// Algorithm 4: what b2 to b5 leave of the counts, and what they match.
+/// Algorithm 4: the remaining counts and the matches of b2 to b5.
 #[test]
 fn matching() {
     let mut index = build(&PAPER);
@@ -169,7 +169,7 @@ fn matching() {
     let b3 = event(&[("D", 10), ("E", 5)]);
     let b4 = event(&[("A", 2), ("E", 6)]);
     let b5 = event(&[("B", 1), ("C", 6), ("E", 5)]);
-    // Twice, as the counts are to be whole again.
+    // The second pass checks that the counts were reset.
     for _ in 0..2 {
         assert_eq!(index.left_overs(&b2), [(0, 0); 0]);
         assert_eq!(index.left_overs(&b3), [(2, 2), (5, 0)]);
@@ -180,7 +180,7 @@ fn matching() {
     }
 }
 
-/// Algorithm 5: with s3 only B<=4 goes; s7 opens a list, with a predicate that is there.
+/// Algorithm 5: removing s3 removes only B<=4, and s7 opens a list with an existing predicate.
 #[test]
 fn updates() {
     let mut index = build(&PAPER);
@@ -217,7 +217,8 @@ fn colours() {
     index.check();
 }
 
-/// Section 4.2, corrected: the paper lists s8 under D, which its matches need not have, and so misses the first of these.
+/// Section 4.2, corrected. The paper lists s8 under D, which a matching event need not have, and would miss the first
+/// event.
 #[test]
 fn a_coloured_attribute_is_no_key() {
     let mut index = updated();
@@ -230,7 +231,7 @@ fn a_coloured_attribute_is_no_key() {
     assert_eq!(found(&mut index, &event(&[("B", 6), ("C", 1), ("D", 5)])), [0_u64; 0]);
 }
 
-/// Where each kind of filter is listed.
+/// Checks the lists chosen for each kind of filter.
 #[test]
 fn keys() {
     let lists = |text: &str| {
@@ -241,7 +242,7 @@ fn keys() {
     };
     // One attribute shared by all pointers of a colour is a key.
     assert_eq!(lists("B in (3, 6)"), ("B".into(), 0, 1));
-    // Without a shared one: all attributes of the smallest colour without an absence.
+    // Without a shared attribute, the keys are all attributes of the smallest colour that does not test for absence.
     assert_eq!(lists("A = 1 or B = 2"), ("AB".into(), 0, 1));
     assert_eq!(lists("(A = 1 or B = 2 or C = 3) and (D = 1 or E = 2)"), ("DE".into(), 0, 1));
     assert_eq!(lists("(A = 1 or B is null) and (C = 1 or D = 1 or E = 1)"), ("CDE".into(), 0, 1));
@@ -251,24 +252,25 @@ fn keys() {
     assert_eq!(lists("A is null or A <> 1"), ("".into(), 1, 1));
     // An absence beside a required attribute.
     assert_eq!(lists("A is null and B = 1"), ("B".into(), 0, 1));
-    // No product: an entry for each conjunction.
+    // A filter that is not a product has one entry per conjunction.
     assert_eq!(lists("A = 1 and B = 2 or C = 3"), ("AC".into(), 0, 2));
-    // Nothing at all.
+    // FALSE has no entry.
     assert_eq!(lists("FALSE"), ("".into(), 0, 0));
 }
 
-/// An interval in a colour is one predicate, since a true half of it must not count.
+/// An interval in a colour is one predicate, because satisfying only one of its bounds must not count.
 #[test]
 fn a_half_true_interval_in_a_colour_is_false() {
     let mut index = build(&[(1, "A between 2 and 5 or B between 2 and 5")]);
     assert_eq!(index.pointers(), 2);
     assert_eq!(found(&mut index, &event(&[("A", 7), ("B", 1)])), [0_u64; 0]);
     assert_eq!(found(&mut index, &event(&[("A", 7), ("B", 2)])), [1]);
-    // Both true, in two lists: reported once.
+    // The subscription matches in two lists but is reported once.
     assert_eq!(found(&mut index, &event(&[("A", 3), ("B", 2)])), [1]);
 }
 
-/// Section 4.1: key attributes near the root of the entries, lists of like lengths, growing and shrinking.
+/// Section 4.1: as the index grows and shrinks, the number of keys stays near the square root of the entries, and the
+/// lists have similar lengths.
 #[test]
 fn balance() {
     let mut index = Enindex::default();

@@ -1,4 +1,4 @@
-//! Named cases, crossed with every system.
+//! Runs the matcher's table of named cases against every engine.
 
 use enroute_baselines::all;
 use enroute_filter::{Event, Filter, JsonReader};

@@ -1,4 +1,4 @@
-//! Enough subscriptions that lists, trees and blocks split, and shrink again.
+//! Tests with enough subscriptions that lists, trees and blocks split and shrink again.
 
 use enroute_baselines::{Engine, all};
 use enroute_filter::{Comparison, Conjunction, Constraint, Event, Filter, Test, Value};
@@ -8,7 +8,7 @@ const SUBSCRIPTIONS: u64 = 4_000;
 const ATTRIBUTES: u64 = 9;
 const EVENTS: u64 = 150;
 
-/// A generator that is good enough for inputs.
+/// A linear congruential generator for test inputs.
 struct Random(u64);
 
 impl Random {
@@ -17,7 +17,7 @@ impl Random {
         (self.0 >> 33) % bound
     }
 
-    /// Integers, floats and words, by attribute.
+    /// An integer, float or word, depending on the attribute.
     fn value(&mut self, attribute: u64) -> Value {
         match attribute % 3 {
             0 => Value::Int(self.below(200) as i64 - 50),
@@ -69,7 +69,7 @@ fn all_systems_agree_on_thousands() {
     let mut engines = all();
     let mut filters: Vec<Filter> = Vec::new();
     for id in 0..SUBSCRIPTIONS {
-        // Every eighth is one that is there already.
+        // Every eighth filter is a duplicate.
         let filter = if id % 8 == 7 { filters[random.below(id) as usize].clone() } else { random.filter() };
         filters.push(filter.clone());
         engines.iter_mut().for_each(|engine| assert!(engine.insert(SubscriptionId(id), &filter)));
@@ -82,7 +82,7 @@ fn all_systems_agree_on_thousands() {
     }
     let few = compare(&mut engines, &mut random);
     assert!((full / 20..full / 5).contains(&few), "{few} of {full}");
-    // Back again, in numbers that others had.
+    // Reinsert in reverse order, so that conjunctions get other numbers than before.
     for id in (0..SUBSCRIPTIONS).rev().filter(|id| id % 10 > 0) {
         engines.iter_mut().for_each(|engine| assert!(engine.insert(SubscriptionId(id), &filters[id as usize])));
     }
@@ -92,7 +92,7 @@ fn all_systems_agree_on_thousands() {
     }
 }
 
-/// Matches events with all engines; how many matches there were.
+/// Checks that all engines agree on random events, and returns the number of matches.
 fn compare(engines: &mut [Box<dyn Engine>], random: &mut Random) -> usize {
     let (mut expected, mut found, mut matches) = (Vec::new(), Vec::new(), 0);
     for _ in 0..EVENTS {

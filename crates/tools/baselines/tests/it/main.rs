@@ -1,5 +1,4 @@
-//! All systems against the naive scan, and against the table of named cases that the engines of `enroute-matcher`
-//! answer.
+//! Checks all engines against the naive scan and against the named cases of `enroute-matcher`.
 
 mod cases;
 #[path = "../../../../matcher/tests/it/inputs.rs"]

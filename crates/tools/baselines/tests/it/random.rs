@@ -1,5 +1,5 @@
-//! Every system does what the naive scan does, whatever is inserted and removed: all kinds of constraints, on domains
-//! so small that they meet.
+//! Every engine agrees with the naive scan after any sequence of updates. The inputs use all kinds of constraints, on
+//! domains small enough to overlap.
 
 use crate::inputs;
 use enroute_baselines::all;
@@ -20,7 +20,7 @@ enum Operation {
 const OPERATIONS: usize = 400;
 const CASES: u32 = 150;
 
-/// Without formulas, which the systems of the literature do not know.
+/// Removes expressions, which the published algorithms do not support.
 fn plain(filter: &Filter) -> Filter {
     let conjunctions = filter.conjunctions().iter().map(Conjunction::without_formulas);
     Filter::any_of(conjunctions, &Limits::default()).expect("fewer conditions are within the limits too")
