@@ -1,8 +1,8 @@
-//! What TLS connections encrypt and agree on keys with: ring, and X25519 together with ML-KEM-768. [`validity`] says when a certificate is
-//! valid.
+//! The rustls crypto provider for Enroute: ring, plus the hybrid key exchange X25519MLKEM768. [`validity`] reads a
+//! certificate's validity period.
 //!
-//! ring has no ML-KEM. Whoever records a connection today could read it with a quantum computer of tomorrow if its keys came from X25519
-//! alone. Those of [`X25519MLKEM768`] stay secret as long as one of the two holds:
+//! ring has no ML-KEM. With X25519 alone, a future quantum computer could decrypt traffic that is recorded today. Keys
+//! from [`X25519MLKEM768`] stay secret as long as either algorithm is unbroken:
 //! <https://datatracker.ietf.org/doc/draft-ietf-tls-ecdhe-mlkem/>.
 
 mod validity;
@@ -18,25 +18,25 @@ pub use validity::validity;
 type DecapsulationKey = <MlKem768 as Kem>::DecapsulationKey;
 type EncapsulationKey = <MlKem768 as Kem>::EncapsulationKey;
 
-/// How many bytes of a client's share are its key for ML-KEM. The rest is X25519's.
+/// Length of the ML-KEM key at the start of a client's key share. The X25519 key follows.
 const ENCAPSULATION_KEY: usize = 1184;
-/// How many bytes of a server's share are ML-KEM's ciphertext. The rest is X25519's.
+/// Length of the ML-KEM ciphertext at the start of a server's key share. The X25519 key follows.
 const CIPHERTEXT: usize = 1088;
 
-/// ring's cryptography, with [`X25519MLKEM768`] as the first choice.
+/// Returns ring's provider with [`X25519MLKEM768`] as the preferred key exchange.
 ///
-/// A program that has none of its own has this one from then on. Other libraries may bring rustls with aws-lc, and between the two rustls
-/// does not choose by itself: it panics.
+/// Also installs it as the process default, unless there is one already. Other libraries may enable rustls's aws-lc
+/// backend, and with two backends and no default, rustls panics.
 pub fn provider() -> CryptoProvider {
     let ring = default_provider();
     let groups = [X25519MLKEM768].into_iter().chain(ring.kx_groups).collect();
     let provider = CryptoProvider { kx_groups: groups, ..ring };
-    // Whoever has chosen keeps what they have.
+    // This fails if the program has installed its own provider, which then stays.
     let _ = provider.clone().install_default();
     provider
 }
 
-/// X25519 together with ML-KEM-768, in TLS 1.3 alone.
+/// The hybrid of X25519 and ML-KEM-768. It is available only in TLS 1.3.
 pub static X25519MLKEM768: &dyn SupportedKxGroup = &Hybrid;
 
 #[derive(Debug)]
@@ -75,7 +75,7 @@ impl SupportedKxGroup for Hybrid {
     }
 }
 
-/// A client's side, until the server answers.
+/// The client's state while it waits for the server's key share.
 struct Started {
     private: DecapsulationKey,
     classical: Box<dyn ActiveKeyExchange>,
@@ -89,7 +89,7 @@ impl ActiveKeyExchange for Started {
         Ok(join(&secret, &self.classical.complete(classical)?))
     }
 
-    /// A server that knows X25519 alone need not ask again.
+    /// Offers the X25519 share separately too, so that a server without ML-KEM needs no HelloRetryRequest.
     fn hybrid_component(&self) -> Option<(NamedGroup, &[u8])> {
         Some((self.classical.group(), self.classical.pub_key()))
     }
@@ -113,7 +113,7 @@ impl ActiveKeyExchange for Started {
 
 const INVALID: Error = Error::PeerMisbehaved(PeerMisbehaved::InvalidKeyShare);
 
-/// What belongs to ML-KEM and what to X25519, which checks the length of its own.
+/// Splits a key share into its ML-KEM and X25519 parts. X25519 checks the length of its part.
 fn split(share: &[u8], at: usize) -> Result<(&[u8], &[u8]), Error> {
     share.split_at_checked(at).ok_or(INVALID)
 }

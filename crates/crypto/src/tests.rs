@@ -25,7 +25,7 @@ fn a_server_may_know_x25519_alone() {
 #[test]
 fn what_is_no_key_is_refused() {
     let good = X25519MLKEM768.start().unwrap().pub_key().to_vec();
-    // Coefficients of ML-KEM's keys are below 3329, and none is 4095.
+    // The coefficients of an ML-KEM key are below 3329, so 4095 is invalid.
     let beyond = [&[0xff; ENCAPSULATION_KEY][..], &good[ENCAPSULATION_KEY..]].concat();
     for share in [
         &[][..],

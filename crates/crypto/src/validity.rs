@@ -1,4 +1,4 @@
-//! When certificates are valid.
+//! Reads the validity period of X.509 certificates.
 
 use der::asn1::{AnyRef, GeneralizedTime, UtcTime};
 use der::{Decode, Reader, SliceReader, Tag, Tagged};
@@ -6,15 +6,15 @@ use rustls::pki_types::CertificateDer;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-/// From when until when a certificate says that it is valid, since 1970.
+/// A certificate's validity period, as durations since the Unix epoch.
 ///
 /// # Errors
-/// If it has not the form of a certificate, up to there.
+/// If the certificate is malformed up to and including its validity field.
 pub fn validity(certificate: &CertificateDer<'_>) -> der::Result<RangeInclusive<Duration>> {
     let whole = AnyRef::from_der(certificate)?;
     let content: AnyRef<'_> = SliceReader::new(whole.value())?.decode()?;
     let mut fields = SliceReader::new(content.value())?;
-    // Its version, its number, how it is signed, and by whom.
+    // Skip the version, serial number, signature algorithm and issuer.
     for _ in 0..4 {
         fields.decode::<AnyRef<'_>>()?;
     }
@@ -23,7 +23,8 @@ pub fn validity(certificate: &CertificateDer<'_>) -> der::Result<RangeInclusive<
     Ok(since_1970(times.decode()?)?..=since_1970(times.decode()?)?)
 }
 
-/// When something is or was, or nothing if that was before 1970: go-libp2p has made certificates that begin in the year 1.
+/// Converts an ASN.1 time, clamping at the Unix epoch, because go-libp2p has issued certificates that start in the year
+/// 1.
 fn since_1970(time: AnyRef<'_>) -> der::Result<Duration> {
     match (time.tag(), time.value()) {
         (Tag::UtcTime, [b'5' | b'6', ..]) => Ok(Duration::ZERO),

@@ -1,4 +1,4 @@
-//! A global allocator that counts blocks and the bytes in use, so that what something takes is measured and not estimated.
+//! A global allocator that counts allocations and live bytes, so that memory use is measured instead of estimated.
 
 #![allow(unsafe_code, reason = "an allocator cannot be written without")]
 
@@ -6,26 +6,26 @@ use mimalloc::MiMalloc;
 use std::alloc::{GlobalAlloc, Layout};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
-/// The allocator of the `enroute` program, with a count of blocks, and of the bytes asked for and not yet returned.
+/// mimalloc, the allocator of the `enroute` program, with counters for allocations and live bytes.
 ///
-/// What it adds to each block, for its own use and by rounding up, is not counted.
+/// The allocator's own overhead and rounding are not counted.
 pub struct CountingAllocator;
 
 static LIVE: AtomicUsize = AtomicUsize::new(0);
 static BLOCKS: AtomicU64 = AtomicU64::new(0);
 static STOPPED: AtomicBool = AtomicBool::new(false);
 
-/// The bytes in use now; zero for ever where [`CountingAllocator`] is not the global allocator.
+/// The bytes currently allocated. Always zero unless [`CountingAllocator`] is the global allocator.
 pub fn live_bytes() -> usize {
     LIVE.load(Ordering::Relaxed)
 }
 
-/// How many blocks were asked for so far, those that were only to grow or shrink included.
+/// Number of allocations so far, including reallocations.
 pub fn blocks() -> u64 {
     BLOCKS.load(Ordering::Relaxed)
 }
 
-/// Counts nothing any more: for a process of which only the time matters, as threads that count wait for each other.
+/// Disables the counters, on which threads contend, in a process that only measures time.
 pub fn stop_counting() {
     STOPPED.store(true, Ordering::Relaxed);
 }
@@ -43,30 +43,30 @@ fn count(asked_for: usize, returned: usize) {
     }
 }
 
-// SAFETY: every call is passed to `MiMalloc` as it came, and its result returned as it is; `MiMalloc` keeps the contract of
-// the trait. The counters neither allocate nor unwind.
+// SAFETY: every call is forwarded unchanged to `MiMalloc`, which upholds the trait's contract. The counters neither
+// allocate nor unwind.
 unsafe impl GlobalAlloc for CountingAllocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         count(layout.size(), 0);
-        // SAFETY: the caller's promises are those of `MiMalloc`.
+        // SAFETY: the caller upholds the contract that `MiMalloc` requires.
         unsafe { MiMalloc.alloc(layout) }
     }
 
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
         count(layout.size(), 0);
-        // SAFETY: the caller's promises are those of `MiMalloc`.
+        // SAFETY: the caller upholds the contract that `MiMalloc` requires.
         unsafe { MiMalloc.alloc_zeroed(layout) }
     }
 
     unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
         count(0, layout.size());
-        // SAFETY: the caller's promises are those of `MiMalloc`, from which every block comes.
+        // SAFETY: the caller upholds the contract that `MiMalloc` requires, and every block comes from `MiMalloc`.
         unsafe { MiMalloc.dealloc(block, layout) }
     }
 
     unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
         count(size, layout.size());
-        // SAFETY: the caller's promises are those of `MiMalloc`, from which every block comes.
+        // SAFETY: the caller upholds the contract that `MiMalloc` requires, and every block comes from `MiMalloc`.
         unsafe { MiMalloc.realloc(block, layout, size) }
     }
 }

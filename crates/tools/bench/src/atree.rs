@@ -1,11 +1,11 @@
-//! The peer: A-Tree (Ji, Jacobsen: A-Tree: A Dynamic Data Structure for Efficiently Indexing Arbitrary Boolean Expressions,
-//! SIGMOD 2021), as the `a-tree` crate has it.
+//! An adapter for the `a-tree` crate (Ji, Jacobsen: A-Tree: A Dynamic Data Structure for Efficiently Indexing Arbitrary
+//! Boolean Expressions, SIGMOD 2021).
 //!
-//! It takes expressions as text, and events of its own. Both are made before the clock starts, so that its figures are of
-//! its index (and parser) alone. It cannot say everything: no order and no prefixes of strings, no times, no mixture of
-//! integers and floats in one attribute. What it cannot say is passed over, for all engines that are measured with it.
+//! a-tree takes expressions as text and has its own event type. Both are prepared before timing starts, so the figures
+//! cover only its index and parser. It does not support string order, prefixes, times, or integers and floats in one
+//! attribute. Filters that need these are skipped for all engines in the same measurement.
 //!
-//! Its floats are decimals: each float is given to it as the shortest decimal that stands for it.
+//! a-tree uses decimals, so each float is converted to the shortest decimal that represents it.
 
 use crate::contender::Contender;
 use crate::workload::Kind;
@@ -14,17 +14,17 @@ use enroute_filter::{Event, Filter, Number, Test, ValueRef, ValueSet};
 use enroute_matcher::SubscriptionId;
 use std::collections::BTreeMap;
 
-/// The peer takes decimals as an `i64` and a number of places.
+/// Maximum digits of a decimal, which a-tree takes as an `i64` and a scale.
 const DIGITS: usize = 18;
 
-/// Writes filters in the peer's language.
+/// Translates filters to a-tree's expression language.
 #[derive(Clone)]
 pub struct Language {
     kinds: BTreeMap<String, Kind>,
 }
 
 impl Language {
-    /// Over these attributes.
+    /// Creates a translator for these attributes.
     pub fn new(attributes: &[(String, Kind)]) -> Language {
         Language { kinds: attributes.iter().cloned().collect() }
     }
@@ -69,7 +69,7 @@ fn bools(attribute: &str, set: &ValueSet) -> Option<String> {
     }
 }
 
-/// The number, rounded to an integer if it is none; what lies beyond becomes the last there is.
+/// Rounds a number to an integer, saturating at the ends of `i64`.
 fn integer(number: Number, round: impl Fn(f64) -> f64) -> i64 {
     match number.to_value() {
         ValueRef::Int(int) => int,
@@ -77,7 +77,7 @@ fn integer(number: Number, round: impl Fn(f64) -> f64) -> i64 {
     }
 }
 
-/// Alternatives of bounds, in parentheses if there are several. No alternative is no expression.
+/// Joins alternatives with `or`, in parentheses if there are several. Returns `None` if there are none.
 fn any(alternatives: Vec<String>) -> Option<String> {
     match alternatives.len() {
         0 => None,
@@ -87,7 +87,7 @@ fn any(alternatives: Vec<String>) -> Option<String> {
 }
 
 fn ints(attribute: &str, set: &ValueSet) -> Option<String> {
-    // In an attribute of integers, a bound is as good as the next integer within.
+    // For an integer attribute, each bound can be rounded inwards.
     let integers: Vec<(i64, i64)> = set
         .numbers()
         .intervals()
@@ -115,8 +115,8 @@ fn ints(attribute: &str, set: &ValueSet) -> Option<String> {
         .collect())
 }
 
-/// The shortest decimal that is read as this float, with a point in it. Decimals so made are in the order of the floats, so
-/// that nothing is lost as long as both operands and values are written so.
+/// The shortest decimal that parses as this float, always with a decimal point. Such decimals sort like their floats,
+/// so comparisons stay exact if both operands and values are converted this way.
 fn decimal(number: Number) -> Option<String> {
     let mut text = number.to_f64_rounded().to_string();
     if !text.contains('.') {
@@ -182,14 +182,14 @@ fn quoted(string: &str) -> Option<String> {
     (!string.contains(['"', '\'', '\\'])).then(|| format!("\"{string}\""))
 }
 
-/// A float as the peer takes it: [`decimal`] without its point, and how many digits stand behind that.
+/// A float in a-tree's form: the digits of [`decimal`] and the number of decimal places.
 fn digits_and_places(float: f64) -> (i64, u32) {
     let text = Number::from_f64(float).and_then(decimal).expect("the workloads' floats are short");
     let places = text.len() - text.find('.').map_or(text.len(), |point| point + 1);
     (text.replace('.', "").parse().expect("few digits"), places as u32)
 }
 
-/// The peer, as an engine to measure.
+/// a-tree as a [`Contender`].
 pub struct ATreePeer {
     tree: ATree<u64>,
     language: Language,
@@ -198,7 +198,7 @@ pub struct ATreePeer {
 }
 
 impl ATreePeer {
-    /// Without subscriptions, over these attributes.
+    /// Creates an empty tree for these attributes.
     pub fn new(attributes: &[(String, Kind)]) -> ATreePeer {
         let definition = |(name, kind): &(String, Kind)| match kind {
             Kind::Bool => AttributeDefinition::boolean(name),
@@ -227,7 +227,7 @@ impl ATreePeer {
                 (_, ValueRef::Bool(bool)) => builder.with_boolean(name, bool),
                 (_, ValueRef::Int(int)) => builder.with_integer(name, int),
                 (_, ValueRef::String(string)) => builder.with_string(name, string),
-                // No expression names a time.
+                // No expression uses a time.
                 (_, ValueRef::Time(_)) => Ok(()),
             };
             set.expect("events hold what their attributes are said to");
@@ -263,7 +263,7 @@ impl Contender for ATreePeer {
         out.extend(report.matches().iter().map(|id| SubscriptionId(**id)));
     }
 
-    // Version 0.6.1 panics: its result has a place for each node there is, but nodes keep their numbers.
+    // Version 0.6.1 panics after a removal: it sizes its result by the number of nodes, but nodes keep their indices.
     fn survives_removal(&self) -> bool {
         false
     }

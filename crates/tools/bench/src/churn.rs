@@ -1,8 +1,9 @@
-//! What becomes of an engine whose subscriptions come and go while their number stays the same.
+//! Measures whether an engine degrades while its subscriptions are continuously replaced.
 //!
-//! In a turn as many subscriptions are removed, at random, as there are, each followed by the insertion of a new one. After
-//! each turn matching is timed on the same events, and the bytes in use are counted. Neither should grow. In the end a new engine
-//! takes the subscriptions that are left, and both are timed in turns: that ratio holds on a noisy machine too.
+//! A turn removes as many random subscriptions as the engine holds, and inserts a new one after each removal. After
+//! each turn, matching is timed on the same events and memory is counted. Neither should grow. At the end a fresh
+//! engine gets the remaining subscriptions, and both engines are timed alternately, which gives a reliable ratio on a
+//! noisy machine.
 
 use crate::allocation::live_bytes;
 use crate::clock::thread_time;
@@ -17,52 +18,52 @@ use std::time::{Duration, Instant};
 
 const BATCH: usize = 1_024;
 const ROUNDS: usize = 5;
-/// How many events are checked against [`enroute_filter::Filter::matches`] in the end.
+/// Number of events that are checked against [`enroute_filter::Filter::matches`] at the end.
 const CHECKED: usize = 32;
-/// The stream of random numbers that removals are drawn from.
+/// The random stream that selects removals.
 const REMOVED: u64 = 3;
 
-/// What is to be done.
+/// Parameters of the benchmark.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// The engine; one that can match after removals.
+    /// The engine, which must support matching after removals
     pub engine: &'static str,
-    /// How many subscriptions there are at any time.
+    /// Number of subscriptions at any time
     pub subscriptions: usize,
-    /// How often all of them, as a number, are replaced.
+    /// Number of turns, each with as many replacements as there are subscriptions
     pub turns: usize,
-    /// How many events matching is timed on.
+    /// Number of events on which matching is timed
     pub events: usize,
-    /// Decides what is removed.
+    /// Seed for selecting removals.
     pub seed: u64,
 }
 
-/// The engine after the build, and after each turn.
+/// Results after the initial build and after each turn.
 #[derive(Clone, Debug)]
 pub struct Churn {
-    /// The first is of the build.
+    /// The first entry describes the initial build.
     pub turns: Vec<Turn>,
-    /// How much longer than a new engine with the same subscriptions it takes for an event in the end.
+    /// Final matching time, relative to a fresh engine with the same subscriptions.
     pub time_to_new: f64,
-    /// Events for which the engine finds something else than it should in the end.
+    /// Number of events with a wrong result at the end.
     pub differences: usize,
 }
 
-/// What was measured after the build, or after a turn.
+/// Results after the initial build or after one turn.
 #[derive(Clone, Copy, Debug)]
 pub struct Turn {
-    /// Of a removal and an insertion; after the build, of an insertion.
+    /// Time for a removal and an insertion, or only an insertion in the initial build.
     pub update_nanoseconds: f64,
-    /// Of an event: its least time in five rounds, as a mean.
+    /// Mean matching time, using each event's best of five rounds.
     pub microseconds: f64,
-    /// In use by a subscription.
+    /// Memory per subscription.
     pub bytes_per_subscription: f64,
 }
 
-/// Builds the engine, and turns it over.
+/// Builds the engine and runs all turns.
 ///
 /// # Panics
-/// No engine has the name of the plan.
+/// If the plan names an unknown engine.
 pub fn churn(input: &Input, plan: &Plan) -> Churn {
     let events: Vec<Event> = input.events().take(plan.events).collect();
     let mut contender = contender::open(plan.engine, &input.attributes()).expect("the engine exists");
@@ -109,7 +110,7 @@ pub fn churn(input: &Input, plan: &Plan) -> Churn {
     Churn { turns, time_to_new: old_microseconds / new_microseconds, differences }
 }
 
-/// The subscriptions with these ids, which are sorted.
+/// The subscriptions with these ids, which must be sorted.
 fn of_ids<'a>(input: &'a Input, ids: &'a [SubscriptionId]) -> impl Iterator<Item = (SubscriptionId, Filter)> {
     let last = ids.last().map_or(0, |id| id.0 + 1);
     let all = (0..last).map(SubscriptionId).zip(input.subscriptions());
@@ -126,7 +127,7 @@ fn fill(contender: &mut dyn Contender, input: &Input, ids: &[SubscriptionId]) {
     contender.load(Vec::new());
 }
 
-/// Of an event: its least time in some rounds, as a mean, for contenders that take turns.
+/// Times the engines alternately. Returns the mean of each event's best time, per engine.
 fn matching_microseconds<const COUNT: usize>(
     mut contenders: [&mut dyn Contender; COUNT],
     events: usize,
@@ -148,7 +149,7 @@ fn matching_microseconds<const COUNT: usize>(
     std::array::from_fn(mean)
 }
 
-/// How many of the events match other subscriptions than they should. `live` is sorted.
+/// Counts the events with a wrong result. `live` must be sorted.
 fn differences(input: &Input, live: &[SubscriptionId], events: &[Event], contender: &mut dyn Contender) -> usize {
     let mut expected = vec![Vec::new(); events.len()];
     for (id, filter) in of_ids(input, live) {

@@ -1,9 +1,9 @@
-//! The time that this thread has computed, which other programs on the machine do not add to.
+//! Per-thread CPU time, which other processes on the machine do not inflate.
 
 use rustix::time::{ClockId, clock_gettime};
 use std::time::Duration;
 
-/// How much processor time the calling thread has had since it began. One system call.
+/// The CPU time of the calling thread so far. Costs one system call.
 pub fn thread_time() -> Duration {
     let time = clock_gettime(ClockId::ThreadCPUTime);
     Duration::new(time.tv_sec.unsigned_abs(), time.tv_nsec.unsigned_abs() as u32)

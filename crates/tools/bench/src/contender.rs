@@ -1,24 +1,24 @@
-//! The engines, behind one face that keeps all but their own work outside of what is timed.
+//! A common interface for the engines under test, which keeps input conversion out of the timed sections.
 
 use crate::workload::Kind;
 use enroute_baselines::Engine;
 use enroute_filter::{Event, Filter};
 use enroute_matcher::SubscriptionId;
 
-/// An engine under measurement. [`load`](Contender::load) and [`prepare`](Contender::prepare) turn inputs into what the
-/// engine takes; they are not timed.
+/// An engine under test. [`load`](Contender::load) and [`prepare`](Contender::prepare) convert inputs to the engine's
+/// format and are not timed.
 pub trait Contender {
-    /// Takes the next subscriptions, in place of those before, without inserting any. An empty batch frees them.
+    /// Replaces the current batch of subscriptions without inserting any. An empty batch frees the previous one.
     fn load(&mut self, batch: Vec<(SubscriptionId, Filter)>);
-    /// Inserts the subscription at this place of the batch.
+    /// Inserts the subscription at this index of the batch.
     fn insert(&mut self, index: usize);
     /// Removes a subscription.
     fn remove(&mut self, id: SubscriptionId);
-    /// Takes the events, once all subscriptions are in.
+    /// Converts the events. Call this after all subscriptions are inserted.
     fn prepare(&mut self, events: &[Event]);
-    /// Puts the subscriptions that the event at this place matches into `out`, in any order, in place of what it held.
+    /// Replaces the contents of `out` with the subscriptions that match the event at this index, in any order.
     fn matches(&mut self, event: usize, out: &mut Vec<SubscriptionId>);
-    /// Whether the engine can still match once something was removed.
+    /// Whether the engine can still match after a removal.
     fn survives_removal(&self) -> bool {
         true
     }
@@ -26,14 +26,14 @@ pub trait Contender {
 
 /// The production engine.
 pub const ENROUTE: &str = "enroute";
-/// The scan that the others have to beat.
+/// The optimised scan that an index has to beat.
 pub const NAIVE: &str = "naive";
-/// The plainest scan, which is right by definition.
+/// The simplest scan, which is the reference for correctness.
 pub const SCAN: &str = "scan";
-/// The peer.
+/// The external `a-tree` crate.
 pub const A_TREE: &str = "a-tree";
 
-/// The engines that can be measured, by the names of the command line.
+/// The command-line names of all engines.
 pub fn names() -> Vec<&'static str> {
     let mut names: Vec<&'static str> = enroute_baselines::all().into_iter().map(|engine| engine.name()).collect();
     if cfg!(feature = "a-tree") {
@@ -42,19 +42,18 @@ pub fn names() -> Vec<&'static str> {
     names
 }
 
-/// An engine, empty; `None` for a name that is not among [`names`]. `attributes` is for those that must know them beforehand.
+/// Creates an empty engine, or returns `None` if the name is not in [`names`]. Only a-tree needs `attributes`.
 pub fn open(name: &str, attributes: &[(String, Kind)]) -> Option<Box<dyn Contender>> {
     #[cfg(feature = "a-tree")]
     if name == A_TREE {
         return Some(Box::new(crate::atree::ATreePeer::new(attributes)));
     }
-    // Nobody else must know them.
     let _ = attributes;
     let engine = enroute_baselines::engine(name)?;
     Some(Box::new(Direct { engine, batch: Vec::new(), events: Vec::new() }))
 }
 
-/// An engine that takes filters and events as they are.
+/// An engine that needs no conversion of filters and events.
 struct Direct {
     engine: Box<dyn Engine>,
     batch: Vec<(SubscriptionId, Filter)>,

@@ -1,14 +1,14 @@
-//! Measures the covering forest: what a subscription costs that comes or goes, and what it takes.
+//! Measures the time and memory that the covering forest needs per subscription.
 //!
-//! 1. **Insert.** All subscriptions, one after the other. What is in use afterwards, their own bytes aside, is the forest's.
-//! 2. **Compare.** Some further ones are inserted and removed again, and looked up in a scan of the roots: each root has a
-//!    signature of 64 bits that says which attributes it speaks of, and is compared only if that does not rule it out.
-//! 3. **Remove.** A part of them, in random order; then the others, after which nothing may be left.
-//! 4. **Storm.** 20 roots that cover 2,100 each leave one after the other, among 80,000. No child covers another one, so
-//!    that all become roots.
+//! 1. **Insert.** All subscriptions are inserted one by one. The memory figure excludes the subscriptions themselves.
+//! 2. **Compare.** Further subscriptions are inserted and removed again, and also looked up by scanning the roots. The
+//!    scan skips roots by a 64-bit signature of their attributes.
+//! 3. **Remove.** A random tenth is removed and timed, then the rest. The forest must end up empty.
+//! 4. **Storm.** Among 80,000 subscriptions, 20 roots with 2,100 children each are removed one by one. No child covers
+//!    another, so all of them become roots.
 //!
-//! Each operation is timed by the thread's own time, the two readings of the clock included. After 1, and within 3, some of
-//! the subscriptions are compared with all others, to see whether they are roots where they should be.
+//! Each operation is timed in thread CPU time, including the two clock readings. After step 1 and during step 3, a
+//! sample is compared with all other subscriptions to verify the roots.
 
 use crate::allocation::live_bytes;
 use crate::clock::thread_time;
@@ -23,89 +23,89 @@ use std::fmt;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
 
-/// One in so many is removed while removals are timed.
+/// One in this many subscriptions is removed while removals are timed.
 const REMOVED_PART: usize = 10;
-/// At least so much thread time goes into the scan, for as many operations as that is enough.
+/// The scan stops after this much CPU time.
 const SCAN_TIME: Duration = Duration::from_secs(5);
-/// At most so many operations are compared.
+/// Maximum number of operations that are compared with the scan.
 const MOST_COMPARED: usize = 10_000;
-/// The stream of random numbers that removals and samples are drawn from.
+/// The random stream that selects removals and samples.
 const CHOSEN: u64 = 4;
 
 const STORM_ROOTS: i64 = 20;
 const STORM_CHILDREN: i64 = 2_100;
 const STORM_SUBSCRIPTIONS: i64 = 80_000;
 
-/// What to measure.
+/// Parameters of the benchmark.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// How many subscriptions.
+    /// Number of subscriptions
     pub subscriptions: usize,
-    /// How many of them are compared with all others, twice.
+    /// Number of subscriptions, and of roots, to verify against all others
     pub checked: usize,
-    /// Decides what is removed and compared.
+    /// Seed for selecting removals and samples.
     pub seed: u64,
 }
 
-/// What was measured.
+/// Results of the benchmark.
 #[derive(Clone, Debug, Serialize)]
 pub struct Report {
-    /// How many conjunctions were inserted; equal ones count.
+    /// Number of inserted conjunctions, including duplicates.
     pub subscriptions: usize,
-    /// How many of them were roots.
+    /// Number of roots after all insertions.
     pub roots: usize,
-    /// All of the insertions.
+    /// Times of all insertions.
     pub insert: Times,
-    /// A tenth of the removals, the first.
+    /// Times of the first tenth of the removals.
     pub remove: Times,
-    /// Bytes in use by a subscription, beyond its own.
+    /// Memory per subscription, excluding the subscription itself.
     pub bytes_per_subscription: f64,
-    /// The forest beside a scan.
+    /// The forest compared with a scan.
     pub scan: Comparisons,
-    /// See the [module page](self).
+    /// The removal storm, step 4 of the benchmark.
     pub storm: Storm,
-    /// What was not as it should be; empty if all was right.
+    /// Failed correctness checks.
     pub differences: Vec<String>,
 }
 
-/// Microseconds an operation.
+/// Distribution of the time per operation, in microseconds.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct Times {
-    /// How many operations.
+    /// Number of operations.
     pub operations: usize,
-    /// Their mean.
+    /// The mean time.
     pub mean: f64,
-    /// Half of them took at most this.
+    /// The median time.
     pub percentile_50: f64,
-    /// 99 in 100 of them took at most this.
+    /// The 99th percentile.
     pub percentile_99: f64,
-    /// The slowest.
+    /// The longest time.
     pub maximum: f64,
 }
 
-/// The same insertions in the forest and as look-ups in the scan.
+/// Insertions into the forest compared with the equivalent lookups by a scan.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct Comparisons {
-    /// How many insertions.
+    /// Number of insertions.
     pub operations: usize,
-    /// Microseconds of an insertion into the forest, as a mean.
+    /// Mean time of an insertion into the forest.
     pub forest_microseconds: f64,
-    /// Microseconds of a scan, for one root that covers the new one or else all that it covers, as a mean.
+    /// Mean time of a scan for a covering root or, if there is none, for all covered roots.
     pub scan_microseconds: f64,
-    /// How many times faster the forest was.
+    /// Speed-up of the forest over the scan.
     pub times_faster: f64,
 }
 
 /// The removal storm.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct Storm {
-    /// Milliseconds of all removals.
+    /// Total time of the removals.
     pub milliseconds: f64,
-    /// Milliseconds of the slowest.
+    /// Time of the slowest removal.
     pub slowest_milliseconds: f64,
 }
 
-/// Measures.
+/// Runs the benchmark.
 pub fn measure(input: &Input, plan: &Plan) -> Report {
     let mut stream = input.subscriptions().flat_map(|filter| filter.conjunctions().to_vec());
     let subscriptions: Vec<Conjunction> = stream.by_ref().take(plan.subscriptions).collect();
@@ -169,7 +169,7 @@ impl Times {
     }
 }
 
-/// Compares some of the live subscriptions with all others. One is a root if no other one covers it.
+/// Verifies for a sample that a subscription is a root exactly if no other subscription covers it.
 fn check(
     when: &str,
     forest: &Forest,
@@ -184,12 +184,12 @@ fn check(
         differences.push(format!("{when}: {} roots are {}", forest.root_count(), roots.len()));
     }
     let mut sample: Vec<&Conjunction> = (0..count).map(|_| &subscriptions[*random.pick(live)]).collect();
-    // Where few are roots, hardly any would be among the sample.
+    // Sample the roots separately, because there may be few of them.
     let some_roots: Vec<&Conjunction> = roots.iter().copied().collect();
     sample.extend((0..count).map(|_| *random.pick(&some_roots)));
     for conjunction in sample {
         let is_covered = live.iter().map(|&index| &subscriptions[index]).any(|other| {
-            // Of two that cover each other, which patterns may do, the lesser one is the root.
+            // Patterns can cover each other. The smaller conjunction is then the root.
             covers(other, conjunction) && other != conjunction && (other < conjunction || !covers(conjunction, other))
         });
         if is_covered == roots.contains(conjunction) {
@@ -223,7 +223,7 @@ impl<'a> Scan<'a> {
     }
 }
 
-/// A bit for each attribute, though others may share it.
+/// A hash bit for each attribute. Attributes may collide.
 fn signature(conjunction: &Conjunction) -> u64 {
     conjunction.constraints().iter().fold(0, |bits, constraint| {
         let mut hasher = DefaultHasher::new();

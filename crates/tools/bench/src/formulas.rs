@@ -1,7 +1,7 @@
-//! Measures what formulas cost behind an indexed test: subscriptions such as `kind = 'k7' AND price * 3 > qty + 17`, beside the same without
-//! their formulas.
+//! Measures the cost of expressions after an indexed test. It compares subscriptions such as `kind = 'k7' AND price * 3
+//! > qty + 17` with the same subscriptions without the expression.
 //!
-//! Both engines get the same events in turn, and of the rounds the fastest counts.
+//! Both engines match the same events alternately, and the fastest round counts.
 
 use enroute_filter::{Event, Filter};
 use enroute_matcher::{Enindex, Owner, Scratch, SubscriptionId};
@@ -10,18 +10,18 @@ use std::time::{Duration, Instant};
 const EVENTS: u64 = 2_000;
 const ROUNDS: usize = 15;
 
-/// What to measure.
+/// Parameters of the benchmark.
 #[derive(clap::Args)]
 pub struct Options {
-    /// How many subscriptions
+    /// Number of subscriptions
     #[arg(long, default_value_t = 100_000, value_parser = clap::value_parser!(u32).range(1..))]
     subscriptions: u32,
-    /// How many subscriptions stand behind the same indexed test, separated by commas
+    /// Numbers of subscriptions that share one indexed test, separated by commas
     #[arg(long, value_delimiter = ',', default_value = "10,100,1000", value_parser = clap::value_parser!(u32).range(1..))]
     behind: Vec<u32>,
 }
 
-/// The formula of the subscription of a number, and whether something else is said beside, which differs.
+/// A name, the expression for each subscription number, and whether each subscription also has its own range.
 type Shape = (&'static str, fn(u64) -> String, bool);
 
 const SHAPES: [Shape; 7] = [
@@ -42,7 +42,7 @@ fn three(number: u64) -> String {
     }
 }
 
-/// Measures, and prints the table.
+/// Runs the benchmark and prints the table.
 ///
 /// # Errors
 /// If a filter cannot be parsed, or an event cannot be built.
@@ -64,7 +64,7 @@ pub fn run(options: &Options) -> Result<(), String> {
             let events: Vec<Event> = events.collect::<Result<_, _>>()?;
             let [plainly, evaluated] = fastest([&without, &with], &events);
             let start = Instant::now();
-            // From the last on, in which nobody who searches from the first on is fast.
+            // Reverse order is the worst case for a linear search from the front.
             (0..count).rev().for_each(|number| assert!(with.remove(SubscriptionId(number)), "it is there"));
             let (removing, factor) = (start.elapsed() / options.subscriptions, evaluated.div_duration_f64(plainly));
             println!(
@@ -75,7 +75,7 @@ pub fn run(options: &Options) -> Result<(), String> {
     Ok(())
 }
 
-/// An engine of so many subscriptions, and how long an insertion took.
+/// Builds an engine with `count` subscriptions, and returns it with the mean insertion time.
 fn build(count: u64, text: impl Fn(u64) -> String) -> Result<(Enindex, Duration), String> {
     let filters: Result<Vec<Filter>, _> = (0..count).map(|number| Filter::parse(&text(number))).collect();
     let filters = filters.map_err(|error| error.to_string())?;
@@ -93,7 +93,7 @@ fn event(number: u64, kinds: u64, sizes: u64) -> Result<Event, String> {
     builder.attribute("size", (number * 31 % sizes) as i64).build().map_err(|error| error.to_string())
 }
 
-/// How long each engine takes for an event, in its fastest round.
+/// Each engine's time per event in its fastest round.
 fn fastest(engines: [&Enindex; 2], events: &[Event]) -> [Duration; 2] {
     let (mut scratch, mut found) = ([Scratch::default(), Scratch::default()], Vec::new());
     let mut fastest = [Duration::MAX; 2];

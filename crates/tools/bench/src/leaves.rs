@@ -1,16 +1,16 @@
-//! Measures what goes over the uplinks of leaf brokers, by how much of what they want they tell their parent.
+//! Measures the traffic on the uplinks of leaf brokers under different strategies for announcing filters.
 //!
-//! The subscriptions are dealt out to the leaves in turn, all below one parent. Events that come to the parent go down to each
-//! leaf that has announced something they match. Five ways to announce are compared:
+//! Subscriptions are assigned round-robin to leaves that share one parent. The parent forwards an event to each leaf
+//! that has announced a matching filter. The five strategies announce:
 //!
-//! - *flooding*: nothing; every event goes down every uplink;
+//! - *flooding*: nothing, and every leaf gets every event;
 //! - *no covering*: each distinct subscription;
 //! - *covering*: the roots of a covering forest;
-//! - *merging*: what perfect merging makes of the roots;
-//! - *imperfect*: the same, and then merged within a budget. A leaf learns from the events that come down to it, which are
-//!   others than those that are counted.
+//! - *merging*: the roots after perfect merging;
+//! - *imperfect*: the roots after imperfect merging within a budget. Each leaf is trained on the events that it
+//!   receives, which are separate from the measured events.
 //!
-//! Events are counted in their own bytes; what a frame adds is the same for all.
+//! Event sizes exclude framing, which is the same for all strategies.
 
 use crate::report::short;
 use crate::workload::Input;
@@ -22,50 +22,50 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
-/// What to measure.
+/// Parameters of the benchmark.
 #[derive(Clone, Copy, Debug)]
 pub struct Plan {
-    /// How many subscriptions, all leaves' together.
+    /// Number of subscriptions of all leaves together.
     pub subscriptions: usize,
-    /// How many leaves.
+    /// Number of leaves.
     pub leaves: usize,
-    /// So many events are counted; before, as many others are learnt from.
+    /// Number of measured events. The same number of other events is used for training.
     pub events: usize,
-    /// Of imperfect merging, for each leaf.
+    /// Each leaf's budget for imperfect merging.
     pub budget: Budget,
 }
 
-/// What was measured.
+/// Results of the benchmark.
 #[derive(Clone, Debug, Serialize)]
 pub struct Report {
-    /// How many leaves.
+    /// Number of leaves.
     pub leaves: usize,
-    /// How many events came to the parent.
+    /// Number of events at the parent.
     pub events: usize,
-    /// One for each way to announce.
+    /// One result per strategy.
     pub ways: Vec<Way>,
-    /// What was not as it should be; empty if all was right.
+    /// Failed correctness checks.
     pub differences: Vec<String>,
 }
 
-/// What one way to announce comes to; a mean over the uplinks.
+/// The result of one strategy, as means over the uplinks.
 #[derive(Clone, Debug, Serialize)]
 pub struct Way {
-    /// Its name.
+    /// The strategy's name.
     pub name: &'static str,
     /// Filters that a leaf announces.
     pub filters: f64,
-    /// The bytes of their canonical forms.
+    /// Total encoded size of these filters.
     pub filter_bytes: f64,
-    /// Events that go down an uplink.
+    /// Events that a leaf receives.
     pub events: f64,
-    /// Their bytes.
+    /// Total size of these events.
     pub event_bytes: f64,
-    /// The share of the events that go down an uplink though nobody there wants them.
+    /// The fraction of forwarded events that match no subscription at their leaf.
     pub false_interest: f64,
 }
 
-/// A leaf broker, as far as it announces what it wants.
+/// The part of a leaf broker that computes its announcements.
 struct Leaf {
     forest: Forest,
     merging: Merging,
@@ -90,7 +90,7 @@ impl Leaf {
         }
     }
 
-    /// An event that comes to the parent may come down, and teach something.
+    /// Trains imperfect merging on an event, if the parent would forward it.
     fn learn(&mut self, event: &Event) {
         if self.announced.iter().any(|one| one.matches(event)) && self.merging.observe(event) {
             self.announce(&RootChange::default());
@@ -98,7 +98,7 @@ impl Leaf {
     }
 }
 
-/// Measures.
+/// Runs the benchmark.
 pub fn measure(input: &Input, plan: &Plan) -> Report {
     let conjunctions = input.subscriptions().flat_map(|filter| filter.conjunctions().to_vec());
     let subscriptions: Vec<Conjunction> = conjunctions.take(plan.subscriptions).collect();

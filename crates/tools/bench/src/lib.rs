@@ -1,17 +1,13 @@
-//! Measures the matching engine beside the systems of the literature, on workloads that anyone can draw again, and whole
-//! networks beside others' ([`forward`]).
+//! Benchmarks of the matching engine against published algorithms, and of whole networks against other messaging
+//! systems. All workloads are reproducible. The modules are grouped in folders by what they measure:
 //!
-//! - [`workload`]: seeded subscriptions and events.
-//! - [`contender`]: the engines, and one peer ([`atree`]).
-//! - [`measure`] and [`report`]: one run of some engines on one workload.
-//! - [`churn`]: one engine whose subscriptions come and go.
-//! - [`covering`] and [`merging`]: the covering forest, and what is announced of its roots.
-//! - [`leaves`]: what goes over the uplinks of leaf brokers, by what they announce.
-//! - [`paper`]: the papers' experiments.
-//! - [`forward`]: events through brokers that are processes of their own.
-//! - [`siege`]: one broker with ten thousand idle clients, and strangers who misbehave.
-//! - [`steps`]: how long the core is busy at a time.
-//! - [`allocation`], [`clock`], [`machine`], [`random`]: what measuring and drawing need.
+//! - `matching/`: [`measure`] and [`report`] compare the engines of [`contender`] and [`atree`]. [`churn`],
+//!   [`formulas`] and [`threads`] measure one engine, and [`paper`] repeats the papers' experiments.
+//! - `interest/`: [`covering`], [`merging`] and [`leaves`] measure how brokers reduce the filters that they announce.
+//! - `broker/`: [`placing`] and [`steps`] measure the core, and [`restart`] and [`siege`] a broker process.
+//! - `forward/`: [`forward`] measures throughput and latency through chains of brokers.
+//! - `workload/`: [`workload`] generates seeded subscriptions and events.
+//! - `support/`: [`allocation`], [`clock`], [`machine`] and [`random`] serve all benchmarks.
 
 pub mod allocation;
 #[cfg(feature = "a-tree")]

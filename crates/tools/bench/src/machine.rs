@@ -1,4 +1,4 @@
-//! Under what circumstances something was measured.
+//! The environment of a measurement.
 
 use enroute_filter::Timestamp;
 use serde::Serialize;
@@ -8,20 +8,20 @@ use std::time::{SystemTime, UNIX_EPOCH};
 /// Machine, command and date.
 #[derive(Clone, Debug, Serialize)]
 pub struct Circumstances {
-    /// The processor's name.
+    /// The CPU model.
     pub processor: String,
-    /// How many of its threads this program may use.
+    /// Number of CPUs available to this program.
     pub threads: usize,
     /// Operating system and architecture.
     pub system: String,
     /// The command line, without the directory of the program.
     pub command: String,
-    /// When it began, in UTC.
+    /// Start time in UTC.
     pub date: String,
 }
 
 impl Circumstances {
-    /// Those of now.
+    /// Describes the current process.
     pub fn now() -> Circumstances {
         let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let arguments: Vec<String> = std::env::args().skip(1).collect();
@@ -42,7 +42,7 @@ impl fmt::Display for Circumstances {
     }
 }
 
-/// As Linux tells it.
+/// Reads the CPU model from `/proc/cpuinfo`.
 fn processor() -> Option<String> {
     let text = std::fs::read_to_string("/proc/cpuinfo").ok()?;
     let line = text.lines().find(|line| line.starts_with("model name"))?;

@@ -1,6 +1,6 @@
-//! `enroute-bench`: measures engines on a workload, or does the papers' experiments again.
+//! The command line of `enroute-bench`.
 //!
-//! Exit codes: 0 done, 1 an engine's results were wrong or a file could not be written, 2 the command line makes no sense.
+//! The exit code is 0 on success, 1 if a result was wrong or a file could not be written, and 2 for a usage error.
 
 use clap::{Parser, Subcommand};
 use enroute_bench::allocation::CountingAllocator;
@@ -31,7 +31,7 @@ use std::time::Duration;
 #[global_allocator]
 static ALLOCATOR: CountingAllocator = CountingAllocator;
 
-/// Measures matching engines side by side, on workloads that anyone can draw again.
+/// Benchmarks Enroute's matching, covering and forwarding on reproducible workloads.
 #[derive(Parser)]
 #[command(name = "enroute-bench", version)]
 struct Arguments {
@@ -43,29 +43,29 @@ struct Arguments {
 enum Command {
     /// Measure engines on one workload
     Match(MatchOptions),
-    /// Replace an engine's subscriptions again and again, and see whether it stays as fast and as small
+    /// Replace an engine's subscriptions repeatedly, and check that its speed and size stay the same
     Churn(ChurnOptions),
-    /// Measure what formulas cost behind an indexed test
+    /// Measure the cost of expressions after an indexed test
     Formulas(formulas::Options),
     /// Measure the covering forest on one workload
     Covering(CoveringOptions),
-    /// Measure merging: what is announced of the forest's roots
+    /// Measure how far merging reduces the announced filters
     Merging(MergingOptions),
-    /// Count what goes over the uplinks of leaf brokers, by how they announce what they want
+    /// Measure the uplink traffic of leaf brokers for each announcement strategy
     Leaves(LeavesOptions),
-    /// Do the papers' experiments again: tables and plots
+    /// Repeat the papers' experiments, and write tables and plots
     Paper(PaperOptions),
-    /// Measure forwarding from process to process over loopback, beside other systems
+    /// Measure forwarding between processes over loopback, compared with other systems
     Forward(forward::Options),
-    /// Measure one broker with ten thousand idle clients, without and with strangers who misbehave
+    /// Measure one broker with ten thousand idle clients, with and without abusive load
     Siege(siege::Options),
-    /// Measure what it takes a broker's core to place many subscriptions
+    /// Measure the time and memory that a broker's core needs to add many subscriptions
     Place(placing::Options),
-    /// Measure a broker at which one client places many subscriptions, and which is started again
+    /// Measure adding many subscriptions through a client, and restoring them after a broker restart
     Restart(restart::Options),
-    /// Measure how long a broker's core is busy at a time, with the largest filters and events
+    /// Measure the longest steps of a broker's core, with the largest filters and events
     Steps,
-    /// One process of such a measurement
+    /// Run one child process of `forward`
     #[command(hide = true)]
     ForwardRole(forward::RoleOptions),
 }
@@ -156,16 +156,16 @@ struct MergingOptions {
     /// The input
     #[arg(long, value_enum)]
     workload: Workload,
-    /// How many subscriptions
+    /// Number of subscriptions
     #[arg(long, default_value_t = 100_000, value_parser = clap::value_parser!(u32).range(1..))]
     subscriptions: u32,
-    /// How many events are compared when all subscriptions are there
+    /// Number of events to compare after all subscriptions are inserted
     #[arg(long, default_value_t = 1_000)]
     events: usize,
-    /// Merge imperfectly, too: the most filters to announce
+    /// Also merge imperfectly, announcing at most this many filters
     #[arg(long)]
     filters: Option<usize>,
-    /// The most false interest of imperfect merging, as a share of the events
+    /// Maximum false positives of imperfect merging, as a fraction of the events
     #[arg(long, default_value_t = 0.01)]
     false_interest: f64,
     /// Another seed gives another input
@@ -181,19 +181,19 @@ struct LeavesOptions {
     /// The input
     #[arg(long, value_enum, default_value = "flights")]
     workload: Workload,
-    /// How many subscriptions, of all leaves together
+    /// Number of subscriptions of all leaves together
     #[arg(long, default_value_t = 100_000, value_parser = clap::value_parser!(u32).range(1..))]
     subscriptions: u32,
-    /// How many leaf brokers
+    /// Number of leaf brokers
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     leaves: u32,
-    /// How many events are counted; as many others come before
+    /// Number of measured events; the same number is used for training
     #[arg(long, default_value_t = 5_000, value_parser = clap::value_parser!(u32).range(1..))]
     events: u32,
-    /// Of imperfect merging: the most filters that a leaf announces
+    /// Maximum filters that a leaf announces with imperfect merging
     #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u32).range(1..))]
     filters: u32,
-    /// Of imperfect merging: the most false interest, as a share of the events that come
+    /// Maximum false positives of imperfect merging, as a fraction of the received events
     #[arg(long, default_value_t = 0.02)]
     false_interest: f64,
     /// Another seed gives another input
@@ -206,13 +206,13 @@ struct LeavesOptions {
 
 #[derive(clap::Args)]
 struct PaperOptions {
-    /// The experiments, separated by commas; each has files of its own
+    /// The experiments, separated by commas; each writes its own files
     #[arg(long = "part", value_enum, value_delimiter = ',', default_values_t = Part::ALL)]
     parts: Vec<Part>,
-    /// Smaller inputs and fewer runs, for a look
+    /// Use smaller inputs and fewer runs, for a quick look
     #[arg(long)]
     quick: bool,
-    /// Where tables and plots go
+    /// Directory for the tables and plots
     #[arg(long, value_name = "DIRECTORY", default_value = "docs/bench")]
     output: PathBuf,
 }

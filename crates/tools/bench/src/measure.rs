@@ -1,18 +1,18 @@
-//! Measures engines side by side on one input.
+//! Compares matching engines on one workload.
 //!
-//! 1. **Slowest update.** Each engine is built with removals in between, each operation timed alone, by the thread's own time:
-//!    first, before there is memory of others that the allocator might give back in the middle of an update.
-//! 2. **Build.** Each engine draws the same subscriptions, in batches, in turn with the others. A batch is timed as a
-//!    whole, by the thread's own time; what it leaves in use, once its filters are dropped, is the engine's memory.
-//! 3. **Match.** After a round that is not counted, in which it shows for how many events an engine has the time, rounds
-//!    go from engine to engine, so that whatever slows the machine down slows all of them. In each an engine gets as many
-//!    other events first, which are not timed: it finds the processor's caches as its own work leaves them, not as a scan of
-//!    another engine does. Each event is timed by the clock, as an engine may use several threads, and of its times in the
-//!    rounds the least and the median are taken, so that an event during which another program ran counts for little.
-//! 4. **Remove.** A part of the subscriptions, in random order, in batches, by the thread's own time.
+//! 1. **Slowest update.** Each engine is built with interleaved removals, and each operation is timed in thread CPU
+//!    time. This comes first, because the allocator might otherwise release another engine's memory during an update.
+//! 2. **Build.** The engines insert the same subscriptions in alternating batches. A batch is timed as a whole, in
+//!    thread CPU time. The memory that remains after its filters are dropped counts as the engine's.
+//! 3. **Match.** A warm-up round finds how many events each engine can match within the time limit. The timed rounds
+//!    alternate between the engines, so that noise affects all of them. Each round starts with as many untimed events,
+//!    so that the CPU caches reflect this engine's work and not the previous engine's. Events are timed by the wall
+//!    clock, because an engine may use several threads. Only each event's minimum and median over the rounds count,
+//!    which filters out interruptions.
+//! 4. **Remove.** Some subscriptions are removed in random order, in batches that are timed in thread CPU time.
 //!
-//! Results are checked twice: for the first events against [`Filter::matches`] of every subscription, before and after the
-//! removals; for all events of the uncounted round against each other.
+//! The first events are checked against [`Filter::matches`] of every subscription, before and after the removals. All
+//! events of the warm-up round are also compared between the engines.
 
 use crate::allocation::live_bytes;
 use crate::clock::thread_time;
@@ -27,44 +27,44 @@ use std::time::{Duration, Instant};
 use xxhash_rust::xxh3::xxh3_64;
 
 const BATCH: usize = 1_024;
-/// At most so many subscriptions are removed.
+/// Maximum number of subscriptions to remove.
 const REMOVALS: usize = 100_000;
-/// In the build that looks for the slowest update, one removal follows so many insertions.
+/// Insertions per removal in the build that finds the slowest update.
 const INSERTS_A_REMOVAL: usize = 10;
-/// Looking for the slowest update of an engine is given up if it takes longer.
+/// The search for an engine's slowest update is abandoned after this time.
 const SLOWEST: Duration = Duration::from_secs(60);
-/// The stream of random numbers that removals are drawn from.
+/// The random stream that selects removals.
 const REMOVED: u64 = 3;
 
-/// What to measure.
+/// Parameters of the benchmark.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// The engines, by name, each once.
+    /// The engines, separated by commas
     pub engines: Vec<&'static str>,
-    /// How many subscriptions.
+    /// Number of subscriptions
     pub subscriptions: usize,
-    /// How many events at most.
+    /// Maximum number of events; slow engines get fewer
     pub events: usize,
-    /// How many of them are also checked against [`Filter::matches`].
+    /// Number of events that are also checked against each filter individually
     pub checked: usize,
-    /// How many rounds over the events, besides the first.
+    /// Number of timed rounds over the events
     pub rounds: usize,
-    /// How long one engine may take for matching, and how long for removing.
+    /// Seconds that one engine may take for matching, and again for removing
     pub time: Duration,
-    /// How long one engine may take for its build before it is given up.
+    /// Seconds that one engine may take to insert all subscriptions before it is abandoned
     pub build_time: Duration,
-    /// Whether to look for the slowest update, of the engines that take no longer than a minute for all of them.
+    /// Whether to find the slowest update, for the engines that complete all updates within a minute.
     pub slowest: bool,
-    /// Decides what is removed.
+    /// Seed for selecting removals.
     pub seed: u64,
 }
 
-/// Measures. What an engine answers may be as wrong as it likes: the report says so.
+/// Runs the benchmark. Wrong results are listed in the report.
 ///
 /// # Panics
-/// An engine of the plan is not among [`contender::names`], or refuses a subscription.
+/// If an engine of the plan is not in [`contender::names`], or rejects a subscription.
 pub fn measure(input: &Input, plan: &Plan) -> Report {
-    // The second half is what engines get before they are timed.
+    // The second half warms the caches before each timed round.
     let events: Vec<Event> = input.events().take(2 * plan.events).collect();
     let (truth, passed_over) = truth(input, plan, &events[..plan.checked.min(plan.events)]);
     let slowest = |name| if plan.slowest { slowest_updates(input, plan, name) } else { None };
@@ -85,14 +85,14 @@ pub fn measure(input: &Input, plan: &Plan) -> Report {
     compare(&mut runs);
     for run in &mut runs {
         run.remove(plan, &truth);
-        // From here on only the figures are of use.
+        // Free the engine, because only its figures are still needed.
         run.contender = None;
     }
     let engines = runs.iter().map(|run| run.report(&runs)).collect();
     Report { subscriptions: plan.subscriptions, passed_over, events: plan.events, rounds: plan.rounds, engines }
 }
 
-/// Whether every engine of the plan can say a filter.
+/// Returns a test for whether every engine of the plan supports a filter.
 fn can_say(input: &Input, plan: &Plan) -> Box<dyn Fn(&Filter) -> bool> {
     #[cfg(feature = "a-tree")]
     if plan.engines.contains(&A_TREE) {
@@ -103,12 +103,13 @@ fn can_say(input: &Input, plan: &Plan) -> Box<dyn Fn(&Filter) -> bool> {
     Box::new(|_| true)
 }
 
-/// The subscriptions that every engine of the plan can say, with ids from 0, without end.
+/// The endless sequence of subscriptions that every engine of the plan supports, with ids from 0.
 fn subscriptions<'a>(input: &'a Input, plan: &Plan) -> impl Iterator<Item = (SubscriptionId, Filter)> + use<'a> {
     (0..).map(SubscriptionId).zip(input.subscriptions().filter(can_say(input, plan)))
 }
 
-/// By event: the subscriptions that match, as [`Filter::matches`] has it; and how many were drawn that an engine cannot say.
+/// Computes each event's expected matches with [`Filter::matches`], and counts the unsupported filters that were
+/// skipped.
 fn truth(input: &Input, plan: &Plan, events: &[Event]) -> (Vec<Vec<SubscriptionId>>, usize) {
     let can_say = can_say(input, plan);
     let mut truth = vec![Vec::new(); events.len()];
@@ -144,7 +145,7 @@ fn build(input: &Input, plan: &Plan, runs: &mut [Run]) {
     }
 }
 
-/// Compares what the engines found, event by event, with what the plainest of them found.
+/// Compares each event's results with those of the simplest engine that matched it.
 fn compare(runs: &mut [Run]) {
     let mut order: Vec<usize> = (0..runs.len()).collect();
     order.sort_by_key(|index| match runs[*index].name {
@@ -169,24 +170,24 @@ fn compare(runs: &mut [Run]) {
 /// One engine, and its figures so far.
 pub(crate) struct Run {
     pub(crate) name: &'static str,
-    /// Gone once it is given up or done with.
+    /// `None` once the engine has timed out or finished.
     contender: Option<Box<dyn Contender>>,
-    /// All subscriptions are in.
+    /// Whether all subscriptions were inserted.
     pub(crate) is_complete: bool,
     pub(crate) inserted: usize,
     pub(crate) inserting: Duration,
-    /// What the subscriptions left in use.
+    /// Memory that the insertions left allocated.
     pub(crate) bytes: i64,
-    /// By event of the uncounted round: a digest of the ids found.
+    /// A hash of the matched ids for each event of the warm-up round.
     digests: Vec<u64>,
     pub(crate) matches: usize,
-    /// By round and event.
+    /// Matching times, indexed by round and event.
     pub(crate) times: Vec<Vec<Duration>>,
     pub(crate) removed: usize,
     pub(crate) removing: Duration,
     /// The slowest insertion and the slowest removal.
     pub(crate) slowest: Option<[Duration; 2]>,
-    /// Where the results were wrong.
+    /// Failed correctness checks.
     pub(crate) differences: Vec<String>,
 }
 
@@ -211,7 +212,7 @@ impl Run {
         }
     }
 
-    /// Inserts the next `count` subscriptions, unless the engine is given up.
+    /// Inserts the next `count` subscriptions, unless the engine has timed out.
     fn insert(
         &mut self,
         stream: &mut impl Iterator<Item = (SubscriptionId, Filter)>,
@@ -234,7 +235,7 @@ impl Run {
         }
     }
 
-    /// The uncounted round: as many events as there is time for, each result checked.
+    /// Matches as many events as the time limit allows, and checks each result.
     fn warm_up(&mut self, events: &[Event], plan: &Plan, truth: &[Vec<SubscriptionId>]) {
         let Some(contender) = &mut self.contender else { return };
         contender.prepare(events);
@@ -258,7 +259,7 @@ impl Run {
         }
     }
 
-    /// A counted round over the events of the uncounted one, after as many of those from `others` on.
+    /// Times the events of the warm-up round, after warming the caches with the events from index `others` on.
     fn round(&mut self, others: usize) {
         let Some(contender) = &mut self.contender else { return };
         let mut found = Vec::new();
@@ -273,7 +274,7 @@ impl Run {
         self.times.push(times.collect());
     }
 
-    /// Removes a part of the subscriptions, and checks that they are gone, and no others.
+    /// Removes some subscriptions, and checks that exactly those are gone.
     fn remove(&mut self, plan: &Plan, truth: &[Vec<SubscriptionId>]) {
         let Some(contender) = &mut self.contender else { return };
         let mut random = Random::new(plan.seed, REMOVED);
@@ -307,7 +308,7 @@ impl Run {
         }
     }
 
-    /// By event: the least and the median of its times in the rounds.
+    /// Each event's minimum and median time over the rounds.
     pub(crate) fn least_and_median_times(&self) -> Vec<(Duration, Duration)> {
         let of_event = |event| {
             let mut times: Vec<Duration> = self.times.iter().map(|round| round[event]).collect();
@@ -332,8 +333,8 @@ impl Run {
     }
 }
 
-/// The slowest insertion and the slowest removal while an engine is built to the size of the plan, in thread time. None if that
-/// takes too long.
+/// Builds an engine to the planned size and returns the CPU time of its slowest insertion and slowest removal, or
+/// `None` on timeout.
 fn slowest_updates(input: &Input, plan: &Plan, name: &str) -> Option<[Duration; 2]> {
     let mut contender = contender::open(name, &input.attributes()).expect("every engine of a plan is there");
     let mut random = Random::new(plan.seed, REMOVED);
@@ -411,7 +412,7 @@ mod tests {
         };
         assert!(truth.iter().any(|matching| !matching.is_empty()));
         assert_eq!(differences_if_true(&truth), Vec::<String>::new());
-        // No subscription has this id, so none is removed.
+        // No subscription has this id, so the removals cannot hide the difference.
         truth[7].push(SubscriptionId(1_000));
         assert_eq!(
             differences_if_true(&truth),

@@ -1,12 +1,12 @@
-//! Measures merging: how much less is announced than the roots of the covering forest, and what a change of them costs.
+//! Measures how far merging reduces the roots of the covering forest, and what each change of the roots costs.
 //!
-//! 1. **Insert.** All subscriptions go into a covering forest, one after the other, and each change of its roots is merged.
-//!    With imperfect merging, an event is seen before each.
-//! 2. **Compare.** What is announced is compared with the roots: how many, how many bytes, and whether they match the same of
-//!    the workload's events; with imperfect merging, how many they match without need.
-//! 3. **Remove.** A part of the subscriptions go; then all others, after which nothing may be announced.
+//! 1. **Insert.** All subscriptions are inserted into a covering forest, and each change of its roots is merged.
+//!    Imperfect merging observes one event before each insertion.
+//! 2. **Compare.** The announced filters are compared with the roots by number, by size and by the events that they
+//!    match. For imperfect merging, false positives are counted.
+//! 3. **Remove.** A tenth of the subscriptions is removed and timed, then the rest. Nothing may remain announced.
 //!
-//! A change is timed by the thread's own time, without that of the forest that makes it.
+//! Changes are timed in thread CPU time, excluding the forest's own work.
 
 use crate::clock::thread_time;
 use crate::covering::{Times, microseconds};
@@ -24,63 +24,63 @@ const REMOVED_PART: usize = 10;
 /// The stream of random numbers that removals are drawn from.
 const CHOSEN: u64 = 4;
 
-/// What to measure.
+/// Parameters of the benchmark.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// How many subscriptions.
+    /// Number of subscriptions.
     pub subscriptions: usize,
     /// How to merge.
     pub merging: MergingConfig,
-    /// So many events are compared; those that imperfect merging sees are others.
+    /// Number of events to compare. Imperfect merging is trained on other events.
     pub events: usize,
-    /// Decides what is removed.
+    /// Seed for selecting removals.
     pub seed: u64,
 }
 
-/// What was measured.
+/// Results of the benchmark.
 #[derive(Clone, Debug, Serialize)]
 pub struct Report {
-    /// How many conjunctions were inserted; equal ones count.
+    /// Number of inserted conjunctions, including duplicates.
     pub subscriptions: usize,
-    /// The roots when all were there.
+    /// The roots after all insertions.
     pub roots: Size,
-    /// What was announced of them.
+    /// The announced filters after all insertions.
     pub announced: Size,
-    /// The changes of the roots while subscriptions came.
+    /// The changes of the roots during insertion.
     pub insert: Changes,
-    /// The changes while a tenth of them went.
+    /// The changes of the roots during the timed removals.
     pub remove: Changes,
-    /// The share of the shown events that match what is announced but no root, as merging itself estimates it.
+    /// The false-positive rate on the training events, as estimated by merging itself.
     pub estimated_false_interest: Option<f64>,
-    /// The same of the compared events, counted.
+    /// The measured false-positive rate on the compared events.
     pub false_interest: f64,
-    /// What was not as it should be; empty if all was right.
+    /// Failed correctness checks.
     pub differences: Vec<String>,
 }
 
-/// A set of conjunctions.
+/// The size of a set of conjunctions.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct Size {
-    /// How many.
+    /// Number of conjunctions.
     pub filters: usize,
-    /// The bytes of their canonical forms.
+    /// Their total encoded size.
     pub bytes: usize,
 }
 
 /// Changes of the roots.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct Changes {
-    /// What they took to merge.
+    /// Time to merge a change.
     pub times: Times,
-    /// The conjunctions that others had to be told of, added or removed, by change.
+    /// Mean number of conjunctions announced or withdrawn per change.
     pub told: f64,
-    /// The conjunctions that they would have been told of without merging, by change.
+    /// Mean number of conjunctions that would be announced or withdrawn without merging.
     pub told_unmerged: f64,
-    /// The bytes of what was told, by change.
+    /// Mean announcement size per change.
     pub bytes: f64,
 }
 
-/// Measures.
+/// Runs the benchmark.
 pub fn measure(input: &Input, plan: &Plan) -> Report {
     let conjunctions = input.subscriptions().flat_map(|filter| filter.conjunctions().to_vec());
     let subscriptions: Vec<Conjunction> = conjunctions.take(plan.subscriptions).collect();
@@ -90,7 +90,7 @@ pub fn measure(input: &Input, plan: &Plan) -> Report {
 
     let insert = merged(&mut merging, 0..subscriptions.len(), |index, merging| {
         if plan.merging.imperfect.is_some() {
-            // What an event changes is told with the next change of the roots.
+            // Any effect of the event is announced with the next change of the roots.
             events.next().iter().for_each(|event| _ = merging.observe(event));
         }
         forest.insert(index as u64, &subscriptions[index])
@@ -121,7 +121,7 @@ pub fn measure(input: &Input, plan: &Plan) -> Report {
     }
 }
 
-/// Merges the changes that operations make; those that change no root do not count.
+/// Runs the operations and times the merging of their changes. Operations that change no root are not counted.
 fn merged(
     merging: &mut Merging,
     operations: impl IntoIterator<Item = usize>,
@@ -156,7 +156,7 @@ impl Size {
     }
 }
 
-/// The share of events that match what is announced though nobody wants them; none may be missed.
+/// Returns the false-positive rate of the announced filters, and records any missed event as a difference.
 fn compare(
     forest: &Forest,
     merging: &Merging,

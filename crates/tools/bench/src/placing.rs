@@ -1,6 +1,6 @@
-//! Measures what it takes a broker's core to place many subscriptions of one client, and to forget them again.
+//! Measures the cost for a broker's core to add many subscriptions of one client and to remove them again.
 //!
-//! What counts is the processor time of the thread, and the bytes in use.
+//! The metrics are thread CPU time and allocated bytes.
 
 use crate::allocation::live_bytes;
 use crate::forward::input::of_others;
@@ -9,28 +9,28 @@ use crate::workload::Workload;
 use enroute_broker::{Broker, ClientId, Input};
 use enroute_filter::{DecodeError, Filter};
 
-/// What to measure.
+/// Parameters of the benchmark.
 #[derive(clap::Args)]
 pub struct Options {
-    /// The subscriptions: those of a workload, or else those of others that `forward` places
+    /// Take the subscriptions from this workload, instead of the background subscriptions of `forward`
     #[arg(long, value_enum)]
     workload: Option<Workload>,
-    /// How many subscriptions
+    /// Number of subscriptions
     #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(u32).range(1..))]
     subscriptions: u32,
 }
 
-/// Measures, and prints the table.
+/// Runs the benchmark and prints the table.
 ///
 /// # Errors
-/// If a filter cannot be read from its own bytes, or the broker forgets none.
+/// If a filter cannot be decoded from its own encoding, or the broker never removes the subscriptions.
 pub fn run(options: &Options) -> Result<(), String> {
     let count = options.subscriptions as usize;
     let input = options.workload.map(|workload| workload.open(1));
     let filters = of_others(input.as_ref(), count);
     let (mut core, mut placed) = (Core::new(), Steps::default());
     let before = live_bytes();
-    // Read from bytes, and some at a time, as they come from clients.
+    // Decode the filters in batches, as a broker does for a client.
     let read = |(number, filter): (usize, Filter)| Ok((number, Filter::from_bytes(&filter.to_bytes())?));
     let mut filters = filters.enumerate().map(read).peekable();
     while filters.peek().is_some() {

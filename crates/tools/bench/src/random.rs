@@ -1,4 +1,4 @@
-//! Random numbers, the same everywhere: a generator, and samplers of the distributions that the workloads name.
+//! A portable random number generator, and the distributions that the workloads use.
 //!
 //! Logarithms and exponentials come from the `libm` crate, as those of the platform may differ in the last bit.
 
@@ -11,7 +11,8 @@ pub struct Random {
 }
 
 impl Random {
-    /// A generator; the same seed and stream always give the same numbers, other streams others.
+    /// Creates a generator. The same seed and stream always give the same numbers, and different streams are
+    /// independent.
     pub fn new(seed: u64, stream: u64) -> Random {
         let mut random = Random { state: seed };
         random.state = random.next_u64() ^ stream.wrapping_mul(0xD605_1BD9_3A5E_5C6B);
@@ -27,7 +28,7 @@ impl Random {
         bits ^ (bits >> 31)
     }
 
-    /// Uniform from 0 to `count` - 1. The bias, `count` / 2^64, is left.
+    /// Uniform from 0 to `count` - 1, with a negligible bias of `count` / 2^64.
     pub fn below(&mut self, count: usize) -> usize {
         ((u128::from(self.next_u64()) * count as u128) >> 64) as usize
     }
@@ -47,7 +48,7 @@ impl Random {
         self.unit() < probability
     }
 
-    /// One of some things.
+    /// A uniformly chosen element.
     pub fn pick<'a, T>(&mut self, things: &'a [T]) -> &'a T {
         &things[self.below(things.len())]
     }
@@ -58,7 +59,7 @@ impl Random {
         radius * libm::cos(TAU * self.unit())
     }
 
-    /// `count` different numbers, drawn by `draw` and drawn again where one comes twice.
+    /// Calls `draw` until it has returned `count` distinct numbers.
     pub fn distinct(&mut self, count: usize, mut draw: impl FnMut(&mut Random) -> usize) -> Vec<usize> {
         let mut drawn = Vec::with_capacity(count);
         while drawn.len() < count {
@@ -74,12 +75,12 @@ impl Random {
 /// Zipf's distribution with exponent 1: rank k (from 0) comes with a probability proportional to 1 / (k + 1).
 #[derive(Clone, Debug)]
 pub struct Zipf {
-    /// By rank: the weights up to and with it.
+    /// Cumulative weights, indexed by rank.
     sums: Vec<f64>,
 }
 
 impl Zipf {
-    /// Over so many ranks.
+    /// Creates the distribution for `ranks` ranks.
     pub fn new(ranks: usize) -> Zipf {
         let mut sum = 0.0;
         let weights = (1..=ranks).map(|rank| {
@@ -89,7 +90,7 @@ impl Zipf {
         Zipf { sums: weights.collect() }
     }
 
-    /// A rank; binary search.
+    /// Draws a rank by binary search.
     pub fn draw(&self, random: &mut Random) -> usize {
         let total = self.sums.last().expect("at least one rank");
         let point = random.unit() * total;

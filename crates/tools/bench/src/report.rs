@@ -1,4 +1,4 @@
-//! What was measured, as numbers for programs and as a table for people.
+//! The results of `enroute-bench match`, as JSON and as a table.
 
 use crate::measure::Run;
 use serde::Serialize;
@@ -6,71 +6,71 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-/// What was measured on one input.
+/// The results for one workload.
 #[derive(Clone, Debug, Serialize)]
 pub struct Report {
-    /// How many subscriptions there were.
+    /// Number of subscriptions.
     pub subscriptions: usize,
-    /// How many more were drawn, which some engine cannot say.
+    /// Number of further subscriptions that were skipped because an engine does not support them.
     pub passed_over: usize,
-    /// How many events there were; slow engines were given fewer.
+    /// Number of events. Slow engines matched fewer.
     pub events: usize,
-    /// How often each engine was given them.
+    /// Number of timed rounds.
     pub rounds: usize,
-    /// Engine by engine, in the order of the plan.
+    /// The results per engine, in the order of the plan.
     pub engines: Vec<EngineReport>,
 }
 
-/// What was measured of one engine. Matching is not given where the build was given up.
+/// The results for one engine.
 #[derive(Clone, Debug, Serialize)]
 pub struct EngineReport {
-    /// The engine.
+    /// The engine's name.
     pub name: String,
-    /// How many subscriptions it took in the time it had; if not all, it was given up.
+    /// Number of subscriptions inserted before the build finished or timed out.
     pub inserted: usize,
-    /// Of one insertion, as a mean over all.
+    /// Mean insertion time.
     pub insert_nanoseconds: f64,
-    /// Bytes in use by subscription, as the allocator counts them.
+    /// Memory per subscription, as counted by the allocator.
     pub bytes_per_subscription: f64,
-    /// The figures of matching and removing.
+    /// The results of matching and removing, or `None` if the build timed out.
     pub matching: Option<Matching>,
     /// The slowest insertion of a build, in thread time.
     pub slowest_insert_microseconds: Option<f64>,
     /// The slowest removal during a build, in thread time.
     pub slowest_remove_microseconds: Option<f64>,
-    /// How many times faster than the naive scan and the peer it matches, if they were measured: by the least times of
-    /// the events that both had.
+    /// Speed-up over the naive scan and over a-tree, if they were measured. It uses the minimum times of the events
+    /// that both engines matched.
     pub times_faster_than: BTreeMap<String, f64>,
-    /// Where its results differ; empty if it was right.
+    /// Failed correctness checks.
     pub differences: Vec<String>,
 }
 
-/// How an engine matched, and removed.
+/// An engine's results for matching and removing.
 #[derive(Clone, Debug, Serialize)]
 pub struct Matching {
-    /// How many events it had time for.
+    /// Number of events matched within the time limit.
     pub events: usize,
-    /// Microseconds an event, as a mean over each event's least time in the rounds.
+    /// Mean over the events of each event's minimum time.
     pub microseconds_minimum: f64,
-    /// Microseconds an event, as a mean over each event's median time in the rounds.
+    /// Mean over the events of each event's median time.
     pub microseconds_median: f64,
-    /// Half of the events took at most this, as a median of the rounds.
+    /// The median of the events' median times.
     pub microseconds_percentile_50: f64,
-    /// 99 in 100 events took at most this, as a median of the rounds.
+    /// The 99th percentile of the events' median times.
     pub microseconds_percentile_99: f64,
-    /// Matching subscriptions of an event.
+    /// Mean number of matching subscriptions per event.
     pub matches_per_event: f64,
-    /// Of one removal, as a mean.
+    /// Mean removal time.
     pub remove_nanoseconds: f64,
 }
 
 impl Report {
-    /// Whether all engines found what they should.
+    /// Whether all engines returned correct results.
     pub fn is_right(&self) -> bool {
         self.engines.iter().all(|engine| engine.differences.is_empty())
     }
 
-    /// What was measured of an engine.
+    /// The results of the engine with this name.
     pub fn engine(&self, name: &str) -> Option<&EngineReport> {
         self.engines.iter().find(|engine| engine.name == name)
     }
@@ -128,7 +128,7 @@ fn sorted(mut numbers: Vec<f64>) -> Vec<f64> {
     numbers
 }
 
-/// The least of the sorted numbers that so many in a hundred do not exceed.
+/// The nearest-rank percentile of sorted numbers.
 pub(crate) fn percentile(sorted: &[f64], percent: usize) -> Option<f64> {
     sorted.get((sorted.len() * percent).div_ceil(100).saturating_sub(1)).copied()
 }
@@ -210,7 +210,7 @@ fn row(engine: &EngineReport) -> [String; 15] {
     ]
 }
 
-/// Three figures or so.
+/// Formats a number with about three significant digits.
 pub(crate) fn short(number: f64) -> String {
     let places = match number.abs() {
         0.0 => 0,

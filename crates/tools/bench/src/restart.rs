@@ -1,6 +1,7 @@
-//! One client places very many subscriptions at a broker, which is killed and started again.
+//! Measures how long one client takes to create many subscriptions, and to restore them after the broker is killed and
+//! restarted.
 //!
-//! The broker is the program `enroute`. Times are those of the clock on the wall, and the client has its filters ready.
+//! The broker is an `enroute` process. Times are wall-clock times, and the filters are parsed in advance.
 
 use crate::forward::enroute::{WINDOW, place};
 use crate::forward::input::foreign;
@@ -12,27 +13,27 @@ use std::error::Error;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-/// What has not come back after this will not.
+/// Timeout for restoring all subscriptions.
 const PATIENCE: Duration = Duration::from_secs(180);
 
-/// What to measure.
+/// Parameters of the benchmark.
 #[derive(clap::Args)]
 pub struct Options {
-    /// The broker's program
+    /// Path of the `enroute` program
     #[arg(long, value_name = "FILE", default_value = "target/release/enroute")]
     enroute: PathBuf,
-    /// How many subscriptions
+    /// Number of subscriptions
     #[arg(long, default_value_t = 1_000_000)]
     subscriptions: usize,
-    /// How many of them the client sends ahead of their answers, when it first places them
+    /// Maximum subscribe requests in flight before the restart
     #[arg(long, default_value_t = WINDOW as u32, value_parser = clap::value_parser!(u32).range(1..))]
     window: u32,
 }
 
-/// Measures, and prints the table.
+/// Runs the benchmark and prints the table.
 ///
 /// # Errors
-/// If the broker does not start, refuses a subscription, or does not get all of them again.
+/// If the broker does not start, rejects a subscription, or does not get all subscriptions back.
 pub fn run(options: &Options) -> Result<(), String> {
     crate::allocation::stop_counting();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();

@@ -1,6 +1,7 @@
-//! Measures how long a broker's core is busy at a time, with filters and events that are as large and as hard as they may be.
+//! Measures how long a single step blocks a broker's core, with the largest and most expensive filters and events
+//! allowed.
 //!
-//! What counts is the processor time of the thread, so that other programs on the machine change little.
+//! Steps are timed in thread CPU time, so other processes have little effect.
 
 use crate::clock::thread_time;
 use enroute_broker::{
@@ -11,17 +12,17 @@ use enroute_filter::{Comparison, Conjunction, Constraint, Event, Filter, Limits,
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// As many filters of 60 kB as one client may have.
+/// The maximum number of 60 kB filters for one client.
 const FILTERS: usize = 500;
-/// The status is asked for after so many.
+/// Number of subscriptions between status requests.
 const ASKED: usize = 50;
-/// Filters as people write them.
+/// Number of typical, small filters.
 const ORDINARY: usize = 100_000;
-/// So many of these are one client's.
+/// Number of typical filters per client.
 const OF_CLIENT: usize = 1_000;
-/// The client whose filter stands above all others.
+/// The client whose filter covers all others.
 const ABOVE: u64 = 1 << 32;
-/// Events that are published.
+/// Number of published events.
 const EVENTS: u64 = 50;
 
 /// The steps of one kind, and how long each took.
@@ -36,17 +37,17 @@ impl Steps {
         result
     }
 
-    /// How long all took together.
+    /// The sum of all steps.
     pub(crate) fn total(&self) -> Duration {
         self.0.iter().sum()
     }
 
-    /// What the measurement takes by itself.
+    /// The memory that the recorded times occupy.
     pub(crate) fn bytes(&self) -> usize {
         self.0.capacity() * size_of::<Duration>()
     }
 
-    /// The median and the longest, in words.
+    /// The median and the maximum, as two table cells.
     pub(crate) fn summary(mut self) -> String {
         self.0.sort_unstable();
         let [median, longest] = [self.0.len() / 2, self.0.len().saturating_sub(1)].map(|place| self.0.get(place));
@@ -54,7 +55,7 @@ impl Steps {
     }
 }
 
-/// A kind of filter of some 60 kB: what it is, and one by its number.
+/// A kind of filter of about 60 kB: its description, and a generator that takes a filter's number.
 struct Kind(&'static str, fn(usize) -> Option<Filter>);
 
 const KINDS: [Kind; 7] = [
@@ -99,7 +100,7 @@ fn like(pattern: &str) -> Option<Constraint> {
     Some(Constraint::new("text", Test::like(pattern, None).ok()?))
 }
 
-/// One broker, and the time that it is told.
+/// A broker core with a virtual clock.
 pub(crate) struct Core {
     broker: Broker,
     now: Time,
@@ -129,7 +130,7 @@ impl Core {
         drop(self.answers(input));
     }
 
-    /// What it says to its neighbours when that happens.
+    /// Handles an input and returns the messages for neighbours.
     fn answers(&mut self, input: Input) -> Vec<Message> {
         let mut outputs = Vec::new();
         self.broker.handle(input, self.now, &mut outputs);
@@ -145,7 +146,7 @@ impl Core {
         self.broker.brief_status().forest_nodes > 0
     }
 
-    /// Goes on to when the broker wants to be woken.
+    /// Advances the clock to the broker's next timer.
     pub(crate) fn sleep(&mut self) -> Result<(), String> {
         self.now = self.broker.wake_at().ok_or("the broker forgets nothing")?;
         Ok(())
@@ -155,7 +156,7 @@ impl Core {
         self.subscribe_as(1, number, filter);
     }
 
-    /// Places some that have come together, each under its number.
+    /// Adds a batch of subscriptions, each named after its number.
     pub(crate) fn subscribe_all(&mut self, some: Vec<(usize, Filter)>) {
         let names: Vec<String> = some.iter().map(|(number, _)| number.to_string()).collect();
         let coming: Vec<_> = names.iter().zip(&some).map(|(name, (_, filter))| (&**name, filter)).collect();
@@ -171,11 +172,11 @@ impl Core {
 
 /// The only link.
 const LINK: LinkId = LinkId(1);
-/// How long two brokers have something to say to each other.
+/// Virtual time after which two brokers are assumed to have converged.
 const SETTLED: Duration = Duration::from_secs(10);
 
-/// A broker with subscriptions meets one whose clients publish. What each of them does meanwhile, step by step: it that tells what it
-/// wants, and it that is told.
+/// Links a broker that has subscriptions to one that has a publisher. Returns the steps of the announcing broker and
+/// those of the receiving broker.
 pub(crate) fn meet(teller: &mut Core, listener: &mut Core) -> [Steps; 2] {
     let command = Command::Advertise { name: "all".into(), filter: Filter::always() };
     listener.handle(Input::Command { client: ClientId(1), request: RequestId(1), command });
@@ -199,7 +200,7 @@ pub(crate) fn meet(teller: &mut Core, listener: &mut Core) -> [Steps; 2] {
     talk(&mut cores, inputs)
 }
 
-/// Both brokers answer each other until nobody has more to say. What each of them does meanwhile, step by step.
+/// Passes messages between two brokers until they converge, and returns the steps of each.
 fn talk(cores: &mut [&mut Core; 2], mut inputs: VecDeque<(usize, Input)>) -> [Steps; 2] {
     let mut steps = [(); 2].map(|()| Steps::default());
     let settled = cores[0].now + SETTLED;
@@ -218,8 +219,8 @@ fn talk(cores: &mut [&mut Core; 2], mut inputs: VecDeque<(usize, Input)>) -> [St
     }
 }
 
-/// A filter above all others comes and goes, at first in a lone broker, and then while another one is told of it. What each of them does
-/// meanwhile.
+/// Adds and removes a filter that covers all others, first in an unlinked broker and then with a second broker that
+/// receives the announcements. Returns the steps of each broker.
 fn come_and_go(teller: &mut Core, above: &Filter) -> [Steps; 2] {
     let (mut listener, mut all) = (Core::named("publisher"), [(); 2].map(|()| Steps::default()));
     for is_alone in [true, false] {
@@ -236,7 +237,7 @@ fn come_and_go(teller: &mut Core, above: &Filter) -> [Steps; 2] {
     all
 }
 
-/// Letters, as a node hands them to its core.
+/// Splits a batch of control messages into single ones, as a node does for its core.
 fn one_by_one(message: Message) -> Vec<Message> {
     match message {
         Message::Routed(Letters(letters)) => {
@@ -246,7 +247,7 @@ fn one_by_one(message: Message) -> Vec<Message> {
     }
 }
 
-/// Measures all, and prints the table.
+/// Runs the benchmark and prints the table.
 ///
 /// # Errors
 /// If a filter or an event cannot be made.
@@ -279,7 +280,7 @@ fn with_filters(filter: fn(usize) -> Option<Filter>) -> Option<[Steps; 4]> {
     let [mut subscribed, mut told, mut forgotten] = [(); 3].map(|()| Steps::default());
     let mut core = Core::new();
     for number in 0..FILTERS {
-        // Read from bytes, as they come from clients.
+        // Decode the filter, as a broker does for a client.
         let filter = Filter::from_bytes(&filter(number)?.to_bytes()).ok()?;
         subscribed.time(|| core.subscribe(number, filter));
         if number % ASKED == ASKED - 1 {

@@ -1,28 +1,28 @@
-//! Measures how much faster several threads match the events that came together.
+//! Measures the speed-up from matching a batch of events on several threads.
 //!
-//! One thread and several take turns, so that whatever slows the machine down slows both. The answers must be the same.
+//! Single-threaded and parallel rounds alternate, so that noise affects both. Their results must be equal.
 
 use crate::workload::Input;
 use enroute_filter::Event;
 use enroute_matcher::{Enindex, Owner, Scratch, SubscriptionId, answer_all};
 use std::time::{Duration, Instant};
 
-/// What to measure.
+/// Parameters of the benchmark.
 pub struct Plan {
-    /// How many subscriptions.
+    /// Number of subscriptions.
     pub subscriptions: usize,
-    /// How many events come together.
+    /// Number of events in the batch.
     pub events: usize,
-    /// How many turns one thread and several take each.
+    /// Number of rounds with one thread, and again with several.
     pub rounds: usize,
-    /// How many threads.
+    /// Number of threads in a parallel round.
     pub threads: usize,
 }
 
-/// Measures, and prints the table.
+/// Runs the benchmark and prints the result.
 ///
 /// # Errors
-/// If several threads answer otherwise than one.
+/// If the parallel results differ from the single-threaded ones.
 pub fn run(input: &Input, plan: &Plan) -> Result<(), String> {
     let mut index = Enindex::new();
     for (number, filter) in (0..).zip(input.subscriptions().take(plan.subscriptions)) {
@@ -36,7 +36,7 @@ pub fn run(input: &Input, plan: &Plan) -> Result<(), String> {
             |event: &Event, scratch: &mut Scratch, out: &mut Vec<SubscriptionId>| index.matches(event, scratch, out);
         (answer_all(&events, &mut scratches[..threads], find), begun.elapsed())
     };
-    // The first turn warms up, and shows what is right.
+    // The first round warms up and provides the expected results.
     let right = answer(1).0;
     let mut times = [Vec::new(), Vec::new()];
     for _ in 0..plan.rounds {

@@ -1,4 +1,4 @@
-//! Events as JSON and as bytes: no panic, and an event that is written out reads as the same event.
+//! Fuzzes events as JSON and as bytes. Parsing must not panic, and parsed events must round-trip.
 #![no_main]
 
 use enroute_filter::{Event, JsonReader, Limits};

@@ -1,4 +1,4 @@
-//! Configurations and scenarios: no panic, and what was read can be written and read again.
+//! Fuzzes configurations and scenarios. Parsing must not panic, and a serialised scenario must parse again.
 #![no_main]
 
 use enroute_netsim::Scenario;

@@ -1,4 +1,4 @@
-//! Filters as text and as bytes: no panic, and a filter that is written out reads as the same filter.
+//! Fuzzes filters as text and as bytes. Parsing must not panic, and parsed filters must round-trip.
 #![no_main]
 
 use enroute_filter::{Filter, ParseErrorKind};
@@ -18,7 +18,7 @@ fuzz_target!(|bytes: &[u8]| {
 fn check(filter: &Filter) {
     let text = filter.to_string();
     match text.parse::<Filter>() {
-        // Written out, it may be longer than a text may be.
+        // The printed form may exceed the length limit.
         Err(error) if matches!(error.kind, ParseErrorKind::Limit(_)) => {}
         read => assert_eq!(read.as_ref(), Ok(filter), "{text}"),
     }

@@ -1,4 +1,4 @@
-//! Bytes as a peer may send them on any kind of stream: no reader panics, and what was read can be written and read again.
+//! Fuzzes the frames of every stream type. Decoding must not panic, and a re-encoded frame must be readable.
 #![no_main]
 
 use bytes::BytesMut;

@@ -1,4 +1,4 @@
-//! JetStream, NATS' own store: each message is acknowledged to its publisher, and pushed to subscribers that acknowledge nothing.
+//! NATS JetStream. The server acknowledges each message to its publisher, and pushes it to consumers that send no acks.
 
 use crate::Failure;
 use crate::nats::{self, connect, settle};
@@ -7,14 +7,14 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::sync::Arc;
 
-/// Messages under way to the store, as many as Enroute's sessions allow.
+/// Maximum unacknowledged messages, the same as in an Enroute session.
 const WINDOW: usize = 4_096;
 const STREAM: &str =
     r#"{"name":"BENCH","subjects":["bench.x"],"storage":"file","retention":"limits","num_replicas":1}"#;
 
 pub(crate) struct Publisher {
     inner: nats::Publisher,
-    /// Messages without an acknowledgement.
+    /// Number of unacknowledged messages.
     open: usize,
 }
 
@@ -23,7 +23,7 @@ impl Publisher {
         Ok(Publisher { inner: nats::Publisher::connect_with(address, body, "stored")?, open: 0 })
     }
 
-    /// Sends what waits, then reads acknowledgements until only so many are missing.
+    /// Flushes, then reads acknowledgements until at most `open` are outstanding.
     fn wait(&mut self, open: usize) -> Result<(), Failure> {
         if self.open > open {
             self.inner.output.flush()?;
@@ -51,7 +51,7 @@ impl Sender for Publisher {
     }
 }
 
-/// The content of the next message.
+/// Reads the payload of the next message.
 fn read_answer(input: &mut BufReader<TcpStream>) -> Result<Vec<u8>, Failure> {
     let mut line = String::new();
     loop {

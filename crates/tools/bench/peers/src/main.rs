@@ -1,12 +1,12 @@
-//! Peers in the roles of `enroute-bench forward`: Zenoh with its own library, NATS with its own and, as Mosquitto, with the least
-//! client that the protocol allows, which costs less than any library.
+//! Runs other messaging systems in the roles of `enroute-bench forward`. Zenoh uses its own library. NATS uses either
+//! its own library or a minimal client, and Mosquitto a minimal client, which is cheaper than any library.
 
 mod jetstream;
 mod mqtt;
 mod nats;
 #[cfg(feature = "nats-library")]
 mod nats_library;
-/// The same file, so that this program is built without Enroute.
+/// Included by path, so that this program builds without Enroute.
 #[path = "../../src/forward/role.rs"]
 #[allow(dead_code)]
 mod role;

@@ -1,5 +1,5 @@
-//! Mosquitto: MQTT 3.1.1, written 64 KiB at a time. Its quality of service 0 promises nothing, 1 acknowledges each message, and 2 sees to
-//! it that none comes twice.
+//! A minimal MQTT 3.1.1 client for Mosquitto that writes 64 KiB at a time. QoS 0 is at most once, QoS 1 at least once
+//! and QoS 2 exactly once.
 
 use crate::Failure;
 use crate::role::{Meter, STAMP, Sender, moment_of, serve_subscriber, tell_ready};
@@ -14,16 +14,16 @@ const SUBSCRIBE: u8 = 0x82;
 const ACCEPTED: u8 = 0x20;
 const SUBSCRIBED: u8 = 0x90;
 const PONG: u8 = 0xd0;
-/// Answers a message of quality 1.
+/// PUBACK, the response at QoS 1.
 const ACKNOWLEDGED: u8 = 0x40;
-/// Three steps that follow a message of quality 2.
+/// PUBREC, PUBREL and PUBCOMP, the handshake at QoS 2.
 const RECEIVED: u8 = 0x50;
 const RELEASED: u8 = 0x62;
 const COMPLETED: u8 = 0x70;
-/// Messages that are not acknowledged, as many as Enroute's sessions allow.
+/// Maximum unacknowledged messages, the same as in an Enroute session.
 const WINDOW: usize = 4_096;
 
-/// A system's quality of service.
+/// The QoS level for a system name.
 fn quality(system: &str) -> u8 {
     match system {
         "mosquitto-1" => 1,
@@ -32,7 +32,7 @@ fn quality(system: &str) -> u8 {
     }
 }
 
-/// What answers a packet, if the protocol wants that.
+/// The type of the response that a packet requires, if any.
 fn answer_to(kind: u8) -> Option<u8> {
     match kind & 0xf6 {
         0x32 => Some(ACKNOWLEDGED),
@@ -55,7 +55,7 @@ fn packet(kind: u8, content: &[&[u8]]) -> Vec<u8> {
     bytes
 }
 
-/// The next packet's kind; its content is in `content`.
+/// Reads a packet's body into `content` and returns its type.
 fn read(input: &mut impl Read, content: &mut Vec<u8>) -> std::io::Result<u8> {
     let mut byte = [0];
     input.read_exact(&mut byte)?;
@@ -80,7 +80,7 @@ struct Connection {
 }
 
 impl Connection {
-    /// The next packet's kind; its content is in `content`. It is answered if need be.
+    /// Reads a packet's body into `content`, sends any required response, and returns the packet's type.
     fn next(&mut self, content: &mut Vec<u8>) -> std::io::Result<u8> {
         if self.input.buffer().is_empty() {
             self.output.flush()?;
@@ -104,7 +104,7 @@ fn connect(address: &str) -> Result<Connection, Failure> {
     stream.set_nodelay(true)?;
     let input = BufReader::with_capacity(CHUNK, stream.try_clone()?);
     let mut connection = Connection { output: BufWriter::with_capacity(CHUNK, stream), input };
-    // Clean session, no keep-alive, no name.
+    // CONNECT with a clean session, no keep-alive and an empty client id.
     connection.output.write_all(&packet(0x10, &[b"\x00\x04MQTT\x04\x02\x00\x00\x00\x00"]))?;
     connection.wait_for(ACCEPTED)?;
     Ok(connection)
@@ -115,9 +115,9 @@ pub(crate) struct Publisher {
     quality: u8,
     message: Vec<u8>,
     stamp: usize,
-    /// Of the last message that is to be acknowledged.
+    /// The last packet identifier used.
     number: u16,
-    /// Messages that are not acknowledged.
+    /// Number of unacknowledged messages.
     open: usize,
 }
 
@@ -145,14 +145,14 @@ impl Publisher {
         if moments.first().is_some_and(|&moment| moment != 0) {
             self.connection.output.flush()?;
         }
-        // Such messages go on only when their first answer is answered. Mosquitto is slower when more of them are under way.
+        // A QoS 2 message is delivered only after PUBREL. Mosquitto is slower when more of them are in flight.
         if self.quality == 2 {
             self.wait(0)?;
         }
         Ok(())
     }
 
-    /// Waits until only so many messages are not acknowledged.
+    /// Waits until at most `open` messages are unacknowledged.
     fn wait(&mut self, open: usize) -> std::io::Result<()> {
         let last = if self.quality == 1 { ACKNOWLEDGED } else { COMPLETED };
         while self.open > open {

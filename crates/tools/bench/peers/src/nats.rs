@@ -1,4 +1,5 @@
-//! NATS: its text protocol, written 64 KiB at a time. The server's rare pings are not answered: a run is over before it minds.
+//! A minimal NATS client that writes 64 KiB at a time. It ignores the server's pings, because a run ends before they
+//! time out.
 
 use crate::Failure;
 use crate::role::{Meter, STAMP, Sender, moment_of, serve_subscriber, tell_ready};
@@ -9,7 +10,7 @@ use std::sync::Arc;
 const CHUNK: usize = 64 << 10;
 const HELLO: &[u8] = b"CONNECT {\"verbose\":false,\"pedantic\":false}\r\n";
 
-/// A connection on which the server has said who it is.
+/// Connects and reads the server's INFO line.
 pub(crate) fn connect(address: &str) -> Result<(BufWriter<TcpStream>, BufReader<TcpStream>), Failure> {
     let stream = TcpStream::connect(address)?;
     stream.set_nodelay(true)?;
@@ -20,7 +21,7 @@ pub(crate) fn connect(address: &str) -> Result<(BufWriter<TcpStream>, BufReader<
     Ok((output, input))
 }
 
-/// Waits until the server has taken in all that was sent.
+/// Waits until the server has processed everything that was sent.
 pub(crate) fn settle(output: &mut BufWriter<TcpStream>, input: &mut BufReader<TcpStream>) -> Result<(), Failure> {
     output.write_all(b"PING\r\n")?;
     output.flush()?;
@@ -46,7 +47,7 @@ impl Publisher {
         Publisher::connect_with(address, body, "")
     }
 
-    /// With a subject at which answers to its messages come, if there are any.
+    /// Connects with `answers` as the reply subject, unless it is empty.
     pub(crate) fn connect_with(address: &str, body: usize, answers: &str) -> Result<Publisher, Failure> {
         let (mut output, mut input) = connect(address)?;
         if !answers.is_empty() {
@@ -95,13 +96,13 @@ pub(crate) fn subscribe(address: &str, connections: usize) -> Result<(), Failure
 pub(crate) fn count_in_background(output: BufWriter<TcpStream>, input: BufReader<TcpStream>, meter: &Arc<Meter>) {
     let counting = Arc::clone(meter);
     std::thread::spawn(move || {
-        // Kept open.
+        // Keeps the connection open.
         let _output = output;
         count(input, &counting)
     });
 }
 
-/// The bytes of the message that a line announces, if it does.
+/// The payload length, if the line is a MSG header.
 pub(crate) fn length_in(line: &str) -> Option<usize> {
     line.strip_prefix("MSG ")?.split_whitespace().last()?.parse().ok()
 }

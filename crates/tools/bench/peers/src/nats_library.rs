@@ -1,4 +1,4 @@
-//! NATS with its own client library for Rust, as an application would use it; over TLS if the server has a certificate.
+//! NATS with its official Rust client, as an application would use it. It uses TLS if the server has a certificate.
 
 use crate::Failure;
 use crate::role::{Meter, STAMP, Sender, moment_of, read_trust, serve_subscriber, tell_ready};
@@ -9,7 +9,7 @@ use std::sync::Arc;
 use tokio::runtime::Runtime;
 
 const SUBJECT: &str = "bench.x";
-/// Messages that may wait for a subscriber: the library drops what is more, and none is to be lost.
+/// Capacity of a subscription's queue. It is large because the library drops messages when the queue is full.
 const WAITING: usize = 1 << 22;
 
 fn connect(runtime: &Runtime, address: &str) -> Result<Client, Failure> {
@@ -60,7 +60,7 @@ pub(crate) fn subscribe(address: &str, connections: usize) -> Result<(), Failure
         runtime.block_on(client.flush())?;
         let counting = Arc::clone(&meter);
         runtime.spawn(async move {
-            // Kept open.
+            // Keeps the connection open.
             let _client = client;
             while let Some(message) = subscriber.next().await {
                 counting.take(&[moment_of(&message.payload)]);

@@ -1,5 +1,5 @@
-//! Zenoh: clients and routers over TCP, or TLS if the routers have a certificate; all else as it comes. Publishers are held up rather than their
-//! messages dropped.
+//! Zenoh clients and routers over TCP, or over TLS if the routers have a certificate. Congestion blocks the publisher
+//! instead of dropping messages. All other settings are the defaults.
 
 use crate::Failure;
 use crate::role::{
@@ -12,7 +12,7 @@ use zenoh::{Config, Session, Wait};
 
 const KEY: &str = "bench/x";
 
-/// Where a router listens, with the directory of its certificate if it has one.
+/// A router's port, and the directory of its certificate if it has one.
 struct Place<'a>(u16, Option<&'a Path>);
 
 impl Place<'_> {
@@ -47,7 +47,7 @@ fn open(mode: &str, listen: Option<Place<'_>>, connect: Option<&str>) -> Result<
     zenoh::open(config).wait()
 }
 
-/// With a directory it shows the certificate that is there.
+/// Runs a router, which uses the certificate in `directory` if that is given.
 pub(crate) fn serve_router(port: u16, upstream: Option<&str>, directory: Option<&Path>) -> Result<(), Failure> {
     let endpoint = Place(port, directory).endpoint();
     let _session = open("router", Some(Place(port, directory)), upstream)?;

@@ -11,13 +11,13 @@ use crate::workload::Workload;
 use enroute_client::Mode;
 use std::path::PathBuf;
 
-/// Of each list the first entry is the base; the others are measured with all else at the base.
+/// Options of `enroute-bench forward`.
 #[derive(clap::Args, Debug)]
 pub struct Options {
     /// The systems, separated by commas; those that are not installed are left out
     #[arg(long, value_delimiter = ',', value_enum, default_values_t = System::BEST_EFFORT)]
     systems: Vec<System>,
-    /// What Enroute promises, each in turn: best-effort, reliable, durable
+    /// Delivery guarantees of Enroute to measure in turn: best-effort, reliable, durable
     #[arg(long, value_delimiter = ',', default_value = "best-effort", value_parser = mode)]
     modes: Vec<System>,
     /// How many brokers in the chain
@@ -44,7 +44,7 @@ pub struct Options {
     /// The program for the peers
     #[arg(long, value_name = "FILE", default_value = "crates/tools/bench/peers/target/release/enroute-bench-peers")]
     peers: PathBuf,
-    /// Also write every turn as JSON
+    /// Also write all runs as JSON
     #[arg(long, value_name = "FILE")]
     json: Option<PathBuf>,
 }
@@ -56,7 +56,7 @@ fn positive(text: &str) -> Result<usize, String> {
     }
 }
 
-/// Enroute in one of its modes.
+/// Parses a delivery guarantee into the matching variant of Enroute.
 fn mode(text: &str) -> Result<System, String> {
     match text {
         "best-effort" => Ok(System::Enroute),
@@ -66,18 +66,18 @@ fn mode(text: &str) -> Result<System, String> {
     }
 }
 
-/// What a process of the benchmark is started with.
+/// Arguments of a child process of the benchmark.
 #[derive(clap::Args, Debug)]
 pub struct RoleOptions {
     /// The role, as JSON
     #[arg(value_parser = |text: &str| serde_json::from_str::<Role>(text))]
     role: Role,
-    /// As for `forward`
+    /// The workload that was given to `forward`
     #[arg(long, value_enum)]
     workload: Option<Workload>,
 }
 
-/// Measures, and prints the table.
+/// Runs the benchmark and prints the table.
 ///
 /// # Errors
 /// If nothing could be measured, or the file cannot be written.
@@ -106,10 +106,10 @@ pub fn run(options: Options) -> Result<(), String> {
     if report.runs.is_empty() { Err("nothing was measured".to_owned()) } else { Ok(()) }
 }
 
-/// Plays a role until the standard input ends.
+/// Runs a role until standard input ends.
 ///
 /// # Errors
-/// If it cannot begin to.
+/// If the role cannot start.
 pub fn play(options: &RoleOptions) -> Result<(), String> {
     if !matches!(options.role, Role::Broker { .. }) {
         allocation::stop_counting();

@@ -1,4 +1,4 @@
-//! Enroute's roles.
+//! Enroute's broker, publisher and subscriber processes.
 
 use crate::allocation;
 use crate::forward::input::{Events, moment_in, wanted};
@@ -14,7 +14,7 @@ use tokio::runtime;
 
 type Failure = Box<dyn Error + Send + Sync>;
 
-/// Subscriptions of one client that are under way at a time. With few, the broker waits for the client.
+/// Maximum subscribe requests in flight per client. With a small window, the broker would wait for the client.
 pub(crate) const WINDOW: usize = 4_096;
 
 /// Runs a broker until the standard input ends.
@@ -35,7 +35,7 @@ pub fn serve_broker(port: u16, upstream: Option<&str>, data_dir: Option<PathBuf>
 }
 
 async fn start_broker(port: u16, upstream: Option<&str>, data_dir: Option<PathBuf>) -> Result<Node, Failure> {
-    // The publisher is held up rather than its events dropped: so are those of the peers.
+    // Apply backpressure instead of dropping events, as the other systems do.
     let slow_subscriber = SlowSubscriber::PushBack;
     let full_link = FullLink::PushBack;
     let config = NodeConfig { slow_subscriber, full_link, mesh: false, data_dir, ..NodeConfig::default() };
@@ -47,7 +47,7 @@ async fn start_broker(port: u16, upstream: Option<&str>, data_dir: Option<PathBu
     Ok(builder.start().await?)
 }
 
-/// Publishes as told.
+/// Runs a publisher until standard input ends.
 ///
 /// # Errors
 /// If it cannot connect.
@@ -76,13 +76,13 @@ impl Sender for Publisher {
         });
     }
 
-    /// Every event has its receipt then.
+    /// Waits until every event is acknowledged.
     fn finish(&mut self) {
         self.runtime.block_on(self.client.handed_over().answered());
     }
 }
 
-/// Subscribes and counts. An inline session runs on the thread that counts.
+/// Runs a subscriber that counts events. With `is_inline`, its sessions run on the counting thread.
 ///
 /// # Errors
 /// If it cannot connect or subscribe.
@@ -120,7 +120,7 @@ async fn count(client: Client, meter: Arc<Meter>) {
     }
 }
 
-/// Places subscriptions of others, and keeps them until the standard input ends.
+/// Creates the background subscriptions and keeps them until standard input ends.
 ///
 /// # Errors
 /// If it cannot connect or subscribe.
@@ -137,7 +137,7 @@ pub fn subscribe_foreign(address: &str, filters: impl Iterator<Item = Filter>) -
     })
 }
 
-/// Places subscriptions, so many at a time, and waits until all are in force.
+/// Subscribes with up to `window` requests in flight, and waits until all subscriptions are active.
 pub(crate) async fn place(
     client: &Client,
     filters: impl Iterator<Item = Filter>,

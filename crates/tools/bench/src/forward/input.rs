@@ -1,17 +1,17 @@
-//! The events, and the subscriptions of others.
+//! The published events and the background ("foreign") subscriptions.
 
 use crate::forward::role::STAMP;
 use crate::random::Random;
 use crate::workload::Input;
 use enroute_filter::{Event, Filter, Limits, Value};
 
-/// Symbols that events and foreign subscriptions speak of.
+/// Number of stock symbols in events and background subscriptions.
 const SYMBOLS: usize = 10_000;
-/// Different events; they come round again.
+/// Number of distinct events, which are published in a cycle.
 const DIFFERENT: usize = 1_024;
 
-/// Events of some size, made beforehand but for their payload: what encoding attributes costs is the application's, in which
-/// peers have no share.
+/// Pre-encoded events, of which only the payload changes. Encoding attributes is the application's cost, and the other
+/// systems do not have it.
 #[derive(Debug)]
 pub struct Events {
     events: Vec<Event>,
@@ -21,21 +21,21 @@ pub struct Events {
 }
 
 impl Events {
-    /// Events of `body` bytes, attributes and payload: ten attributes where there is room for them.
+    /// Creates events of `body` bytes, including the payload. They have ten attributes, or two if `body` is below 300.
     pub fn new(body: usize) -> Events {
         let mut random = Random::new(1, 0);
         let events = (0..DIFFERENT).map(|index| event(&mut random, index, body)).collect();
         Events { events, payload: Vec::new(), next: 0, limits: Limits::default() }
     }
 
-    /// The events of a workload, marked so that the subscribers want them.
+    /// Takes a workload's events and adds the attribute that the subscribers filter on.
     pub fn of(input: &Input) -> Events {
         let marked = |event: Event| event.to_builder().attribute("venue", "X").payload(vec![0; STAMP]).build();
         let events = input.events().take(DIFFERENT).map(|event| marked(event).expect("within the limits")).collect();
         Events { events, payload: Vec::new(), next: 0, limits: Limits::default() }
     }
 
-    /// The next event, with the moment of sending at the end of its payload.
+    /// The next event, with the send timestamp at the end of its payload.
     pub fn next(&mut self, moment: u64) -> Event {
         self.next = (self.next + 1) % self.events.len();
         let event = &self.events[self.next];
@@ -46,7 +46,7 @@ impl Events {
     }
 }
 
-/// The moment of sending that an event carries.
+/// The send timestamp of an event.
 pub fn moment_in(event: &Event) -> u64 {
     event.as_bytes().last_chunk().map_or(0, |stamp| u64::from_le_bytes(*stamp))
 }
@@ -76,12 +76,12 @@ fn event(random: &mut Random, index: usize, body: usize) -> Event {
     with(body.saturating_sub(bare).max(STAMP))
 }
 
-/// What the subscribers want: everything.
+/// The subscribers' filter, which matches every event.
 pub fn wanted() -> Filter {
     "venue = 'X'".parse().expect("a filter")
 }
 
-/// The subscriptions of a workload, or else [`foreign`] ones.
+/// The background subscriptions: those of a workload, or else [`foreign`] ones.
 pub fn of_others(input: Option<&Input>, count: usize) -> Box<dyn Iterator<Item = Filter> + '_> {
     match input {
         Some(input) => Box::new(input.subscriptions().take(count)),
@@ -89,7 +89,7 @@ pub fn of_others(input: Option<&Input>, count: usize) -> Box<dyn Iterator<Item =
     }
 }
 
-/// Subscriptions as others may have them: a symbol, a narrow band of prices and a large volume. Hardly any event matches one.
+/// Typical background subscriptions: a symbol, a narrow price band and a large volume. They match almost no event.
 pub fn foreign(count: usize) -> impl Iterator<Item = Filter> {
     let mut random = Random::new(1, 1);
     (0..count).map(move |_| {

@@ -1,14 +1,15 @@
-//! Forwarding, from process to process over loopback: a publisher, a chain of brokers, subscribers; peers do the same work.
+//! Measures forwarding over loopback from a publisher through a chain of brokers to subscribers, for Enroute and other
+//! systems.
 //!
-//! Every broker and client is a process of its own, driven by lines of JSON over its standard input and output ([`role`]). The
-//! systems take turns, case by case and round by round, so that ratios hold on a noisy machine. Processor time and memory are
-//! read from `/proc`, which makes this a benchmark for Linux.
+//! Every broker and client is a separate process, controlled by JSON lines on its standard input and output. The
+//! systems alternate in each case and round, so that ratios are reliable on a noisy machine. CPU time and memory are
+//! read from `/proc`, so the benchmark needs Linux.
 //!
-//! - [`input`]: the events, and subscriptions of others.
-//! - [`role`]: what a process is told and answers, and the loops of publisher and subscriber that all systems share.
-//! - [`enroute`], [`stream`]: Enroute, and bare libp2p streams with relays that only copy, which is the ceiling. Zenoh, NATS
-//!   and Mosquitto are played by the program in `crates/tools/bench/peers`, and by the programs that `servers` starts.
-//! - [`process`], [`network`], [`mod@run`], [`report`]: the processes of one measurement, the measurements, the table.
+//! - [`input`]: the events and the background subscriptions.
+//! - [`role`]: the control protocol, and the publisher and subscriber loops that all systems share.
+//! - [`enroute`], [`stream`]: Enroute, and bare libp2p streams with copying relays as a baseline. Zenoh, NATS and
+//!   Mosquitto are run by the program in `crates/tools/bench/peers` and by the programs that `servers` starts.
+//! - [`process`], [`network`], [`mod@run`], [`report`]: child processes, their topology, the measurement and the table.
 
 mod command;
 pub mod enroute;

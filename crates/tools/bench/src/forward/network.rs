@@ -9,13 +9,13 @@ use serde::Serialize;
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 
-/// Who forwards.
+/// A messaging system under test.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, clap::ValueEnum)]
 #[serde(rename_all = "snake_case")]
 pub enum System {
-    /// Enroute, in each of the modes.
+    /// Enroute, with each guarantee in `--modes`.
     Enroute,
-    /// Enroute with best effort, and the subscriber's session on the subscriber's own runtime.
+    /// Enroute with best-effort delivery and the subscriber's session on the application's runtime.
     EnrouteInline,
     /// Enroute with reliable events.
     #[value(skip)]
@@ -27,45 +27,45 @@ pub enum System {
     Stream,
     /// Zenoh, through routers.
     Zenoh,
-    /// The same over TLS.
+    /// Zenoh over TLS.
     ZenohTls,
-    /// NATS: Debian's nats-server, with the least clients that the protocol allows.
+    /// Debian's nats-server with minimal clients.
     Nats,
-    /// The same server, with NATS' own client library for Rust.
+    /// nats-server with the official Rust client.
     NatsLibrary,
-    /// The same over TLS.
+    /// nats-server with the official Rust client, over TLS.
     NatsTls,
-    /// The same server with its store, JetStream, in files.
+    /// nats-server with JetStream file storage.
     Jetstream,
-    /// Mosquitto: Debian's.
+    /// Debian's Mosquitto.
     Mosquitto,
-    /// Mosquitto with quality of service 1.
+    /// Mosquitto with QoS 1.
     #[value(name = "mosquitto-1")]
     Mosquitto1,
-    /// Mosquitto with quality of service 2.
+    /// Mosquitto with QoS 2.
     #[value(name = "mosquitto-2")]
     Mosquitto2,
 }
 
-/// What is forwarded how.
+/// The parameters of one measurement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub struct Case {
     /// Brokers in the chain.
     pub brokers: usize,
-    /// Bytes of an event.
+    /// Size of an event in bytes.
     pub body: usize,
-    /// Subscriptions of others, placed at the last broker.
+    /// Number of background subscriptions at the last broker.
     pub foreign: usize,
     /// Subscribers at the last broker, each of which gets every event.
     pub subscribers: usize,
 }
 
 impl System {
-    /// Those that promise nothing.
+    /// The systems without a delivery guarantee.
     pub const BEST_EFFORT: [System; 6] =
         [System::Enroute, System::Stream, System::Zenoh, System::Nats, System::NatsLibrary, System::Mosquitto];
 
-    /// Its name.
+    /// The name in tables and on the command line.
     pub fn name(self) -> &'static str {
         match self {
             System::Enroute => "enroute",
@@ -85,27 +85,27 @@ impl System {
         }
     }
 
-    /// Whether it is Enroute, in whatever mode.
+    /// Whether this is a variant of Enroute.
     pub fn is_enroute(self) -> bool {
         matches!(self, System::Enroute | System::EnrouteInline | System::EnrouteReliable | System::EnrouteDurable)
     }
 
-    /// Whether its brokers store what they get.
+    /// Whether the system's brokers write messages to disk.
     pub(crate) fn stores(self) -> bool {
         matches!(self, System::EnrouteDurable | System::Jetstream) || self.server() == Some("mosquitto")
     }
 
-    /// Whether its brokers have a directory.
+    /// Whether the system's brokers need a directory.
     fn has_directory(self) -> bool {
         self.stores() || self.has_certificate()
     }
 
-    /// Whether its brokers show a certificate, which is in their directory.
+    /// Whether the system's brokers use a TLS certificate from their directory.
     pub(crate) fn has_certificate(self) -> bool {
         matches!(self, System::ZenohTls | System::NatsTls)
     }
 
-    /// Debian's program for its broker, if that is one.
+    /// The external server program, if the system uses one.
     pub fn server(self) -> Option<&'static str> {
         match self {
             System::Nats | System::NatsLibrary | System::NatsTls | System::Jetstream => Some("nats-server"),
@@ -120,20 +120,20 @@ impl System {
         }
     }
 
-    /// Whether this program plays it.
+    /// Whether `enroute-bench` itself runs the system's processes.
     pub fn is_own(self) -> bool {
         self.is_enroute() || self == System::Stream
     }
 
-    /// Whether it is measured in a case: others' subscriptions mean nothing where topics are exact, and servers that store
-    /// stand alone.
+    /// Whether a case applies to this system. Background subscriptions cost nothing with exact topics, and other
+    /// systems with storage are measured only as a single server.
     pub fn takes(self, case: &Case) -> bool {
         let has_topics = case.foreign == 0 && (!self.stores() || case.brokers == 1);
         self.is_enroute() || has_topics && (self != System::Stream || case.subscribers == 1)
     }
 }
 
-/// Running processes; they end with this value.
+/// The running processes of a measurement. Dropping the value kills them.
 #[derive(Debug)]
 pub struct Network {
     brokers: Vec<Process>,
@@ -141,16 +141,16 @@ pub struct Network {
     subscriber: Process,
     publisher: Process,
     subscribers: u64,
-    /// Last, so that the brokers end before it does.
+    /// Declared last, so that the brokers exit before their files are deleted.
     _data: Data,
 }
 
-/// A directory for what brokers store, which goes with this value.
+/// A directory for the brokers' files, deleted on drop.
 #[derive(Debug)]
 struct Data(PathBuf);
 
 impl Data {
-    /// Beside a program, since a directory for temporary files may be in memory.
+    /// Uses the program's directory, because the system's temporary directory may be in memory.
     fn beside(program: &Path, system: System) -> Data {
         Data(program.with_file_name(format!("forward-{}-{}", system.name(), std::process::id())))
     }
@@ -165,22 +165,22 @@ impl Data {
 
 impl Drop for Data {
     fn drop(&mut self) {
-        // There is none if no broker has one.
+        // The directory exists only if a broker needed it.
         let _ = std::fs::remove_dir_all(&self.0);
     }
 }
 
-/// A broker takes huge pages when it has so many filters.
+/// Number of filters from which `enroute run` enables huge pages.
 const HUGE_PAGES_FROM: usize = 20_000;
 
-/// The programs that play the roles.
+/// The programs that run the roles.
 #[derive(Clone, Debug)]
 pub struct Programs {
-    /// This one.
+    /// Path of `enroute-bench`.
     pub own: PathBuf,
-    /// The one for the peers.
+    /// Path of the program that runs the other systems.
     pub peers: PathBuf,
-    /// What this one is to draw events and the subscriptions of others from.
+    /// The source of Enroute's events and background subscriptions.
     pub workload: Option<Workload>,
 }
 
@@ -191,7 +191,7 @@ impl Programs {
         }
         let mut command = std::process::Command::new(&self.own);
         command.arg("forward-role").args(self.workload.iter().flat_map(|workload| ["--workload", workload.name()]));
-        // As `enroute run` has it: see docs/decisions/0012-mimalloc.md.
+        // Configure the allocator like `enroute run` does; see docs/decisions/0012-mimalloc.md.
         command.env("MIMALLOC_PURGE_DELAY", "60000");
         if case.foreign < HUGE_PAGES_FROM {
             command.env("MIMALLOC_ALLOW_THP", "0");
@@ -201,7 +201,7 @@ impl Programs {
 }
 
 impl Network {
-    /// Starts everything and sends events until some arrive.
+    /// Starts all processes and sends test events until a whole batch arrives.
     ///
     /// # Errors
     /// If a process does not start, or nothing arrives.
@@ -246,7 +246,7 @@ impl Network {
         Err(format!("{}: what is sent does not all arrive", system.name()))
     }
 
-    /// Publishes for some time, at a rate or as fast as it goes, and waits for what arrives.
+    /// Publishes for `seconds`, at `rate` or as fast as possible, and waits for the deliveries.
     ///
     /// # Errors
     /// If a process has ended.
@@ -256,7 +256,7 @@ impl Network {
         Ok((sent, arrived))
     }
 
-    /// How many blocks of memory each of Enroute's brokers has asked for so far.
+    /// The number of allocations so far in each Enroute broker.
     ///
     /// # Errors
     /// If a process has ended.

@@ -1,4 +1,4 @@
-//! A process of a measurement, its processor time and memory.
+//! A child process of a measurement, with its CPU time and memory.
 
 use crate::forward::role::{Ready, Role};
 use serde::Serialize;
@@ -9,18 +9,18 @@ use std::process::{Child, ChildStdin, Command, Stdio};
 use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
 
-/// How long a process may take for an answer. Placing a million subscriptions takes the longest.
+/// Timeout for a child's response. Creating a million subscriptions takes the longest.
 const PATIENCE: Duration = Duration::from_secs(300);
 
-/// Ticks of the processor times in `/proc` in a second: fixed in Linux' interface.
+/// Resolution of the CPU times in `/proc`, which the Linux ABI fixes.
 const TICKS: f64 = 100.0;
 
-/// A process, which ends with this value.
+/// A child process that is killed on drop.
 #[derive(Debug)]
 pub struct Process {
-    /// What it is, for the table.
+    /// The label in the table.
     pub name: String,
-    /// What it said when it was ready.
+    /// The address that the process reported when it was ready.
     pub address: String,
     child: Child,
     input: Option<ChildStdin>,
@@ -44,10 +44,10 @@ impl Process {
         Ok(process)
     }
 
-    /// Starts a server that knows nothing of roles, and waits until it says on standard error that it accepts connections.
+    /// Starts an external server and waits until a line of its standard error contains `ready`.
     ///
     /// # Errors
-    /// If it cannot be started, or does not say so in time.
+    /// If the server cannot be started, or is not ready in time.
     pub fn start_server(name: &str, command: &mut Command, port: u16, ready: &str) -> Result<Process, String> {
         let command = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped());
         let mut child = command.spawn().map_err(|error| format!("cannot start {name}: {error}"))?;
@@ -78,10 +78,10 @@ impl Process {
         self.lines.recv_timeout(PATIENCE).map_err(|error| format!("{}: {error}", self.name))
     }
 
-    /// Seconds of processor time so far, in all threads.
+    /// CPU seconds used so far by all threads.
     pub fn processor_seconds(&self) -> f64 {
         let text = fs::read_to_string(format!("/proc/{}/stat", self.child.id())).unwrap_or_default();
-        // The name, in parentheses, may hold anything; user and system time are the 12th and 13th field behind it.
+        // The name in parentheses may contain anything. User and system time are the 12th and 13th fields after it.
         let fields = text.rsplit_once(')').map_or("", |(_, rest)| rest).split_whitespace();
         fields.skip(11).take(2).filter_map(|ticks| ticks.parse::<f64>().ok()).sum::<f64>() / TICKS
     }
@@ -94,7 +94,7 @@ impl Process {
     }
 }
 
-/// The lines of an output, read as they come so that nobody is held up who writes them.
+/// Reads lines on a separate thread, so that the child never blocks on a full pipe.
 fn lines_of(output: impl Read + Send + 'static) -> Receiver<String> {
     let (sender, lines) = channel();
     std::thread::spawn(move || {
@@ -109,7 +109,7 @@ fn lines_of(output: impl Read + Send + 'static) -> Receiver<String> {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        // It may have ended by itself.
+        // The process may have exited already.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }

@@ -1,59 +1,59 @@
-//! What was measured, for programs and for people.
+//! The results, as JSON and as tables.
 
 use crate::forward::network::{Case, System};
 use serde::Serialize;
 use std::collections::BTreeSet;
 use std::fmt;
 
-/// All turns, in the order in which they were measured.
+/// The results of the benchmark.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Report {
-    /// The turns.
+    /// All runs, in the order of measurement.
     pub runs: Vec<Measured>,
 }
 
-/// One turn of one system.
+/// One run of one system.
 #[derive(Clone, Debug, Serialize)]
 pub struct Measured {
-    /// Who.
+    /// The system under test.
     pub system: System,
-    /// What.
+    /// The parameters of the run.
     pub case: Case,
-    /// How many events came to each subscriber in a second when the publisher published as fast as it could.
+    /// Throughput per subscriber when the publisher sends as fast as possible.
     pub events_per_second: f64,
-    /// The same as 10^6 bytes of events.
+    /// The same throughput in 10^6 bytes per second.
     pub megabytes_per_second: f64,
-    /// How many deliveries did not come.
+    /// Number of missing deliveries.
     pub lost: u64,
-    /// Broker by broker, at the top rate; for Enroute only.
+    /// Allocations per event in each broker at the maximum rate. Empty for systems other than Enroute.
     pub allocations_per_event: Vec<f64>,
-    /// The median latency of an event that is alone on its way.
+    /// Median latency of a single event on an idle network.
     pub alone_microseconds: f64,
-    /// Latency at shares of the top rate.
+    /// Latency at fractions of the maximum rate.
     pub loads: Vec<Load>,
-    /// What each process took at the top rate, from publisher to subscriber.
+    /// Resource use of each process at the maximum rate, from publisher to subscriber.
     pub processes: Vec<Use>,
 }
 
-/// Latency at a share of the top rate.
+/// Latency at a fraction of the maximum rate.
 #[derive(Clone, Debug, Serialize)]
 pub struct Load {
-    /// The share.
+    /// The fraction of the maximum rate.
     pub share: f64,
-    /// How many deliveries did not come.
+    /// Number of missing deliveries.
     pub lost: u64,
-    /// Until an event came: 50th, 99th and 99.9th percentile.
+    /// p50, p99 and p99.9 of the delivery latency.
     pub latency_microseconds: [f64; 3],
 }
 
-/// What a process took.
+/// Resource use of one process.
 #[derive(Clone, Debug, Serialize)]
 pub struct Use {
-    /// Which process.
+    /// The label of the process.
     pub name: String,
-    /// Seconds of processor time for a million events.
+    /// CPU seconds per million events.
     pub processor_seconds_per_million: f64,
-    /// Bytes of memory after the events.
+    /// Resident memory after the events.
     pub resident_bytes: u64,
 }
 
@@ -74,7 +74,7 @@ impl Report {
         self.runs.iter().filter(|run| run.case == *case && run.system == system).collect()
     }
 
-    /// The medians of each system's turns.
+    /// Writes a table with the medians of each system's runs.
     fn write_case(&self, case: &Case, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Case { brokers, body, foreign, subscribers } = case;
         writeln!(
@@ -116,7 +116,7 @@ impl Report {
     }
 }
 
-/// The middle one; of two, their mean.
+/// The median, which for an even count is the mean of the two middle values.
 fn median(numbers: impl Iterator<Item = f64>) -> f64 {
     let mut numbers: Vec<f64> = numbers.collect();
     numbers.sort_unstable_by(f64::total_cmp);

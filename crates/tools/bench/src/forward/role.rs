@@ -1,7 +1,7 @@
-//! What a process is told and answers, and the loops that all systems share.
+//! The control protocol of child processes, and the publisher and subscriber loops that all systems share.
 //!
-//! The role is the program's only argument, as JSON. The process prints `{"ready":ADDRESS}`, then answers each [`Command`]
-//! line with one line; when its standard input ends, it ends.
+//! A child gets its role as a JSON argument. It prints `{"ready":ADDRESS}`, answers each [`Command`] line with one
+//! line, and exits when its standard input ends.
 
 use rustix::time::{ClockId, clock_gettime};
 use serde::de::DeserializeOwned;
@@ -11,120 +11,120 @@ use std::path::{Path, PathBuf};
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// Bytes of the moment of sending, which every event carries somewhere.
+/// Size of the send timestamp that every event carries.
 pub const STAMP: usize = 8;
-/// Events handed over at a time when the publisher is not paced.
+/// Number of events per batch.
 const BATCH: usize = 64;
-/// A paced publisher sends what is due this often.
+/// Interval at which a paced publisher sends the events that are due.
 const TICK: Duration = Duration::from_millis(1);
-/// A subscriber to which nothing more has come for so long has all that will come.
+/// A subscriber stops waiting for more events after this long without any.
 const QUIET: Duration = Duration::from_millis(500);
 
-/// What a process is.
+/// The job of a child process.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Role {
     /// Broker, router or relay.
     Broker {
-        /// Which system.
+        /// The system's name.
         system: String,
-        /// Where to listen on 127.0.0.1.
+        /// The port to listen on at 127.0.0.1.
         port: u16,
-        /// The broker before it in the chain.
+        /// Address of the previous broker in the chain.
         upstream: Option<String>,
-        /// Where it stores what it promises to keep.
+        /// Directory for stored messages and certificates.
         data_dir: Option<PathBuf>,
     },
-    /// Publishes when told to.
+    /// Publishes on command.
     Publisher {
-        /// Which system.
+        /// The system's name.
         system: String,
-        /// The broker's.
+        /// The broker's address.
         address: String,
-        /// Bytes of an event.
+        /// Size of an event in bytes.
         body: usize,
     },
-    /// Subscribes, and counts.
+    /// Subscribes and counts deliveries.
     Subscriber {
-        /// Which system.
+        /// The system's name.
         system: String,
-        /// The broker's.
+        /// The broker's address.
         address: String,
-        /// How many connections, each of which gets every event.
+        /// Number of connections, each of which gets every event.
         connections: usize,
     },
     /// A client whose subscriptions none of the events matches.
     Foreign {
-        /// The broker's.
+        /// The broker's address.
         address: String,
-        /// How many.
+        /// Number of subscriptions.
         subscriptions: usize,
     },
 }
 
-/// A line to a process.
+/// A request to a child process.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Command {
-    /// To a publisher; answered with [`Sent`].
+    /// Makes a publisher send events. The response is [`Sent`].
     Publish {
-        /// For how long.
+        /// The duration.
         seconds: f64,
-        /// How many events a second; as many as go if not said.
+        /// Events per second, or `None` for as fast as possible.
         rate: Option<f64>,
     },
-    /// To a subscriber; answered with [`Arrived`] when all have come, or nothing more comes.
+    /// Makes a subscriber wait until all events have arrived or deliveries stop. The response is [`Arrived`].
     Collect {
-        /// How many events it should have had since the last time.
+        /// Number of events expected since the previous `Collect`.
         events: u64,
     },
-    /// To a broker of Enroute; answered with the number of allocations so far.
+    /// Asks an Enroute broker for its number of allocations so far.
     Allocations,
 }
 
 /// The first line from a process.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Ready {
-    /// Where a broker listens; empty for others.
+    /// A broker's listen address. Empty for other roles.
     pub ready: String,
 }
 
-/// What a publisher has done.
+/// A publisher's response.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct Sent {
-    /// How many events.
+    /// Number of events sent.
     pub events: u64,
-    /// In how long.
+    /// The time that sending took.
     pub seconds: f64,
 }
 
-/// What has come to a subscriber.
+/// A subscriber's response.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub struct Arrived {
-    /// How many events.
+    /// Number of events received.
     pub events: u64,
-    /// From the first to the last.
+    /// The time from the first event to the last.
     pub seconds: f64,
-    /// Of the events that say when they were sent: microseconds until they came, 50th, 99th and 99.9th percentile.
+    /// p50, p99 and p99.9 of the latency of the events that have a timestamp.
     pub latency_microseconds: [f64; 3],
 }
 
-/// Nanoseconds of a clock that all processes of a machine share.
+/// Reads the monotonic clock, which all processes of a machine share.
 pub fn nanoseconds() -> u64 {
     let time = clock_gettime(ClockId::Monotonic);
     time.tv_sec.unsigned_abs() * 1_000_000_000 + time.tv_nsec.unsigned_abs()
 }
 
-/// The address of a broker that shows a certificate, with the directory where that is.
+/// Appends the directory of a broker's certificate to its address.
 pub fn with_trust(address: &str, directory: &Path) -> String {
     format!("{address}#{}", directory.display())
 }
 
-/// An address, and the certificate to trust there if it has one.
+/// Splits the result of [`with_trust`] into the address and the certificate's path, if there is one.
 pub fn read_trust(address: &str) -> (&str, Option<PathBuf>) {
     let (address, directory) = address.split_once('#').unwrap_or((address, ""));
     (address, (!directory.is_empty()).then(|| Path::new(directory).join("certificate.pem")))
 }
 
-/// Says that the process is ready.
+/// Reports to the parent that this process is ready.
 pub fn tell_ready(address: &str) {
     answer(&Ready { ready: address.to_owned() });
 }
@@ -133,7 +133,7 @@ pub fn tell_ready(address: &str) {
 pub fn answer(line: &impl Serialize) {
     let text = serde_json::to_string(line).expect("numbers and strings");
     let mut output = io::stdout().lock();
-    // Nobody may read any more: then the input ends as well.
+    // If the parent has exited, standard input ends too and stops this process.
     let _ = writeln!(output, "{text}").and_then(|()| output.flush());
 }
 
@@ -142,21 +142,22 @@ pub fn commands<T: DeserializeOwned>() -> impl Iterator<Item = T> {
     io::stdin().lock().lines().map_while(|line| serde_json::from_str(&line.ok()?).ok())
 }
 
-/// Whoever can send events.
+/// The publishing side of a system.
 pub trait Sender {
-    /// Hands over one event for each moment, which it is to carry; zero if it is not to be timed. Waits while there is no room.
+    /// Sends one event per timestamp, blocking under backpressure. A timestamp of zero marks an event that is not
+    /// timed.
     fn send(&mut self, moments: &[u64]);
 
-    /// Lets time pass.
+    /// Sleeps between ticks.
     fn pass(&mut self, time: Duration) {
         std::thread::sleep(time); // sleep: paces the publisher
     }
 
-    /// Waits until what was handed over is out of this process' hands.
+    /// Waits until all events have left this process.
     fn finish(&mut self) {}
 }
 
-/// Publishes as told until the standard input ends.
+/// Executes publish commands until standard input ends.
 pub fn serve_publisher(sender: &mut impl Sender) {
     for command in commands() {
         let Command::Publish { seconds, rate } = command else { continue };
@@ -176,7 +177,8 @@ pub fn serve_publisher(sender: &mut impl Sender) {
     }
 }
 
-/// Sends what is due at every tick. Where sending has held up later events, they count as sent when they were due.
+/// Sends the events that are due at each tick. A delayed event is stamped with its due time, which avoids coordinated
+/// omission.
 fn send_paced(sender: &mut impl Sender, start: u64, end: u64, rate: f64) -> u64 {
     let (mut events, mut due) = (0_u64, start);
     let mut moments = Vec::new();
@@ -189,7 +191,7 @@ fn send_paced(sender: &mut impl Sender, start: u64, end: u64, rate: f64) -> u64 
         let target = ((due - start) as f64 / 1e9 * rate) as u64;
         while events < target {
             let now = nanoseconds();
-            // A sleep ends up to two ticks late; what comes later than that was held up.
+            // A sleep can overshoot by two ticks. Any longer delay was caused by backpressure.
             let moment = if now > due + 3 * TICK.as_nanos() as u64 { due } else { now };
             moments.clear();
             moments.resize(((target - events) as usize).min(BATCH), moment);
@@ -200,11 +202,11 @@ fn send_paced(sender: &mut impl Sender, start: u64, end: u64, rate: f64) -> u64 
     events
 }
 
-/// Counts what comes to the connections of a subscriber.
+/// Counts and times the deliveries on all connections of a subscriber.
 #[derive(Debug, Default)]
 pub struct Meter {
     state: Mutex<Counts>,
-    /// As many have come as somebody waits for.
+    /// Signalled when the awaited number of events has arrived.
     reached: Condvar,
 }
 
@@ -214,12 +216,12 @@ struct Counts {
     first: u64,
     last: u64,
     latencies: Vec<u32>,
-    /// How many somebody waits for.
+    /// Number of events that `collect` is waiting for.
     awaited: Option<u64>,
 }
 
 impl Meter {
-    /// Events have come that carry these moments of sending.
+    /// Records received events, given their send timestamps.
     pub fn take(&self, moments: &[u64]) {
         let mut counts = self.lock();
         let before = counts.events;
@@ -227,7 +229,7 @@ impl Meter {
         if counts.awaited.is_some_and(|awaited| counts.events >= awaited) {
             self.reached.notify_one();
         }
-        // Reading the clock for each event would cost those most that are given them one by one.
+        // Reading the clock for every event would penalise systems that deliver events one by one.
         if moments.iter().all(|&moment| moment == 0)
             && before > 0
             && before / BATCH as u64 == counts.events / BATCH as u64
@@ -243,7 +245,7 @@ impl Meter {
         counts.latencies.extend(moments.iter().filter(|&&moment| moment != 0).map(latency));
     }
 
-    /// Waits for so many events, or for nothing more to come, and begins anew.
+    /// Waits until `events` have arrived or deliveries stop, then resets the counters.
     fn collect(&self, events: u64) -> Arrived {
         let mut counts = self.lock();
         counts.awaited = Some(events);
@@ -273,7 +275,7 @@ impl Meter {
     }
 }
 
-/// Answers for a subscriber, whose connections are served elsewhere, until the standard input ends.
+/// Executes collect commands until standard input ends. Other threads feed the meter.
 pub fn serve_subscriber(meter: &Meter) {
     for command in commands() {
         if let Command::Collect { events } = command {
@@ -282,7 +284,7 @@ pub fn serve_subscriber(meter: &Meter) {
     }
 }
 
-/// The moment of sending that a peer's message begins with.
+/// The send timestamp at the start of another system's message.
 pub fn moment_of(message: &[u8]) -> u64 {
     message.first_chunk().map_or(0, |stamp| u64::from_le_bytes(*stamp))
 }

@@ -1,4 +1,4 @@
-//! The measurements: case by case, round by round, the systems in turn.
+//! Runs the measurements, alternating between the systems in each case and round.
 
 use crate::forward::network::{Case, Network, Programs, System};
 use crate::forward::report::{Load, Measured, Report, Use};
@@ -6,37 +6,38 @@ use crate::forward::servers::find;
 use crate::workload::Workload;
 use std::path::PathBuf;
 
-/// Shares of the top rate at which latency is measured.
+/// Fractions of the maximum rate at which latency is measured.
 pub const LOADS: [f64; 3] = [0.1, 0.5, 0.9];
 
-/// Events a second at which each one is alone on a quiet network.
+/// Events per second at which no two events are in flight together.
 const ALONE: f64 = 500.0;
 
-/// What is to be measured. Of each list the first entry is the base; the others are measured with all else at the base.
+/// Parameters of the benchmark. The first values of the lists form the base case, and each further value is measured
+/// with all other parameters at the base.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// Who, in this order; whoever is not installed is left out.
+    /// The systems, separated by commas; those that are not installed are skipped
     pub systems: Vec<System>,
-    /// Brokers in the chain.
+    /// Numbers of brokers in the chain
     pub brokers: Vec<usize>,
-    /// Bytes of an event.
+    /// Event sizes in bytes, including attributes and payload
     pub bodies: Vec<usize>,
-    /// Subscriptions of others.
+    /// Numbers of background subscriptions
     pub foreign: Vec<usize>,
-    /// Subscribers.
+    /// Numbers of subscribers, each of which gets every event
     pub subscribers: Vec<usize>,
-    /// How often each system gets its turn.
+    /// Number of runs per system and case
     pub rounds: usize,
-    /// For how long the publisher publishes at the top rate, and at each share of it.
+    /// Seconds of publishing at the maximum rate, and at each fraction of it
     pub seconds: f64,
-    /// The program for the peers.
+    /// The program that runs the other systems
     pub peers: PathBuf,
-    /// Whose events Enroute publishes, and whose subscriptions are those of others.
+    /// Take Enroute's events and the background subscriptions from this workload
     pub workload: Option<Workload>,
 }
 
 impl Plan {
-    /// The base, then what differs from it in one thing.
+    /// The base case, followed by each case that differs from it in one parameter.
     pub fn cases(&self) -> Vec<Case> {
         let first = |list: &[usize]| list.first().copied().unwrap_or(1);
         let base = Case {
@@ -57,16 +58,17 @@ impl Plan {
     }
 }
 
-/// Measures everything. What goes wrong in one turn is said on standard error, and that turn left out.
+/// Runs all measurements. A failed run is reported on standard error and omitted.
 ///
 /// # Errors
-/// If this program does not find itself.
+/// If the path of the current executable is unknown.
 pub fn measure_all(plan: &Plan) -> Result<Report, String> {
     let own = std::env::current_exe().map_err(|error| format!("where this program stands is not known: {error}"))?;
     let programs = Programs { own, peers: plan.peers.clone(), workload: plan.workload };
     let mut report = Report::default();
     for case in plan.cases() {
-        // Networks stand idle between their turns, so that turns follow closely. One that stores would fill the disk.
+        // Networks stay up between runs, so that runs follow closely. Those with storage restart, or they would fill
+        // the disk.
         let mut networks: Vec<Option<Network>> = plan.systems.iter().map(|_| None).collect();
         for _ in 0..plan.rounds {
             for (&system, kept) in plan.systems.iter().zip(&mut networks) {
@@ -92,9 +94,9 @@ pub fn measure_all(plan: &Plan) -> Result<Report, String> {
     Ok(report)
 }
 
-/// One turn of one system.
+/// Measures one run of one system.
 fn measure(network: &mut Network, system: System, case: &Case, seconds: f64) -> Result<Measured, String> {
-    // What is asked of the machine for the first time, as memory, is no matter of forwarding.
+    // Warm up, so that one-off costs such as page faults are not measured.
     network.publish(seconds, None)?;
     let before: Vec<f64> = network.processes().map(|process| process.processor_seconds()).collect();
     let allocated = if system.is_enroute() { network.allocations()? } else { Vec::new() };
@@ -108,7 +110,7 @@ fn measure(network: &mut Network, system: System, case: &Case, seconds: f64) -> 
     });
     let processes = processes.collect();
     let subscribers = case.subscribers as f64;
-    // From the first to the last event, or as long as it was published: whichever took longer.
+    // Use the longer of the receiving time and the sending time.
     let events_per_second = arrived.events as f64 / subscribers / arrived.seconds.max(sent.seconds);
     let mut loads = Vec::new();
     for share in LOADS {

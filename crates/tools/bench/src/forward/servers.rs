@@ -1,18 +1,18 @@
-//! The servers of peers that Debian has as programs.
+//! Configures and starts the servers of other systems, as packaged by Debian.
 
 use crate::forward::network::{System, free_port};
 use crate::forward::process::Process;
 use crate::forward::role::with_trust;
 use std::path::{Path, PathBuf};
 
-/// Finds a program of Debian's, whose servers stand where not everybody's PATH leads.
+/// Finds a program on `PATH` or in `/usr/sbin`, where Debian installs servers.
 pub fn find(program: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let directories = std::env::split_paths(&path).chain([Path::new("/usr/sbin").to_owned()]);
     directories.map(|directory| directory.join(program)).find(|file| file.is_file())
 }
 
-/// Makes a key and a certificate for this machine, which whoever connects is to trust.
+/// Generates a key and a self-signed certificate for localhost.
 pub(crate) fn certify(directory: &Path) -> Result<(), String> {
     let names = "subjectAltName=DNS:localhost,IP:127.0.0.1";
     let mut command = std::process::Command::new("openssl");
@@ -26,12 +26,12 @@ pub(crate) fn certify(directory: &Path) -> Result<(), String> {
 /// Starts the servers of one chain.
 #[derive(Default)]
 pub(crate) struct Chain {
-    /// How the next NATS server reaches the last one, as its leaf node.
+    /// The `remotes` entry with which the next NATS server connects to the previous one as a leaf node.
     remote: Option<String>,
 }
 
 impl Chain {
-    /// One more, whose files are in a directory.
+    /// Starts the next server, with its files in `directory`.
     pub(crate) fn start(&mut self, name: &str, system: System, port: u16, directory: &Path) -> Result<Process, String> {
         let server = system.server().ok_or("it has no server")?;
         let mut command = std::process::Command::new(find(server).ok_or_else(|| format!("there is no {server}"))?);
@@ -68,7 +68,7 @@ impl Chain {
     }
 }
 
-/// Writes a configuration with which it stores what it promises, and drops nothing that waits.
+/// Writes a configuration with persistence and unlimited queues.
 fn configure_mosquitto(directory: &Path, port: u16) -> Result<PathBuf, String> {
     let text = format!(
         "listener {port} 127.0.0.1\nallow_anonymous true\npersistence true\npersistence_location {}/\n\

@@ -1,4 +1,4 @@
-//! The ceiling: bare libp2p streams over TCP, noise and yamux, written 64 KiB at a time, through relays that only copy.
+//! The baseline: bare libp2p streams over TCP, Noise and yamux, written 64 KiB at a time through relays that only copy.
 
 use crate::forward::role::{
     Command, Meter, STAMP, Sender, commands, moment_of, serve_publisher, serve_subscriber, tell_ready,
@@ -15,12 +15,12 @@ use tokio::runtime;
 type Failure = Box<dyn Error + Send + Sync>;
 
 const PROTOCOL: StreamProtocol = StreamProtocol::new("/enroute-bench/stream/1");
-/// Bytes of a write and of a read.
+/// Size of each write and read.
 const CHUNK: usize = 64 << 10;
-/// Bytes that a message begins with: its length.
+/// Size of a message's length prefix.
 const LENGTH: usize = 4;
 
-/// The first byte on a stream says which way it flows.
+/// The first byte on a stream gives its direction: towards the relay or away from it.
 const UP: u8 = 0;
 const DOWN: u8 = 1;
 
@@ -32,7 +32,7 @@ fn swarm() -> Result<Swarm<libp2p_stream::Behaviour>, Failure> {
     Ok(builder.with_swarm_config(|config| config.with_idle_connection_timeout(idle)).build())
 }
 
-/// Opens a stream to whoever is at an address, with its peer id at the end.
+/// Opens a stream to an address, which must end with a peer id.
 async fn open(address: &str, way: u8) -> Result<Stream, Failure> {
     let address: Multiaddr = address.parse()?;
     let Some(Protocol::P2p(peer)) = address.iter().last() else { return Err("an address without a peer".into()) };
@@ -46,7 +46,7 @@ async fn open(address: &str, way: u8) -> Result<Stream, Failure> {
     Ok(stream)
 }
 
-/// Copies what comes up to all who listen, until the standard input ends.
+/// Copies the inbound stream to the outbound stream until standard input ends.
 ///
 /// # Errors
 /// If it does not start.
@@ -68,7 +68,7 @@ pub fn serve_relay(port: u16, upstream: Option<&str>) -> Result<(), Failure> {
             None => None,
         };
         tokio::spawn(async move {
-            // One of each, as there is one subscriber.
+            // There is one source and one target, because this system is measured with one subscriber.
             let (mut source, mut target) = (upstream, None);
             while let Some((_, mut stream)) = incoming.next().await {
                 let mut way = [0];
@@ -95,7 +95,7 @@ async fn copy(mut source: Stream, mut target: Stream) {
     let mut chunk = vec![0; CHUNK];
     loop {
         let mut length = 0;
-        // What is there already goes into the same write.
+        // Coalesce all data that is already available into one write.
         while length < CHUNK {
             let read = std::future::poll_fn(|context| {
                 match futures::AsyncRead::poll_read(std::pin::Pin::new(&mut source), context, &mut chunk[length..]) {
@@ -116,12 +116,12 @@ async fn copy(mut source: Stream, mut target: Stream) {
     }
 }
 
-/// Publishes as told.
+/// Runs a publisher until standard input ends.
 ///
 /// # Errors
 /// If it cannot connect.
 pub fn publish(address: &str, body: usize) -> Result<(), Failure> {
-    // A thread of its own for the connection: what is flushed is not written yet.
+    // The connection needs its own thread, because a flush does not yet write to the socket.
     let runtime = runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
     let stream = runtime.block_on(open(address, UP))?;
     tell_ready("");
@@ -197,7 +197,7 @@ pub fn subscribe(address: &str) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Reads all whole messages; how many bytes they had.
+/// Collects the timestamps of all complete messages, and returns the number of bytes consumed.
 fn take_messages(bytes: &[u8], moments: &mut Vec<u64>) -> usize {
     let mut taken = 0;
     while let Some((length, rest)) = bytes[taken..].split_first_chunk::<LENGTH>() {

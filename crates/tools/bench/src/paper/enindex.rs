@@ -1,7 +1,6 @@
-//! The four questions of the Enindex paper: memory, construction, update, matching.
+//! The four experiments of the Enindex paper: memory, construction, update and matching.
 //!
-//! The paper's parameters are not known to us. What is taken has small domains, since the K-index has to list all values
-//! of a range.
+//! We do not know the paper's parameters. Ours use small domains, because the K-index enumerates all values of a range.
 
 use super::plot::Scale;
 use super::{Experiment, Figure};

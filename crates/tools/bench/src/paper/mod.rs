@@ -1,10 +1,10 @@
-//! The papers' experiments again: tables and plots, with the circumstances they were measured under.
+//! Repeats the papers' experiments, and writes tables and plots with a description of the machine.
 //!
 //! - PPSMTBOAD: matching time by the number of attributes, and by the number of subscriptions.
 //! - Enindex: memory, construction, update and matching by the number of subscriptions.
 //!
-//! A part writes files of its own, so that one can be done again without the others. Its time is bounded: an engine that is
-//! slow is given fewer events, one whose build takes too long is left out from there on, and the table says so.
+//! Each part writes its own files, so it can be repeated separately. Its time is bounded: a slow engine gets fewer
+//! events, and an engine whose build times out is omitted from later points. The table marks both cases.
 
 mod enindex;
 mod plot;
@@ -20,26 +20,26 @@ use std::io;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-/// How many events an engine is given that is fast enough.
+/// Number of events for an engine that stays within the time limit.
 const EVENTS: usize = 200;
-/// How long an engine may take in a run for matching, and how long for removing.
+/// Time limit per engine and run for matching, and again for removing.
 const TIME: Duration = Duration::from_secs(2);
-/// How long it may take in a run to take all subscriptions.
+/// Time limit per engine and run for inserting all subscriptions.
 const BUILD_TIME: Duration = Duration::from_secs(60);
 
-/// An experiment, with a page and plots of its own.
+/// An experiment with its own page and plots.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Part {
     /// PPSMTBOAD's first experiment: matching by the number of attributes
     Ppsmtboad1,
     /// PPSMTBOAD's second experiment: matching by the number of subscriptions
     Ppsmtboad2,
-    /// The Enindex paper's four questions: memory, construction, update, matching
+    /// The Enindex paper's experiments: memory, construction, update and matching
     Enindex,
 }
 
 impl Part {
-    /// All of them.
+    /// All experiments.
     pub const ALL: [Part; 3] = [Part::Ppsmtboad1, Part::Ppsmtboad2, Part::Enindex];
 
     fn title(self) -> &'static str {
@@ -67,12 +67,12 @@ impl Part {
     }
 }
 
-/// Does an experiment, and writes a page with its tables and a plot for each table into `output`.
+/// Runs an experiment, and writes a page of tables and one plot per table into `output`.
 ///
-/// Returns where an engine's results were wrong; such figures are worth nothing.
+/// Returns the failed correctness checks, which invalidate the figures.
 ///
 /// # Errors
-/// A file cannot be written.
+/// If a file cannot be written.
 pub fn run(part: Part, output: &Path, quick: bool) -> io::Result<Vec<String>> {
     std::fs::create_dir_all(output)?;
     let circumstances = Circumstances::now();
@@ -89,54 +89,54 @@ pub fn run(part: Part, output: &Path, quick: bool) -> io::Result<Vec<String>> {
     Ok(differences)
 }
 
-/// What is varied, and what is measured.
+/// The variable and the metrics of an experiment.
 struct Experiment {
-    /// By name, with the colour of its line: of Okabe and Ito's, which most people can tell apart.
+    /// Engine names with their line colours, from the colour-blind-safe palette of Okabe and Ito.
     engines: &'static [(&'static str, &'static str)],
-    /// What the abscissa is.
+    /// Label of the x axis.
     abscissa: &'static str,
     scale: Scale,
-    /// By point: the abscissa, and how many subscriptions there are.
+    /// The x value and the number of subscriptions for each point.
     points: Vec<(usize, usize)>,
-    /// The input at an abscissa, by seed.
+    /// Creates the input for an x value and a seed.
     input: fn(usize, u64) -> Input,
-    /// A point is the mean of so many runs, each with a seed of its own.
+    /// Number of runs per point, each with its own seed. A point is their mean.
     runs: u64,
     figures: &'static [Figure],
 }
 
-/// One figure of each engine, over the points of an experiment.
+/// One metric, plotted for each engine over the points of an experiment.
 #[derive(Clone, Copy)]
 struct Figure {
     title: &'static str,
-    /// What stands below the title: parameters, and what was taken where the paper is silent.
+    /// The text below the title, with the parameters and our choices where the paper gives none.
     text: &'static str,
-    /// With its unit.
+    /// Label of the y axis, including the unit.
     ordinate: &'static str,
-    /// Of the plot.
+    /// File name of the plot.
     file: &'static str,
-    /// Whether it is about matching the events.
+    /// Whether the metric depends on the number of matched events.
     is_of_events: bool,
-    /// `None` if the engine was given up.
+    /// Extracts the metric, or `None` if the engine timed out.
     of: fn(&EngineReport) -> Option<f64>,
 }
 
-/// What was measured at one abscissa, run by run.
+/// The results of all runs at one x value.
 struct Point {
     abscissa: usize,
     runs: Vec<Vec<EngineReport>>,
 }
 
-/// A figure's numbers: by point, its abscissa and what stands there for each engine.
+/// A figure's data: for each point, its x value and one cell per engine.
 struct Table {
     rows: Vec<(usize, Vec<Option<Cell>>)>,
 }
 
-/// A number of a table.
+/// One value in a table.
 #[derive(Clone, Copy, Debug, PartialEq)]
 struct Cell {
     mean: f64,
-    /// In one of the runs at least there was no time for all events.
+    /// Whether any run reached the time limit before matching all events.
     has_fewer_events: bool,
 }
 
@@ -218,7 +218,7 @@ impl Experiment {
 }
 
 impl Table {
-    /// Means over the runs. An engine that was given up in one of them, or left out, has no number.
+    /// Averages the runs. An engine that timed out or was omitted in any run gets no value.
     fn new(figure: &Figure, engines: &[(&str, &str)], points: &[Point]) -> Table {
         let cell = |runs: &[Vec<EngineReport>], name: &str| {
             let reports: Vec<&EngineReport> = runs.iter().flatten().filter(|engine| engine.name == name).collect();

@@ -1,4 +1,4 @@
-//! Line plots as SVG: few lines, readable axes, names at the lines' side.
+//! Line plots as SVG, with each line labelled at its end.
 
 use std::fmt::{self, Write};
 
@@ -8,44 +8,42 @@ const LEFT: f64 = 76.0;
 const RIGHT: f64 = 170.0;
 const TOP: f64 = 48.0;
 const BOTTOM: f64 = 60.0;
-/// The least distance of two names in the legend.
+/// Minimum vertical distance between two labels.
 const LEGEND_LINE: f64 = 18.0;
-/// How an axis maps numbers to places.
+/// How an axis maps values to positions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Scale {
-    /// From zero on, equal steps.
+    /// Equal steps, starting at zero.
     Linear,
-    /// Equal factors. Numbers must be above zero; others are not drawn.
+    /// Equal factors. Values that are not positive are not drawn.
     Logarithmic,
 }
 
-/// A line: its name, and its points by ascending abscissa.
+/// A named line, with its points in ascending order of x.
 #[derive(Clone, Debug)]
 pub(super) struct Series {
-    /// Stands in the legend.
+    /// The label in the legend.
     pub(super) name: String,
-    /// As SVG has it.
+    /// An SVG colour.
     pub(super) colour: &'static str,
-    /// Abscissa and ordinate.
+    /// The (x, y) values.
     pub(super) points: Vec<(f64, f64)>,
 }
 
-/// A plot.
+/// A line plot.
 #[derive(Clone, Debug)]
 pub(super) struct Plot {
-    /// Stands above.
     pub(super) title: String,
-    /// What the abscissas are, with their unit.
+    /// Label of the x axis, including the unit.
     pub(super) x_label: String,
-    /// What the ordinates are, with their unit.
+    /// Label of the y axis, including the unit.
     pub(super) y_label: String,
-    /// The scale of the abscissas; that of the ordinates is logarithmic.
+    /// The scale of the x axis. The y axis is always logarithmic.
     pub(super) x_scale: Scale,
-    /// The lines.
     pub(super) series: Vec<Series>,
 }
 
-/// One axis: numbers from `first` to `last` lie from `start` to `end`.
+/// An axis that maps the values `first..=last` to the positions `start..=end`.
 struct Axis {
     scale: Scale,
     first: f64,
@@ -55,7 +53,7 @@ struct Axis {
 }
 
 impl Axis {
-    /// An axis that holds all numbers, and ends at a tick or close to it.
+    /// Creates an axis that contains all values.
     fn new(scale: Scale, numbers: impl Iterator<Item = f64>, start: f64, end: f64) -> Axis {
         let drawn = numbers.filter(|number| number.is_finite() && (*number > 0.0 || scale == Scale::Linear));
         let (least, greatest) =
@@ -76,7 +74,7 @@ impl Axis {
         self.start + part * (self.end - self.start)
     }
 
-    /// Round numbers along the axis, four to ten or so.
+    /// About four to ten round values along the axis.
     fn ticks(&self) -> Vec<f64> {
         match self.scale {
             Scale::Linear => {
@@ -163,7 +161,8 @@ struct LineEnd<'a> {
     y: f64,
 }
 
-/// Names beside the ends of their lines, given from top to bottom, moved apart where they would overlap.
+/// Writes a label beside the end of each line, moving labels apart if they overlap. `ends` is sorted from top to
+/// bottom.
 fn write_legend(svg: &mut String, ends: &[LineEnd<'_>]) -> fmt::Result {
     let mut lowest = TOP;
     let mut places: Vec<f64> = Vec::with_capacity(ends.len());
@@ -172,7 +171,7 @@ fn write_legend(svg: &mut String, ends: &[LineEnd<'_>]) -> fmt::Result {
         places.push(lowest);
         lowest += LEGEND_LINE;
     }
-    // The last may not sink below the axis; then all above it move up.
+    // If the last label falls below the axis, shift labels up.
     let mut highest = HEIGHT - BOTTOM + LEGEND_LINE;
     for place in places.iter_mut().rev() {
         highest = place.min(highest - LEGEND_LINE);
@@ -188,7 +187,7 @@ fn write_legend(svg: &mut String, ends: &[LineEnd<'_>]) -> fmt::Result {
     Ok(())
 }
 
-/// Draws a line with a dot at each point; says where it ends, if it has a point.
+/// Draws a line with a dot at each point. Returns its end, unless it has no points.
 fn write_line<'a>(
     svg: &mut String,
     series: &'a Series,

@@ -7,7 +7,8 @@ use crate::report::EngineReport;
 use crate::workload::Input;
 use crate::workload::predicates::Predicates;
 
-/// The paper's naive algorithm is counting. Its own is walked by one thread, as all others are, and as the paper has it by several.
+/// The paper's naive algorithm is `counting`. PPSMTBOAD runs both on one thread, like the others, and in parallel, as
+/// in the paper.
 const ENGINES: &[(&str, &str)] = &[
     ("counting", "#e69f00"),
     ("carzaniga", "#009e73"),
@@ -18,9 +19,9 @@ const ENGINES: &[(&str, &str)] = &[
     ("enroute", "#d55e00"),
 ];
 
-/// The names of the paper's second experiment.
+/// Number of attributes in the paper's second experiment.
 const NAMES: usize = 600;
-/// As many as the paper has.
+/// Number of runs per point, as in the paper.
 const RUNS: u64 = 15;
 
 const BY_ATTRIBUTES: Figure = Figure {

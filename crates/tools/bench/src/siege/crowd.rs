@@ -1,4 +1,4 @@
-//! Those who publish and subscribe as they should, and what they count.
+//! The well-behaved publisher and subscribers, and their measurements.
 
 use super::Failure;
 use enroute_client::{Builder, Client, SlowSubscriber, connect};
@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, interval, sleep_until, timeout};
 
-/// What people want to know of flights and weather.
+/// Typical filters on flights and weather.
 const WANTED: [&str; 6] = [
     "kind = 'flight' AND dest = 'SFO'",
     "kind = 'flight' AND dep_delay >= 60",
@@ -18,13 +18,13 @@ const WANTED: [&str; 6] = [
     "kind IS NOT NULL",
 ];
 
-/// The number of an event, by which its subscribers know when it was published.
+/// The attribute with an event's sequence number, by which subscribers look up its send time.
 const NUMBER: &str = "number";
 
-/// What has not come after this will not come.
+/// A subscriber stops waiting after this long without a delivery.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// What all subscribers have counted together.
+/// Delivery counts and latencies of one or all subscribers.
 #[derive(Default)]
 pub(super) struct Counts {
     pub(super) expected: usize,
@@ -34,17 +34,17 @@ pub(super) struct Counts {
 }
 
 impl Counts {
-    /// The delay that this share of all deliveries did not exceed.
+    /// The latency at a quantile between 0 and 1.
     pub(super) fn delay(&self, share: f64) -> Duration {
         let place = (self.delays.len() as f64 * share) as usize;
         self.delays.get(place).or(self.delays.last()).copied().unwrap_or_default()
     }
 }
 
-/// When each event was published.
+/// The send time of each event.
 type Moments = Arc<Mutex<Vec<Instant>>>;
 
-/// Publishes the events at a rate, and follows them to all who want them. `look` is called now and then.
+/// Publishes the events at `rate` and measures their delivery to all subscribers. Calls `sample` periodically.
 pub(super) async fn watch_month(
     address: &str,
     events: Vec<Event>,

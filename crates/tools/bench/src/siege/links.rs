@@ -1,4 +1,4 @@
-//! Strangers who speak the protocols by hand.
+//! Abusive peers that use the wire protocols directly.
 
 use super::Failure;
 use bytes::BytesMut;
@@ -17,10 +17,10 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::task::JoinSet;
 use tokio::time::{interval, timeout};
 
-/// Members that there are only in what one of them says.
+/// Number of fake brokers that the malicious broker announces.
 const INVENTED: u64 = 50;
 
-/// How long one life lasts: less than others wait for it.
+/// Lifetime of one incarnation of the malicious broker, which is shorter than other brokers' timeouts.
 const LIFE: Duration = Duration::from_secs(4);
 
 /// A connection to a broker.
@@ -63,12 +63,12 @@ impl Peer {
     }
 }
 
-/// As much as goes, on as many streams as go, and never a hello.
+/// Opens as many client streams as possible and sends data on each, without ever sending a hello.
 pub(super) async fn talk_before_hello(address: &str) -> Result<(), Failure> {
     let mut peer = Peer::connect(address, Keypair::generate_ed25519()).await?;
     let mut bytes = BytesMut::new();
     ClientFrame::Publish { request: RequestId(1), event: vec![0; 1_000_000].into() }.encode(&mut bytes)?;
-    // All but the end, for which the broker has to wait.
+    // Omit the last byte, so that the broker has to wait for it.
     let begun = &bytes[..bytes.len() - 1];
     let mut streams = Vec::new();
     while let Ok(Ok(stream)) = timeout(Duration::from_secs(1), peer.open(CLIENT_PROTOCOL, begun)).await {
@@ -77,7 +77,7 @@ pub(super) async fn talk_before_hello(address: &str) -> Result<(), Failure> {
     Ok(())
 }
 
-/// A broker that lies about itself and others, answers nobody, and begins a new life every few seconds.
+/// Runs one short incarnation of a broker that sends false records about itself and others, and answers nothing.
 pub(super) async fn lie(address: &str, invented: &str, key: Keypair) -> Result<(), Failure> {
     let mut peer = Peer::connect(address, key).await?;
     let (me, victim) = (BrokerId::of_peer(&peer.id.to_string()), BrokerId::of_peer(&peer.broker.to_string()));
@@ -89,7 +89,7 @@ pub(super) async fn lie(address: &str, invented: &str, key: Keypair) -> Result<(
         start_nonce: 1,
         dialled_by: me,
         dial: 1,
-        // Clears a terminal, and makes up a line of the log.
+        // Tries to clear the terminal and to forge a log line.
         software: ShortText::clip("\u{1b}[2J\u{1b}]0;mine\u{7}\r\nINFO healthy"),
         role: Role::Core,
         spare: false,
@@ -104,7 +104,7 @@ pub(super) async fn lie(address: &str, invented: &str, key: Keypair) -> Result<(
     control.flush().await?;
 
     let mut speaker = Liar { me, peer_id: peer.id.to_string().into(), victim, incarnation, sequence: 0 };
-    // Being mute is enough from here on, but for what keeps the link.
+    // From here on, send only what keeps the link up.
     let _ = timeout(LIFE, speaker.stay(&mut control)).await;
     Ok(())
 }
@@ -115,7 +115,8 @@ fn encoded(frames: &[ControlFrame]) -> Result<BytesMut, Failure> {
     Ok(bytes)
 }
 
-/// The broker's own name in lives that it will never have, and members that list each other.
+/// Forged records: impossible incarnations of the broker under test, and fake brokers that list each other as
+/// neighbours.
 fn lies(victim: BrokerId, peer_id: &PeerId, invented: &str) -> Vec<ControlFrame> {
     let record = |origin, peer_id: String, incarnation, links| LinkState {
         origin,
@@ -145,7 +146,7 @@ fn lies(victim: BrokerId, peer_id: &PeerId, invented: &str) -> Vec<ControlFrame>
     [offer].into_iter().chain(told).chain([Message::Synced, Message::SyncedAck].map(ControlFrame::Message)).collect()
 }
 
-/// A member that is linked, says that it may publish anything, and answers nothing.
+/// A linked broker that claims to publish anything and answers nothing.
 struct Liar {
     me: BrokerId,
     peer_id: Arc<str>,
@@ -176,7 +177,7 @@ impl Liar {
         }
     }
 
-    /// What makes the other side list the link.
+    /// Confirms the link, so that the broker under test lists it.
     fn answer(&mut self, reader: &mut FrameReader) -> Result<BytesMut, Failure> {
         let mut answers = Vec::new();
         while let Some(frame) = reader.next_frame()? {

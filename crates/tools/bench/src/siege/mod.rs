@@ -1,9 +1,9 @@
-//! One broker in daily life and under siege: ten thousand idle clients, a month's flights published at a steady rate, and, the second
-//! time, strangers who do all that they should not.
+//! Measures one broker under normal and abusive load. The normal load is ten thousand idle clients and a month of
+//! flights, published at a steady rate. The second run adds abusive clients and a malicious broker.
 //!
-//! The broker is the program `enroute`, a process of its own, and so are the strangers, who have machines of their own in real life: here
-//! they get what time the others leave. That alone makes events late. So there is a third time, in which another process takes as much of
-//! the processors as the strangers did, and speaks to nobody. Everything else is this process, over loopback.
+//! The broker is an `enroute` process. The abusive peers run in a process at the lowest priority, because real ones
+//! would have their own machines. Their CPU use alone delays events, so a third run replaces them with a process that
+//! uses as much CPU time without any traffic. Everything else runs in this process, over loopback.
 
 mod crowd;
 mod links;
@@ -27,60 +27,60 @@ type Failure = Box<dyn Error + Send + Sync>;
 /// The broker's configuration.
 const CONFIG: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/src/siege/broker.toml");
 
-/// Clients that connect at a time.
+/// Number of clients that connect concurrently.
 const AT_A_TIME: usize = 50;
 
-/// What the broker may take, with everybody at its gates.
+/// Limit for the broker's resident memory in any run.
 const MOST_MEMORY: u64 = 1_000_000_000;
 
-/// By how much strangers may lengthen the delay that one event in a thousand exceeds.
+/// Limit for the factor by which abusive load may increase the p99.9 latency.
 const MOST_SLOWER: u32 = 2;
 
-/// How it is done.
+/// Parameters of the benchmark.
 #[derive(clap::Args, Debug)]
 pub struct Options {
-    /// The broker's program
+    /// Path of the `enroute` program
     #[arg(long, value_name = "FILE", default_value = "target/release/enroute")]
     enroute: PathBuf,
-    /// Clients that only stay connected
+    /// Number of idle clients
     #[arg(long, default_value_t = 10_000)]
     idle: usize,
-    /// Events a second
+    /// Events per second
     #[arg(long, default_value_t = 1_000.0)]
     rate: f64,
-    /// How many events
+    /// Number of events
     #[arg(long, default_value_t = 29_230)]
     events: usize,
-    /// Be the strangers at this address
+    /// Run the abusive peers against this address
     #[arg(long, hide = true)]
     strangers: Option<String>,
-    /// Keep a processor busy for this share of the time
+    /// Keep one CPU busy for this fraction of the time
     #[arg(long, hide = true)]
     work: Option<f64>,
 }
 
-/// Who else is there.
+/// The additional load of a run.
 enum Company {
     Nobody,
     Strangers,
-    /// A process that takes this share of a processor.
+    /// A process that uses this fraction of one CPU.
     Work(f64),
 }
 
-/// What came of one time.
+/// The results of one run.
 struct Outcome {
     counts: Counts,
-    /// After the idle clients had connected, and the most later on.
+    /// Resident memory after the idle clients connected, and its later peak.
     memory: (u64, u64),
     processor: f64,
-    /// The share of a processor that others took.
+    /// The fraction of one CPU that the additional load used.
     company: f64,
 }
 
-/// Measures all three times, and prints the table.
+/// Performs the three runs and prints the table.
 ///
 /// # Errors
-/// If something cannot be started, an event was lost or came twice, or a bound did not hold.
+/// If a process cannot be started, an event was lost or duplicated, or a limit was exceeded.
 pub fn run(options: &Options) -> Result<(), String> {
     let runtime =
         tokio::runtime::Builder::new_multi_thread().enable_all().build().map_err(|error| error.to_string())?;
@@ -138,7 +138,7 @@ async fn once(options: &Options, company: Company) -> Result<Outcome, Failure> {
     let idle = idle_clients(&broker.address, options.idle).await?;
     let memory = broker.resident_bytes();
     let events: Vec<Event> = Workload::Flights.open(1).events().take(options.events).collect();
-    // Strangers come to a broker at work.
+    // Warm up the broker before the additional load starts.
     try_join_all(events.iter().take(AT_A_TIME).map(|event| publisher.publish(event.clone()))).await?;
     let company = match company {
         Company::Nobody => None,
@@ -153,18 +153,18 @@ async fn once(options: &Options, company: Company) -> Result<Outcome, Failure> {
     Ok(Outcome { counts, memory: (memory, most), processor: broker.processor_seconds(), company })
 }
 
-/// Said when the company is there.
+/// The line that the load process prints when it is running.
 const ARRIVED: &str = "the others have arrived";
 
 fn start_company(arguments: &[&str]) -> Result<Process, Failure> {
     let mut command = Command::new("nice");
     command.args(["-n", "19"]).arg(std::env::current_exe()?).arg("siege").args(arguments);
-    // The first touch of a huge page keeps a processor for milliseconds, however nice its process is.
+    // The first access to a huge page blocks a CPU for milliseconds, regardless of priority.
     command.env("MIMALLOC_ALLOW_THP", "0");
     Ok(Process::start_server("the company", &mut command, 0, ARRIVED)?)
 }
 
-/// Computes without end, for this share of the time.
+/// Spins forever for this fraction of the time.
 fn work(share: f64) -> ! {
     const PIECE: Duration = Duration::from_millis(20);
     eprintln!("{ARRIVED}");
@@ -190,7 +190,7 @@ pub(crate) fn start_broker(program: &Path, port: u16) -> Result<Process, Failure
     Ok(broker)
 }
 
-/// Clients that want and publish nothing.
+/// Connects clients that neither subscribe nor publish.
 async fn idle_clients(address: &str, count: usize) -> Result<Vec<Client>, Failure> {
     let mut clients = Vec::with_capacity(count);
     while clients.len() < count {

@@ -1,4 +1,4 @@
-//! Strangers, each of whom does without end what no client or broker should.
+//! Abusive clients, each of which repeats one kind of misbehaviour.
 
 use super::{Failure, links};
 use enroute_client::{Builder, Client, SlowSubscriber, connect};
@@ -9,13 +9,13 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::interval;
 
-/// Connections that never say anything.
+/// Number of connections that never send anything.
 const SILENT: usize = 200;
 
-/// Sessions that take nothing of what they have asked for.
+/// Number of subscribers that never read.
 const SLEEPING: usize = 20;
 
-/// All of them; they go when this is dropped.
+/// All abusive clients. Dropping the value stops them.
 pub(super) struct Strangers {
     _tasks: JoinSet<()>,
     _silent: Vec<TcpStream>,
@@ -23,7 +23,7 @@ pub(super) struct Strangers {
     _dialled: TcpListener,
 }
 
-/// Brings them to a broker.
+/// Connects the abusive clients to a broker.
 pub(super) async fn arrive(address: &str) -> Result<Strangers, Failure> {
     let port = address.rsplit('/').next().unwrap_or_default();
     let silent = (0..SILENT).map(|_| TcpStream::connect(format!("127.0.0.1:{port}")));
@@ -35,7 +35,7 @@ pub(super) async fn arrive(address: &str) -> Result<Strangers, Failure> {
         client.subscribe("all", "kind IS NOT NULL".parse()?).await?;
         sleeping.push(client);
     }
-    // Invented members name this address, so that whoever dials them comes here.
+    // The fake brokers announce this address, so that attempts to dial them stay on this machine.
     let dialled = TcpListener::bind("127.0.0.1:0")?;
     let invented = format!("/ip4/127.0.0.1/tcp/{}", dialled.local_addr()?.port());
 
@@ -52,17 +52,17 @@ pub(super) async fn arrive(address: &str) -> Result<Strangers, Failure> {
     Ok(Strangers { _tasks: tasks, _silent: silent, _sleeping: sleeping, _dialled: dialled })
 }
 
-/// Whoever is thrown out comes back, a moment later.
+/// Repeats an action, reconnecting shortly after the broker disconnects it.
 async fn again_and_again<F: Future<Output = Result<(), Failure>>>(address: String, mut act: impl FnMut(String) -> F) {
     let mut pace = interval(Duration::from_millis(500));
     loop {
         pace.tick().await;
-        // Being refused is what should happen.
+        // Rejection is the expected result.
         let _ = act(address.clone()).await;
     }
 }
 
-/// Patterns that fit nearly everywhere in the texts that it publishes.
+/// Subscribes with patterns that almost match at every position of the texts that it then publishes.
 async fn match_patterns(address: &str) -> Result<(), Failure> {
     let client = connect(address.parse()?).await?;
     for number in 0..10 {
@@ -77,7 +77,7 @@ async fn match_patterns(address: &str) -> Result<(), Failure> {
     }
 }
 
-/// Thousands of subscriptions, each as long as one may be.
+/// Creates thousands of subscriptions of the maximum size.
 async fn hoard(address: &str) -> Result<(), Failure> {
     let client = connect(address.parse()?).await?;
     for number in 0..2_000 {
@@ -89,7 +89,7 @@ async fn hoard(address: &str) -> Result<(), Failure> {
     std::future::pending().await
 }
 
-/// Nothing but questions.
+/// Requests the status continuously.
 async fn ask(address: &str) -> Result<(), Failure> {
     let client = connect(address.parse()?).await?;
     let mut pace = interval(Duration::from_millis(20));

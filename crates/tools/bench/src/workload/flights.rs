@@ -1,7 +1,7 @@
-//! Flights and weather of New York's airports in January 2013, and what people may want to know of them.
+//! Flights and weather at New York's airports in January 2013, with plausible subscriptions.
 //!
-//! The events are the month's 29,230, each once before any comes again, in an order that jumps over the month, so that
-//! any number of them is a fair sample. The subscriptions take their operands from events drawn at random:
+//! The month's 29,230 events are cycled with a stride, so that any prefix is a fair sample. Subscriptions take their
+//! operands from random events:
 //!
 //! | part | a subscription |
 //! | --- | --- |
@@ -24,21 +24,21 @@ use std::io::Read;
 
 static STREAM: &[u8] = include_bytes!("nyc-2013-01.jsonl.gz");
 
-/// Prime, and no divisor of the number of events.
+/// A prime that does not divide the number of events.
 const STRIDE: usize = 10_007;
 const DELAYS: [&str; 2] = ["dep_delay", "arr_delay"];
 const TAIL_BOUNDS: [&str; 4] = ["dep_delay", "arr_delay", "distance", "air_time"];
 const WEATHER: [&str; 4] = ["temp", "wind_gust", "visib", "pressure"];
 
-/// See the module.
+/// Generator of the workload `flights`.
 pub struct Flights {
     events: Vec<Event>,
-    /// By attribute: the events that have it.
+    /// For each attribute, the indices of the events that have it.
     with_attribute: BTreeMap<String, Vec<usize>>,
 }
 
 impl Flights {
-    /// Reads the month, which is part of the program.
+    /// Decompresses the month's events, which are embedded in the program.
     pub fn read() -> Flights {
         let mut text = String::new();
         flate2::read::GzDecoder::new(STREAM).read_to_string(&mut text).expect("the stream is compressed text");
@@ -148,7 +148,7 @@ impl Flights {
     }
 }
 
-/// `=` to what the event says of each attribute.
+/// Equality constraints on the event's values of these attributes.
 fn same(event: &Event, attributes: &[&str]) -> Vec<Constraint> {
     let same = |attribute: &&str| Some(Constraint::compare(*attribute, Comparison::Eq, event.get(attribute)?));
     attributes.iter().filter_map(same).collect()
@@ -185,7 +185,7 @@ impl Generator for Flights {
         let attribute = |(name, numbers): (&String, &Vec<usize>)| {
             let mut kinds = numbers.iter().map(|number| kind_of(&self.events[*number], name));
             let first = kinds.next().expect("an attribute is of some event");
-            // Floats that happen to be integers are written as such.
+            // The data writes whole floats as integers.
             let kind = if kinds.any(|kind| kind == Kind::Float) { Kind::Float } else { first };
             (name.clone(), kind)
         };

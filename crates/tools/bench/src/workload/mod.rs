@@ -1,13 +1,13 @@
-//! The workloads: subscriptions and events, seeded, the same for everybody.
+//! Reproducible workloads of subscriptions and events.
 //!
 //! | name | subscriptions | events |
 //! | --- | --- | --- |
-//! | `w1` | the generator of the PPSMTBOAD paper: 600 attributes, 5-20 predicates of any type and operator ([`predicates`]) | 25 of the 600 attributes |
-//! | `w1b` | the same with 50 attributes and 5-15 predicates, so that something matches | 25 of the 50 |
-//! | `w2` | attributes by Zipf's law, `=`, `<=` and `>=` on integers ([`zipf`]) | 10-30 attributes by the same law |
+//! | `w1` | the PPSMTBOAD paper's: 600 attributes, 5-20 mixed predicates ([`predicates`]) | 25 of the 600 attributes |
+//! | `w1b` | `w1` with 50 attributes and 5-15 predicates, so that some events match | 25 of the 50 |
+//! | `w2` | Zipf-distributed attributes with `=`, `<=` and `>=` on integers ([`zipf`]) | 10-30 such attributes |
 //! | `w3` | stock quotes ([`stocks`]) | ten attributes |
 //! | `w4`, `w4b` | 10 wide ranges over 20 attributes ([`ranges`]) | all 20 |
-//! | `flights` | what people may want to know of a month of flights and weather ([`flights`]) | that month |
+//! | `flights` | plausible filters on a month of flights and weather ([`flights`]) | that month's data |
 
 pub mod flights;
 pub mod predicates;
@@ -18,14 +18,14 @@ pub mod zipf;
 use crate::random::Random;
 use enroute_filter::{Conjunction, Constraint, Event, Filter};
 
-/// What a workload's attribute holds, in all of its events.
+/// The type of a workload's attribute in all events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// Bools.
     Bool,
     /// Integers only.
     Int,
-    /// Numbers, some of which are no integers.
+    /// Numbers that are not all integers.
     Float,
     /// Strings.
     String,
@@ -48,7 +48,7 @@ pub trait Generator {
 pub enum Workload {
     /// The PPSMTBOAD paper's generator, 600 attributes
     W1,
-    /// The same with 50 attributes
+    /// Like w1, with 50 attributes
     W1b,
     /// Attributes by Zipf's law
     W2,
@@ -62,17 +62,17 @@ pub enum Workload {
     Flights,
 }
 
-/// Streams of a seed, so that what one draws does not depend on how much another has drawn.
+/// Separate random streams, so that tables, subscriptions and events do not depend on each other.
 const TABLES: u64 = 0;
 const SUBSCRIPTIONS: u64 = 1;
 const EVENTS: u64 = 2;
 
 impl Workload {
-    /// All of them.
+    /// All workloads.
     pub const ALL: [Workload; 7] =
         [Workload::W1, Workload::W1b, Workload::W2, Workload::W3, Workload::W4, Workload::W4b, Workload::Flights];
 
-    /// As the command line calls it.
+    /// The name on the command line.
     pub fn name(self) -> &'static str {
         match self {
             Workload::W1 => "w1",
@@ -85,7 +85,7 @@ impl Workload {
         }
     }
 
-    /// Draws the tables of the workload (names, base prices).
+    /// Creates the workload's input, including random tables such as names and base prices.
     pub fn open(self, seed: u64) -> Input {
         let mut random = Random::new(seed, TABLES);
         let generator: Box<dyn Generator> = match self {
@@ -108,7 +108,7 @@ pub struct Input {
 }
 
 impl Input {
-    /// What `generator` draws with `seed`.
+    /// Combines a generator with a seed.
     pub fn new(generator: Box<dyn Generator>, seed: u64) -> Input {
         Input { generator, seed }
     }
@@ -118,13 +118,13 @@ impl Input {
         self.generator.attributes()
     }
 
-    /// The subscriptions, from the first on, without end; the same each time.
+    /// The endless sequence of subscriptions, which is the same for every call.
     pub fn subscriptions(&self) -> impl Iterator<Item = Filter> {
         let mut random = Random::new(self.seed, SUBSCRIPTIONS);
         std::iter::from_fn(move || Some(self.generator.filter(&mut random)))
     }
 
-    /// The events, from the first on, without end; the same each time.
+    /// The endless sequence of events, which is the same for every call.
     pub fn events(&self) -> impl Iterator<Item = Event> {
         let mut random = Random::new(self.seed, EVENTS);
         (0..).map(move |number| self.generator.event(number, &mut random))

@@ -1,12 +1,13 @@
 //! The generator of the PPSMTBOAD paper (Zhang, Gao, Zeng: Parallel Predicate Set Matching Tree Based on Attribute Division).
 //!
-//! Attributes are words of five letters out of 24; two fifths of them hold integers, a fifth each floats, strings, bools.
-//! A subscription has a uniform number of predicates on different attributes, whose operators are uniform among those that
-//! the type has: `<`, `>`, `=`, `<>` on numbers, these and PREFIX on strings, `=` and `<>` on bools. Numbers go from 0 to
-//! 1,000, floats by hundredths; strings come from a table of 600 words.
+//! Attribute names are five letters from an alphabet of 24. Two fifths of the attributes are integers, and one fifth
+//! each are floats, strings and bools. A subscription has a uniformly distributed number of predicates on distinct
+//! attributes. Operators are uniform within each type: `<`, `>`, `=` and `<>` for numbers, these and PREFIX for
+//! strings, and `=` and `<>` for bools. Numbers range from 0 to 1,000, floats in steps of 0.01. Strings come from a
+//! table of 600 words.
 //!
-//! What the paper leaves open, and what is taken: its fifth operator cannot be read in the copy we have (PREFIX, of one to
-//! three letters); the size of an event in its first experiment is not given (25 attributes, as in the second).
+//! Two details are our choice. The fifth operator is illegible in our copy of the paper, so we use PREFIX with one to
+//! three letters. The first experiment gives no event size, so we use 25 attributes, as in the second.
 
 use super::{Generator, Kind, conjunction};
 use crate::random::Random;
@@ -22,7 +23,7 @@ const COMPARISONS: [Comparison; 4] = [Comparison::Lt, Comparison::Gt, Comparison
 /// Two fifths integers, a fifth each of the others.
 const KINDS: [Kind; 5] = [Kind::Int, Kind::Float, Kind::Int, Kind::String, Kind::Bool];
 
-/// See the module.
+/// Generator of the workloads `w1` and `w1b`.
 pub struct Predicates {
     attributes: Vec<Arc<str>>,
     strings: Vec<String>,
@@ -31,7 +32,7 @@ pub struct Predicates {
 }
 
 impl Predicates {
-    /// Over so many attributes (at least 25), with `fewest` to `most` predicates in a subscription.
+    /// Creates a generator with at least 25 attributes, and with `fewest` to `most` predicates per subscription.
     pub fn new(attributes: usize, fewest: usize, most: usize, random: &mut Random) -> Predicates {
         let attributes = words(attributes, random).into_iter().map(Arc::from).collect();
         Predicates { attributes, strings: words(STRINGS, random), fewest, most }
@@ -66,7 +67,7 @@ impl Predicates {
     }
 }
 
-/// So many different words.
+/// Draws `count` distinct words.
 fn words(count: usize, random: &mut Random) -> Vec<String> {
     let mut seen = BTreeSet::new();
     let mut words = Vec::with_capacity(count);

@@ -1,6 +1,6 @@
 //! Wide ranges, the dense case: 20 attributes, all in each event; subscriptions of 10 ranges on different attributes.
 //!
-//! Values are integers from 0 to 9,999. A range is as wide as a given part of that, and anywhere within.
+//! Values are integers from 0 to 9,999. Each range covers a fixed fraction of that domain, at a random position.
 
 use super::{Generator, Kind, conjunction};
 use crate::random::Random;
@@ -11,15 +11,15 @@ const ATTRIBUTES: usize = 20;
 const PREDICATES: usize = 10;
 const VALUES: usize = 10_000;
 
-/// See the module.
+/// Generator of the workloads `w4` and `w4b`.
 pub struct Ranges {
     attributes: Vec<Arc<str>>,
-    /// How many values a range allows.
+    /// Number of values in a range.
     width: usize,
 }
 
 impl Ranges {
-    /// With ranges of this part of the domain.
+    /// Creates a generator whose ranges cover this fraction of the domain.
     pub fn new(part: f64) -> Ranges {
         let attributes = (0..ATTRIBUTES).map(|index| format!("a{index:02}").into()).collect();
         Ranges { attributes, width: (part * VALUES as f64) as usize }

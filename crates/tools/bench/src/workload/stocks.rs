@@ -1,14 +1,15 @@
 //! Stock quotes: 5,000 symbols traded by Zipf's law, each with a base price of e^(4 + N) dollars, N standard normal.
 //!
-//! - Four fifths of the subscriptions follow a symbol: a price around its own (base x e^(0.15 N)) as lower bound, as upper
-//!   bound, or as a band of up to 5 % to both sides, a third each. Half of them also want a volume of at least
-//!   e^(9 + 1.5 N), half one of some exchanges (the bits common to two random 16-bit masks, and one more).
-//! - A fifth follows a sector: changes beyond 200 + 200 |N| basis points up, or as often down, and a volume as above. Half
-//!   also want one of some exchanges.
-//! - A quarter of all is for a window of 6,400 seconds in the day.
+//! - Four fifths of the subscriptions follow a symbol, with a price near its base (base × e^(0.15 N)). The price is a
+//!   lower bound, an upper bound, or the centre of a band of up to ±5 %, each for a third. Half of them also require a
+//!   volume of at least e^(9 + 1.5 N). Half require one of several exchanges (the AND of two random 16-bit masks, plus
+//!   one bit).
+//! - One fifth follow a sector, with a rise or a fall of more than 200 + 200 |N| basis points and a volume as above.
+//!   Half of them also require one of several exchanges.
+//! - A quarter of all subscriptions are limited to a daily window of 6,400 seconds.
 //!
-//! Prices are in cents, as floats; symbols, sectors and currencies are strings, exchanges numbers. What no rule above
-//! mentions is uniform.
+//! Prices are floats in dollars, rounded to cents. Symbols, sectors and currencies are strings, and exchanges are
+//! numbers. All other values are uniform.
 
 use super::{Generator, Kind, conjunction};
 use crate::random::{Random, Zipf};
@@ -34,7 +35,7 @@ const SECTORS: [&str; 11] = [
 ];
 const CURRENCIES: [&str; 8] = ["AUD", "CAD", "CHF", "CNY", "EUR", "GBP", "JPY", "USD"];
 
-/// See the module.
+/// Generator of the workload `w3`.
 pub struct Stocks {
     symbols: Vec<Symbol>,
     trade: Zipf,
@@ -59,13 +60,13 @@ impl Stocks {
     }
 }
 
-/// Four letters, neighbours far apart: the rank, scattered over 26^4 by a factor that has no divisor in common with it.
+/// A four-letter name. Multiplying the rank by a factor coprime to 26^4 keeps adjacent ranks far apart.
 fn symbol_name(rank: usize) -> String {
     let number = (rank + 1) * 123_457 % 26_usize.pow(4);
     (0..4).rev().map(|place| char::from(b'A' + (number / 26_usize.pow(place) % 26) as u8)).collect()
 }
 
-/// In dollars, by cents.
+/// A price in dollars, rounded to cents.
 fn price(symbol: &Symbol, random: &mut Random) -> f64 {
     cents(symbol.base_price * libm::exp(0.15 * random.normal()))
 }

@@ -39,7 +39,7 @@ fn another_seed_gives_another_input() {
     }
 }
 
-/// How many of `subscriptions` an event matches, as a mean over `events`, and as if there were 100,000.
+/// Mean matches per event, scaled to 100,000 subscriptions.
 fn matches_at_100k(workload: Workload, subscriptions: usize, events: usize) -> f64 {
     let input = workload.open(SEED);
     let events: Vec<Event> = input.events().take(events).collect();
@@ -56,7 +56,7 @@ fn events_match_as_many_subscriptions_as_they_should() {
         (Workload::W1b, 5.0..10.0),
         (Workload::W2, 20.0..35.0),
         (Workload::W3, 190.0..270.0),
-        // 0.5 and 0.7 to the tenth power; events differ much, so that the means do.
+        // 0.5 and 0.7 to the tenth power. The ranges are wide because events vary a lot.
         (Workload::W4, 85.0..115.0),
         (Workload::W4b, 2_600.0..3_100.0),
         (Workload::Flights, 3_200.0..3_900.0),

@@ -1,7 +1,8 @@
 //! Attributes of very different frequency, drawn by Zipf's law.
 //!
-//! A subscription has 3 to 7 predicates on different attributes, `=`, `<=` or `>=` an integer from 0 on, all uniform; an
-//! event has 10 to 30 attributes. Workload `w2` has 1,000 attributes and 10,000 values.
+//! A subscription has 3 to 7 predicates on distinct attributes. Each compares with a non-negative integer by `=`, `<=`
+//! or `>=`, all uniformly chosen. An event has 10 to 30 attributes. Workload `w2` has 1,000 attributes and 10,000
+//! values.
 
 use super::{Generator, Kind, conjunction};
 use crate::random::{Random, Zipf};
@@ -10,7 +11,7 @@ use std::sync::Arc;
 
 const COMPARISONS: [Comparison; 3] = [Comparison::Eq, Comparison::Le, Comparison::Ge];
 
-/// See the module.
+/// Generator of the workload `w2`.
 pub struct ZipfAttributes {
     attributes: Vec<Arc<str>>,
     frequency: Zipf,
@@ -18,7 +19,7 @@ pub struct ZipfAttributes {
 }
 
 impl ZipfAttributes {
-    /// With so many attributes (at least 30), and values each.
+    /// Creates a generator with at least 30 attributes, each with `values` possible values.
     pub fn new(attributes: usize, values: usize) -> ZipfAttributes {
         let names = (0..attributes).map(|index| format!("a{index:03}").into()).collect();
         ZipfAttributes { attributes: names, frequency: Zipf::new(attributes), values }

@@ -1,4 +1,4 @@
-//! Every engine on small inputs: what they find is compared, what is measured is there.
+//! Runs every engine on small inputs, and checks that the results agree and the reports are complete.
 
 use enroute_bench::allocation::{CountingAllocator, live_bytes};
 use enroute_bench::churn::{self, churn};
@@ -20,7 +20,7 @@ fn plan(engines: Vec<&'static str>) -> Plan {
         events: 60,
         checked: 60,
         rounds: 2,
-        // No engine is short of time on a slow machine.
+        // Long enough that no engine times out on a slow machine.
         time: Duration::from_secs(3_600),
         build_time: Duration::from_secs(3_600),
         slowest: true,
@@ -58,7 +58,7 @@ fn only_what_the_peer_cannot_say_is_passed_over() {
     let passed_over = |engines, workload: Workload| measure(&workload.open(1), &plan(engines)).passed_over;
     assert_eq!(passed_over(vec![contender::SCAN], Workload::W1), 0);
     if contender::names().contains(&contender::A_TREE) {
-        // Orders and prefixes of strings.
+        // a-tree supports neither string order nor prefixes.
         assert!(passed_over(vec![contender::A_TREE], Workload::W1) > 300);
         assert_eq!(passed_over(vec![contender::A_TREE], Workload::W2), 0);
         assert_eq!(passed_over(vec![contender::A_TREE], Workload::W3), 0);
