@@ -22,6 +22,7 @@
 use crate::code::{self, ABSENT, GREATEST, LEAST};
 use crate::coded::{CodedEvent, Kind, Predicate, is_numeric};
 use crate::indexed::{Conjunctions, Grasp, Index};
+use crate::slab::{Slab, grow_to};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
@@ -31,9 +32,9 @@ const MAX_CAP: usize = 5;
 /// The nodes of the tree. The root is c-node 0.
 #[derive(Debug)]
 pub(crate) struct BeTree {
-    c_nodes: Arena<CNode>,
-    p_nodes: Arena<PNode>,
-    intervals: Arena<Interval>,
+    c_nodes: Slab<CNode>,
+    p_nodes: Slab<PNode>,
+    intervals: Slab<Interval>,
     /// For each conjunction, the c-node whose leaf contains it.
     place: Vec<u32>,
 }
@@ -69,47 +70,11 @@ struct Interval {
     p_node: u32,
 }
 
-#[derive(Debug, Default)]
-struct Arena<T> {
-    items: Vec<T>,
-    vacant: Vec<u32>,
-}
-
-impl<T: Default> Arena<T> {
-    fn insert(&mut self, item: T) -> u32 {
-        if let Some(number) = self.vacant.pop() {
-            self.items[number as usize] = item;
-            return number;
-        }
-        self.items.push(item);
-        self.items.len() as u32 - 1
-    }
-
-    fn remove(&mut self, number: u32) -> T {
-        self.vacant.push(number);
-        std::mem::take(&mut self.items[number as usize])
-    }
-}
-
-impl<T> std::ops::Index<u32> for Arena<T> {
-    type Output = T;
-
-    fn index(&self, number: u32) -> &T {
-        &self.items[number as usize]
-    }
-}
-
-impl<T> std::ops::IndexMut<u32> for Arena<T> {
-    fn index_mut(&mut self, number: u32) -> &mut T {
-        &mut self.items[number as usize]
-    }
-}
-
 impl Default for BeTree {
     fn default() -> Self {
-        let mut c_nodes = Arena::default();
+        let mut c_nodes = Slab::default();
         c_nodes.insert(CNode { capacity: MAX_CAP, ..CNode::default() });
-        BeTree { c_nodes, p_nodes: Arena::default(), intervals: Arena::default(), place: Vec::new() }
+        BeTree { c_nodes, p_nodes: Slab::default(), intervals: Slab::default(), place: Vec::new() }
     }
 }
 
@@ -156,7 +121,7 @@ impl BeTree {
         }
         let node = &mut self.c_nodes[c_node];
         node.leaf.push(number);
-        self.place[number as usize] = c_node;
+        *grow_to(&mut self.place, number) = c_node;
         if node.leaf.len() > node.capacity {
             self.relieve(c_node, conjunctions);
         }
@@ -205,7 +170,9 @@ impl BeTree {
                 let child = self.add_interval(half, Some(interval), p_node);
                 self.intervals[interval].halves[side] = Some(child);
                 let below = self.intervals[child].c_node;
-                moved.into_iter().for_each(|number| self.insert_below(below, number, conjunctions));
+                for number in moved {
+                    self.insert_below(below, number, conjunctions);
+                }
             }
         }
     }
@@ -259,8 +226,9 @@ impl BeTree {
         }
         let mut counts: BTreeMap<u32, usize> = BTreeMap::new();
         for &number in &self.c_nodes[c_node].leaf {
-            let predicates = conjunctions.coded(number).predicates.iter().filter(|predicate| is_indexed(predicate));
-            predicates.for_each(|predicate| *counts.entry(predicate.slot).or_default() += 1);
+            for predicate in conjunctions.coded(number).predicates.iter().filter(|predicate| is_indexed(predicate)) {
+                *counts.entry(predicate.slot).or_default() += 1;
+            }
         }
         counts.retain(|slot, count| *count >= 2 && !used.contains(slot));
         counts.into_iter().max_by_key(|&(slot, count)| (count, Reverse(slot))).map(|(slot, _)| slot)
@@ -275,7 +243,9 @@ impl BeTree {
         let p_node = self.p_nodes.insert(PNode { slot, c_node, ..PNode::default() });
         self.p_nodes[p_node].top = self.add_interval((LEAST, GREATEST), None, p_node);
         self.c_nodes[c_node].p_nodes.push(p_node);
-        moved.into_iter().for_each(|number| self.insert_below(c_node, number, conjunctions));
+        for number in moved {
+            self.insert_below(c_node, number, conjunctions);
+        }
     }
 
     /// After a removal, walks up from a c-node, decrements the sizes and removes empty nodes.
@@ -336,9 +306,6 @@ impl Index for BeTree {
     }
 
     fn insert(&mut self, number: u32, conjunctions: &Conjunctions) {
-        if self.place.len() <= number as usize {
-            self.place.resize(number as usize + 1, 0);
-        }
         self.insert_below(0, number, conjunctions);
     }
 
@@ -353,10 +320,10 @@ impl Index for BeTree {
     }
 
     fn memory_usage(&self) -> usize {
-        let lists: usize = self.c_nodes.items.iter().map(|node| node.leaf.capacity() + node.p_nodes.capacity()).sum();
-        self.c_nodes.items.capacity() * size_of::<CNode>()
-            + self.p_nodes.items.capacity() * size_of::<PNode>()
-            + self.intervals.items.capacity() * size_of::<Interval>()
+        let lists: usize = self.c_nodes.values().map(|node| node.leaf.capacity() + node.p_nodes.capacity()).sum();
+        self.c_nodes.memory_usage()
+            + self.p_nodes.memory_usage()
+            + self.intervals.memory_usage()
             + (lists + self.place.capacity()) * size_of::<u32>()
     }
 }
@@ -370,16 +337,12 @@ mod tests {
     use enroute_filter::{Event, Filter};
     use enroute_matcher::SubscriptionId;
 
-    fn live<T>(arena: &Arena<T>) -> usize {
-        arena.items.len() - arena.vacant.len()
-    }
-
     #[test]
     fn six_are_one_more_than_a_leaf_holds() {
         let mut engine = engine::<BeTree>(&PAPER);
         let tree = &engine.index;
         // B is the most common attribute (s1, s3, s4 and s6), so these move to its leaf. The others stay.
-        assert_eq!((live(&tree.p_nodes), live(&tree.intervals), live(&tree.c_nodes)), (1, 1, 2));
+        assert_eq!((tree.p_nodes.len(), tree.intervals.len(), tree.c_nodes.len()), (1, 1, 2));
         assert_eq!((&tree.c_nodes[0].leaf[..], &tree.c_nodes[1].leaf[..]), (&[1, 4][..], &[0, 2, 3, 5][..]));
         assert_eq!(found(&mut engine, &event(&[("B", 1), ("C", 6), ("E", 5)])), [3]);
     }
@@ -388,10 +351,10 @@ mod tests {
     fn intervals_are_halved_and_empty_nodes_go() {
         let mut engine = Indexed::<BeTree>::default();
         let filter = |id: u64| Filter::parse(&format!("a between {id} and {} and b = {}", id + 3, id % 5)).unwrap();
-        (0..1_000).for_each(|id| assert!(engine.insert(SubscriptionId(id), &filter(id))));
+        assert!((0..1_000).all(|id| engine.insert(SubscriptionId(id), &filter(id))));
         let tree = &engine.index;
-        let longest = tree.c_nodes.items.iter().map(|node| node.leaf.len()).max();
-        assert!(longest <= Some(2 * MAX_CAP) && live(&tree.intervals) > 100, "{longest:?}");
+        let longest = tree.c_nodes.values().map(|node| node.leaf.len()).max();
+        assert!(longest <= Some(2 * MAX_CAP) && tree.intervals.len() > 100, "{longest:?}");
         for value in 0..1_003_u64 {
             let event = Event::builder().attribute("a", value as i64).attribute("b", 2).build().unwrap();
             let expected: Vec<u64> =
@@ -399,14 +362,10 @@ mod tests {
             assert_eq!(found(&mut engine, &event), expected);
         }
         // Keep one subscription, because an empty engine resets itself.
-        (1..1_000).for_each(|id| assert!(engine.remove(SubscriptionId(id))));
+        assert!((1..1_000).all(|id| engine.remove(SubscriptionId(id))));
         let tree = &engine.index;
-        assert!(
-            live(&tree.p_nodes) <= 2 && live(&tree.c_nodes) < 30,
-            "{} {}",
-            live(&tree.p_nodes),
-            live(&tree.c_nodes)
-        );
-        assert_eq!(tree.c_nodes.items.iter().map(|node| node.leaf.len()).sum::<usize>(), 1);
+        let (p_nodes, c_nodes) = (tree.p_nodes.len(), tree.c_nodes.len());
+        assert!(p_nodes <= 2 && c_nodes < 30, "{p_nodes} {c_nodes}");
+        assert_eq!(tree.c_nodes.values().map(|node| node.leaf.len()).sum::<usize>(), 1);
     }
 }

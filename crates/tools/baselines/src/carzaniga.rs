@@ -17,6 +17,7 @@
 
 use crate::coded::{Coded, CodedEvent, Kind, Predicate};
 use crate::indexed::{Conjunctions, Grasp, Index};
+use crate::slab::grow_to;
 use std::collections::HashMap;
 use std::sync::Arc;
 
@@ -166,7 +167,9 @@ impl Poset {
                 self.node(upper).below.iter().partition(|&lower| is_in(&below, lower));
             self.nodes[upper as usize].below = direct;
             self.nodes[upper as usize].below.push(number);
-            indirect.iter().for_each(|&lower| self.nodes[lower as usize].above.retain(|&other| other != upper));
+            for lower in indirect {
+                self.nodes[lower as usize].above.retain(|&other| other != upper);
+            }
         }
         for &lower in &below {
             self.nodes[lower as usize].above.push(number);
@@ -237,10 +240,7 @@ impl Index for Poset {
     fn insert(&mut self, number: u32, conjunctions: &Conjunctions) {
         let node = self.node_for(conjunctions.coded(number));
         self.nodes[node as usize].members.push(number);
-        if self.node_of.len() <= number as usize {
-            self.node_of.resize(number as usize + 1, 0);
-        }
-        self.node_of[number as usize] = node;
+        *grow_to(&mut self.node_of, number) = node;
     }
 
     fn remove(&mut self, number: u32, _: &Conjunctions) {

@@ -89,12 +89,17 @@ pub(crate) fn of_strings((first, end): (&str, Option<&str>)) -> Span {
 pub(crate) fn of_prefix(code: u64) -> Option<Span> {
     let bytes = (code - LEAST).to_be_bytes();
     let prefix = std::str::from_utf8(bytes.get(..usize::from(bytes[STRING_BYTES]))?).ok()?;
+    let end = prefix_end(prefix)?;
+    let span = of_strings((prefix, Some(&end)));
+    span.exact.then_some(span)
+}
+
+/// The first string after all that start with `prefix`, if there is one.
+pub(crate) fn prefix_end(prefix: &str) -> Option<String> {
     let stem = prefix.trim_end_matches(char::MAX);
     let last = stem.chars().next_back()?;
     let next = (last..=char::MAX).nth(1)?;
-    let end = format!("{}{next}", &stem[..stem.len() - last.len_utf8()]);
-    let span = of_strings((prefix, Some(&end)));
-    span.exact.then_some(span)
+    Some(format!("{}{next}", &stem[..stem.len() - last.len_utf8()]))
 }
 
 /// Length in bytes of the string with this code, capped at eight.

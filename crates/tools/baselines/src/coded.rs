@@ -156,6 +156,21 @@ impl Predicate {
 }
 
 impl Coded {
+    /// Splits all predicates into primitives with their slots, and counts how many of them are true in a match.
+    pub(crate) fn primitives(&self) -> (Vec<(u32, Primitive)>, u16) {
+        let (mut entries, mut count) = (Vec::new(), 0);
+        for predicate in &self.predicates {
+            let (needed, primitives) = match predicate.primitives(&self.points) {
+                Some(Primitives::All(all)) => (all.len() as u16, all),
+                Some(Primitives::One(one)) => (1, one),
+                None => continue,
+            };
+            count += needed;
+            entries.extend(primitives.into_iter().map(|primitive| (predicate.slot, primitive)));
+        }
+        (entries, count)
+    }
+
     /// Whether all predicates are true; stops at the first that is not.
     #[inline]
     pub(crate) fn holds(&self, event: &CodedEvent) -> bool {

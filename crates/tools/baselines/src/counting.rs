@@ -10,9 +10,11 @@
 //! A set of points or an excluded interval counts once, because at most one of its alternatives is true. Absence is
 //! left to verification.
 
-use crate::coded::{CodedEvent, Kind, Predicate, Primitives};
+use crate::coded::{CodedEvent, Kind, Predicate};
+use crate::counters::Counters;
 use crate::indexed::{Conjunctions, Grasp, Index};
 use crate::operators::OperatorLists;
+use crate::slab::grow_to;
 use crate::users::Users;
 
 /// Sorted lists of distinct predicates.
@@ -21,9 +23,7 @@ pub(crate) struct Counting {
     users: Users,
     /// Indexed by slot.
     lists: Vec<OperatorLists>,
-    counts: Vec<u16>,
-    left: Vec<u16>,
-    always: Vec<u32>,
+    counters: Counters,
     /// The conjunctions of the predicates that are true for one attribute of the event.
     hits: Vec<u32>,
 }
@@ -36,73 +36,36 @@ impl Index for Counting {
     }
 
     fn insert(&mut self, number: u32, conjunctions: &Conjunctions) {
-        let coded = conjunctions.coded(number);
-        let (mut predicates, mut count) = (Vec::new(), 0);
-        for predicate in &coded.predicates {
-            match predicate.primitives(&coded.points) {
-                Some(Primitives::All(all)) => {
-                    count += all.len() as u16;
-                    predicates.extend(all.into_iter().map(|primitive| (predicate.slot, primitive)));
-                }
-                Some(Primitives::One(one)) => {
-                    count += 1;
-                    predicates.extend(one.into_iter().map(|primitive| (predicate.slot, primitive)));
-                }
-                None => {}
-            }
-        }
+        let (predicates, count) = conjunctions.coded(number).primitives();
         self.users.add(number, &predicates, |predicate, slot, primitive| {
-            if self.lists.len() <= slot as usize {
-                self.lists.resize(slot as usize + 1, OperatorLists::default());
-            }
-            self.lists[slot as usize].insert(primitive, predicate);
+            grow_to(&mut self.lists, slot).insert(primitive, predicate);
         });
-        if self.counts.len() <= number as usize {
-            self.counts.resize(number as usize + 1, 0);
-            self.left.resize(number as usize + 1, 0);
-        }
-        self.counts[number as usize] = count;
-        self.left[number as usize] = count;
-        if count == 0 {
-            self.always.push(number);
-        }
+        self.counters.insert(number, count);
     }
 
     fn remove(&mut self, number: u32, _: &Conjunctions) {
         self.users.remove(number, |predicate, slot, primitive| self.lists[slot as usize].remove(primitive, predicate));
-        if std::mem::take(&mut self.counts[number as usize]) == 0 {
-            self.always.retain(|&other| other != number);
-        }
-        self.left[number as usize] = 0;
+        self.counters.remove(number);
     }
 
     fn find(&mut self, event: &CodedEvent, _: &Conjunctions, found: &mut Vec<u32>) {
-        let Counting { users, lists, counts, left, always, hits } = self;
-        found.extend(&*always);
+        found.extend(&self.counters.always);
         for &(slot, value) in &event.seen {
-            let Some(lists) = lists.get(slot as usize) else { continue };
+            let Some(lists) = self.lists.get(slot as usize) else { continue };
             // Collecting the hits first lets the CPU overlap the cache misses of many lists.
-            hits.clear();
-            lists.each_true(value, |predicates| {
-                predicates.iter().for_each(|&predicate| hits.extend_from_slice(users.of(predicate)));
-            });
-            for &conjunction in &*hits {
-                let left = &mut left[conjunction as usize];
-                *left -= 1;
-                if *left == 0 {
-                    found.push(conjunction);
-                }
-            }
+            self.hits.clear();
+            lists.each_true(value, |predicates| self.users.collect(predicates, &mut self.hits));
+            self.counters.count(&self.hits, found);
         }
-        left.copy_from_slice(counts);
+        self.counters.reset();
     }
 
     fn memory_usage(&self) -> usize {
         self.users.memory_usage()
             + self.lists.iter().map(OperatorLists::memory_usage).sum::<usize>()
             + self.lists.capacity() * size_of::<OperatorLists>()
-            + (self.counts.capacity() + self.left.capacity()) * size_of::<u16>()
-            + (self.always.capacity() + self.hits.capacity()) * size_of::<u32>()
+            + self.counters.memory_usage()
+            + self.hits.capacity() * size_of::<u32>()
     }
 }
 
@@ -116,9 +79,9 @@ mod tests {
         let mut engine = engine::<Counting>(&PAPER);
         // 10 predicates for 15 uses, as in algorithm 2 of the Enindex paper.
         assert_eq!(engine.index.users.counts(), (10, 15));
-        assert_eq!(engine.index.counts, [2, 3, 4, 1, 2, 3]);
+        assert_eq!(engine.index.counters.counts, [2, 3, 4, 1, 2, 3]);
         assert_eq!(found(&mut engine, &event(&[("B", 1), ("C", 6), ("E", 5)])), [3]);
-        assert_eq!(engine.index.left, engine.index.counts);
+        assert_eq!(engine.index.counters.left, engine.index.counters.counts);
         assert_eq!(found(&mut engine, &event(&[("D", 10), ("E", 5)])), [5]);
     }
 }

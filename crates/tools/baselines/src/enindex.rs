@@ -18,6 +18,7 @@
 
 use crate::coded::{CodedEvent, Kind, Predicate, Primitive, Primitives};
 use crate::indexed::{Conjunctions, Grasp, Index};
+use crate::slab::{Slab, grow_to};
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, HashMap};
 use std::ops::Bound;
@@ -25,9 +26,8 @@ use std::ops::Bound;
 /// Subscription lists, predicate lists, and the pointers between them.
 #[derive(Debug, Default)]
 pub(crate) struct Enindex {
-    predicates: Vec<Stored>,
+    predicates: Slab<Stored>,
     numbers: HashMap<(u32, Primitive), u32>,
-    vacant: Vec<u32>,
     /// Indexed by conjunction.
     entries: Vec<Entry>,
     /// Number of live entries.
@@ -75,22 +75,9 @@ const MOVES: usize = 4;
 impl Enindex {
     /// Algorithms 2 and 3 for one predicate.
     fn point_to(&mut self, slot: u32, primitive: Primitive) -> u32 {
-        if let Some(&number) = self.numbers.get(&(slot, primitive)) {
-            self.predicates[number as usize].users += 1;
-            return number;
-        }
-        let stored = Stored { slot, primitive, users: 1 };
-        let number = match self.vacant.pop() {
-            Some(number) => {
-                self.predicates[number as usize] = stored;
-                number
-            }
-            None => {
-                self.predicates.push(stored);
-                self.predicates.len() as u32 - 1
-            }
-        };
-        self.numbers.insert((slot, primitive), number);
+        let store = || self.predicates.insert(Stored { slot, primitive, users: 0 });
+        let number = *self.numbers.entry((slot, primitive)).or_insert_with(store);
+        self.predicates[number].users += 1;
         number
     }
 
@@ -182,7 +169,7 @@ impl Enindex {
         let entry = &self.entries[number as usize];
         let (mut left, mut last_taken) = (entry.count, PLAIN);
         for pointer in &entry.pointers {
-            let Stored { slot, primitive, .. } = self.predicates[pointer.predicate as usize];
+            let Stored { slot, primitive, .. } = self.predicates[pointer.predicate];
             let is_taken = pointer.colour != PLAIN && pointer.colour == last_taken;
             if primitive.holds(event.value(slot)) && !is_taken {
                 left -= 1;
@@ -212,17 +199,10 @@ impl Index for Enindex {
 
     fn insert(&mut self, number: u32, conjunctions: &Conjunctions) {
         for slot in slots(number, conjunctions) {
-            if self.lists.len() <= slot as usize {
-                self.lists.resize(slot as usize + 1, Vec::new());
-                self.users.resize(slot as usize + 1, 0);
-            }
-            self.users[slot as usize] += 1;
+            grow_to(&mut self.lists, slot);
+            *grow_to(&mut self.users, slot) += 1;
         }
-        let entry = self.entry(number, conjunctions);
-        if self.entries.len() <= number as usize {
-            self.entries.resize(number as usize + 1, Entry::default());
-        }
-        self.entries[number as usize] = entry;
+        *grow_to(&mut self.entries, number) = self.entry(number, conjunctions);
         self.len += 1;
         let key = self.choose(slots(number, conjunctions));
         self.post(number, key);
@@ -236,11 +216,11 @@ impl Index for Enindex {
             self.users[slot as usize] -= 1;
         }
         for pointer in std::mem::take(&mut self.entries[number as usize]).pointers {
-            let stored = &mut self.predicates[pointer.predicate as usize];
+            let stored = &mut self.predicates[pointer.predicate];
             stored.users -= 1;
             if stored.users == 0 {
                 self.numbers.remove(&(stored.slot, stored.primitive));
-                self.vacant.push(pointer.predicate);
+                self.predicates.remove(pointer.predicate);
             }
         }
         self.dissolve(conjunctions);
@@ -254,10 +234,10 @@ impl Index for Enindex {
         let pointers: usize = self.entries.iter().map(|entry| size_of_val(&*entry.pointers)).sum();
         let listed: usize = self.lists.iter().map(Vec::capacity).sum();
         pointers
-            + self.predicates.capacity() * size_of::<Stored>()
+            + self.predicates.memory_usage()
             + self.numbers.capacity() * size_of::<((u32, Primitive), u32)>()
             + self.entries.capacity() * size_of::<Entry>()
-            + (listed + self.vacant.capacity() + self.users.capacity() + self.unkeyed.capacity()) * size_of::<u32>()
+            + (listed + self.users.capacity() + self.unkeyed.capacity()) * size_of::<u32>()
             + self.lists.capacity() * size_of::<Vec<u32>>()
             + self.by_length.len() * size_of::<(usize, u32)>()
     }
@@ -309,7 +289,7 @@ mod tests {
         assert_eq!(stored(&engine.index), (10, 15));
         let counts: Vec<u32> = engine.index.entries.iter().map(|entry| entry.count).collect();
         assert_eq!(counts, [2, 3, 4, 1, 2, 3]);
-        let mut shared: Vec<u32> = engine.index.predicates.iter().map(|stored| stored.users).collect();
+        let mut shared: Vec<u32> = engine.index.predicates.values().map(|stored| stored.users).collect();
         shared.sort_unstable();
         assert_eq!(shared, [1, 1, 1, 1, 1, 1, 2, 2, 2, 3]);
     }
@@ -353,7 +333,7 @@ mod tests {
         }
         let many = engine.index.by_length.len();
         assert!((40..=90).contains(&many), "{many}");
-        (30..2_000).for_each(|id| assert!(engine.remove(SubscriptionId(id))));
+        assert!((30..2_000).all(|id| engine.remove(SubscriptionId(id))));
         let few = engine.index.by_length.len();
         assert!(few.pow(2) <= 4 * 30, "{few}");
         assert_eq!(engine.index.lists.iter().map(Vec::len).sum::<usize>(), 30);

@@ -3,6 +3,7 @@
 
 use crate::Engine;
 use crate::coded::{Coded, CodedEvent, Coder, Kind, Predicate};
+use crate::slab::Slab;
 use enroute_filter::{Conjunction, Event, Filter};
 use enroute_matcher::SubscriptionId;
 use std::collections::HashMap;
@@ -41,7 +42,7 @@ pub(crate) enum Grasp {
 
 /// The conjunctions of an engine by number.
 #[derive(Debug, Default)]
-pub(crate) struct Conjunctions(Vec<Stored>);
+pub(crate) struct Conjunctions(Slab<Stored>);
 
 #[derive(Debug)]
 struct Stored {
@@ -56,7 +57,7 @@ struct Stored {
 
 impl Conjunctions {
     pub(crate) fn coded(&self, number: u32) -> &Coded {
-        &self.0[number as usize].coded
+        &self.0[number].coded
     }
 }
 
@@ -66,7 +67,6 @@ pub(crate) struct Indexed<I> {
     pub(crate) index: I,
     pub(crate) coder: Coder,
     pub(crate) conjunctions: Conjunctions,
-    vacant: Vec<u32>,
     /// The first conjunction of each subscription.
     subscriptions: HashMap<SubscriptionId, Option<u32>>,
     /// Number of conjunctions beyond the first of each subscription. If there are any, results need deduplication.
@@ -98,16 +98,7 @@ impl<I: Index> Indexed<I> {
             next,
             check: (!exact).then(|| Box::new(conjunction.clone())),
         };
-        let number = match self.vacant.pop() {
-            Some(number) => {
-                self.conjunctions.0[number as usize] = stored;
-                number
-            }
-            None => {
-                self.conjunctions.0.push(stored);
-                u32::try_from(self.conjunctions.0.len() - 1).expect("fewer than 2^32 conjunctions fit into memory")
-            }
-        };
+        let number = self.conjunctions.0.insert(stored);
         self.further += usize::from(next.is_some());
         self.index.insert(number, &self.conjunctions);
         number
@@ -135,11 +126,8 @@ impl<I: Index> Engine for Indexed<I> {
         let Some(mut number) = self.subscriptions.remove(&id) else { return false };
         while let Some(current) = number {
             self.index.remove(current, &self.conjunctions);
-            let stored = &mut self.conjunctions.0[current as usize];
-            number = stored.next;
+            number = self.conjunctions.0.remove(current).next;
             self.further -= usize::from(number.is_some());
-            (stored.coded, stored.check) = (Coded::default(), None);
-            self.vacant.push(current);
         }
         if self.subscriptions.is_empty() {
             *self = Self::default();
@@ -153,7 +141,7 @@ impl<I: Index> Engine for Indexed<I> {
         self.coder.read(event, &mut self.event);
         self.index.find(&self.event, &self.conjunctions, &mut self.found);
         for &number in &self.found {
-            let stored = &self.conjunctions.0[number as usize];
+            let stored = &self.conjunctions.0[number];
             if stored.check.as_ref().is_none_or(|conjunction| conjunction.matches(event)) {
                 out.push(stored.subscription);
             }
@@ -174,9 +162,8 @@ impl<I: Index> Engine for Indexed<I> {
         };
         self.index.memory_usage()
             + self.coder.memory_usage()
-            + self.conjunctions.0.iter().map(stored).sum::<usize>()
-            + self.conjunctions.0.capacity() * size_of::<Stored>()
-            + self.vacant.capacity() * size_of::<u32>()
+            + self.conjunctions.0.values().map(stored).sum::<usize>()
+            + self.conjunctions.0.memory_usage()
             + self.subscriptions.capacity() * size_of::<(SubscriptionId, Option<u32>)>()
     }
 }

@@ -17,6 +17,7 @@
 
 use crate::coded::{CodedEvent, Kind, Predicate};
 use crate::indexed::{Conjunctions, Grasp, Index};
+use crate::slab::grow_to;
 use std::collections::HashMap;
 
 /// Posting lists by (attribute, value) and K.
@@ -200,9 +201,9 @@ impl Index for KIndex {
         let (k, postings) = Self::postings(number, conjunctions);
         for (key, is_in) in postings {
             if let Some(lists) = self.lists.get_mut(&key) {
-                lists.iter_mut().filter(|list| list.k == k).for_each(|list| {
+                if let Some(list) = lists.iter_mut().find(|list| list.k == k) {
                     remove(&mut list.entries, Entry::new(number, is_in));
-                });
+                }
                 lists.retain(|list| !list.entries.is_empty());
                 if lists.is_empty() {
                     self.lists.remove(&key);
@@ -219,11 +220,7 @@ impl Index for KIndex {
         for &(slot, value) in &event.seen {
             for key in [Key { slot, is_cell: false, value }, Key { slot, is_cell: true, value: value >> CELL }] {
                 for list in self.lists.get(&key).into_iter().flatten() {
-                    let k = list.k as usize;
-                    if by_k.len() <= k {
-                        by_k.resize(k + 1, Vec::new());
-                    }
-                    by_k[k].push(&list.entries);
+                    grow_to(&mut by_k, list.k).push(&list.entries);
                 }
             }
         }
@@ -269,7 +266,7 @@ mod tests {
         assert_eq!(found(&mut engine, &event(3, "CA")), [4, 5]);
         assert_eq!(found(&mut engine, &event(4, "TX")), [5, 6]);
         assert_eq!(found(&mut engine, &event(3, "TX")), [3, 5, 6]);
-        (1..6).for_each(|id| assert!(engine.remove(SubscriptionId(id))));
+        assert!((1..6).all(|id| engine.remove(SubscriptionId(id))));
         // Only c6 remains, in the lists of its two values and in Z.
         assert_eq!((engine.index.lists.len(), engine.index.without_in.len()), (2, 1));
     }

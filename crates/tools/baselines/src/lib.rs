@@ -48,6 +48,7 @@ mod be_tree;
 mod carzaniga;
 mod code;
 mod coded;
+mod counters;
 mod counting;
 mod enindex;
 mod indexed;
@@ -60,7 +61,7 @@ mod ppsmtboad;
 mod rein;
 #[cfg(test)]
 mod samples;
-mod small;
+mod slab;
 mod sorted;
 mod truth_once;
 mod users;

@@ -10,6 +10,7 @@
 
 use crate::coded::{Coded, CodedEvent, Kind, Predicate};
 use crate::indexed::{Conjunctions, Grasp, Index};
+use crate::slab::grow_to;
 
 /// Rows of tests. With `COLUMN`, the first test of each row is stored in a separate column.
 #[derive(Debug, Default)]
@@ -107,10 +108,7 @@ impl<const COLUMN: bool> Naive<COLUMN> {
         self.others.extend(tests);
         self.others_of.push(Part { start, len: self.others.len() as u32 - start });
         self.numbers.push(number);
-        if self.rows.len() <= number as usize {
-            self.rows.resize(number as usize + 1, 0);
-        }
-        self.rows[number as usize] = self.numbers.len() as u32 - 1;
+        *grow_to(&mut self.rows, number) = self.numbers.len() as u32 - 1;
     }
 
     /// Rebuilds all rows without gaps.
@@ -127,11 +125,8 @@ impl<const COLUMN: bool> Naive<COLUMN> {
         }
         for &(slot, code) in &event.seen {
             let place = place(slot);
-            if self.values.len() <= place as usize + 1 {
-                self.values.resize(place as usize + 2, 0);
-            }
-            self.values[place as usize] = upper_half(code);
-            self.values[place as usize + 1] = hash(code);
+            *grow_to(&mut self.values, place) = upper_half(code);
+            *grow_to(&mut self.values, place + 1) = hash(code);
             self.set.extend([place, place + 1]);
         }
     }
@@ -174,10 +169,13 @@ impl<const COLUMN: bool> Index for Naive<COLUMN> {
             }
         };
         if COLUMN {
-            let firsts = self.firsts.iter().enumerate();
-            firsts.filter(|(_, first)| first.holds(&self.values)).for_each(|(row, _)| test(row));
+            for (row, _) in self.firsts.iter().enumerate().filter(|(_, first)| first.holds(&self.values)) {
+                test(row);
+            }
         } else {
-            (0..self.numbers.len()).for_each(test);
+            for row in 0..self.numbers.len() {
+                test(row);
+            }
         }
     }
 
@@ -208,7 +206,7 @@ mod tests {
         for id in 0..4_000 {
             engine.insert(SubscriptionId(id), &filter(id));
         }
-        (0..3_900).for_each(|id| assert!(engine.remove(SubscriptionId(id))));
+        assert!((0..3_900).all(|id| engine.remove(SubscriptionId(id))));
         let index = &engine.index;
         assert_eq!((index.firsts.len(), index.numbers.len()), (if COLUMN { 100 } else { 0 }, 100));
         assert!(index.others.len() < 1_500, "{}", index.others.len());

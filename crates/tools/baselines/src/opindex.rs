@@ -10,9 +10,10 @@
 //! ties go to the attribute that was seen first. An interval is two entries. A set of points or an excluded interval
 //! has an entry per alternative and counts once. Absence is left to verification.
 
-use crate::coded::{CodedEvent, Kind, Predicate, Primitive, Primitives};
+use crate::coded::{CodedEvent, Kind, Predicate, Primitive};
 use crate::indexed::{Conjunctions, Grasp, Index};
 use crate::operators::OperatorLists;
+use crate::slab::grow_to;
 use std::collections::HashMap;
 
 /// Pivots by slot.
@@ -46,38 +47,11 @@ struct Place {
     number: u32,
 }
 
-fn entries(number: u32, conjunctions: &Conjunctions) -> (Vec<(u32, Primitive)>, u16) {
-    let coded = conjunctions.coded(number);
-    let (mut entries, mut count) = (Vec::new(), 0);
-    for predicate in &coded.predicates {
-        let primitives = match predicate.primitives(&coded.points) {
-            Some(Primitives::All(all)) => {
-                count += all.len() as u16;
-                all
-            }
-            Some(Primitives::One(one)) => {
-                count += 1;
-                one
-            }
-            None => continue,
-        };
-        entries.extend(primitives.into_iter().map(|primitive| (predicate.slot, primitive)));
-    }
-    (entries, count)
-}
-
 impl Pivot {
     fn insert(&mut self, conjunction: u32, entries: &[(u32, Primitive)], count: u16) -> u32 {
-        let number = match self.vacant.pop() {
-            Some(number) => number,
-            None => {
-                self.counts.push(0);
-                self.conjunctions.push(0);
-                self.counts.len() as u32 - 1
-            }
-        };
-        self.counts[number as usize] = count;
-        self.conjunctions[number as usize] = conjunction;
+        let number = self.vacant.pop().unwrap_or(self.counts.len() as u32);
+        *grow_to(&mut self.counts, number) = count;
+        *grow_to(&mut self.conjunctions, number) = conjunction;
         for &(slot, primitive) in entries {
             self.lists.entry(slot).or_default().insert(primitive, number);
         }
@@ -132,20 +106,13 @@ impl Index for OpIndex {
     fn insert(&mut self, number: u32, conjunctions: &Conjunctions) {
         let slots = conjunctions.coded(number).predicates.iter().map(|predicate| predicate.slot);
         for slot in slots.clone() {
-            if self.pivots.len() <= slot as usize {
-                self.pivots.resize_with(slot as usize + 1, || None);
-                self.uses.resize(slot as usize + 1, 0);
-            }
-            self.uses[slot as usize] += 1;
-        }
-        if self.places.len() <= number as usize {
-            self.places.resize(number as usize + 1, Place::default());
+            *grow_to(&mut self.uses, slot) += 1;
         }
         let pivot = slots.min_by_key(|&slot| (self.uses[slot as usize], slot));
-        self.places[number as usize].pivot = pivot;
+        grow_to(&mut self.places, number).pivot = pivot;
         if let Some(pivot) = pivot {
-            let (entries, count) = entries(number, conjunctions);
-            let pivot = self.pivots[pivot as usize].get_or_insert_default();
+            let (entries, count) = conjunctions.coded(number).primitives();
+            let pivot = grow_to(&mut self.pivots, pivot).get_or_insert_default();
             self.places[number as usize].number = pivot.insert(number, &entries, count);
         } else {
             self.always.push(number);
@@ -162,7 +129,7 @@ impl Index for OpIndex {
             return;
         };
         if let Some(pivot) = &mut self.pivots[slot as usize] {
-            pivot.remove(place.number, &entries(number, conjunctions).0);
+            pivot.remove(place.number, &conjunctions.coded(number).primitives().0);
             if pivot.vacant.len() == pivot.counts.len() {
                 self.pivots[slot as usize] = None;
             }

@@ -22,8 +22,10 @@
 
 use crate::code;
 use crate::coded::{CodedEvent, Kind, Predicate, Primitive, Primitives, is_text};
+use crate::counters::Counters;
 use crate::indexed::{Conjunctions, Grasp, Index};
 use crate::operators::OperatorLists;
+use crate::slab::grow_to;
 use crate::users::Users;
 use std::collections::HashMap;
 
@@ -35,9 +37,7 @@ pub(crate) struct Ppsmtboad<const PARALLEL: bool> {
     trees: Vec<Trees>,
     /// The predicate match table: the hits for each slot of the event.
     rows: Vec<Vec<u32>>,
-    counts: Vec<u16>,
-    left: Vec<u16>,
-    always: Vec<u32>,
+    counters: Counters,
     /// Number of threads that walk the trees, or 0 before the first event.
     workers: usize,
 }
@@ -59,9 +59,7 @@ impl Trees {
                 self.prefixes.insert(prefix, predicate);
                 self.lengths[code::length(prefix)] += 1;
             }
-            Primitive::Equal(_) | Primitive::AtLeast(_) | Primitive::AtMost(_) | Primitive::NotEqual(_) => {
-                self.chains.insert(primitive, predicate);
-            }
+            _ => self.chains.insert(primitive, predicate),
         }
     }
 
@@ -71,22 +69,18 @@ impl Trees {
                 self.prefixes.remove(&prefix);
                 self.lengths[code::length(prefix)] -= 1;
             }
-            Primitive::Equal(_) | Primitive::AtLeast(_) | Primitive::AtMost(_) | Primitive::NotEqual(_) => {
-                self.chains.remove(primitive, predicate);
-            }
+            _ => self.chains.remove(primitive, predicate),
         }
     }
 
     /// Records the hits of a value.
     fn walk(&self, value: u64, users: &Users, row: &mut Vec<u32>) {
-        let mut record = |predicates: &[u32]| {
-            predicates.iter().for_each(|&predicate| row.extend_from_slice(users.of(predicate)));
-        };
-        self.chains.each_true(value, &mut record);
+        self.chains.each_true(value, |predicates| users.collect(predicates, row));
         if !self.prefixes.is_empty() {
             for length in (1..=code::length(value).min(7)).filter(|&length| self.lengths[length] > 0) {
-                let prefix = self.prefixes.get(&code::first_bytes(value, length));
-                prefix.into_iter().for_each(|&predicate| record(&[predicate]));
+                if let Some(&predicate) = self.prefixes.get(&code::first_bytes(value, length)) {
+                    users.collect(&[predicate], row);
+                }
             }
         }
     }
@@ -121,7 +115,9 @@ impl<const PARALLEL: bool> Ppsmtboad<PARALLEL> {
         if self.rows.len() < seen.len() {
             self.rows.resize(seen.len(), Vec::new());
         }
-        self.rows.iter_mut().for_each(Vec::clear);
+        for row in &mut self.rows {
+            row.clear();
+        }
         let (trees, users) = (&self.trees, &self.users);
         let walk = |seen: &[(u32, u64)], rows: &mut [Vec<u32>]| {
             for (&(slot, value), row) in seen.iter().zip(rows) {
@@ -140,10 +136,12 @@ impl<const PARALLEL: bool> Ppsmtboad<PARALLEL> {
         std::thread::scope(|scope| {
             let mut shares = seen.chunks(share).zip(self.rows.chunks_mut(share));
             let own = shares.next();
-            shares.for_each(|(seen, rows)| {
+            for (seen, rows) in shares {
                 scope.spawn(move || walk(seen, rows));
-            });
-            own.into_iter().for_each(|(seen, rows)| walk(seen, rows));
+            }
+            if let Some((seen, rows)) = own {
+                walk(seen, rows);
+            }
         });
     }
 }
@@ -162,44 +160,26 @@ impl<const PARALLEL: bool> Index for Ppsmtboad<PARALLEL> {
     fn insert(&mut self, number: u32, conjunctions: &Conjunctions) {
         let predicates = primitives(number, conjunctions);
         self.users.add(number, &predicates, |predicate, slot, primitive| {
-            if self.trees.len() <= slot as usize {
-                self.trees.resize(slot as usize + 1, Trees::default());
-            }
-            self.trees[slot as usize].insert(primitive, predicate);
+            grow_to(&mut self.trees, slot).insert(primitive, predicate);
         });
-        if self.counts.len() <= number as usize {
-            self.counts.resize(number as usize + 1, 0);
-            self.left.resize(number as usize + 1, 0);
-        }
-        self.counts[number as usize] = predicates.len() as u16;
-        self.left[number as usize] = predicates.len() as u16;
-        if predicates.is_empty() {
-            self.always.push(number);
-        }
+        self.counters.insert(number, predicates.len() as u16);
     }
 
     fn remove(&mut self, number: u32, _: &Conjunctions) {
         self.users.remove(number, |predicate, slot, primitive| self.trees[slot as usize].remove(primitive, predicate));
-        self.left[number as usize] = 0;
-        if std::mem::take(&mut self.counts[number as usize]) == 0 {
-            self.always.retain(|&other| other != number);
-        }
+        self.counters.remove(number);
     }
 
     fn find(&mut self, event: &CodedEvent, _: &Conjunctions, found: &mut Vec<u32>) {
-        found.extend(&self.always);
+        found.extend(&self.counters.always);
         self.record(&event.seen);
         if self.rows.iter().all(Vec::is_empty) {
             return;
         }
-        for &conjunction in self.rows.iter().flatten() {
-            let left = &mut self.left[conjunction as usize];
-            *left -= 1;
-            if *left == 0 {
-                found.push(conjunction);
-            }
+        for row in &self.rows {
+            self.counters.count(row, found);
         }
-        self.left.copy_from_slice(&self.counts);
+        self.counters.reset();
     }
 
     fn memory_usage(&self) -> usize {
@@ -207,8 +187,8 @@ impl<const PARALLEL: bool> Index for Ppsmtboad<PARALLEL> {
         self.users.memory_usage()
             + self.trees.iter().map(Trees::memory_usage).sum::<usize>()
             + self.trees.capacity() * size_of::<Trees>()
-            + (rows + self.always.capacity()) * size_of::<u32>()
-            + (self.counts.capacity() + self.left.capacity()) * size_of::<u16>()
+            + rows * size_of::<u32>()
+            + self.counters.memory_usage()
     }
 }
 
@@ -268,15 +248,14 @@ mod tests {
         engine.coder.read(event, &mut coded);
         engine.index.record(&coded.seen);
         let index = &engine.index;
-        let predicates: Vec<(u32, Primitive)> =
-            (0..index.users.counts().0 as u32).map(|number| index.users.predicate(number)).collect();
+        let predicates = index.users.primitives();
         let mut tests = 0;
         for (&(slot, value), row) in coded.seen.iter().zip(&index.rows) {
             let stored: Vec<Primitive> = predicates.iter().filter(|one| one.0 == slot).map(|one| one.1).collect();
             let (all, its_tests) = literal_walk(value, None, &stored);
             let number = |primitive| predicates.iter().position(|one| *one == (slot, primitive)).unwrap() as u32;
-            let mut hits: Vec<u32> = all.into_iter().flat_map(|one| index.users.of(number(one))).copied().collect();
-            let mut row = row.clone();
+            let (mut hits, mut row) = (Vec::new(), row.clone());
+            index.users.collect(&all.into_iter().map(number).collect::<Vec<_>>(), &mut hits);
             hits.sort_unstable();
             row.sort_unstable();
             assert_eq!(hits, row);
@@ -288,9 +267,7 @@ mod tests {
     #[test]
     fn the_trees_of_the_example() {
         let engine = engine::<Sequential>(&PAPER);
-        let users = &engine.index.users;
-        let predicates: Vec<(u32, Primitive)> =
-            (0..users.counts().0 as u32).map(|number| users.predicate(number)).collect();
+        let predicates = engine.index.users.primitives();
         let edges = predicates.iter().filter_map(|&(slot, primitive)| {
             let stored: Vec<Primitive> = predicates.iter().filter(|one| one.0 == slot).map(|one| one.1).collect();
             Some((cover(primitive, &stored)?, primitive))
@@ -312,7 +289,9 @@ mod tests {
         assert_eq!(tests(&mut engine, &event(EVENTS[3].0)), 6);
         // Each attribute has a row for its value and an unused row for its presence. Conjunction 2 is s3.
         let mut rows = engine.index.rows.clone();
-        rows.iter_mut().for_each(|row| row.sort_unstable());
+        for row in &mut rows {
+            row.sort_unstable();
+        }
         assert_eq!(rows, [vec![2], vec![], vec![1, 2], vec![], vec![1, 2, 2, 4], vec![]]);
         assert_eq!(tests(&mut engine, &event(&[("B", 5)])), 1);
     }

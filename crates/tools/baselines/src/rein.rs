@@ -14,6 +14,7 @@
 use crate::code::{ABSENT, GREATEST};
 use crate::coded::{CodedEvent, Kind, Predicate};
 use crate::indexed::{Conjunctions, Grasp, Index};
+use crate::slab::grow_to;
 use crate::sorted::SortedList;
 
 /// Sorted interval bounds, and bitmaps of conjunctions.
@@ -47,10 +48,7 @@ impl Index for Rein {
 
     fn insert(&mut self, number: u32, conjunctions: &Conjunctions) {
         for predicate in &conjunctions.coded(number).predicates {
-            if self.ends.len() <= predicate.slot as usize {
-                self.ends.resize(predicate.slot as usize + 1, Ends::default());
-            }
-            let ends = &mut self.ends[predicate.slot as usize];
+            let ends = grow_to(&mut self.ends, predicate.slot);
             ends.lows.insert(predicate.low, number);
             if predicate.high < GREATEST {
                 ends.highs.insert(predicate.high, number);

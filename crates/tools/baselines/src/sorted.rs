@@ -7,7 +7,6 @@ pub(crate) struct SortedList {
     /// The last entry of each block.
     lasts: Vec<(u64, u32)>,
     blocks: Vec<Block>,
-    len: usize,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -31,7 +30,6 @@ impl SortedList {
         let place = block.place(entry);
         block.codes.insert(place, code);
         block.numbers.insert(place, number);
-        self.len += 1;
         self.lasts[index] = self.lasts[index].max(entry);
         if block.codes.len() > BLOCK {
             let half = BLOCK / 2;
@@ -50,7 +48,6 @@ impl SortedList {
         debug_assert_eq!((block.codes[place], block.numbers[place]), entry);
         block.codes.remove(place);
         block.numbers.remove(place);
-        self.len -= 1;
         match block.codes.last().zip(block.numbers.last()) {
             Some((&code, &number)) => self.lasts[index] = (code, number),
             None => {
@@ -97,7 +94,7 @@ impl SortedList {
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.len == 0
+        self.blocks.is_empty()
     }
 
     pub(crate) fn memory_usage(&self) -> usize {
@@ -142,7 +139,7 @@ mod tests {
         for entry in std::mem::take(&mut set) {
             list.remove(entry.0, entry.1);
         }
-        assert!(list.is_empty() && list.blocks.is_empty());
+        assert!(list.is_empty());
         check(&list, &set, 5);
     }
 

@@ -1,9 +1,8 @@
 //! Algorithm 1 of the paper, which builds few long lists from subscriptions that are known in advance. Only the tests
 //! of the paper's examples use it. The engine inserts subscriptions one by one (algorithm 5).
 
+use super::Enindex;
 use super::entry::Keys;
-use super::slab::Slab;
-use super::{Enindex, Entry};
 use enroute_filter::Filter;
 use enroute_matcher::SubscriptionId;
 use std::cmp::Reverse;
@@ -21,10 +20,14 @@ impl Enindex {
             for number in index.store(id, filter).unwrap_or_default() {
                 match index.entries[number].keys.clone() {
                     Keys::Any(candidates) => {
-                        candidates.iter().for_each(|&attribute| waiting.entry(attribute).or_default().push(number));
+                        for attribute in candidates {
+                            waiting.entry(attribute).or_default().push(number);
+                        }
                     }
                     Keys::All(attributes) => {
-                        attributes.iter().for_each(|&key| index.lists.post(number, Some(key), &mut index.entries));
+                        for key in attributes {
+                            index.lists.post(number, Some(key), &mut index.entries);
+                        }
                     }
                     Keys::None => index.lists.post(number, None, &mut index.entries),
                 }
@@ -42,7 +45,7 @@ impl Enindex {
         let mut ranks: BTreeSet<_> = counts.iter().map(|(&attribute, &count)| rank(count, attribute)).collect();
         while let Some((Reverse(1..), _, key)) = ranks.pop_first() {
             for &number in &waiting[&key] {
-                if is_listed(number, &self.entries) {
+                if !self.entries[number].postings.is_empty() {
                     continue;
                 }
                 self.lists.post(number, Some(key), &mut self.entries);
@@ -57,8 +60,4 @@ impl Enindex {
             }
         }
     }
-}
-
-fn is_listed(number: u32, entries: &Slab<Entry>) -> bool {
-    !entries[number].postings.is_empty()
 }

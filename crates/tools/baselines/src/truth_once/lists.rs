@@ -2,7 +2,7 @@
 
 use super::entry::{Entry, Keys, Posting};
 use super::predicates::PredicateLists;
-use super::slab::Slab;
+use crate::slab::{Slab, grow_to};
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -50,7 +50,11 @@ impl SubscriptionLists {
                 let key = self.choose(&candidates, entries.len(), predicates);
                 self.post(number, Some(key), entries);
             }
-            Keys::All(attributes) => attributes.iter().for_each(|&key| self.post(number, Some(key), entries)),
+            Keys::All(attributes) => {
+                for key in attributes {
+                    self.post(number, Some(key), entries);
+                }
+            }
             Keys::None => self.post(number, None, entries),
         }
         self.dissolve(entries, predicates);
@@ -60,9 +64,13 @@ impl SubscriptionLists {
     /// Unlists an entry that was removed from `entries`, and does one step of rebalancing.
     pub(super) fn remove(&mut self, entry: &Entry, entries: &mut Slab<Entry>, predicates: &PredicateLists) {
         if let Keys::Any(candidates) = &entry.keys {
-            candidates.iter().for_each(|&attribute| self.users[attribute as usize] -= 1);
+            for &attribute in candidates {
+                self.users[attribute as usize] -= 1;
+            }
         }
-        entry.postings.iter().for_each(|&posting| self.unpost(posting, entries));
+        for &posting in &entry.postings {
+            self.unpost(posting, entries);
+        }
         self.dissolve(entries, predicates);
         self.relieve(entries, predicates);
     }
@@ -71,12 +79,8 @@ impl SubscriptionLists {
     pub(super) fn count_users(&mut self, keys: &Keys) {
         let (Keys::Any(attributes) | Keys::All(attributes)) = keys else { return };
         for &attribute in attributes {
-            let bound = attribute as usize + 1;
-            if self.lists.len() < bound {
-                self.lists.resize_with(bound, Vec::new);
-                self.users.resize(bound, 0);
-            }
-            self.users[attribute as usize] += u32::from(matches!(keys, Keys::Any(_)));
+            grow_to(&mut self.lists, attribute);
+            *grow_to(&mut self.users, attribute) += u32::from(matches!(keys, Keys::Any(_)));
         }
     }
 
@@ -96,10 +100,7 @@ impl SubscriptionLists {
 
     /// Appends the entry to the list of an attribute, or to that of the entries without a key.
     pub(super) fn post(&mut self, number: u32, key: Option<u32>, entries: &mut Slab<Entry>) {
-        let list = match key {
-            Some(attribute) => &mut self.lists[attribute as usize],
-            None => &mut self.unkeyed,
-        };
+        let list = key.map_or(&mut self.unkeyed, |attribute| &mut self.lists[attribute as usize]);
         let position = u32::try_from(list.len()).expect("no list is longer than there are entries");
         list.push(number);
         let length = list.len();
@@ -112,10 +113,7 @@ impl SubscriptionLists {
 
     /// Removes a posting. The list's last entry takes its position.
     fn unpost(&mut self, posting: Posting, entries: &mut Slab<Entry>) {
-        let list = match posting.key {
-            Some(attribute) => &mut self.lists[attribute as usize],
-            None => &mut self.unkeyed,
-        };
+        let list = posting.key.map_or(&mut self.unkeyed, |attribute| &mut self.lists[attribute as usize]);
         list.swap_remove(posting.position as usize);
         let length = list.len();
         if let Some(&moved) = list.get(posting.position as usize) {

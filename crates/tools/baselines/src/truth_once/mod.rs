@@ -20,20 +20,8 @@
 //! The `lists` module keeps the number and length of the lists near the square root of the number of entries, without
 //! ever rebuilding the index.
 //!
-//! # From constraints to predicates
-//!
-//! | the constraint allows | becomes |
-//! | --- | --- |
-//! | absence, presence | a predicate of its own kind |
-//! | one point | `=` |
-//! | a class but one point | `<>` |
-//! | one interval of numbers or times | `>=` and `<=`, or one of them if the other is always true |
-//! | strings of one prefix | a prefix |
-//! | one interval of strings | `>=` and `<`, or one of them |
-//! | up to eight points of any classes | a colour with an `=` for each |
-//! | anything else: more points, several intervals, patterns | one predicate that tests the whole set |
-//!
-//! Inside a colour that spans attributes, a constraint that takes two predicates becomes one that tests the whole set.
+//! The `split` module has the table that maps constraints to predicates. Inside a colour that spans attributes, a
+//! constraint that needs two predicates becomes one that tests the whole set.
 
 #[cfg(test)]
 mod build;
@@ -43,12 +31,12 @@ mod lists;
 mod predicate;
 mod predicates;
 mod scratch;
-mod slab;
 mod split;
 #[cfg(test)]
 mod tests;
 
 use crate::Engine;
+use crate::slab::Slab;
 use colours::Group;
 use enroute_filter::{Event, Filter};
 use enroute_matcher::SubscriptionId;
@@ -57,7 +45,6 @@ use lists::SubscriptionLists;
 use predicate::Reading;
 use predicates::PredicateLists;
 use scratch::Scratch;
-use slab::Slab;
 use std::collections::HashMap;
 
 /// Subscriptions grouped by key attribute, over shared predicates. See the [module documentation](self).

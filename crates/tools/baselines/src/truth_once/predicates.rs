@@ -1,9 +1,9 @@
 //! The predicate lists: every distinct predicate once, by attribute and operator (algorithm 2 of the paper).
 
 use super::predicate::{Predicate, Reading};
-use super::slab::Slab;
+use crate::slab::Slab;
 use enroute_filter::Event;
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 /// The distinct predicates of an engine, numbered and reference-counted.
@@ -12,7 +12,6 @@ pub(crate) struct PredicateLists {
     predicates: Slab<Stored>,
     attributes: Slab<AttributeLists>,
     by_name: HashMap<Arc<str>, u32>,
-    missed: BTreeSet<u32>,
 }
 
 #[derive(Clone, Debug)]
@@ -32,45 +31,31 @@ struct AttributeLists {
 impl PredicateLists {
     /// Finds or stores a predicate, increments its reference count and returns its number.
     pub(crate) fn acquire(&mut self, name: &Arc<str>, predicate: &Predicate) -> u32 {
-        let attribute = match self.by_name.get(name) {
-            Some(&attribute) => attribute,
-            None => {
-                let lists = AttributeLists { name: name.clone(), predicates: BTreeMap::new() };
-                let attribute = self.attributes.insert(lists);
-                self.by_name.insert(name.clone(), attribute);
-                attribute
-            }
-        };
+        let store = || self.attributes.insert(AttributeLists { name: name.clone(), predicates: BTreeMap::new() });
+        let attribute = *self.by_name.entry(name.clone()).or_insert_with(store);
         if let Some(&number) = self.attributes[attribute].predicates.get(predicate) {
             self.predicates[number].users += 1;
             return number;
         }
         let number = self.predicates.insert(Stored { attribute, predicate: predicate.clone(), users: 1 });
         self.attributes[attribute].predicates.insert(predicate.clone(), number);
-        if *predicate == Predicate::Absent {
-            self.missed.insert(attribute);
-        }
         number
     }
 
     /// Decrements a predicate's reference count. Removes the predicate at zero, and an attribute with its last
     /// predicate.
-    pub(crate) fn release(&mut self, number: u32) -> bool {
+    pub(crate) fn release(&mut self, number: u32) {
         self.predicates[number].users -= 1;
         if self.predicates[number].users > 0 {
-            return false;
+            return;
         }
         let Stored { attribute, predicate, .. } = self.predicates.remove(number);
         let lists = &mut self.attributes[attribute];
         lists.predicates.remove(&predicate);
-        if predicate == Predicate::Absent {
-            self.missed.remove(&attribute);
-        }
         if lists.predicates.is_empty() {
             let lists = self.attributes.remove(attribute);
             self.by_name.remove(&lists.name);
         }
-        true
     }
 
     /// Calls `each` with the number and value of every attribute of the event that has predicates.
@@ -120,7 +105,6 @@ impl PredicateLists {
             + names
             + self.len() * size_of::<(Predicate, u32)>()
             + self.by_name.capacity() * size_of::<(Arc<str>, u32)>()
-            + self.missed.len() * size_of::<u32>()
     }
 }
 

@@ -11,6 +11,7 @@
 //! | anything else: more points, several intervals, patterns | one predicate that tests the set as a whole |
 
 use super::predicate::{Operand, Predicate};
+use crate::code::prefix_end;
 use enroute_filter::{Class, Number, Test, Timestamp, ValueSet};
 use std::sync::Arc;
 
@@ -130,14 +131,6 @@ fn two<T>(mut items: impl Iterator<Item = T>) -> Option<[T; 2]> {
 /// Whether no string lies between the two.
 fn is_next(string: &str, next: &str) -> bool {
     next.strip_prefix(string) == Some("\0")
-}
-
-fn prefix_end(prefix: &str) -> Option<String> {
-    let stem = prefix.trim_end_matches(char::MAX);
-    let last = stem.chars().next_back()?;
-    let next = (last..=char::MAX).nth(1).expect("the greatest characters are trimmed");
-    let stem = stem.strip_suffix(last).expect("the stem ends with its last character");
-    Some(format!("{stem}{next}"))
 }
 
 #[cfg(test)]

@@ -72,19 +72,25 @@ fn all_systems_agree_on_thousands() {
         // Every eighth filter is a duplicate.
         let filter = if id % 8 == 7 { filters[random.below(id) as usize].clone() } else { random.filter() };
         filters.push(filter.clone());
-        engines.iter_mut().for_each(|engine| assert!(engine.insert(SubscriptionId(id), &filter)));
+        for engine in &mut engines {
+            assert!(engine.insert(SubscriptionId(id), &filter));
+        }
     }
     let full = compare(&mut engines, &mut random);
     assert!(full > EVENTS as usize * 50, "{full}");
     let sizes: Vec<usize> = engines.iter().map(|engine| engine.memory_usage()).collect();
     for id in (0..SUBSCRIPTIONS).filter(|id| id % 10 > 0) {
-        engines.iter_mut().for_each(|engine| assert!(engine.remove(SubscriptionId(id)), "{}", engine.name()));
+        for engine in &mut engines {
+            assert!(engine.remove(SubscriptionId(id)), "{}", engine.name());
+        }
     }
     let few = compare(&mut engines, &mut random);
     assert!((full / 20..full / 5).contains(&few), "{few} of {full}");
     // Reinsert in reverse order, so that conjunctions get other numbers than before.
     for id in (0..SUBSCRIPTIONS).rev().filter(|id| id % 10 > 0) {
-        engines.iter_mut().for_each(|engine| assert!(engine.insert(SubscriptionId(id), &filters[id as usize])));
+        for engine in &mut engines {
+            assert!(engine.insert(SubscriptionId(id), &filters[id as usize]));
+        }
     }
     compare(&mut engines, &mut random);
     for (engine, size) in engines.iter().zip(sizes) {

@@ -1,4 +1,4 @@
-//! A slab allocator with `u32` keys.
+//! Storage indexed by small `u32` numbers.
 
 /// Stores values under small dense numbers, and reuses the numbers of removed values.
 ///
@@ -69,4 +69,12 @@ impl<T> std::ops::IndexMut<u32> for Slab<T> {
     fn index_mut(&mut self, number: u32) -> &mut T {
         self.places[number as usize].as_mut().expect("the number is in use")
     }
+}
+
+/// Returns the element at `index`, first extending the vector with defaults if it is too short.
+pub(crate) fn grow_to<T: Default>(items: &mut Vec<T>, index: u32) -> &mut T {
+    if items.len() <= index as usize {
+        items.resize_with(index as usize + 1, T::default);
+    }
+    &mut items[index as usize]
 }
