@@ -8,11 +8,13 @@
 use crate::allocation::live_bytes;
 use crate::clock::thread_time;
 use crate::contender::{self, Contender};
+use crate::driver::count;
 use crate::random::Random;
 use crate::report::short;
 use crate::workload::Input;
 use enroute_filter::{Event, Filter};
 use enroute_matcher::SubscriptionId;
+use serde::Serialize;
 use std::fmt;
 use std::time::{Duration, Instant};
 
@@ -24,22 +26,34 @@ const CHECKED: usize = 32;
 const REMOVED: u64 = 3;
 
 /// Parameters of the benchmark.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, clap::Args)]
 pub struct Plan {
     /// The engine, which must support matching after removals
+    #[arg(long, default_value = contender::ENROUTE, value_parser = parse_engine)]
     pub engine: &'static str,
     /// Number of subscriptions at any time
+    #[arg(long, default_value_t = 100_000, value_parser = count(1..))]
     pub subscriptions: usize,
     /// Number of turns, each with as many replacements as there are subscriptions
+    #[arg(long, default_value_t = 5, value_parser = count(1..=1_000))]
     pub turns: usize,
     /// Number of events on which matching is timed
+    #[arg(long, default_value_t = 1_000, value_parser = count(1..))]
     pub events: usize,
     /// Seed for selecting removals.
+    #[arg(skip)]
     pub seed: u64,
 }
 
+fn parse_engine(text: &str) -> Result<&'static str, String> {
+    match contender::parse_name(text)? {
+        contender::A_TREE => Err("it does not match after removals".to_owned()),
+        name => Ok(name),
+    }
+}
+
 /// Results after the initial build and after each turn.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize)]
 pub struct Churn {
     /// The first entry describes the initial build.
     pub turns: Vec<Turn>,
@@ -50,7 +64,7 @@ pub struct Churn {
 }
 
 /// Results after the initial build or after one turn.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Serialize)]
 pub struct Turn {
     /// Time for a removal and an insertion, or only an insertion in the initial build.
     pub update_nanoseconds: f64,
@@ -102,7 +116,11 @@ pub fn churn(input: &Input, plan: &Plan) -> Churn {
     }
     live.sort_unstable();
     let mut new = contender::open(plan.engine, &input.attributes()).expect("the engine exists");
-    fill(&mut *new, input, &live);
+    new.load(of_ids(input, &live).collect());
+    for index in 0..live.len() {
+        new.insert(index);
+    }
+    new.load(Vec::new());
     new.prepare(&events);
     let [old_microseconds, new_microseconds] = matching_microseconds([&mut *contender, &mut *new], events.len());
     drop(new);
@@ -115,16 +133,6 @@ fn of_ids<'a>(input: &'a Input, ids: &'a [SubscriptionId]) -> impl Iterator<Item
     let last = ids.last().map_or(0, |id| id.0 + 1);
     let all = (0..last).map(SubscriptionId).zip(input.subscriptions());
     all.filter(|(id, _)| ids.binary_search(id).is_ok())
-}
-
-fn fill(contender: &mut dyn Contender, input: &Input, ids: &[SubscriptionId]) {
-    let mut stream = of_ids(input, ids);
-    for first in (0..ids.len()).step_by(BATCH) {
-        let count = BATCH.min(ids.len() - first);
-        contender.load(stream.by_ref().take(count).collect());
-        (0..count).for_each(|index| contender.insert(index));
-    }
-    contender.load(Vec::new());
 }
 
 /// Times the engines alternately. Returns the mean of each event's best time, per engine.

@@ -42,6 +42,11 @@ pub fn names() -> Vec<&'static str> {
     names
 }
 
+/// Parses an engine's name on the command line.
+pub(crate) fn parse_name(text: &str) -> Result<&'static str, String> {
+    names().into_iter().find(|name| *name == text).ok_or_else(|| format!("known are {}", names().join(", ")))
+}
+
 /// Creates an empty engine, or returns `None` if the name is not in [`names`]. Only a-tree needs `attributes`.
 pub fn open(name: &str, attributes: &[(String, Kind)]) -> Option<Box<dyn Contender>> {
     #[cfg(feature = "a-tree")]

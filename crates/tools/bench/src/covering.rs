@@ -12,8 +12,9 @@
 
 use crate::allocation::live_bytes;
 use crate::clock::thread_time;
+use crate::driver::count;
 use crate::random::Random;
-use crate::report::{percentile, short};
+use crate::report::{columns, microseconds, percentile, short, write_differences};
 use crate::workload::Input;
 use enroute_covering::{Forest, covers};
 use enroute_filter::{Comparison, Conjunction, Constraint};
@@ -30,20 +31,23 @@ const SCAN_TIME: Duration = Duration::from_secs(5);
 /// Maximum number of operations that are compared with the scan.
 const MOST_COMPARED: usize = 10_000;
 /// The random stream that selects removals and samples.
-const CHOSEN: u64 = 4;
+pub(crate) const CHOSEN: u64 = 4;
 
 const STORM_ROOTS: i64 = 20;
 const STORM_CHILDREN: i64 = 2_100;
 const STORM_SUBSCRIPTIONS: i64 = 80_000;
 
 /// Parameters of the benchmark.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, clap::Args)]
 pub struct Plan {
     /// Number of subscriptions
+    #[arg(long, default_value_t = 1_000_000, value_parser = count(1..))]
     pub subscriptions: usize,
     /// Number of subscriptions, and of roots, to verify against all others
+    #[arg(long, default_value_t = 50)]
     pub checked: usize,
     /// Seed for selecting removals and samples.
+    #[arg(skip)]
     pub seed: u64,
 }
 
@@ -107,7 +111,7 @@ pub struct Storm {
 
 /// Runs the benchmark.
 pub fn measure(input: &Input, plan: &Plan) -> Report {
-    let mut stream = input.subscriptions().flat_map(|filter| filter.conjunctions().to_vec());
+    let mut stream = input.conjunctions();
     let subscriptions: Vec<Conjunction> = stream.by_ref().take(plan.subscriptions).collect();
     let mut random = Random::new(plan.seed, CHOSEN);
     let mut differences = Vec::new();
@@ -122,11 +126,12 @@ pub fn measure(input: &Input, plan: &Plan) -> Report {
 
     let scan = compare(&mut forest, stream, &mut differences);
 
-    let mut draw = || live.swap_remove(random.below(live.len()));
-    let leaving: Vec<usize> = (0..subscriptions.len().div_ceil(REMOVED_PART)).map(|_| draw()).collect();
+    let leaving = draw_removals(&mut live, &mut random);
     let remove = timed(leaving, |index| drop(forest.remove(index as u64, &subscriptions[index])));
     check("some removed", &forest, &subscriptions, &live, plan.checked, &mut random, &mut differences);
-    live.into_iter().for_each(|index| drop(forest.remove(index as u64, &subscriptions[index])));
+    for index in live {
+        forest.remove(index as u64, &subscriptions[index]);
+    }
     if !forest.is_empty() {
         differences.push(format!("{} conjunctions are left when all have been removed", forest.len()));
     }
@@ -151,11 +156,17 @@ fn timed(operations: impl IntoIterator<Item = usize>, mut operate: impl FnMut(us
     Times::of(operations.into_iter().map(time).collect())
 }
 
-pub(crate) fn microseconds(time: Duration) -> f64 {
-    time.as_secs_f64() * 1e6
+/// Takes the subscriptions whose removal is timed out of `live`.
+pub(crate) fn draw_removals(live: &mut Vec<usize>, random: &mut Random) -> Vec<usize> {
+    (0..live.len().div_ceil(REMOVED_PART)).map(|_| live.swap_remove(random.below(live.len()))).collect()
 }
 
 impl Times {
+    /// The mean, p50, p99 and maximum as table columns.
+    pub(crate) fn columns(&self) -> String {
+        columns(9, [self.mean, self.percentile_50, self.percentile_99, self.maximum].map(short))
+    }
+
     pub(crate) fn of(mut times: Vec<f64>) -> Times {
         times.sort_unstable_by(f64::total_cmp);
         let at = |percent| percentile(&times, percent).unwrap_or_default();
@@ -287,7 +298,9 @@ fn storm(differences: &mut Vec<String>) -> Storm {
         let other = [topic(index), Constraint::compare("amount", Comparison::Ge, index * 7_919 % 10_007)];
         forest.insert(2, &Conjunction::new(other).expect("constraints on different attributes"));
     }
-    (0..STORM_ROOTS).for_each(|index| drop(forest.insert(3, &cover(index))));
+    for index in 0..STORM_ROOTS {
+        forest.insert(3, &cover(index));
+    }
     let remove = |index| {
         let revealed = forest.remove(3, &cover(index as i64)).added.len();
         if revealed != STORM_CHILDREN as usize {
@@ -305,28 +318,18 @@ impl fmt::Display for Report {
         writeln!(f, "{subscriptions} subscriptions, {roots} roots, {bytes} bytes a subscription beyond itself")?;
         writeln!(f, "{:<8}{:>11}{:>9}{:>9}{:>9}{:>9}", "", "operations", "mean us", "p50", "p99", "max")?;
         for (name, times) in [("insert", &self.insert), ("remove", &self.remove)] {
-            let [mean, half, most, maximum] =
-                [times.mean, times.percentile_50, times.percentile_99, times.maximum].map(short);
-            writeln!(f, "{name:<8}{:>11}{mean:>9}{half:>9}{most:>9}{maximum:>9}", times.operations)?;
+            writeln!(f, "{name:<8}{:>11}{}", times.operations, times.columns())?;
         }
+        let [forest, scanned, faster] =
+            [scan.forest_microseconds, scan.scan_microseconds, scan.times_faster].map(short);
+        let count = scan.operations;
+        writeln!(f, "{count} insertions: {forest} us, by a scan with signatures {scanned} us; {faster} times faster")?;
+        let [all, max] = [storm.milliseconds, storm.slowest_milliseconds].map(short);
         writeln!(
             f,
-            "{} insertions: {} us, by a scan with signatures {} us; {} times faster",
-            scan.operations,
-            short(scan.forest_microseconds),
-            short(scan.scan_microseconds),
-            short(scan.times_faster)
+            "storm: {STORM_ROOTS} roots over {STORM_CHILDREN} each removed in {all} ms, the slowest in {max} ms"
         )?;
-        writeln!(
-            f,
-            "storm: {STORM_ROOTS} roots over {STORM_CHILDREN} each removed in {} ms, the slowest in {} ms",
-            short(storm.milliseconds),
-            short(storm.slowest_milliseconds)
-        )?;
-        for difference in self.differences.iter().take(3) {
-            writeln!(f, "{difference}")?;
-        }
-        Ok(())
+        write_differences(f, &self.differences)
     }
 }
 

@@ -65,7 +65,7 @@ pub fn run(options: &Options) -> Result<(), String> {
             let [plainly, evaluated] = fastest([&without, &with], &events);
             let start = Instant::now();
             // Reverse order is the worst case for a linear search from the front.
-            (0..count).rev().for_each(|number| assert!(with.remove(SubscriptionId(number)), "it is there"));
+            assert!((0..count).rev().all(|number| with.remove(SubscriptionId(number))), "all were inserted");
             let (removing, factor) = (start.elapsed() / options.subscriptions, evaluated.div_duration_f64(plainly));
             println!(
                 "| {behind} | {name} | {plainly:.1?} | {evaluated:.1?} | {factor:.1} | {inserting:.1?} | {removing:.1?} |"
@@ -100,7 +100,9 @@ fn fastest(engines: [&Enindex; 2], events: &[Event]) -> [Duration; 2] {
     for _ in 0..ROUNDS {
         for ((engine, scratch), fastest) in engines.iter().zip(&mut scratch).zip(&mut fastest) {
             let start = Instant::now();
-            events.iter().for_each(|event| engine.matches(event, scratch, &mut found));
+            for event in events {
+                engine.matches(event, scratch, &mut found);
+            }
             *fastest = start.elapsed().div_f64(events.len() as f64).min(*fastest);
         }
     }

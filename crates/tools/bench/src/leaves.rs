@@ -12,7 +12,7 @@
 //!
 //! Event sizes exclude framing, which is the same for all strategies.
 
-use crate::report::short;
+use crate::report::{columns, short, write_differences};
 use crate::workload::Input;
 use enroute_covering::{Budget, Forest, Merging, MergingConfig, RootChange};
 use enroute_filter::{Conjunction, Event, Filter};
@@ -100,8 +100,7 @@ impl Leaf {
 
 /// Runs the benchmark.
 pub fn measure(input: &Input, plan: &Plan) -> Report {
-    let conjunctions = input.subscriptions().flat_map(|filter| filter.conjunctions().to_vec());
-    let subscriptions: Vec<Conjunction> = conjunctions.take(plan.subscriptions).collect();
+    let subscriptions: Vec<Conjunction> = input.conjunctions().take(plan.subscriptions).collect();
     let mut events = input.events();
     let lessons: Vec<Event> = events.by_ref().take(plan.events).collect();
     let events: Vec<Event> = events.take(plan.events).collect();
@@ -112,8 +111,12 @@ pub fn measure(input: &Input, plan: &Plan) -> Report {
     let announced = |merging: MergingConfig, lessons: &[Event]| -> Vec<BTreeSet<Arc<Conjunction>>> {
         let leaf = |leaf: usize| {
             let mut broker = Leaf::new(merging);
-            dealt(leaf).for_each(|one| broker.subscribe(one));
-            lessons.iter().for_each(|event| broker.learn(event));
+            for one in dealt(leaf) {
+                broker.subscribe(one);
+            }
+            for event in lessons {
+                broker.learn(event);
+            }
             broker.announced
         };
         (0..plan.leaves).map(leaf).collect()
@@ -185,12 +188,12 @@ impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "{} leaves, {} events; for each uplink:", self.leaves, self.events)?;
         let titles = ["filters", "bytes", "events", "bytes", "false"];
-        writeln!(f, "{:<12}{}", "", titles.map(|title| format!("{title:>12}")).concat())?;
+        writeln!(f, "{:<12}{}", "", columns(12, titles))?;
         for Way { name, filters, filter_bytes, events, event_bytes, false_interest } in &self.ways {
             let figures = [filters, filter_bytes, events, event_bytes, false_interest];
-            writeln!(f, "{name:<12}{}", figures.map(|figure| format!("{:>12}", short(*figure))).concat())?;
+            writeln!(f, "{name:<12}{}", columns(12, figures.map(|figure| short(*figure))))?;
         }
-        self.differences.iter().take(3).try_for_each(|difference| writeln!(f, "{difference}"))
+        write_differences(f, &self.differences)
     }
 }
 

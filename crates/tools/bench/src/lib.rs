@@ -7,7 +7,7 @@
 //! - `broker/`: [`placing`] and [`steps`] measure the core, and [`restart`] and [`siege`] a broker process.
 //! - `forward/`: [`forward`] measures throughput and latency through chains of brokers.
 //! - `workload/`: [`workload`] generates seeded subscriptions and events.
-//! - `support/`: [`allocation`], [`clock`], [`machine`] and [`random`] serve all benchmarks.
+//! - `support/`: [`allocation`], [`clock`], [`driver`], [`machine`] and [`random`] serve all benchmarks.
 
 pub mod allocation;
 #[cfg(feature = "a-tree")]
@@ -16,6 +16,7 @@ pub mod churn;
 pub mod clock;
 pub mod contender;
 pub mod covering;
+pub mod driver;
 pub mod formulas;
 pub mod forward;
 pub mod leaves;
@@ -31,3 +32,5 @@ pub mod siege;
 pub mod steps;
 pub mod threads;
 pub mod workload;
+
+type Failure = Box<dyn std::error::Error + Send + Sync>;

@@ -17,9 +17,11 @@
 use crate::allocation::live_bytes;
 use crate::clock::thread_time;
 use crate::contender::{self, A_TREE, Contender, NAIVE, SCAN};
+use crate::driver::count;
 use crate::random::Random;
 use crate::report::{EngineReport, Report};
 use crate::workload::Input;
+use clap::builder::TypedValueParser;
 use enroute_filter::{Event, Filter};
 use enroute_matcher::SubscriptionId;
 use std::collections::{BTreeMap, BTreeSet};
@@ -37,26 +39,39 @@ const SLOWEST: Duration = Duration::from_secs(60);
 const REMOVED: u64 = 3;
 
 /// Parameters of the benchmark.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, clap::Args)]
 pub struct Plan {
     /// The engines, separated by commas
+    #[arg(long, value_delimiter = ',', default_value = "enroute,naive", value_parser = contender::parse_name)]
     pub engines: Vec<&'static str>,
     /// Number of subscriptions
+    #[arg(long, default_value_t = 100_000, value_parser = count(1..))]
     pub subscriptions: usize,
     /// Maximum number of events; slow engines get fewer
+    #[arg(long, default_value_t = 2_000, value_parser = count(1..))]
     pub events: usize,
     /// Number of events that are also checked against each filter individually
+    #[arg(long, default_value_t = 32)]
     pub checked: usize,
     /// Number of timed rounds over the events
+    #[arg(long, default_value_t = 5, value_parser = count(1..=1_000))]
     pub rounds: usize,
     /// Seconds that one engine may take for matching, and again for removing
+    #[arg(long = "seconds", value_name = "SECONDS", default_value = "10", value_parser = seconds())]
     pub time: Duration,
     /// Seconds that one engine may take to insert all subscriptions before it is abandoned
+    #[arg(long = "build-seconds", value_name = "SECONDS", default_value = "600", value_parser = seconds())]
     pub build_time: Duration,
     /// Whether to find the slowest update, for the engines that complete all updates within a minute.
+    #[arg(long = "no-slowest", action = clap::ArgAction::SetFalse, help = "Skip the search for the slowest update")]
     pub slowest: bool,
     /// Seed for selecting removals.
+    #[arg(skip)]
     pub seed: u64,
+}
+
+fn seconds() -> impl TypedValueParser<Value = Duration> {
+    clap::value_parser!(u32).range(1..).map(|seconds| Duration::from_secs(seconds.into()))
 }
 
 /// Runs the benchmark. Wrong results are listed in the report.
@@ -68,11 +83,8 @@ pub fn measure(input: &Input, plan: &Plan) -> Report {
     let events: Vec<Event> = input.events().take(2 * plan.events).collect();
     let (truth, passed_over) = truth(input, plan, &events[..plan.checked.min(plan.events)]);
     let slowest = |name| if plan.slowest { slowest_updates(input, plan, name) } else { None };
-    let slowest: Vec<Option<[Duration; 2]>> = plan.engines.iter().map(|name| slowest(*name)).collect();
-    let mut runs: Vec<Run> = plan.engines.iter().map(|name| Run::new(name, input)).collect();
-    for (run, slowest) in runs.iter_mut().zip(slowest) {
-        run.slowest = slowest;
-    }
+    let run = |&name| Run { slowest: slowest(name), ..Run::new(name, input) };
+    let mut runs: Vec<Run> = plan.engines.iter().map(run).collect();
     build(input, plan, &mut runs);
     for run in &mut runs {
         run.warm_up(&events, plan, &truth);
@@ -168,6 +180,7 @@ fn compare(runs: &mut [Run]) {
 }
 
 /// One engine, and its figures so far.
+#[derive(Default)]
 pub(crate) struct Run {
     pub(crate) name: &'static str,
     /// `None` once the engine has timed out or finished.
@@ -195,21 +208,7 @@ impl Run {
     fn new(name: &'static str, input: &Input) -> Run {
         let contender = contender::open(name, &input.attributes());
         assert!(contender.is_some(), "no engine is called {name}");
-        Run {
-            name,
-            contender,
-            is_complete: false,
-            inserted: 0,
-            inserting: Duration::ZERO,
-            bytes: 0,
-            digests: Vec::new(),
-            matches: 0,
-            times: Vec::new(),
-            removed: 0,
-            removing: Duration::ZERO,
-            slowest: None,
-            differences: Vec::new(),
-        }
+        Run { name, contender, ..Run::default() }
     }
 
     /// Inserts the next `count` subscriptions, unless the engine has timed out.

@@ -9,20 +9,15 @@
 //! Changes are timed in thread CPU time, excluding the forest's own work.
 
 use crate::clock::thread_time;
-use crate::covering::{Times, microseconds};
+use crate::covering::{CHOSEN, Times, draw_removals};
 use crate::random::Random;
-use crate::report::short;
+use crate::report::{columns, microseconds, short, write_differences};
 use crate::workload::Input;
 use enroute_covering::{Forest, Merging, MergingConfig, RootChange};
 use enroute_filter::{Conjunction, Event};
 use serde::Serialize;
 use std::fmt;
 use std::sync::Arc;
-
-/// One in so many is removed while removals are timed.
-const REMOVED_PART: usize = 10;
-/// The stream of random numbers that removals are drawn from.
-const CHOSEN: u64 = 4;
 
 /// Parameters of the benchmark.
 #[derive(Clone, Debug)]
@@ -82,16 +77,17 @@ pub struct Changes {
 
 /// Runs the benchmark.
 pub fn measure(input: &Input, plan: &Plan) -> Report {
-    let conjunctions = input.subscriptions().flat_map(|filter| filter.conjunctions().to_vec());
-    let subscriptions: Vec<Conjunction> = conjunctions.take(plan.subscriptions).collect();
+    let subscriptions: Vec<Conjunction> = input.conjunctions().take(plan.subscriptions).collect();
     let mut events = input.events();
     let (mut forest, mut merging) = (Forest::new(), Merging::new(plan.merging));
     let mut differences = Vec::new();
 
     let insert = merged(&mut merging, 0..subscriptions.len(), |index, merging| {
-        if plan.merging.imperfect.is_some() {
+        if plan.merging.imperfect.is_some()
+            && let Some(event) = events.next()
+        {
             // Any effect of the event is announced with the next change of the roots.
-            events.next().iter().for_each(|event| _ = merging.observe(event));
+            merging.observe(&event);
         }
         forest.insert(index as u64, &subscriptions[index])
     });
@@ -99,26 +95,18 @@ pub fn measure(input: &Input, plan: &Plan) -> Report {
     let false_interest = compare(&forest, &merging, plan, events, &mut differences);
     let estimated_false_interest = merging.false_interest();
 
-    let mut random = Random::new(plan.seed, CHOSEN);
     let mut live: Vec<usize> = (0..subscriptions.len()).collect();
-    let mut draw = || live.swap_remove(random.below(live.len()));
-    let leaving: Vec<usize> = (0..subscriptions.len().div_ceil(REMOVED_PART)).map(|_| draw()).collect();
+    let leaving = draw_removals(&mut live, &mut Random::new(plan.seed, CHOSEN));
     let mut leave = |index| forest.remove(index as u64, &subscriptions[index]);
     let remove = merged(&mut merging, leaving, |index, _| leave(index));
-    live.into_iter().for_each(|index| drop(merging.apply(&leave(index))));
+    for index in live {
+        merging.apply(&leave(index));
+    }
     if merging.announced().len() > 0 {
         differences.push(format!("{} are announced when nothing is wanted", merging.announced().len()));
     }
-    Report {
-        subscriptions: subscriptions.len(),
-        roots,
-        announced,
-        insert,
-        remove,
-        estimated_false_interest,
-        false_interest,
-        differences,
-    }
+    let subscriptions = subscriptions.len();
+    Report { subscriptions, roots, announced, insert, remove, estimated_false_interest, false_interest, differences }
 }
 
 /// Runs the operations and times the merging of their changes. Operations that change no root are not counted.
@@ -189,25 +177,12 @@ impl fmt::Display for Report {
             writeln!(f, "false interest {} (estimated {})", short(*false_interest), short(estimate))?;
         }
         let titles = ["changes", "mean us", "p50", "p99", "max", "told", "unmerged", "bytes"];
-        writeln!(f, "{:<8}{}", "", titles.map(|title| format!("{title:>9}")).concat())?;
+        writeln!(f, "{:<8}{}", "", columns(9, titles))?;
         for (name, changes) in [("insert", &self.insert), ("remove", &self.remove)] {
-            let times = &changes.times;
-            let figures = [
-                times.mean,
-                times.percentile_50,
-                times.percentile_99,
-                times.maximum,
-                changes.told,
-                changes.told_unmerged,
-                changes.bytes,
-            ];
-            let figures = figures.map(|figure| format!("{:>9}", short(figure))).concat();
-            writeln!(f, "{name:<8}{:>9}{figures}", times.operations)?;
+            let figures = columns(9, [changes.told, changes.told_unmerged, changes.bytes].map(short));
+            writeln!(f, "{name:<8}{:>9}{}{figures}", changes.times.operations, changes.times.columns())?;
         }
-        for difference in self.differences.iter().take(3) {
-            writeln!(f, "{difference}")?;
-        }
-        Ok(())
+        write_differences(f, &self.differences)
     }
 }
 

@@ -6,7 +6,7 @@ use crate::allocation::live_bytes;
 use crate::forward::input::of_others;
 use crate::steps::{Core, Steps, meet};
 use crate::workload::Workload;
-use enroute_broker::{Broker, ClientId, Input};
+use enroute_broker::Broker;
 use enroute_filter::{DecodeError, Filter};
 
 /// Parameters of the benchmark.
@@ -40,12 +40,7 @@ pub fn run(options: &Options) -> Result<(), String> {
     }
     let bytes = live_bytes().saturating_sub(before + placed.bytes());
     let [told, heard] = meet(&mut core, &mut Core::named("publisher"));
-    let (placing, mut forgotten) = (placed.total(), Steps::default());
-    forgotten.time(|| core.handle(Input::ClientDisconnected { client: ClientId(1) }));
-    while core.has_subscriptions() {
-        core.sleep()?;
-        forgotten.time(|| core.handle(Input::Timer));
-    }
+    let (placing, forgotten) = (placed.total(), core.disconnect()?);
     println!(
         "| subscriptions | bytes of each | to place all | a batch | longest | to forget all | a piece | longest |"
     );

@@ -22,7 +22,7 @@ pub struct Report {
 }
 
 /// The results for one engine.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Default, Serialize)]
 pub struct EngineReport {
     /// The engine's name.
     pub name: String,
@@ -46,7 +46,7 @@ pub struct EngineReport {
 }
 
 /// An engine's results for matching and removing.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Default, Serialize)]
 pub struct Matching {
     /// Number of events matched within the time limit.
     pub events: usize,
@@ -115,7 +115,7 @@ impl Matching {
     }
 }
 
-fn microseconds(time: Duration) -> f64 {
+pub(crate) fn microseconds(time: Duration) -> f64 {
     time.as_secs_f64() * 1e6
 }
 
@@ -208,6 +208,25 @@ fn row(engine: &EngineReport) -> [String; 15] {
         matching.map_or(0, |matching| matching.events).to_string(),
         results,
     ]
+}
+
+/// The median, which for an even count is the mean of the two middle values. Zero if there are none.
+pub(crate) fn median(numbers: impl Iterator<Item = f64>) -> f64 {
+    let numbers = sorted(numbers.collect());
+    match numbers.len() {
+        0 => 0.0,
+        count => (numbers[(count - 1) / 2] + numbers[count / 2]) / 2.0,
+    }
+}
+
+/// Right-aligns cells in columns of equal width.
+pub(crate) fn columns<const N: usize>(width: usize, cells: [impl fmt::Display; N]) -> String {
+    cells.map(|cell| format!("{cell:>width$}")).concat()
+}
+
+/// Writes the first few failed correctness checks.
+pub(crate) fn write_differences(f: &mut fmt::Formatter<'_>, differences: &[String]) -> fmt::Result {
+    differences.iter().take(3).try_for_each(|difference| writeln!(f, "{difference}"))
 }
 
 /// Formats a number with about three significant digits.

@@ -3,13 +3,13 @@
 //!
 //! The broker is an `enroute` process. Times are wall-clock times, and the filters are parsed in advance.
 
+use crate::Failure;
 use crate::forward::enroute::{WINDOW, place};
 use crate::forward::input::foreign;
 use crate::forward::network::free_port;
 use crate::siege::start_broker;
 use enroute_client::{Builder, connect};
 use enroute_filter::Filter;
-use std::error::Error;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
@@ -26,8 +26,8 @@ pub struct Options {
     #[arg(long, default_value_t = 1_000_000)]
     subscriptions: usize,
     /// Maximum subscribe requests in flight before the restart
-    #[arg(long, default_value_t = WINDOW as u32, value_parser = clap::value_parser!(u32).range(1..))]
-    window: u32,
+    #[arg(long, default_value_t = WINDOW, value_parser = crate::driver::count(1..))]
+    window: usize,
 }
 
 /// Runs the benchmark and prints the table.
@@ -40,13 +40,13 @@ pub fn run(options: &Options) -> Result<(), String> {
     runtime.map_err(|error| error.to_string())?.block_on(measure(options)).map_err(|error| error.to_string())
 }
 
-async fn measure(options: &Options) -> Result<(), Box<dyn Error + Send + Sync>> {
+async fn measure(options: &Options) -> Result<(), Failure> {
     let (port, count) = (free_port()?, options.subscriptions);
     let filters: Vec<Filter> = foreign(count).collect();
     let broker = start_broker(&options.enroute, port)?;
     let client = Builder::new(broker.address.parse()?).reconnect(true).connect().await?;
     let begun = Instant::now();
-    place(&client, filters.into_iter(), options.window as usize).await?;
+    place(&client, filters.into_iter(), options.window).await?;
     let (placing, megabytes) = (begun.elapsed(), broker.resident_bytes() / 1_000_000);
 
     drop(broker);

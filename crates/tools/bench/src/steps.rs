@@ -141,15 +141,15 @@ impl Core {
         messages.collect()
     }
 
-    /// Whether there is still a subscription.
-    pub(crate) fn has_subscriptions(&mut self) -> bool {
-        self.broker.brief_status().forest_nodes > 0
-    }
-
-    /// Advances the clock to the broker's next timer.
-    pub(crate) fn sleep(&mut self) -> Result<(), String> {
-        self.now = self.broker.wake_at().ok_or("the broker forgets nothing")?;
-        Ok(())
+    /// Disconnects the client and runs timers until its subscriptions are removed. Returns the steps.
+    pub(crate) fn disconnect(&mut self) -> Result<Steps, String> {
+        let mut steps = Steps::default();
+        steps.time(|| self.handle(Input::ClientDisconnected { client: ClientId(1) }));
+        while self.broker.brief_status().forest_nodes > 0 {
+            self.now = self.broker.wake_at().ok_or("the broker forgets nothing")?;
+            steps.time(|| self.handle(Input::Timer));
+        }
+        Ok(steps)
     }
 
     pub(crate) fn subscribe(&mut self, number: usize, filter: Filter) {
@@ -161,7 +161,9 @@ impl Core {
         let names: Vec<String> = some.iter().map(|(number, _)| number.to_string()).collect();
         let coming: Vec<_> = names.iter().zip(&some).map(|(name, (_, filter))| (&**name, filter)).collect();
         self.broker.expect_subscriptions(ClientId(1), &coming);
-        some.into_iter().for_each(|(number, filter)| self.subscribe(number, filter));
+        for (number, filter) in some {
+            self.subscribe(number, filter);
+        }
     }
 
     fn subscribe_as(&mut self, client: u64, number: usize, filter: Filter) {
@@ -231,7 +233,9 @@ fn come_and_go(teller: &mut Core, above: &Filter) -> [Steps; 2] {
         for command in [subscribe, Command::Unsubscribe { name: "above".into() }] {
             let input = Input::Command { client: ClientId(ABOVE), request: RequestId(1), command };
             let steps = talk(&mut [&mut *teller, &mut listener], [(0, input)].into());
-            all.iter_mut().zip(steps).for_each(|(all, steps)| all.0.extend(steps.0));
+            for (all, steps) in all.iter_mut().zip(steps) {
+                all.0.extend(steps.0);
+            }
         }
     }
     all
@@ -262,7 +266,8 @@ pub fn run() -> Result<(), String> {
         let above = above.0.iter().max().copied().unwrap_or_default();
         println!("| {name} | {} | {above:.1?} | {} | {} |", subscribed.summary(), told.summary(), forgotten.summary());
     }
-    for (name, above) in [("everything", Filter::always()), ("`dest IS NOT NULL`", dest_is_given().ok_or("no filter")?)]
+    for (name, above) in
+        [("everything", Filter::always()), ("`dest IS NOT NULL`", is_present("dest").ok_or("no filter")?)]
     {
         let [telling, told] = come_and_go(&mut with_ordinary_filters()?, &above);
         println!(
@@ -277,7 +282,7 @@ pub fn run() -> Result<(), String> {
 }
 
 fn with_filters(filter: fn(usize) -> Option<Filter>) -> Option<[Steps; 4]> {
-    let [mut subscribed, mut told, mut forgotten] = [(); 3].map(|()| Steps::default());
+    let [mut subscribed, mut told] = [(); 2].map(|()| Steps::default());
     let mut core = Core::new();
     for number in 0..FILTERS {
         // Decode the filter, as a broker does for a client.
@@ -287,19 +292,13 @@ fn with_filters(filter: fn(usize) -> Option<Filter>) -> Option<[Steps; 4]> {
             told.time(|| core.broker.status());
         }
     }
-    let attribute = filter(0)?.conjunctions()[0].constraints()[0].attribute().to_string();
-    let above = Filter::from(Conjunction::new([Constraint::new(attribute, Test::Present)])?);
+    let above = is_present(filter(0)?.conjunctions()[0].constraints()[0].attribute())?;
     let [above, _] = come_and_go(&mut core, &above);
-    forgotten.time(|| core.handle(Input::ClientDisconnected { client: ClientId(1) }));
-    while core.has_subscriptions() {
-        core.sleep().ok()?;
-        forgotten.time(|| core.handle(Input::Timer));
-    }
-    Some([subscribed, above, told, forgotten])
+    Some([subscribed, above, told, core.disconnect().ok()?])
 }
 
-fn dest_is_given() -> Option<Filter> {
-    Conjunction::new([Constraint::new("dest", Test::Present)]).map(Filter::from)
+fn is_present(attribute: &str) -> Option<Filter> {
+    Conjunction::new([Constraint::new(attribute, Test::Present)]).map(Filter::from)
 }
 
 /// A broker with filters of which none covers another.

@@ -2,6 +2,7 @@
 //!
 //! Single-threaded and parallel rounds alternate, so that noise affects both. Their results must be equal.
 
+use crate::report::median;
 use crate::workload::Input;
 use enroute_filter::Event;
 use enroute_matcher::{Enindex, Owner, Scratch, SubscriptionId, answer_all};
@@ -34,7 +35,12 @@ pub fn run(input: &Input, plan: &Plan) -> Result<(), String> {
         let begun = Instant::now();
         let find =
             |event: &Event, scratch: &mut Scratch, out: &mut Vec<SubscriptionId>| index.matches(event, scratch, out);
-        (answer_all(&events, &mut scratches[..threads], find), begun.elapsed())
+        let mut answers = answer_all(&events, &mut scratches[..threads], find);
+        let seconds = begun.elapsed().as_secs_f64();
+        for ids in &mut answers {
+            ids.sort_unstable();
+        }
+        (answers, seconds)
     };
     // The first round warms up and provides the expected results.
     let right = answer(1).0;
@@ -43,33 +49,13 @@ pub fn run(input: &Input, plan: &Plan) -> Result<(), String> {
         for (threads, times) in [1, plan.threads].into_iter().zip(&mut times) {
             let (answers, time) = answer(threads);
             times.push(time);
-            if !answers.iter().zip(&right).all(|(answer, right)| is_same(answer, right)) {
+            if answers != right {
                 return Err(format!("{threads} threads answer otherwise than one"));
             }
         }
     }
-    let mut ratios: Vec<f64> =
-        times[0].iter().zip(&times[1]).map(|(one, all)| one.as_secs_f64() / all.as_secs_f64()).collect();
-    ratios.sort_by(f64::total_cmp);
-    let [one, all] = times.map(|times| median(times) / u32::try_from(events.len()).unwrap_or(u32::MAX).max(1));
-    println!(
-        "an event, one thread {one:.1?}, {} threads {all:.1?}: {:.2} times as fast",
-        plan.threads,
-        ratios[ratios.len() / 2]
-    );
+    let ratio = median(times[0].iter().zip(&times[1]).map(|(one, all)| one / all));
+    let [one, all] = times.map(|times| Duration::from_secs_f64(median(times.into_iter()) / events.len().max(1) as f64));
+    println!("an event, one thread {one:.1?}, {} threads {all:.1?}: {ratio:.2} times as fast", plan.threads);
     Ok(())
-}
-
-fn median(mut times: Vec<Duration>) -> Duration {
-    times.sort_unstable();
-    times[times.len() / 2]
-}
-
-fn is_same(answer: &[SubscriptionId], right: &[SubscriptionId]) -> bool {
-    let sorted = |ids: &[SubscriptionId]| {
-        let mut ids = ids.to_vec();
-        ids.sort_unstable();
-        ids
-    };
-    answer.len() == right.len() && sorted(answer) == sorted(right)
 }

@@ -51,7 +51,7 @@ fn packet(kind: u8, content: &[&[u8]]) -> Vec<u8> {
         length >>= 7;
     }
     bytes.push(length as u8);
-    content.iter().for_each(|part| bytes.extend_from_slice(part));
+    bytes.extend(content.iter().copied().flatten());
     bytes
 }
 

@@ -35,7 +35,9 @@ fn open(mode: &str, listen: Option<Place<'_>>, connect: Option<&str>) -> Result<
     let connect = connect.unwrap_or_default();
     let mut tls = serde_json::Map::new();
     let mut set = |field: &str, file: Option<PathBuf>| {
-        file.into_iter().for_each(|file| _ = tls.insert(field.into(), file.to_string_lossy().into()));
+        if let Some(file) = file {
+            tls.insert(field.into(), file.to_string_lossy().into());
+        }
     };
     set("root_ca_certificate", trusted);
     set("listen_certificate", own.map(|directory| directory.join("certificate.pem")));

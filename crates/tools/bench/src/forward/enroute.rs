@@ -1,5 +1,6 @@
 //! Enroute's broker, publisher and subscriber processes.
 
+use crate::Failure;
 use crate::allocation;
 use crate::forward::input::{Events, moment_in, wanted};
 use crate::forward::role::{Command, Meter, Sender, answer, commands, serve_publisher, serve_subscriber, tell_ready};
@@ -7,12 +8,9 @@ use enroute_client::{Builder, Client, Mode, SlowSubscriber};
 use enroute_filter::Filter;
 use enroute_node::{FullLink, Node, NodeConfig};
 use futures::StreamExt;
-use std::error::Error;
 use std::path::PathBuf;
 use std::sync::Arc;
 use tokio::runtime;
-
-type Failure = Box<dyn Error + Send + Sync>;
 
 /// Maximum subscribe requests in flight per client. With a small window, the broker would wait for the client.
 pub(crate) const WINDOW: usize = 4_096;
@@ -131,7 +129,7 @@ pub fn subscribe_foreign(address: &str, filters: impl Iterator<Item = Filter>) -
         place(&client, filters, WINDOW).await?;
         let reading = tokio::spawn(async move { while client.next().await.is_some() {} });
         tell_ready("");
-        tokio::task::spawn_blocking(|| commands::<Command>().for_each(drop)).await?;
+        tokio::task::spawn_blocking(|| commands::<Command>().count()).await?;
         reading.abort();
         Ok(())
     })

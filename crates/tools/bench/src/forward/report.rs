@@ -1,6 +1,7 @@
 //! The results, as JSON and as tables.
 
 use crate::forward::network::{Case, System};
+use crate::report::median;
 use serde::Serialize;
 use std::collections::BTreeSet;
 use std::fmt;
@@ -113,15 +114,5 @@ impl Report {
             writeln!(f, "|")?;
         }
         Ok(())
-    }
-}
-
-/// The median, which for an even count is the mean of the two middle values.
-fn median(numbers: impl Iterator<Item = f64>) -> f64 {
-    let mut numbers: Vec<f64> = numbers.collect();
-    numbers.sort_unstable_by(f64::total_cmp);
-    match numbers.len() {
-        0 => 0.0,
-        count => (numbers[(count - 1) / 2] + numbers[count / 2]) / 2.0,
     }
 }

@@ -1,5 +1,6 @@
 //! Runs the measurements, alternating between the systems in each case and round.
 
+use crate::driver::count;
 use crate::forward::network::{Case, Network, Programs, System};
 use crate::forward::report::{Load, Measured, Report, Use};
 use crate::forward::servers::find;
@@ -14,25 +15,34 @@ const ALONE: f64 = 500.0;
 
 /// Parameters of the benchmark. The first values of the lists form the base case, and each further value is measured
 /// with all other parameters at the base.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, clap::Args)]
 pub struct Plan {
     /// The systems, separated by commas; those that are not installed are skipped
+    #[arg(long, value_delimiter = ',', value_enum, default_values_t = System::BEST_EFFORT)]
     pub systems: Vec<System>,
     /// Numbers of brokers in the chain
+    #[arg(long, value_delimiter = ',', default_value = "1,2,3", value_parser = count(1..))]
     pub brokers: Vec<usize>,
     /// Event sizes in bytes, including attributes and payload
+    #[arg(long, value_delimiter = ',', default_value = "300,100,1024,16384", value_parser = count(1..))]
     pub bodies: Vec<usize>,
     /// Numbers of background subscriptions
+    #[arg(long, value_delimiter = ',', default_value = "0,100000,1000000")]
     pub foreign: Vec<usize>,
     /// Numbers of subscribers, each of which gets every event
+    #[arg(long, value_delimiter = ',', default_value = "1,10,100", value_parser = count(1..))]
     pub subscribers: Vec<usize>,
     /// Number of runs per system and case
+    #[arg(long, default_value_t = 3, value_parser = count(1..=100))]
     pub rounds: usize,
     /// Seconds of publishing at the maximum rate, and at each fraction of it
+    #[arg(long, default_value_t = 1.0)]
     pub seconds: f64,
     /// The program that runs the other systems
+    #[arg(long, value_name = "FILE", default_value = "crates/tools/bench/peers/target/release/enroute-bench-peers")]
     pub peers: PathBuf,
     /// Take Enroute's events and the background subscriptions from this workload
+    #[arg(long, value_enum)]
     pub workload: Option<Workload>,
 }
 

@@ -1,5 +1,6 @@
 //! Configures and starts the servers of other systems, as packaged by Debian.
 
+use crate::driver::cannot_write;
 use crate::forward::network::{System, free_port};
 use crate::forward::process::Process;
 use crate::forward::role::with_trust;
@@ -79,6 +80,6 @@ fn configure_mosquitto(directory: &Path, port: u16) -> Result<PathBuf, String> {
 }
 
 fn write(file: PathBuf, text: &str) -> Result<PathBuf, String> {
-    std::fs::write(&file, text).map_err(|error| format!("cannot write {}: {error}", file.display()))?;
+    std::fs::write(&file, text).map_err(|error| cannot_write(&file, &error))?;
     Ok(file)
 }

@@ -1,5 +1,6 @@
 //! The baseline: bare libp2p streams over TCP, Noise and yamux, written 64 KiB at a time through relays that only copy.
 
+use crate::Failure;
 use crate::forward::role::{
     Command, Meter, STAMP, Sender, commands, moment_of, serve_publisher, serve_subscriber, tell_ready,
 };
@@ -7,12 +8,9 @@ use futures::{AsyncReadExt, AsyncWriteExt, StreamExt};
 use libp2p::multiaddr::Protocol;
 use libp2p::swarm::SwarmEvent;
 use libp2p::{Multiaddr, PeerId, Stream, StreamProtocol, Swarm, SwarmBuilder, noise, tcp, yamux};
-use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime;
-
-type Failure = Box<dyn Error + Send + Sync>;
 
 const PROTOCOL: StreamProtocol = StreamProtocol::new("/enroute-bench/stream/1");
 /// Size of each write and read.
@@ -86,7 +84,7 @@ pub fn serve_relay(port: u16, upstream: Option<&str>) -> Result<(), Failure> {
             }
         });
         tell_ready(&format!("{address}/p2p/{peer}"));
-        tokio::task::spawn_blocking(|| commands::<Command>().for_each(drop)).await?;
+        tokio::task::spawn_blocking(|| commands::<Command>().count()).await?;
         Ok(())
     })
 }

@@ -2,25 +2,8 @@ use super::*;
 use crate::report::Matching;
 
 fn report(name: &str, microseconds: f64, events: usize) -> EngineReport {
-    EngineReport {
-        name: name.to_owned(),
-        inserted: 10,
-        insert_nanoseconds: 0.0,
-        bytes_per_subscription: 0.0,
-        matching: (events > 0).then_some(Matching {
-            events,
-            microseconds_minimum: microseconds,
-            microseconds_median: 0.0,
-            microseconds_percentile_50: 0.0,
-            microseconds_percentile_99: 0.0,
-            matches_per_event: 0.0,
-            remove_nanoseconds: 0.0,
-        }),
-        slowest_insert_microseconds: None,
-        slowest_remove_microseconds: None,
-        times_faster_than: Default::default(),
-        differences: Vec::new(),
-    }
+    let matching = (events > 0).then(|| Matching { events, microseconds_minimum: microseconds, ..Matching::default() });
+    EngineReport { name: name.to_owned(), inserted: 10, matching, ..EngineReport::default() }
 }
 
 const ENGINES: &[(&str, &str)] = &[("quick", "red"), ("slow", "green"), ("heavy", "blue")];

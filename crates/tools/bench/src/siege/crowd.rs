@@ -3,7 +3,8 @@
 use super::Failure;
 use enroute_client::{Builder, Client, SlowSubscriber, connect};
 use enroute_filter::{Event, Filter, ValueRef};
-use std::sync::{Arc, Mutex, PoisonError};
+use parking_lot::Mutex;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, interval, sleep_until, timeout};
@@ -85,7 +86,7 @@ async fn publish(client: Client, events: Vec<Event>, rate: f64, moments: Moments
     for (number, event) in events.into_iter().enumerate() {
         sleep_until(begin + Duration::from_secs_f64(number as f64 / rate)).await; // sleep: paces the publisher
         let event = event.to_builder().attribute(NUMBER, number as i64).build()?;
-        moments.lock().unwrap_or_else(PoisonError::into_inner).push(Instant::now());
+        moments.lock().push(Instant::now());
         client.publish_nowait(event).await?;
     }
     client.close().await;
@@ -103,7 +104,7 @@ async fn follow(client: Client, expected: usize, moments: Moments) -> Counts {
             continue;
         }
         counts.received += 1;
-        let published = moments.lock().unwrap_or_else(PoisonError::into_inner)[number as usize];
+        let published = moments.lock()[number as usize];
         counts.delays.push(published.elapsed());
     }
     counts

@@ -9,6 +9,7 @@ mod crowd;
 mod links;
 mod strangers;
 
+use crate::Failure;
 use crate::forward::network::free_port;
 use crate::forward::process::Process;
 use crate::machine::Circumstances;
@@ -17,12 +18,9 @@ use crowd::{Counts, watch_month};
 use enroute_client::{Client, connect};
 use enroute_filter::Event;
 use futures::future::try_join_all;
-use std::error::Error;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
-
-type Failure = Box<dyn Error + Send + Sync>;
 
 /// The broker's configuration.
 const CONFIG: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/src/siege/broker.toml");

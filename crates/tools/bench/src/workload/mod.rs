@@ -124,6 +124,11 @@ impl Input {
         std::iter::from_fn(move || Some(self.generator.filter(&mut random)))
     }
 
+    /// The conjunctions of [`subscriptions`](Self::subscriptions), one by one.
+    pub(crate) fn conjunctions(&self) -> impl Iterator<Item = Conjunction> {
+        self.subscriptions().flat_map(|filter| filter.conjunctions().to_vec())
+    }
+
     /// The endless sequence of events, which is the same for every call.
     pub fn events(&self) -> impl Iterator<Item = Event> {
         let mut random = Random::new(self.seed, EVENTS);
