@@ -44,32 +44,16 @@
 //! }
 //! ```
 
-mod be_tree;
-mod carzaniga;
-mod code;
-mod coded;
-mod counters;
-mod counting;
-mod enindex;
-mod indexed;
-mod k_index;
-mod matcher;
-mod naive;
-mod operators;
-mod opindex;
-mod ppsmtboad;
-mod rein;
+mod algorithms;
+mod index;
 #[cfg(test)]
 mod samples;
-mod slab;
-mod sorted;
-mod truth_once;
-mod users;
 
+use algorithms::matcher::Ours;
+use algorithms::{be_tree, carzaniga, counting, enindex, k_index, memoised_enindex, naive, opindex, ppsmtboad, rein};
 use enroute_filter::{Event, Filter};
 use enroute_matcher::{Enindex, NaiveScan, SubscriptionId};
-use indexed::{Index, Indexed};
-use matcher::Ours;
+use index::{Index, Indexed};
 
 /// The common interface of all matching algorithms.
 pub trait Engine {
@@ -105,7 +89,7 @@ pub fn all() -> Vec<Box<dyn Engine>> {
         new::<naive::Naive<true>>(),
         new::<naive::Naive<false>>(),
         new::<counting::Counting>(),
-        Box::new(truth_once::Enindex::default()),
+        Box::new(memoised_enindex::Enindex::default()),
         new::<enindex::Enindex>(),
         new::<ppsmtboad::Ppsmtboad<false>>(),
         new::<ppsmtboad::Ppsmtboad<true>>(),

@@ -1,7 +1,7 @@
 //! The running example of the Enindex paper, which all systems are tested on.
 
 use crate::Engine;
-use crate::indexed::{Index, Indexed};
+use crate::index::{Index, Indexed};
 use enroute_filter::{Event, Filter, Value};
 use enroute_matcher::SubscriptionId;
 

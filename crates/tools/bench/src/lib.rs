@@ -9,28 +9,16 @@
 //! - `workload/`: [`workload`] generates seeded subscriptions and events.
 //! - `support/`: [`allocation`], [`clock`], [`driver`], [`machine`] and [`random`] serve all benchmarks.
 
-pub mod allocation;
-#[cfg(feature = "a-tree")]
-pub mod atree;
-pub mod churn;
-pub mod clock;
-pub mod contender;
-pub mod covering;
-pub mod driver;
-pub mod formulas;
+mod broker;
 pub mod forward;
-pub mod leaves;
-pub mod machine;
-pub mod measure;
-pub mod merging;
-pub mod paper;
-pub mod placing;
-pub mod random;
-pub mod report;
-pub mod restart;
-pub mod siege;
-pub mod steps;
-pub mod threads;
+mod interest;
+mod matching;
+mod support;
 pub mod workload;
+
+pub use broker::*;
+pub use interest::*;
+pub use matching::*;
+pub use support::*;
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;

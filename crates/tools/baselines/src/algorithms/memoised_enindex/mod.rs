@@ -36,7 +36,7 @@ mod split;
 mod tests;
 
 use crate::Engine;
-use crate::slab::Slab;
+use crate::index::slab::Slab;
 use colours::Group;
 use enroute_filter::{Event, Filter};
 use enroute_matcher::SubscriptionId;

@@ -1,7 +1,7 @@
 //! Distinct predicates, each stored once, and the conjunctions that use them.
 
-use crate::coded::Primitive;
-use crate::slab::{Slab, grow_to};
+use crate::index::coded::Primitive;
+use crate::index::slab::{Slab, grow_to};
 use smallvec::SmallVec;
 use std::collections::HashMap;
 

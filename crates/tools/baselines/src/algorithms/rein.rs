@@ -11,11 +11,11 @@
 //! points are indexed by their hull and exclusions by their whole type; both are verified. Absence is left to
 //! verification.
 
-use crate::code::{ABSENT, GREATEST};
-use crate::coded::{CodedEvent, Kind, Predicate};
-use crate::indexed::{Conjunctions, Grasp, Index};
-use crate::slab::grow_to;
-use crate::sorted::SortedList;
+use crate::index::code::{ABSENT, GREATEST};
+use crate::index::coded::{CodedEvent, Kind, Predicate};
+use crate::index::slab::grow_to;
+use crate::index::sorted::SortedList;
+use crate::index::{Conjunctions, Grasp, Index};
 
 /// Sorted interval bounds, and bitmaps of conjunctions.
 #[derive(Debug, Default)]

@@ -19,10 +19,10 @@
 //!   have the same bounds, the interval is split directly at those bounds.
 //! - Leaves test everything that codes can express, so only the rest needs verification.
 
-use crate::code::{self, ABSENT, GREATEST, LEAST};
-use crate::coded::{CodedEvent, Kind, Predicate, is_numeric};
-use crate::indexed::{Conjunctions, Grasp, Index};
-use crate::slab::{Slab, grow_to};
+use crate::index::code::{self, ABSENT, GREATEST, LEAST};
+use crate::index::coded::{CodedEvent, Kind, Predicate, is_numeric};
+use crate::index::slab::{Slab, grow_to};
+use crate::index::{Conjunctions, Grasp, Index};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
@@ -332,7 +332,7 @@ impl Index for BeTree {
 mod tests {
     use super::*;
     use crate::Engine;
-    use crate::indexed::Indexed;
+    use crate::index::Indexed;
     use crate::samples::{PAPER, engine, event, found};
     use enroute_filter::{Event, Filter};
     use enroute_matcher::SubscriptionId;

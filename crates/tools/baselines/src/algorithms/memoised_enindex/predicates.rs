@@ -1,7 +1,7 @@
 //! The predicate lists: every distinct predicate once, by attribute and operator (algorithm 2 of the paper).
 
 use super::predicate::{Predicate, Reading};
-use crate::slab::Slab;
+use crate::index::slab::Slab;
 use enroute_filter::Event;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;

@@ -16,9 +16,9 @@
 //! a colour are on one attribute, so any attribute of a subscription can be its key. An excluded interval is a colour
 //! of `<=` and `>=`. Absence is left to verification. A conjunction without attributes is tested against every event.
 
-use crate::coded::{CodedEvent, Kind, Predicate, Primitive, Primitives};
-use crate::indexed::{Conjunctions, Grasp, Index};
-use crate::slab::{Slab, grow_to};
+use crate::index::coded::{CodedEvent, Kind, Predicate, Primitive, Primitives};
+use crate::index::slab::{Slab, grow_to};
+use crate::index::{Conjunctions, Grasp, Index};
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, HashMap};
 use std::ops::Bound;
@@ -247,7 +247,7 @@ impl Index for Enindex {
 mod tests {
     use super::*;
     use crate::Engine;
-    use crate::indexed::Indexed;
+    use crate::index::Indexed;
     use crate::samples::{EVENTS, PAPER, Sample, engine, event};
     use enroute_filter::{Event, Filter};
     use enroute_matcher::SubscriptionId;

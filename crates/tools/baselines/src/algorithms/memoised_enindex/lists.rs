@@ -2,7 +2,7 @@
 
 use super::entry::{Entry, Keys, Posting};
 use super::predicates::PredicateLists;
-use crate::slab::{Slab, grow_to};
+use crate::index::slab::{Slab, grow_to};
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::ops::Bound;

@@ -11,7 +11,7 @@
 //! | anything else: more points, several intervals, patterns | one predicate that tests the set as a whole |
 
 use super::predicate::{Operand, Predicate};
-use crate::code::prefix_end;
+use crate::index::code::prefix_end;
 use enroute_filter::{Class, Number, Test, Timestamp, ValueSet};
 use std::sync::Arc;
 

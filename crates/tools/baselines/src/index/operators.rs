@@ -1,7 +1,7 @@
 //! The predicates on one slot, in a sorted list per operator.
 
-use crate::coded::Primitive;
-use crate::sorted::SortedList;
+use crate::index::coded::Primitive;
+use crate::index::sorted::SortedList;
 
 /// Numbers of predicates or conjunctions, by operator and operand.
 #[derive(Clone, Debug, Default)]

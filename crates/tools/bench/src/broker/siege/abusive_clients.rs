@@ -1,6 +1,6 @@
 //! Abusive clients, each of which repeats one kind of misbehaviour.
 
-use super::{Failure, links};
+use super::{Failure, raw_peers};
 use enroute_client::{Builder, Client, SlowSubscriber, connect};
 use enroute_filter::{Conjunction, Constraint, Event, Test, ValueRef};
 use libp2p::identity::Keypair;
@@ -44,10 +44,13 @@ pub(super) async fn arrive(address: &str) -> Result<Strangers, Failure> {
     tasks.spawn(again_and_again(address.to_owned(), |address| async move { match_patterns(&address).await }));
     tasks.spawn(again_and_again(address.to_owned(), |address| async move { hoard(&address).await }));
     tasks.spawn(again_and_again(address.to_owned(), |address| async move { ask(&address).await }));
-    tasks.spawn(again_and_again(address.to_owned(), |address| async move { links::talk_before_hello(&address).await }));
+    tasks.spawn(again_and_again(
+        address.to_owned(),
+        |address| async move { raw_peers::talk_before_hello(&address).await },
+    ));
     tasks.spawn(again_and_again(address.to_owned(), move |address| {
         let (invented, liar) = (invented.clone(), liar.clone());
-        async move { links::lie(&address, &invented, liar).await }
+        async move { raw_peers::lie(&address, &invented, liar).await }
     }));
     Ok(Strangers { _tasks: tasks, _silent: silent, _sleeping: sleeping, _dialled: dialled })
 }

@@ -5,25 +5,25 @@
 //! would have their own machines. Their CPU use alone delays events, so a third run replaces them with a process that
 //! uses as much CPU time without any traffic. Everything else runs in this process, over loopback.
 
-mod crowd;
-mod links;
-mod strangers;
+mod abusive_clients;
+mod normal_load;
+mod raw_peers;
 
 use crate::Failure;
 use crate::forward::network::free_port;
 use crate::forward::process::Process;
 use crate::machine::Circumstances;
 use crate::workload::Workload;
-use crowd::{Counts, watch_month};
 use enroute_client::{Client, connect};
 use enroute_filter::Event;
 use futures::future::try_join_all;
+use normal_load::{Counts, watch_month};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
 /// The broker's configuration.
-const CONFIG: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/src/siege/broker.toml");
+const CONFIG: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/src/broker/siege/broker.toml");
 
 /// Number of clients that connect concurrently.
 const AT_A_TIME: usize = 50;
@@ -174,7 +174,7 @@ fn work(share: f64) -> ! {
 }
 
 async fn besiege(address: &str) -> Result<(), Failure> {
-    let _strangers = strangers::arrive(address).await?;
+    let _strangers = abusive_clients::arrive(address).await?;
     eprintln!("{ARRIVED}");
     std::future::pending().await
 }

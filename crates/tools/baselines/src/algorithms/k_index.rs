@@ -15,9 +15,9 @@
 //! of two for numbers) and verify the candidates. Longer ranges and absence are left to verification entirely. So is
 //! the presence of a `not in` attribute, which the paper does not require.
 
-use crate::coded::{CodedEvent, Kind, Predicate};
-use crate::indexed::{Conjunctions, Grasp, Index};
-use crate::slab::grow_to;
+use crate::index::coded::{CodedEvent, Kind, Predicate};
+use crate::index::slab::grow_to;
+use crate::index::{Conjunctions, Grasp, Index};
 use std::collections::HashMap;
 
 /// Posting lists by (attribute, value) and K.
@@ -242,7 +242,7 @@ impl Index for KIndex {
 mod tests {
     use super::*;
     use crate::Engine;
-    use crate::indexed::Indexed;
+    use crate::index::Indexed;
     use crate::samples::{engine, found};
     use enroute_filter::Event;
     use enroute_matcher::SubscriptionId;

@@ -10,10 +10,10 @@
 //! ties go to the attribute that was seen first. An interval is two entries. A set of points or an excluded interval
 //! has an entry per alternative and counts once. Absence is left to verification.
 
-use crate::coded::{CodedEvent, Kind, Predicate, Primitive};
-use crate::indexed::{Conjunctions, Grasp, Index};
-use crate::operators::OperatorLists;
-use crate::slab::grow_to;
+use crate::index::coded::{CodedEvent, Kind, Predicate, Primitive};
+use crate::index::operators::OperatorLists;
+use crate::index::slab::grow_to;
+use crate::index::{Conjunctions, Grasp, Index};
 use std::collections::HashMap;
 
 /// Pivots by slot.

@@ -4,7 +4,7 @@
 //! of its attributes, an event sets the value's slot and the presence slot. A constraint becomes one predicate on one
 //! slot.
 
-use crate::code::{self, ABSENT, GREATEST, LEAST, Span};
+use crate::index::code::{self, ABSENT, GREATEST, LEAST, Span};
 use enroute_filter::{Class, Conjunction, Event, Number, Test, ValueRef, ValueSet};
 use std::collections::HashMap;
 use std::sync::Arc;

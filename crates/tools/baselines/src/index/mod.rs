@@ -1,9 +1,17 @@
 //! The parts that all algorithms share: numbering and encoding of conjunctions, verification of candidates, and data
 //! structures.
 
+pub(crate) mod code;
+pub(crate) mod coded;
+pub(crate) mod counters;
+pub(crate) mod operators;
+pub(crate) mod predicate_table;
+pub(crate) mod slab;
+pub(crate) mod sorted;
+
 use crate::Engine;
-use crate::coded::{Coded, CodedEvent, Coder, Kind, Predicate};
-use crate::slab::Slab;
+use crate::index::coded::{Coded, CodedEvent, Coder, Kind, Predicate};
+use crate::index::slab::Slab;
 use enroute_filter::{Conjunction, Event, Filter};
 use enroute_matcher::SubscriptionId;
 use std::collections::HashMap;

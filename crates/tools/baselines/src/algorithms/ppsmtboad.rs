@@ -20,13 +20,13 @@
 //! A numeric interval is two predicates. Sets of points and excluded intervals are indexed by their hull and verified.
 //! Absence is left to verification.
 
-use crate::code;
-use crate::coded::{CodedEvent, Kind, Predicate, Primitive, Primitives, is_text};
-use crate::counters::Counters;
-use crate::indexed::{Conjunctions, Grasp, Index};
-use crate::operators::OperatorLists;
-use crate::slab::grow_to;
-use crate::users::Users;
+use crate::index::code;
+use crate::index::coded::{CodedEvent, Kind, Predicate, Primitive, Primitives, is_text};
+use crate::index::counters::Counters;
+use crate::index::operators::OperatorLists;
+use crate::index::predicate_table::Users;
+use crate::index::slab::grow_to;
+use crate::index::{Conjunctions, Grasp, Index};
 use std::collections::HashMap;
 
 /// Predicate-set trees. With `PARALLEL`, each event spawns one thread per CPU to walk them.
@@ -196,7 +196,7 @@ impl<const PARALLEL: bool> Index for Ppsmtboad<PARALLEL> {
 mod tests {
     use super::*;
     use crate::Engine;
-    use crate::indexed::Indexed;
+    use crate::index::Indexed;
     use crate::samples::{EVENTS, PAPER, engine, event, found};
     use enroute_filter::{Event, Filter};
     use enroute_matcher::SubscriptionId;

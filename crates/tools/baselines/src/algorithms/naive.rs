@@ -8,9 +8,9 @@
 //!
 //! Only conditions that codes cannot express need verification.
 
-use crate::coded::{Coded, CodedEvent, Kind, Predicate};
-use crate::indexed::{Conjunctions, Grasp, Index};
-use crate::slab::grow_to;
+use crate::index::coded::{Coded, CodedEvent, Kind, Predicate};
+use crate::index::slab::grow_to;
+use crate::index::{Conjunctions, Grasp, Index};
 
 /// Rows of tests. With `COLUMN`, the first test of each row is stored in a separate column.
 #[derive(Debug, Default)]
@@ -191,7 +191,7 @@ impl<const COLUMN: bool> Index for Naive<COLUMN> {
 mod tests {
     use super::*;
     use crate::Engine;
-    use crate::indexed::Indexed;
+    use crate::index::Indexed;
     use enroute_filter::Filter;
     use enroute_matcher::SubscriptionId;
 

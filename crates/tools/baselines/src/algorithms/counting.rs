@@ -10,12 +10,12 @@
 //! A set of points or an excluded interval counts once, because at most one of its alternatives is true. Absence is
 //! left to verification.
 
-use crate::coded::{CodedEvent, Kind, Predicate};
-use crate::counters::Counters;
-use crate::indexed::{Conjunctions, Grasp, Index};
-use crate::operators::OperatorLists;
-use crate::slab::grow_to;
-use crate::users::Users;
+use crate::index::coded::{CodedEvent, Kind, Predicate};
+use crate::index::counters::Counters;
+use crate::index::operators::OperatorLists;
+use crate::index::predicate_table::Users;
+use crate::index::slab::grow_to;
+use crate::index::{Conjunctions, Grasp, Index};
 
 /// Sorted lists of distinct predicates.
 #[derive(Debug, Default)]

@@ -15,9 +15,9 @@
 //! Covering is decided on codes, for all kinds of predicates. Only conditions that codes cannot express need
 //! verification.
 
-use crate::coded::{Coded, CodedEvent, Kind, Predicate};
-use crate::indexed::{Conjunctions, Grasp, Index};
-use crate::slab::grow_to;
+use crate::index::coded::{Coded, CodedEvent, Kind, Predicate};
+use crate::index::slab::grow_to;
+use crate::index::{Conjunctions, Grasp, Index};
 use std::collections::HashMap;
 use std::sync::Arc;
 
@@ -296,7 +296,7 @@ impl Index for Poset {
 mod tests {
     use super::*;
     use crate::Engine;
-    use crate::indexed::Indexed;
+    use crate::index::Indexed;
     use crate::samples::{PAPER, engine, event, found};
     use enroute_filter::Filter;
     use enroute_matcher::SubscriptionId;

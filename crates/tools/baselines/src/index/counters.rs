@@ -1,6 +1,6 @@
 //! The counters of the counting algorithms.
 
-use crate::slab::grow_to;
+use crate::index::slab::grow_to;
 
 /// Counts the true predicates of each conjunction, and reports the conjunctions that have all of theirs.
 #[derive(Debug, Default)]

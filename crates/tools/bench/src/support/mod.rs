@@ -1,0 +1,7 @@
+//! Measuring tools that all benchmarks share.
+
+pub mod allocation;
+pub mod clock;
+pub mod driver;
+pub mod machine;
+pub mod random;
