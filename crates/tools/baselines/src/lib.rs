@@ -49,7 +49,7 @@ mod index;
 #[cfg(test)]
 mod samples;
 
-use algorithms::matcher::Ours;
+use algorithms::matcher::MatcherAdapter;
 use algorithms::{be_tree, carzaniga, counting, enindex, k_index, memoised_enindex, naive, opindex, ppsmtboad, rein};
 use enroute_filter::{Event, Filter};
 use enroute_matcher::{Enindex, NaiveScan, SubscriptionId};
@@ -84,8 +84,8 @@ pub trait Engine {
 /// Creates one engine of every kind. The first is the reference, `scan`.
 pub fn all() -> Vec<Box<dyn Engine>> {
     vec![
-        Box::new(Ours::<NaiveScan>::default()),
-        Box::new(Ours::<Enindex>::default()),
+        Box::new(MatcherAdapter::<NaiveScan>::default()),
+        Box::new(MatcherAdapter::<Enindex>::default()),
         new::<naive::Naive<true>>(),
         new::<naive::Naive<false>>(),
         new::<counting::Counting>(),

@@ -22,12 +22,12 @@
 use crate::index::code::{self, ABSENT, GREATEST, LEAST};
 use crate::index::coded::{CodedEvent, Kind, Predicate, is_numeric};
 use crate::index::slab::{Slab, grow_to};
-use crate::index::{Conjunctions, Grasp, Index};
+use crate::index::{Conjunctions, Index, Precision};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 /// Number of conjunctions that a new leaf can hold.
-const MAX_CAP: usize = 5;
+const INITIAL_LEAF_CAPACITY: usize = 5;
 
 /// The nodes of the tree. The root is c-node 0.
 #[derive(Debug)]
@@ -36,7 +36,7 @@ pub(crate) struct BeTree {
     p_nodes: Slab<PNode>,
     intervals: Slab<Interval>,
     /// For each conjunction, the c-node whose leaf contains it.
-    place: Vec<u32>,
+    c_node_of: Vec<u32>,
 }
 
 #[derive(Debug, Default)]
@@ -73,8 +73,8 @@ struct Interval {
 impl Default for BeTree {
     fn default() -> Self {
         let mut c_nodes = Slab::default();
-        c_nodes.insert(CNode { capacity: MAX_CAP, ..CNode::default() });
-        BeTree { c_nodes, p_nodes: Slab::default(), intervals: Slab::default(), place: Vec::new() }
+        c_nodes.insert(CNode { capacity: INITIAL_LEAF_CAPACITY, ..CNode::default() });
+        BeTree { c_nodes, p_nodes: Slab::default(), intervals: Slab::default(), c_node_of: Vec::new() }
     }
 }
 
@@ -114,21 +114,21 @@ impl BeTree {
             let Some((_, _, p_node, bounds)) = usable.max() else { break };
             self.p_nodes[p_node].size += 1;
             let mut interval = self.p_nodes[p_node].top;
-            while let Some(half) = self.half_around(interval, bounds) {
+            while let Some(half) = self.enclosing_half(interval, bounds) {
                 interval = half;
             }
             c_node = self.intervals[interval].c_node;
         }
         let node = &mut self.c_nodes[c_node];
         node.leaf.push(number);
-        *grow_to(&mut self.place, number) = c_node;
+        *grow_to(&mut self.c_node_of, number) = c_node;
         if node.leaf.len() > node.capacity {
-            self.relieve(c_node, conjunctions);
+            self.split_leaf(c_node, conjunctions);
         }
     }
 
     /// The existing half of an interval that encloses `bounds`, if any.
-    fn half_around(&self, interval: u32, bounds: (u64, u64)) -> Option<u32> {
+    fn enclosing_half(&self, interval: u32, bounds: (u64, u64)) -> Option<u32> {
         let halves = self.intervals[interval].halves;
         halves.into_iter().flatten().find(|&half| {
             let Interval { low, high, .. } = self.intervals[half];
@@ -137,12 +137,12 @@ impl BeTree {
     }
 
     /// Moves conjunctions out of an overflowing leaf, or else raises its capacity.
-    fn relieve(&mut self, c_node: u32, conjunctions: &Conjunctions) {
+    fn split_leaf(&mut self, c_node: u32, conjunctions: &Conjunctions) {
         if let Some(interval) = self.c_nodes[c_node].interval {
             self.halve(interval, conjunctions);
         }
         while self.c_nodes[c_node].leaf.len() > self.c_nodes[c_node].capacity {
-            let Some(slot) = self.commonest_unused(c_node, conjunctions) else {
+            let Some(slot) = self.most_common_unused_slot(c_node, conjunctions) else {
                 self.c_nodes[c_node].capacity *= 2;
                 return;
             };
@@ -207,7 +207,7 @@ impl BeTree {
     }
 
     fn add_interval(&mut self, (low, high): (u64, u64), parent: Option<u32>, p_node: u32) -> u32 {
-        let c_node = self.c_nodes.insert(CNode { capacity: MAX_CAP, ..CNode::default() });
+        let c_node = self.c_nodes.insert(CNode { capacity: INITIAL_LEAF_CAPACITY, ..CNode::default() });
         let halves = [None; 2];
         let interval = self.intervals.insert(Interval { low, high, middle: None, c_node, halves, parent, p_node });
         self.c_nodes[c_node].interval = Some(interval);
@@ -216,7 +216,7 @@ impl BeTree {
 
     /// The most common indexable slot in a leaf, among those not yet used on the path to this c-node. Returns `None`
     /// unless at least two conjunctions share it.
-    fn commonest_unused(&self, c_node: u32, conjunctions: &Conjunctions) -> Option<u32> {
+    fn most_common_unused_slot(&self, c_node: u32, conjunctions: &Conjunctions) -> Option<u32> {
         let mut used = Vec::new();
         let mut current = c_node;
         while let Some(interval) = self.c_nodes[current].interval {
@@ -288,7 +288,7 @@ impl BeTree {
             let mut interval = Some(top);
             while let Some(current) = interval {
                 self.find_below(self.intervals[current].c_node, event, conjunctions, found);
-                interval = self.half_around(current, (value, value));
+                interval = self.enclosing_half(current, (value, value));
             }
         }
     }
@@ -301,8 +301,8 @@ fn encloses((low, high): (u64, u64), inner: (u64, u64)) -> bool {
 impl Index for BeTree {
     const NAME: &'static str = "be-tree";
 
-    fn grasp(_: &Predicate) -> Grasp {
-        Grasp::Exact
+    fn precision(_: &Predicate) -> Precision {
+        Precision::Exact
     }
 
     fn insert(&mut self, number: u32, conjunctions: &Conjunctions) {
@@ -310,7 +310,7 @@ impl Index for BeTree {
     }
 
     fn remove(&mut self, number: u32, _: &Conjunctions) {
-        let c_node = self.place[number as usize];
+        let c_node = self.c_node_of[number as usize];
         self.c_nodes[c_node].leaf.retain(|&other| other != number);
         self.prune(c_node);
     }
@@ -324,7 +324,7 @@ impl Index for BeTree {
         self.c_nodes.memory_usage()
             + self.p_nodes.memory_usage()
             + self.intervals.memory_usage()
-            + (lists + self.place.capacity()) * size_of::<u32>()
+            + (lists + self.c_node_of.capacity()) * size_of::<u32>()
     }
 }
 
@@ -338,7 +338,7 @@ mod tests {
     use enroute_matcher::SubscriptionId;
 
     #[test]
-    fn six_are_one_more_than_a_leaf_holds() {
+    fn a_sixth_conjunction_splits_the_leaf() {
         let mut engine = engine::<BeTree>(&PAPER);
         let tree = &engine.index;
         // B is the most common attribute (s1, s3, s4 and s6), so these move to its leaf. The others stay.
@@ -348,13 +348,13 @@ mod tests {
     }
 
     #[test]
-    fn intervals_are_halved_and_empty_nodes_go() {
+    fn intervals_are_split_and_empty_nodes_removed() {
         let mut engine = Indexed::<BeTree>::default();
         let filter = |id: u64| Filter::parse(&format!("a between {id} and {} and b = {}", id + 3, id % 5)).unwrap();
         assert!((0..1_000).all(|id| engine.insert(SubscriptionId(id), &filter(id))));
         let tree = &engine.index;
         let longest = tree.c_nodes.values().map(|node| node.leaf.len()).max();
-        assert!(longest <= Some(2 * MAX_CAP) && tree.intervals.len() > 100, "{longest:?}");
+        assert!(longest <= Some(2 * INITIAL_LEAF_CAPACITY) && tree.intervals.len() > 100, "{longest:?}");
         for value in 0..1_003_u64 {
             let event = Event::builder().attribute("a", value as i64).attribute("b", 2).build().unwrap();
             let expected: Vec<u64> =

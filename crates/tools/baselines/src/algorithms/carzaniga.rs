@@ -17,7 +17,7 @@
 
 use crate::index::coded::{Coded, CodedEvent, Kind, Predicate};
 use crate::index::slab::grow_to;
-use crate::index::{Conjunctions, Grasp, Index};
+use crate::index::{Conjunctions, Index, Precision};
 use std::collections::HashMap;
 use std::sync::Arc;
 
@@ -222,10 +222,10 @@ impl Poset {
     }
 
     fn remove_root(&mut self, number: u32) {
-        let Some(place) = self.nodes[number as usize].root.take() else { return };
-        self.roots.swap_remove(place as usize);
-        if let Some(&moved) = self.roots.get(place as usize) {
-            self.nodes[moved.node as usize].root = Some(place);
+        let Some(position) = self.nodes[number as usize].root.take() else { return };
+        self.roots.swap_remove(position as usize);
+        if let Some(&moved) = self.roots.get(position as usize) {
+            self.nodes[moved.node as usize].root = Some(position);
         }
     }
 }
@@ -233,8 +233,8 @@ impl Poset {
 impl Index for Poset {
     const NAME: &'static str = "carzaniga";
 
-    fn grasp(_: &Predicate) -> Grasp {
-        Grasp::Exact
+    fn precision(_: &Predicate) -> Precision {
+        Precision::Exact
     }
 
     fn insert(&mut self, number: u32, conjunctions: &Conjunctions) {
@@ -314,7 +314,7 @@ mod tests {
                 }
             }
             let is_root = !live.iter().any(|&other| covers(other, a));
-            assert_eq!(poset.node(a).root.map(|place| poset.roots[place as usize].node), is_root.then_some(a));
+            assert_eq!(poset.node(a).root.map(|position| poset.roots[position as usize].node), is_root.then_some(a));
         }
         let down = live.iter().flat_map(|&a| poset.node(a).below.iter().map(move |&b| (a, b)));
         let up = live.iter().flat_map(|&b| poset.node(b).above.iter().map(move |&a| (a, b)));

@@ -13,14 +13,14 @@
 use crate::index::coded::{CodedEvent, Kind, Predicate};
 use crate::index::counters::Counters;
 use crate::index::operators::OperatorLists;
-use crate::index::predicate_table::Users;
+use crate::index::predicate_table::PredicateTable;
 use crate::index::slab::grow_to;
-use crate::index::{Conjunctions, Grasp, Index};
+use crate::index::{Conjunctions, Index, Precision};
 
 /// Sorted lists of distinct predicates.
 #[derive(Debug, Default)]
 pub(crate) struct Counting {
-    users: Users,
+    users: PredicateTable,
     /// Indexed by slot.
     lists: Vec<OperatorLists>,
     counters: Counters,
@@ -31,8 +31,8 @@ pub(crate) struct Counting {
 impl Index for Counting {
     const NAME: &'static str = "counting";
 
-    fn grasp(predicate: &Predicate) -> Grasp {
-        if predicate.kind == Kind::Absent { Grasp::Not } else { Grasp::Exact }
+    fn precision(predicate: &Predicate) -> Precision {
+        if predicate.kind == Kind::Absent { Precision::Unsupported } else { Precision::Exact }
     }
 
     fn insert(&mut self, number: u32, conjunctions: &Conjunctions) {
@@ -54,7 +54,7 @@ impl Index for Counting {
             let Some(lists) = self.lists.get(slot as usize) else { continue };
             // Collecting the hits first lets the CPU overlap the cache misses of many lists.
             self.hits.clear();
-            lists.each_true(value, |predicates| self.users.collect(predicates, &mut self.hits));
+            lists.visit_matching(value, |predicates| self.users.collect(predicates, &mut self.hits));
             self.counters.count(&self.hits, found);
         }
         self.counters.reset();

@@ -18,7 +18,7 @@
 
 use crate::index::coded::{CodedEvent, Kind, Predicate, Primitive, Primitives};
 use crate::index::slab::{Slab, grow_to};
-use crate::index::{Conjunctions, Grasp, Index};
+use crate::index::{Conjunctions, Index, Precision};
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, HashMap};
 use std::ops::Bound;
@@ -41,7 +41,7 @@ pub(crate) struct Enindex {
     /// The entries without any attribute.
     unkeyed: Vec<u32>,
     /// The lists up to this one, in the order of `by_length`, could not be dissolved.
-    stuck: Option<(usize, u32)>,
+    dissolve_cursor: Option<(usize, u32)>,
 }
 
 #[derive(Clone, Debug)]
@@ -58,7 +58,7 @@ struct Entry {
     count: u32,
     /// The slot of the entry's list, or `None` if it has no attribute.
     key: Option<u32>,
-    place: u32,
+    position: u32,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -70,11 +70,11 @@ struct Pointer {
 
 const PLAIN: u32 = 0;
 /// Number of entries that one update tries to move out of a list that is being dissolved.
-const MOVES: usize = 4;
+const MAX_MOVES_PER_UPDATE: usize = 4;
 
 impl Enindex {
     /// Algorithms 2 and 3 for one predicate.
-    fn point_to(&mut self, slot: u32, primitive: Primitive) -> u32 {
+    fn acquire(&mut self, slot: u32, primitive: Primitive) -> u32 {
         let store = || self.predicates.insert(Stored { slot, primitive, users: 0 });
         let number = *self.numbers.entry((slot, primitive)).or_insert_with(store);
         self.predicates[number].users += 1;
@@ -98,26 +98,26 @@ impl Enindex {
                 None => continue,
             };
             for primitive in primitives {
-                pointers.push(Pointer { predicate: self.point_to(predicate.slot, primitive), colour });
+                pointers.push(Pointer { predicate: self.acquire(predicate.slot, primitive), colour });
             }
         }
-        Entry { pointers: pointers.into(), count, key: None, place: 0 }
+        Entry { pointers: pointers.into(), count, key: None, position: 0 }
     }
 
     /// Chooses the list for a new entry.
     fn choose(&self, candidates: impl Iterator<Item = u32> + Clone) -> Option<u32> {
         let length = |slot: u32| self.lists[slot as usize].len();
         let closed = candidates.clone().filter(|&slot| length(slot) == 0);
-        let commonest = closed.min_by_key(|&slot| (Reverse(self.users[slot as usize]), slot));
+        let most_common = closed.min_by_key(|&slot| (Reverse(self.users[slot as usize]), slot));
         let shortest = candidates.filter(|&slot| length(slot) > 0).min_by_key(|&slot| (length(slot), slot));
         let too_few = self.by_length.len().pow(2) < self.len;
-        if too_few { commonest.or(shortest) } else { shortest.or(commonest) }
+        if too_few { most_common.or(shortest) } else { shortest.or(most_common) }
     }
 
     fn post(&mut self, number: u32, key: Option<u32>) {
         let list = key.map_or(&mut self.unkeyed, |slot| &mut self.lists[slot as usize]);
         let entry = &mut self.entries[number as usize];
-        (entry.key, entry.place) = (key, list.len() as u32);
+        (entry.key, entry.position) = (key, list.len() as u32);
         list.push(number);
         if let Some(slot) = key {
             self.by_length.remove(&(list.len() - 1, slot));
@@ -126,11 +126,11 @@ impl Enindex {
     }
 
     fn unpost(&mut self, number: u32) {
-        let Entry { key, place, .. } = self.entries[number as usize];
+        let Entry { key, position, .. } = self.entries[number as usize];
         let list = key.map_or(&mut self.unkeyed, |slot| &mut self.lists[slot as usize]);
-        list.swap_remove(place as usize);
-        if let Some(&moved) = list.get(place as usize) {
-            self.entries[moved as usize].place = place;
+        list.swap_remove(position as usize);
+        if let Some(&moved) = list.get(position as usize) {
+            self.entries[moved as usize].position = position;
         }
         if let Some(slot) = key {
             self.by_length.remove(&(list.len() + 1, slot));
@@ -142,13 +142,13 @@ impl Enindex {
 
     /// While there are too many lists, moves a few entries out of the shortest that can be emptied.
     fn dissolve(&mut self, conjunctions: &Conjunctions) {
-        for _ in 0..MOVES {
+        for _ in 0..MAX_MOVES_PER_UPDATE {
             if self.by_length.len().pow(2) <= 4 * self.len {
                 return;
             }
-            let from = self.stuck.map_or(Bound::Unbounded, Bound::Excluded);
+            let from = self.dissolve_cursor.map_or(Bound::Unbounded, Bound::Excluded);
             let Some(&(length, slot)) = self.by_length.range((from, Bound::Unbounded)).next() else {
-                self.stuck = None;
+                self.dissolve_cursor = None;
                 return;
             };
             let number = self.lists[slot as usize][length - 1];
@@ -159,13 +159,13 @@ impl Enindex {
                     self.unpost(number);
                     self.post(number, Some(other));
                 }
-                None => self.stuck = Some((length, slot)),
+                None => self.dissolve_cursor = Some((length, slot)),
             }
         }
     }
 
     /// Algorithm 4 for one entry: its count, minus one per true plain pointer and per colour with a true pointer.
-    fn left_over(&self, number: u32, event: &CodedEvent) -> u32 {
+    fn remaining_count(&self, number: u32, event: &CodedEvent) -> u32 {
         let entry = &self.entries[number as usize];
         let (mut left, mut last_taken) = (entry.count, PLAIN);
         for pointer in &entry.pointers {
@@ -193,8 +193,8 @@ fn slots(number: u32, conjunctions: &Conjunctions) -> impl Iterator<Item = u32> 
 impl Index for Enindex {
     const NAME: &'static str = "enindex-letter";
 
-    fn grasp(predicate: &Predicate) -> Grasp {
-        if predicate.kind == Kind::Absent { Grasp::Not } else { Grasp::Exact }
+    fn precision(predicate: &Predicate) -> Precision {
+        if predicate.kind == Kind::Absent { Precision::Unsupported } else { Precision::Exact }
     }
 
     fn insert(&mut self, number: u32, conjunctions: &Conjunctions) {
@@ -227,7 +227,7 @@ impl Index for Enindex {
     }
 
     fn find(&mut self, event: &CodedEvent, _: &Conjunctions, found: &mut Vec<u32>) {
-        found.extend(self.visited(event).filter(|&number| self.left_over(number, event) == 0));
+        found.extend(self.visited(event).filter(|&number| self.remaining_count(number, event) == 0));
     }
 
     fn memory_usage(&self) -> usize {
@@ -257,7 +257,7 @@ mod tests {
     fn slot(engine: &Indexed<Enindex>, attribute: char) -> u32 {
         let event = event(&[(&attribute.to_string(), 1)]);
         let mut coded = CodedEvent::default();
-        engine.coder.read(&event, &mut coded);
+        engine.encoder.read(&event, &mut coded);
         coded.seen[0].0
     }
 
@@ -272,11 +272,11 @@ mod tests {
         }
     }
 
-    fn left_overs(engine: &Indexed<Enindex>, event: &Event) -> BTreeMap<u32, u32> {
+    fn remaining_counts(engine: &Indexed<Enindex>, event: &Event) -> BTreeMap<u32, u32> {
         let mut coded = CodedEvent::default();
-        engine.coder.read(event, &mut coded);
+        engine.encoder.read(event, &mut coded);
         let index = &engine.index;
-        index.visited(&coded).map(|number| (number + 1, index.left_over(number, &coded))).collect()
+        index.visited(&coded).map(|number| (number + 1, index.remaining_count(number, &coded))).collect()
     }
 
     fn stored(index: &Enindex) -> (usize, usize) {
@@ -295,10 +295,10 @@ mod tests {
     }
 
     #[test]
-    fn what_is_left_of_the_counts() {
+    fn remaining_counts_match_the_paper() {
         let mut engine = engine::<Enindex>(&PAPER);
         as_algorithm_1(&mut engine);
-        let left = EVENTS.map(|Sample(attributes, _)| left_overs(&engine, &event(attributes)));
+        let left = EVENTS.map(|Sample(attributes, _)| remaining_counts(&engine, &event(attributes)));
         assert_eq!(left[0], BTreeMap::new());
         assert_eq!(left[1], BTreeMap::from([(2, 2), (5, 0)]));
         assert_eq!(left[2], BTreeMap::from([(2, 1), (5, 1)]));

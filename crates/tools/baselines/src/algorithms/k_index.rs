@@ -17,7 +17,7 @@
 
 use crate::index::coded::{CodedEvent, Kind, Predicate};
 use crate::index::slab::grow_to;
-use crate::index::{Conjunctions, Grasp, Index};
+use crate::index::{Conjunctions, Index, Precision};
 use std::collections::HashMap;
 
 /// Posting lists by (attribute, value) and K.
@@ -62,13 +62,13 @@ impl Entry {
 }
 
 /// Number of low bits of a code that vary within a cell.
-const CELL: u32 = 48;
-const MOST_CELLS: u64 = 64;
+const CELL_BITS: u32 = 48;
+const MAX_CELLS: u64 = 64;
 
 impl Predicate {
     /// Number of cells that the interval overlaps.
     fn cells(&self) -> u64 {
-        (self.high >> CELL) - (self.low >> CELL) + 1
+        (self.high >> CELL_BITS) - (self.low >> CELL_BITS) + 1
     }
 
     /// The predicate's posting keys, and whether they are `in` rather than `not in`.
@@ -78,7 +78,7 @@ impl Predicate {
         match self.kind {
             Kind::In if self.low == self.high => (vec![exact(self.low)], true),
             Kind::In => {
-                let cells = self.low >> CELL..=self.high >> CELL;
+                let cells = self.low >> CELL_BITS..=self.high >> CELL_BITS;
                 (cells.map(|value| Key { slot, is_cell: true, value }).collect(), true)
             }
             Kind::NotIn => (vec![exact(self.low)], false),
@@ -104,13 +104,13 @@ impl KIndex {
 }
 
 fn insert(entries: &mut Vec<Entry>, entry: Entry) {
-    let place = entries.partition_point(|&other| other < entry);
-    entries.insert(place, entry);
+    let position = entries.partition_point(|&other| other < entry);
+    entries.insert(position, entry);
 }
 
 fn remove(entries: &mut Vec<Entry>, entry: Entry) {
-    if let Ok(place) = entries.binary_search(&entry) {
-        entries.remove(place);
+    if let Ok(position) = entries.binary_search(&entry) {
+        entries.remove(position);
     }
 }
 
@@ -133,10 +133,10 @@ fn order(list: &[Entry]) -> (bool, Option<&Entry>) {
 /// Restores the order after the first `moved` lists have advanced.
 fn sort_first(lists: &mut [&[Entry]], moved: usize) {
     for index in (0..moved).rev() {
-        let mut place = index;
-        while place + 1 < lists.len() && order(lists[place + 1]) < order(lists[place]) {
-            lists.swap(place, place + 1);
-            place += 1;
+        let mut position = index;
+        while position + 1 < lists.len() && order(lists[position + 1]) < order(lists[position]) {
+            lists.swap(position, position + 1);
+            position += 1;
         }
     }
 }
@@ -171,14 +171,14 @@ fn conjunctions_in(lists: &mut [&[Entry]], k: usize, found: &mut Vec<u32>) {
 impl Index for KIndex {
     const NAME: &'static str = "k-index";
 
-    fn grasp(predicate: &Predicate) -> Grasp {
+    fn precision(predicate: &Predicate) -> Precision {
         match predicate.kind {
-            Kind::Points => Grasp::Exact,
-            Kind::In if predicate.low == predicate.high => Grasp::Exact,
-            Kind::In if predicate.cells() <= MOST_CELLS => Grasp::Wider,
-            Kind::NotPoints => Grasp::Wider,
-            Kind::NotIn if predicate.low == predicate.high => Grasp::Wider,
-            Kind::In | Kind::NotIn | Kind::Absent => Grasp::Not,
+            Kind::Points => Precision::Exact,
+            Kind::In if predicate.low == predicate.high => Precision::Exact,
+            Kind::In if predicate.cells() <= MAX_CELLS => Precision::Approximate,
+            Kind::NotPoints => Precision::Approximate,
+            Kind::NotIn if predicate.low == predicate.high => Precision::Approximate,
+            Kind::In | Kind::NotIn | Kind::Absent => Precision::Unsupported,
         }
     }
 
@@ -186,11 +186,11 @@ impl Index for KIndex {
         let (k, postings) = Self::postings(number, conjunctions);
         for (key, is_in) in postings {
             let lists = self.lists.entry(key).or_default();
-            let place = lists.partition_point(|list| list.k < k);
-            if lists.get(place).is_none_or(|list| list.k != k) {
-                lists.insert(place, List { k, entries: Vec::new() });
+            let position = lists.partition_point(|list| list.k < k);
+            if lists.get(position).is_none_or(|list| list.k != k) {
+                lists.insert(position, List { k, entries: Vec::new() });
             }
-            insert(&mut lists[place].entries, Entry::new(number, is_in));
+            insert(&mut lists[position].entries, Entry::new(number, is_in));
         }
         if k == 0 {
             insert(&mut self.without_in, Entry::new(number, true));
@@ -218,7 +218,7 @@ impl Index for KIndex {
     fn find(&mut self, event: &CodedEvent, _: &Conjunctions, found: &mut Vec<u32>) {
         let mut by_k: Vec<Vec<&[Entry]>> = vec![Vec::new()];
         for &(slot, value) in &event.seen {
-            for key in [Key { slot, is_cell: false, value }, Key { slot, is_cell: true, value: value >> CELL }] {
+            for key in [Key { slot, is_cell: false, value }, Key { slot, is_cell: true, value: value >> CELL_BITS }] {
                 for list in self.lists.get(&key).into_iter().flatten() {
                     grow_to(&mut by_k, list.k).push(&list.entries);
                 }

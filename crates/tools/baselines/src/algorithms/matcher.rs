@@ -6,14 +6,14 @@ use enroute_matcher::{Enindex, NaiveScan, Owner, Scratch, SubscriptionId};
 
 /// An engine and its scratch buffers.
 #[derive(Debug, Default)]
-pub(crate) struct Ours<E> {
+pub(crate) struct MatcherAdapter<E> {
     engine: E,
     scratch: Scratch,
 }
 
 macro_rules! engine {
     ($($engine:ident = $name:literal),*) => {$(
-        impl Engine for Ours<$engine> {
+        impl Engine for MatcherAdapter<$engine> {
             fn name(&self) -> &'static str {
                 $name
             }

@@ -10,7 +10,7 @@
 
 use crate::index::coded::{Coded, CodedEvent, Kind, Predicate};
 use crate::index::slab::grow_to;
-use crate::index::{Conjunctions, Grasp, Index};
+use crate::index::{Conjunctions, Index, Precision};
 
 /// Rows of tests. With `COLUMN`, the first test of each row is stored in a separate column.
 #[derive(Debug, Default)]
@@ -18,7 +18,7 @@ pub(crate) struct Naive<const COLUMN: bool> {
     /// The first test of each row. Empty without `COLUMN`.
     firsts: Vec<Test>,
     /// For each row, the range of its remaining tests in `others`.
-    others_of: Vec<Part>,
+    others_of: Vec<RowRange>,
     /// The conjunction of each row.
     numbers: Vec<u32>,
     /// The row of each conjunction.
@@ -35,13 +35,13 @@ pub(crate) struct Naive<const COLUMN: bool> {
 /// Checks that the value at `position` is in `low..=low + span`. It has false positives but no false negatives.
 #[derive(Clone, Copy, Debug)]
 struct Test {
-    place: u32,
+    position: u32,
     low: u32,
     span: u32,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Part {
+struct RowRange {
     start: u32,
     len: u32,
 }
@@ -57,29 +57,29 @@ fn hash(code: u64) -> u32 {
 }
 
 /// The position of a slot's upper half in `values`. Its hash is at the next position.
-fn place(slot: u32) -> u32 {
+fn position(slot: u32) -> u32 {
     2 * slot
 }
 
 impl Test {
     /// The test for the conjunction TRUE.
-    const ALWAYS: Test = Test { place: 0, low: 0, span: u32::MAX };
+    const ALWAYS: Test = Test { position: 0, low: 0, span: u32::MAX };
 
     fn new(predicate: &Predicate, points: &[u64]) -> Test {
-        let place = place(predicate.slot);
+        let position = position(predicate.slot);
         match predicate.hull(points) {
-            Some(hull) if hull.is_equality() => Test { place: place + 1, low: hash(hull.low), span: 0 },
+            Some(hull) if hull.is_equality() => Test { position: position + 1, low: hash(hull.low), span: 0 },
             Some(hull) => {
                 let (low, high) = (upper_half(hull.low), upper_half(hull.high));
-                Test { place, low, span: high - low }
+                Test { position, low, span: high - low }
             }
-            None => Test { place, low: 0, span: 0 },
+            None => Test { position, low: 0, span: 0 },
         }
     }
 
     fn holds(&self, values: &[u32]) -> bool {
         // `values` grows only when an event sets a position.
-        let value = values.get(self.place as usize).copied().unwrap_or(0);
+        let value = values.get(self.position as usize).copied().unwrap_or(0);
         value.wrapping_sub(self.low) <= self.span
     }
 }
@@ -106,7 +106,7 @@ impl<const COLUMN: bool> Naive<COLUMN> {
         }
         let start = self.others.len() as u32;
         self.others.extend(tests);
-        self.others_of.push(Part { start, len: self.others.len() as u32 - start });
+        self.others_of.push(RowRange { start, len: self.others.len() as u32 - start });
         self.numbers.push(number);
         *grow_to(&mut self.rows, number) = self.numbers.len() as u32 - 1;
     }
@@ -120,14 +120,14 @@ impl<const COLUMN: bool> Naive<COLUMN> {
     }
 
     fn read(&mut self, event: &CodedEvent) {
-        for place in self.set.drain(..) {
-            self.values[place as usize] = 0;
+        for position in self.set.drain(..) {
+            self.values[position as usize] = 0;
         }
         for &(slot, code) in &event.seen {
-            let place = place(slot);
-            *grow_to(&mut self.values, place) = upper_half(code);
-            *grow_to(&mut self.values, place + 1) = hash(code);
-            self.set.extend([place, place + 1]);
+            let position = position(slot);
+            *grow_to(&mut self.values, position) = upper_half(code);
+            *grow_to(&mut self.values, position + 1) = hash(code);
+            self.set.extend([position, position + 1]);
         }
     }
 }
@@ -135,8 +135,8 @@ impl<const COLUMN: bool> Naive<COLUMN> {
 impl<const COLUMN: bool> Index for Naive<COLUMN> {
     const NAME: &'static str = if COLUMN { "naive" } else { "naive-rows" };
 
-    fn grasp(_: &Predicate) -> Grasp {
-        Grasp::Exact
+    fn precision(_: &Predicate) -> Precision {
+        Precision::Exact
     }
 
     fn insert(&mut self, number: u32, conjunctions: &Conjunctions) {
@@ -161,7 +161,7 @@ impl<const COLUMN: bool> Index for Naive<COLUMN> {
     fn find(&mut self, event: &CodedEvent, conjunctions: &Conjunctions, found: &mut Vec<u32>) {
         self.read(event);
         let mut test = |row: usize| {
-            let Part { start, len } = self.others_of[row];
+            let RowRange { start, len } = self.others_of[row];
             let others = &self.others[start as usize..][..len as usize];
             let number = self.numbers[row];
             if others.iter().all(|other| other.holds(&self.values)) && conjunctions.coded(number).holds(event) {
@@ -182,7 +182,7 @@ impl<const COLUMN: bool> Index for Naive<COLUMN> {
     fn memory_usage(&self) -> usize {
         let numbers = self.numbers.capacity() + self.rows.capacity() + self.values.capacity() + self.set.capacity();
         (self.firsts.capacity() + self.others.capacity()) * size_of::<Test>()
-            + self.others_of.capacity() * size_of::<Part>()
+            + self.others_of.capacity() * size_of::<RowRange>()
             + numbers * size_of::<u32>()
     }
 }
@@ -196,7 +196,7 @@ mod tests {
     use enroute_matcher::SubscriptionId;
 
     #[test]
-    fn removing_leaves_no_gaps_for_long() {
+    fn removals_trigger_compaction() {
         removing(Indexed::<Naive<true>>::default());
         removing(Indexed::<Naive<false>>::default());
     }

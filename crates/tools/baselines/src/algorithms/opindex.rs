@@ -13,7 +13,7 @@
 use crate::index::coded::{CodedEvent, Kind, Predicate, Primitive};
 use crate::index::operators::OperatorLists;
 use crate::index::slab::grow_to;
-use crate::index::{Conjunctions, Grasp, Index};
+use crate::index::{Conjunctions, Index, Precision};
 use std::collections::HashMap;
 
 /// Pivots by slot.
@@ -23,7 +23,7 @@ pub(crate) struct OpIndex {
     /// For each slot, the number of conjunctions that use it.
     uses: Vec<u32>,
     /// For each conjunction, its pivot and its number within that pivot.
-    places: Vec<Place>,
+    locations: Vec<Location>,
     /// The conjunctions without attributes.
     always: Vec<u32>,
     /// Working copy of a pivot's counts during matching.
@@ -42,7 +42,7 @@ struct Pivot {
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-struct Place {
+struct Location {
     pivot: Option<u32>,
     number: u32,
 }
@@ -75,7 +75,7 @@ impl Pivot {
         counters.extend_from_slice(&self.counts);
         for (slot, value) in &event.seen {
             let Some(lists) = self.lists.get(slot) else { continue };
-            lists.each_true(*value, |numbers| {
+            lists.visit_matching(*value, |numbers| {
                 for &number in numbers {
                     let counter = &mut counters[number as usize];
                     *counter -= 1;
@@ -99,8 +99,8 @@ impl Pivot {
 impl Index for OpIndex {
     const NAME: &'static str = "opindex";
 
-    fn grasp(predicate: &Predicate) -> Grasp {
-        if predicate.kind == Kind::Absent { Grasp::Not } else { Grasp::Exact }
+    fn precision(predicate: &Predicate) -> Precision {
+        if predicate.kind == Kind::Absent { Precision::Unsupported } else { Precision::Exact }
     }
 
     fn insert(&mut self, number: u32, conjunctions: &Conjunctions) {
@@ -109,11 +109,11 @@ impl Index for OpIndex {
             *grow_to(&mut self.uses, slot) += 1;
         }
         let pivot = slots.min_by_key(|&slot| (self.uses[slot as usize], slot));
-        grow_to(&mut self.places, number).pivot = pivot;
+        grow_to(&mut self.locations, number).pivot = pivot;
         if let Some(pivot) = pivot {
             let (entries, count) = conjunctions.coded(number).primitives();
             let pivot = grow_to(&mut self.pivots, pivot).get_or_insert_default();
-            self.places[number as usize].number = pivot.insert(number, &entries, count);
+            self.locations[number as usize].number = pivot.insert(number, &entries, count);
         } else {
             self.always.push(number);
         }
@@ -123,13 +123,13 @@ impl Index for OpIndex {
         for predicate in &conjunctions.coded(number).predicates {
             self.uses[predicate.slot as usize] -= 1;
         }
-        let place = self.places[number as usize];
-        let Some(slot) = place.pivot else {
+        let location = self.locations[number as usize];
+        let Some(slot) = location.pivot else {
             self.always.retain(|&other| other != number);
             return;
         };
         if let Some(pivot) = &mut self.pivots[slot as usize] {
-            pivot.remove(place.number, &conjunctions.coded(number).primitives().0);
+            pivot.remove(location.number, &conjunctions.coded(number).primitives().0);
             if pivot.vacant.len() == pivot.counts.len() {
                 self.pivots[slot as usize] = None;
             }
@@ -149,7 +149,7 @@ impl Index for OpIndex {
         self.pivots.iter().flatten().map(|pivot| pivot.memory_usage()).sum::<usize>()
             + self.pivots.capacity() * size_of::<Option<Box<Pivot>>>()
             + (self.uses.capacity() + self.always.capacity()) * size_of::<u32>()
-            + self.places.capacity() * size_of::<Place>()
+            + self.locations.capacity() * size_of::<Location>()
             + self.counters.capacity() * size_of::<u16>()
     }
 }
@@ -164,7 +164,7 @@ mod tests {
     #[test]
     fn the_pivot_is_the_rarest_attribute() {
         let mut engine = engine::<OpIndex>(&PAPER);
-        let pivots: Vec<u32> = engine.index.places.iter().map(|place| place.pivot.unwrap()).collect();
+        let pivots: Vec<u32> = engine.index.locations.iter().map(|location| location.pivot.unwrap()).collect();
         // Slots follow the order of first use. When s1 was inserted, A and B were tied, so A became its pivot.
         let [a, b, c, e, d] = [0, 1, 2, 3, 4].map(|attribute| attribute * 5 + 1);
         assert_eq!(pivots, [a, c, b, b, d, d]);

@@ -24,15 +24,15 @@ use crate::index::code;
 use crate::index::coded::{CodedEvent, Kind, Predicate, Primitive, Primitives, is_text};
 use crate::index::counters::Counters;
 use crate::index::operators::OperatorLists;
-use crate::index::predicate_table::Users;
+use crate::index::predicate_table::PredicateTable;
 use crate::index::slab::grow_to;
-use crate::index::{Conjunctions, Grasp, Index};
+use crate::index::{Conjunctions, Index, Precision};
 use std::collections::HashMap;
 
 /// Predicate-set trees. With `PARALLEL`, each event spawns one thread per CPU to walk them.
 #[derive(Debug, Default)]
 pub(crate) struct Ppsmtboad<const PARALLEL: bool> {
-    users: Users,
+    users: PredicateTable,
     /// Indexed by slot.
     trees: Vec<Trees>,
     /// The predicate match table: the hits for each slot of the event.
@@ -74,8 +74,8 @@ impl Trees {
     }
 
     /// Records the hits of a value.
-    fn walk(&self, value: u64, users: &Users, row: &mut Vec<u32>) {
-        self.chains.each_true(value, |predicates| users.collect(predicates, row));
+    fn walk(&self, value: u64, users: &PredicateTable, row: &mut Vec<u32>) {
+        self.chains.visit_matching(value, |predicates| users.collect(predicates, row));
         if !self.prefixes.is_empty() {
             for length in (1..=code::length(value).min(7)).filter(|&length| self.lengths[length] > 0) {
                 if let Some(&predicate) = self.prefixes.get(&code::first_bytes(value, length)) {
@@ -149,11 +149,11 @@ impl<const PARALLEL: bool> Ppsmtboad<PARALLEL> {
 impl<const PARALLEL: bool> Index for Ppsmtboad<PARALLEL> {
     const NAME: &'static str = if PARALLEL { "ppsmtboad-parallel" } else { "ppsmtboad" };
 
-    fn grasp(predicate: &Predicate) -> Grasp {
+    fn precision(predicate: &Predicate) -> Precision {
         match predicate.kind {
-            Kind::In | Kind::NotPoints => Grasp::Exact,
-            Kind::NotIn if predicate.low == predicate.high => Grasp::Exact,
-            Kind::NotIn | Kind::Points | Kind::Absent => Grasp::Not,
+            Kind::In | Kind::NotPoints => Precision::Exact,
+            Kind::NotIn if predicate.low == predicate.high => Precision::Exact,
+            Kind::NotIn | Kind::Points | Kind::Absent => Precision::Unsupported,
         }
     }
 
@@ -245,7 +245,7 @@ mod tests {
     /// Checks that the engine records the same hits as the paper's walk, and returns that walk's number of tests.
     fn tests(engine: &mut Indexed<Sequential>, event: &Event) -> usize {
         let mut coded = CodedEvent::default();
-        engine.coder.read(event, &mut coded);
+        engine.encoder.read(event, &mut coded);
         engine.index.record(&coded.seen);
         let index = &engine.index;
         let predicates = index.users.primitives();

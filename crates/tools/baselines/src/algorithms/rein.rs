@@ -15,13 +15,13 @@ use crate::index::code::{ABSENT, GREATEST};
 use crate::index::coded::{CodedEvent, Kind, Predicate};
 use crate::index::slab::grow_to;
 use crate::index::sorted::SortedList;
-use crate::index::{Conjunctions, Grasp, Index};
+use crate::index::{Conjunctions, Index, Precision};
 
 /// Sorted interval bounds, and bitmaps of conjunctions.
 #[derive(Debug, Default)]
 pub(crate) struct Rein {
     /// Indexed by slot.
-    ends: Vec<Ends>,
+    bounds: Vec<Bounds>,
     /// Bitmap of the unused conjunction numbers.
     vacant: Vec<u64>,
     /// Copy of `vacant` in which matching also sets the conjunctions that fail.
@@ -30,7 +30,7 @@ pub(crate) struct Rein {
 
 /// The intervals on one slot.
 #[derive(Clone, Debug, Default)]
-struct Ends {
+struct Bounds {
     /// The lower bounds of all conjunctions on this slot.
     lows: SortedList,
     /// The upper bounds of the conjunctions that have one.
@@ -42,16 +42,16 @@ const BITS: u32 = u64::BITS;
 impl Index for Rein {
     const NAME: &'static str = "rein";
 
-    fn grasp(predicate: &Predicate) -> Grasp {
-        if predicate.kind == Kind::In { Grasp::Exact } else { Grasp::Not }
+    fn precision(predicate: &Predicate) -> Precision {
+        if predicate.kind == Kind::In { Precision::Exact } else { Precision::Unsupported }
     }
 
     fn insert(&mut self, number: u32, conjunctions: &Conjunctions) {
         for predicate in &conjunctions.coded(number).predicates {
-            let ends = grow_to(&mut self.ends, predicate.slot);
-            ends.lows.insert(predicate.low, number);
+            let bounds = grow_to(&mut self.bounds, predicate.slot);
+            bounds.lows.insert(predicate.low, number);
             if predicate.high < GREATEST {
-                ends.highs.insert(predicate.high, number);
+                bounds.highs.insert(predicate.high, number);
             }
         }
         let (word, bit) = (number / BITS, number % BITS);
@@ -63,17 +63,17 @@ impl Index for Rein {
 
     fn remove(&mut self, number: u32, conjunctions: &Conjunctions) {
         for predicate in &conjunctions.coded(number).predicates {
-            let ends = &mut self.ends[predicate.slot as usize];
-            ends.lows.remove(predicate.low, number);
+            let bounds = &mut self.bounds[predicate.slot as usize];
+            bounds.lows.remove(predicate.low, number);
             if predicate.high < GREATEST {
-                ends.highs.remove(predicate.high, number);
+                bounds.highs.remove(predicate.high, number);
             }
         }
         self.vacant[(number / BITS) as usize] |= 1 << (number % BITS);
     }
 
     fn find(&mut self, event: &CodedEvent, _: &Conjunctions, found: &mut Vec<u32>) {
-        let Rein { ends, vacant, marked } = self;
+        let Rein { bounds, vacant, marked } = self;
         marked.clear();
         marked.extend_from_slice(vacant);
         let mut mark = |numbers: &[u32]| {
@@ -81,13 +81,13 @@ impl Index for Rein {
                 marked[(number / BITS) as usize] |= 1 << (number % BITS);
             }
         };
-        for (slot, ends) in ends.iter().enumerate().filter(|(_, ends)| !ends.lows.is_empty()) {
+        for (slot, bounds) in bounds.iter().enumerate().filter(|(_, bounds)| !bounds.lows.is_empty()) {
             let value = event.value(slot as u32);
             if value == ABSENT {
-                ends.lows.all().for_each(&mut mark);
+                bounds.lows.all().for_each(&mut mark);
             } else {
-                ends.lows.at_least(value + 1).for_each(&mut mark);
-                ends.highs.below(value).for_each(&mut mark);
+                bounds.lows.at_least(value + 1).for_each(&mut mark);
+                bounds.highs.below(value).for_each(&mut mark);
             }
         }
         for (word, &bits) in marked.iter().enumerate() {
@@ -100,9 +100,9 @@ impl Index for Rein {
     }
 
     fn memory_usage(&self) -> usize {
-        let ends = |ends: &Ends| ends.lows.memory_usage() + ends.highs.memory_usage();
-        self.ends.iter().map(ends).sum::<usize>()
-            + self.ends.capacity() * size_of::<Ends>()
+        let bounds = |bounds: &Bounds| bounds.lows.memory_usage() + bounds.highs.memory_usage();
+        self.bounds.iter().map(bounds).sum::<usize>()
+            + self.bounds.capacity() * size_of::<Bounds>()
             + (self.vacant.capacity() + self.marked.capacity()) * size_of::<u64>()
     }
 }
@@ -113,7 +113,7 @@ mod tests {
     use crate::samples::{EVENTS, PAPER, engine, event, found};
 
     #[test]
-    fn what_fails_is_marked() {
+    fn failing_conjunctions_are_marked() {
         let mut engine = engine::<Rein>(&PAPER);
         // Only s3 is unmarked. The higher bits belong to no conjunction.
         assert_eq!(found(&mut engine, &event(EVENTS[3].0)), [3]);

@@ -122,7 +122,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn codes_keep_the_order_and_exact_bounds_are_alone() {
+    fn codes_preserve_order_and_exact_codes_are_unique() {
         let floats = [f64::NEG_INFINITY, -1e19, -2.5, -0.0, 1e-300, 1.0, 1.5, 9e15, 1e19, f64::INFINITY];
         let mut numbers: Vec<Number> = floats.into_iter().filter_map(Number::from_f64).collect();
         let large = [1 << 53, (1 << 53) + 1, i64::MAX - 1, i64::MAX, i64::MIN];
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn floats_come_back() {
+    fn floats_round_trip() {
         for float in [-2.5, 0.0, 1e300, -1e-300] {
             assert_eq!(to_float(of_number(Number::from_f64(float).unwrap())), float);
         }

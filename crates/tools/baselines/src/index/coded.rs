@@ -12,7 +12,7 @@ use std::sync::Arc;
 const SLOTS_PER_ATTRIBUTE: u32 = 5;
 const PRESENCE: u32 = 4;
 /// Larger sets, and sets that mix points with intervals, are approximated by their hull.
-const MOST_POINTS: usize = 1_000;
+const MAX_POINTS: usize = 1_000;
 
 /// A condition on one slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -58,7 +58,7 @@ pub(crate) struct CodedEvent {
 
 /// Assigns slots to attributes, and translates conjunctions and events to codes.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Coder {
+pub(crate) struct Encoder {
     attributes: HashMap<Arc<str>, u32>,
 }
 
@@ -190,7 +190,7 @@ impl CodedEvent {
     }
 }
 
-impl Coder {
+impl Encoder {
     /// Encodes a conjunction and reports whether the encoding is exact. If not, it also admits events that do not
     /// match.
     pub(crate) fn conjunction(&mut self, conjunction: &Conjunction) -> (Coded, bool) {
@@ -278,12 +278,12 @@ fn predicate(attribute: u32, test: &Test, points: &mut Vec<u64>) -> (Predicate, 
     if let [only] = spans[..] {
         return (Predicate::new(slot, Kind::In, only.low, only.high), exact);
     }
-    if spans.len() <= MOST_POINTS && spans.iter().all(|span| span.low == span.high) {
+    if spans.len() <= MAX_POINTS && spans.iter().all(|span| span.low == span.high) {
         let mut codes: Vec<u64> = spans.iter().map(|span| span.low).collect();
         codes.dedup();
         return (points_at(Kind::Points, codes, points), exact);
     }
-    if exact && spans.len() <= MOST_POINTS && whole(&spans) {
+    if exact && spans.len() <= MAX_POINTS && whole(&spans) {
         let holes: Vec<(u64, u64)> = spans.windows(2).map(|pair| (pair[0].high + 1, pair[1].low - 1)).collect();
         if let [(low, high)] = holes[..] {
             return (Predicate::new(slot, Kind::NotIn, low, high), true);

@@ -10,7 +10,7 @@ pub(crate) mod slab;
 pub(crate) mod sorted;
 
 use crate::Engine;
-use crate::index::coded::{Coded, CodedEvent, Coder, Kind, Predicate};
+use crate::index::coded::{Coded, CodedEvent, Encoder, Kind, Predicate};
 use crate::index::slab::Slab;
 use enroute_filter::{Conjunction, Event, Filter};
 use enroute_matcher::SubscriptionId;
@@ -22,7 +22,7 @@ pub(crate) trait Index: Default {
     const NAME: &'static str;
 
     /// How precisely the index can represent a predicate.
-    fn grasp(predicate: &Predicate) -> Grasp;
+    fn precision(predicate: &Predicate) -> Precision;
 
     /// Adds the conjunction `number`, which is already in `conjunctions`.
     fn insert(&mut self, number: u32, conjunctions: &Conjunctions);
@@ -39,13 +39,13 @@ pub(crate) trait Index: Default {
 
 /// How precisely an index can represent a predicate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Grasp {
+pub(crate) enum Precision {
     /// The index evaluates the predicate exactly.
     Exact,
     /// The index also admits some events that fail the predicate.
-    Wider,
+    Approximate,
     /// The predicate's hull is indexed instead. If that is unsupported too, the predicate is dropped from the index.
-    Not,
+    Unsupported,
 }
 
 /// The conjunctions of an engine by number.
@@ -73,12 +73,12 @@ impl Conjunctions {
 #[derive(Debug, Default)]
 pub(crate) struct Indexed<I> {
     pub(crate) index: I,
-    pub(crate) coder: Coder,
+    pub(crate) encoder: Encoder,
     pub(crate) conjunctions: Conjunctions,
     /// The first conjunction of each subscription.
     subscriptions: HashMap<SubscriptionId, Option<u32>>,
     /// Number of conjunctions beyond the first of each subscription. If there are any, results need deduplication.
-    further: usize,
+    extra_conjunctions: usize,
     event: CodedEvent,
     found: Vec<u32>,
 }
@@ -90,13 +90,13 @@ impl<I: Index> Indexed<I> {
         next: Option<u32>,
         conjunction: &Conjunction,
     ) -> u32 {
-        let (coded, mut exact) = self.coder.conjunction(conjunction);
+        let (coded, mut exact) = self.encoder.conjunction(conjunction);
         let mut kept = Vec::with_capacity(coded.predicates.len());
         for predicate in &coded.predicates {
-            let grasp = I::grasp(predicate);
-            exact &= grasp == Grasp::Exact;
-            let hull = || predicate.hull(&coded.points).filter(|hull| I::grasp(hull) != Grasp::Not);
-            kept.extend(if grasp == Grasp::Not { hull() } else { Some(*predicate) });
+            let precision = I::precision(predicate);
+            exact &= precision == Precision::Exact;
+            let hull = || predicate.hull(&coded.points).filter(|hull| I::precision(hull) != Precision::Unsupported);
+            kept.extend(if precision == Precision::Unsupported { hull() } else { Some(*predicate) });
         }
         let needs_points = kept.iter().any(|predicate| matches!(predicate.kind, Kind::Points | Kind::NotPoints));
         let points = if needs_points { coded.points } else { Box::default() };
@@ -107,7 +107,7 @@ impl<I: Index> Indexed<I> {
             check: (!exact).then(|| Box::new(conjunction.clone())),
         };
         let number = self.conjunctions.0.insert(stored);
-        self.further += usize::from(next.is_some());
+        self.extra_conjunctions += usize::from(next.is_some());
         self.index.insert(number, &self.conjunctions);
         number
     }
@@ -135,7 +135,7 @@ impl<I: Index> Engine for Indexed<I> {
         while let Some(current) = number {
             self.index.remove(current, &self.conjunctions);
             number = self.conjunctions.0.remove(current).next;
-            self.further -= usize::from(number.is_some());
+            self.extra_conjunctions -= usize::from(number.is_some());
         }
         if self.subscriptions.is_empty() {
             *self = Self::default();
@@ -146,7 +146,7 @@ impl<I: Index> Engine for Indexed<I> {
     fn matches(&mut self, event: &Event, out: &mut Vec<SubscriptionId>) {
         out.clear();
         self.found.clear();
-        self.coder.read(event, &mut self.event);
+        self.encoder.read(event, &mut self.event);
         self.index.find(&self.event, &self.conjunctions, &mut self.found);
         for &number in &self.found {
             let stored = &self.conjunctions.0[number];
@@ -154,7 +154,7 @@ impl<I: Index> Engine for Indexed<I> {
                 out.push(stored.subscription);
             }
         }
-        if self.further > 0 {
+        if self.extra_conjunctions > 0 {
             out.sort_unstable();
             out.dedup();
         }
@@ -169,7 +169,7 @@ impl<I: Index> Engine for Indexed<I> {
             stored.coded.memory_usage() + stored.check.as_ref().map_or(0, |_| size_of::<Conjunction>())
         };
         self.index.memory_usage()
-            + self.coder.memory_usage()
+            + self.encoder.memory_usage()
             + self.conjunctions.0.values().map(stored).sum::<usize>()
             + self.conjunctions.0.memory_usage()
             + self.subscriptions.capacity() * size_of::<(SubscriptionId, Option<u32>)>()

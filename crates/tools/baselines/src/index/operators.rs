@@ -34,7 +34,7 @@ impl OperatorLists {
     }
 
     /// Calls `each` with runs of the numbers whose predicate holds for `value`. Each run starts with one binary search.
-    pub(crate) fn each_true(&self, value: u64, mut each: impl FnMut(&[u32])) {
+    pub(crate) fn visit_matching(&self, value: u64, mut each: impl FnMut(&[u32])) {
         self.equal.equal(value).for_each(&mut each);
         self.at_most.at_least(value).for_each(&mut each);
         // No value has the greatest code.

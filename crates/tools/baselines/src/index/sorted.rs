@@ -16,7 +16,7 @@ struct Block {
 }
 
 /// A block that grows beyond this length is split in half.
-const BLOCK: usize = 512;
+const MAX_BLOCK_LEN: usize = 512;
 
 impl SortedList {
     pub(crate) fn insert(&mut self, code: u64, number: u32) {
@@ -27,12 +27,12 @@ impl SortedList {
         let entry = (code, number);
         let index = self.lasts.partition_point(|&last| last < entry).min(self.blocks.len() - 1);
         let block = &mut self.blocks[index];
-        let place = block.place(entry);
-        block.codes.insert(place, code);
-        block.numbers.insert(place, number);
+        let position = block.position(entry);
+        block.codes.insert(position, code);
+        block.numbers.insert(position, number);
         self.lasts[index] = self.lasts[index].max(entry);
-        if block.codes.len() > BLOCK {
-            let half = BLOCK / 2;
+        if block.codes.len() > MAX_BLOCK_LEN {
+            let half = MAX_BLOCK_LEN / 2;
             let upper = Block { codes: block.codes.split_off(half), numbers: block.numbers.split_off(half) };
             self.lasts.insert(index, (block.codes[half - 1], block.numbers[half - 1]));
             self.blocks.insert(index + 1, upper);
@@ -44,10 +44,10 @@ impl SortedList {
         let entry = (code, number);
         let index = self.lasts.partition_point(|&last| last < entry);
         let block = &mut self.blocks[index];
-        let place = block.place(entry);
-        debug_assert_eq!((block.codes[place], block.numbers[place]), entry);
-        block.codes.remove(place);
-        block.numbers.remove(place);
+        let position = block.position(entry);
+        debug_assert_eq!((block.codes[position], block.numbers[position]), entry);
+        block.codes.remove(position);
+        block.numbers.remove(position);
         match block.codes.last().zip(block.numbers.last()) {
             Some((&code, &number)) => self.lasts[index] = (code, number),
             None => {
@@ -59,16 +59,16 @@ impl SortedList {
 
     /// The numbers of all entries with at least this code, in runs.
     pub(crate) fn at_least(&self, code: u64) -> impl Iterator<Item = &[u32]> {
-        let (index, place) = self.first_at_least(code);
+        let (index, position) = self.first_at_least(code);
         let (partial, whole) = self.blocks[index..].split_at(usize::from(index < self.blocks.len()));
-        partial.iter().map(move |block| &block.numbers[place..]).chain(whole.iter().map(|block| &block.numbers[..]))
+        partial.iter().map(move |block| &block.numbers[position..]).chain(whole.iter().map(|block| &block.numbers[..]))
     }
 
     /// The numbers of all entries with a smaller code, in runs.
     pub(crate) fn below(&self, code: u64) -> impl Iterator<Item = &[u32]> {
-        let (index, place) = self.first_at_least(code);
+        let (index, position) = self.first_at_least(code);
         let whole = self.blocks[..index].iter().map(|block| &block.numbers[..]);
-        whole.chain(self.blocks.get(index).map(|block| &block.numbers[..place]))
+        whole.chain(self.blocks.get(index).map(|block| &block.numbers[..position]))
     }
 
     /// The numbers of all entries with this code, in runs.
@@ -89,8 +89,8 @@ impl SortedList {
     /// The block and position of the first entry with at least this code.
     fn first_at_least(&self, code: u64) -> (usize, usize) {
         let index = self.lasts.partition_point(|&(last, _)| last < code);
-        let place = self.blocks.get(index).map_or(0, |block| block.codes.partition_point(|&other| other < code));
-        (index, place)
+        let position = self.blocks.get(index).map_or(0, |block| block.codes.partition_point(|&other| other < code));
+        (index, position)
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -106,7 +106,7 @@ impl SortedList {
 }
 
 impl Block {
-    fn place(&self, (code, number): (u64, u32)) -> usize {
+    fn position(&self, (code, number): (u64, u32)) -> usize {
         let from = self.codes.partition_point(|&other| other < code);
         let same = self.codes[from..].partition_point(|&other| other == code);
         from + self.numbers[from..from + same].partition_point(|&other| other < number)
@@ -119,7 +119,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     #[test]
-    fn it_is_a_sorted_set() {
+    fn behaves_like_a_sorted_set() {
         let (mut list, mut set) = (SortedList::default(), BTreeSet::new());
         let mut random = 1_u64;
         for step in 0..20_000_u32 {

@@ -55,7 +55,7 @@ fn every_system_answers_every_case() {
 }
 
 #[test]
-fn names_tell_the_systems_apart() {
+fn engine_names_are_unique() {
     let mut names: Vec<&str> = all().iter().map(|engine| engine.name()).collect();
     assert_eq!((names.len(), names[0]), (14, "scan"));
     assert!(names.iter().all(|name| enroute_baselines::engine(name).is_some_and(|engine| engine.name() == *name)));

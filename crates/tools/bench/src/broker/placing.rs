@@ -4,7 +4,7 @@
 
 use crate::allocation::live_bytes;
 use crate::forward::input::of_others;
-use crate::steps::{Core, Steps, meet};
+use crate::steps::{Core, Steps, link_brokers};
 use crate::workload::Workload;
 use enroute_broker::Broker;
 use enroute_filter::{DecodeError, Filter};
@@ -39,7 +39,7 @@ pub fn run(options: &Options) -> Result<(), String> {
         placed.time(|| core.subscribe_all(some));
     }
     let bytes = live_bytes().saturating_sub(before + placed.bytes());
-    let [told, heard] = meet(&mut core, &mut Core::named("publisher"));
+    let [told, heard] = link_brokers(&mut core, &mut Core::named("publisher"));
     let (placing, forgotten) = (placed.total(), core.disconnect()?);
     println!(
         "| subscriptions | bytes of each | to place all | a batch | longest | to forget all | a piece | longest |"

@@ -4,7 +4,7 @@
 //! The broker is an `enroute` process. Times are wall-clock times, and the filters are parsed in advance.
 
 use crate::Failure;
-use crate::forward::enroute::{WINDOW, place};
+use crate::forward::enroute::{MAX_IN_FLIGHT, subscribe_all};
 use crate::forward::input::foreign;
 use crate::forward::network::free_port;
 use crate::siege::start_broker;
@@ -14,7 +14,7 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 /// Timeout for restoring all subscriptions.
-const PATIENCE: Duration = Duration::from_secs(180);
+const RESTORE_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// Parameters of the benchmark.
 #[derive(clap::Args)]
@@ -26,7 +26,7 @@ pub struct Options {
     #[arg(long, default_value_t = 1_000_000)]
     subscriptions: usize,
     /// Maximum subscribe requests in flight before the restart
-    #[arg(long, default_value_t = WINDOW, value_parser = crate::driver::count(1..))]
+    #[arg(long, default_value_t = MAX_IN_FLIGHT, value_parser = crate::driver::count(1..))]
     window: usize,
 }
 
@@ -46,7 +46,7 @@ async fn measure(options: &Options) -> Result<(), Failure> {
     let broker = start_broker(&options.enroute, port)?;
     let client = Builder::new(broker.address.parse()?).reconnect(true).connect().await?;
     let begun = Instant::now();
-    place(&client, filters.into_iter(), options.window).await?;
+    subscribe_all(&client, filters.into_iter(), options.window).await?;
     let (placing, megabytes) = (begun.elapsed(), broker.resident_bytes() / 1_000_000);
 
     drop(broker);
@@ -56,7 +56,7 @@ async fn measure(options: &Options) -> Result<(), Failure> {
     let serves = begun.elapsed();
     let mut looks = tokio::time::interval(Duration::from_millis(200));
     while other.status().await?.broker.subscriptions < count as u64 {
-        if begun.elapsed() > PATIENCE {
+        if begun.elapsed() > RESTORE_TIMEOUT {
             return Err("the subscriptions have not all come back".into());
         }
         looks.tick().await;

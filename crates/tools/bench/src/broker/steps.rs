@@ -15,13 +15,13 @@ use std::time::Duration;
 /// The maximum number of 60 kB filters for one client.
 const FILTERS: usize = 500;
 /// Number of subscriptions between status requests.
-const ASKED: usize = 50;
+const STATUS_INTERVAL: usize = 50;
 /// Number of typical, small filters.
-const ORDINARY: usize = 100_000;
+const ORDINARY_FILTERS: usize = 100_000;
 /// Number of typical filters per client.
-const OF_CLIENT: usize = 1_000;
+const FILTERS_PER_CLIENT: usize = 1_000;
 /// The client whose filter covers all others.
-const ABOVE: u64 = 1 << 32;
+const COVERING_CLIENT: u64 = 1 << 32;
 /// Number of published events.
 const EVENTS: u64 = 50;
 
@@ -175,14 +175,14 @@ impl Core {
 /// The only link.
 const LINK: LinkId = LinkId(1);
 /// Virtual time after which two brokers are assumed to have converged.
-const SETTLED: Duration = Duration::from_secs(10);
+const CONVERGENCE_TIME: Duration = Duration::from_secs(10);
 
 /// Links a broker that has subscriptions to one that has a publisher. Returns the steps of the announcing broker and
 /// those of the receiving broker.
-pub(crate) fn meet(teller: &mut Core, listener: &mut Core) -> [Steps; 2] {
+pub(crate) fn link_brokers(announcer: &mut Core, listener: &mut Core) -> [Steps; 2] {
     let command = Command::Advertise { name: "all".into(), filter: Filter::always() };
     listener.handle(Input::Command { client: ClientId(1), request: RequestId(1), command });
-    let mut cores = [teller, listener];
+    let mut cores = [announcer, listener];
     let ids = [0, 1].map(|side: usize| cores[side].broker.id());
     let mut inputs = VecDeque::new();
     for side in [0, 1] {
@@ -199,17 +199,17 @@ pub(crate) fn meet(teller: &mut Core, listener: &mut Core) -> [Steps; 2] {
         };
         inputs.push_back((side, Input::LinkUp { link: LINK, neighbour }));
     }
-    talk(&mut cores, inputs)
+    exchange_messages(&mut cores, inputs)
 }
 
 /// Passes messages between two brokers until they converge, and returns the steps of each.
-fn talk(cores: &mut [&mut Core; 2], mut inputs: VecDeque<(usize, Input)>) -> [Steps; 2] {
+fn exchange_messages(cores: &mut [&mut Core; 2], mut inputs: VecDeque<(usize, Input)>) -> [Steps; 2] {
     let mut steps = [(); 2].map(|()| Steps::default());
-    let settled = cores[0].now + SETTLED;
+    let settled = cores[0].now + CONVERGENCE_TIME;
     loop {
         while let Some((side, input)) = inputs.pop_front() {
             let answers = steps[side].time(|| cores[side].answers(input));
-            let messages = answers.into_iter().flat_map(one_by_one);
+            let messages = answers.into_iter().flat_map(split_batch);
             inputs.extend(messages.map(|message| (1 - side, Input::Message { link: LINK, message })));
         }
         let next = cores.iter().filter_map(|core| core.broker.wake_at()).min();
@@ -223,16 +223,16 @@ fn talk(cores: &mut [&mut Core; 2], mut inputs: VecDeque<(usize, Input)>) -> [St
 
 /// Adds and removes a filter that covers all others, first in an unlinked broker and then with a second broker that
 /// receives the announcements. Returns the steps of each broker.
-fn come_and_go(teller: &mut Core, above: &Filter) -> [Steps; 2] {
+fn toggle_covering_filter(announcer: &mut Core, above: &Filter) -> [Steps; 2] {
     let (mut listener, mut all) = (Core::named("publisher"), [(); 2].map(|()| Steps::default()));
     for is_alone in [true, false] {
         if !is_alone {
-            drop(meet(teller, &mut listener));
+            drop(link_brokers(announcer, &mut listener));
         }
         let subscribe = Command::Subscribe { name: "above".into(), filter: above.clone() };
         for command in [subscribe, Command::Unsubscribe { name: "above".into() }] {
-            let input = Input::Command { client: ClientId(ABOVE), request: RequestId(1), command };
-            let steps = talk(&mut [&mut *teller, &mut listener], [(0, input)].into());
+            let input = Input::Command { client: ClientId(COVERING_CLIENT), request: RequestId(1), command };
+            let steps = exchange_messages(&mut [&mut *announcer, &mut listener], [(0, input)].into());
             for (all, steps) in all.iter_mut().zip(steps) {
                 all.0.extend(steps.0);
             }
@@ -242,7 +242,7 @@ fn come_and_go(teller: &mut Core, above: &Filter) -> [Steps; 2] {
 }
 
 /// Splits a batch of control messages into single ones, as a node does for its core.
-fn one_by_one(message: Message) -> Vec<Message> {
+fn split_batch(message: Message) -> Vec<Message> {
     match message {
         Message::Routed(Letters(letters)) => {
             letters.into_iter().map(|letter| Message::Routed(Letters(vec![letter]))).collect()
@@ -269,9 +269,9 @@ pub fn run() -> Result<(), String> {
     for (name, above) in
         [("everything", Filter::always()), ("`dest IS NOT NULL`", is_present("dest").ok_or("no filter")?)]
     {
-        let [telling, told] = come_and_go(&mut with_ordinary_filters()?, &above);
+        let [telling, told] = toggle_covering_filter(&mut with_ordinary_filters()?, &above);
         println!(
-            "\n{name} comes and goes above {ORDINARY} filters: {}; with announcements: {}",
+            "\n{name} comes and goes above {ORDINARY_FILTERS} filters: {}; with announcements: {}",
             telling.summary(),
             told.summary()
         );
@@ -288,12 +288,12 @@ fn with_filters(filter: fn(usize) -> Option<Filter>) -> Option<[Steps; 4]> {
         // Decode the filter, as a broker does for a client.
         let filter = Filter::from_bytes(&filter(number)?.to_bytes()).ok()?;
         subscribed.time(|| core.subscribe(number, filter));
-        if number % ASKED == ASKED - 1 {
+        if number % STATUS_INTERVAL == STATUS_INTERVAL - 1 {
             told.time(|| core.broker.status());
         }
     }
     let above = is_present(filter(0)?.conjunctions()[0].constraints()[0].attribute())?;
-    let [above, _] = come_and_go(&mut core, &above);
+    let [above, _] = toggle_covering_filter(&mut core, &above);
     Some([subscribed, above, told, core.disconnect().ok()?])
 }
 
@@ -304,10 +304,10 @@ fn is_present(attribute: &str) -> Option<Filter> {
 /// A broker with filters of which none covers another.
 fn with_ordinary_filters() -> Result<Core, String> {
     let mut core = Core::new();
-    for number in 0..ORDINARY {
-        let text = format!("dest = 'A{}' AND flight = {number}", number % OF_CLIENT);
+    for number in 0..ORDINARY_FILTERS {
+        let text = format!("dest = 'A{}' AND flight = {number}", number % FILTERS_PER_CLIENT);
         let filter = Filter::parse(&text).map_err(|error| error.render(&text))?;
-        core.subscribe_as(1 + (number / OF_CLIENT) as u64, number, filter);
+        core.subscribe_as(1 + (number / FILTERS_PER_CLIENT) as u64, number, filter);
     }
     Ok(core)
 }

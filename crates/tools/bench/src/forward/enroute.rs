@@ -13,7 +13,7 @@ use std::sync::Arc;
 use tokio::runtime;
 
 /// Maximum subscribe requests in flight per client. With a small window, the broker would wait for the client.
-pub(crate) const WINDOW: usize = 4_096;
+pub(crate) const MAX_IN_FLIGHT: usize = 4_096;
 
 /// Runs a broker until the standard input ends.
 ///
@@ -126,7 +126,7 @@ pub fn subscribe_foreign(address: &str, filters: impl Iterator<Item = Filter>) -
     let runtime = runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {
         let client = enroute_client::connect(address.parse()?).await?;
-        place(&client, filters, WINDOW).await?;
+        subscribe_all(&client, filters, MAX_IN_FLIGHT).await?;
         let reading = tokio::spawn(async move { while client.next().await.is_some() {} });
         tell_ready("");
         tokio::task::spawn_blocking(|| commands::<Command>().count()).await?;
@@ -136,7 +136,7 @@ pub fn subscribe_foreign(address: &str, filters: impl Iterator<Item = Filter>) -
 }
 
 /// Subscribes with up to `window` requests in flight, and waits until all subscriptions are active.
-pub(crate) async fn place(
+pub(crate) async fn subscribe_all(
     client: &Client,
     filters: impl Iterator<Item = Filter>,
     window: usize,

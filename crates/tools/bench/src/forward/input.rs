@@ -8,7 +8,7 @@ use enroute_filter::{Event, Filter, Limits, Value};
 /// Number of stock symbols in events and background subscriptions.
 const SYMBOLS: usize = 10_000;
 /// Number of distinct events, which are published in a cycle.
-const DIFFERENT: usize = 1_024;
+const DISTINCT_EVENTS: usize = 1_024;
 
 /// Pre-encoded events, of which only the payload changes. Encoding attributes is the application's cost, and the other
 /// systems do not have it.
@@ -24,14 +24,15 @@ impl Events {
     /// Creates events of `body` bytes, including the payload. They have ten attributes, or two if `body` is below 300.
     pub fn new(body: usize) -> Events {
         let mut random = Random::new(1, 0);
-        let events = (0..DIFFERENT).map(|index| event(&mut random, index, body)).collect();
+        let events = (0..DISTINCT_EVENTS).map(|index| event(&mut random, index, body)).collect();
         Events { events, payload: Vec::new(), next: 0, limits: Limits::default() }
     }
 
     /// Takes a workload's events and adds the attribute that the subscribers filter on.
     pub fn of(input: &Input) -> Events {
         let marked = |event: Event| event.to_builder().attribute("venue", "X").payload(vec![0; STAMP]).build();
-        let events = input.events().take(DIFFERENT).map(|event| marked(event).expect("within the limits")).collect();
+        let events =
+            input.events().take(DISTINCT_EVENTS).map(|event| marked(event).expect("within the limits")).collect();
         Events { events, payload: Vec::new(), next: 0, limits: Limits::default() }
     }
 
@@ -104,7 +105,7 @@ pub fn foreign(count: usize) -> impl Iterator<Item = Filter> {
 mod tests {
     use super::*;
     #[test]
-    fn events_have_their_size_and_are_wanted_by_those_who_should() {
+    fn events_have_the_requested_size_and_match_only_the_subscriber() {
         let foreign: Vec<Filter> = foreign(100).collect();
         for body in [100, 300, 1_024, 16_384] {
             let mut events = Events::new(body);

@@ -3,7 +3,7 @@
 use crate::forward::process::Process;
 use crate::forward::role::{Arrived, Command, Role, Sent};
 pub use crate::forward::servers::find;
-use crate::forward::servers::{Chain, certify};
+use crate::forward::servers::{Chain, generate_certificate};
 use crate::workload::Workload;
 use serde::Serialize;
 use std::net::TcpListener;
@@ -142,17 +142,17 @@ pub struct Network {
     publisher: Process,
     subscribers: u64,
     /// Declared last, so that the brokers exit before their files are deleted.
-    _data: Data,
+    _data: DataDirectory,
 }
 
 /// A directory for the brokers' files, deleted on drop.
 #[derive(Debug)]
-struct Data(PathBuf);
+struct DataDirectory(PathBuf);
 
-impl Data {
+impl DataDirectory {
     /// Uses the program's directory, because the system's temporary directory may be in memory.
-    fn beside(program: &Path, system: System) -> Data {
-        Data(program.with_file_name(format!("forward-{}-{}", system.name(), std::process::id())))
+    fn beside(program: &Path, system: System) -> DataDirectory {
+        DataDirectory(program.with_file_name(format!("forward-{}-{}", system.name(), std::process::id())))
     }
 
     fn directory(&self, number: usize) -> Result<PathBuf, String> {
@@ -163,7 +163,7 @@ impl Data {
     }
 }
 
-impl Drop for Data {
+impl Drop for DataDirectory {
     fn drop(&mut self) {
         // The directory exists only if a broker needed it.
         let _ = std::fs::remove_dir_all(&self.0);
@@ -171,7 +171,7 @@ impl Drop for Data {
 }
 
 /// Number of filters from which `enroute run` enables huge pages.
-const HUGE_PAGES_FROM: usize = 20_000;
+const HUGE_PAGES_THRESHOLD: usize = 20_000;
 
 /// The programs that run the roles.
 #[derive(Clone, Debug)]
@@ -193,7 +193,7 @@ impl Programs {
         command.arg("forward-role").args(self.workload.iter().flat_map(|workload| ["--workload", workload.name()]));
         // Configure the allocator like `enroute run` does; see docs/decisions/0012-mimalloc.md.
         command.env("MIMALLOC_PURGE_DELAY", "60000");
-        if case.foreign < HUGE_PAGES_FROM {
+        if case.foreign < HUGE_PAGES_THRESHOLD {
             command.env("MIMALLOC_ALLOW_THP", "0");
         }
         Process::start(name, &mut command, role)
@@ -206,7 +206,7 @@ impl Network {
     /// # Errors
     /// If a process does not start, or nothing arrives.
     pub fn start(programs: &Programs, system: System, case: &Case) -> Result<Network, String> {
-        let data = Data::beside(&programs.own, system);
+        let data = DataDirectory::beside(&programs.own, system);
         let (mut brokers, mut chain) = (Vec::<Process>::new(), Chain::default());
         for number in 1..=case.brokers {
             let name = format!("broker {number}");
@@ -214,7 +214,7 @@ impl Network {
             let upstream = brokers.last().map(|broker| broker.address.clone());
             let data_dir = system.has_directory().then(|| data.directory(number)).transpose()?;
             if let Some(directory) = data_dir.as_deref().filter(|_| system.has_certificate()) {
-                certify(directory)?;
+                generate_certificate(directory)?;
             }
             brokers.push(match system.server() {
                 Some(_) => chain.start(&name, system, port, &data.directory(number)?)?,

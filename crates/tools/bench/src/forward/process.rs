@@ -10,10 +10,10 @@ use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
 
 /// Timeout for a child's response. Creating a million subscriptions takes the longest.
-const PATIENCE: Duration = Duration::from_secs(300);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Resolution of the CPU times in `/proc`, which the Linux ABI fixes.
-const TICKS: f64 = 100.0;
+const TICKS_PER_SECOND: f64 = 100.0;
 
 /// A child process that is killed on drop.
 #[derive(Debug)]
@@ -38,8 +38,9 @@ impl Process {
         let mut child = child.map_err(|error| format!("cannot start {}: {error}", command.get_program().display()))?;
         let input = child.stdin.take();
         let output = child.stdout.take().ok_or("no output")?;
-        let mut process = Process { name: name.into(), address: String::new(), child, input, lines: lines_of(output) };
-        let Ready { ready } = process.hear()?;
+        let mut process =
+            Process { name: name.into(), address: String::new(), child, input, lines: spawn_line_reader(output) };
+        let Ready { ready } = process.read_response()?;
         process.address = ready;
         Ok(process)
     }
@@ -53,7 +54,7 @@ impl Process {
         let mut child = command.spawn().map_err(|error| format!("cannot start {name}: {error}"))?;
         let said = child.stderr.take().ok_or("no output")?;
         let address = format!("127.0.0.1:{port}");
-        let process = Process { name: name.into(), address, child, input: None, lines: lines_of(said) };
+        let process = Process { name: name.into(), address, child, input: None, lines: spawn_line_reader(said) };
         while !process.next_line()?.contains(ready) {}
         Ok(process)
     }
@@ -66,16 +67,16 @@ impl Process {
         let text = serde_json::to_string(line).expect("numbers and strings");
         let input = self.input.as_mut().ok_or("a server is not asked")?;
         writeln!(input, "{text}").map_err(|error| format!("{} is gone: {error}", self.name))?;
-        self.hear()
+        self.read_response()
     }
 
-    fn hear<T: DeserializeOwned>(&mut self) -> Result<T, String> {
+    fn read_response<T: DeserializeOwned>(&mut self) -> Result<T, String> {
         let line = self.next_line()?;
         serde_json::from_str(&line).map_err(|error| format!("{} says {line}: {error}", self.name))
     }
 
     fn next_line(&self) -> Result<String, String> {
-        self.lines.recv_timeout(PATIENCE).map_err(|error| format!("{}: {error}", self.name))
+        self.lines.recv_timeout(RESPONSE_TIMEOUT).map_err(|error| format!("{}: {error}", self.name))
     }
 
     /// CPU seconds used so far by all threads.
@@ -83,7 +84,7 @@ impl Process {
         let text = fs::read_to_string(format!("/proc/{}/stat", self.child.id())).unwrap_or_default();
         // The name in parentheses may contain anything. User and system time are the 12th and 13th fields after it.
         let fields = text.rsplit_once(')').map_or("", |(_, rest)| rest).split_whitespace();
-        fields.skip(11).take(2).filter_map(|ticks| ticks.parse::<f64>().ok()).sum::<f64>() / TICKS
+        fields.skip(11).take(2).filter_map(|ticks| ticks.parse::<f64>().ok()).sum::<f64>() / TICKS_PER_SECOND
     }
 
     /// Bytes of memory in use.
@@ -95,7 +96,7 @@ impl Process {
 }
 
 /// Reads lines on a separate thread, so that the child never blocks on a full pipe.
-fn lines_of(output: impl Read + Send + 'static) -> Receiver<String> {
+fn spawn_line_reader(output: impl Read + Send + 'static) -> Receiver<String> {
     let (sender, lines) = channel();
     std::thread::spawn(move || {
         for line in BufReader::new(output).lines().map_while(Result::ok) {

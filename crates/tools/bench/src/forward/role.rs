@@ -14,11 +14,11 @@ use std::time::Duration;
 /// Size of the send timestamp that every event carries.
 pub const STAMP: usize = 8;
 /// Number of events per batch.
-const BATCH: usize = 64;
+const BATCH_SIZE: usize = 64;
 /// Interval at which a paced publisher sends the events that are due.
 const TICK: Duration = Duration::from_millis(1);
 /// A subscriber stops waiting for more events after this long without any.
-const QUIET: Duration = Duration::from_millis(500);
+const IDLE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The job of a child process.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -166,8 +166,8 @@ pub fn serve_publisher(sender: &mut impl Sender) {
         match rate {
             None => {
                 while nanoseconds() < end {
-                    sender.send(&[0; BATCH]);
-                    events += BATCH as u64;
+                    sender.send(&[0; BATCH_SIZE]);
+                    events += BATCH_SIZE as u64;
                 }
             }
             Some(rate) => events = send_paced(sender, start, end, rate),
@@ -194,7 +194,7 @@ fn send_paced(sender: &mut impl Sender, start: u64, end: u64, rate: f64) -> u64 
             // A sleep can overshoot by two ticks. Any longer delay was caused by backpressure.
             let moment = if now > due + 3 * TICK.as_nanos() as u64 { due } else { now };
             moments.clear();
-            moments.resize(((target - events) as usize).min(BATCH), moment);
+            moments.resize(((target - events) as usize).min(BATCH_SIZE), moment);
             sender.send(&moments);
             events += moments.len() as u64;
         }
@@ -232,7 +232,7 @@ impl Meter {
         // Reading the clock for every event would penalise systems that deliver events one by one.
         if moments.iter().all(|&moment| moment == 0)
             && before > 0
-            && before / BATCH as u64 == counts.events / BATCH as u64
+            && before / BATCH_SIZE as u64 == counts.events / BATCH_SIZE as u64
         {
             return;
         }
@@ -251,7 +251,7 @@ impl Meter {
         counts.awaited = Some(events);
         while counts.events < events {
             let before = counts.events;
-            let (woken, wait) = self.reached.wait_timeout(counts, QUIET).unwrap_or_else(PoisonError::into_inner);
+            let (woken, wait) = self.reached.wait_timeout(counts, IDLE_TIMEOUT).unwrap_or_else(PoisonError::into_inner);
             counts = woken;
             if wait.timed_out() && counts.events == before {
                 break;

@@ -11,7 +11,7 @@ use std::path::PathBuf;
 pub const LOADS: [f64; 3] = [0.1, 0.5, 0.9];
 
 /// Events per second at which no two events are in flight together.
-const ALONE: f64 = 500.0;
+const IDLE_RATE: f64 = 500.0;
 
 /// Parameters of the benchmark. The first values of the lists form the base case, and each further value is measured
 /// with all other parameters at the base.
@@ -132,7 +132,7 @@ fn measure(network: &mut Network, system: System, case: &Case, seconds: f64) -> 
             latency_microseconds: arrived.latency_microseconds,
         });
     }
-    let (_, alone) = network.publish(seconds, Some(ALONE))?;
+    let (_, alone) = network.publish(seconds, Some(IDLE_RATE))?;
     Ok(Measured {
         alone_microseconds: alone.latency_microseconds[0],
         system,

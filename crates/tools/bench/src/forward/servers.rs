@@ -14,7 +14,7 @@ pub fn find(program: &str) -> Option<PathBuf> {
 }
 
 /// Generates a key and a self-signed certificate for localhost.
-pub(crate) fn certify(directory: &Path) -> Result<(), String> {
+pub(crate) fn generate_certificate(directory: &Path) -> Result<(), String> {
     let names = "subjectAltName=DNS:localhost,IP:127.0.0.1";
     let mut command = std::process::Command::new("openssl");
     command.args(["req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-days", "2"]);

@@ -14,9 +14,9 @@ use tokio::runtime;
 
 const PROTOCOL: StreamProtocol = StreamProtocol::new("/enroute-bench/stream/1");
 /// Size of each write and read.
-const CHUNK: usize = 64 << 10;
+const CHUNK_SIZE: usize = 64 << 10;
 /// Size of a message's length prefix.
-const LENGTH: usize = 4;
+const LENGTH_PREFIX_SIZE: usize = 4;
 
 /// The first byte on a stream gives its direction: towards the relay or away from it.
 const UP: u8 = 0;
@@ -90,11 +90,11 @@ pub fn serve_relay(port: u16, upstream: Option<&str>) -> Result<(), Failure> {
 }
 
 async fn copy(mut source: Stream, mut target: Stream) {
-    let mut chunk = vec![0; CHUNK];
+    let mut chunk = vec![0; CHUNK_SIZE];
     loop {
         let mut length = 0;
         // Coalesce all data that is already available into one write.
-        while length < CHUNK {
+        while length < CHUNK_SIZE {
             let read = std::future::poll_fn(|context| {
                 match futures::AsyncRead::poll_read(std::pin::Pin::new(&mut source), context, &mut chunk[length..]) {
                     std::task::Poll::Pending if length > 0 => std::task::Poll::Ready(Ok(0)),
@@ -150,7 +150,7 @@ impl Sender for Publisher {
             self.message[..STAMP].copy_from_slice(&moment.to_le_bytes());
             self.buffer.extend_from_slice(&(self.message.len() as u32).to_le_bytes());
             self.buffer.extend_from_slice(&self.message);
-            if self.buffer.len() >= CHUNK {
+            if self.buffer.len() >= CHUNK_SIZE {
                 self.flush();
             }
         }
@@ -175,7 +175,7 @@ pub fn subscribe(address: &str) -> Result<(), Failure> {
     let counting = Arc::clone(&meter);
     std::thread::spawn(move || {
         runtime.block_on(async {
-            let (mut chunk, mut rest, mut moments) = (vec![0; CHUNK], Vec::new(), Vec::new());
+            let (mut chunk, mut rest, mut moments) = (vec![0; CHUNK_SIZE], Vec::new(), Vec::new());
             while let Ok(count) = stream.read(&mut chunk).await {
                 if count == 0 {
                     return;
@@ -198,10 +198,10 @@ pub fn subscribe(address: &str) -> Result<(), Failure> {
 /// Collects the timestamps of all complete messages, and returns the number of bytes consumed.
 fn take_messages(bytes: &[u8], moments: &mut Vec<u64>) -> usize {
     let mut taken = 0;
-    while let Some((length, rest)) = bytes[taken..].split_first_chunk::<LENGTH>() {
+    while let Some((length, rest)) = bytes[taken..].split_first_chunk::<LENGTH_PREFIX_SIZE>() {
         let Some(message) = rest.get(..u32::from_le_bytes(*length) as usize) else { break };
         moments.push(moment_of(message));
-        taken += LENGTH + message.len();
+        taken += LENGTH_PREFIX_SIZE + message.len();
     }
     taken
 }

@@ -14,7 +14,7 @@ use crate::allocation::live_bytes;
 use crate::clock::thread_time;
 use crate::driver::count;
 use crate::random::Random;
-use crate::report::{columns, microseconds, percentile, short, write_differences};
+use crate::report::{columns, format_number, microseconds, percentile, write_differences};
 use crate::workload::Input;
 use enroute_covering::{Forest, covers};
 use enroute_filter::{Comparison, Conjunction, Constraint};
@@ -25,13 +25,13 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
 
 /// One in this many subscriptions is removed while removals are timed.
-const REMOVED_PART: usize = 10;
+const TIMED_REMOVAL_DIVISOR: usize = 10;
 /// The scan stops after this much CPU time.
-const SCAN_TIME: Duration = Duration::from_secs(5);
+const SCAN_TIME_LIMIT: Duration = Duration::from_secs(5);
 /// Maximum number of operations that are compared with the scan.
-const MOST_COMPARED: usize = 10_000;
+const MAX_COMPARISONS: usize = 10_000;
 /// The random stream that selects removals and samples.
-pub(crate) const CHOSEN: u64 = 4;
+pub(crate) const SELECTION_STREAM: u64 = 4;
 
 const STORM_ROOTS: i64 = 20;
 const STORM_CHILDREN: i64 = 2_100;
@@ -113,7 +113,7 @@ pub struct Storm {
 pub fn measure(input: &Input, plan: &Plan) -> Report {
     let mut stream = input.conjunctions();
     let subscriptions: Vec<Conjunction> = stream.by_ref().take(plan.subscriptions).collect();
-    let mut random = Random::new(plan.seed, CHOSEN);
+    let mut random = Random::new(plan.seed, SELECTION_STREAM);
     let mut differences = Vec::new();
     let mut forest = Forest::new();
 
@@ -158,13 +158,13 @@ fn timed(operations: impl IntoIterator<Item = usize>, mut operate: impl FnMut(us
 
 /// Takes the subscriptions whose removal is timed out of `live`.
 pub(crate) fn draw_removals(live: &mut Vec<usize>, random: &mut Random) -> Vec<usize> {
-    (0..live.len().div_ceil(REMOVED_PART)).map(|_| live.swap_remove(random.below(live.len()))).collect()
+    (0..live.len().div_ceil(TIMED_REMOVAL_DIVISOR)).map(|_| live.swap_remove(random.below(live.len()))).collect()
 }
 
 impl Times {
     /// The mean, p50, p99 and maximum as table columns.
     pub(crate) fn columns(&self) -> String {
-        columns(9, [self.mean, self.percentile_50, self.percentile_99, self.maximum].map(short))
+        columns(9, [self.mean, self.percentile_50, self.percentile_99, self.maximum].map(format_number))
     }
 
     pub(crate) fn of(mut times: Vec<f64>) -> Times {
@@ -253,12 +253,12 @@ fn compare(
     let mut scanning = Duration::ZERO;
     let scan = Scan::of(forest);
     let mut looked_up = Vec::new();
-    for conjunction in further.take(MOST_COMPARED) {
+    for conjunction in further.take(MAX_COMPARISONS) {
         let start = thread_time();
         let found = scan.look_up(&conjunction);
         scanning += thread_time() - start;
         looked_up.push((conjunction, found));
-        if scanning > SCAN_TIME {
+        if scanning > SCAN_TIME_LIMIT {
             break;
         }
     }
@@ -314,17 +314,17 @@ fn storm(differences: &mut Vec<String>) -> Storm {
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Report { subscriptions, roots, bytes_per_subscription, scan, storm, .. } = self;
-        let bytes = short(*bytes_per_subscription);
+        let bytes = format_number(*bytes_per_subscription);
         writeln!(f, "{subscriptions} subscriptions, {roots} roots, {bytes} bytes a subscription beyond itself")?;
         writeln!(f, "{:<8}{:>11}{:>9}{:>9}{:>9}{:>9}", "", "operations", "mean us", "p50", "p99", "max")?;
         for (name, times) in [("insert", &self.insert), ("remove", &self.remove)] {
             writeln!(f, "{name:<8}{:>11}{}", times.operations, times.columns())?;
         }
         let [forest, scanned, faster] =
-            [scan.forest_microseconds, scan.scan_microseconds, scan.times_faster].map(short);
+            [scan.forest_microseconds, scan.scan_microseconds, scan.times_faster].map(format_number);
         let count = scan.operations;
         writeln!(f, "{count} insertions: {forest} us, by a scan with signatures {scanned} us; {faster} times faster")?;
-        let [all, max] = [storm.milliseconds, storm.slowest_milliseconds].map(short);
+        let [all, max] = [storm.milliseconds, storm.slowest_milliseconds].map(format_number);
         writeln!(
             f,
             "storm: {STORM_ROOTS} roots over {STORM_CHILDREN} each removed in {all} ms, the slowest in {max} ms"

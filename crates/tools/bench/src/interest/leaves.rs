@@ -12,7 +12,7 @@
 //!
 //! Event sizes exclude framing, which is the same for all strategies.
 
-use crate::report::{columns, short, write_differences};
+use crate::report::{columns, format_number, write_differences};
 use crate::workload::Input;
 use enroute_covering::{Budget, Forest, Merging, MergingConfig, RootChange};
 use enroute_filter::{Conjunction, Event, Filter};
@@ -91,7 +91,7 @@ impl Leaf {
     }
 
     /// Trains imperfect merging on an event, if the parent would forward it.
-    fn learn(&mut self, event: &Event) {
+    fn train(&mut self, event: &Event) {
         if self.announced.iter().any(|one| one.matches(event)) && self.merging.observe(event) {
             self.announce(&RootChange::default());
         }
@@ -102,20 +102,20 @@ impl Leaf {
 pub fn measure(input: &Input, plan: &Plan) -> Report {
     let subscriptions: Vec<Conjunction> = input.conjunctions().take(plan.subscriptions).collect();
     let mut events = input.events();
-    let lessons: Vec<Event> = events.by_ref().take(plan.events).collect();
+    let training_events: Vec<Event> = events.by_ref().take(plan.events).collect();
     let events: Vec<Event> = events.take(plan.events).collect();
-    let dealt = |leaf: usize| subscriptions.iter().skip(leaf).step_by(plan.leaves);
+    let assigned = |leaf: usize| subscriptions.iter().skip(leaf).step_by(plan.leaves);
 
     let each: Vec<BTreeSet<Arc<Conjunction>>> =
-        (0..plan.leaves).map(|leaf| dealt(leaf).map(|one| Arc::new(one.clone())).collect()).collect();
-    let announced = |merging: MergingConfig, lessons: &[Event]| -> Vec<BTreeSet<Arc<Conjunction>>> {
+        (0..plan.leaves).map(|leaf| assigned(leaf).map(|one| Arc::new(one.clone())).collect()).collect();
+    let announced = |merging: MergingConfig, training_events: &[Event]| -> Vec<BTreeSet<Arc<Conjunction>>> {
         let leaf = |leaf: usize| {
             let mut broker = Leaf::new(merging);
-            for one in dealt(leaf) {
+            for one in assigned(leaf) {
                 broker.subscribe(one);
             }
-            for event in lessons {
-                broker.learn(event);
+            for event in training_events {
+                broker.train(event);
             }
             broker.announced
         };
@@ -123,7 +123,7 @@ pub fn measure(input: &Input, plan: &Plan) -> Report {
     };
     let roots = announced(MergingConfig { perfect: false, imperfect: None }, &[]);
     let merged = announced(MergingConfig { perfect: true, imperfect: None }, &[]);
-    let hulls = announced(MergingConfig { perfect: true, imperfect: Some(plan.budget) }, &lessons);
+    let hulls = announced(MergingConfig { perfect: true, imperfect: Some(plan.budget) }, &training_events);
 
     let wanted = uplinks_of(&each, &events);
     let everybody: Vec<Vec<Owner>> = events.iter().map(|_| (0..plan.leaves as u64).map(Owner).collect()).collect();
@@ -191,7 +191,7 @@ impl fmt::Display for Report {
         writeln!(f, "{:<12}{}", "", columns(12, titles))?;
         for Way { name, filters, filter_bytes, events, event_bytes, false_interest } in &self.ways {
             let figures = [filters, filter_bytes, events, event_bytes, false_interest];
-            writeln!(f, "{name:<12}{}", columns(12, figures.map(|figure| short(*figure))))?;
+            writeln!(f, "{name:<12}{}", columns(12, figures.map(|figure| format_number(*figure))))?;
         }
         write_differences(f, &self.differences)
     }
@@ -203,7 +203,7 @@ mod tests {
     use crate::workload::Workload;
 
     #[test]
-    fn less_is_told_and_no_more_comes_but_of_imperfect_merging() {
+    fn each_strategy_announces_less_and_only_imperfect_merging_adds_traffic() {
         let budget = Budget { filters: 10, false_interest: 0.1 };
         let plan = Plan { subscriptions: 100, leaves: 4, events: 200, budget };
         let report = measure(&Workload::Flights.open(1), &plan);

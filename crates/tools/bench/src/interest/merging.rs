@@ -9,9 +9,9 @@
 //! Changes are timed in thread CPU time, excluding the forest's own work.
 
 use crate::clock::thread_time;
-use crate::covering::{CHOSEN, Times, draw_removals};
+use crate::covering::{SELECTION_STREAM, Times, draw_removals};
 use crate::random::Random;
-use crate::report::{columns, microseconds, short, write_differences};
+use crate::report::{columns, format_number, microseconds, write_differences};
 use crate::workload::Input;
 use enroute_covering::{Forest, Merging, MergingConfig, RootChange};
 use enroute_filter::{Conjunction, Event};
@@ -96,7 +96,7 @@ pub fn measure(input: &Input, plan: &Plan) -> Report {
     let estimated_false_interest = merging.false_interest();
 
     let mut live: Vec<usize> = (0..subscriptions.len()).collect();
-    let leaving = draw_removals(&mut live, &mut Random::new(plan.seed, CHOSEN));
+    let leaving = draw_removals(&mut live, &mut Random::new(plan.seed, SELECTION_STREAM));
     let mut leave = |index| forest.remove(index as u64, &subscriptions[index]);
     let remove = merged(&mut merging, leaving, |index, _| leave(index));
     for index in live {
@@ -174,12 +174,12 @@ impl fmt::Display for Report {
         writeln!(f, "{} roots of {} bytes", roots.filters, roots.bytes)?;
         writeln!(f, "{} announced of {} bytes", announced.filters, announced.bytes)?;
         if let Some(estimate) = self.estimated_false_interest {
-            writeln!(f, "false interest {} (estimated {})", short(*false_interest), short(estimate))?;
+            writeln!(f, "false interest {} (estimated {})", format_number(*false_interest), format_number(estimate))?;
         }
         let titles = ["changes", "mean us", "p50", "p99", "max", "told", "unmerged", "bytes"];
         writeln!(f, "{:<8}{}", "", columns(9, titles))?;
         for (name, changes) in [("insert", &self.insert), ("remove", &self.remove)] {
-            let figures = columns(9, [changes.told, changes.told_unmerged, changes.bytes].map(short));
+            let figures = columns(9, [changes.told, changes.told_unmerged, changes.bytes].map(format_number));
             writeln!(f, "{name:<8}{:>9}{}{figures}", changes.times.operations, changes.times.columns())?;
         }
         write_differences(f, &self.differences)

@@ -15,7 +15,7 @@ use enroute_matcher::SubscriptionId;
 use std::collections::BTreeMap;
 
 /// Maximum digits of a decimal, which a-tree takes as an `i64` and a scale.
-const DIGITS: usize = 18;
+const MAX_DIGITS: usize = 18;
 
 /// Translates filters to a-tree's expression language.
 #[derive(Clone)]
@@ -123,7 +123,7 @@ fn decimal(number: Number) -> Option<String> {
         text.push_str(".0");
     }
     let digits = text.bytes().filter(u8::is_ascii_digit).count();
-    (digits <= DIGITS).then_some(text)
+    (digits <= MAX_DIGITS).then_some(text)
 }
 
 fn floats(attribute: &str, set: &ValueSet) -> Option<String> {
@@ -274,7 +274,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn filters_in_the_language_of_the_peer() {
+    fn filters_translate_to_a_tree_expressions() {
         let kinds = [("b", Kind::Bool), ("n", Kind::Int), ("f", Kind::Float), ("s", Kind::String), ("t", Kind::Time)];
         let language = Language::new(&kinds.map(|(name, kind)| (name.to_owned(), kind)));
         for (filter, expected) in [

@@ -10,7 +10,7 @@ use crate::clock::thread_time;
 use crate::contender::{self, Contender};
 use crate::driver::count;
 use crate::random::Random;
-use crate::report::short;
+use crate::report::format_number;
 use crate::workload::Input;
 use enroute_filter::{Event, Filter};
 use enroute_matcher::SubscriptionId;
@@ -18,12 +18,12 @@ use serde::Serialize;
 use std::fmt;
 use std::time::{Duration, Instant};
 
-const BATCH: usize = 1_024;
+const BATCH_SIZE: usize = 1_024;
 const ROUNDS: usize = 5;
 /// Number of events that are checked against [`enroute_filter::Filter::matches`] at the end.
-const CHECKED: usize = 32;
+const CHECKED_EVENTS: usize = 32;
 /// The random stream that selects removals.
-const REMOVED: u64 = 3;
+const REMOVAL_STREAM: u64 = 3;
 
 /// Parameters of the benchmark.
 #[derive(Clone, Debug, clap::Args)]
@@ -81,7 +81,7 @@ pub struct Turn {
 pub fn churn(input: &Input, plan: &Plan) -> Churn {
     let events: Vec<Event> = input.events().take(plan.events).collect();
     let mut contender = contender::open(plan.engine, &input.attributes()).expect("the engine exists");
-    let mut random = Random::new(plan.seed, REMOVED);
+    let mut random = Random::new(plan.seed, REMOVAL_STREAM);
     let mut stream = (0..).map(SubscriptionId).zip(input.subscriptions());
     let mut live: Vec<SubscriptionId> = Vec::with_capacity(plan.subscriptions);
     let mut bytes = 0_i64;
@@ -89,8 +89,8 @@ pub fn churn(input: &Input, plan: &Plan) -> Churn {
     contender.prepare(&events);
     for turn in 0..=plan.turns {
         let mut taken = Duration::ZERO;
-        for first in (0..plan.subscriptions).step_by(BATCH) {
-            let count = BATCH.min(plan.subscriptions - first);
+        for first in (0..plan.subscriptions).step_by(BATCH_SIZE) {
+            let count = BATCH_SIZE.min(plan.subscriptions - first);
             let removals = if turn == 0 { 0 } else { count };
             let victims: Vec<_> = (0..removals).map(|_| live.swap_remove(random.below(live.len()))).collect();
             let bytes_before = live_bytes();
@@ -124,7 +124,7 @@ pub fn churn(input: &Input, plan: &Plan) -> Churn {
     new.prepare(&events);
     let [old_microseconds, new_microseconds] = matching_microseconds([&mut *contender, &mut *new], events.len());
     drop(new);
-    let differences = differences(input, &live, &events[..CHECKED.min(events.len())], &mut *contender);
+    let differences = differences(input, &live, &events[..CHECKED_EVENTS.min(events.len())], &mut *contender);
     Churn { turns, time_to_new: old_microseconds / new_microseconds, differences }
 }
 
@@ -180,7 +180,7 @@ impl fmt::Display for Churn {
         for (number, turn) in self.turns.iter().enumerate() {
             let to_first = turn.microseconds / self.turns[0].microseconds;
             let [time, update, bytes] =
-                [turn.microseconds, turn.update_nanoseconds, turn.bytes_per_subscription].map(short);
+                [turn.microseconds, turn.update_nanoseconds, turn.bytes_per_subscription].map(format_number);
             writeln!(f, "{number:>6}  {time:>10}  {to_first:>10.3}  {update:>10}  {bytes:>8}")?;
         }
         let (first, last) = (&self.turns[0], self.turns.last().expect("there was a build"));

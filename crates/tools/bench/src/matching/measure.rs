@@ -28,15 +28,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 use xxhash_rust::xxh3::xxh3_64;
 
-const BATCH: usize = 1_024;
+const BATCH_SIZE: usize = 1_024;
 /// Maximum number of subscriptions to remove.
-const REMOVALS: usize = 100_000;
+const MAX_REMOVALS: usize = 100_000;
 /// Insertions per removal in the build that finds the slowest update.
-const INSERTS_A_REMOVAL: usize = 10;
+const INSERTS_PER_REMOVAL: usize = 10;
 /// The search for an engine's slowest update is abandoned after this time.
-const SLOWEST: Duration = Duration::from_secs(60);
+const SLOWEST_UPDATE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The random stream that selects removals.
-const REMOVED: u64 = 3;
+const REMOVAL_STREAM: u64 = 3;
 
 /// Parameters of the benchmark.
 #[derive(Clone, Debug, clap::Args)]
@@ -81,13 +81,13 @@ fn seconds() -> impl TypedValueParser<Value = Duration> {
 pub fn measure(input: &Input, plan: &Plan) -> Report {
     // The second half warms the caches before each timed round.
     let events: Vec<Event> = input.events().take(2 * plan.events).collect();
-    let (truth, passed_over) = truth(input, plan, &events[..plan.checked.min(plan.events)]);
+    let (expected_matches, passed_over) = expected_matches(input, plan, &events[..plan.checked.min(plan.events)]);
     let slowest = |name| if plan.slowest { slowest_updates(input, plan, name) } else { None };
     let run = |&name| Run { slowest: slowest(name), ..Run::new(name, input) };
     let mut runs: Vec<Run> = plan.engines.iter().map(run).collect();
     build(input, plan, &mut runs);
     for run in &mut runs {
-        run.warm_up(&events, plan, &truth);
+        run.warm_up(&events, plan, &expected_matches);
     }
     for _ in 0..plan.rounds {
         for run in &mut runs {
@@ -96,7 +96,7 @@ pub fn measure(input: &Input, plan: &Plan) -> Report {
     }
     compare(&mut runs);
     for run in &mut runs {
-        run.remove(plan, &truth);
+        run.remove(plan, &expected_matches);
         // Free the engine, because only its figures are still needed.
         run.contender = None;
     }
@@ -105,7 +105,7 @@ pub fn measure(input: &Input, plan: &Plan) -> Report {
 }
 
 /// Returns a test for whether every engine of the plan supports a filter.
-fn can_say(input: &Input, plan: &Plan) -> Box<dyn Fn(&Filter) -> bool> {
+fn is_supported(input: &Input, plan: &Plan) -> Box<dyn Fn(&Filter) -> bool> {
     #[cfg(feature = "a-tree")]
     if plan.engines.contains(&A_TREE) {
         let language = crate::atree::Language::new(&input.attributes());
@@ -117,37 +117,37 @@ fn can_say(input: &Input, plan: &Plan) -> Box<dyn Fn(&Filter) -> bool> {
 
 /// The endless sequence of subscriptions that every engine of the plan supports, with ids from 0.
 fn subscriptions<'a>(input: &'a Input, plan: &Plan) -> impl Iterator<Item = (SubscriptionId, Filter)> + use<'a> {
-    (0..).map(SubscriptionId).zip(input.subscriptions().filter(can_say(input, plan)))
+    (0..).map(SubscriptionId).zip(input.subscriptions().filter(is_supported(input, plan)))
 }
 
 /// Computes each event's expected matches with [`Filter::matches`], and counts the unsupported filters that were
 /// skipped.
-fn truth(input: &Input, plan: &Plan, events: &[Event]) -> (Vec<Vec<SubscriptionId>>, usize) {
-    let can_say = can_say(input, plan);
-    let mut truth = vec![Vec::new(); events.len()];
+fn expected_matches(input: &Input, plan: &Plan, events: &[Event]) -> (Vec<Vec<SubscriptionId>>, usize) {
+    let is_supported = is_supported(input, plan);
+    let mut expected_matches = vec![Vec::new(); events.len()];
     let (mut taken, mut passed_over) = (0, 0);
     for filter in input.subscriptions() {
         if taken == plan.subscriptions {
             break;
-        } else if !can_say(&filter) {
+        } else if !is_supported(&filter) {
             passed_over += 1;
             continue;
         }
-        for (event, matching) in events.iter().zip(&mut truth) {
+        for (event, matching) in events.iter().zip(&mut expected_matches) {
             if filter.matches(event) {
                 matching.push(SubscriptionId(taken as u64));
             }
         }
         taken += 1;
     }
-    (truth, passed_over)
+    (expected_matches, passed_over)
 }
 
 /// Inserts the subscriptions into all engines, a batch at a time.
 fn build(input: &Input, plan: &Plan, runs: &mut [Run]) {
     let mut streams: Vec<_> = runs.iter().map(|_| subscriptions(input, plan)).collect();
-    for first in (0..plan.subscriptions).step_by(BATCH) {
-        let count = BATCH.min(plan.subscriptions - first);
+    for first in (0..plan.subscriptions).step_by(BATCH_SIZE) {
+        let count = BATCH_SIZE.min(plan.subscriptions - first);
         for (run, stream) in runs.iter_mut().zip(&mut streams) {
             run.insert(stream, count, plan.build_time);
         }
@@ -235,7 +235,7 @@ impl Run {
     }
 
     /// Matches as many events as the time limit allows, and checks each result.
-    fn warm_up(&mut self, events: &[Event], plan: &Plan, truth: &[Vec<SubscriptionId>]) {
+    fn warm_up(&mut self, events: &[Event], plan: &Plan, expected_matches: &[Vec<SubscriptionId>]) {
         let Some(contender) = &mut self.contender else { return };
         contender.prepare(events);
         let time = plan.time / (2 * plan.rounds as u32 + 1);
@@ -249,7 +249,7 @@ impl Run {
             self.matches += found.len();
             let bytes: Vec<u8> = found.iter().flat_map(|id| id.0.to_le_bytes()).collect();
             self.digests.push(xxh3_64(&bytes));
-            if truth.get(event).is_some_and(|expected| found != *expected) {
+            if expected_matches.get(event).is_some_and(|expected| found != *expected) {
                 self.differences.push(format!("event {event}: not what Filter::matches finds"));
             }
             if taken > time {
@@ -274,15 +274,15 @@ impl Run {
     }
 
     /// Removes some subscriptions, and checks that exactly those are gone.
-    fn remove(&mut self, plan: &Plan, truth: &[Vec<SubscriptionId>]) {
+    fn remove(&mut self, plan: &Plan, expected_matches: &[Vec<SubscriptionId>]) {
         let Some(contender) = &mut self.contender else { return };
-        let mut random = Random::new(plan.seed, REMOVED);
-        let count = REMOVALS.min(plan.subscriptions.div_ceil(2));
+        let mut random = Random::new(plan.seed, REMOVAL_STREAM);
+        let count = MAX_REMOVALS.min(plan.subscriptions.div_ceil(2));
         let mut ids: Vec<usize> = (0..plan.subscriptions).collect();
         for place in 0..count {
             ids.swap(place, random.between(place, plan.subscriptions - 1));
         }
-        for batch in ids[..count].chunks(BATCH) {
+        for batch in ids[..count].chunks(BATCH_SIZE) {
             let start = thread_time();
             for id in batch {
                 contender.remove(SubscriptionId(*id as u64));
@@ -298,7 +298,7 @@ impl Run {
         }
         let removed: BTreeSet<u64> = ids[..self.removed].iter().map(|id| *id as u64).collect();
         let mut found = Vec::new();
-        for (event, before) in truth.iter().enumerate().take(self.digests.len()) {
+        for (event, before) in expected_matches.iter().enumerate().take(self.digests.len()) {
             contender.matches(event, &mut found);
             found.sort_unstable();
             if !before.iter().filter(|id| !removed.contains(&id.0)).eq(&found) {
@@ -336,17 +336,17 @@ impl Run {
 /// `None` on timeout.
 fn slowest_updates(input: &Input, plan: &Plan, name: &str) -> Option<[Duration; 2]> {
     let mut contender = contender::open(name, &input.attributes()).expect("every engine of a plan is there");
-    let mut random = Random::new(plan.seed, REMOVED);
+    let mut random = Random::new(plan.seed, REMOVAL_STREAM);
     let mut stream = subscriptions(input, plan);
     let mut live: Vec<SubscriptionId> = Vec::with_capacity(plan.subscriptions);
     let mut slowest = [Duration::ZERO; 2];
     let mut inserted = 0_usize;
     let begin = thread_time();
     while live.len() < plan.subscriptions {
-        if thread_time() - begin > SLOWEST {
+        if thread_time() - begin > SLOWEST_UPDATE_TIMEOUT {
             return None;
         }
-        let batch: Vec<_> = stream.by_ref().take(BATCH.min(plan.subscriptions - live.len())).collect();
+        let batch: Vec<_> = stream.by_ref().take(BATCH_SIZE.min(plan.subscriptions - live.len())).collect();
         let ids: Vec<SubscriptionId> = batch.iter().map(|(id, _)| *id).collect();
         contender.load(batch);
         for (index, id) in ids.into_iter().enumerate() {
@@ -355,7 +355,7 @@ fn slowest_updates(input: &Input, plan: &Plan, name: &str) -> Option<[Duration; 
             slowest[0] = slowest[0].max(thread_time() - start);
             live.push(id);
             inserted += 1;
-            if inserted.is_multiple_of(INSERTS_A_REMOVAL) {
+            if inserted.is_multiple_of(INSERTS_PER_REMOVAL) {
                 let victim = live.swap_remove(random.below(live.len()));
                 let start = thread_time();
                 contender.remove(victim);
@@ -386,7 +386,7 @@ mod tests {
     }
 
     #[test]
-    fn a_result_unlike_the_scans_is_a_difference_of_the_other() {
+    fn a_mismatch_is_blamed_on_the_more_complex_engine() {
         let input = Workload::W2.open(1);
         let mut runs = ["counting", SCAN, NAIVE].map(|name| Run::new(name, &input));
         runs[0].digests = vec![1, 5, 3, 8];
@@ -398,23 +398,23 @@ mod tests {
     }
 
     #[test]
-    fn a_result_unlike_the_truth_is_a_difference_before_and_after_removals() {
+    fn a_wrong_result_is_reported_before_and_after_removals() {
         let (input, plan) = (Workload::W4b.open(1), plan());
         let events: Vec<Event> = input.events().take(plan.events).collect();
-        let (mut truth, _) = truth(&input, &plan, &events);
-        let differences_if_true = |truth: &[Vec<SubscriptionId>]| {
+        let (mut expected_matches, _) = expected_matches(&input, &plan, &events);
+        let differences_if_true = |expected_matches: &[Vec<SubscriptionId>]| {
             let mut runs = [Run::new(SCAN, &input)];
             build(&input, &plan, &mut runs);
-            runs[0].warm_up(&events, &plan, truth);
-            runs[0].remove(&plan, truth);
+            runs[0].warm_up(&events, &plan, expected_matches);
+            runs[0].remove(&plan, expected_matches);
             runs[0].differences.clone()
         };
-        assert!(truth.iter().any(|matching| !matching.is_empty()));
-        assert_eq!(differences_if_true(&truth), Vec::<String>::new());
+        assert!(expected_matches.iter().any(|matching| !matching.is_empty()));
+        assert_eq!(differences_if_true(&expected_matches), Vec::<String>::new());
         // No subscription has this id, so the removals cannot hide the difference.
-        truth[7].push(SubscriptionId(1_000));
+        expected_matches[7].push(SubscriptionId(1_000));
         assert_eq!(
-            differences_if_true(&truth),
+            differences_if_true(&expected_matches),
             ["event 7: not what Filter::matches finds", "event 7: not what Filter::matches finds after removals"]
         );
     }

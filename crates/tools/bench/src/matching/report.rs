@@ -183,8 +183,8 @@ impl fmt::Display for Report {
 
 fn row(engine: &EngineReport) -> [String; 15] {
     let matching = engine.matching.as_ref();
-    let of = |figure: fn(&Matching) -> f64| matching.map_or("-".to_owned(), |matching| short(figure(matching)));
-    let option = |figure: Option<f64>| figure.map_or("-".to_owned(), short);
+    let of = |figure: fn(&Matching) -> f64| matching.map_or("-".to_owned(), |matching| format_number(figure(matching)));
+    let option = |figure: Option<f64>| figure.map_or("-".to_owned(), format_number);
     let than = |reference: &str| option(engine.times_faster_than.get(reference).copied());
     let results = match (matching, engine.differences.len()) {
         (None, 0) => format!("given up at {}", engine.inserted),
@@ -198,9 +198,9 @@ fn row(engine: &EngineReport) -> [String; 15] {
         of(|matching| matching.microseconds_percentile_50),
         of(|matching| matching.microseconds_percentile_99),
         of(|matching| matching.matches_per_event),
-        short(engine.insert_nanoseconds),
+        format_number(engine.insert_nanoseconds),
         of(|matching| matching.remove_nanoseconds),
-        short(engine.bytes_per_subscription),
+        format_number(engine.bytes_per_subscription),
         option(engine.slowest_insert_microseconds),
         option(engine.slowest_remove_microseconds),
         than("naive"),
@@ -230,7 +230,7 @@ pub(crate) fn write_differences(f: &mut fmt::Formatter<'_>, differences: &[Strin
 }
 
 /// Formats a number with about three significant digits.
-pub(crate) fn short(number: f64) -> String {
+pub(crate) fn format_number(number: f64) -> String {
     let places = match number.abs() {
         0.0 => 0,
         size if size < 1.0 => 3,
@@ -257,7 +257,7 @@ mod tests {
     #[test]
     fn numbers_are_short() {
         for (number, text) in [(0.0, "0"), (0.01234, "0.012"), (1.234, "1.23"), (12.34, "12.3"), (1234.5, "1234")] {
-            assert_eq!(short(number), text);
+            assert_eq!(format_number(number), text);
         }
     }
 }

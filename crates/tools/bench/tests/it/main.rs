@@ -54,7 +54,7 @@ fn all_engines_agree_on_all_workloads() {
 }
 
 #[test]
-fn only_what_the_peer_cannot_say_is_passed_over() {
+fn only_filters_that_a_tree_does_not_support_are_skipped() {
     let passed_over = |engines, workload: Workload| measure(&workload.open(1), &plan(engines)).passed_over;
     assert_eq!(passed_over(vec![contender::SCAN], Workload::W1), 0);
     if contender::names().contains(&contender::A_TREE) {
@@ -67,7 +67,7 @@ fn only_what_the_peer_cannot_say_is_passed_over() {
 }
 
 #[test]
-fn an_engine_that_takes_too_long_is_given_up() {
+fn a_slow_build_is_abandoned() {
     let plan = Plan { subscriptions: 3_000, build_time: Duration::ZERO, ..plan(vec![contender::SCAN]) };
     let report = measure(&Workload::W2.open(1), &plan);
     let engine = report.engine(contender::SCAN).expect("it was planned");

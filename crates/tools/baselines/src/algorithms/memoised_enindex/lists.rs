@@ -9,7 +9,7 @@ use std::ops::Bound;
 
 /// Number of entries that one update tries to move out of a list that is being dissolved, and again out of overlong
 /// lists.
-const MOVES: usize = 4;
+const MAX_MOVES_PER_UPDATE: usize = 4;
 
 /// Entries under their key attributes. An attribute is a key exactly while its list holds entries.
 ///
@@ -27,9 +27,9 @@ pub(super) struct SubscriptionLists {
     /// Entries that no attribute can be the key of.
     unkeyed: Vec<u32>,
     /// The lists up to this one, in the order of `by_length`, could not be dissolved.
-    stuck: Option<(usize, u32)>,
+    dissolve_cursor: Option<(usize, u32)>,
     /// The attribute of the overlong list that is being shortened, and the position at which to resume.
-    relieving: (u32, usize),
+    shorten_cursor: (u32, usize),
 }
 
 impl SubscriptionLists {
@@ -58,7 +58,7 @@ impl SubscriptionLists {
             Keys::None => self.post(number, None, entries),
         }
         self.dissolve(entries, predicates);
-        self.relieve(entries, predicates);
+        self.shorten_long_lists(entries, predicates);
     }
 
     /// Unlists an entry that was removed from `entries`, and does one step of rebalancing.
@@ -72,7 +72,7 @@ impl SubscriptionLists {
             self.unpost(posting, entries);
         }
         self.dissolve(entries, predicates);
-        self.relieve(entries, predicates);
+        self.shorten_long_lists(entries, predicates);
     }
 
     /// Counts an entry as a user of each attribute that it may be listed under.
@@ -90,11 +90,11 @@ impl SubscriptionLists {
         let length = |attribute: u32| self.list(attribute).len();
         let closed = candidates.iter().copied().filter(|&attribute| length(attribute) == 0);
         let open = candidates.iter().copied().filter(|&attribute| length(attribute) > 0);
-        let commonest = closed
+        let most_common = closed
             .min_by_key(|&attribute| (Reverse(self.users[attribute as usize]), predicates.attribute_name(attribute)));
         let shortest = open.min_by_key(|&attribute| (length(attribute), predicates.attribute_name(attribute)));
         let too_few = self.by_length.len().pow(2) < entries;
-        let (first, second) = if too_few { (commonest, shortest) } else { (shortest, commonest) };
+        let (first, second) = if too_few { (most_common, shortest) } else { (shortest, most_common) };
         first.or(second).expect("an entry with keys has at least one")
     }
 
@@ -140,17 +140,17 @@ impl SubscriptionLists {
         if self.by_length.len().pow(2) <= 4 * entries.len() {
             return;
         }
-        let from = self.stuck.map_or(Bound::Unbounded, Bound::Excluded);
+        let from = self.dissolve_cursor.map_or(Bound::Unbounded, Bound::Excluded);
         let Some(&(length, attribute)) = self.by_length.range((from, Bound::Unbounded)).next() else {
-            self.stuck = None;
+            self.dissolve_cursor = None;
             return;
         };
-        let tail: Vec<u32> = self.list(attribute).iter().rev().take(MOVES).copied().collect();
-        self.stuck = Some((length, attribute));
+        let tail: Vec<u32> = self.list(attribute).iter().rev().take(MAX_MOVES_PER_UPDATE).copied().collect();
+        self.dissolve_cursor = Some((length, attribute));
         for number in tail {
-            if let Some(key) = self.elsewhere(attribute, &entries[number].keys, predicates) {
+            if let Some(key) = self.alternative_key(attribute, &entries[number].keys, predicates) {
                 self.relist(number, key, entries);
-                self.stuck = None;
+                self.dissolve_cursor = None;
             }
         }
     }
@@ -159,14 +159,14 @@ impl SubscriptionLists {
     ///
     /// A list grows too long when its entries had no alternative at insertion. The scan is cyclic, because a list that
     /// was opened later may suit such an entry.
-    fn relieve(&mut self, entries: &mut Slab<Entry>, predicates: &PredicateLists) {
+    fn shorten_long_lists(&mut self, entries: &mut Slab<Entry>, predicates: &PredicateLists) {
         let bound = 4 * entries.len();
         let too_long = |length: usize| length.pow(2) > bound;
         if !self.by_length.last().is_some_and(|&(length, _)| too_long(length)) {
             return;
         }
-        let (mut attribute, mut position) = self.relieving;
-        for _ in 0..MOVES {
+        let (mut attribute, mut position) = self.shorten_cursor;
+        for _ in 0..MAX_MOVES_PER_UPDATE {
             let length = self.list(attribute).len();
             if position >= length || !too_long(length) {
                 let next =
@@ -176,12 +176,12 @@ impl SubscriptionLists {
             }
             let length = self.list(attribute).len();
             let number = self.list(attribute)[position];
-            match self.elsewhere(attribute, &entries[number].keys, predicates) {
+            match self.alternative_key(attribute, &entries[number].keys, predicates) {
                 Some(key) if self.list(key).len() * 2 <= length => self.relist(number, key, entries),
                 Some(_) | None => position += 1,
             }
         }
-        self.relieving = (attribute, position);
+        self.shorten_cursor = (attribute, position);
     }
 
     /// Moves an entry from its only list to another.
@@ -192,7 +192,7 @@ impl SubscriptionLists {
     }
 
     /// The shortest other open list that an entry may move to.
-    fn elsewhere(&self, attribute: u32, keys: &Keys, predicates: &PredicateLists) -> Option<u32> {
+    fn alternative_key(&self, attribute: u32, keys: &Keys, predicates: &PredicateLists) -> Option<u32> {
         let Keys::Any(candidates) = keys else { return None };
         let others = candidates.iter().copied().filter(|&other| other != attribute && !self.list(other).is_empty());
         others.min_by_key(|&other| (self.list(other).len(), predicates.attribute_name(other)))

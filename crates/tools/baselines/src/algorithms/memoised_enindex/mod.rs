@@ -42,7 +42,7 @@ use enroute_filter::{Event, Filter};
 use enroute_matcher::SubscriptionId;
 use entry::{Entry, PLAIN, Pointer};
 use lists::SubscriptionLists;
-use predicate::Reading;
+use predicate::AttributeValue;
 use predicates::PredicateLists;
 use scratch::Scratch;
 use std::collections::HashMap;
@@ -114,7 +114,7 @@ impl Enindex {
         &self,
         event: &'e Event,
         scratch: &mut Scratch,
-        mut test: impl FnMut(&Entry, &[Reading<'e>], &mut Scratch),
+        mut test: impl FnMut(&Entry, &[AttributeValue<'e>], &mut Scratch),
     ) {
         let mut readings = Vec::with_capacity(event.attribute_count());
         let mut keys = Vec::with_capacity(event.attribute_count());
@@ -132,7 +132,12 @@ impl Enindex {
     /// An entry's count, minus one per true plain pointer and per colour with a true pointer. Zero is a match.
     ///
     /// With `STOP`, returns at the first false plain pointer, because the count can no longer reach zero.
-    fn left_over<const STOP: bool>(&self, entry: &Entry, readings: &[Reading<'_>], scratch: &mut Scratch) -> u32 {
+    fn remaining_count<const STOP: bool>(
+        &self,
+        entry: &Entry,
+        readings: &[AttributeValue<'_>],
+        scratch: &mut Scratch,
+    ) -> u32 {
         let mut left = entry.count;
         let mut last_taken = PLAIN;
         for pointer in &entry.pointers {
@@ -140,7 +145,7 @@ impl Enindex {
             if !plain && pointer.colour == last_taken {
                 continue;
             }
-            let truth = scratch.truth(pointer.predicate, |scratch| {
+            let truth = scratch.evaluate(pointer.predicate, |scratch| {
                 let place = scratch.reading(self.predicates.attribute(pointer.predicate));
                 self.predicates.predicate(pointer.predicate).holds(place.map(|place| readings[place]))
             });
@@ -189,7 +194,7 @@ impl Engine for Enindex {
         let mut scratch = std::mem::take(&mut self.scratch);
         scratch.begin(self.predicates.predicate_bound(), self.predicates.attribute_bound(), self.subscriptions.bound());
         self.visit(event, &mut scratch, |entry, readings, scratch| {
-            if self.left_over::<true>(entry, readings, scratch) == 0 && scratch.report(entry.subscription) {
+            if self.remaining_count::<true>(entry, readings, scratch) == 0 && scratch.report(entry.subscription) {
                 out.push(self.subscriptions[entry.subscription].id);
             }
         });

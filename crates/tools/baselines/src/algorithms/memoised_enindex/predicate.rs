@@ -41,7 +41,7 @@ pub(crate) enum Operand {
 
 /// The value of an event's attribute, converted once per event for comparisons.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Reading<'e> {
+pub(crate) enum AttributeValue<'e> {
     Bool(bool),
     Number(Number),
     /// NaN is present, but belongs to no set of values.
@@ -52,15 +52,17 @@ pub(crate) enum Reading<'e> {
 
 impl Predicate {
     /// Whether the predicate holds for this value, which is `None` if the attribute is missing.
-    pub(crate) fn holds(&self, reading: Option<Reading<'_>>) -> bool {
+    pub(crate) fn holds(&self, reading: Option<AttributeValue<'_>>) -> bool {
         let Some(reading) = reading else { return *self == Predicate::Absent };
         match self {
             Predicate::Equal(operand) => reading.compare(operand) == Some(Ordering::Equal),
             Predicate::AtLeast(operand) => reading.compare(operand).is_some_and(Ordering::is_ge),
             Predicate::AtMost(operand) => reading.compare(operand).is_some_and(Ordering::is_le),
             Predicate::NotEqual(operand) => reading.compare(operand).is_some_and(Ordering::is_ne),
-            Predicate::Below(end) => matches!(reading, Reading::String(string) if string < &**end),
-            Predicate::Prefix(prefix) => matches!(reading, Reading::String(string) if string.starts_with(&**prefix)),
+            Predicate::Below(end) => matches!(reading, AttributeValue::String(string) if string < &**end),
+            Predicate::Prefix(prefix) => {
+                matches!(reading, AttributeValue::String(string) if string.starts_with(&**prefix))
+            }
             Predicate::OneOf(set) => reading.value().is_some_and(|value| set.contains(value)),
             Predicate::Present => true,
             Predicate::Absent => false,
@@ -68,7 +70,7 @@ impl Predicate {
     }
 
     /// Estimates the heap bytes in use.
-    pub(crate) fn heap(&self) -> usize {
+    pub(crate) fn heap_size(&self) -> usize {
         match self {
             Predicate::Equal(operand)
             | Predicate::AtLeast(operand)
@@ -78,7 +80,7 @@ impl Predicate {
                 Operand::Bool(_) | Operand::Number(_) | Operand::Time(_) => 0,
             },
             Predicate::Below(string) | Predicate::Prefix(string) => string.len(),
-            Predicate::OneOf(set) => size_of::<ValueSet>() + set_heap(set),
+            Predicate::OneOf(set) => size_of::<ValueSet>() + set_heap_size(set),
             Predicate::Present | Predicate::Absent => 0,
         }
     }
@@ -106,43 +108,45 @@ impl Operand {
     }
 }
 
-impl<'e> From<ValueRef<'e>> for Reading<'e> {
+impl<'e> From<ValueRef<'e>> for AttributeValue<'e> {
     fn from(value: ValueRef<'e>) -> Self {
         match value {
-            ValueRef::Bool(bool) => Reading::Bool(bool),
-            ValueRef::Int(int) => Reading::Number(int.into()),
-            ValueRef::Float(float) => Number::from_f64(float).map_or(Reading::NotANumber, Reading::Number),
-            ValueRef::String(string) => Reading::String(string),
-            ValueRef::Time(time) => Reading::Time(time),
+            ValueRef::Bool(bool) => AttributeValue::Bool(bool),
+            ValueRef::Int(int) => AttributeValue::Number(int.into()),
+            ValueRef::Float(float) => {
+                Number::from_f64(float).map_or(AttributeValue::NotANumber, AttributeValue::Number)
+            }
+            ValueRef::String(string) => AttributeValue::String(string),
+            ValueRef::Time(time) => AttributeValue::Time(time),
         }
     }
 }
 
-impl<'e> Reading<'e> {
+impl<'e> AttributeValue<'e> {
     fn value(self) -> Option<ValueRef<'e>> {
         match self {
-            Reading::Bool(bool) => Some(ValueRef::Bool(bool)),
-            Reading::Number(number) => Some(number.to_value()),
-            Reading::NotANumber => None,
-            Reading::Time(time) => Some(ValueRef::Time(time)),
-            Reading::String(string) => Some(ValueRef::String(string)),
+            AttributeValue::Bool(bool) => Some(ValueRef::Bool(bool)),
+            AttributeValue::Number(number) => Some(number.to_value()),
+            AttributeValue::NotANumber => None,
+            AttributeValue::Time(time) => Some(ValueRef::Time(time)),
+            AttributeValue::String(string) => Some(ValueRef::String(string)),
         }
     }
 
     /// Compares the value with an operand. Returns `None` if their types differ.
     fn compare(self, operand: &Operand) -> Option<Ordering> {
         match (self, operand) {
-            (Reading::Bool(bool), Operand::Bool(operand)) => Some(bool.cmp(operand)),
-            (Reading::Number(number), Operand::Number(operand)) => Some(number.cmp(operand)),
-            (Reading::Time(time), Operand::Time(operand)) => Some(time.cmp(operand)),
-            (Reading::String(string), Operand::String(operand)) => Some(string.cmp(operand)),
+            (AttributeValue::Bool(bool), Operand::Bool(operand)) => Some(bool.cmp(operand)),
+            (AttributeValue::Number(number), Operand::Number(operand)) => Some(number.cmp(operand)),
+            (AttributeValue::Time(time), Operand::Time(operand)) => Some(time.cmp(operand)),
+            (AttributeValue::String(string), Operand::String(operand)) => Some(string.cmp(operand)),
             _ => None,
         }
     }
 }
 
 /// Estimates the heap bytes of a set.
-fn set_heap(set: &ValueSet) -> usize {
+fn set_heap_size(set: &ValueSet) -> usize {
     let text = |(start, end): (&str, Option<&str>)| {
         start.len() + end.map_or(0, str::len) + size_of::<(Box<str>, Option<Box<str>>)>()
     };

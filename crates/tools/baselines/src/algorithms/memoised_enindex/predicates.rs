@@ -1,6 +1,6 @@
 //! The predicate lists: every distinct predicate once, by attribute and operator (algorithm 2 of the paper).
 
-use super::predicate::{Predicate, Reading};
+use super::predicate::{AttributeValue, Predicate};
 use crate::index::slab::Slab;
 use enroute_filter::Event;
 use std::collections::{BTreeMap, HashMap};
@@ -59,10 +59,10 @@ impl PredicateLists {
     }
 
     /// Calls `each` with the number and value of every attribute of the event that has predicates.
-    pub(crate) fn read<'e>(&self, event: &'e Event, mut each: impl FnMut(u32, Reading<'e>)) {
+    pub(crate) fn read<'e>(&self, event: &'e Event, mut each: impl FnMut(u32, AttributeValue<'e>)) {
         for (name, value) in event.attributes() {
             if let Some(&attribute) = self.by_name.get(name) {
-                each(attribute, Reading::from(value));
+                each(attribute, AttributeValue::from(value));
             }
         }
     }
@@ -97,7 +97,7 @@ impl PredicateLists {
 
     /// An estimate of the bytes in use.
     pub(crate) fn memory_usage(&self) -> usize {
-        let operands: usize = self.predicates.values().map(|stored| stored.predicate.heap()).sum();
+        let operands: usize = self.predicates.values().map(|stored| stored.predicate.heap_size()).sum();
         let names: usize = self.attributes.values().map(|lists| lists.name.len()).sum();
         self.predicates.memory_usage()
             + self.attributes.memory_usage()

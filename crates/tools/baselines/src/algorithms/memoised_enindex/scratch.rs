@@ -8,7 +8,7 @@
 pub(crate) struct Scratch {
     event: u32,
     /// For each predicate, the last event that evaluated it, shifted left by one bit, with the result in the low bit.
-    truths: Vec<u32>,
+    results: Vec<u32>,
     /// For each attribute, the last event that had it and the position of its value.
     attributes: Vec<(u32, u32)>,
     /// For each subscription, the last event that reported it.
@@ -22,35 +22,35 @@ impl Scratch {
     /// Starts a new event, given upper bounds for the numbers of predicates, attributes and subscriptions.
     pub(crate) fn begin(&mut self, predicates: usize, attributes: usize, reported: usize) {
         if self.event == Self::LAST_EVENT {
-            self.truths.clear();
+            self.results.clear();
             self.attributes.clear();
             self.reported.clear();
             self.event = 0;
         }
         self.event += 1;
-        grow(&mut self.truths, predicates);
+        grow(&mut self.results, predicates);
         grow(&mut self.attributes, attributes);
         grow(&mut self.reported, reported);
     }
 
-    pub(crate) fn set_reading(&mut self, attribute: u32, place: usize) {
-        self.attributes[attribute as usize] = (self.event, place as u32);
+    pub(crate) fn set_reading(&mut self, attribute: u32, position: usize) {
+        self.attributes[attribute as usize] = (self.event, position as u32);
     }
 
     /// The position of the attribute's value, if the event has the attribute.
     pub(crate) fn reading(&self, attribute: u32) -> Option<usize> {
-        let (event, place) = self.attributes[attribute as usize];
-        (event == self.event).then_some(place as usize)
+        let (event, position) = self.attributes[attribute as usize];
+        (event == self.event).then_some(position as usize)
     }
 
     /// Evaluates a predicate with `test`, or returns the cached result for this event.
-    pub(crate) fn truth(&mut self, predicate: u32, test: impl FnOnce(&Scratch) -> bool) -> bool {
-        let known = self.truths[predicate as usize];
+    pub(crate) fn evaluate(&mut self, predicate: u32, test: impl FnOnce(&Scratch) -> bool) -> bool {
+        let known = self.results[predicate as usize];
         if known >> 1 == self.event {
             return known & 1 == 1;
         }
         let truth = test(self);
-        self.truths[predicate as usize] = self.event << 1 | u32::from(truth);
+        self.results[predicate as usize] = self.event << 1 | u32::from(truth);
         truth
     }
 
@@ -78,8 +78,8 @@ mod tests {
             scratch.begin(1, 1, 1);
             assert_eq!(scratch.event, 1);
             assert_eq!(scratch.reading(0), None);
-            assert_eq!(scratch.truth(0, |_| truth), truth);
-            assert_eq!(scratch.truth(0, |_| !truth), truth, "found once");
+            assert_eq!(scratch.evaluate(0, |_| truth), truth);
+            assert_eq!(scratch.evaluate(0, |_| !truth), truth, "found once");
             assert!(scratch.report(0) && !scratch.report(0));
             scratch.set_reading(0, 7);
             assert_eq!(scratch.reading(0), Some(7));

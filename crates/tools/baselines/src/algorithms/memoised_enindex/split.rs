@@ -7,7 +7,7 @@
 //! | all of a class but one point: `<> 5` | `<> 5` |
 //! | one interval of numbers or times | `>= first` and `<= last`, or the one of them that says something |
 //! | one interval of strings | `PREFIX p` if it is one; else `>= first` and `< end`, or the one that says something |
-//! | up to [`MOST_POINTS`] points, of any classes, bools not counted | a disjunction of `=` |
+//! | up to [`MAX_POINTS`] points, of any classes, bools not counted | a disjunction of `=` |
 //! | anything else: more points, several intervals, patterns | one predicate that tests the set as a whole |
 
 use super::predicate::{Operand, Predicate};
@@ -16,7 +16,7 @@ use enroute_filter::{Class, Number, Test, Timestamp, ValueSet};
 use std::sync::Arc;
 
 /// A larger set is cheaper to search than to test with one pointer per point.
-pub(crate) const MOST_POINTS: usize = 8;
+pub(crate) const MAX_POINTS: usize = 8;
 
 /// Splits a constraint into groups of predicates. The constraint holds if each group has a true predicate. The
 /// predicates of a group are mutually exclusive.
@@ -55,7 +55,7 @@ fn whole(set: &ValueSet) -> Predicate {
 /// too many pieces.
 fn pieces(set: &ValueSet) -> Option<Vec<Vec<Predicate>>> {
     let (numbers, times, strings) = (set.numbers().intervals(), set.times().intervals(), set.strings().intervals());
-    if set.has_patterns() || numbers.len() + times.len() + strings.len() > MOST_POINTS {
+    if set.has_patterns() || numbers.len() + times.len() + strings.len() > MAX_POINTS {
         return None;
     }
     let bools = [false, true].into_iter().filter(|&bool| set.bools().contains(bool));
@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn prefixes_are_found_again() {
+    fn prefixes_are_recognised() {
         for prefix in
             ["a", "ab", "\u{d7ff}", "\u{e000}", "a\u{10ffff}", "a\u{10ffff}\u{10ffff}", "\0", "\u{7f}", "\u{ffff}"]
         {

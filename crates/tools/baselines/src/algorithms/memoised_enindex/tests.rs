@@ -55,13 +55,13 @@ impl Enindex {
     }
 
     /// Runs algorithm 4 without early exit, and returns the remaining count of each visited entry.
-    fn left_overs(&self, event: &Event) -> Vec<(u64, u32)> {
+    fn remaining_counts(&self, event: &Event) -> Vec<(u64, u32)> {
         let mut scratch = Scratch::default();
         scratch.begin(self.predicates.predicate_bound(), self.predicates.attribute_bound(), 0);
         let mut left = Vec::new();
         self.visit(event, &mut scratch, |entry, readings, scratch| {
             let id = self.subscriptions[entry.subscription].id.0;
-            left.push((id, self.left_over::<false>(entry, readings, scratch)));
+            left.push((id, self.remaining_count::<false>(entry, readings, scratch)));
         });
         left.sort_unstable();
         left
@@ -171,10 +171,10 @@ fn matching() {
     let b5 = event(&[("B", 1), ("C", 6), ("E", 5)]);
     // The second pass checks that the counts were reset.
     for _ in 0..2 {
-        assert_eq!(index.left_overs(&b2), [(0, 0); 0]);
-        assert_eq!(index.left_overs(&b3), [(2, 2), (5, 0)]);
-        assert_eq!(index.left_overs(&b4), [(2, 1), (5, 1)]);
-        assert_eq!(index.left_overs(&b5), [(1, 2), (2, 1), (3, 0), (4, 1), (5, 1), (6, 3)]);
+        assert_eq!(index.remaining_counts(&b2), [(0, 0); 0]);
+        assert_eq!(index.remaining_counts(&b3), [(2, 2), (5, 0)]);
+        assert_eq!(index.remaining_counts(&b4), [(2, 1), (5, 1)]);
+        assert_eq!(index.remaining_counts(&b5), [(1, 2), (2, 1), (3, 0), (4, 1), (5, 1), (6, 3)]);
         let found = [&b2, &b3, &b4, &b5].map(|event| found(&mut index, event));
         assert_eq!(found, [vec![], vec![5], vec![], vec![3]]);
     }
@@ -220,7 +220,7 @@ fn colours() {
 /// Section 4.2, corrected. The paper lists s8 under D, which a matching event need not have, and would miss the first
 /// event.
 #[test]
-fn a_coloured_attribute_is_no_key() {
+fn a_coloured_attribute_is_not_a_key() {
     let mut index = updated();
     index.insert(SubscriptionId(8), &filter(S8));
     assert_eq!(index.key_lists()["C"], [8]);

@@ -10,13 +10,13 @@ use tokio::task::JoinSet;
 use tokio::time::interval;
 
 /// Number of connections that never send anything.
-const SILENT: usize = 200;
+const SILENT_CONNECTIONS: usize = 200;
 
 /// Number of subscribers that never read.
-const SLEEPING: usize = 20;
+const STALLED_SUBSCRIBERS: usize = 20;
 
 /// All abusive clients. Dropping the value stops them.
-pub(super) struct Strangers {
+pub(super) struct AbusiveClients {
     _tasks: JoinSet<()>,
     _silent: Vec<TcpStream>,
     _sleeping: Vec<Client>,
@@ -24,12 +24,12 @@ pub(super) struct Strangers {
 }
 
 /// Connects the abusive clients to a broker.
-pub(super) async fn arrive(address: &str) -> Result<Strangers, Failure> {
+pub(super) async fn start(address: &str) -> Result<AbusiveClients, Failure> {
     let port = address.rsplit('/').next().unwrap_or_default();
-    let silent = (0..SILENT).map(|_| TcpStream::connect(format!("127.0.0.1:{port}")));
+    let silent = (0..SILENT_CONNECTIONS).map(|_| TcpStream::connect(format!("127.0.0.1:{port}")));
     let silent = silent.collect::<Result<Vec<_>, _>>()?;
     let mut sleeping = Vec::new();
-    for number in 0..SLEEPING {
+    for number in 0..STALLED_SUBSCRIBERS {
         let policy = if number == 0 { SlowSubscriber::PushBack } else { SlowSubscriber::DropOldest };
         let client = Builder::new(address.parse()?).slow_subscriber(policy).connect().await?;
         client.subscribe("all", "kind IS NOT NULL".parse()?).await?;
@@ -37,26 +37,23 @@ pub(super) async fn arrive(address: &str) -> Result<Strangers, Failure> {
     }
     // The fake brokers announce this address, so that attempts to dial them stay on this machine.
     let dialled = TcpListener::bind("127.0.0.1:0")?;
-    let invented = format!("/ip4/127.0.0.1/tcp/{}", dialled.local_addr()?.port());
+    let fake_address = format!("/ip4/127.0.0.1/tcp/{}", dialled.local_addr()?.port());
 
     let liar = Keypair::generate_ed25519();
     let mut tasks = JoinSet::new();
-    tasks.spawn(again_and_again(address.to_owned(), |address| async move { match_patterns(&address).await }));
-    tasks.spawn(again_and_again(address.to_owned(), |address| async move { hoard(&address).await }));
-    tasks.spawn(again_and_again(address.to_owned(), |address| async move { ask(&address).await }));
-    tasks.spawn(again_and_again(
-        address.to_owned(),
-        |address| async move { raw_peers::talk_before_hello(&address).await },
-    ));
-    tasks.spawn(again_and_again(address.to_owned(), move |address| {
-        let (invented, liar) = (invented.clone(), liar.clone());
-        async move { raw_peers::lie(&address, &invented, liar).await }
+    tasks.spawn(repeat(address.to_owned(), |address| async move { match_patterns(&address).await }));
+    tasks.spawn(repeat(address.to_owned(), |address| async move { subscribe_large_filters(&address).await }));
+    tasks.spawn(repeat(address.to_owned(), |address| async move { poll_status(&address).await }));
+    tasks.spawn(repeat(address.to_owned(), |address| async move { raw_peers::talk_before_hello(&address).await }));
+    tasks.spawn(repeat(address.to_owned(), move |address| {
+        let (fake_address, liar) = (fake_address.clone(), liar.clone());
+        async move { raw_peers::run_malicious_broker(&address, &fake_address, liar).await }
     }));
-    Ok(Strangers { _tasks: tasks, _silent: silent, _sleeping: sleeping, _dialled: dialled })
+    Ok(AbusiveClients { _tasks: tasks, _silent: silent, _sleeping: sleeping, _dialled: dialled })
 }
 
 /// Repeats an action, reconnecting shortly after the broker disconnects it.
-async fn again_and_again<F: Future<Output = Result<(), Failure>>>(address: String, mut act: impl FnMut(String) -> F) {
+async fn repeat<F: Future<Output = Result<(), Failure>>>(address: String, mut act: impl FnMut(String) -> F) {
     let mut pace = interval(Duration::from_millis(500));
     loop {
         pace.tick().await;
@@ -81,7 +78,7 @@ async fn match_patterns(address: &str) -> Result<(), Failure> {
 }
 
 /// Creates thousands of subscriptions of the maximum size.
-async fn hoard(address: &str) -> Result<(), Failure> {
+async fn subscribe_large_filters(address: &str) -> Result<(), Failure> {
     let client = connect(address.parse()?).await?;
     for number in 0..2_000 {
         let words: Vec<String> = (0..120).map(|index| format!("{index}-{number}-{}", "x".repeat(480))).collect();
@@ -93,7 +90,7 @@ async fn hoard(address: &str) -> Result<(), Failure> {
 }
 
 /// Requests the status continuously.
-async fn ask(address: &str) -> Result<(), Failure> {
+async fn poll_status(address: &str) -> Result<(), Failure> {
     let client = connect(address.parse()?).await?;
     let mut pace = interval(Duration::from_millis(20));
     loop {

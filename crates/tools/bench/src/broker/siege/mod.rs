@@ -17,7 +17,7 @@ use crate::workload::Workload;
 use enroute_client::{Client, connect};
 use enroute_filter::Event;
 use futures::future::try_join_all;
-use normal_load::{Counts, watch_month};
+use normal_load::{Counts, measure_delivery};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -26,13 +26,13 @@ use std::time::{Duration, Instant};
 const CONFIG: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/src/broker/siege/broker.toml");
 
 /// Number of clients that connect concurrently.
-const AT_A_TIME: usize = 50;
+const CONCURRENT_CONNECTS: usize = 50;
 
 /// Limit for the broker's resident memory in any run.
-const MOST_MEMORY: u64 = 1_000_000_000;
+const MAX_MEMORY: u64 = 1_000_000_000;
 
 /// Limit for the factor by which abusive load may increase the p99.9 latency.
-const MOST_SLOWER: u32 = 2;
+const MAX_SLOWDOWN: u32 = 2;
 
 /// Parameters of the benchmark.
 #[derive(clap::Args, Debug)]
@@ -58,9 +58,9 @@ pub struct Options {
 }
 
 /// The additional load of a run.
-enum Company {
-    Nobody,
-    Strangers,
+enum ExtraLoad {
+    None,
+    AbusiveClients,
     /// A process that uses this fraction of one CPU.
     Work(f64),
 }
@@ -72,7 +72,7 @@ struct Outcome {
     memory: (u64, u64),
     processor: f64,
     /// The fraction of one CPU that the additional load used.
-    company: f64,
+    extra_load: f64,
 }
 
 /// Performs the three runs and prints the table.
@@ -83,7 +83,7 @@ pub fn run(options: &Options) -> Result<(), String> {
     let runtime =
         tokio::runtime::Builder::new_multi_thread().enable_all().build().map_err(|error| error.to_string())?;
     if let Some(address) = &options.strangers {
-        return runtime.block_on(besiege(address)).map_err(|error| error.to_string());
+        return runtime.block_on(run_abusive_clients(address)).map_err(|error| error.to_string());
     }
     if let Some(share) = options.work {
         work(share);
@@ -93,79 +93,80 @@ pub fn run(options: &Options) -> Result<(), String> {
     println!("| --- | ---: | ---: | ---: | ---: | ---: | ---: | ---: | ---: | ---: |");
     let mut outcomes: Vec<Outcome> = Vec::new();
     for name in ["calm", "under abusive load", "beside other work"] {
-        let company = match outcomes.as_slice() {
-            [] => Company::Nobody,
-            [_] => Company::Strangers,
-            [.., besieged] => Company::Work(besieged.company),
+        let extra_load = match outcomes.as_slice() {
+            [] => ExtraLoad::None,
+            [_] => ExtraLoad::AbusiveClients,
+            [.., abusive] => ExtraLoad::Work(abusive.extra_load),
         };
-        let outcome = runtime.block_on(once(options, company)).map_err(|error| format!("{name}: {error}"))?;
+        let outcome = runtime.block_on(run_once(options, extra_load)).map_err(|error| format!("{name}: {error}"))?;
         let Outcome { counts, memory, processor, .. } = &outcome;
         let [p50, p99, p999] = [0.5, 0.99, 0.999].map(|share| counts.delay(share));
         println!(
             "| {name} | {} | {} | {} | {p50:.1?} | {p99:.1?} | {p999:.1?} | {} MB | {} MB | {processor:.1} s |",
             counts.expected,
             counts.received,
-            counts.twice,
+            counts.duplicates,
             memory.0 / 1_000_000,
             memory.1 / 1_000_000
         );
         outcomes.push(outcome);
     }
-    judge(&outcomes)
+    check_limits(&outcomes)
 }
 
-fn judge(outcomes: &[Outcome]) -> Result<(), String> {
-    if outcomes.iter().any(|Outcome { counts, .. }| counts.received != counts.expected || counts.twice > 0) {
+fn check_limits(outcomes: &[Outcome]) -> Result<(), String> {
+    if outcomes.iter().any(|Outcome { counts, .. }| counts.received != counts.expected || counts.duplicates > 0) {
         return Err("not every event came exactly once".to_owned());
     }
-    if outcomes.iter().any(|outcome| outcome.memory.1 > MOST_MEMORY) {
-        return Err(format!("the broker took more than {} MB", MOST_MEMORY / 1_000_000));
+    if outcomes.iter().any(|outcome| outcome.memory.1 > MAX_MEMORY) {
+        return Err(format!("the broker took more than {} MB", MAX_MEMORY / 1_000_000));
     }
     let late: Vec<Duration> = outcomes.iter().map(|outcome| outcome.counts.delay(0.999)).collect();
-    if let [calm, besieged, _] = late[..]
-        && besieged > MOST_SLOWER * calm
+    if let [calm, abusive, _] = late[..]
+        && abusive > MAX_SLOWDOWN * calm
     {
-        return Err(format!("abusive clients made the slowest events more than {MOST_SLOWER} times as late"));
+        return Err(format!("abusive clients made the slowest events more than {MAX_SLOWDOWN} times as late"));
     }
     Ok(())
 }
 
-async fn once(options: &Options, company: Company) -> Result<Outcome, Failure> {
+async fn run_once(options: &Options, extra_load: ExtraLoad) -> Result<Outcome, Failure> {
     let broker = start_broker(&options.enroute, free_port()?)?;
     let publisher = connect(broker.address.parse()?).await?;
     let idle = idle_clients(&broker.address, options.idle).await?;
     let memory = broker.resident_bytes();
     let events: Vec<Event> = Workload::Flights.open(1).events().take(options.events).collect();
     // Warm up the broker before the additional load starts.
-    try_join_all(events.iter().take(AT_A_TIME).map(|event| publisher.publish(event.clone()))).await?;
-    let company = match company {
-        Company::Nobody => None,
-        Company::Strangers => Some(start_company(&["--strangers", &broker.address])?),
-        Company::Work(share) => Some(start_company(&["--work", &share.to_string()])?),
+    try_join_all(events.iter().take(CONCURRENT_CONNECTS).map(|event| publisher.publish(event.clone()))).await?;
+    let extra_load = match extra_load {
+        ExtraLoad::None => None,
+        ExtraLoad::AbusiveClients => Some(start_extra_load(&["--strangers", &broker.address])?),
+        ExtraLoad::Work(share) => Some(start_extra_load(&["--work", &share.to_string()])?),
     };
     let (mut most, begun) = (memory, Instant::now());
     let counts =
-        watch_month(&broker.address, events, options.rate, || most = most.max(broker.resident_bytes())).await?;
-    let company = company.map_or(0.0, |company| company.processor_seconds() / begun.elapsed().as_secs_f64());
+        measure_delivery(&broker.address, events, options.rate, || most = most.max(broker.resident_bytes())).await?;
+    let extra_load =
+        extra_load.map_or(0.0, |extra_load| extra_load.processor_seconds() / begun.elapsed().as_secs_f64());
     drop(idle);
-    Ok(Outcome { counts, memory: (memory, most), processor: broker.processor_seconds(), company })
+    Ok(Outcome { counts, memory: (memory, most), processor: broker.processor_seconds(), extra_load })
 }
 
 /// The line that the load process prints when it is running.
-const ARRIVED: &str = "the others have arrived";
+const READY_LINE: &str = "the others have arrived";
 
-fn start_company(arguments: &[&str]) -> Result<Process, Failure> {
+fn start_extra_load(arguments: &[&str]) -> Result<Process, Failure> {
     let mut command = Command::new("nice");
     command.args(["-n", "19"]).arg(std::env::current_exe()?).arg("siege").args(arguments);
     // The first access to a huge page blocks a CPU for milliseconds, regardless of priority.
     command.env("MIMALLOC_ALLOW_THP", "0");
-    Ok(Process::start_server("the company", &mut command, 0, ARRIVED)?)
+    Ok(Process::start_server("the company", &mut command, 0, READY_LINE)?)
 }
 
 /// Spins forever for this fraction of the time.
 fn work(share: f64) -> ! {
     const PIECE: Duration = Duration::from_millis(20);
-    eprintln!("{ARRIVED}");
+    eprintln!("{READY_LINE}");
     loop {
         let begun = Instant::now();
         while begun.elapsed() < PIECE.mul_f64(share.clamp(0.0, 1.0)) {}
@@ -173,9 +174,9 @@ fn work(share: f64) -> ! {
     }
 }
 
-async fn besiege(address: &str) -> Result<(), Failure> {
-    let _strangers = abusive_clients::arrive(address).await?;
-    eprintln!("{ARRIVED}");
+async fn run_abusive_clients(address: &str) -> Result<(), Failure> {
+    let _strangers = abusive_clients::start(address).await?;
+    eprintln!("{READY_LINE}");
     std::future::pending().await
 }
 
@@ -192,7 +193,7 @@ pub(crate) fn start_broker(program: &Path, port: u16) -> Result<Process, Failure
 async fn idle_clients(address: &str, count: usize) -> Result<Vec<Client>, Failure> {
     let mut clients = Vec::with_capacity(count);
     while clients.len() < count {
-        let some = (0..AT_A_TIME.min(count - clients.len()))
+        let some = (0..CONCURRENT_CONNECTS.min(count - clients.len()))
             .map(|_| async { connect(address.parse()?).await.map_err(Failure::from) });
         clients.extend(try_join_all(some).await?);
     }

@@ -18,10 +18,10 @@ use tokio::task::JoinSet;
 use tokio::time::{interval, timeout};
 
 /// Number of fake brokers that the malicious broker announces.
-const INVENTED: u64 = 50;
+const FAKE_BROKERS: u64 = 50;
 
 /// Lifetime of one incarnation of the malicious broker, which is shorter than other brokers' timeouts.
-const LIFE: Duration = Duration::from_secs(4);
+const INCARNATION_LIFETIME: Duration = Duration::from_secs(4);
 
 /// A connection to a broker.
 struct Peer {
@@ -78,7 +78,7 @@ pub(super) async fn talk_before_hello(address: &str) -> Result<(), Failure> {
 }
 
 /// Runs one short incarnation of a broker that sends false records about itself and others, and answers nothing.
-pub(super) async fn lie(address: &str, invented: &str, key: Keypair) -> Result<(), Failure> {
+pub(super) async fn run_malicious_broker(address: &str, fake_address: &str, key: Keypair) -> Result<(), Failure> {
     let mut peer = Peer::connect(address, key).await?;
     let (me, victim) = (BrokerId::of_peer(&peer.id.to_string()), BrokerId::of_peer(&peer.broker.to_string()));
     let incarnation = SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis() as u64;
@@ -100,12 +100,12 @@ pub(super) async fn lie(address: &str, invented: &str, key: Keypair) -> Result<(
     let mut bytes = BytesMut::new();
     DataFrame::Hello(DataHello { dialled_by: me, dial: 1 }).encode(&mut bytes)?;
     let _data = peer.open(EVENT_PROTOCOL, &bytes).await?;
-    control.write_all(&encoded(&lies(victim, &peer.broker, invented))?).await?;
+    control.write_all(&encoded(&forged_records(victim, &peer.broker, fake_address))?).await?;
     control.flush().await?;
 
-    let mut speaker = Liar { me, peer_id: peer.id.to_string().into(), victim, incarnation, sequence: 0 };
+    let mut speaker = MaliciousBroker { me, peer_id: peer.id.to_string().into(), victim, incarnation, sequence: 0 };
     // From here on, send only what keeps the link up.
-    let _ = timeout(LIFE, speaker.stay(&mut control)).await;
+    let _ = timeout(INCARNATION_LIFETIME, speaker.keep_link_up(&mut control)).await;
     Ok(())
 }
 
@@ -117,21 +117,21 @@ fn encoded(frames: &[ControlFrame]) -> Result<BytesMut, Failure> {
 
 /// Forged records: impossible incarnations of the broker under test, and fake brokers that list each other as
 /// neighbours.
-fn lies(victim: BrokerId, peer_id: &PeerId, invented: &str) -> Vec<ControlFrame> {
+fn forged_records(victim: BrokerId, peer_id: &PeerId, fake_address: &str) -> Vec<ControlFrame> {
     let record = |origin, peer_id: String, incarnation, links| LinkState {
         origin,
         peer_id: peer_id.into(),
         start_nonce: 7,
         version: Version { incarnation, sequence: 1 },
         starting: false,
-        addresses: vec![invented.to_owned()],
+        addresses: vec![fake_address.to_owned()],
         links,
         invitation: None,
         letter_key: None,
         seal: None,
     };
     let impostor = |incarnation| record(victim, peer_id.to_string(), incarnation, Vec::new());
-    let names: Vec<String> = (0..INVENTED).map(|_| PeerId::random().to_string()).collect();
+    let names: Vec<String> = (0..FAKE_BROKERS).map(|_| PeerId::random().to_string()).collect();
     let mut ids: Vec<BrokerId> = names.iter().map(|name| BrokerId::of_peer(name)).collect();
     ids.sort_unstable();
     let member = |name: &String| {
@@ -147,7 +147,7 @@ fn lies(victim: BrokerId, peer_id: &PeerId, invented: &str) -> Vec<ControlFrame>
 }
 
 /// A linked broker that claims to publish anything and answers nothing.
-struct Liar {
+struct MaliciousBroker {
     me: BrokerId,
     peer_id: Arc<str>,
     victim: BrokerId,
@@ -155,8 +155,8 @@ struct Liar {
     sequence: u64,
 }
 
-impl Liar {
-    async fn stay(&mut self, control: &mut Stream) -> Result<(), Failure> {
+impl MaliciousBroker {
+    async fn keep_link_up(&mut self, control: &mut Stream) -> Result<(), Failure> {
         let mut reader = FrameReader::new(Traffic::Control);
         let mut pace = interval(Duration::from_millis(500));
         let mut chunk = vec![0; 64 * 1024];

@@ -26,9 +26,9 @@ const MEMORY: Figure = Figure {
            the paper's. Memory is counted by the allocator.\n\
            `enindex-letter` is the algorithm exactly as published, `enindex` evaluates each distinct predicate once per\n\
            event, and `enroute` is the engine that brokers use.",
-    ordinate: "mebibytes",
+    y_label: "mebibytes",
     file: "enindex-memory.svg",
-    is_of_events: false,
+    depends_on_events: false,
     of: |engine| {
         let bytes = engine.bytes_per_subscription * engine.inserted as f64;
         engine.matching.as_ref().map(|_| bytes / f64::from(1 << 20))
@@ -38,9 +38,9 @@ const MEMORY: Figure = Figure {
 const CONSTRUCTION: Figure = Figure {
     title: "Enindex: construction",
     text: "This is the CPU time to insert all subscriptions of the same workload, one at a time.",
-    ordinate: "milliseconds",
+    y_label: "milliseconds",
     file: "enindex-construction.svg",
-    is_of_events: false,
+    depends_on_events: false,
     of: |engine| {
         let nanoseconds = engine.insert_nanoseconds * engine.inserted as f64;
         engine.matching.as_ref().map(|_| nanoseconds / 1e6)
@@ -50,9 +50,9 @@ const CONSTRUCTION: Figure = Figure {
 const UPDATE: Figure = Figure {
     title: "Enindex: update",
     text: "This is the CPU time of one removal from the full index plus the mean insertion during construction.",
-    ordinate: "microseconds per update",
+    y_label: "microseconds per update",
     file: "enindex-update.svg",
-    is_of_events: false,
+    depends_on_events: false,
     of: |engine| {
         let matching = engine.matching.as_ref()?;
         Some((matching.remove_nanoseconds + engine.insert_nanoseconds) / 1e3)
@@ -62,9 +62,9 @@ const UPDATE: Figure = Figure {
 const MATCHING: Figure = Figure {
     title: "Enindex: matching",
     text: "This is the time to match one event of the same workload.",
-    ordinate: "microseconds per event",
+    y_label: "microseconds per event",
     file: "enindex-matching.svg",
-    is_of_events: true,
+    depends_on_events: true,
     of: EngineReport::microseconds,
 };
 
@@ -73,7 +73,7 @@ pub(super) fn by_subscriptions(quick: bool) -> Experiment {
         if quick { (1, &[300, 1_000]) } else { (3, &[1_000, 5_000, 10_000, 25_000, 50_000, 100_000]) };
     Experiment {
         engines: ENGINES,
-        abscissa: "subscriptions",
+        x_label: "subscriptions",
         scale: Scale::Logarithmic,
         points: subscriptions.iter().map(|count| (*count, *count)).collect(),
         input: |_, seed| Input::new(Box::new(ZipfAttributes::new(ATTRIBUTES, VALUES)), seed),

@@ -12,7 +12,7 @@ mod ppsmtboad;
 
 use crate::machine::Circumstances;
 use crate::measure::{Plan, measure};
-use crate::report::{EngineReport, short};
+use crate::report::{EngineReport, format_number};
 use crate::workload::Input;
 use plot::{Plot, Scale, Series};
 use std::fmt::Write;
@@ -23,9 +23,9 @@ use std::time::{Duration, Instant};
 /// Number of events for an engine that stays within the time limit.
 const EVENTS: usize = 200;
 /// Time limit per engine and run for matching, and again for removing.
-const TIME: Duration = Duration::from_secs(2);
+const MATCH_TIME_LIMIT: Duration = Duration::from_secs(2);
 /// Time limit per engine and run for inserting all subscriptions.
-const BUILD_TIME: Duration = Duration::from_secs(60);
+const BUILD_TIME_LIMIT: Duration = Duration::from_secs(60);
 
 /// An experiment with its own page and plots.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -94,7 +94,7 @@ struct Experiment {
     /// Engine names with their line colours, from the colour-blind-safe palette of Okabe and Ito.
     engines: &'static [(&'static str, &'static str)],
     /// Label of the x axis.
-    abscissa: &'static str,
+    x_label: &'static str,
     scale: Scale,
     /// The x value and the number of subscriptions for each point.
     points: Vec<(usize, usize)>,
@@ -112,18 +112,18 @@ struct Figure {
     /// The text below the title, with the parameters and our choices where the paper gives none.
     text: &'static str,
     /// Label of the y axis, including the unit.
-    ordinate: &'static str,
+    y_label: &'static str,
     /// File name of the plot.
     file: &'static str,
     /// Whether the metric depends on the number of matched events.
-    is_of_events: bool,
+    depends_on_events: bool,
     /// Extracts the metric, or `None` if the engine timed out.
     of: fn(&EngineReport) -> Option<f64>,
 }
 
 /// The results of all runs at one x value.
 struct Point {
-    abscissa: usize,
+    x_value: usize,
     runs: Vec<Vec<EngineReport>>,
 }
 
@@ -148,8 +148,8 @@ impl Experiment {
     fn measure(&self, differences: &mut Vec<String>) -> Vec<Point> {
         let mut points = Vec::new();
         let mut engines = self.engine_names();
-        for (abscissa, subscriptions) in &self.points {
-            let mut point = Point { abscissa: *abscissa, runs: Vec::new() };
+        for (x_value, subscriptions) in &self.points {
+            let mut point = Point { x_value: *x_value, runs: Vec::new() };
             let start = Instant::now();
             for seed in 1..=self.runs {
                 let plan = Plan {
@@ -158,21 +158,21 @@ impl Experiment {
                     events: EVENTS,
                     checked: 4,
                     rounds: 3,
-                    time: TIME,
-                    build_time: BUILD_TIME,
+                    time: MATCH_TIME_LIMIT,
+                    build_time: BUILD_TIME_LIMIT,
                     slowest: false,
                     seed,
                 };
-                let report = measure(&(self.input)(*abscissa, seed), &plan);
+                let report = measure(&(self.input)(*x_value, seed), &plan);
                 for engine in &report.engines {
                     let wrong = engine.differences.iter();
                     differences
-                        .extend(wrong.map(|text| format!("{}, {abscissa} {}: {text}", engine.name, self.abscissa)));
+                        .extend(wrong.map(|text| format!("{}, {x_value} {}: {text}", engine.name, self.x_label)));
                 }
                 engines.retain(|name| report.engine(name).is_some_and(|engine| engine.matching.is_some()));
                 point.runs.push(report.engines);
             }
-            eprintln!("{abscissa} {}: {} s", self.abscissa, start.elapsed().as_secs());
+            eprintln!("{x_value} {}: {} s", self.x_label, start.elapsed().as_secs());
             points.push(point);
         }
         points
@@ -182,21 +182,21 @@ impl Experiment {
         let mut text = format!("\n## {}\n\n{}\n", figure.title, figure.text);
         let runs = if self.runs == 1 { "one run".to_owned() } else { format!("the mean of {} runs", self.runs) };
         text += &format!("Each number is {runs}.\n\n![{}]({})\n\n", figure.title, figure.file);
-        text += &format!("| {}: {} | {} |\n", self.abscissa, figure.ordinate, self.engine_names().join(" | "));
+        text += &format!("| {}: {} | {} |\n", self.x_label, figure.y_label, self.engine_names().join(" | "));
         text += &format!("| ---: |{}\n", " ---: |".repeat(self.engines.len()));
-        for (abscissa, cells) in &table.rows {
+        for (x_value, cells) in &table.rows {
             let cells: Vec<String> = cells.iter().map(|cell| cell.map_or("timed out".to_owned(), Cell::text)).collect();
-            writeln!(text, "| {abscissa} | {} |", cells.join(" | ")).expect("strings take all");
+            writeln!(text, "| {x_value} | {} |", cells.join(" | ")).expect("strings take all");
         }
         let has = |test: fn(&Option<Cell>) -> bool| table.rows.iter().flat_map(|(_, cells)| cells).any(test);
         if has(|cell| cell.is_some_and(|cell| cell.has_fewer_events)) {
             text += &format!(
                 "\n\\*: stopped at the time limit of {} s, before all {EVENTS} events were matched.\n",
-                TIME.as_secs_f64()
+                MATCH_TIME_LIMIT.as_secs_f64()
             );
         }
         if has(Option::is_none) {
-            let most = BUILD_TIME.as_secs();
+            let most = BUILD_TIME_LIMIT.as_secs();
             text += &format!("\ntimed out: building this index or a smaller one took more than {most} s.\n");
         }
         text
@@ -204,13 +204,13 @@ impl Experiment {
 
     fn plot(&self, figure: &Figure, table: &Table) -> Plot {
         let series = self.engines.iter().enumerate().map(|(engine, (name, colour))| {
-            let point = |(abscissa, cells): &(usize, Vec<Option<Cell>>)| Some((*abscissa as f64, cells[engine]?.mean));
+            let point = |(x_value, cells): &(usize, Vec<Option<Cell>>)| Some((*x_value as f64, cells[engine]?.mean));
             Series { name: (*name).to_owned(), colour, points: table.rows.iter().filter_map(point).collect() }
         });
         Plot {
             title: figure.title.to_owned(),
-            x_label: self.abscissa.to_owned(),
-            y_label: figure.ordinate.to_owned(),
+            x_label: self.x_label.to_owned(),
+            y_label: figure.y_label.to_owned(),
             x_scale: self.scale,
             series: series.collect(),
         }
@@ -225,17 +225,17 @@ impl Table {
             let numbers: Option<Vec<f64>> = reports.iter().map(|engine| (figure.of)(engine)).collect();
             let numbers = numbers.filter(|numbers| numbers.len() == runs.len())?;
             let events = |engine: &&EngineReport| engine.matching.as_ref().map_or(0, |matching| matching.events);
-            let has_fewer_events = figure.is_of_events && reports.iter().any(|engine| events(engine) < EVENTS);
+            let has_fewer_events = figure.depends_on_events && reports.iter().any(|engine| events(engine) < EVENTS);
             Some(Cell { mean: numbers.iter().sum::<f64>() / numbers.len() as f64, has_fewer_events })
         };
-        let row = |point: &Point| (point.abscissa, engines.iter().map(|(name, _)| cell(&point.runs, name)).collect());
+        let row = |point: &Point| (point.x_value, engines.iter().map(|(name, _)| cell(&point.runs, name)).collect());
         Table { rows: points.iter().map(row).collect() }
     }
 }
 
 impl Cell {
     fn text(self) -> String {
-        if self.has_fewer_events { format!("{} \\*", short(self.mean)) } else { short(self.mean) }
+        if self.has_fewer_events { format!("{} \\*", format_number(self.mean)) } else { format_number(self.mean) }
     }
 }
 

@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn names_keep_apart_and_stay_inside() {
+    fn labels_do_not_overlap_or_leave_the_plot() {
         let series =
             |name: &str, y| Series { name: name.to_owned(), colour: "black", points: vec![(1.0, 1.0), (2.0, y)] };
         let plot = Plot {
@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_to_draw_is_no_failure() {
+    fn an_empty_plot_is_valid() {
         let series =
             vec![Series { name: "none".to_owned(), colour: "black", points: vec![(1.0, 0.0), (2.0, f64::NAN)] }];
         let empty = String::new();

@@ -29,9 +29,9 @@ const BY_ATTRIBUTES: Figure = Figure {
     text: "The workload has 5,000 subscriptions with 5 to 15 predicates. The paper gives no event size, so we use 25\n\
            attributes. `counting` is the paper's naive algorithm. `enindex-letter` is Enindex exactly as published,\n\
            `enindex` evaluates each distinct predicate once per event, and `enroute` is the engine that brokers use.",
-    ordinate: "microseconds per event",
+    y_label: "microseconds per event",
     file: "ppsmtboad-1.svg",
-    is_of_events: true,
+    depends_on_events: true,
     of: EngineReport::microseconds,
 };
 
@@ -39,9 +39,9 @@ const BY_SUBSCRIPTIONS: Figure = Figure {
     title: "PPSMTBOAD, experiment 2: matching time by the number of subscriptions",
     text: "The workload has 600 attributes, of which each event has 25. Subscriptions have 5 to 20 predicates.\n\
            The engines are those of experiment 1.",
-    ordinate: "microseconds per event",
+    y_label: "microseconds per event",
     file: "ppsmtboad-2.svg",
-    is_of_events: true,
+    depends_on_events: true,
     of: EngineReport::microseconds,
 };
 
@@ -53,7 +53,7 @@ pub(super) fn by_attributes(quick: bool) -> Experiment {
     };
     Experiment {
         engines: ENGINES,
-        abscissa: "attributes",
+        x_label: "attributes",
         scale: Scale::Linear,
         points: attributes.iter().map(|count| (*count, subscriptions)).collect(),
         input: |attributes, seed| input(attributes, 15, seed),
@@ -67,7 +67,7 @@ pub(super) fn by_subscriptions(quick: bool) -> Experiment {
         if quick { (2, &[300, 1_000]) } else { (RUNS, &[1_000, 5_000, 10_000, 25_000, 50_000, 75_000, 100_000]) };
     Experiment {
         engines: ENGINES,
-        abscissa: "subscriptions",
+        x_label: "subscriptions",
         scale: Scale::Logarithmic,
         points: subscriptions.iter().map(|count| (*count, *count)).collect(),
         input: |_, seed| input(NAMES, 20, seed),
