@@ -1,4 +1,4 @@
-//! What it takes to open an encrypted connection, and to encrypt: `cargo bench -p enroute-transport --bench encryption`.
+//! Measures handshakes and cipher throughput: `cargo bench -p enroute-transport --bench encryption`.
 
 use enroute_transport::Security;
 use futures::future::try_join;

@@ -1,15 +1,15 @@
-//! Addresses and peer ids as people type them.
+//! Parses addresses and peer ids from user input.
 
 use libp2p::multiaddr::Protocol;
 use libp2p::{Multiaddr, PeerId};
 use std::net::{IpAddr, Ipv6Addr};
 
-/// The port that is proposed where none is given: the one at which brokers listen by default.
+/// The default port of brokers, which error messages suggest.
 const PORT: u16 = 7440;
-/// More than any peer id takes: to read one in base 58 takes time quadratic in its length.
+/// Longer than any valid peer id. The limit matters because base58 decoding takes quadratic time.
 const MAX_ID: usize = 256;
 
-/// Why a text is no address or no peer id, and what would do instead.
+/// An invalid address or peer id. The message suggests a correction.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct AddressError(String);
@@ -18,11 +18,11 @@ fn refuse<T>(reason: String) -> Result<T, AddressError> {
     Err(AddressError(reason))
 }
 
-/// Reads an address: a multiaddress (`/ip4/192.0.2.1/tcp/7440`), or a host and a port (`broker.example.org:7440`, `[::1]:7440`), either
-/// with or without `/p2p/ID` at its end.
+/// Parses a multiaddress (`/ip4/192.0.2.1/tcp/7440`) or a host and port (`broker.example.org:7440`, `[::1]:7440`).
+/// Either may end with `/p2p/ID`.
 ///
 /// # Errors
-/// [`AddressError`], also for multiaddresses that nobody here can use, as [`check_address`] has it.
+/// If the text is malformed, or is a multiaddress that [`check_address`] rejects.
 pub fn parse_address(text: &str) -> Result<Multiaddr, AddressError> {
     let text = text.trim().trim_end_matches('/');
     let (place, id) = match text.rsplit_once("/p2p/").or_else(|| text.rsplit_once("/ipfs/")) {
@@ -45,10 +45,11 @@ pub fn parse_address(text: &str) -> Result<Multiaddr, AddressError> {
     })
 }
 
-/// Reads a peer id in either of its forms: base 58 (`12D3KooW…`) or a CID (`bafz…`, `k51…`). Of an address the id at its end is taken.
+/// Parses a peer id in base58 (`12D3KooW…`) or as a CID (`bafz…`, `k51…`). Given an address, it takes the id at the
+/// end.
 ///
 /// # Errors
-/// [`AddressError`].
+/// If the text does not end with a valid peer id.
 pub fn parse_peer_id(text: &str) -> Result<PeerId, AddressError> {
     let id = text.trim().trim_end_matches('/').rsplit('/').next().unwrap_or_default();
     let short = (id.len() <= MAX_ID).then_some(id);
@@ -65,17 +66,17 @@ pub fn parse_peer_id(text: &str) -> Result<PeerId, AddressError> {
 
 fn from_cid(text: &str) -> Option<PeerId> {
     match multibase::decode(text).ok()?.1.as_slice() {
-        // Version 1, and the number that says: a key of libp2p's.
+        // CID version 1 with the multicodec `libp2p-key`.
         [0x01, 0x72, hash @ ..] => PeerId::from_bytes(hash).ok(),
         _ => None,
     }
 }
 
-/// Whether nodes and clients can do something with an address: a host and a TCP port (or a UDP port with `/quic-v1`, where QUIC is built
-/// in), and perhaps a peer id. Within one process, as in tests, `/memory/N` does too.
+/// Checks that nodes and clients support an address: a host and a TCP port, optionally followed by a peer id. With the
+/// feature `quic`, a UDP port with `/quic-v1` is accepted too. So is `/memory/N`, which works within one process.
 ///
 /// # Errors
-/// [`AddressError`] with an address that would do.
+/// If the address is not supported. The message suggests one that is.
 pub fn check_address(address: &Multiaddr) -> Result<(), AddressError> {
     let mut parts = address.iter();
     let (first, second, third) = (parts.next(), parts.next(), parts.next());
@@ -85,7 +86,7 @@ pub fn check_address(address: &Multiaddr) -> Result<(), AddressError> {
     }
 }
 
-/// Whether it is an address that people may type: nobody else is in their process.
+/// Like [`check_address`], but rejects `/memory/N`, which is useless in user input.
 fn check_network_address(address: &Multiaddr) -> Result<(), AddressError> {
     let mut parts = address.iter();
     let Some(host) = parts.next() else { return refuse(format!("the address is empty; try 127.0.0.1:{PORT}")) };
@@ -163,7 +164,7 @@ fn host_and_port(text: &str) -> Result<Multiaddr, AddressError> {
     Ok(Multiaddr::empty().with(host).with(Protocol::Tcp(port)))
 }
 
-/// Whether a text may be the name of a host, of which the last part is never a number.
+/// Whether the text is a valid host name. Its last label must not be a number.
 fn is_name(text: &str) -> bool {
     let mut parts = text.strip_suffix('.').unwrap_or(text).split('.');
     let is_part = |part: &str| {
@@ -243,7 +244,7 @@ mod tests {
             let address = parse_address(&format!("localhost:7440/p2p/{text}")).unwrap();
             assert_eq!(address.iter().last(), Some(Protocol::P2p(id)));
         }
-        // The example of libp2p's specification of peer ids.
+        // The example from libp2p's peer id specification.
         let [base_58, cid] = [
             "QmYyQSo1c1Ym7orWxLYvCrM2EmxFTANf8wXmmE7DWjhx5N",
             "bafzbeie5745rpv2m6tjyuugywy4d5ewrqgqqhfnf445he3omzpjbx5xqxe",

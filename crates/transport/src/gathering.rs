@@ -1,18 +1,19 @@
-//! A stream that is written and read in larger pieces than those who use it ask for.
+//! A stream wrapper that coalesces small reads and writes into fewer system calls.
 
 use futures::io::{AsyncRead, AsyncWrite};
 use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
-/// Bytes that are written and read at a time when there is much.
+/// Size of each read and write under heavy traffic.
 pub(crate) const MUCH: usize = 64 << 10;
-/// What has so many bytes is written by itself, which saves a copy, if nothing waits that it could be written with.
+/// A write of this size bypasses the buffer if that is empty, which saves a copy.
 const ENOUGH: usize = 32 << 10;
-/// A read that brings less is not followed by a large one.
+/// Reads and writes below this size indicate light traffic, for which no large buffer is used.
 pub(crate) const LITTLE: usize = 4 << 10;
 
-/// Puts off a flush behind new bytes, unless much waits: whoever flushes is woken at once, and is not put off again.
+/// Defers the first flush after a write, unless the buffer is nearly full. The task is woken immediately, and its next
+/// flush proceeds unless it has written again.
 pub(crate) fn put_off(is_fresh: &mut bool, waiting: usize, context: &Context<'_>) -> Poll<()> {
     if std::mem::take(is_fresh) && waiting < MUCH - LITTLE {
         context.waker().wake_by_ref();
@@ -21,20 +22,22 @@ pub(crate) fn put_off(is_fresh: &mut bool, waiting: usize, context: &Context<'_>
     Poll::Ready(())
 }
 
-/// A stream around another one.
+/// Wraps a stream and coalesces its reads and writes.
 ///
-/// A flush behind new bytes is put off until the task has done what else it can: it asks to be woken at once, and flushes when it is
-/// asked again without having been written to, or when a large piece has come together. What is little is read as it is asked
-/// for; after a read that was filled, a large piece is read. Buffers are held only while they have something, or much comes.
+/// A flush after a write is deferred until the task has done its other work. The flush wakes the task immediately and
+/// returns `Pending`. It proceeds when it is polled again without another write, or when the buffer is nearly full.
+///
+/// Reads pass through until one fills the caller's buffer, and then use a 64 KiB buffer. Buffers are freed when they
+/// are empty and traffic is light.
 #[derive(Debug)]
 pub struct Gathering<S> {
     stream: S,
-    /// What is to be written from `written` on.
+    /// The write buffer. The bytes from `written` on are still to be sent.
     outgoing: Vec<u8>,
     written: usize,
     /// Whether there has been a write since the last flush.
     is_fresh: bool,
-    /// What has been read, of which `taken..arrived` is still to be handed on.
+    /// The read buffer. The bytes in `taken..arrived` have not been returned yet.
     incoming: Box<[u8]>,
     taken: usize,
     arrived: usize,
@@ -42,7 +45,7 @@ pub struct Gathering<S> {
 }
 
 impl<S> Gathering<S> {
-    /// Around a stream.
+    /// Wraps a stream.
     pub fn new(stream: S) -> Gathering<S> {
         Gathering {
             stream,
@@ -62,7 +65,7 @@ impl<S> Gathering<S> {
 }
 
 impl<S: AsyncWrite + Unpin> Gathering<S> {
-    /// Writes all that waits.
+    /// Writes all buffered bytes.
     fn poll_drain(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         while self.waiting() > 0 {
             let rest = &self.outgoing[self.written..];
@@ -88,7 +91,8 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Gathering<S> {
         if this.outgoing.is_empty() && bytes.len() >= LITTLE {
             this.outgoing.reserve(MUCH);
         }
-        // Whoever takes it little by little, and never all, would else make it grow without an end.
+        // Drop the bytes already sent. Otherwise a socket that never accepts everything would make the buffer grow
+        // forever.
         this.outgoing.drain(..std::mem::take(&mut this.written));
         this.outgoing.extend_from_slice(bytes);
         this.is_fresh = true;

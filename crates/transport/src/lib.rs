@@ -1,13 +1,12 @@
 //! Encryption and multiplexing over a byte stream, with few system calls and bounded memory.
 //!
-//! yamux cuts what is written into frames of 16 KiB and flushes after each, and noise reads 8 KiB at a time: over a bare socket
-//! that is a system call for every 16 KiB written, with all that the receiver does each time, and one for every 8 KiB read.
-//! [`Multiplexer`] makes larger frames, [`Noise`] puts a [`Gathering`] between noise and the socket, and TLS gathers by
-//! itself. Others understand what travels as before.
+//! By default, yamux splits data into 16 KiB frames and flushes after each, and Noise reads 8 KiB at a time. On a bare
+//! socket, each of these is a system call, and each write wakes the receiver. [`Multiplexer`] uses larger frames,
+//! [`Noise`] puts a [`CoalescingStream`] on the socket, and the TLS stream coalesces by itself. All remain compatible
+//! with standard libp2p peers.
 //!
-//! [`Security`] is what nodes and clients use: TLS 1.3 and noise, in the order that suits the processor. [`transport`] puts it all
-//! together, and looks up names. [`parse_address`] reads addresses as people type them. A [`Bundle`] keeps the tasks of connections on one
-//! thread with those that use them.
+//! [`Security`] offers TLS 1.3 and Noise, in the order that suits the CPU. [`transport`] combines these layers with DNS
+//! resolution for nodes and clients. [`parse_address`] parses addresses from user input.
 
 mod address;
 mod bundle;
@@ -26,12 +25,12 @@ pub use address::{AddressError, check_address, parse_address, parse_peer_id};
 pub use bundle::Bundle;
 pub use clock::is_clock_set;
 pub use gathering::Gathering;
-/// Why a connection is not encrypted.
+/// A failure to set up encryption.
 #[cfg(not(feature = "tls"))]
 pub use libp2p::noise::Error as SecurityError;
 pub use multiplexer::{Multiplexer, Stream, Streams};
 pub use noise::Noise;
-/// All that connections may be encrypted with: noise alone, without the feature `tls`.
+/// The supported encryption, which is only Noise without the feature `tls`.
 #[cfg(not(feature = "tls"))]
 pub use noise::Noise as Security;
 #[cfg(feature = "tls")]

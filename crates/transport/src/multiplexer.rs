@@ -1,6 +1,6 @@
-//! yamux as libp2p has it, with pieces as long as encryption takes at a time, and with bounds on what may wait unread.
+//! libp2p's yamux, with frames as large as a Noise message and with limits on unread data.
 //!
-//! libp2p's own wrapping of yamux lets one set the number of streams, of the three things that are set here.
+//! libp2p's own wrapper can configure the number of streams, but not the frame size or the receive window.
 
 mod mover;
 
@@ -24,18 +24,19 @@ use tokio::task::AbortHandle;
 use tokio::time::Sleep;
 use yamux::{Connection, ConnectionError, Mode};
 
-/// Streams of a connection. Links and clients keep one or two open; a gateway may have a session for each of its own clients on one
-/// connection. A peer that opens more is told to go, and has none of them.
+/// Maximum streams per connection. Links and clients use one or two, but a gateway may open a session for each of its
+/// clients. A peer that opens more gets a GoAway and loses the connection.
 const STREAMS: usize = 512;
-/// Bytes that may wait unread in each stream, as the protocol has it; and bytes that the streams of a connection which are read
-/// fast over a long way may have in all besides. So much can be on its way ahead of control over a slow link, too.
+/// The initial receive window of each stream, fixed by the protocol, and the total by which a connection's windows may
+/// grow on fast, high-latency paths. On a slow link, this much data can also be in flight ahead of a control message.
 const WINDOW: usize = 256 << 10;
 const MORE: usize = 16 << 20;
-/// A piece of a stream, with its head, is one message of noise, of which libp2p makes no longer ones.
+/// Maximum payload of a frame, chosen so that the frame and its header fit into libp2p's largest Noise message.
 const PIECE: usize = 65_535 - 1_024 - 12;
-/// So many streams of a connection write to its socket themselves. What more of them write is better gathered by the connection's task.
+/// Up to this many streams of a connection write to the socket directly. For more, the connection's task coalesces
+/// better.
 const FEW: usize = 8;
-/// How long the last words of a connection may take to go out. Whoever is there may have gone without a word.
+/// Timeout for sending the last frames when closing, since the peer may be gone.
 const CLOSING: Duration = Duration::from_secs(5);
 
 /// The multiplexer, for [`with_tcp`](libp2p::SwarmBuilder::with_tcp).
@@ -43,7 +44,7 @@ const CLOSING: Duration = Duration::from_secs(5);
 pub struct Multiplexer(yamux::Config);
 
 impl Multiplexer {
-    /// With the bounds of this module.
+    /// Creates a multiplexer with Enroute's frame size and limits.
     #[expect(clippy::new_without_default, reason = "it is given where a function is wanted")]
     pub fn new() -> Multiplexer {
         let mut config = yamux::Config::default();
@@ -85,32 +86,32 @@ impl<S: AsyncRead + AsyncWrite + Unpin> OutboundConnectionUpgrade<S> for Multipl
 
 /// The streams of a connection.
 ///
-/// yamux moves them all while it is asked for the next that the other side opens. So it is asked whenever anything is, and what
-/// comes out before anybody wants a new stream is kept.
+/// yamux makes progress on all streams only while it is polled for an inbound stream. Every poll therefore does that,
+/// and inbound streams are queued until libp2p asks for them.
 #[derive(Debug)]
 pub struct Streams<S> {
     mover: Arc<Mover<S>>,
-    /// At most as many as may be open.
+    /// Inbound streams that libp2p has not taken yet. The stream limit bounds this queue.
     opened: VecDeque<yamux::Stream>,
-    /// Whoever wants one that the other side has opened.
+    /// The task that is waiting for an inbound stream.
     wanting: Option<Waker>,
-    /// Who waits for something of the streams that are in use.
+    /// The wakers of the streams in use.
     waiting: Vec<Weak<Waiting>>,
-    /// Until when the connection may take to close.
+    /// The deadline for closing, once that has begun.
     closing: Option<Pin<Box<Sleep>>>,
     task: Option<AbortHandle>,
 }
 
-/// A stream of a connection. Its reads and writes end with the connection, whichever side closes that.
+/// A stream of a connection. Its reads and writes end when either side closes the connection.
 #[derive(Debug)]
 pub struct Stream<S> {
     stream: yamux::Stream,
-    /// Empty if the connection had many streams when this one came.
+    /// Dangling if the connection already had many streams when this one was opened.
     mover: Weak<Mover<S>>,
     waiting: Arc<Waiting>,
 }
 
-/// Who waits for a stream. yamux wakes nobody when this side closes the connection.
+/// The tasks waiting on a stream. yamux does not wake them when the local side closes the connection.
 #[derive(Debug, Default)]
 struct Waiting {
     reader: AtomicWaker,
@@ -120,7 +121,7 @@ struct Waiting {
 impl<S> AsyncRead for Stream<S> {
     fn poll_read(self: Pin<&mut Self>, context: &mut Context<'_>, into: &mut [u8]) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
-        // Before it is looked whether the connection stands: whoever closes it does so before he wakes.
+        // Register before checking the connection, because `poll_close` closes first and wakes afterwards.
         this.waiting.reader.register(context.waker());
         Pin::new(&mut this.stream).poll_read(context, into)
     }
@@ -162,7 +163,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Streams<S> {
         }
     }
 
-    /// Has the connection moved by a task of its own.
+    /// Spawns a dedicated task that drives the connection.
     pub(crate) fn with_task(mut self, bundle: &Bundle) -> Streams<S>
     where
         S: Send + 'static,
@@ -176,7 +177,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Streams<S> {
         self
     }
 
-    /// Hands a stream out.
+    /// Wraps a yamux stream for libp2p and registers its wakers.
     fn hand_out(&mut self, stream: yamux::Stream) -> Stream<S> {
         let waiting = Arc::default();
         self.waiting.retain(|other| other.strong_count() > 0);
@@ -221,7 +222,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> StreamMuxer for Streams<S> {
     fn poll_close(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         let polled = this.mover.change(|connection| connection.poll_close(context)).map_err(into_io);
-        // Its streams are as good as closed from the first call on.
+        // The streams are unusable from the first call on, so wake their tasks now.
         for waiting in this.waiting.drain(..).filter_map(|waiting| waiting.upgrade()) {
             waiting.reader.wake();
             waiting.writer.wake();
@@ -238,7 +239,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> StreamMuxer for Streams<S> {
         let stream = ready!(this.poll_opened(context))?;
         this.opened.push_back(stream);
         this.wanting.take().into_iter().for_each(Waker::wake);
-        // There may be more to do.
+        // More streams may be pending.
         context.waker().wake_by_ref();
         Poll::Pending
     }
@@ -277,7 +278,7 @@ mod tests {
         poll_fn(|context| Pin::new(&mut *end).poll_inbound(context)).await
     }
 
-    /// Moves a connection until it breaks.
+    /// Drives a connection until it fails.
     async fn drive(mut end: End) -> io::Error {
         poll_fn(|context| match Pin::new(&mut end).poll(context) {
             Poll::Ready(Err(error)) => Poll::Ready(error),
@@ -286,7 +287,7 @@ mod tests {
         .await
     }
 
-    /// A stream, and what moves the two connections. The first byte has been written and read.
+    /// Opens a stream and passes one byte through it. Returns both ends and the future that drives the connections.
     async fn stream_between(
         (mut near, mut far): (End, End),
     ) -> (Stream, Stream, impl Future<Output = (io::Error, io::Error)>) {
@@ -395,7 +396,7 @@ mod tests {
             }
         };
         let mut all = select(both, Box::pin(write));
-        // As often as a task is woken, and then some: nothing more comes about.
+        // Poll far more often than needed, to show that the writer stays blocked.
         for _ in 0..10_000 {
             tokio::select! {
                 biased;
@@ -411,14 +412,14 @@ mod tests {
     async fn a_peer_that_opens_too_many_streams_is_told_to_go() {
         let (mut peer, socket) = tokio::io::duplex(1 << 16);
         let mut end = Streams::new(Connection::new(socket.compat(), Multiplexer::new().0, Mode::Server));
-        // Frames of no bytes that each open a stream; those of whoever has dialled have odd numbers.
+        // Empty SYN frames, each of which opens a stream. The dialler uses odd stream ids.
         for id in (1..).step_by(2).take(STREAMS + 1) {
             let [a, b, c, d] = u32::to_be_bytes(id);
             tokio::io::AsyncWriteExt::write_all(&mut peer, &[0, 0, 0, 1, a, b, c, d, 0, 0, 0, 0]).await.unwrap();
         }
         let told_to_go = pin!(async {
             let mut frame = [0; 12];
-            // The second byte is the kind; pings and acknowledgements may come before.
+            // The second byte is the frame type, and 3 is GoAway. Pings and acknowledgements may come first.
             while frame[1] != 3 {
                 tokio::io::AsyncReadExt::read_exact(&mut peer, &mut frame).await.unwrap();
             }
@@ -430,8 +431,8 @@ mod tests {
         assert_eq!(end.opened.len(), STREAMS);
     }
 
-    /// Closes a connection of which the other side takes so many bytes and then none, and gives what becomes of a read and a write that
-    /// wait.
+    /// Closes a connection whose peer accepts only `room` bytes. Returns the results of a pending read and a pending
+    /// write.
     async fn ended_by_closing(room: usize) -> (io::Result<usize>, io::Error) {
         let (socket, _nobody_reads) = tokio::io::duplex(room);
         let mut end = Streams::new(Connection::new(socket.compat(), Multiplexer::new().0, Mode::Client));
@@ -445,7 +446,7 @@ mod tests {
             }
         };
         let mut ends = pin!(join(reader.read(&mut byte), write));
-        // Until both wait: for the other side, or for room in the socket.
+        // Poll until both are blocked, on the peer or on the full socket.
         for _ in 0..1_000 {
             tokio::select! {
                 biased;

@@ -1,4 +1,5 @@
-//! Host names in addresses, looked up at each dial by the system: with its hosts file, its caches and whatever else it is set up to ask.
+//! Resolves host names on each dial with the system resolver, so that the hosts file, caches and other system settings
+//! apply.
 
 use futures::future::{BoxFuture, FutureExt};
 use futures::stream::{FuturesUnordered, StreamExt};
@@ -14,14 +15,14 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// Addresses of a name that are tried.
+/// Maximum number of addresses tried per name.
 const MAX_ADDRESSES: usize = 16;
-/// How long an address is tried alone before the next one is, too: the first may be of a network that this machine has no way into.
+/// Delay before the next address is tried in parallel, since the previous one may be on an unreachable network.
 const HEAD_START: Duration = Duration::from_millis(250);
 
 pub(crate) type Connection = (PeerId, StreamMuxerBox);
 
-/// A transport that takes names where the one below takes IP addresses.
+/// Adds host names to a transport that dials IP addresses.
 pub(crate) struct Names {
     below: Arc<Mutex<Boxed<Connection>>>,
     own: PeerId,
@@ -70,7 +71,8 @@ impl Transport for Names {
 }
 
 impl Names {
-    /// The first connection that comes about to whoever is wanted, or else to anybody but oneself.
+    /// Returns the first connection to the expected peer, or to any peer if the address names none. A connection to the
+    /// local peer is returned only if all others fail.
     async fn dial_any(&self, addresses: Vec<Multiaddr>, options: DialOpts) -> io::Result<Connection> {
         let mut untried = addresses.into_iter();
         let mut dials = FuturesUnordered::new();
@@ -94,14 +96,14 @@ impl Names {
                 },
                 Ok(Some((address, Err(error)))) => errors.push(format!("{address}: {}", root(&error))),
                 Ok(None) if untried.len() == 0 => return oneself.ok_or_else(|| io::Error::other(errors.join("; "))),
-                // The next one is tried besides.
+                // Start the next address in parallel.
                 Ok(None) | Err(_) => {}
             }
         }
     }
 }
 
-/// The addresses that a name stands for.
+/// Resolves the host name in an address.
 async fn look_up(address: &Multiaddr) -> io::Result<Vec<Multiaddr>> {
     let Some(host) = address.iter().next() else { return Ok(Vec::new()) };
     let (name, is_wanted): (_, fn(&IpAddr) -> bool) = match &host {

@@ -1,4 +1,4 @@
-//! Noise as libp2p has it, over a stream that is written and read in large pieces.
+//! libp2p's Noise over a [`CoalescingStream`].
 
 use crate::Gathering;
 use futures::io::{AsyncRead, AsyncWrite};
@@ -7,15 +7,15 @@ use libp2p::core::upgrade::{InboundConnectionUpgrade, OutboundConnectionUpgrade}
 use libp2p::identity::Keypair;
 use libp2p::{PeerId, noise};
 
-/// [`noise::Config`], for [`with_tcp`](libp2p::SwarmBuilder::with_tcp), over a stream that is written and read in large pieces.
+/// [`noise::Config`] over a [`CoalescingStream`], for [`with_tcp`](libp2p::SwarmBuilder::with_tcp).
 #[derive(Clone)]
 pub struct Noise(noise::Config);
 
 impl Noise {
-    /// For whoever has this key.
+    /// Creates the upgrade for the local identity `keypair`.
     ///
     /// # Errors
-    /// As [`noise::Config::new`].
+    /// See [`noise::Config::new`].
     pub fn new(keypair: &Keypair) -> Result<Noise, noise::Error> {
         Ok(Noise(noise::Config::new(keypair)?))
     }

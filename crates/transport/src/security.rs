@@ -1,7 +1,7 @@
-//! What connections are encrypted with: TLS 1.3 or noise.
+//! Negotiates the encryption of a connection: TLS 1.3 or Noise.
 //!
-//! The certificates of TLS have dates, in which only a clock that is set can believe. A device that has no battery for its clock begins
-//! in 1970: until that is set it speaks noise, for which a key is enough.
+//! TLS certificates have a validity period, which requires a correct clock. A device without a clock battery starts in
+//! 1970, so it offers only Noise until its clock is set.
 
 #[cfg(test)]
 mod tests;
@@ -15,13 +15,13 @@ use libp2p::identity::Keypair;
 use libp2p::{PeerId, noise};
 use std::time::SystemTime;
 
-/// What libp2p calls noise.
+/// libp2p's protocol id for Noise.
 const NOISE: &str = "/noise";
 
-/// TLS 1.3 and noise, for [`with_tcp`](libp2p::SwarmBuilder::with_tcp).
+/// TLS 1.3 and Noise, for [`with_tcp`](libp2p::SwarmBuilder::with_tcp).
 ///
-/// Both are understood. Whoever dials proposes TLS first if the processor encrypts AES by itself, and noise first if not:
-/// ChaCha20-Poly1305, which noise has, is the faster one then.
+/// Both are accepted. The dialler proposes TLS first if its CPU has AES instructions. Otherwise it proposes Noise
+/// first, whose ChaCha20-Poly1305 is then faster.
 #[derive(Clone)]
 pub struct Security {
     tls: tls::Config,
@@ -30,18 +30,18 @@ pub struct Security {
     clock: fn() -> SystemTime,
 }
 
-/// Why a connection is not encrypted.
+/// A failure to set up encryption.
 #[derive(Debug, thiserror::Error)]
 #[error(transparent)]
 pub enum SecurityError {
-    /// With TLS.
+    /// TLS failed.
     Tls(#[from] tls::TlsError),
-    /// With noise.
+    /// Noise failed.
     Noise(#[from] noise::Error),
 }
 
 impl Security {
-    /// For whoever has this key.
+    /// Creates the upgrade for the local identity `keypair`.
     ///
     /// # Errors
     /// If the key cannot sign.
@@ -49,7 +49,7 @@ impl Security {
         Security::with_aes(keypair, tls::has_aes())
     }
 
-    /// As on a processor that encrypts AES by itself, or one that does not.
+    /// Like [`new`](Self::new), but without detecting the CPU's AES support.
     pub(crate) fn with_aes(keypair: &Keypair, has_aes: bool) -> Result<Security, SecurityError> {
         let tls = tls::Config::new(keypair, has_aes)?;
         Ok(Security { tls, noise: Noise::new(keypair)?, is_tls_first: has_aes, clock: SystemTime::now })

@@ -1,7 +1,7 @@
-//! libp2p's TLS 1.3 with AES-GCM where the processor has instructions for it.
+//! libp2p's TLS 1.3, preferring AES-GCM on CPUs with AES instructions.
 //!
-//! Others understand it: <https://github.com/libp2p/specs/blob/master/tls/tls.md>. libp2p's own
-//! `tls::Config` always asks for ChaCha20-Poly1305 first, which takes several times as long there.
+//! It follows <https://github.com/libp2p/specs/blob/master/tls/tls.md>. libp2p's own `tls::Config` always prefers
+//! ChaCha20-Poly1305, which is several times slower on such CPUs.
 
 mod certificate;
 #[cfg(test)]
@@ -38,29 +38,29 @@ use std::sync::Arc;
 use stream::Session;
 pub(crate) use stream::Stream;
 
-/// What libp2p calls it.
+/// libp2p's protocol id for TLS.
 pub(crate) const NAME: &str = "/tls/1.0.0";
-/// What is agreed on with the handshake.
+/// The ALPN protocol name.
 const APPLICATION: &[u8] = b"libp2p";
 
-/// Why a connection is not encrypted.
+/// A failure to set up TLS.
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
-    /// There is no certificate for the own key.
+    /// No certificate could be generated for the local key.
     #[error("cannot generate a certificate: {0}")]
     Certificate(#[from] NoCertificate),
-    /// rustls does not take what it is given.
+    /// rustls rejected the configuration.
     #[error("cannot set up TLS: {0}")]
     Setup(#[from] rustls::Error),
-    /// The handshake has failed.
+    /// The handshake failed.
     #[error("TLS handshake failed: {0}")]
     Handshake(#[from] io::Error),
-    /// The peer has not said who it is.
+    /// The peer's certificate does not establish its identity.
     #[error("invalid peer certificate: {0}")]
     Peer(#[from] BadCertificate),
 }
 
-/// Whether the processor has instructions for AES and for what GCM multiplies.
+/// Whether the CPU has instructions for AES and for GCM's carry-less multiplication.
 pub(crate) fn has_aes() -> bool {
     #[cfg(any(target_arch = "x86", target_arch = "x86_64"))]
     return std::arch::is_x86_feature_detected!("aes") && std::arch::is_x86_feature_detected!("pclmulqdq");
@@ -78,9 +78,9 @@ pub(crate) struct Config {
 }
 
 impl Config {
-    /// For whoever has this key, as on a processor that encrypts AES by itself, or one that does not.
+    /// Creates the configuration for the local identity `keypair`, on a CPU with or without AES instructions.
     ///
-    /// Of two such processors the client's first wish holds. One that does not gets what it is good at, on either side.
+    /// If both CPUs have them, the client's preference applies. If either lacks them, both use ChaCha20-Poly1305.
     pub(crate) fn new(keypair: &Keypair, has_aes: bool) -> Result<Config, TlsError> {
         let suites = if has_aes {
             [TLS13_AES_128_GCM_SHA256, TLS13_AES_256_GCM_SHA384, TLS13_CHACHA20_POLY1305_SHA256]
@@ -92,7 +92,7 @@ impl Config {
         Config::with(&suites, !has_aes, certified)
     }
 
-    /// With these suites in this order, which as a server it may insist on.
+    /// Offers these cipher suites in order. With `prefer_own_order`, a server ignores the client's order.
     fn with(suites: &[SupportedCipherSuite], insists: bool, certified: CertifiedKey) -> Result<Config, TlsError> {
         let provider = Arc::new(CryptoProvider { cipher_suites: suites.to_vec(), ..enroute_crypto::provider() });
         let certified = Arc::new(SingleCertAndKey::from(certified));
@@ -106,7 +106,7 @@ impl Config {
             .with_client_cert_resolver(Arc::clone(&certified) as _);
         client.alpn_protocols = vec![APPLICATION.to_vec()];
         client.enable_sni = false;
-        // Each side says anew who it is.
+        // Both sides authenticate on every connection.
         client.resumption = Resumption::disabled();
 
         let mut server = ServerConfig::builder_with_provider(provider)
@@ -152,7 +152,7 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> OutboundConnectionUpgra
 
     fn upgrade_outbound(self, stream: S, _: Self::Info) -> Self::Future {
         async move {
-            // One that is not sent: the peer has no name but its key.
+            // A placeholder that is never sent, because peers are identified by their keys.
             let name = ServerName::IpAddress(IpAddr::V4(Ipv4Addr::from([0; 4])));
             let session = Session::Client(UnbufferedClientConnection::new(self.client, name)?);
             let stream = Stream::open(stream, session).await?;
@@ -162,7 +162,7 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> OutboundConnectionUpgra
     }
 }
 
-/// Who the other side is, after the handshake.
+/// The authenticated peer id, after the handshake.
 fn peer_of(state: &CommonState) -> Result<PeerId, TlsError> {
     match state.peer_certificates() {
         Some([certificate]) => Ok(certificate::peer(certificate)?),
@@ -170,7 +170,7 @@ fn peer_of(state: &CommonState) -> Result<PeerId, TlsError> {
     }
 }
 
-/// What the verifiers of either side have to the letter.
+/// The methods that the client and server verifier traits have in common.
 macro_rules! verify_signatures {
     () => {
         fn verify_tls12_signature(
@@ -198,7 +198,7 @@ macro_rules! verify_signatures {
     };
 }
 
-/// Takes exactly one certificate, signed by itself, in which the key of a peer vouches for the certificate's.
+/// Accepts exactly one self-signed certificate whose key is signed by the peer's identity key.
 #[derive(Debug)]
 struct Verifier(WebPkiSupportedAlgorithms);
 

@@ -1,4 +1,4 @@
-//! The way between brokers, and between clients and brokers.
+//! Assembles the libp2p transport that brokers and clients use.
 
 use crate::names::{Connection, Names};
 use crate::{Bundle, Multiplexer, Security, SecurityError};
@@ -12,9 +12,8 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-/// TCP, encrypted and with many streams, to IP addresses and to names; with the feature `quic` also QUIC. Within this process also
-/// `/memory/N`, which takes no sockets. `limit` is how long a connection
-/// may take to come about.
+/// Creates an encrypted, multiplexed TCP transport for IP addresses and host names. It also supports QUIC with the
+/// feature `quic`, and `/memory/N` within one process. `limit` is the timeout for establishing a connection.
 ///
 /// # Errors
 /// If the key cannot sign.
@@ -22,7 +21,8 @@ pub fn transport(keypair: &Keypair, limit: Duration) -> Result<Boxed<Connection>
     Bundle::default().transport(keypair, limit)
 }
 
-/// As [`transport`], for those who never listen. A program that uses no other lacks the code that watches network interfaces.
+/// Like [`transport`], but cannot listen. A program that uses only this function omits the code that watches network
+/// interfaces.
 ///
 /// # Errors
 /// If the key cannot sign.
@@ -99,7 +99,7 @@ impl<T: Transport> Transport for Dialling<T> {
 #[cfg(feature = "quic")]
 fn quic(keypair: &Keypair) -> Boxed<Connection> {
     let mut config = libp2p::quic::Config::new(keypair);
-    // An unread stream would else take 9.5 MiB before it pushes back.
+    // By default, an unread stream would buffer 9.5 MiB before applying backpressure.
     config.max_stream_data = 1 << 20;
     config.max_connection_data = 4 << 20;
     let quic = libp2p::quic::tokio::Transport::new(config);

@@ -1,8 +1,11 @@
-//! Moves a connection: reads and writes its socket. libp2p's task for the connection can do that, and two others do it sooner.
+//! Drives a connection, which means reading and writing its socket. libp2p's connection task, the *owner*, can do that,
+//! but two other callers do it with less latency:
 //!
-//! - A task that does nothing else. libp2p's asks all protocols first whenever it is woken.
-//! - Whoever writes to one of few streams. In a broker an event passes three tasks: its reader, the core and its writer. For a fourth one in
-//!   a row tokio would wake another thread, unless they are in a [bundle](crate::Bundle).
+//! - A dedicated task. libp2p's task polls every protocol first whenever it is woken.
+//! - The writer of a stream, if the connection has few streams. In a broker, an event passes through three tasks: the
+//!   reader, the core and the writer. For a fourth task in a row, tokio would wake another thread.
+//!
+//! See docs/decisions/0034-few-wake-ups.md for the measured gain.
 
 use futures::io::{AsyncRead, AsyncWrite};
 use futures::task::AtomicWaker;
@@ -11,23 +14,23 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Wake, Waker};
 use yamux::{Connection, ConnectionError, Stream};
 
-/// See the [module's page](self).
+/// A yamux connection that its owner, a dedicated task and stream writers can all drive.
 #[derive(Debug)]
 pub(super) struct Mover<S> {
     state: Mutex<State<S>>,
     again: Arc<Again>,
-    /// libp2p's task.
+    /// libp2p's connection task.
     owner: AtomicWaker,
 }
 
 #[derive(Debug)]
 struct State<S> {
     connection: Connection<S>,
-    /// Whether the connection has nothing to do until it is woken. Otherwise only its owner moves it.
+    /// Whether the connection has nothing to do until it is woken. Otherwise only the owner may drive it.
     is_waiting: bool,
-    /// Whether the socket wakes a task of its own, and not the owner.
+    /// Whether the socket wakes a dedicated task instead of the owner.
     has_task: bool,
-    /// What somebody else has come across, for the owner.
+    /// An inbound stream or error that another caller found, kept for the owner.
     found: Option<Result<Stream, ConnectionError>>,
 }
 
@@ -37,7 +40,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Mover<S> {
         Mover { state, again: Arc::default(), owner: AtomicWaker::new() }
     }
 
-    /// For the owner: moves the connection until the other side opens a stream.
+    /// Called by the owner. Drives the connection until the peer opens a stream.
     pub(super) fn poll_opened(&self, context: &Context<'_>) -> Poll<Result<Stream, ConnectionError>> {
         self.owner.register(context.waker());
         let mut state = self.lock();
@@ -47,14 +50,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Mover<S> {
         state.found.take().map_or_else(|| self.poll(&mut state), Poll::Ready)
     }
 
-    /// For the owner: does something else with the connection.
+    /// Called by the owner for any other operation on the connection.
     pub(super) fn change<T>(&self, change: impl FnOnce(&mut Connection<S>) -> T) -> T {
         let mut state = self.lock();
         state.is_waiting = false;
         change(&mut state.connection)
     }
 
-    /// Writes to a stream, and on to the socket unless somebody else is about to.
+    /// Writes to a stream and then to the socket, unless another caller is about to drive the connection.
     pub(super) fn write_through<T>(&self, write: impl FnOnce() -> T) -> T {
         let Some(mut state) = self.state.try_lock().ok().filter(|state| state.is_waiting) else { return write() };
         let written = self.again.quietly(write);
@@ -62,7 +65,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Mover<S> {
         written
     }
 
-    /// For a task that does nothing else.
+    /// Called by the dedicated task.
     pub(super) fn move_by_task(&self, context: &Context<'_>) {
         let mut state = self.lock();
         state.has_task = true;
@@ -82,7 +85,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Mover<S> {
     }
 
     fn poll(&self, state: &mut State<S>) -> Poll<Result<Stream, ConnectionError>> {
-        // libp2p asks several times whenever anything happens.
+        // libp2p polls several times per wake-up, so skip the polls that cannot make progress.
         if state.is_waiting && !self.again.is_wanted.load(Ordering::SeqCst) {
             return Poll::Pending;
         }
@@ -93,7 +96,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Mover<S> {
         }
         state.is_waiting = opened.is_pending();
         if is_wanted {
-            // Once more at once is enough: others want their turn.
+            // Repeat only once in place, so that other tasks are not starved.
             self.again.task.wake();
         }
         opened.map(|opened| opened.unwrap_or(Err(ConnectionError::Closed)))
@@ -104,10 +107,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Mover<S> {
     }
 }
 
-/// Wakes the task that moves the connection, unless that is being polled just then.
+/// Wakes the task that drives the connection, except during a poll, when it only records the request.
 ///
-/// A stream that puts a flush off, as [`Gathering`](crate::Gathering) and that of TLS do, asks to be polled again at once. That is
-/// done at once: a task that wakes itself goes behind all others, and to another thread, which is woken for it.
+/// A stream that defers a flush, such as [`CoalescingStream`](crate::CoalescingStream) or the TLS stream, wakes its own
+/// task. The driver polls again in place instead, because tokio queues a task that wakes itself behind all others and
+/// wakes another thread for it.
 #[derive(Debug, Default)]
 struct Again {
     is_polled: AtomicBool,
@@ -121,7 +125,7 @@ impl Wake for Again {
     }
 
     fn wake_by_ref(self: &Arc<Self>) {
-        // In this order, as against that of `poll`: one of the two sees what the other has done.
+        // `poll` accesses the flags in the opposite order, so at least one side sees the other's store.
         self.is_wanted.store(true, Ordering::SeqCst);
         if !self.is_polled.load(Ordering::SeqCst) {
             self.task.wake();
@@ -130,7 +134,7 @@ impl Wake for Again {
 }
 
 impl Again {
-    /// Polls; whether that is to be done again.
+    /// Polls, and also returns whether another poll was requested meanwhile.
     fn poll<T>(self: &Arc<Self>, poll: impl FnOnce(&mut Context<'_>) -> T) -> (T, bool) {
         let polled = self.quietly(|| {
             self.is_wanted.store(false, Ordering::SeqCst);
@@ -139,7 +143,7 @@ impl Again {
         (polled, self.is_wanted.load(Ordering::SeqCst))
     }
 
-    /// The task is not woken meanwhile. So the caller has to look whether a poll is wanted.
+    /// Runs `work` with wake-ups suppressed. The caller must check `is_woken` afterwards.
     fn quietly<T>(&self, work: impl FnOnce() -> T) -> T {
         self.is_polled.store(true, Ordering::SeqCst);
         let result = work();

@@ -9,7 +9,7 @@ use std::pin::pin;
 use std::sync::{Arc, Mutex};
 use std::time::UNIX_EPOCH;
 
-/// Notes what an upgrade has agreed on.
+/// Wraps an upgrade and records the negotiated protocols.
 #[derive(Clone)]
 struct Noting<U> {
     upgrade: U,
@@ -47,7 +47,7 @@ impl<S, U: OutboundConnectionUpgrade<S> + UpgradeInfo<Info = &'static str>> Outb
     }
 }
 
-/// Somebody who has an upgrade, and what it has agreed on with others.
+/// A swarm and the protocols that it has negotiated.
 struct Side {
     swarm: Swarm<dummy::Behaviour>,
     agreed: Arc<Mutex<Vec<&'static str>>>,
@@ -80,7 +80,7 @@ fn without_aes() -> Side {
     side!(|key| Security::with_aes(key, false))
 }
 
-/// As in a device that has just been switched on.
+/// A device whose clock has not been set yet.
 fn in_1970() -> Side {
     side!(|key| Security::with_aes(key, true).map(|security| Security { clock: || UNIX_EPOCH, ..security }))
 }
@@ -98,7 +98,7 @@ async fn listen(side: &mut Side) -> Multiaddr {
     }
 }
 
-/// Dials, and gives what has become of it.
+/// Dials the listener, expecting `peer`, and returns the result.
 async fn dial(dialler: &mut Side, listener: &mut Side, peer: PeerId) -> Result<PeerId, DialError> {
     let address = listen(listener).await.with(Protocol::P2p(peer));
     dialler.swarm.dial(address).unwrap();

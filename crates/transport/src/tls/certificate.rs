@@ -1,7 +1,7 @@
-//! Certificates in which the key of a broker or client vouches for that of a TLS connection:
+//! Certificates in which the identity key of a broker or client signs the key for TLS:
 //! <https://github.com/libp2p/specs/blob/master/tls/tls.md>.
 //!
-//! A certificate signs itself, and nobody else signs it. Who its owner is stands in an extension.
+//! A certificate is self-signed. An extension contains the owner's identity key and signature.
 
 use der::asn1::{AnyRef, BitStringRef, GeneralizedTime, ObjectIdentifier};
 use der::{Decode, Encode, Sequence};
@@ -16,46 +16,46 @@ use rustls::pki_types::{
 };
 use std::time::Duration;
 
-/// Which extension says whose the certificate is.
+/// The OID of the extension that identifies the owner.
 const PUBLIC_KEY_EXTENSION: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.3.6.1.4.1.53594.1.1");
-/// What stands before a connection's key when its owner signs it.
+/// The prefix that is added to the TLS key before the owner signs it.
 const SIGNING_PREFIX: &[u8] = b"libp2p-tls-handshake:";
-/// For clocks that are wrong: from 1975 to 4096.
+/// Valid from 1975 to 4096, to tolerate wrong clocks.
 const VALID: [Duration; 2] = [Duration::from_secs(157_766_400), Duration::from_secs(67_090_118_400)];
 
-/// Why there is no certificate for a key.
+/// A failure to generate a certificate.
 #[derive(Debug, thiserror::Error)]
 pub enum NoCertificate {
-    /// The system gives no random numbers.
+    /// The system's random number generator failed.
     #[error("the system gives no random numbers for a key")]
     Key(#[from] ring::error::Unspecified),
-    /// The key of the broker or client signs nothing.
+    /// The identity key could not sign.
     #[error("cannot sign with the local key: {0}")]
     Signature(#[from] SigningError),
-    /// Something has no place in a certificate.
+    /// DER encoding failed.
     #[error("it cannot be written: {0}")]
     Form(#[from] der::Error),
 }
 
-/// What is wrong with a peer's certificate.
+/// The reason for rejecting a peer's certificate.
 #[derive(Debug, thiserror::Error)]
 pub enum BadCertificate {
-    /// It has not the form of a certificate.
+    /// The certificate is malformed.
     #[error("it has not the form of a certificate: {0}")]
     Form(#[from] der::Error),
-    /// Its time has not come, or is over.
+    /// The certificate is not yet valid, or has expired.
     #[error("it is not valid at this time; are the clocks right?")]
     Time,
-    /// It does not say whose it is, or says it twice.
+    /// The owner's extension is missing, invalid or duplicated.
     #[error("it does not say whose it is")]
     Owner,
-    /// Whoever does not know an extension must not trust the certificate.
+    /// The certificate has an unknown critical extension, so it must not be trusted.
     #[error("it has an unknown extension that is critical")]
     Extension,
-    /// Signed in a way that is unknown or weak.
+    /// The signature algorithm is unknown or weak.
     #[error("its signature is of an unknown or weak kind")]
     Algorithm,
-    /// Somebody has changed it, or its owner has not made it.
+    /// A signature is wrong, so the certificate was altered or forged.
     #[error("its signatures are wrong")]
     Signature,
 }
@@ -99,7 +99,7 @@ struct SubjectPublicKeyInfo<'a> {
 
 #[derive(Sequence)]
 struct Extension<'a> {
-    /// Some have numbers too large for an `ObjectIdentifier`.
+    /// Some OIDs have arcs that are too large for `ObjectIdentifier`.
     id: AnyRef<'a>,
     #[asn1(default = "Default::default")]
     critical: bool,
@@ -115,7 +115,7 @@ struct SignedKey<'a> {
     signature: &'a [u8],
 }
 
-/// A new key for connections, and a certificate in which this key vouches for it.
+/// Generates a TLS key and a certificate in which `owner` signs that key.
 pub(crate) fn make(owner: &Keypair) -> Result<(CertificateDer<'static>, PrivateKeyDer<'static>), NoCertificate> {
     let random = SystemRandom::new();
     let pkcs8 = EcdsaKeyPair::generate_pkcs8(&ECDSA_P256_SHA256_ASN1_SIGNING, &random)?;
@@ -156,7 +156,7 @@ fn sequence(content: &[u8]) -> der::Result<AnyRef<'_>> {
     AnyRef::new(der::Tag::Sequence, content)
 }
 
-/// Whether a certificate is valid at this time, and its owner has made it.
+/// Verifies a certificate's validity period, its self-signature and its owner's signature.
 pub(crate) fn check(
     certificate: &CertificateDer<'_>,
     algorithms: &WebPkiSupportedAlgorithms,
@@ -187,7 +187,7 @@ pub(crate) fn check(
     Ok(())
 }
 
-/// The key for the connection, of a certificate that has been checked.
+/// The TLS public key of a verified certificate.
 pub(crate) fn connection_key(
     certificate: &CertificateDer<'_>,
 ) -> Result<SubjectPublicKeyInfoDer<'static>, BadCertificate> {
@@ -195,7 +195,7 @@ pub(crate) fn connection_key(
     Ok(content.key.to_der()?.into())
 }
 
-/// Who the owner is, of a certificate that has been checked.
+/// The owner of a verified certificate.
 pub(crate) fn peer(certificate: &CertificateDer<'_>) -> Result<PeerId, BadCertificate> {
     let content: TbsCertificate<'_> = Certificate::from_der(certificate)?.content.decode_as()?;
     Ok(public_key(&owner(&content.extensions)?)?.to_peer_id())

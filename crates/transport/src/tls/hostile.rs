@@ -1,4 +1,4 @@
-//! TLS over a socket that gives and takes as it likes, with a peer that is plain rustls, or one that means no good.
+//! Tests the TLS stream over a socket with arbitrary short reads and writes, against plain rustls and a malformed peer.
 
 mod socket;
 
@@ -16,7 +16,7 @@ use std::sync::LazyLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
 
-/// What a stream may hold, whatever comes and is not taken.
+/// Limit for a stream's buffers under any input and backpressure.
 const MOST_HELD: usize = 2 * MUCH + 2 * ROOM;
 
 #[derive(Default)]
@@ -28,7 +28,7 @@ impl Wake for Woken {
     }
 }
 
-/// Certificates take time to make.
+/// Shared, because generating certificates is slow.
 static CONFIGS: LazyLock<[Config; 2]> =
     LazyLock::new(|| [0, 1].map(|_| Config::new(&Keypair::generate_ed25519(), true).unwrap()));
 
@@ -42,7 +42,7 @@ fn session(is_client: bool) -> Session {
     }
 }
 
-/// The other side of it, from which secrets can be had.
+/// A plain rustls peer that allows extracting its secrets.
 fn peer(is_client: bool) -> Connection {
     let Config { client, server } = CONFIGS[1].clone();
     let mut peer: Connection = if is_client {
@@ -59,7 +59,7 @@ fn peer(is_client: bool) -> Connection {
     peer
 }
 
-/// What one side says: no piece of it is like another.
+/// Test data that differs by position and by side.
 fn words(side: u8, from: usize, length: usize) -> Vec<u8> {
     (from..from + length).map(|index| (index / 251 * 7 + index) as u8 ^ side).collect()
 }
@@ -69,7 +69,7 @@ struct Pair {
     stream: Stream<Socket>,
     socket: Socket,
     peer: Connection,
-    /// What the peer has had, and what it and the stream have said.
+    /// Bytes received and sent by the peer, then bytes sent and received by the stream.
     peer_got: usize,
     peer_said: usize,
     said: usize,
@@ -78,7 +78,7 @@ struct Pair {
     key_updates: usize,
 }
 
-/// Lets the peer read so many bytes, and write all it has; gives the words that have come.
+/// Lets the peer read up to `limit` bytes and write all that it has. Returns the decrypted data.
 fn pump(socket: &Socket, peer: &mut Connection, limit: usize) -> Result<Vec<u8>, rustls::Error> {
     let mut inner = socket.inner();
     let count = limit.min(inner.outgoing.len());
@@ -107,7 +107,7 @@ impl Pair {
         Pair { stream, socket, peer, peer_got: 0, peer_said: 0, said: 0, got: 0, woken, key_updates: 0 }
     }
 
-    /// Polls, and checks that whoever is to wait will be woken, and else is not.
+    /// Polls the stream, and checks its buffer limit and that a `Pending` result has a wake-up.
     fn poll<T>(
         &mut self,
         poll: impl FnOnce(Pin<&mut Stream<Socket>>, &mut Context<'_>) -> Poll<io::Result<T>>,
@@ -134,7 +134,7 @@ impl Pair {
         self.said += count;
     }
 
-    /// Flushes until that is done or the socket is waited for: it asks to be woken once at most, and then does it.
+    /// Flushes until done or blocked on the socket, and checks that the flush is deferred at most once.
     fn flush(&mut self) -> bool {
         for _ in 0..2 {
             if self.poll(AsyncWrite::poll_flush).is_some() {
@@ -171,7 +171,7 @@ impl Pair {
         match action {
             0 | 1 => self.write(size),
             2 => self.write(size % 100),
-            // All that was said before is there.
+            // After a flush, the peer must have everything.
             3 if self.flush() => {
                 self.peer_reads(usize::MAX);
                 assert_eq!(self.peer_got, self.said);
@@ -186,7 +186,7 @@ impl Pair {
                 inner.room = if inner.room > 1 << 40 { 0 } else { inner.room + size };
             }
             9 => self.socket.inner().room = usize::MAX,
-            // rustls takes 32 of them without anything in between.
+            // rustls accepts only 32 key updates in a row.
             _ if self.key_updates < 25 => {
                 self.key_updates += 1;
                 self.peer.refresh_traffic_keys().unwrap();
@@ -196,7 +196,7 @@ impl Pair {
         }
     }
 
-    /// All that was said arrives, and both learn that it is all.
+    /// Closes the stream, and checks that all data arrives and both sides see a clean end.
     fn end(mut self, closes_first: bool) {
         self.socket.inner().room = usize::MAX;
         let mut is_closed = false;
@@ -231,7 +231,7 @@ impl Pair {
     }
 }
 
-/// Shakes hands; `between` does what else is to be done whenever that waits.
+/// Runs the handshake, calling `between` whenever it is pending.
 fn opened(socket: &Socket, session: Session, mut between: impl FnMut(usize)) -> io::Result<Stream<Socket>> {
     let mut opening = Box::pin(Stream::open(socket.clone(), session));
     let mut context = Context::from_waker(Waker::noop());
@@ -255,7 +255,7 @@ proptest! {
         random in any::<u64>(),
         actions in vec((0..11_u8, prop_oneof![0..60_usize, 0..5_000_usize, 16_300..16_450_usize, 0..150_000_usize]), 0..60),
     ) {
-        // Little at a time takes many times.
+        // Limit the sizes, because small pieces need many calls.
         let most = piece.saturating_mul(2_000);
         let mut pair = Pair::new(is_client, piece, random);
         for (action, size) in actions {
@@ -265,7 +265,7 @@ proptest! {
     }
 }
 
-/// A handshake in which the peer's bytes are cut off, or one is spoilt, at a place; whether it came to an end that is good.
+/// Runs a handshake in which the peer's byte `at` is XORed with `flip`, or without `flip`, its data is cut off there.
 fn spoilt_handshake(is_client: bool, at: usize, flip: Option<u8>) -> Result<(), io::Error> {
     let (socket, mut peer) = (Socket::new(usize::MAX, 0), peer(!is_client));
     let (mut come, mut last) = (0, 0);
@@ -283,7 +283,7 @@ fn spoilt_handshake(is_client: bool, at: usize, flip: Option<u8>) -> Result<(), 
                 }
             }
         }
-        // Nothing more comes of either: it hangs up.
+        // Close the socket once both sides have stopped sending.
         if from != come {
             last = round;
         }
@@ -293,7 +293,7 @@ fn spoilt_handshake(is_client: bool, at: usize, flip: Option<u8>) -> Result<(), 
     opened.map(drop)
 }
 
-/// How many bytes the peer says in a handshake.
+/// Number of bytes that the peer sends in a handshake.
 fn handshake_length(is_client: bool) -> usize {
     let (socket, mut peer) = (Socket::new(usize::MAX, 0), peer(!is_client));
     let mut length = 0;
@@ -308,7 +308,7 @@ fn handshake_length(is_client: bool) -> usize {
 #[test]
 fn a_handshake_that_is_cut_off_anywhere_fails() {
     for is_client in [true, false] {
-        // Signatures are a few bytes longer in one handshake than in another.
+        // Signature lengths vary by a few bytes between handshakes.
         for at in (0..handshake_length(is_client) - 16).step_by(5) {
             let error = spoilt_handshake(is_client, at, None).expect_err("it is cut off");
             assert_eq!(error.kind(), io::ErrorKind::UnexpectedEof, "{at}: {error}");
@@ -329,7 +329,7 @@ fn a_handshake_that_is_spoilt_anywhere_fails_or_does_not_matter() {
 #[test]
 fn what_comes_with_the_end_of_the_handshake_and_is_all_is_read() {
     let (socket, mut client) = (Socket::new(usize::MAX, 0), peer(true));
-    // rustls sends it behind its last words of the handshake.
+    // rustls sends this data directly after its last handshake message.
     client.writer().write_all(&words(0, 0, 100)).unwrap();
     let opened = opened(&socket, session(false), |_| {
         drop(pump(&socket, &mut client, usize::MAX).unwrap());
@@ -347,7 +347,7 @@ fn what_comes_with_the_end_of_the_handshake_and_is_all_is_read() {
     }
 }
 
-/// A stream, and a peer that encrypts whatever it likes.
+/// A stream, and a peer that can encrypt arbitrary records.
 struct Liar {
     stream: Stream<Socket>,
     socket: Socket,
@@ -375,7 +375,7 @@ impl Liar {
         self.socket.inner().incoming.extend(bytes);
     }
 
-    /// Reads until nothing is here any more, in a bounded number of polls: the bytes that came, and how it ended if it did.
+    /// Reads all available data in a bounded number of polls. Returns its length and how the stream ended, if it did.
     fn read(&mut self) -> (usize, Option<io::Result<()>>) {
         let (mut count, mut bytes) = (0, vec![0; 10_000]);
         let mut context = Context::from_waker(Waker::noop());
@@ -392,7 +392,7 @@ impl Liar {
         panic!("more comes than was sent");
     }
 
-    /// All that is said is refused soon, once and for all; what came before is read.
+    /// Asserts that the stream returns `before` bytes and then fails permanently.
     fn is_refused(&mut self, what: &str, before: usize) {
         let (count, end) = self.read();
         let error = end.expect(what).expect_err(what);
@@ -459,14 +459,14 @@ fn what_may_be_said_again_and_again_holds_nothing() {
         }
         let (count, end) = liar.read();
         assert!(count == 10_000 && end.is_none(), "{count}, {end:?}");
-        // A bit of a record, for ever.
+        // A record that never completes.
         liar.say_plainly(&[23, 3, 3, 0x40, 0]);
         for _ in 0..1_000 {
             liar.say_plainly(&[0]);
             assert!(matches!(liar.read(), (0, None)));
         }
         assert!(liar.stream.held() <= 2 * ROOM, "{}", liar.stream.held());
-        // What comes after the end is not read.
+        // Data after `close_notify` is ignored.
         let mut liar = Liar::new(is_client);
         liar.say(ALERT, &[1, 0]);
         (0..100).for_each(|_| liar.say(DATA, &[0; 1_000]));

@@ -1,4 +1,4 @@
-//! A stream through TLS, written and read in large pieces with few copies.
+//! A TLS stream on rustls's unbuffered API, with large reads and writes, few copies and no buffers while idle.
 
 use crate::gathering::{LITTLE, MUCH, put_off};
 use futures::future::poll_fn;
@@ -11,19 +11,21 @@ use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
-/// The most that TLS encrypts in one record, and how much longer a record is.
+/// Maximum plaintext per TLS record, and the bytes that a record adds.
 const RECORD: usize = 16 << 10;
 const OVERHEAD: usize = 5 + 1 + 16;
-/// So many bytes of a long write go with what waits. Large blocks of memory begin with a page, and rustls copies a record to five bytes
-/// behind the beginning of one. AMD's Zen 3 copies twenty times slower where the target lies 1 to 31 bytes further into its page than
-/// the source: that is a tenth of all the work of forwarding.
+/// This many bytes of a large write are encrypted together with the buffered data, which shifts the alignment of the
+/// rest. Large allocations are page-aligned, and rustls copies a record to offset 5 of one. AMD's Zen 3 copies twenty
+/// times slower when the target's page offset exceeds the source's by 1 to 31 bytes, which would cost a tenth of all
+/// forwarding work.
 const HEAD: usize = 128;
-/// After so many long flushes in a row the buffers are kept. One long event for thousands of clients leaves none behind.
+/// The write buffers are kept after this many large flushes in a row. One large event for thousands of clients
+/// therefore leaves no buffers behind.
 const FLOOD: u8 = 4;
-/// What is read at a time when much comes, with a record that has come in part.
+/// Size of a read under heavy traffic, including a partially received record.
 pub(super) const ROOM: usize = 5 * (RECORD + OVERHEAD);
 
-/// Bytes of which the first have been taken and the last are still to come.
+/// A byte queue whose contents are `bytes[start..end]`.
 #[derive(Default)]
 struct Buffer {
     bytes: Vec<u8>,
@@ -40,14 +42,14 @@ impl Buffer {
         &mut self.bytes[self.start..self.end]
     }
 
-    /// Room for at least so many bytes behind the others.
+    /// Returns free space of at least `least` bytes after the contents.
     fn room(&mut self, least: usize) -> &mut [u8] {
         if self.bytes.len() - self.end < least {
             self.bytes.copy_within(self.start..self.end, 0);
             (self.start, self.end) = (0, self.end - self.start);
             let length = self.end + least;
             if self.bytes.len() < length {
-                // What is long becomes as long as any at once, and is not copied while it grows.
+                // Grow to the full size in one step, to avoid repeated copies.
                 let length = if length > RECORD { length.max(ROOM) } else { length };
                 self.bytes.reserve_exact(length - self.bytes.len());
                 self.bytes.resize(length, 0);
@@ -56,7 +58,7 @@ impl Buffer {
         &mut self.bytes[self.end..]
     }
 
-    /// So many bytes have come into the room.
+    /// Adds `count` bytes that were written into the free space.
     fn came(&mut self, count: usize) {
         self.end += count;
     }
@@ -66,7 +68,7 @@ impl Buffer {
         self.came(bytes.len());
     }
 
-    /// The first so many are done with.
+    /// Discards the first `count` bytes.
     fn take(&mut self, count: usize) {
         self.start += count;
         if self.start == self.end {
@@ -74,7 +76,7 @@ impl Buffer {
         }
     }
 
-    /// Holds no memory any more, if it has nothing.
+    /// Frees the memory if the buffer is empty.
     fn release(&mut self) {
         if self.len() == 0 {
             *self = Buffer::default();
@@ -82,54 +84,55 @@ impl Buffer {
     }
 }
 
-/// What rustls knows of a connection.
+/// The rustls state of a connection.
 pub(super) enum Session {
     Client(UnbufferedClientConnection),
     Server(UnbufferedServerConnection),
 }
 
-/// What is wanted of a session besides what is due.
+/// The operation to perform once the session has no protocol work left.
 enum Wish<'a> {
-    /// To decrypt to here.
+    /// Decrypt into this buffer.
     Read(&'a mut [u8]),
-    /// To encrypt this.
+    /// Encrypt this plaintext.
     Encrypt(&'a [u8]),
-    /// To tell the other side that no more comes.
+    /// Send `close_notify`.
     Close,
 }
 
-/// What a step of a session has come to.
+/// The result of one step of a session.
 enum Step {
-    /// Something that was due.
+    /// The step did protocol work, so the operation must be retried.
     Some,
-    /// Something that has come is decrypted: so many bytes are where they are wanted, and what has no room there in `arrived`.
+    /// This many bytes were decrypted into the caller's buffer. Any excess is in `decrypted`.
     Read(usize),
-    /// What was to be written is in `outgoing`.
+    /// The operation's output is in `outgoing`.
     Done,
-    /// There is nothing to do before more comes.
+    /// Nothing can be done until more data arrives.
     Waits,
-    /// The other side says no more.
+    /// The peer has sent `close_notify`.
     Over,
 }
 
-/// All of a connection but its socket.
+/// The TLS state and buffers of a connection, without its socket.
 struct Records {
     session: Session,
-    /// What has come and is still to be decrypted.
+    /// Received ciphertext that is not yet decrypted.
     incoming: Buffer,
-    /// What has been decrypted before it was wanted.
+    /// Decrypted data that the caller has not read yet.
     arrived: Buffer,
-    /// What is to be encrypted, less than a record.
+    /// Plaintext that is not yet encrypted, always less than a record.
     plain: Vec<u8>,
-    /// What has been encrypted and is still to be written.
+    /// Ciphertext that is not yet written.
     outgoing: Buffer,
-    /// Whether the other side has said that no more comes.
+    /// Whether the peer has sent `close_notify`.
     is_over: bool,
     failed: Option<rustls::Error>,
 }
 
 impl Records {
-    /// Does what is due, as decrypting a record that is here; what is wished if nothing is. An error comes again.
+    /// Does pending protocol work, such as decrypting a received record, or else performs `operation`. Errors are
+    /// permanent.
     fn step(&mut self, wish: Wish<'_>) -> Result<Step, rustls::Error> {
         if let Some(error) = &self.failed {
             return Err(error.clone());
@@ -137,7 +140,8 @@ impl Records {
         let step = self.ask(wish);
         if let Err(error) = &step {
             self.failed = Some(error.clone());
-            // What tells the other side why. After that rustls is not asked again: it would find another fault in the same bytes.
+            // Collect the alert for the peer. rustls is never called after this, because it would report a different
+            // error for the same bytes.
             while self.state().wants_write() && self.ask(Wish::Read(&mut [])).is_ok() {}
         }
         step
@@ -173,15 +177,15 @@ impl Records {
         }
     }
 
-    /// Tells the other side that no more comes, if it can be told.
+    /// Encrypts the buffered data and queues `close_notify`, if the session still can.
     fn close(&mut self) -> Result<(), rustls::Error> {
         self.encrypt_rest()?;
         while let Step::Some | Step::Read(_) | Step::Over = self.step(Wish::Close)? {}
         Ok(())
     }
 
-    /// Takes in what is to be written. What is little waits for more. Anything else is encrypted from where it stands, in records of its
-    /// own: so the other side decrypts a frame of the multiplexer right to its place, too.
+    /// Buffers a small write. A large one is encrypted directly from `bytes` into separate records, so that the peer
+    /// can decrypt a multiplexer frame directly into its destination.
     fn write(&mut self, bytes: &[u8]) -> Result<(), rustls::Error> {
         let (head, rest) = bytes.split_at(if bytes.len() < LITTLE { bytes.len() } else { HEAD });
         if self.plain.len() + head.len() >= RECORD {
@@ -206,7 +210,7 @@ impl Records {
         Ok(())
     }
 
-    /// What is here, decrypted; nothing if nothing is.
+    /// Decrypts received data into `into`. Returns 0 if none is available.
     fn read(&mut self, into: &mut [u8]) -> Result<usize, rustls::Error> {
         let mut count = self.arrived.len().min(into.len());
         into[..count].copy_from_slice(&self.arrived.filled()[..count]);
@@ -216,7 +220,7 @@ impl Records {
                 Ok(Step::Read(more)) => count += more,
                 Ok(Step::Some | Step::Done) => {}
                 Ok(Step::Waits | Step::Over) => break,
-                // It comes again.
+                // The next call returns the error.
                 Err(_) if count > 0 => break,
                 Err(error) => return Err(error),
             }
@@ -240,7 +244,7 @@ impl Records {
     }
 }
 
-/// Handles what rustls has come to; `discard` is how much of what has come is done with.
+/// Handles a state that rustls returned. `discard` accumulates the number of input bytes consumed.
 fn take<Side>(
     state: Result<ConnectionState<'_, '_, Side>, rustls::Error>,
     discard: &mut usize,
@@ -270,7 +274,7 @@ fn take<Side>(
             Ok(Step::Some)
         }
         (ConnectionState::TransmitTlsData(data), _) => {
-            // It is written before all that comes after it.
+            // The data is already in `outgoing`, ahead of anything that follows.
             data.done();
             Ok(Step::Some)
         }
@@ -298,7 +302,7 @@ fn take<Side>(
     }
 }
 
-/// What should not be.
+/// Wraps an error that should be impossible.
 fn own(error: impl std::error::Error) -> rustls::Error {
     rustls::Error::General(error.to_string())
 }
@@ -307,24 +311,24 @@ fn invalid(error: rustls::Error) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, error)
 }
 
-/// A stream through TLS.
+/// A TLS stream.
 ///
-/// It gathers as [`Gathering`](crate::Gathering) does: a flush behind new bytes is put off until the task has done what else it
-/// can, or much has come together. Buffers are held only while they have something, or much comes and goes; after much, until
-/// a little does, and be it a sign of life.
+/// It coalesces like [`CoalescingStream`](crate::CoalescingStream): a flush after a write is deferred until the task
+/// has done its other work or the buffer is nearly full. Empty buffers are kept only under heavy traffic, and the next
+/// small message, such as a heartbeat, frees them.
 pub struct Stream<S> {
     stream: S,
     records: Records,
     /// Whether there has been a write since the last flush.
     is_fresh: bool,
     comes_much: bool,
-    /// How many flushes in a row have had much to write.
+    /// Number of consecutive large flushes.
     long_flushes: u8,
     is_closing: bool,
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Stream<S> {
-    /// Shakes hands.
+    /// Performs the handshake.
     pub(super) async fn open(stream: S, session: Session) -> io::Result<Stream<S>> {
         let records = Records {
             session,
@@ -341,7 +345,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Stream<S> {
         Ok(stream)
     }
 
-    /// What is known of the connection.
+    /// The negotiated state of the connection.
     pub(super) fn state(&self) -> &CommonState {
         self.records.state()
     }
@@ -351,7 +355,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Stream<S> {
         self.stream
     }
 
-    /// Bytes of all buffers.
+    /// Total capacity of all buffers.
     #[cfg(test)]
     pub(super) fn held(&self) -> usize {
         let Records { incoming, arrived, plain, outgoing, .. } = &self.records;
@@ -361,7 +365,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Stream<S> {
     fn poll_handshake(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         loop {
             match self.records.step(Wish::Read(&mut [])) {
-                // Whoever says no more with the handshake has said all of it: there may be something to read.
+                // A peer may send data and `close_notify` together with its handshake. That data must stay readable.
                 Ok(Step::Some | Step::Read(_) | Step::Done | Step::Over) => {}
                 Ok(Step::Waits) => {
                     ready!(self.poll_drain(context))?;
@@ -381,14 +385,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Stream<S> {
         }
     }
 
-    /// Tells the other side, if it takes it at once, what is wrong.
+    /// Sends the pending alert if the socket accepts it immediately.
     fn tell(&mut self, context: &mut Context<'_>) {
         if let Poll::Ready(Ok(())) = self.poll_drain(context) {
             let _ = Pin::new(&mut self.stream).poll_flush(context);
         }
     }
 
-    /// Reads what comes.
+    /// Reads from the socket into `incoming`.
     fn poll_fill(&mut self, context: &mut Context<'_>) -> Poll<io::Result<usize>> {
         let incoming = &mut self.records.incoming;
         if incoming.len() >= ROOM {
@@ -411,7 +415,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Stream<S> {
         Poll::Ready(Ok(count))
     }
 
-    /// Writes all that has been encrypted.
+    /// Writes all pending ciphertext.
     fn poll_drain(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let outgoing = &mut self.records.outgoing;
         while outgoing.len() > 0 {
@@ -485,7 +489,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Stream<S> {
     fn poll_close(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         if !std::mem::replace(&mut this.is_closing, true) {
-            // Whoever cannot be told finds out.
+            // If `close_notify` cannot be sent, the peer still sees the socket close.
             let _ = this.records.close();
         }
         ready!(this.poll_drain(context))?;

@@ -25,7 +25,7 @@ fn pattern(length: usize) -> Vec<u8> {
     (0..length).map(|index| (index / 7 + index % 251) as u8).collect()
 }
 
-/// A client and a server, or why there are none.
+/// Runs a handshake and returns the results of the client and the server.
 async fn open(client: Config, server: Config) -> (Opened, Opened) {
     let (near, far) = pipe();
     join(client.upgrade_outbound(near, NAME), server.upgrade_inbound(far, NAME)).await
@@ -36,7 +36,7 @@ async fn opened(client: Config, server: Config) -> (Stream<Pipe>, Stream<Pipe>) 
     (client.unwrap().1, server.unwrap().1)
 }
 
-/// Writes in pieces of many sizes and a flush now and then, and reads the same from the other side, in both directions.
+/// Sends data in both directions with varying write sizes, read sizes and flushes, and checks that it arrives intact.
 async fn exchange<A: AsyncRead + AsyncWrite + Unpin, B: AsyncRead + AsyncWrite + Unpin>(near: A, far: B) {
     async fn write(mut to: impl AsyncWrite + Unpin, mut bytes: &[u8]) {
         for size in [1, 12, 64_499, 16_384, 16_383, 40, 5_000, 200_000].into_iter().cycle() {
@@ -116,7 +116,7 @@ async fn a_processor_without_instructions_for_aes_need_not_encrypt_it() {
 
 #[tokio::test]
 async fn keys_change_while_much_goes_both_ways() {
-    // As many records as a key may encrypt: 2^24 in earnest.
+    // Lower the number of records per key from the real limit of 2^24.
     let usual = TLS13_AES_128_GCM_SHA256.tls13().unwrap();
     let common = CipherSuiteCommon { confidentiality_limit: 10, ..usual.common };
     let suite = Tls13CipherSuite { common, ..*usual };
@@ -130,7 +130,7 @@ async fn keys_change_while_much_goes_both_ways() {
     exchange(client, server).await;
 }
 
-/// The end of what comes, as an error if it is not the end that was meant.
+/// Reads to the end, which is an error unless the peer closed cleanly.
 async fn ends(mut stream: Stream<Pipe>) -> io::Result<usize> {
     let mut bytes = Vec::new();
     stream.read_to_end(&mut bytes).await
@@ -158,7 +158,7 @@ async fn who_ends_may_still_be_written_to() {
         opened(Config::new(&keypair(), true).unwrap(), Config::new(&keypair(), true).unwrap()).await;
     let closed = async {
         client.close().await.unwrap();
-        // The pipe has gone the other way, too; what was under way has come.
+        // Data that was in flight can still be read after closing.
         let mut bytes = [0; 3];
         client.read_exact(&mut bytes).await.unwrap();
         bytes
@@ -180,7 +180,7 @@ fn config_with(certificates: Vec<CertificateDer<'static>>, key: &rustls::pki_typ
     Config::with(&[TLS13_AES_128_GCM_SHA256], false, certified).unwrap()
 }
 
-/// Certificates of which none is good, with the key that they are used with.
+/// Configurations with invalid certificates, each with a description.
 fn bad_configs() -> Vec<(&'static str, Config)> {
     let (good, key) = certificate::make(&keypair()).unwrap();
     let (other, _) = certificate::make(&keypair()).unwrap();
@@ -189,7 +189,7 @@ fn bad_configs() -> Vec<(&'static str, Config)> {
         bytes[at] ^= 1;
         vec![CertificateDer::from(bytes)]
     };
-    // The last bytes are the certificate's signature of itself; those of its own key stand in the middle.
+    // The self-signature is at the end of the certificate, and the public key is in the middle.
     let last = good.len() - 1;
     vec![
         ("of another key", config_with(vec![other.clone()], &key)),
@@ -201,7 +201,7 @@ fn bad_configs() -> Vec<(&'static str, Config)> {
     ]
 }
 
-/// Whether a side refuses; that of a client shows after its handshake, when it reads.
+/// The error of one side. A client's handshake can finish first, so its error may appear on the first read.
 async fn refuses(side: Opened) -> String {
     match side {
         Err(error) => error.to_string(),
@@ -214,7 +214,7 @@ async fn a_bad_certificate_is_refused_and_both_sides_learn_why() {
     let good = Config::new(&keypair(), true).unwrap();
     for (what, bad) in bad_configs() {
         let mut pairs = vec![(bad.clone(), good.clone())];
-        // rustls makes no server without one.
+        // rustls cannot run a server without a certificate.
         if what != "none" {
             pairs.push((good.clone(), bad));
         }
@@ -267,7 +267,7 @@ async fn rubbish_instead_of_a_handshake_is_refused_soon() {
         bytes.extend(content);
         bytes
     };
-    // A handshake message that is said to have 16 MB, and goes on and on.
+    // A handshake message that claims to have 16 MB and never ends.
     let mut long = vec![1, 0xff, 0xff, 0xff];
     long.extend(pattern(16_000));
     let rubbish = [
@@ -306,7 +306,7 @@ async fn rubbish_after_the_handshake_is_refused() {
     socket.write_all(&pattern(500)).await.unwrap();
     let error = server.read(&mut [0; 9]).await.unwrap_err();
     assert_eq!(error.kind(), io::ErrorKind::InvalidData);
-    // It stays so.
+    // The error is permanent.
     assert!(server.read(&mut [0; 9]).await.is_err());
     assert!(server.write_all(&[0; 9]).await.is_err() || server.flush().await.is_err());
 }
@@ -316,7 +316,7 @@ async fn what_is_not_taken_is_bounded_and_an_idle_stream_holds_nothing() {
     let (mut client, mut server) =
         opened(Config::new(&keypair(), true).unwrap(), Config::new(&keypair(), true).unwrap()).await;
     let mut written = 0;
-    // Nobody reads: it writes until it has to wait.
+    // With no reader, write until backpressure stops the stream.
     poll_fn(|context| {
         loop {
             match Pin::new(&mut client).poll_write(context, &[7; 50_000]) {
@@ -328,7 +328,7 @@ async fn what_is_not_taken_is_bounded_and_an_idle_stream_holds_nothing() {
     })
     .await;
     assert!(written >= 100_000, "{written}");
-    // It is all there, and what the reader holds is bounded, too.
+    // All data arrives, and the reader's buffers are bounded too.
     let read = async {
         let mut count = 0;
         while count < written {
@@ -338,7 +338,7 @@ async fn what_is_not_taken_is_bounded_and_an_idle_stream_holds_nothing() {
         }
     };
     join(read, async { client.flush().await.unwrap() }).await;
-    // With a little both ways nothing is held any more.
+    // Small messages in both directions free all buffers.
     for _ in 0..2 {
         client.write_all(b"ping").await.unwrap();
         client.flush().await.unwrap();

@@ -38,7 +38,7 @@ fn no_bit_of_a_certificate_may_change() {
     }
 }
 
-/// A certificate of a new key, in which something is changed before it signs itself.
+/// Generates a certificate and applies `change` before it is self-signed.
 fn changed(change: impl FnOnce(&mut TbsCertificate<'_>)) -> CertificateDer<'static> {
     let (certificate, key) = make(&Keypair::generate_ed25519()).unwrap();
     let mut content = Certificate::from_der(&certificate).unwrap().content.decode_as().unwrap();
@@ -75,7 +75,7 @@ fn certificates_of_others_may_begin_in_the_year_1_and_say_more() {
         content.validity.not_before = AnyRef::new(Tag::GeneralizedTime, b"00010101000000Z").unwrap();
     });
     check_at(&early, NOW).unwrap();
-    // 2.25.(2^128 - 1): the number of a UUID.
+    // 2.25.(2^128 - 1), the OID of a UUID.
     const UUID: &[u8] =
         &[0x69, 0x83, 255, 255, 255, 255, 255, 255, 255, 255, 255, 255, 255, 255, 255, 255, 255, 255, 255, 255, 0x7f];
     let with = |critical| {

@@ -1,4 +1,4 @@
-//! A socket that gives and takes as much as it likes at a time.
+//! An in-memory socket for tests, with short reads and writes of random sizes.
 
 use futures::io::{AsyncRead, AsyncWrite};
 use std::collections::VecDeque;
@@ -7,24 +7,24 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll};
 
-/// What a socket has, and what it has been asked since that was last reset.
+/// The buffers and settings of a [`Socket`].
 #[derive(Default)]
 pub(super) struct Inner {
     pub(super) incoming: VecDeque<u8>,
     pub(super) outgoing: Vec<u8>,
-    /// How many bytes more it takes, and gives, at a time.
+    /// Number of bytes that the socket still accepts, and the maximum size of one read or write.
     pub(super) room: usize,
     pub(super) piece: usize,
-    /// Nothing comes after what is here.
+    /// Whether reads return EOF once `incoming` is empty.
     pub(super) is_ended: bool,
     pub(super) is_closed: bool,
-    /// Whether it has said that nothing is here, or that it takes nothing more, and would wake whoever has asked.
+    /// Whether the socket has returned `Pending`, in which case a real one would wake the caller.
     pub(super) awaited: bool,
     random: u64,
 }
 
 impl Inner {
-    /// A random size, or nothing, which is to be asked for again.
+    /// A random size up to `most`, or `None` for a spurious `Pending`.
     fn some(&mut self, most: usize) -> Option<usize> {
         self.random = self.random.wrapping_mul(0x5851_f42d_4c95_7f2d).wrapping_add(0x1405_7b7e_f767_814f);
         let drawn = (self.random >> 33) as usize;
