@@ -4,7 +4,6 @@
 
 mod mover;
 
-use crate::Bundle;
 use futures::io::{AsyncRead, AsyncWrite};
 use futures::ready;
 use futures::task::AtomicWaker;
@@ -164,7 +163,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Streams<S> {
     }
 
     /// Spawns a dedicated task that drives the connection.
-    pub(crate) fn with_task(mut self, bundle: &Bundle) -> Streams<S>
+    pub(crate) fn with_task(mut self) -> Streams<S>
     where
         S: Send + 'static,
     {
@@ -173,7 +172,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Streams<S> {
             mover.upgrade().inspect(|mover| mover.move_by_task(context));
             Poll::<()>::Pending
         });
-        self.task = Some(tokio::spawn(bundle.member(Box::pin(moving))).abort_handle());
+        self.task = Some(tokio::spawn(moving).abort_handle());
         self
     }
 
@@ -349,7 +348,7 @@ mod tests {
     #[tokio::test]
     async fn the_owner_is_woken_for_what_a_writer_comes_across() {
         let (near, mut far) = pair();
-        let mut near = near.with_task(&Bundle::default());
+        let mut near = near.with_task();
         let (mut mine, mut theirs) = (open(&mut near).await.unwrap(), open(&mut far).await.unwrap());
         let owner = tokio::spawn(async move { opened(&mut near).await.map(|stream| (stream, near)) });
         tokio::task::yield_now().await;
@@ -369,7 +368,7 @@ mod tests {
     #[tokio::test]
     async fn a_task_moves_the_connection_until_it_is_dropped() {
         let (near, far) = pair();
-        let (mut near, mut far) = (near.with_task(&Bundle::default()), far.with_task(&Bundle::default()));
+        let (mut near, mut far) = (near.with_task(), far.with_task());
         let mut writer = open(&mut near).await.unwrap();
         poll_once(&mut near);
         writer.write_all(&[1]).await.unwrap();

@@ -1,7 +1,7 @@
 //! Assembles the libp2p transport that brokers and clients use.
 
 use crate::names::{Connection, Names};
-use crate::{Bundle, Multiplexer, Security, SecurityError};
+use crate::{Multiplexer, Security, SecurityError};
 use libp2p::core::muxing::StreamMuxerBox;
 use libp2p::core::transport::timeout::TransportTimeout;
 use libp2p::core::transport::{Boxed, DialOpts, ListenerId, MemoryTransport, TransportError, TransportEvent};
@@ -18,7 +18,7 @@ use std::time::Duration;
 /// # Errors
 /// If the key cannot sign.
 pub fn transport(keypair: &Keypair, limit: Duration) -> Result<Boxed<Connection>, SecurityError> {
-    Bundle::default().transport(keypair, limit)
+    Ok(with_names(to_addresses(keypair)?.boxed(), keypair, limit))
 }
 
 /// Like [`transport`], but cannot listen. A program that uses only this function omits the code that watches network
@@ -27,25 +27,7 @@ pub fn transport(keypair: &Keypair, limit: Duration) -> Result<Boxed<Connection>
 /// # Errors
 /// If the key cannot sign.
 pub fn dialling_transport(keypair: &Keypair, limit: Duration) -> Result<Boxed<Connection>, SecurityError> {
-    Bundle::default().dialling_transport(keypair, limit)
-}
-
-impl Bundle {
-    /// A [`transport`] whose connections are read and written by members of this bundle.
-    ///
-    /// # Errors
-    /// If the key cannot sign.
-    pub fn transport(self, keypair: &Keypair, limit: Duration) -> Result<Boxed<Connection>, SecurityError> {
-        Ok(with_names(to_addresses(keypair, self)?.boxed(), keypair, limit))
-    }
-
-    /// A [`dialling_transport`], likewise.
-    ///
-    /// # Errors
-    /// If the key cannot sign.
-    pub fn dialling_transport(self, keypair: &Keypair, limit: Duration) -> Result<Boxed<Connection>, SecurityError> {
-        Ok(with_names(Dialling(to_addresses(keypair, self)?).boxed(), keypair, limit))
-    }
+    Ok(with_names(Dialling(to_addresses(keypair)?).boxed(), keypair, limit))
 }
 
 fn with_names(below: Boxed<Connection>, keypair: &Keypair, limit: Duration) -> Boxed<Connection> {
@@ -54,7 +36,6 @@ fn with_names(below: Boxed<Connection>, keypair: &Keypair, limit: Duration) -> B
 
 fn to_addresses(
     keypair: &Keypair,
-    bundle: Bundle,
 ) -> Result<
     impl Transport<Output = Connection, Error: Send + Sync, Dial: Send, ListenerUpgrade: Send> + use<>,
     SecurityError,
@@ -64,7 +45,7 @@ fn to_addresses(
         .upgrade(Version::V1Lazy)
         .authenticate(Security::new(keypair)?)
         .multiplex(Multiplexer::new())
-        .map(move |(peer, streams), _| (peer, StreamMuxerBox::new(streams.with_task(&bundle))));
+        .map(|(peer, streams), _| (peer, StreamMuxerBox::new(streams.with_task())));
     #[cfg(feature = "quic")]
     let tcp = tcp.or_transport(quic(keypair)).map(|either, _| either.into_inner());
     Ok(tcp)
