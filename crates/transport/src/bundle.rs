@@ -1,7 +1,7 @@
 //! [`Bundle`], which exists only so that older programs still compile.
 
 use crate::SecurityError;
-use crate::names::Connection;
+use crate::dns::Connection;
 use futures::future::BoxFuture;
 use libp2p::core::transport::Boxed;
 use libp2p::identity::Keypair;

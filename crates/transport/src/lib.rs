@@ -11,12 +11,14 @@
 mod address;
 mod bundle;
 mod clock;
-mod gathering;
+mod coalescing;
+mod dns;
 mod multiplexer;
-mod names;
 mod noise;
 #[cfg(feature = "tls")]
 mod security;
+#[cfg(test)]
+mod test_socket;
 #[cfg(feature = "tls")]
 mod tls;
 mod transport;
@@ -24,7 +26,7 @@ mod transport;
 pub use address::{AddressError, check_address, parse_address, parse_peer_id};
 pub use bundle::Bundle;
 pub use clock::is_clock_set;
-pub use gathering::Gathering;
+pub use coalescing::Gathering;
 /// A failure to set up encryption.
 #[cfg(not(feature = "tls"))]
 pub use libp2p::noise::Error as SecurityError;

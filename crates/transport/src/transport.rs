@@ -1,6 +1,6 @@
 //! Assembles the libp2p transport that brokers and clients use.
 
-use crate::names::{Connection, Names};
+use crate::dns::{Connection, Names};
 use crate::{Multiplexer, Security, SecurityError};
 use libp2p::core::muxing::StreamMuxerBox;
 use libp2p::core::transport::timeout::TransportTimeout;

@@ -5,8 +5,9 @@ use futures::future::{Either, select};
 use libp2p::multiaddr::Protocol;
 use libp2p::swarm::{DialError, SwarmEvent, dummy};
 use libp2p::{Multiaddr, Swarm, SwarmBuilder, tcp};
+use parking_lot::Mutex;
 use std::pin::pin;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::UNIX_EPOCH;
 
 /// Wraps an upgrade and records the negotiated protocols.
@@ -31,7 +32,7 @@ impl<S, U: InboundConnectionUpgrade<S> + UpgradeInfo<Info = &'static str>> Inbou
     type Future = U::Future;
 
     fn upgrade_inbound(self, stream: S, name: &'static str) -> Self::Future {
-        self.agreed.lock().unwrap().push(name);
+        self.agreed.lock().push(name);
         self.upgrade.upgrade_inbound(stream, name)
     }
 }
@@ -42,7 +43,7 @@ impl<S, U: OutboundConnectionUpgrade<S> + UpgradeInfo<Info = &'static str>> Outb
     type Future = U::Future;
 
     fn upgrade_outbound(self, stream: S, name: &'static str) -> Self::Future {
-        self.agreed.lock().unwrap().push(name);
+        self.agreed.lock().push(name);
         self.upgrade.upgrade_outbound(stream, name)
     }
 }
@@ -135,7 +136,7 @@ async fn tls_is_spoken_where_both_can_and_noise_otherwise() {
         let peer = *listener.swarm.local_peer_id();
         assert_eq!(dial(&mut dialler, &mut listener, peer).await.unwrap(), peer);
         for side in [dialler, listener] {
-            assert_eq!(*side.agreed.lock().unwrap(), [name]);
+            assert_eq!(*side.agreed.lock(), [name]);
         }
     }
 }

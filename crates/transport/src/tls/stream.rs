@@ -1,6 +1,6 @@
 //! A TLS stream on rustls's unbuffered API, with large reads and writes, few copies and no buffers while idle.
 
-use crate::gathering::{LITTLE, MUCH, put_off};
+use crate::coalescing::{LITTLE, MUCH, put_off};
 use futures::future::poll_fn;
 use futures::io::{AsyncRead, AsyncWrite};
 use rustls::CommonState;

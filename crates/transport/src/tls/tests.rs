@@ -1,6 +1,7 @@
 use super::stream::ROOM;
 use super::*;
-use crate::gathering::MUCH;
+use crate::coalescing::MUCH;
+use crate::test_socket::{Socket, pattern};
 use futures::future::{join, poll_fn};
 use futures::{AsyncReadExt, AsyncWriteExt};
 use libp2p::tls as theirs;
@@ -21,8 +22,8 @@ fn keypair() -> Keypair {
     Keypair::generate_ed25519()
 }
 
-fn pattern(length: usize) -> Vec<u8> {
-    (0..length).map(|index| (index / 7 + index % 251) as u8).collect()
+fn config() -> Config {
+    Config::new(&keypair(), true).unwrap()
 }
 
 /// Runs a handshake and returns the results of the client and the server.
@@ -138,14 +139,12 @@ async fn ends(mut stream: Stream<Pipe>) -> io::Result<usize> {
 
 #[tokio::test]
 async fn an_end_that_was_meant_is_not_one_that_was_cut_off() {
-    let (mut client, server) =
-        opened(Config::new(&keypair(), true).unwrap(), Config::new(&keypair(), true).unwrap()).await;
+    let (mut client, server) = opened(config(), config()).await;
     client.write_all(&pattern(100)).await.unwrap();
     client.close().await.unwrap();
     assert_eq!(ends(server).await.unwrap(), 100);
 
-    let (mut client, server) =
-        opened(Config::new(&keypair(), true).unwrap(), Config::new(&keypair(), true).unwrap()).await;
+    let (mut client, server) = opened(config(), config()).await;
     client.write_all(&pattern(100)).await.unwrap();
     client.flush().await.unwrap();
     drop(client);
@@ -154,8 +153,7 @@ async fn an_end_that_was_meant_is_not_one_that_was_cut_off() {
 
 #[tokio::test]
 async fn who_ends_may_still_be_written_to() {
-    let (mut client, mut server) =
-        opened(Config::new(&keypair(), true).unwrap(), Config::new(&keypair(), true).unwrap()).await;
+    let (mut client, mut server) = opened(config(), config()).await;
     let closed = async {
         client.close().await.unwrap();
         // Data that was in flight can still be read after closing.
@@ -211,7 +209,7 @@ async fn refuses(side: Opened) -> String {
 
 #[tokio::test]
 async fn a_bad_certificate_is_refused_and_both_sides_learn_why() {
-    let good = Config::new(&keypair(), true).unwrap();
+    let good = config();
     for (what, bad) in bad_configs() {
         let mut pairs = vec![(bad.clone(), good.clone())];
         // rustls cannot run a server without a certificate.
@@ -226,36 +224,6 @@ async fn a_bad_certificate_is_refused_and_both_sides_learn_why() {
                 assert!(clear.iter().any(|word| text.contains(word)), "{what}: {text}");
             }
         }
-    }
-}
-
-/// Comes to no end, and counts what is taken of it.
-struct Endless {
-    bytes: Vec<u8>,
-    taken: usize,
-}
-
-impl AsyncRead for Endless {
-    fn poll_read(mut self: Pin<&mut Self>, _: &mut std::task::Context<'_>, into: &mut [u8]) -> Poll<io::Result<usize>> {
-        for byte in &mut *into {
-            *byte = self.bytes[self.taken % self.bytes.len()];
-            self.taken += 1;
-        }
-        Poll::Ready(Ok(into.len()))
-    }
-}
-
-impl AsyncWrite for Endless {
-    fn poll_write(self: Pin<&mut Self>, _: &mut std::task::Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        Poll::Ready(Ok(bytes.len()))
-    }
-
-    fn poll_flush(self: Pin<&mut Self>, _: &mut std::task::Context<'_>) -> Poll<io::Result<()>> {
-        Poll::Ready(Ok(()))
-    }
-
-    fn poll_close(self: Pin<&mut Self>, _: &mut std::task::Context<'_>) -> Poll<io::Result<()>> {
-        Poll::Ready(Ok(()))
     }
 }
 
@@ -281,27 +249,21 @@ async fn rubbish_instead_of_a_handshake_is_refused_soon() {
         ("data", record(23, &pattern(500))),
     ];
     for (what, bytes) in rubbish {
-        let config = Config::new(&keypair(), true).unwrap();
-        let name = ServerName::IpAddress(IpAddr::V4(Ipv4Addr::from([0; 4])));
-        let sessions = [
-            Session::Server(UnbufferedServerConnection::new(config.server).unwrap()),
-            Session::Client(UnbufferedClientConnection::new(config.client, name).unwrap()),
-        ];
-        for session in sessions {
-            let mut endless = Endless { bytes: bytes.clone(), taken: 0 };
-            let error = Stream::open(&mut endless, session).await.err().expect("no handshake");
+        for is_client in [false, true] {
+            let socket = Socket::new(usize::MAX, 0);
+            socket.inner().incoming.extend(bytes.iter().cycle().take(4 * ROOM));
+            socket.inner().is_ended = true;
+            let error = Stream::open(socket.clone(), config().session(is_client).unwrap()).await.err().expect(what);
             assert_eq!(error.kind(), io::ErrorKind::InvalidData, "{what}: {error}");
-            assert!(endless.taken <= 2 * ROOM, "{what}: {} bytes", endless.taken);
+            let taken = 4 * ROOM - socket.inner().incoming.len();
+            assert!(taken <= 2 * ROOM, "{what}: {taken} bytes");
         }
     }
 }
 
 #[tokio::test]
 async fn rubbish_after_the_handshake_is_refused() {
-    let (near, far) = pipe();
-    let config = Config::new(&keypair(), true).unwrap();
-    let both = join(config.clone().upgrade_outbound(near, NAME), config.upgrade_inbound(far, NAME));
-    let (Ok((_, client)), Ok((_, mut server))) = both.await else { panic!("a handshake") };
+    let (client, mut server) = opened(config(), config()).await;
     let mut socket = client.into_socket();
     socket.write_all(&pattern(500)).await.unwrap();
     let error = server.read(&mut [0; 9]).await.unwrap_err();
@@ -313,8 +275,7 @@ async fn rubbish_after_the_handshake_is_refused() {
 
 #[tokio::test]
 async fn what_is_not_taken_is_bounded_and_an_idle_stream_holds_nothing() {
-    let (mut client, mut server) =
-        opened(Config::new(&keypair(), true).unwrap(), Config::new(&keypair(), true).unwrap()).await;
+    let (mut client, mut server) = opened(config(), config()).await;
     let mut written = 0;
     // With no reader, write until backpressure stops the stream.
     poll_fn(|context| {

@@ -345,11 +345,8 @@ mod tests {
     #[test]
     fn edges_are_immediate_after_any_updates() {
         let mut engine = Indexed::<Poset>::default();
-        let mut random = 7_u64;
-        let mut next = |bound: u64| {
-            random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-            (random >> 33) % bound
-        };
+        let mut random = enroute_testkit::Random(7);
+        let mut next = |bound| random.below(bound);
         let mut live = BTreeSet::new();
         let mut most = 0;
         for step in 0..400 {

@@ -121,10 +121,9 @@ mod tests {
     #[test]
     fn behaves_like_a_sorted_set() {
         let (mut list, mut set) = (SortedList::default(), BTreeSet::new());
-        let mut random = 1_u64;
+        let mut random = enroute_testkit::Random(1);
         for step in 0..20_000_u32 {
-            random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-            let entry = (random >> 57, (random >> 40) as u32 % 50);
+            let entry = (random.below(128), random.below(50) as u32);
             // The list grows for the first half of the steps and then shrinks.
             if set.contains(&entry) && (step > 10_000 || step % 2 == 0) {
                 set.remove(&entry);
@@ -133,7 +132,7 @@ mod tests {
                 list.insert(entry.0, entry.1);
             }
             if step % 97 == 0 {
-                check(&list, &set, random >> 57);
+                check(&list, &set, entry.0);
             }
         }
         for entry in std::mem::take(&mut set) {

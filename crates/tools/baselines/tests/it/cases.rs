@@ -1,43 +1,16 @@
 //! Runs the matcher's table of named cases against every engine.
 
 use enroute_baselines::all;
-use enroute_filter::{Event, Filter, JsonReader};
 use enroute_matcher::SubscriptionId;
-
-struct Case {
-    name: &'static str,
-    filter: Filter,
-    event: Event,
-    matches: bool,
-}
-
-fn cases() -> Vec<Case> {
-    let reader = JsonReader { times: vec!["t".into()], ..JsonReader::default() };
-    let lines = include_str!("../../../../matcher/testdata/cases.txt").lines();
-    let case = |line: &'static str| {
-        let (name, case) = line.split_once(": ").unwrap_or_else(|| panic!("no name: {line}"));
-        let [filter, event, answer] = case.split(" => ").collect::<Vec<_>>()[..] else { panic!("three parts: {line}") };
-        Case {
-            name,
-            filter: Filter::parse(filter).unwrap_or_else(|error| panic!("{line}: {error}")),
-            event: reader.read(event).unwrap_or_else(|error| panic!("{line}: {error}")).0,
-            matches: match answer {
-                "yes" => true,
-                "no" => false,
-                other => panic!("yes or no, not {other}: {line}"),
-            },
-        }
-    };
-    lines.filter(|line| !line.is_empty() && !line.starts_with('#')).map(case).collect()
-}
+use enroute_testkit::{MatchCase, match_cases};
 
 #[test]
 fn every_system_answers_every_case() {
-    let cases = cases();
+    let cases = match_cases();
     assert!(cases.len() > 100);
     let mut ids = Vec::new();
     for mut engine in all() {
-        for Case { name, filter, event, matches } in &cases {
+        for MatchCase { name, filter, event, matches } in &cases {
             engine.insert(SubscriptionId(0), filter);
             engine.matches(event, &mut ids);
             assert_eq!(!ids.is_empty(), *matches, "{name}, alone: {}", engine.name());

@@ -1,21 +1,24 @@
 //! A global allocator that counts allocations and live bytes, so that memory use is measured instead of estimated.
 
-#![allow(unsafe_code, reason = "an allocator cannot be written without")]
-
 use mimalloc::MiMalloc;
-use std::alloc::{GlobalAlloc, Layout};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 /// mimalloc, the allocator of the `enroute` program, with counters for allocations and live bytes.
 ///
 /// The allocator's own overhead and rounding are not counted.
-pub struct CountingAllocator;
+pub type CountingAllocator = enroute_testkit::allocation::CountingAllocator<MiMalloc>;
+
+/// The value to install with `#[global_allocator]`.
+#[expect(non_upper_case_globals, reason = "it is used like a unit struct")]
+#[expect(unsafe_code, reason = "the constructor has a safety contract")]
+// SAFETY: `count` neither allocates nor unwinds.
+pub const CountingAllocator: CountingAllocator = unsafe { CountingAllocator::new(MiMalloc, count) };
 
 static LIVE: AtomicUsize = AtomicUsize::new(0);
 static BLOCKS: AtomicU64 = AtomicU64::new(0);
 static STOPPED: AtomicBool = AtomicBool::new(false);
 
-/// The bytes currently allocated. Always zero unless [`CountingAllocator`] is the global allocator.
+/// The bytes currently allocated. Always zero unless [`type@CountingAllocator`] is the global allocator.
 pub fn live_bytes() -> usize {
     LIVE.load(Ordering::Relaxed)
 }
@@ -40,33 +43,5 @@ fn count(asked_for: usize, returned: usize) {
     }
     if returned > 0 {
         LIVE.fetch_sub(returned, Ordering::Relaxed);
-    }
-}
-
-// SAFETY: every call is forwarded unchanged to `MiMalloc`, which upholds the trait's contract. The counters neither
-// allocate nor unwind.
-unsafe impl GlobalAlloc for CountingAllocator {
-    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        count(layout.size(), 0);
-        // SAFETY: the caller upholds the contract that `MiMalloc` requires.
-        unsafe { MiMalloc.alloc(layout) }
-    }
-
-    unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
-        count(layout.size(), 0);
-        // SAFETY: the caller upholds the contract that `MiMalloc` requires.
-        unsafe { MiMalloc.alloc_zeroed(layout) }
-    }
-
-    unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
-        count(0, layout.size());
-        // SAFETY: the caller upholds the contract that `MiMalloc` requires, and every block comes from `MiMalloc`.
-        unsafe { MiMalloc.dealloc(block, layout) }
-    }
-
-    unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
-        count(size, layout.size());
-        // SAFETY: the caller upholds the contract that `MiMalloc` requires, and every block comes from `MiMalloc`.
-        unsafe { MiMalloc.realloc(block, layout, size) }
     }
 }

@@ -6,26 +6,20 @@ use std::f64::consts::TAU;
 
 /// SplitMix64 (Steele, Lea, Flood: Fast Splittable Pseudorandom Number Generators, OOPSLA 2014).
 #[derive(Clone, Debug)]
-pub struct Random {
-    state: u64,
-}
+pub struct Random(enroute_testkit::Random);
 
 impl Random {
     /// Creates a generator. The same seed and stream always give the same numbers, and different streams are
     /// independent.
     pub fn new(seed: u64, stream: u64) -> Random {
-        let mut random = Random { state: seed };
-        random.state = random.next_u64() ^ stream.wrapping_mul(0xD605_1BD9_3A5E_5C6B);
-        random
+        Random(enroute_testkit::Random(
+            enroute_testkit::Random(seed).next_u64() ^ stream.wrapping_mul(0xD605_1BD9_3A5E_5C6B),
+        ))
     }
 
     /// 64 random bits.
     pub fn next_u64(&mut self) -> u64 {
-        self.state = self.state.wrapping_add(0x9E37_79B9_7F4A_7C15);
-        let mut bits = self.state;
-        bits = (bits ^ (bits >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-        bits = (bits ^ (bits >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-        bits ^ (bits >> 31)
+        self.0.next_u64()
     }
 
     /// Uniform from 0 to `count` - 1, with a negligible bias of `count` / 2^64.

@@ -7,10 +7,11 @@ use libp2p::core::muxing::StreamMuxerBox;
 use libp2p::core::transport::{Boxed, DialOpts, ListenerId, TransportError, TransportEvent};
 use libp2p::multiaddr::Protocol;
 use libp2p::{Multiaddr, PeerId, Transport};
+use parking_lot::Mutex;
 use std::io;
 use std::net::IpAddr;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::time::timeout;
@@ -32,10 +33,6 @@ impl Names {
     pub(crate) fn new(below: Boxed<Connection>, own: PeerId) -> Names {
         Names { below: Arc::new(Mutex::new(below)), own }
     }
-
-    fn below(&self) -> MutexGuard<'_, Boxed<Connection>> {
-        self.below.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl Transport for Names {
@@ -45,16 +42,16 @@ impl Transport for Names {
     type Dial = BoxFuture<'static, io::Result<Connection>>;
 
     fn listen_on(&mut self, id: ListenerId, address: Multiaddr) -> Result<(), TransportError<io::Error>> {
-        self.below().listen_on(id, address)
+        self.below.lock().listen_on(id, address)
     }
 
     fn remove_listener(&mut self, id: ListenerId) -> bool {
-        self.below().remove_listener(id)
+        self.below.lock().remove_listener(id)
     }
 
     fn dial(&mut self, address: Multiaddr, options: DialOpts) -> Result<Self::Dial, TransportError<io::Error>> {
         if !matches!(address.iter().next(), Some(Protocol::Dns(_) | Protocol::Dns4(_) | Protocol::Dns6(_))) {
-            return self.below().dial(address, options);
+            return self.below.lock().dial(address, options);
         }
         let names = Names { below: Arc::clone(&self.below), own: self.own };
         let dial = async move {
@@ -66,7 +63,7 @@ impl Transport for Names {
     }
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<TransportEvent<Self::ListenerUpgrade, io::Error>> {
-        Pin::new(&mut *self.below()).poll(context)
+        Pin::new(&mut *self.below.lock()).poll(context)
     }
 }
 
@@ -79,7 +76,7 @@ impl Names {
         let (mut errors, mut oneself) = (Vec::new(), None);
         loop {
             if let Some(address) = untried.next() {
-                match self.below().dial(address.clone(), options) {
+                match self.below.lock().dial(address.clone(), options) {
                     Ok(dial) => dials.push(dial.map(move |result| (address, result))),
                     Err(error) => errors.push(error.to_string()),
                 }
@@ -129,9 +126,5 @@ async fn look_up(address: &Multiaddr) -> io::Result<Vec<Multiaddr>> {
 
 /// The text of the innermost cause.
 fn root(error: &(dyn std::error::Error + 'static)) -> String {
-    let mut innermost = error;
-    while let Some(source) = innermost.source() {
-        innermost = source;
-    }
-    innermost.to_string()
+    error.source().map_or_else(|| error.to_string(), root)
 }

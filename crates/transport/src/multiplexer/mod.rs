@@ -2,15 +2,15 @@
 //!
 //! libp2p's own wrapper can configure the number of streams, but not the frame size or the receive window.
 
-mod mover;
+mod driver;
 
+use driver::Mover;
 use futures::io::{AsyncRead, AsyncWrite};
 use futures::ready;
 use futures::task::AtomicWaker;
 use libp2p::core::UpgradeInfo;
 use libp2p::core::muxing::{StreamMuxer, StreamMuxerEvent};
 use libp2p::core::upgrade::{InboundConnectionUpgrade, OutboundConnectionUpgrade};
-use mover::Mover;
 use std::collections::VecDeque;
 use std::future::{Ready, poll_fn, ready};
 use std::io;
@@ -169,7 +169,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Streams<S> {
     {
         let mover = Arc::downgrade(&self.mover);
         let moving = poll_fn(move |context| {
-            mover.upgrade().inspect(|mover| mover.move_by_task(context));
+            if let Some(mover) = mover.upgrade() {
+                mover.move_by_task(context);
+            }
             Poll::<()>::Pending
         });
         self.task = Some(tokio::spawn(moving).abort_handle());
@@ -192,7 +194,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Streams<S> {
 
 impl<S> Drop for Streams<S> {
     fn drop(&mut self) {
-        self.task.iter().for_each(AbortHandle::abort);
+        if let Some(task) = &self.task {
+            task.abort();
+        }
     }
 }
 
@@ -237,7 +241,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> StreamMuxer for Streams<S> {
         let this = self.get_mut();
         let stream = ready!(this.poll_opened(context))?;
         this.opened.push_back(stream);
-        this.wanting.take().into_iter().for_each(Waker::wake);
+        if let Some(waker) = this.wanting.take() {
+            waker.wake();
+        }
         // More streams may be pending.
         context.waker().wake_by_ref();
         Poll::Pending
@@ -262,11 +268,13 @@ mod tests {
     type End = Streams<Compat<tokio::io::DuplexStream>>;
     type Stream = super::Stream<Compat<tokio::io::DuplexStream>>;
 
+    fn end(socket: tokio::io::DuplexStream, mode: Mode) -> End {
+        Streams::new(Connection::new(socket.compat(), Multiplexer::new().0, mode))
+    }
+
     fn pair() -> (End, End) {
         let (near, far) = tokio::io::duplex(1 << 16);
-        let near = Connection::new(near.compat(), Multiplexer::new().0, Mode::Client);
-        let far = Connection::new(far.compat(), Multiplexer::new().0, Mode::Server);
-        (Streams::new(near), Streams::new(far))
+        (end(near, Mode::Client), end(far, Mode::Server))
     }
 
     async fn open(end: &mut End) -> io::Result<Stream> {
@@ -279,11 +287,7 @@ mod tests {
 
     /// Drives a connection until it fails.
     async fn drive(mut end: End) -> io::Error {
-        poll_fn(|context| match Pin::new(&mut end).poll(context) {
-            Poll::Ready(Err(error)) => Poll::Ready(error),
-            Poll::Ready(Ok(_)) | Poll::Pending => Poll::Pending,
-        })
-        .await
+        poll_fn(|context| Pin::new(&mut end).poll(context)).await.expect_err("a connection reports no events")
     }
 
     /// Opens a stream and passes one byte through it. Returns both ends and the future that drives the connections.
@@ -328,7 +332,7 @@ mod tests {
     #[tokio::test]
     async fn few_streams_write_to_the_socket_themselves() {
         let (socket, mut peer) = tokio::io::duplex(1 << 16);
-        let mut end = Streams::new(Connection::new(socket.compat(), Multiplexer::new().0, Mode::Client));
+        let mut end = end(socket, Mode::Client);
         let mut arrived = || {
             let mut bytes = Vec::new();
             let _ = tokio::io::AsyncReadExt::read_to_end(&mut peer, &mut bytes).now_or_never();
@@ -410,7 +414,7 @@ mod tests {
     #[tokio::test]
     async fn a_peer_that_opens_too_many_streams_is_told_to_go() {
         let (mut peer, socket) = tokio::io::duplex(1 << 16);
-        let mut end = Streams::new(Connection::new(socket.compat(), Multiplexer::new().0, Mode::Server));
+        let mut end = end(socket, Mode::Server);
         // Empty SYN frames, each of which opens a stream. The dialler uses odd stream ids.
         for id in (1..).step_by(2).take(STREAMS + 1) {
             let [a, b, c, d] = u32::to_be_bytes(id);
@@ -434,7 +438,7 @@ mod tests {
     /// write.
     async fn ended_by_closing(room: usize) -> (io::Result<usize>, io::Error) {
         let (socket, _nobody_reads) = tokio::io::duplex(room);
-        let mut end = Streams::new(Connection::new(socket.compat(), Multiplexer::new().0, Mode::Client));
+        let mut end = end(socket, Mode::Client);
         let (mut reader, mut writer) = (open(&mut end).await.unwrap(), open(&mut end).await.unwrap());
         let mut byte = [0];
         let write = async {

@@ -144,146 +144,92 @@ impl<S: AsyncRead + Unpin> AsyncRead for Gathering<S> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use futures::task::noop_waker;
+    use crate::test_socket::{Socket, Woken, pattern};
+    use futures::{AsyncReadExt, AsyncWriteExt, FutureExt};
+    use std::sync::Arc;
 
-    /// Takes and gives what it is asked for, at most so much at a time, and counts the calls.
-    #[derive(Default)]
-    struct Counting {
-        written: Vec<u8>,
-        writes: usize,
-        to_read: Vec<u8>,
-        reads: usize,
-        /// How much more it takes and gives before it has to be waited for.
-        room: usize,
+    /// A stream over a socket that accepts `room` bytes.
+    fn stream(room: usize) -> Gathering<Socket> {
+        let socket = Socket::new(usize::MAX, 0);
+        socket.inner().room = room;
+        Gathering::new(socket)
     }
 
-    impl AsyncWrite for Counting {
-        fn poll_write(mut self: Pin<&mut Self>, _: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-            let count = bytes.len().min(self.room);
-            self.room -= count;
-            self.writes += 1;
-            self.written.extend_from_slice(&bytes[..count]);
-            if count == 0 { Poll::Pending } else { Poll::Ready(Ok(count)) }
-        }
-
-        fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-            Poll::Ready(Ok(()))
-        }
-
-        fn poll_close(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-            Poll::Ready(Ok(()))
-        }
+    fn write(stream: &mut Gathering<Socket>, bytes: &[u8]) -> Option<usize> {
+        stream.write(bytes).now_or_never().map(Result::unwrap)
     }
 
-    impl AsyncRead for Counting {
-        fn poll_read(mut self: Pin<&mut Self>, _: &mut Context<'_>, bytes: &mut [u8]) -> Poll<io::Result<usize>> {
-            let count = bytes.len().min(self.room).min(self.to_read.len());
-            self.room -= count;
-            self.reads += 1;
-            bytes[..count].copy_from_slice(&self.to_read[..count]);
-            self.to_read.drain(..count);
-            Poll::Ready(Ok(count))
-        }
-    }
-
-    fn pattern(length: usize) -> Vec<u8> {
-        (0..length).map(|index| (index % 251) as u8).collect()
-    }
-
-    fn write(stream: &mut Gathering<Counting>, bytes: &[u8]) -> Poll<usize> {
-        let waker = noop_waker();
-        Pin::new(stream).poll_write(&mut Context::from_waker(&waker), bytes).map(Result::unwrap)
-    }
-
-    fn flush(stream: &mut Gathering<Counting>) -> bool {
-        let waker = noop_waker();
-        Pin::new(stream).poll_flush(&mut Context::from_waker(&waker)).map(Result::unwrap).is_ready()
+    fn flush(stream: &mut Gathering<Socket>) -> bool {
+        stream.flush().now_or_never().map(Result::unwrap).is_some()
     }
 
     #[test]
     fn frames_that_are_flushed_one_by_one_are_written_together() {
-        let mut stream = Gathering::new(Counting { room: usize::MAX, ..Counting::default() });
+        let mut stream = stream(usize::MAX);
         let sent = pattern(150_000);
         for frame in sent.chunks(10_000) {
-            assert_eq!(write(&mut stream, frame), Poll::Ready(frame.len()));
+            assert_eq!(write(&mut stream, frame), Some(frame.len()));
             flush(&mut stream);
         }
         while !flush(&mut stream) {}
-        assert!(stream.stream.written == sent);
-        assert_eq!(stream.stream.writes, 3, "of 64 KiB at most");
+        assert!(stream.stream.inner().outgoing == sent);
+        assert_eq!(stream.stream.inner().calls, 3, "of 64 KiB at most");
         assert_eq!(stream.outgoing.capacity(), 0);
     }
 
     #[test]
     fn a_flush_that_is_put_off_comes_with_the_next_poll() {
-        let mut stream = Gathering::new(Counting { room: usize::MAX, ..Counting::default() });
-        let (waker, count) = futures_test_waker();
-        assert_eq!(write(&mut stream, b"little"), Poll::Ready(6));
+        let mut stream = stream(usize::MAX);
+        let woken = Arc::new(Woken::default());
+        let waker = Arc::clone(&woken).into();
+        assert_eq!(write(&mut stream, b"little"), Some(6));
         assert!(Pin::new(&mut stream).poll_flush(&mut Context::from_waker(&waker)).is_pending());
-        assert_eq!(count.0.load(std::sync::atomic::Ordering::Relaxed), 1, "a deferred writer is woken");
+        assert_eq!(woken.count(), 1, "a deferred writer is woken");
         assert!(flush(&mut stream));
-        assert_eq!(stream.stream.written, b"little");
-    }
-
-    struct Count(std::sync::atomic::AtomicUsize);
-
-    impl std::task::Wake for Count {
-        fn wake(self: std::sync::Arc<Self>) {
-            self.0.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
-        }
-    }
-
-    fn futures_test_waker() -> (std::task::Waker, std::sync::Arc<Count>) {
-        let count = std::sync::Arc::new(Count(Default::default()));
-        (std::sync::Arc::clone(&count).into(), count)
+        assert_eq!(stream.stream.inner().outgoing, b"little");
     }
 
     #[test]
     fn a_stream_that_takes_nothing_bounds_what_waits() {
-        let mut stream = Gathering::new(Counting::default());
+        let mut stream = stream(0);
         let frame = pattern(16_000);
-        let taken = (0..100).take_while(|_| write(&mut stream, &frame).is_ready()).count();
+        let taken = (0..100).take_while(|_| write(&mut stream, &frame).is_some()).count();
         assert_eq!(taken, MUCH / frame.len());
         assert!(!flush(&mut stream) && !flush(&mut stream));
         while !flush(&mut stream) {
-            stream.stream.room = 1_000;
+            stream.stream.inner().room = 1_000;
         }
-        assert!(stream.stream.written == frame.repeat(taken));
+        assert!(stream.stream.inner().outgoing == frame.repeat(taken));
     }
 
     #[test]
     fn a_stream_that_never_takes_all_makes_nothing_grow() {
-        let mut stream = Gathering::new(Counting::default());
-        let (waker, sent) = (noop_waker(), pattern(1_000_000));
-        let context = &mut Context::from_waker(&waker);
-        assert!(Pin::new(&mut stream).poll_write(context, &sent[..30_000]).is_ready());
+        let mut stream = stream(0);
+        let sent = pattern(1_000_000);
+        assert!(write(&mut stream, &sent[..30_000]).is_some());
         for frame in sent[30_000..].chunks(1_000) {
-            stream.stream.room = 1_000;
-            assert!(Pin::new(&mut stream).poll_flush(context).is_pending());
-            assert!(Pin::new(&mut stream).poll_flush(context).is_pending());
-            assert!(Pin::new(&mut stream).poll_write(context, frame).is_ready());
+            stream.stream.inner().room = 1_000;
+            assert!(!flush(&mut stream) && !flush(&mut stream));
+            assert!(write(&mut stream, frame).is_some());
             assert!(stream.outgoing.len() <= MUCH, "{}", stream.outgoing.len());
         }
-        stream.stream.room = usize::MAX;
-        while Pin::new(&mut stream).poll_flush(context).is_pending() {}
-        assert!(stream.stream.written == sent);
+        stream.stream.inner().room = usize::MAX;
+        while !flush(&mut stream) {}
+        assert!(stream.stream.inner().outgoing == sent);
     }
 
     #[test]
     fn much_is_read_at_once_and_handed_on_as_asked() {
         let sent = pattern(300_000);
-        let mut stream = Gathering::new(Counting { to_read: sent.clone(), room: usize::MAX, ..Counting::default() });
-        let (waker, mut read, mut bytes) = (noop_waker(), Vec::new(), [0; 8 << 10]);
-        let mut poll = |stream: &mut Gathering<Counting>| {
-            let context = &mut Context::from_waker(&waker);
-            let Poll::Ready(count) = Pin::new(stream).poll_read(context, &mut bytes) else { panic!("never pending") };
-            let count = count.unwrap();
+        let (mut stream, mut read, mut bytes) = (stream(0), Vec::new(), [0; 8 << 10]);
+        stream.stream.inner().incoming.extend(&sent);
+        stream.stream.inner().is_ended = true;
+        while let count @ 1.. = stream.read(&mut bytes).now_or_never().expect("never pending").unwrap() {
             read.extend_from_slice(&bytes[..count]);
-            count
-        };
-        while poll(&mut stream) > 0 {}
+        }
         assert!(read == sent);
-        assert!(stream.stream.reads < 300_000 / MUCH + 4, "{}", stream.stream.reads);
+        let reads = stream.stream.inner().calls;
+        assert!(reads < 300_000 / MUCH + 4, "{reads}");
         assert!(stream.incoming.is_empty(), "an idle stream holds no buffer");
     }
 }

@@ -9,8 +9,9 @@
 
 use futures::io::{AsyncRead, AsyncWrite};
 use futures::task::AtomicWaker;
+use parking_lot::Mutex;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Wake, Waker};
 use yamux::{Connection, ConnectionError, Stream};
 
@@ -43,7 +44,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Mover<S> {
     /// Called by the owner. Drives the connection until the peer opens a stream.
     pub(super) fn poll_opened(&self, context: &Context<'_>) -> Poll<Result<Stream, ConnectionError>> {
         self.owner.register(context.waker());
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if !state.has_task {
             self.again.task.register(context.waker());
         }
@@ -52,14 +53,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Mover<S> {
 
     /// Called by the owner for any other operation on the connection.
     pub(super) fn change<T>(&self, change: impl FnOnce(&mut Connection<S>) -> T) -> T {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.is_waiting = false;
         change(&mut state.connection)
     }
 
     /// Writes to a stream and then to the socket, unless another caller is about to drive the connection.
     pub(super) fn write_through<T>(&self, write: impl FnOnce() -> T) -> T {
-        let Some(mut state) = self.state.try_lock().ok().filter(|state| state.is_waiting) else { return write() };
+        let Some(mut state) = self.state.try_lock().filter(|state| state.is_waiting) else { return write() };
         let written = self.again.quietly(write);
         self.move_for_owner(&mut state);
         written
@@ -67,7 +68,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Mover<S> {
 
     /// Called by the dedicated task.
     pub(super) fn move_by_task(&self, context: &Context<'_>) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.has_task = true;
         self.again.task.register(context.waker());
         self.move_for_owner(&mut state);
@@ -100,10 +101,6 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Mover<S> {
             self.again.task.wake();
         }
         opened.map(|opened| opened.unwrap_or(Err(ConnectionError::Closed)))
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State<S>> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -1,55 +1,36 @@
 //! Tests the TLS stream over a socket with arbitrary short reads and writes, against plain rustls and a malformed peer.
 
-mod socket;
-
 use super::stream::ROOM;
 use super::*;
-use crate::gathering::MUCH;
+use crate::coalescing::MUCH;
+use crate::test_socket::{Socket, Woken};
 use proptest::collection::vec;
 use proptest::prelude::*;
 use rustls::crypto::cipher::{MessageEncrypter, OutboundPlainMessage};
 use rustls::{ClientConnection, Connection, ConnectionTrafficSecrets, ContentType, ProtocolVersion, ServerConnection};
-use socket::Socket;
 use std::io::{Read, Write};
 use std::pin::Pin;
 use std::sync::LazyLock;
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::task::{Context, Poll, Wake, Waker};
+use std::task::{Context, Poll, Waker};
 
 /// Limit for a stream's buffers under any input and backpressure.
 const MOST_HELD: usize = 2 * MUCH + 2 * ROOM;
-
-#[derive(Default)]
-struct Woken(AtomicUsize);
-
-impl Wake for Woken {
-    fn wake(self: Arc<Self>) {
-        self.0.fetch_add(1, Ordering::Relaxed);
-    }
-}
 
 /// Shared, because generating certificates is slow.
 static CONFIGS: LazyLock<[Config; 2]> =
     LazyLock::new(|| [0, 1].map(|_| Config::new(&Keypair::generate_ed25519(), true).unwrap()));
 
 fn session(is_client: bool) -> Session {
-    let config = CONFIGS[0].clone();
-    if is_client {
-        let name = ServerName::IpAddress(IpAddr::V4(Ipv4Addr::from([0; 4])));
-        Session::Client(UnbufferedClientConnection::new(config.client, name).unwrap())
-    } else {
-        Session::Server(UnbufferedServerConnection::new(config.server).unwrap())
-    }
+    CONFIGS[0].clone().session(is_client).unwrap()
 }
 
 /// A plain rustls peer that allows extracting its secrets.
 fn peer(is_client: bool) -> Connection {
     let Config { client, server } = CONFIGS[1].clone();
     let mut peer: Connection = if is_client {
-        let name = ServerName::IpAddress(IpAddr::V4(Ipv4Addr::from([0; 4])));
         let mut config = (*client).clone();
         config.enable_secret_extraction = true;
-        ClientConnection::new(config.into(), name).unwrap().into()
+        ClientConnection::new(config.into(), SERVER_NAME.into()).unwrap().into()
     } else {
         let mut config = (*server).clone();
         config.enable_secret_extraction = true;
@@ -113,10 +94,10 @@ impl Pair {
         poll: impl FnOnce(Pin<&mut Stream<Socket>>, &mut Context<'_>) -> Poll<io::Result<T>>,
     ) -> Option<T> {
         self.socket.inner().awaited = false;
-        let before = self.woken.0.load(Ordering::Relaxed);
+        let before = self.woken.count();
         let waker = Waker::from(Arc::clone(&self.woken));
         let polled = poll(Pin::new(&mut self.stream), &mut Context::from_waker(&waker));
-        let is_woken = self.woken.0.load(Ordering::Relaxed) > before;
+        let is_woken = self.woken.count() > before;
         assert!(self.stream.held() <= MOST_HELD, "{} bytes", self.stream.held());
         match polled {
             Poll::Ready(result) => Some(result.unwrap()),
@@ -371,6 +352,12 @@ impl Liar {
         self.say_plainly(&record);
     }
 
+    fn send_repeatedly(&mut self, count: usize, typ: ContentType, words: &[u8]) {
+        for _ in 0..count {
+            self.say(typ, words);
+        }
+    }
+
     fn say_plainly(&mut self, bytes: &[u8]) {
         self.socket.inner().incoming.extend(bytes);
     }
@@ -427,21 +414,21 @@ fn records_that_are_none_are_refused_and_what_came_before_is_read() {
         says("an unencrypted record", &|liar| liar.say_plainly(&[[23, 3, 3, 0, 100], [0; 5]].concat().repeat(11)));
         says("data that is not encrypted", &|liar| liar.say_plainly(&[21, 3, 3, 0, 2, 2, 0]));
         says("an unknown kind", &|liar| liar.say(ContentType::Unknown(99), &[0; 9]));
-        says("nothing, again and again", &|liar| (0..1_000).for_each(|_| liar.say(DATA, &[])));
+        says("nothing, again and again", &|liar| liar.send_repeatedly(1_000, DATA, &[]));
         says("a hello request", &|liar| liar.say(HANDSHAKE, &[0, 0, 0, 0]));
         says("a client hello", &|liar| liar.say(HANDSHAKE, &[1, 0, 0, 1, 0]));
         says("a finished", &|liar| liar.say(HANDSHAKE, &[[20, 0, 0, 32].as_slice(), &[0; 32]].concat()));
         says("a key update that is none", &|liar| liar.say(HANDSHAKE, &[24, 0, 0, 1, 7]));
         says("an alert", &|liar| liar.say(ALERT, &[2, 80]));
         says("half an alert", &|liar| liar.say(ALERT, &[2]));
-        says("warnings", &|liar| (0..50).for_each(|_| liar.say(ALERT, &[1, 90])));
+        says("warnings", &|liar| liar.send_repeatedly(50, ALERT, &[1, 90]));
         says("a message without an end", &|liar| {
             liar.say(HANDSHAKE, &[4, 0xff, 0xff, 0xff]);
-            (0..100).for_each(|_| liar.say(HANDSHAKE, &[0; 1 << 14]));
+            liar.send_repeatedly(100, HANDSHAKE, &[0; 1 << 14]);
         });
         says("a message without an end, in small pieces", &|liar| {
             liar.say(HANDSHAKE, &[4, 0, 0xff, 0xff]);
-            (0..50_000).for_each(|_| liar.say(HANDSHAKE, &[0]));
+            liar.send_repeatedly(50_000, HANDSHAKE, &[0]);
         });
         if !is_client {
             says("a ticket", &|liar| liar.say(HANDSHAKE, &[4, 0, 0, 1, 0]));
@@ -469,7 +456,7 @@ fn what_may_be_said_again_and_again_holds_nothing() {
         // Data after `close_notify` is ignored.
         let mut liar = Liar::new(is_client);
         liar.say(ALERT, &[1, 0]);
-        (0..100).for_each(|_| liar.say(DATA, &[0; 1_000]));
+        liar.send_repeatedly(100, DATA, &[0; 1_000]);
         assert!(matches!(liar.read(), (0, Some(Ok(())))) && matches!(liar.read(), (0, Some(Ok(())))));
     }
 }

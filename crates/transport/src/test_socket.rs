@@ -1,11 +1,16 @@
 //! An in-memory socket for tests, with short reads and writes of random sizes.
 
+#![cfg_attr(not(feature = "tls"), allow(dead_code))]
+
+use enroute_testkit::Random;
 use futures::io::{AsyncRead, AsyncWrite};
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::VecDeque;
 use std::io;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard};
-use std::task::{Context, Poll};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::task::{Context, Poll, Wake};
 
 /// The buffers and settings of a [`Socket`].
 #[derive(Default)]
@@ -20,15 +25,20 @@ pub(super) struct Inner {
     pub(super) is_closed: bool,
     /// Whether the socket has returned `Pending`, in which case a real one would wake the caller.
     pub(super) awaited: bool,
-    random: u64,
+    /// Number of read and write calls so far.
+    pub(super) calls: usize,
+    seed: u64,
 }
 
 impl Inner {
     /// A random size up to `most`, or `None` for a spurious `Pending`.
     fn some(&mut self, most: usize) -> Option<usize> {
-        self.random = self.random.wrapping_mul(0x5851_f42d_4c95_7f2d).wrapping_add(0x1405_7b7e_f767_814f);
-        let drawn = (self.random >> 33) as usize;
-        (self.piece == usize::MAX || !drawn.is_multiple_of(5)).then(|| (1 + drawn % self.piece).min(most))
+        self.calls += 1;
+        self.seed = Random(self.seed).next_u64();
+        if self.piece == usize::MAX {
+            return Some(most);
+        }
+        (!self.seed.is_multiple_of(5)).then(|| (1 + (self.seed >> 32) as usize % self.piece).min(most))
     }
 }
 
@@ -37,11 +47,11 @@ pub(super) struct Socket(Arc<Mutex<Inner>>);
 
 impl Socket {
     pub(super) fn new(piece: usize, random: u64) -> Socket {
-        Socket(Arc::new(Mutex::new(Inner { room: usize::MAX, piece, random, ..Inner::default() })))
+        Socket(Arc::new(Mutex::new(Inner { room: usize::MAX, piece, seed: random, ..Inner::default() })))
     }
 
     pub(super) fn inner(&self) -> MutexGuard<'_, Inner> {
-        self.0.lock().unwrap()
+        self.0.lock()
     }
 }
 
@@ -54,7 +64,9 @@ impl AsyncRead for Socket {
         }
         match inner.some(here.min(bytes.len())) {
             Some(count) if count > 0 => {
-                inner.incoming.drain(..count).zip(bytes).for_each(|(byte, place)| *place = byte);
+                for (byte, place) in inner.incoming.drain(..count).zip(bytes) {
+                    *place = byte;
+                }
                 Poll::Ready(Ok(count))
             }
             Some(_) | None => {
@@ -91,4 +103,25 @@ impl AsyncWrite for Socket {
         self.inner().is_closed = true;
         Poll::Ready(Ok(()))
     }
+}
+
+/// A waker that counts its wake-ups.
+#[derive(Default)]
+pub(super) struct Woken(AtomicUsize);
+
+impl Woken {
+    pub(super) fn count(&self) -> usize {
+        self.0.load(Ordering::Relaxed)
+    }
+}
+
+impl Wake for Woken {
+    fn wake(self: Arc<Self>) {
+        self.0.fetch_add(1, Ordering::Relaxed);
+    }
+}
+
+/// Test data that differs by position.
+pub(super) fn pattern(length: usize) -> Vec<u8> {
+    (0..length).map(|index| (index / 7 + index % 251) as u8).collect()
 }

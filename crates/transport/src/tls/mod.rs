@@ -5,7 +5,7 @@
 
 mod certificate;
 #[cfg(test)]
-mod hostile;
+mod fault_tests;
 mod stream;
 #[cfg(test)]
 mod tests;
@@ -24,7 +24,7 @@ use rustls::crypto::ring::cipher_suite::{
 };
 use rustls::crypto::ring::sign::any_ecdsa_type;
 use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms, verify_tls13_signature_with_raw_key};
-use rustls::pki_types::{CertificateDer, IpAddr, Ipv4Addr, ServerName, UnixTime};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::server::{NoServerSessionStorage, UnbufferedServerConnection};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
@@ -34,6 +34,7 @@ use rustls::{
 };
 use std::io;
 use std::iter::{Once, once};
+use std::net::Ipv4Addr;
 use std::sync::Arc;
 use stream::Session;
 pub(crate) use stream::Stream;
@@ -42,6 +43,8 @@ pub(crate) use stream::Stream;
 pub(crate) const NAME: &str = "/tls/1.0.0";
 /// The ALPN protocol name.
 const APPLICATION: &[u8] = b"libp2p";
+/// A placeholder that is never sent, because peers are identified by their keys.
+const SERVER_NAME: Ipv4Addr = Ipv4Addr::UNSPECIFIED;
 
 /// A failure to set up TLS.
 #[derive(Debug, thiserror::Error)]
@@ -119,6 +122,23 @@ impl Config {
         server.session_storage = Arc::new(NoServerSessionStorage {});
         Ok(Config { client: Arc::new(client), server: Arc::new(server) })
     }
+
+    fn session(self, is_client: bool) -> Result<Session, rustls::Error> {
+        if is_client {
+            UnbufferedClientConnection::new(self.client, SERVER_NAME.into()).map(Session::Client)
+        } else {
+            UnbufferedServerConnection::new(self.server).map(Session::Server)
+        }
+    }
+
+    async fn upgrade<S: AsyncRead + AsyncWrite + Unpin>(
+        self,
+        stream: S,
+        is_client: bool,
+    ) -> Result<(PeerId, Stream<S>), TlsError> {
+        let stream = Stream::open(stream, self.session(is_client)?).await?;
+        Ok((peer_of(stream.state())?, stream))
+    }
 }
 
 impl UpgradeInfo for Config {
@@ -136,12 +156,7 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> InboundConnectionUpgrad
     type Future = BoxFuture<'static, Result<Self::Output, TlsError>>;
 
     fn upgrade_inbound(self, stream: S, _: Self::Info) -> Self::Future {
-        async move {
-            let session = Session::Server(UnbufferedServerConnection::new(self.server)?);
-            let stream = Stream::open(stream, session).await?;
-            Ok((peer_of(stream.state())?, stream))
-        }
-        .boxed()
+        self.upgrade(stream, false).boxed()
     }
 }
 
@@ -151,14 +166,7 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> OutboundConnectionUpgra
     type Future = BoxFuture<'static, Result<Self::Output, TlsError>>;
 
     fn upgrade_outbound(self, stream: S, _: Self::Info) -> Self::Future {
-        async move {
-            // A placeholder that is never sent, because peers are identified by their keys.
-            let name = ServerName::IpAddress(IpAddr::V4(Ipv4Addr::from([0; 4])));
-            let session = Session::Client(UnbufferedClientConnection::new(self.client, name)?);
-            let stream = Stream::open(stream, session).await?;
-            Ok((peer_of(stream.state())?, stream))
-        }
-        .boxed()
+        self.upgrade(stream, true).boxed()
     }
 }
 
