@@ -19,9 +19,9 @@ type DecapsulationKey = <MlKem768 as Kem>::DecapsulationKey;
 type EncapsulationKey = <MlKem768 as Kem>::EncapsulationKey;
 
 /// Length of the ML-KEM key at the start of a client's key share. The X25519 key follows.
-const ENCAPSULATION_KEY: usize = 1184;
+const ENCAPSULATION_KEY_LEN: usize = 1184;
 /// Length of the ML-KEM ciphertext at the start of a server's key share. The X25519 key follows.
-const CIPHERTEXT: usize = 1088;
+const CIPHERTEXT_LEN: usize = 1088;
 
 /// Returns ring's provider with [`X25519MLKEM768`] as the preferred key exchange.
 ///
@@ -47,12 +47,12 @@ impl SupportedKxGroup for Hybrid {
         let classical = X25519.start()?;
         let (private, public) = MlKem768::generate_keypair();
         let share = [&public.to_bytes(), classical.pub_key()].concat();
-        Ok(Box::new(Started { private, classical, share }))
+        Ok(Box::new(ClientKeyExchange { private, classical, share }))
     }
 
     fn start_and_complete(&self, share: &[u8]) -> Result<CompletedKeyExchange, Error> {
-        let (key, classical) = split(share, ENCAPSULATION_KEY)?;
-        let key = key.try_into().ok().and_then(|key| EncapsulationKey::new(key).ok()).ok_or(INVALID)?;
+        let (key, classical) = split(share, ENCAPSULATION_KEY_LEN)?;
+        let key = key.try_into().ok().and_then(|key| EncapsulationKey::new(key).ok()).ok_or(INVALID_KEY_SHARE)?;
         let classical = X25519.start_and_complete(classical)?;
         let (ciphertext, secret) = key.encapsulate();
         Ok(CompletedKeyExchange {
@@ -76,16 +76,16 @@ impl SupportedKxGroup for Hybrid {
 }
 
 /// The client's state while it waits for the server's key share.
-struct Started {
+struct ClientKeyExchange {
     private: DecapsulationKey,
     classical: Box<dyn ActiveKeyExchange>,
     share: Vec<u8>,
 }
 
-impl ActiveKeyExchange for Started {
+impl ActiveKeyExchange for ClientKeyExchange {
     fn complete(self: Box<Self>, answer: &[u8]) -> Result<SharedSecret, Error> {
-        let (ciphertext, classical) = split(answer, CIPHERTEXT)?;
-        let secret = self.private.decapsulate_slice(ciphertext).map_err(|_| INVALID)?;
+        let (ciphertext, classical) = split(answer, CIPHERTEXT_LEN)?;
+        let secret = self.private.decapsulate_slice(ciphertext).map_err(|_| INVALID_KEY_SHARE)?;
         Ok(join(&secret, &self.classical.complete(classical)?))
     }
 
@@ -111,11 +111,11 @@ impl ActiveKeyExchange for Started {
     }
 }
 
-const INVALID: Error = Error::PeerMisbehaved(PeerMisbehaved::InvalidKeyShare);
+const INVALID_KEY_SHARE: Error = Error::PeerMisbehaved(PeerMisbehaved::InvalidKeyShare);
 
 /// Splits a key share into its ML-KEM and X25519 parts. X25519 checks the length of its part.
 fn split(share: &[u8], at: usize) -> Result<(&[u8], &[u8]), Error> {
-    share.split_at_checked(at).ok_or(INVALID)
+    share.split_at_checked(at).ok_or(INVALID_KEY_SHARE)
 }
 
 fn join(post_quantum: &[u8], classical: &SharedSecret) -> SharedSecret {

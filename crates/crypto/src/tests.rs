@@ -13,7 +13,7 @@ fn both_sides_have_the_same_secret() {
 }
 
 #[test]
-fn a_server_may_know_x25519_alone() {
+fn a_server_may_support_only_x25519() {
     let client = X25519MLKEM768.start().unwrap();
     let (group, share) = client.hybrid_component().unwrap();
     assert_eq!(group, NamedGroup::X25519);
@@ -23,14 +23,14 @@ fn a_server_may_know_x25519_alone() {
 }
 
 #[test]
-fn what_is_no_key_is_refused() {
+fn invalid_key_shares_are_rejected() {
     let good = X25519MLKEM768.start().unwrap().pub_key().to_vec();
     // The coefficients of an ML-KEM key are below 3329, so 4095 is invalid.
-    let beyond = [&[0xff; ENCAPSULATION_KEY][..], &good[ENCAPSULATION_KEY..]].concat();
+    let beyond = [&[0xff; ENCAPSULATION_KEY_LEN][..], &good[ENCAPSULATION_KEY_LEN..]].concat();
     for share in [
         &[][..],
-        &good[..ENCAPSULATION_KEY - 1],
-        &good[..ENCAPSULATION_KEY],
+        &good[..ENCAPSULATION_KEY_LEN - 1],
+        &good[..ENCAPSULATION_KEY_LEN],
         &good[..good.len() - 1],
         &[&good[..], &[0]].concat(),
         &beyond,
@@ -41,13 +41,13 @@ fn what_is_no_key_is_refused() {
 }
 
 #[test]
-fn rustls_need_not_choose_any_more() {
+fn the_provider_becomes_the_default() {
     provider();
     assert!(CryptoProvider::get_default().is_some());
 }
 
 #[test]
-fn it_is_the_first_choice() {
+fn the_hybrid_group_is_preferred() {
     let groups: Vec<_> = provider().kx_groups.iter().map(|group| group.name()).collect();
     assert_eq!(groups[..2], [NamedGroup::X25519MLKEM768, NamedGroup::X25519]);
 }

@@ -20,12 +20,12 @@ pub fn validity(certificate: &CertificateDer<'_>) -> der::Result<RangeInclusive<
     }
     let times: AnyRef<'_> = fields.decode()?;
     let mut times = SliceReader::new(times.value())?;
-    Ok(since_1970(times.decode()?)?..=since_1970(times.decode()?)?)
+    Ok(unix_time(times.decode()?)?..=unix_time(times.decode()?)?)
 }
 
 /// Converts an ASN.1 time, clamping at the Unix epoch, because go-libp2p has issued certificates that start in the year
 /// 1.
-fn since_1970(time: AnyRef<'_>) -> der::Result<Duration> {
+fn unix_time(time: AnyRef<'_>) -> der::Result<Duration> {
     match (time.tag(), time.value()) {
         (Tag::UtcTime, [b'5' | b'6', ..]) => Ok(Duration::ZERO),
         (Tag::UtcTime, _) => Ok(time.decode_as::<UtcTime>()?.to_unix_duration()),

@@ -13,8 +13,8 @@ use tokio_util::compat::TokioAsyncReadCompatExt;
 type Failure = Box<dyn std::error::Error>;
 
 const HANDSHAKES: u32 = 2_000;
-const PIECE: usize = 16_384;
-const PIECES: usize = 100_000;
+const RECORD_SIZE: usize = 16_384;
+const RECORDS: usize = 100_000;
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Failure> {
@@ -32,14 +32,14 @@ async fn main() -> Result<(), Failure> {
     for algorithm in [&AES_128_GCM, &AES_256_GCM, &CHACHA20_POLY1305] {
         let key = vec![7; algorithm.key_len()];
         let key = LessSafeKey::new(UnboundKey::new(algorithm, &key).map_err(|_| "no key")?);
-        let mut piece = vec![1; PIECE];
+        let mut piece = vec![1; RECORD_SIZE];
         let started = Instant::now();
-        for _ in 0..PIECES {
+        for _ in 0..RECORDS {
             let nonce = Nonce::assume_unique_for_key([0; 12]);
             key.seal_in_place_separate_tag(nonce, Aad::empty(), &mut piece).map(drop).map_err(|_| "too long")?;
             black_box(&piece);
         }
-        let bytes = (PIECE * PIECES) as f64;
+        let bytes = (RECORD_SIZE * RECORDS) as f64;
         println!("{algorithm:?}: {:.1} GB/s in pieces of 16 KiB", bytes / started.elapsed().as_secs_f64() / 1e9);
     }
     Ok(())

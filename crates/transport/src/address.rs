@@ -5,9 +5,9 @@ use libp2p::{Multiaddr, PeerId};
 use std::net::{IpAddr, Ipv6Addr};
 
 /// The default port of brokers, which error messages suggest.
-const PORT: u16 = 7440;
+const DEFAULT_PORT: u16 = 7440;
 /// Longer than any valid peer id. The limit matters because base58 decoding takes quadratic time.
-const MAX_ID: usize = 256;
+const MAX_PEER_ID_LEN: usize = 256;
 
 /// An invalid address or peer id. The message suggests a correction.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -32,7 +32,7 @@ pub fn parse_address(text: &str) -> Result<Multiaddr, AddressError> {
     let address = if place.starts_with('/') {
         place.parse::<Multiaddr>().or_else(|error| {
             refuse(format!(
-                "'{text}' is not a valid address ({error}); use the form /ip4/127.0.0.1/tcp/{PORT} or 127.0.0.1:{PORT}"
+                "'{text}' is not a valid address ({error}); use the form /ip4/127.0.0.1/tcp/{DEFAULT_PORT} or 127.0.0.1:{DEFAULT_PORT}"
             ))
         })?
     } else {
@@ -52,7 +52,7 @@ pub fn parse_address(text: &str) -> Result<Multiaddr, AddressError> {
 /// If the text does not end with a valid peer id.
 pub fn parse_peer_id(text: &str) -> Result<PeerId, AddressError> {
     let id = text.trim().trim_end_matches('/').rsplit('/').next().unwrap_or_default();
-    let short = (id.len() <= MAX_ID).then_some(id);
+    let short = (id.len() <= MAX_PEER_ID_LEN).then_some(id);
     let parsed = short.and_then(|id| id.parse().ok().or_else(|| from_cid(id)));
     let is_short = id.len() == 16 && id.bytes().all(|byte| byte.is_ascii_hexdigit());
     match parsed {
@@ -89,16 +89,16 @@ pub fn check_address(address: &Multiaddr) -> Result<(), AddressError> {
 /// Like [`check_address`], but rejects `/memory/N`, which is useless in user input.
 fn check_network_address(address: &Multiaddr) -> Result<(), AddressError> {
     let mut parts = address.iter();
-    let Some(host) = parts.next() else { return refuse(format!("the address is empty; try 127.0.0.1:{PORT}")) };
+    let Some(host) = parts.next() else { return refuse(format!("the address is empty; try 127.0.0.1:{DEFAULT_PORT}")) };
     match host {
         Protocol::Ip4(_) | Protocol::Ip6(_) | Protocol::Dns(_) | Protocol::Dns4(_) | Protocol::Dns6(_) => {}
         Protocol::Dnsaddr(name) => {
-            return refuse(format!("'{address}': /dnsaddr is not supported; try /dns/{name}/tcp/{PORT}"));
+            return refuse(format!("'{address}': /dnsaddr is not supported; try /dns/{name}/tcp/{DEFAULT_PORT}"));
         }
         _ => return refuse(format!("'{address}' does not begin with a host; use /ip4/…, /ip6/… or /dns/…")),
     }
     let transport = parts.next();
-    let (mut next, port) = (parts.next(), if let Some(Protocol::Udp(port)) = transport { port } else { PORT });
+    let (mut next, port) = (parts.next(), if let Some(Protocol::Udp(port)) = transport { port } else { DEFAULT_PORT });
     let hint = format!("try {host}/tcp/{port}");
     match transport {
         Some(Protocol::Tcp(_)) => {}
@@ -121,19 +121,21 @@ fn check_network_address(address: &Multiaddr) -> Result<(), AddressError> {
 fn host_and_port(text: &str) -> Result<Multiaddr, AddressError> {
     if let Some((_, rest)) = text.split_once("://") {
         let rest = rest.split('/').next().unwrap_or_default();
-        let rest = if host_and_port(rest).is_ok() { rest.to_owned() } else { format!("127.0.0.1:{PORT}") };
+        let rest = if host_and_port(rest).is_ok() { rest.to_owned() } else { format!("127.0.0.1:{DEFAULT_PORT}") };
         return refuse(format!("'{text}' is a URL, not a broker address; try {rest}"));
     }
     if let Ok(ip) = text.parse::<IpAddr>() {
-        let with_port = std::net::SocketAddr::new(ip, PORT);
+        let with_port = std::net::SocketAddr::new(ip, DEFAULT_PORT);
         return refuse(format!("'{text}' has no port; try {with_port}"));
     }
     let Some((host, port)) = text.rsplit_once(':') else {
         return refuse(match text.parse::<u16>() {
             Ok(port) => format!("'{text}' is a port without a host; try 127.0.0.1:{port}"),
-            Err(_) if is_name(text) => format!("'{text}' has no port; try {text}:{PORT}"),
+            Err(_) if is_host_name(text) => format!("'{text}' has no port; try {text}:{DEFAULT_PORT}"),
             Err(_) => {
-                format!("'{text}' is not a valid address; use the form 127.0.0.1:{PORT} or /ip4/127.0.0.1/tcp/{PORT}")
+                format!(
+                    "'{text}' is not a valid address; use the form 127.0.0.1:{DEFAULT_PORT} or /ip4/127.0.0.1/tcp/{DEFAULT_PORT}"
+                )
             }
         });
     };
@@ -157,7 +159,7 @@ fn host_and_port(text: &str) -> Result<Multiaddr, AddressError> {
                     "'{text}' has no host; use 0.0.0.0:{port} for all interfaces, or 127.0.0.1:{port} for loopback"
                 ));
             }
-            Err(_) if is_name(host) => Protocol::Dns(host.into()),
+            Err(_) if is_host_name(host) => Protocol::Dns(host.into()),
             Err(_) => return refuse(format!("'{text}': '{host}' is not a valid host name or IP address")),
         },
     };
@@ -165,7 +167,7 @@ fn host_and_port(text: &str) -> Result<Multiaddr, AddressError> {
 }
 
 /// Whether the text is a valid host name. Its last label must not be a number.
-fn is_name(text: &str) -> bool {
+fn is_host_name(text: &str) -> bool {
     let mut parts = text.strip_suffix('.').unwrap_or(text).split('.');
     let is_part = |part: &str| {
         !part.is_empty() && part.len() <= 63 && part.chars().all(|c| c.is_alphanumeric() || c == '-' || c == '_')
@@ -201,8 +203,8 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_an_address_is_told_what_would_do() {
-        for (text, cure) in [
+    fn invalid_addresses_get_a_hint() {
+        for (text, hint) in [
             ("", "127.0.0.1:7440"),
             ("7440", "127.0.0.1:7440"),
             (":7440", "0.0.0.0:7440"),
@@ -228,7 +230,7 @@ mod tests {
             ("/ip4/127.0.0.1/tcp/7441/p2p/invalid", "12D3KooW"),
         ] {
             let error = parse_address(text).unwrap_err().to_string();
-            assert!(error.contains(cure), "{text}: {error}");
+            assert!(error.contains(hint), "{text}: {error}");
         }
         let quic = parse_address("/ip4/127.0.0.1/udp/7441/quic-v1");
         assert_eq!(quic.is_ok(), cfg!(feature = "quic"));

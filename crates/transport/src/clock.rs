@@ -3,9 +3,9 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// 1 December 2026. A correct clock cannot show an earlier time, because this code was written then.
-const WRITTEN: Duration = Duration::from_secs(1_796_083_200);
+const EARLIEST_VALID_TIME: Duration = Duration::from_secs(1_796_083_200);
 
 /// Whether a clock that shows this time has been set. A device without a clock battery starts in 1970.
 pub fn is_clock_set(time: SystemTime) -> bool {
-    time >= UNIX_EPOCH + WRITTEN
+    time >= UNIX_EPOCH + EARLIEST_VALID_TIME
 }

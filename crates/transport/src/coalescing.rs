@@ -6,16 +6,16 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 /// Size of each read and write under heavy traffic.
-pub(crate) const MUCH: usize = 64 << 10;
+pub(crate) const BUFFER_SIZE: usize = 64 << 10;
 /// A write of this size bypasses the buffer if that is empty, which saves a copy.
-const ENOUGH: usize = 32 << 10;
+const DIRECT_WRITE_THRESHOLD: usize = 32 << 10;
 /// Reads and writes below this size indicate light traffic, for which no large buffer is used.
-pub(crate) const LITTLE: usize = 4 << 10;
+pub(crate) const SMALL_IO_THRESHOLD: usize = 4 << 10;
 
 /// Defers the first flush after a write, unless the buffer is nearly full. The task is woken immediately, and its next
 /// flush proceeds unless it has written again.
-pub(crate) fn put_off(is_fresh: &mut bool, waiting: usize, context: &Context<'_>) -> Poll<()> {
-    if std::mem::take(is_fresh) && waiting < MUCH - LITTLE {
+pub(crate) fn defer_flush(has_new_data: &mut bool, buffered: usize, context: &Context<'_>) -> Poll<()> {
+    if std::mem::take(has_new_data) && buffered < BUFFER_SIZE - SMALL_IO_THRESHOLD {
         context.waker().wake_by_ref();
         return Poll::Pending;
     }
@@ -30,44 +30,44 @@ pub(crate) fn put_off(is_fresh: &mut bool, waiting: usize, context: &Context<'_>
 /// Reads pass through until one fills the caller's buffer, and then use a 64 KiB buffer. Buffers are freed when they
 /// are empty and traffic is light.
 #[derive(Debug)]
-pub struct Gathering<S> {
+pub struct CoalescingStream<S> {
     stream: S,
     /// The write buffer. The bytes from `written` on are still to be sent.
     outgoing: Vec<u8>,
     written: usize,
     /// Whether there has been a write since the last flush.
-    is_fresh: bool,
+    has_new_data: bool,
     /// The read buffer. The bytes in `taken..arrived` have not been returned yet.
     incoming: Box<[u8]>,
     taken: usize,
     arrived: usize,
-    comes_much: bool,
+    is_read_heavy: bool,
 }
 
-impl<S> Gathering<S> {
+impl<S> CoalescingStream<S> {
     /// Wraps a stream.
-    pub fn new(stream: S) -> Gathering<S> {
-        Gathering {
+    pub fn new(stream: S) -> CoalescingStream<S> {
+        CoalescingStream {
             stream,
             outgoing: Vec::new(),
             written: 0,
-            is_fresh: false,
+            has_new_data: false,
             incoming: Box::default(),
             taken: 0,
             arrived: 0,
-            comes_much: false,
+            is_read_heavy: false,
         }
     }
 
-    fn waiting(&self) -> usize {
+    fn buffered(&self) -> usize {
         self.outgoing.len() - self.written
     }
 }
 
-impl<S: AsyncWrite + Unpin> Gathering<S> {
+impl<S: AsyncWrite + Unpin> CoalescingStream<S> {
     /// Writes all buffered bytes.
     fn poll_drain(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        while self.waiting() > 0 {
+        while self.buffered() > 0 {
             let rest = &self.outgoing[self.written..];
             match ready!(Pin::new(&mut self.stream).poll_write(context, rest))? {
                 0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
@@ -79,30 +79,30 @@ impl<S: AsyncWrite + Unpin> Gathering<S> {
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for Gathering<S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for CoalescingStream<S> {
     fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
-        if this.waiting() > 0 && this.waiting() + bytes.len() > MUCH {
+        if this.buffered() > 0 && this.buffered() + bytes.len() > BUFFER_SIZE {
             ready!(this.poll_drain(context))?;
         }
-        if this.waiting() == 0 && bytes.len() >= ENOUGH {
+        if this.buffered() == 0 && bytes.len() >= DIRECT_WRITE_THRESHOLD {
             return Pin::new(&mut this.stream).poll_write(context, bytes);
         }
-        if this.outgoing.is_empty() && bytes.len() >= LITTLE {
-            this.outgoing.reserve(MUCH);
+        if this.outgoing.is_empty() && bytes.len() >= SMALL_IO_THRESHOLD {
+            this.outgoing.reserve(BUFFER_SIZE);
         }
         // Drop the bytes already sent. Otherwise a socket that never accepts everything would make the buffer grow
         // forever.
         this.outgoing.drain(..std::mem::take(&mut this.written));
         this.outgoing.extend_from_slice(bytes);
-        this.is_fresh = true;
+        this.has_new_data = true;
         Poll::Ready(Ok(bytes.len()))
     }
 
     fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
-        let waiting = this.waiting();
-        ready!(put_off(&mut this.is_fresh, waiting, context));
+        let buffered = this.buffered();
+        ready!(defer_flush(&mut this.has_new_data, buffered, context));
         ready!(this.poll_drain(context))?;
         Pin::new(&mut this.stream).poll_flush(context)
     }
@@ -114,27 +114,27 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Gathering<S> {
     }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for Gathering<S> {
+impl<S: AsyncRead + Unpin> AsyncRead for CoalescingStream<S> {
     fn poll_read(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &mut [u8]) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
         if this.taken == this.arrived {
-            if !this.comes_much || bytes.len() >= MUCH {
+            if !this.is_read_heavy || bytes.len() >= BUFFER_SIZE {
                 let count = ready!(Pin::new(&mut this.stream).poll_read(context, bytes))?;
-                this.comes_much = count == bytes.len() && count >= LITTLE;
+                this.is_read_heavy = count == bytes.len() && count >= SMALL_IO_THRESHOLD;
                 return Poll::Ready(Ok(count));
             }
             if this.incoming.is_empty() {
-                this.incoming = vec![0; MUCH].into();
+                this.incoming = vec![0; BUFFER_SIZE].into();
             }
             this.arrived = 0;
             this.taken = 0;
             this.arrived = ready!(Pin::new(&mut this.stream).poll_read(context, &mut this.incoming))?;
-            this.comes_much = this.arrived >= LITTLE;
+            this.is_read_heavy = this.arrived >= SMALL_IO_THRESHOLD;
         }
         let count = bytes.len().min(this.arrived - this.taken);
         bytes[..count].copy_from_slice(&this.incoming[this.taken..this.taken + count]);
         this.taken += count;
-        if this.taken == this.arrived && !this.comes_much {
+        if this.taken == this.arrived && !this.is_read_heavy {
             (this.incoming, this.taken, this.arrived) = (Box::default(), 0, 0);
         }
         Poll::Ready(Ok(count))
@@ -144,22 +144,22 @@ impl<S: AsyncRead + Unpin> AsyncRead for Gathering<S> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::test_socket::{Socket, Woken, pattern};
+    use crate::test_socket::{Socket, WakeCounter, pattern};
     use futures::{AsyncReadExt, AsyncWriteExt, FutureExt};
     use std::sync::Arc;
 
     /// A stream over a socket that accepts `room` bytes.
-    fn stream(room: usize) -> Gathering<Socket> {
+    fn stream(room: usize) -> CoalescingStream<Socket> {
         let socket = Socket::new(usize::MAX, 0);
         socket.inner().room = room;
-        Gathering::new(socket)
+        CoalescingStream::new(socket)
     }
 
-    fn write(stream: &mut Gathering<Socket>, bytes: &[u8]) -> Option<usize> {
+    fn write(stream: &mut CoalescingStream<Socket>, bytes: &[u8]) -> Option<usize> {
         stream.write(bytes).now_or_never().map(Result::unwrap)
     }
 
-    fn flush(stream: &mut Gathering<Socket>) -> bool {
+    fn flush(stream: &mut CoalescingStream<Socket>) -> bool {
         stream.flush().now_or_never().map(Result::unwrap).is_some()
     }
 
@@ -178,9 +178,9 @@ mod tests {
     }
 
     #[test]
-    fn a_flush_that_is_put_off_comes_with_the_next_poll() {
+    fn a_deferred_flush_completes_on_the_next_poll() {
         let mut stream = stream(usize::MAX);
-        let woken = Arc::new(Woken::default());
+        let woken = Arc::new(WakeCounter::default());
         let waker = Arc::clone(&woken).into();
         assert_eq!(write(&mut stream, b"little"), Some(6));
         assert!(Pin::new(&mut stream).poll_flush(&mut Context::from_waker(&waker)).is_pending());
@@ -190,11 +190,11 @@ mod tests {
     }
 
     #[test]
-    fn a_stream_that_takes_nothing_bounds_what_waits() {
+    fn a_blocked_socket_bounds_the_buffer() {
         let mut stream = stream(0);
         let frame = pattern(16_000);
         let taken = (0..100).take_while(|_| write(&mut stream, &frame).is_some()).count();
-        assert_eq!(taken, MUCH / frame.len());
+        assert_eq!(taken, BUFFER_SIZE / frame.len());
         assert!(!flush(&mut stream) && !flush(&mut stream));
         while !flush(&mut stream) {
             stream.stream.inner().room = 1_000;
@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stream_that_never_takes_all_makes_nothing_grow() {
+    fn partial_writes_do_not_grow_the_buffer() {
         let mut stream = stream(0);
         let sent = pattern(1_000_000);
         assert!(write(&mut stream, &sent[..30_000]).is_some());
@@ -211,7 +211,7 @@ mod tests {
             stream.stream.inner().room = 1_000;
             assert!(!flush(&mut stream) && !flush(&mut stream));
             assert!(write(&mut stream, frame).is_some());
-            assert!(stream.outgoing.len() <= MUCH, "{}", stream.outgoing.len());
+            assert!(stream.outgoing.len() <= BUFFER_SIZE, "{}", stream.outgoing.len());
         }
         stream.stream.inner().room = usize::MAX;
         while !flush(&mut stream) {}
@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn much_is_read_at_once_and_handed_on_as_asked() {
+    fn small_reads_are_served_from_large_ones() {
         let sent = pattern(300_000);
         let (mut stream, mut read, mut bytes) = (stream(0), Vec::new(), [0; 8 << 10]);
         stream.stream.inner().incoming.extend(&sent);
@@ -229,7 +229,7 @@ mod tests {
         }
         assert!(read == sent);
         let reads = stream.stream.inner().calls;
-        assert!(reads < 300_000 / MUCH + 4, "{reads}");
+        assert!(reads < 300_000 / BUFFER_SIZE + 4, "{reads}");
         assert!(stream.incoming.is_empty(), "an idle stream holds no buffer");
     }
 }

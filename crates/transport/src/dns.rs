@@ -19,80 +19,83 @@ use tokio::time::timeout;
 /// Maximum number of addresses tried per name.
 const MAX_ADDRESSES: usize = 16;
 /// Delay before the next address is tried in parallel, since the previous one may be on an unreachable network.
-const HEAD_START: Duration = Duration::from_millis(250);
+const NEXT_ADDRESS_DELAY: Duration = Duration::from_millis(250);
 
 pub(crate) type Connection = (PeerId, StreamMuxerBox);
 
 /// Adds host names to a transport that dials IP addresses.
-pub(crate) struct Names {
-    below: Arc<Mutex<Boxed<Connection>>>,
-    own: PeerId,
+pub(crate) struct DnsTransport {
+    inner: Arc<Mutex<Boxed<Connection>>>,
+    local_peer: PeerId,
 }
 
-impl Names {
-    pub(crate) fn new(below: Boxed<Connection>, own: PeerId) -> Names {
-        Names { below: Arc::new(Mutex::new(below)), own }
+impl DnsTransport {
+    pub(crate) fn new(inner: Boxed<Connection>, local_peer: PeerId) -> DnsTransport {
+        DnsTransport { inner: Arc::new(Mutex::new(inner)), local_peer }
     }
 }
 
-impl Transport for Names {
+impl Transport for DnsTransport {
     type Output = Connection;
     type Error = io::Error;
     type ListenerUpgrade = <Boxed<Connection> as Transport>::ListenerUpgrade;
     type Dial = BoxFuture<'static, io::Result<Connection>>;
 
     fn listen_on(&mut self, id: ListenerId, address: Multiaddr) -> Result<(), TransportError<io::Error>> {
-        self.below.lock().listen_on(id, address)
+        self.inner.lock().listen_on(id, address)
     }
 
     fn remove_listener(&mut self, id: ListenerId) -> bool {
-        self.below.lock().remove_listener(id)
+        self.inner.lock().remove_listener(id)
     }
 
     fn dial(&mut self, address: Multiaddr, options: DialOpts) -> Result<Self::Dial, TransportError<io::Error>> {
         if !matches!(address.iter().next(), Some(Protocol::Dns(_) | Protocol::Dns4(_) | Protocol::Dns6(_))) {
-            return self.below.lock().dial(address, options);
+            return self.inner.lock().dial(address, options);
         }
-        let names = Names { below: Arc::clone(&self.below), own: self.own };
+        let resolver = DnsTransport { inner: Arc::clone(&self.inner), local_peer: self.local_peer };
         let dial = async move {
-            let found = look_up(&address).await?;
+            let found = resolve(&address).await?;
             tracing::debug!(%address, ?found, "resolved a host name");
-            names.dial_any(found, options).await
+            resolver.dial_any(found, options).await
         };
         Ok(dial.boxed())
     }
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<TransportEvent<Self::ListenerUpgrade, io::Error>> {
-        Pin::new(&mut *self.below.lock()).poll(context)
+        Pin::new(&mut *self.inner.lock()).poll(context)
     }
 }
 
-impl Names {
+impl DnsTransport {
     /// Returns the first connection to the expected peer, or to any peer if the address names none. A connection to the
     /// local peer is returned only if all others fail.
     async fn dial_any(&self, addresses: Vec<Multiaddr>, options: DialOpts) -> io::Result<Connection> {
         let mut untried = addresses.into_iter();
         let mut dials = FuturesUnordered::new();
-        let (mut errors, mut oneself) = (Vec::new(), None);
+        let (mut errors, mut to_self) = (Vec::new(), None);
         loop {
             if let Some(address) = untried.next() {
-                match self.below.lock().dial(address.clone(), options) {
+                match self.inner.lock().dial(address.clone(), options) {
                     Ok(dial) => dials.push(dial.map(move |result| (address, result))),
                     Err(error) => errors.push(error.to_string()),
                 }
             }
-            let next =
-                if untried.len() == 0 { Ok(dials.next().await) } else { timeout(HEAD_START, dials.next()).await };
+            let next = if untried.len() == 0 {
+                Ok(dials.next().await)
+            } else {
+                timeout(NEXT_ADDRESS_DELAY, dials.next()).await
+            };
             match next {
                 Ok(Some((address, Ok(connection)))) => match address.iter().last() {
                     Some(Protocol::P2p(wanted)) if wanted != connection.0 => {
                         errors.push(format!("{address} belongs to a different peer, {}", connection.0));
                     }
-                    _ if connection.0 == self.own => oneself = Some(connection),
+                    _ if connection.0 == self.local_peer => to_self = Some(connection),
                     _ => return Ok(connection),
                 },
-                Ok(Some((address, Err(error)))) => errors.push(format!("{address}: {}", root(&error))),
-                Ok(None) if untried.len() == 0 => return oneself.ok_or_else(|| io::Error::other(errors.join("; "))),
+                Ok(Some((address, Err(error)))) => errors.push(format!("{address}: {}", root_cause(&error))),
+                Ok(None) if untried.len() == 0 => return to_self.ok_or_else(|| io::Error::other(errors.join("; "))),
                 // Start the next address in parallel.
                 Ok(None) | Err(_) => {}
             }
@@ -101,7 +104,7 @@ impl Names {
 }
 
 /// Resolves the host name in an address.
-async fn look_up(address: &Multiaddr) -> io::Result<Vec<Multiaddr>> {
+async fn resolve(address: &Multiaddr) -> io::Result<Vec<Multiaddr>> {
     let Some(host) = address.iter().next() else { return Ok(Vec::new()) };
     let (name, is_wanted): (_, fn(&IpAddr) -> bool) = match &host {
         Protocol::Dns4(name) => (name, IpAddr::is_ipv4),
@@ -125,6 +128,6 @@ async fn look_up(address: &Multiaddr) -> io::Result<Vec<Multiaddr>> {
 }
 
 /// The text of the innermost cause.
-fn root(error: &(dyn std::error::Error + 'static)) -> String {
-    error.source().map_or_else(|| error.to_string(), root)
+fn root_cause(error: &(dyn std::error::Error + 'static)) -> String {
+    error.source().map_or_else(|| error.to_string(), root_cause)
 }

@@ -26,7 +26,9 @@ mod transport;
 pub use address::{AddressError, check_address, parse_address, parse_peer_id};
 pub use bundle::Bundle;
 pub use clock::is_clock_set;
-pub use coalescing::Gathering;
+pub use coalescing::CoalescingStream;
+/// Old name of [`CoalescingStream`].
+pub use coalescing::CoalescingStream as Gathering;
 /// A failure to set up encryption.
 #[cfg(not(feature = "tls"))]
 pub use libp2p::noise::Error as SecurityError;

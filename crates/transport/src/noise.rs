@@ -1,6 +1,6 @@
 //! libp2p's Noise over a [`CoalescingStream`].
 
-use crate::Gathering;
+use crate::CoalescingStream;
 use futures::io::{AsyncRead, AsyncWrite};
 use libp2p::core::UpgradeInfo;
 use libp2p::core::upgrade::{InboundConnectionUpgrade, OutboundConnectionUpgrade};
@@ -31,21 +31,21 @@ impl UpgradeInfo for Noise {
 }
 
 impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> InboundConnectionUpgrade<S> for Noise {
-    type Output = (PeerId, noise::Output<Gathering<S>>);
+    type Output = (PeerId, noise::Output<CoalescingStream<S>>);
     type Error = noise::Error;
-    type Future = <noise::Config as InboundConnectionUpgrade<Gathering<S>>>::Future;
+    type Future = <noise::Config as InboundConnectionUpgrade<CoalescingStream<S>>>::Future;
 
     fn upgrade_inbound(self, stream: S, info: Self::Info) -> Self::Future {
-        self.0.upgrade_inbound(Gathering::new(stream), info)
+        self.0.upgrade_inbound(CoalescingStream::new(stream), info)
     }
 }
 
 impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> OutboundConnectionUpgrade<S> for Noise {
-    type Output = (PeerId, noise::Output<Gathering<S>>);
+    type Output = (PeerId, noise::Output<CoalescingStream<S>>);
     type Error = noise::Error;
-    type Future = <noise::Config as OutboundConnectionUpgrade<Gathering<S>>>::Future;
+    type Future = <noise::Config as OutboundConnectionUpgrade<CoalescingStream<S>>>::Future;
 
     fn upgrade_outbound(self, stream: S, info: Self::Info) -> Self::Future {
-        self.0.upgrade_outbound(Gathering::new(stream), info)
+        self.0.upgrade_outbound(CoalescingStream::new(stream), info)
     }
 }

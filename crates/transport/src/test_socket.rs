@@ -107,15 +107,15 @@ impl AsyncWrite for Socket {
 
 /// A waker that counts its wake-ups.
 #[derive(Default)]
-pub(super) struct Woken(AtomicUsize);
+pub(super) struct WakeCounter(AtomicUsize);
 
-impl Woken {
+impl WakeCounter {
     pub(super) fn count(&self) -> usize {
         self.0.load(Ordering::Relaxed)
     }
 }
 
-impl Wake for Woken {
+impl Wake for WakeCounter {
     fn wake(self: Arc<Self>) {
         self.0.fetch_add(1, Ordering::Relaxed);
     }

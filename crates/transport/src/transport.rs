@@ -1,6 +1,6 @@
 //! Assembles the libp2p transport that brokers and clients use.
 
-use crate::dns::{Connection, Names};
+use crate::dns::{Connection, DnsTransport};
 use crate::{Multiplexer, Security, SecurityError};
 use libp2p::core::muxing::StreamMuxerBox;
 use libp2p::core::transport::timeout::TransportTimeout;
@@ -18,7 +18,7 @@ use std::time::Duration;
 /// # Errors
 /// If the key cannot sign.
 pub fn transport(keypair: &Keypair, limit: Duration) -> Result<Boxed<Connection>, SecurityError> {
-    Ok(with_names(to_addresses(keypair)?.boxed(), keypair, limit))
+    Ok(with_dns(ip_transport(keypair)?.boxed(), keypair, limit))
 }
 
 /// Like [`transport`], but cannot listen. A program that uses only this function omits the code that watches network
@@ -27,14 +27,14 @@ pub fn transport(keypair: &Keypair, limit: Duration) -> Result<Boxed<Connection>
 /// # Errors
 /// If the key cannot sign.
 pub fn dialling_transport(keypair: &Keypair, limit: Duration) -> Result<Boxed<Connection>, SecurityError> {
-    Ok(with_names(Dialling(to_addresses(keypair)?).boxed(), keypair, limit))
+    Ok(with_dns(DialOnly(ip_transport(keypair)?).boxed(), keypair, limit))
 }
 
-fn with_names(below: Boxed<Connection>, keypair: &Keypair, limit: Duration) -> Boxed<Connection> {
-    TransportTimeout::new(Names::new(below, keypair.public().to_peer_id()), limit).boxed()
+fn with_dns(inner: Boxed<Connection>, keypair: &Keypair, limit: Duration) -> Boxed<Connection> {
+    TransportTimeout::new(DnsTransport::new(inner, keypair.public().to_peer_id()), limit).boxed()
 }
 
-fn to_addresses(
+fn ip_transport(
     keypair: &Keypair,
 ) -> Result<
     impl Transport<Output = Connection, Error: Send + Sync, Dial: Send, ListenerUpgrade: Send> + use<>,
@@ -52,9 +52,9 @@ fn to_addresses(
 }
 
 /// A transport that only dials.
-struct Dialling<T>(T);
+struct DialOnly<T>(T);
 
-impl<T: Transport> Transport for Dialling<T> {
+impl<T: Transport> Transport for DialOnly<T> {
     type Output = T::Output;
     type Error = T::Error;
     type ListenerUpgrade = std::future::Pending<Result<T::Output, T::Error>>;

@@ -4,7 +4,7 @@
 
 mod driver;
 
-use driver::Mover;
+use driver::ConnectionDriver;
 use futures::io::{AsyncRead, AsyncWrite};
 use futures::ready;
 use futures::task::AtomicWaker;
@@ -25,18 +25,18 @@ use yamux::{Connection, ConnectionError, Mode};
 
 /// Maximum streams per connection. Links and clients use one or two, but a gateway may open a session for each of its
 /// clients. A peer that opens more gets a GoAway and loses the connection.
-const STREAMS: usize = 512;
+const MAX_STREAMS: usize = 512;
 /// The initial receive window of each stream, fixed by the protocol, and the total by which a connection's windows may
 /// grow on fast, high-latency paths. On a slow link, this much data can also be in flight ahead of a control message.
-const WINDOW: usize = 256 << 10;
-const MORE: usize = 16 << 20;
+const STREAM_WINDOW: usize = 256 << 10;
+const MAX_WINDOW_GROWTH: usize = 16 << 20;
 /// Maximum payload of a frame, chosen so that the frame and its header fit into libp2p's largest Noise message.
-const PIECE: usize = 65_535 - 1_024 - 12;
+const MAX_FRAME_PAYLOAD: usize = 65_535 - 1_024 - 12;
 /// Up to this many streams of a connection write to the socket directly. For more, the connection's task coalesces
 /// better.
-const FEW: usize = 8;
+const MAX_DIRECT_WRITERS: usize = 8;
 /// Timeout for sending the last frames when closing, since the peer may be gone.
-const CLOSING: Duration = Duration::from_secs(5);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The multiplexer, for [`with_tcp`](libp2p::SwarmBuilder::with_tcp).
 #[derive(Clone, Debug)]
@@ -47,9 +47,9 @@ impl Multiplexer {
     #[expect(clippy::new_without_default, reason = "it is given where a function is wanted")]
     pub fn new() -> Multiplexer {
         let mut config = yamux::Config::default();
-        config.set_max_num_streams(STREAMS);
-        config.set_max_connection_receive_window(Some(STREAMS * WINDOW + MORE));
-        config.set_split_send_size(PIECE);
+        config.set_max_num_streams(MAX_STREAMS);
+        config.set_max_connection_receive_window(Some(MAX_STREAMS * STREAM_WINDOW + MAX_WINDOW_GROWTH));
+        config.set_split_send_size(MAX_FRAME_PAYLOAD);
         Multiplexer(config)
     }
 }
@@ -89,15 +89,15 @@ impl<S: AsyncRead + AsyncWrite + Unpin> OutboundConnectionUpgrade<S> for Multipl
 /// and inbound streams are queued until libp2p asks for them.
 #[derive(Debug)]
 pub struct Streams<S> {
-    mover: Arc<Mover<S>>,
+    driver: Arc<ConnectionDriver<S>>,
     /// Inbound streams that libp2p has not taken yet. The stream limit bounds this queue.
     opened: VecDeque<yamux::Stream>,
     /// The task that is waiting for an inbound stream.
-    wanting: Option<Waker>,
+    inbound_waker: Option<Waker>,
     /// The wakers of the streams in use.
-    waiting: Vec<Weak<Waiting>>,
+    wakers: Vec<Weak<StreamWakers>>,
     /// The deadline for closing, once that has begun.
-    closing: Option<Pin<Box<Sleep>>>,
+    close_deadline: Option<Pin<Box<Sleep>>>,
     task: Option<AbortHandle>,
 }
 
@@ -106,13 +106,13 @@ pub struct Streams<S> {
 pub struct Stream<S> {
     stream: yamux::Stream,
     /// Dangling if the connection already had many streams when this one was opened.
-    mover: Weak<Mover<S>>,
-    waiting: Arc<Waiting>,
+    driver: Weak<ConnectionDriver<S>>,
+    wakers: Arc<StreamWakers>,
 }
 
 /// The tasks waiting on a stream. yamux does not wake them when the local side closes the connection.
 #[derive(Debug, Default)]
-struct Waiting {
+struct StreamWakers {
     reader: AtomicWaker,
     writer: AtomicWaker,
 }
@@ -121,7 +121,7 @@ impl<S> AsyncRead for Stream<S> {
     fn poll_read(self: Pin<&mut Self>, context: &mut Context<'_>, into: &mut [u8]) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
         // Register before checking the connection, because `poll_close` closes first and wakes afterwards.
-        this.waiting.reader.register(context.waker());
+        this.wakers.reader.register(context.waker());
         Pin::new(&mut this.stream).poll_read(context, into)
     }
 }
@@ -129,23 +129,23 @@ impl<S> AsyncRead for Stream<S> {
 impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Stream<S> {
     fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
-        this.waiting.writer.register(context.waker());
+        this.wakers.writer.register(context.waker());
         let mut write = || Pin::new(&mut this.stream).poll_write(context, bytes);
-        match this.mover.upgrade() {
-            Some(mover) => mover.write_through(write),
+        match this.driver.upgrade() {
+            Some(driver) => driver.write_through(write),
             None => write(),
         }
     }
 
     fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
-        this.waiting.writer.register(context.waker());
+        this.wakers.writer.register(context.waker());
         Pin::new(&mut this.stream).poll_flush(context)
     }
 
     fn poll_close(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
-        this.waiting.writer.register(context.waker());
+        this.wakers.writer.register(context.waker());
         Pin::new(&mut this.stream).poll_close(context)
     }
 }
@@ -153,11 +153,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Stream<S> {
 impl<S: AsyncRead + AsyncWrite + Unpin> Streams<S> {
     fn new(connection: Connection<S>) -> Streams<S> {
         Streams {
-            mover: Arc::new(Mover::new(connection)),
+            driver: Arc::new(ConnectionDriver::new(connection)),
             opened: VecDeque::new(),
-            wanting: None,
-            waiting: Vec::new(),
-            closing: None,
+            inbound_waker: None,
+            wakers: Vec::new(),
+            close_deadline: None,
             task: None,
         }
     }
@@ -167,28 +167,28 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Streams<S> {
     where
         S: Send + 'static,
     {
-        let mover = Arc::downgrade(&self.mover);
-        let moving = poll_fn(move |context| {
-            if let Some(mover) = mover.upgrade() {
-                mover.move_by_task(context);
+        let driver = Arc::downgrade(&self.driver);
+        let driving = poll_fn(move |context| {
+            if let Some(driver) = driver.upgrade() {
+                driver.drive_from_task(context);
             }
             Poll::<()>::Pending
         });
-        self.task = Some(tokio::spawn(moving).abort_handle());
+        self.task = Some(tokio::spawn(driving).abort_handle());
         self
     }
 
     /// Wraps a yamux stream for libp2p and registers its wakers.
-    fn hand_out(&mut self, stream: yamux::Stream) -> Stream<S> {
-        let waiting = Arc::default();
-        self.waiting.retain(|other| other.strong_count() > 0);
-        self.waiting.push(Arc::downgrade(&waiting));
-        let mover = if self.waiting.len() <= FEW { Arc::downgrade(&self.mover) } else { Weak::new() };
-        Stream { stream, mover, waiting }
+    fn register(&mut self, stream: yamux::Stream) -> Stream<S> {
+        let wakers = Arc::default();
+        self.wakers.retain(|other| other.strong_count() > 0);
+        self.wakers.push(Arc::downgrade(&wakers));
+        let driver = if self.wakers.len() <= MAX_DIRECT_WRITERS { Arc::downgrade(&self.driver) } else { Weak::new() };
+        Stream { stream, driver, wakers }
     }
 
     fn poll_opened(&mut self, context: &mut Context<'_>) -> Poll<io::Result<yamux::Stream>> {
-        self.mover.poll_opened(context).map_err(into_io)
+        self.driver.poll_opened(context).map_err(into_io)
     }
 }
 
@@ -207,41 +207,41 @@ impl<S: AsyncRead + AsyncWrite + Unpin> StreamMuxer for Streams<S> {
     fn poll_inbound(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<Stream<S>>> {
         let this = self.get_mut();
         if let Some(stream) = this.opened.pop_front() {
-            return Poll::Ready(Ok(this.hand_out(stream)));
+            return Poll::Ready(Ok(this.register(stream)));
         }
         let polled = this.poll_opened(context);
         if polled.is_pending() {
-            this.wanting = Some(context.waker().clone());
+            this.inbound_waker = Some(context.waker().clone());
         }
-        polled.map_ok(|stream| this.hand_out(stream))
+        polled.map_ok(|stream| this.register(stream))
     }
 
     fn poll_outbound(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<Stream<S>>> {
         let this = self.get_mut();
-        let polled = this.mover.change(|connection| connection.poll_new_outbound(context)).map_err(into_io);
-        polled.map_ok(|stream| this.hand_out(stream))
+        let polled = this.driver.with_connection(|connection| connection.poll_new_outbound(context)).map_err(into_io);
+        polled.map_ok(|stream| this.register(stream))
     }
 
     fn poll_close(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
-        let polled = this.mover.change(|connection| connection.poll_close(context)).map_err(into_io);
+        let polled = this.driver.with_connection(|connection| connection.poll_close(context)).map_err(into_io);
         // The streams are unusable from the first call on, so wake their tasks now.
-        for waiting in this.waiting.drain(..).filter_map(|waiting| waiting.upgrade()) {
-            waiting.reader.wake();
-            waiting.writer.wake();
+        for wakers in this.wakers.drain(..).filter_map(|wakers| wakers.upgrade()) {
+            wakers.reader.wake();
+            wakers.writer.wake();
         }
         if polled.is_ready() {
             return polled;
         }
-        let closing = this.closing.get_or_insert_with(|| Box::pin(tokio::time::sleep(CLOSING))); // sleep: closing may take so long
-        closing.as_mut().poll(context).map(|()| Err(io::Error::from(io::ErrorKind::TimedOut)))
+        let close_deadline = this.close_deadline.get_or_insert_with(|| Box::pin(tokio::time::sleep(CLOSE_TIMEOUT))); // sleep: closing may take so long
+        close_deadline.as_mut().poll(context).map(|()| Err(io::Error::from(io::ErrorKind::TimedOut)))
     }
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<StreamMuxerEvent>> {
         let this = self.get_mut();
         let stream = ready!(this.poll_opened(context))?;
         this.opened.push_back(stream);
-        if let Some(waker) = this.wanting.take() {
+        if let Some(waker) = this.inbound_waker.take() {
             waker.wake();
         }
         // More streams may be pending.
@@ -312,7 +312,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_written_comes_in_order() {
+    async fn data_arrives_in_order() {
         let sent: Vec<u8> = (0..3_000_000_u32).map(|index| (index % 251) as u8).collect();
         let (mut writer, mut reader, both) = stream_between(pair()).await;
         let mut read = vec![0; sent.len()];
@@ -339,18 +339,18 @@ mod tests {
             bytes.ends_with(b"event")
         };
         let mut streams = Vec::new();
-        for number in 1..=FEW + 1 {
+        for number in 1..=MAX_DIRECT_WRITERS + 1 {
             streams.push(open(&mut end).await.unwrap());
             poll_once(&mut end);
             streams[number - 1].write_all(b"event").await.unwrap();
-            assert_eq!(arrived(), number <= FEW);
+            assert_eq!(arrived(), number <= MAX_DIRECT_WRITERS);
             poll_once(&mut end);
-            assert_eq!(arrived(), number > FEW);
+            assert_eq!(arrived(), number > MAX_DIRECT_WRITERS);
         }
     }
 
     #[tokio::test]
-    async fn the_owner_is_woken_for_what_a_writer_comes_across() {
+    async fn the_owner_is_woken_for_streams_and_errors_that_a_writer_finds() {
         let (near, mut far) = pair();
         let mut near = near.with_task();
         let (mut mine, mut theirs) = (open(&mut near).await.unwrap(), open(&mut far).await.unwrap());
@@ -370,7 +370,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_task_moves_the_connection_until_it_is_dropped() {
+    async fn a_task_drives_the_connection_until_it_is_dropped() {
         let (near, far) = pair();
         let (mut near, mut far) = (near.with_task(), far.with_task());
         let mut writer = open(&mut near).await.unwrap();
@@ -378,7 +378,7 @@ mod tests {
         writer.write_all(&[1]).await.unwrap();
         let mut reader = opened(&mut far).await.unwrap();
         poll_once(&mut far);
-        let (sent, mut read) = (vec![1; 4 * WINDOW], vec![0; 4 * WINDOW + 1]);
+        let (sent, mut read) = (vec![1; 4 * STREAM_WINDOW], vec![0; 4 * STREAM_WINDOW + 1]);
         let (written, came) = join(writer.write_all(&sent), reader.read_exact(&mut read)).await;
         written.and(came).unwrap();
         assert!(read.iter().all(|byte| *byte == 1));
@@ -389,13 +389,13 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_not_read_is_bounded() {
+    async fn unread_data_is_bounded() {
         let (mut writer, _reader, both) = stream_between(pair()).await;
         let mut written = 0;
         let write = async {
             loop {
                 written += writer.write(&[0; 1000]).await.unwrap();
-                assert!(written <= WINDOW, "{written}");
+                assert!(written <= STREAM_WINDOW, "{written}");
             }
         };
         let mut all = select(both, Box::pin(write));
@@ -408,15 +408,15 @@ mod tests {
             }
         }
         drop(all);
-        assert!(written > WINDOW / 2, "{written}");
+        assert!(written > STREAM_WINDOW / 2, "{written}");
     }
 
     #[tokio::test]
-    async fn a_peer_that_opens_too_many_streams_is_told_to_go() {
+    async fn too_many_streams_cause_a_go_away() {
         let (mut peer, socket) = tokio::io::duplex(1 << 16);
         let mut end = end(socket, Mode::Server);
         // Empty SYN frames, each of which opens a stream. The dialler uses odd stream ids.
-        for id in (1..).step_by(2).take(STREAMS + 1) {
+        for id in (1..).step_by(2).take(MAX_STREAMS + 1) {
             let [a, b, c, d] = u32::to_be_bytes(id);
             tokio::io::AsyncWriteExt::write_all(&mut peer, &[0, 0, 0, 1, a, b, c, d, 0, 0, 0, 0]).await.unwrap();
         }
@@ -431,7 +431,7 @@ mod tests {
         if let Either::Right((ended, _)) = select(told_to_go, pin!(keep)).await {
             panic!("{ended:?}");
         }
-        assert_eq!(end.opened.len(), STREAMS);
+        assert_eq!(end.opened.len(), MAX_STREAMS);
     }
 
     /// Closes a connection whose peer accepts only `room` bytes. Returns the results of a pending read and a pending

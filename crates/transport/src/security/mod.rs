@@ -6,7 +6,7 @@
 #[cfg(test)]
 mod tests;
 
-use crate::{Gathering, Noise, is_clock_set, tls};
+use crate::{CoalescingStream, Noise, is_clock_set, tls};
 use futures::future::{BoxFuture, Either, FutureExt};
 use futures::io::{AsyncRead, AsyncWrite};
 use libp2p::core::UpgradeInfo;
@@ -70,7 +70,7 @@ impl UpgradeInfo for Security {
     }
 }
 
-type Secured<S> = Either<tls::Stream<S>, noise::Output<Gathering<S>>>;
+type Secured<S> = Either<tls::Stream<S>, noise::Output<CoalescingStream<S>>>;
 
 impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> InboundConnectionUpgrade<S> for Security {
     type Output = (PeerId, Secured<S>);

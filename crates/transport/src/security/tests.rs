@@ -12,12 +12,12 @@ use std::time::UNIX_EPOCH;
 
 /// Wraps an upgrade and records the negotiated protocols.
 #[derive(Clone)]
-struct Noting<U> {
+struct Recording<U> {
     upgrade: U,
     agreed: Arc<Mutex<Vec<&'static str>>>,
 }
 
-impl<U: UpgradeInfo<Info = &'static str>> UpgradeInfo for Noting<U> {
+impl<U: UpgradeInfo<Info = &'static str>> UpgradeInfo for Recording<U> {
     type Info = &'static str;
     type InfoIter = U::InfoIter;
 
@@ -26,7 +26,9 @@ impl<U: UpgradeInfo<Info = &'static str>> UpgradeInfo for Noting<U> {
     }
 }
 
-impl<S, U: InboundConnectionUpgrade<S> + UpgradeInfo<Info = &'static str>> InboundConnectionUpgrade<S> for Noting<U> {
+impl<S, U: InboundConnectionUpgrade<S> + UpgradeInfo<Info = &'static str>> InboundConnectionUpgrade<S>
+    for Recording<U>
+{
     type Output = U::Output;
     type Error = U::Error;
     type Future = U::Future;
@@ -37,7 +39,9 @@ impl<S, U: InboundConnectionUpgrade<S> + UpgradeInfo<Info = &'static str>> Inbou
     }
 }
 
-impl<S, U: OutboundConnectionUpgrade<S> + UpgradeInfo<Info = &'static str>> OutboundConnectionUpgrade<S> for Noting<U> {
+impl<S, U: OutboundConnectionUpgrade<S> + UpgradeInfo<Info = &'static str>> OutboundConnectionUpgrade<S>
+    for Recording<U>
+{
     type Output = U::Output;
     type Error = U::Error;
     type Future = U::Future;
@@ -62,7 +66,7 @@ macro_rules! side {
             .with_tokio()
             .with_tcp(
                 tcp::Config::new(),
-                |key: &Keypair| $upgrade(key).map(|upgrade| Noting { upgrade, agreed: noted }),
+                |key: &Keypair| $upgrade(key).map(|upgrade| Recording { upgrade, agreed: noted }),
                 Multiplexer::new,
             )
             .unwrap()
@@ -120,7 +124,7 @@ async fn dial(dialler: &mut Side, listener: &mut Side, peer: PeerId) -> Result<P
 }
 
 #[tokio::test]
-async fn tls_is_spoken_where_both_can_and_noise_otherwise() {
+async fn tls_is_negotiated_where_possible_and_noise_otherwise() {
     for (mut dialler, mut listener, name) in [
         (with_aes(), with_aes(), tls::NAME),
         (with_aes(), without_aes(), tls::NAME),
@@ -142,7 +146,7 @@ async fn tls_is_spoken_where_both_can_and_noise_otherwise() {
 }
 
 #[tokio::test]
-async fn whoever_answers_with_another_key_is_refused() {
+async fn a_listener_with_the_wrong_key_is_rejected() {
     let wanted = Keypair::generate_ed25519().public().to_peer_id();
     for mut dialler in [with_aes(), without_aes()] {
         let mut listener = with_aes();

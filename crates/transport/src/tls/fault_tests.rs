@@ -1,9 +1,9 @@
 //! Tests the TLS stream over a socket with arbitrary short reads and writes, against plain rustls and a malformed peer.
 
-use super::stream::ROOM;
+use super::stream::READ_BUFFER_SIZE;
 use super::*;
-use crate::coalescing::MUCH;
-use crate::test_socket::{Socket, Woken};
+use crate::coalescing::BUFFER_SIZE;
+use crate::test_socket::{Socket, WakeCounter};
 use proptest::collection::vec;
 use proptest::prelude::*;
 use rustls::crypto::cipher::{MessageEncrypter, OutboundPlainMessage};
@@ -14,7 +14,7 @@ use std::sync::LazyLock;
 use std::task::{Context, Poll, Waker};
 
 /// Limit for a stream's buffers under any input and backpressure.
-const MOST_HELD: usize = 2 * MUCH + 2 * ROOM;
+const MAX_BUFFERED: usize = 2 * BUFFER_SIZE + 2 * READ_BUFFER_SIZE;
 
 /// Shared, because generating certificates is slow.
 static CONFIGS: LazyLock<[Config; 2]> =
@@ -41,7 +41,7 @@ fn peer(is_client: bool) -> Connection {
 }
 
 /// Test data that differs by position and by side.
-fn words(side: u8, from: usize, length: usize) -> Vec<u8> {
+fn test_data(side: u8, from: usize, length: usize) -> Vec<u8> {
     (from..from + length).map(|index| (index / 251 * 7 + index) as u8 ^ side).collect()
 }
 
@@ -51,11 +51,11 @@ struct Pair {
     socket: Socket,
     peer: Connection,
     /// Bytes received and sent by the peer, then bytes sent and received by the stream.
-    peer_got: usize,
-    peer_said: usize,
-    said: usize,
-    got: usize,
-    woken: Arc<Woken>,
+    peer_received: usize,
+    peer_sent: usize,
+    sent: usize,
+    received: usize,
+    woken: Arc<WakeCounter>,
     key_updates: usize,
 }
 
@@ -64,18 +64,18 @@ fn pump(socket: &Socket, peer: &mut Connection, limit: usize) -> Result<Vec<u8>,
     let mut inner = socket.inner();
     let count = limit.min(inner.outgoing.len());
     let bytes: Vec<u8> = inner.outgoing.drain(..count).collect();
-    let (mut bytes, mut words, mut result) = (&bytes[..], Vec::new(), Ok(()));
+    let (mut bytes, mut data, mut result) = (&bytes[..], Vec::new(), Ok(()));
     while !bytes.is_empty() && result.is_ok() {
         peer.read_tls(&mut bytes).unwrap();
         result = peer.process_new_packets().map(|_| ());
-        let _ = peer.reader().read_to_end(&mut words);
+        let _ = peer.reader().read_to_end(&mut data);
     }
     while peer.wants_write() {
         let mut out = Vec::new();
         peer.write_tls(&mut out).unwrap();
         inner.incoming.extend(out);
     }
-    result.map(|()| words)
+    result.map(|()| data)
 }
 
 impl Pair {
@@ -85,7 +85,7 @@ impl Pair {
         let stream = stream.expect("a handshake");
         pump(&socket, &mut peer, usize::MAX).unwrap();
         let woken = Arc::default();
-        Pair { stream, socket, peer, peer_got: 0, peer_said: 0, said: 0, got: 0, woken, key_updates: 0 }
+        Pair { stream, socket, peer, peer_received: 0, peer_sent: 0, sent: 0, received: 0, woken, key_updates: 0 }
     }
 
     /// Polls the stream, and checks its buffer limit and that a `Pending` result has a wake-up.
@@ -98,7 +98,7 @@ impl Pair {
         let waker = Waker::from(Arc::clone(&self.woken));
         let polled = poll(Pin::new(&mut self.stream), &mut Context::from_waker(&waker));
         let is_woken = self.woken.count() > before;
-        assert!(self.stream.held() <= MOST_HELD, "{} bytes", self.stream.held());
+        assert!(self.stream.buffer_capacity() <= MAX_BUFFERED, "{} bytes", self.stream.buffer_capacity());
         match polled {
             Poll::Ready(result) => Some(result.unwrap()),
             Poll::Pending => {
@@ -109,10 +109,10 @@ impl Pair {
     }
 
     fn write(&mut self, length: usize) {
-        let bytes = words(0, self.said, length);
+        let bytes = test_data(0, self.sent, length);
         let count = self.poll(|stream, context| stream.poll_write(context, &bytes)).unwrap_or(0);
         assert!(count <= length);
-        self.said += count;
+        self.sent += count;
     }
 
     /// Flushes until done or blocked on the socket, and checks that the flush is deferred at most once.
@@ -131,21 +131,21 @@ impl Pair {
     fn read(&mut self, length: usize) -> Option<usize> {
         let mut bytes = vec![0; length];
         let count = self.poll(|stream, context| stream.poll_read(context, &mut bytes))?;
-        assert!(bytes[..count] == words(0x55, self.got, count));
-        self.got += count;
+        assert!(bytes[..count] == test_data(0x55, self.received, count));
+        self.received += count;
         Some(count)
     }
 
     fn peer_writes(&mut self, length: usize) {
-        self.peer.writer().write_all(&words(0x55, self.peer_said, length)).unwrap();
-        self.peer_said += length;
+        self.peer.writer().write_all(&test_data(0x55, self.peer_sent, length)).unwrap();
+        self.peer_sent += length;
         self.peer_reads(0);
     }
 
     fn peer_reads(&mut self, limit: usize) {
         let came = pump(&self.socket, &mut self.peer, limit).unwrap();
-        assert!(came == words(0, self.peer_got, came.len()));
-        self.peer_got += came.len();
+        assert!(came == test_data(0, self.peer_received, came.len()));
+        self.peer_received += came.len();
     }
 
     fn act(&mut self, action: u8, size: usize) {
@@ -155,7 +155,7 @@ impl Pair {
             // After a flush, the peer must have everything.
             3 if self.flush() => {
                 self.peer_reads(usize::MAX);
-                assert_eq!(self.peer_got, self.said);
+                assert_eq!(self.peer_received, self.sent);
             }
             3 => {}
             4 => drop(self.read(size)),
@@ -187,12 +187,12 @@ impl Pair {
                 is_closed = self.poll(AsyncWrite::poll_close).is_some();
                 continue;
             }
-            if !closes_first && self.got == self.peer_said && !is_closed {
+            if !closes_first && self.received == self.peer_sent && !is_closed {
                 is_closed = true;
                 self.peer.send_close_notify();
                 self.peer_reads(0);
             }
-            if self.got == self.peer_said && is_closed {
+            if self.received == self.peer_sent && is_closed {
                 break;
             }
             self.read(10_000);
@@ -204,7 +204,7 @@ impl Pair {
             while self.poll(AsyncWrite::poll_close).is_none() {}
             self.peer_reads(usize::MAX);
         }
-        assert_eq!((self.peer_got, self.got), (self.said, self.peer_said));
+        assert_eq!((self.peer_received, self.received), (self.sent, self.peer_sent));
         assert!(self.peer.process_new_packets().unwrap().peer_has_closed());
         let end = (0..1_000).find_map(|_| self.read(10));
         assert_eq!(end, Some(0));
@@ -229,7 +229,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(300))]
 
     #[test]
-    fn whatever_the_socket_does_all_arrives_and_nobody_waits_in_vain(
+    fn short_reads_and_writes_lose_no_data_or_wake_up(
         is_client in any::<bool>(),
         closes_first in any::<bool>(),
         piece in prop_oneof![Just(1_usize), 2..40_usize, 40..3_000_usize, 3_000..100_000_usize, Just(usize::MAX)],
@@ -247,7 +247,7 @@ proptest! {
 }
 
 /// Runs a handshake in which the peer's byte `at` is XORed with `flip`, or without `flip`, its data is cut off there.
-fn spoilt_handshake(is_client: bool, at: usize, flip: Option<u8>) -> Result<(), io::Error> {
+fn corrupted_handshake(is_client: bool, at: usize, flip: Option<u8>) -> Result<(), io::Error> {
     let (socket, mut peer) = (Socket::new(usize::MAX, 0), peer(!is_client));
     let (mut come, mut last) = (0, 0);
     let opened = opened(&socket, session(is_client), |round| {
@@ -291,27 +291,27 @@ fn a_handshake_that_is_cut_off_anywhere_fails() {
     for is_client in [true, false] {
         // Signature lengths vary by a few bytes between handshakes.
         for at in (0..handshake_length(is_client) - 16).step_by(5) {
-            let error = spoilt_handshake(is_client, at, None).expect_err("it is cut off");
+            let error = corrupted_handshake(is_client, at, None).expect_err("it is cut off");
             assert_eq!(error.kind(), io::ErrorKind::UnexpectedEof, "{at}: {error}");
         }
     }
 }
 
 #[test]
-fn a_handshake_that_is_spoilt_anywhere_fails_or_does_not_matter() {
+fn corrupting_a_handshake_almost_always_fails_it() {
     for is_client in [true, false] {
         let length = handshake_length(is_client);
-        let spoilt = (0..length).step_by(3).map(|at| spoilt_handshake(is_client, at, Some(1 << (at % 8))));
-        let failed = spoilt.filter(Result::is_err).count();
+        let corrupted = (0..length).step_by(3).map(|at| corrupted_handshake(is_client, at, Some(1 << (at % 8))));
+        let failed = corrupted.filter(Result::is_err).count();
         assert!(failed * 3 > length * 9 / 10, "{failed} of {}", length / 3);
     }
 }
 
 #[test]
-fn what_comes_with_the_end_of_the_handshake_and_is_all_is_read() {
+fn data_and_close_sent_with_the_handshake_are_read() {
     let (socket, mut client) = (Socket::new(usize::MAX, 0), peer(true));
     // rustls sends this data directly after its last handshake message.
-    client.writer().write_all(&words(0, 0, 100)).unwrap();
+    client.writer().write_all(&test_data(0, 0, 100)).unwrap();
     let opened = opened(&socket, session(false), |_| {
         drop(pump(&socket, &mut client, usize::MAX).unwrap());
         if !client.is_handshaking() {
@@ -322,43 +322,43 @@ fn what_comes_with_the_end_of_the_handshake_and_is_all_is_read() {
     let mut stream = opened.expect("a handshake");
     assert!(socket.inner().incoming.is_empty(), "all has come at once");
     let (mut context, mut bytes) = (Context::from_waker(Waker::noop()), [0; 200]);
-    for said in [&words(0, 0, 100)[..], &[]] {
+    for sent in [&test_data(0, 0, 100)[..], &[]] {
         let read = Pin::new(&mut stream).poll_read(&mut context, &mut bytes);
-        assert!(matches!(read, Poll::Ready(Ok(count)) if bytes[..count] == *said), "{read:?}");
+        assert!(matches!(read, Poll::Ready(Ok(count)) if bytes[..count] == *sent), "{read:?}");
     }
 }
 
 /// A stream, and a peer that can encrypt arbitrary records.
-struct Liar {
+struct RawPeer {
     stream: Stream<Socket>,
     socket: Socket,
     encrypter: Box<dyn MessageEncrypter>,
     sequence: u64,
 }
 
-impl Liar {
-    fn new(is_client: bool) -> Liar {
+impl RawPeer {
+    fn new(is_client: bool) -> RawPeer {
         let Pair { stream, socket, peer, .. } = Pair::new(is_client, usize::MAX, 0);
         let (sequence, secrets) = peer.dangerous_extract_secrets().unwrap().tx;
         let ConnectionTrafficSecrets::Aes128Gcm { key, iv } = secrets else { panic!("another suite") };
         let encrypter = TLS13_AES_128_GCM_SHA256.tls13().unwrap().aead_alg.encrypter(key, iv);
-        Liar { stream, socket, encrypter, sequence }
+        RawPeer { stream, socket, encrypter, sequence }
     }
 
-    fn say(&mut self, typ: ContentType, words: &[u8]) {
-        let message = OutboundPlainMessage { typ, version: ProtocolVersion::TLSv1_2, payload: words.into() };
+    fn send(&mut self, typ: ContentType, data: &[u8]) {
+        let message = OutboundPlainMessage { typ, version: ProtocolVersion::TLSv1_2, payload: data.into() };
         let record = self.encrypter.encrypt(message, self.sequence).unwrap().encode();
         self.sequence += 1;
-        self.say_plainly(&record);
+        self.send_raw(&record);
     }
 
-    fn send_repeatedly(&mut self, count: usize, typ: ContentType, words: &[u8]) {
+    fn send_repeatedly(&mut self, count: usize, typ: ContentType, data: &[u8]) {
         for _ in 0..count {
-            self.say(typ, words);
+            self.send(typ, data);
         }
     }
 
-    fn say_plainly(&mut self, bytes: &[u8]) {
+    fn send_raw(&mut self, bytes: &[u8]) {
         self.socket.inner().incoming.extend(bytes);
     }
 
@@ -368,7 +368,7 @@ impl Liar {
         let mut context = Context::from_waker(Waker::noop());
         for _ in 0..10_000 {
             let read = Pin::new(&mut self.stream).poll_read(&mut context, &mut bytes);
-            assert!(self.stream.held() <= MOST_HELD, "{} bytes", self.stream.held());
+            assert!(self.stream.buffer_capacity() <= MAX_BUFFERED, "{} bytes", self.stream.buffer_capacity());
             match read {
                 Poll::Pending => return (count, None),
                 Poll::Ready(Ok(0)) => return (count, Some(Ok(()))),
@@ -398,71 +398,71 @@ const DATA: ContentType = ContentType::ApplicationData;
 const ALERT: ContentType = ContentType::Alert;
 
 #[test]
-fn records_that_are_none_are_refused_and_what_came_before_is_read() {
+fn invalid_records_are_rejected_after_earlier_data_is_read() {
     for is_client in [true, false] {
-        let says = |what: &str, say: &dyn Fn(&mut Liar)| {
-            let mut liar = Liar::new(is_client);
-            liar.say(DATA, &[7; 123]);
-            say(&mut liar);
-            liar.is_refused(what, 123);
+        let rejects = |what: &str, send: &dyn Fn(&mut RawPeer)| {
+            let mut raw = RawPeer::new(is_client);
+            raw.send(DATA, &[7; 123]);
+            send(&mut raw);
+            raw.is_refused(what, 123);
         };
-        says("too much in a record", &|liar| liar.say(DATA, &[0; (1 << 14) + 1]));
-        says("far too much in a record", &|liar| liar.say(DATA, &[0; 40_000]));
-        says("a record that is said to be too long", &|liar| liar.say_plainly(&[23, 3, 3, 0x48, 1]));
-        says("a record that is said to be as long as can be", &|liar| liar.say_plainly(&[23, 3, 3, 0xff, 0xff]));
-        says("a record with nothing in it", &|liar| liar.say_plainly(&[23, 3, 3, 0, 0]));
-        says("an unencrypted record", &|liar| liar.say_plainly(&[[23, 3, 3, 0, 100], [0; 5]].concat().repeat(11)));
-        says("data that is not encrypted", &|liar| liar.say_plainly(&[21, 3, 3, 0, 2, 2, 0]));
-        says("an unknown kind", &|liar| liar.say(ContentType::Unknown(99), &[0; 9]));
-        says("nothing, again and again", &|liar| liar.send_repeatedly(1_000, DATA, &[]));
-        says("a hello request", &|liar| liar.say(HANDSHAKE, &[0, 0, 0, 0]));
-        says("a client hello", &|liar| liar.say(HANDSHAKE, &[1, 0, 0, 1, 0]));
-        says("a finished", &|liar| liar.say(HANDSHAKE, &[[20, 0, 0, 32].as_slice(), &[0; 32]].concat()));
-        says("a key update that is none", &|liar| liar.say(HANDSHAKE, &[24, 0, 0, 1, 7]));
-        says("an alert", &|liar| liar.say(ALERT, &[2, 80]));
-        says("half an alert", &|liar| liar.say(ALERT, &[2]));
-        says("warnings", &|liar| liar.send_repeatedly(50, ALERT, &[1, 90]));
-        says("a message without an end", &|liar| {
-            liar.say(HANDSHAKE, &[4, 0xff, 0xff, 0xff]);
-            liar.send_repeatedly(100, HANDSHAKE, &[0; 1 << 14]);
+        rejects("too much in a record", &|raw| raw.send(DATA, &[0; (1 << 14) + 1]));
+        rejects("far too much in a record", &|raw| raw.send(DATA, &[0; 40_000]));
+        rejects("a record that is said to be too long", &|raw| raw.send_raw(&[23, 3, 3, 0x48, 1]));
+        rejects("a record that is said to be as long as can be", &|raw| raw.send_raw(&[23, 3, 3, 0xff, 0xff]));
+        rejects("a record with nothing in it", &|raw| raw.send_raw(&[23, 3, 3, 0, 0]));
+        rejects("an unencrypted record", &|raw| raw.send_raw(&[[23, 3, 3, 0, 100], [0; 5]].concat().repeat(11)));
+        rejects("data that is not encrypted", &|raw| raw.send_raw(&[21, 3, 3, 0, 2, 2, 0]));
+        rejects("an unknown kind", &|raw| raw.send(ContentType::Unknown(99), &[0; 9]));
+        rejects("nothing, again and again", &|raw| raw.send_repeatedly(1_000, DATA, &[]));
+        rejects("a hello request", &|raw| raw.send(HANDSHAKE, &[0, 0, 0, 0]));
+        rejects("a client hello", &|raw| raw.send(HANDSHAKE, &[1, 0, 0, 1, 0]));
+        rejects("a finished", &|raw| raw.send(HANDSHAKE, &[[20, 0, 0, 32].as_slice(), &[0; 32]].concat()));
+        rejects("a key update that is none", &|raw| raw.send(HANDSHAKE, &[24, 0, 0, 1, 7]));
+        rejects("an alert", &|raw| raw.send(ALERT, &[2, 80]));
+        rejects("half an alert", &|raw| raw.send(ALERT, &[2]));
+        rejects("warnings", &|raw| raw.send_repeatedly(50, ALERT, &[1, 90]));
+        rejects("a message without an end", &|raw| {
+            raw.send(HANDSHAKE, &[4, 0xff, 0xff, 0xff]);
+            raw.send_repeatedly(100, HANDSHAKE, &[0; 1 << 14]);
         });
-        says("a message without an end, in small pieces", &|liar| {
-            liar.say(HANDSHAKE, &[4, 0, 0xff, 0xff]);
-            liar.send_repeatedly(50_000, HANDSHAKE, &[0]);
+        rejects("a message without an end, in small pieces", &|raw| {
+            raw.send(HANDSHAKE, &[4, 0, 0xff, 0xff]);
+            raw.send_repeatedly(50_000, HANDSHAKE, &[0]);
         });
         if !is_client {
-            says("a ticket", &|liar| liar.say(HANDSHAKE, &[4, 0, 0, 1, 0]));
+            rejects("a ticket", &|raw| raw.send(HANDSHAKE, &[4, 0, 0, 1, 0]));
         }
     }
 }
 
 #[test]
-fn what_may_be_said_again_and_again_holds_nothing() {
+fn repeated_valid_records_use_bounded_memory() {
     for is_client in [true, false] {
-        let mut liar = Liar::new(is_client);
+        let mut raw = RawPeer::new(is_client);
         for _ in 0..10_000 {
-            liar.say(DATA, &[]);
-            liar.say(DATA, &[7]);
+            raw.send(DATA, &[]);
+            raw.send(DATA, &[7]);
         }
-        let (count, end) = liar.read();
+        let (count, end) = raw.read();
         assert!(count == 10_000 && end.is_none(), "{count}, {end:?}");
         // A record that never completes.
-        liar.say_plainly(&[23, 3, 3, 0x40, 0]);
+        raw.send_raw(&[23, 3, 3, 0x40, 0]);
         for _ in 0..1_000 {
-            liar.say_plainly(&[0]);
-            assert!(matches!(liar.read(), (0, None)));
+            raw.send_raw(&[0]);
+            assert!(matches!(raw.read(), (0, None)));
         }
-        assert!(liar.stream.held() <= 2 * ROOM, "{}", liar.stream.held());
+        assert!(raw.stream.buffer_capacity() <= 2 * READ_BUFFER_SIZE, "{}", raw.stream.buffer_capacity());
         // Data after `close_notify` is ignored.
-        let mut liar = Liar::new(is_client);
-        liar.say(ALERT, &[1, 0]);
-        liar.send_repeatedly(100, DATA, &[0; 1_000]);
-        assert!(matches!(liar.read(), (0, Some(Ok(())))) && matches!(liar.read(), (0, Some(Ok(())))));
+        let mut raw = RawPeer::new(is_client);
+        raw.send(ALERT, &[1, 0]);
+        raw.send_repeatedly(100, DATA, &[0; 1_000]);
+        assert!(matches!(raw.read(), (0, Some(Ok(())))) && matches!(raw.read(), (0, Some(Ok(())))));
     }
 }
 
 #[test]
-fn a_peer_that_changes_its_keys_for_ever_makes_nothing_grow() {
+fn endless_key_updates_use_bounded_memory() {
     for is_client in [true, false] {
         let mut pair = Pair::new(is_client, usize::MAX, 0);
         for _ in 0..1_000 {
@@ -470,7 +470,7 @@ fn a_peer_that_changes_its_keys_for_ever_makes_nothing_grow() {
             pair.peer_writes(1);
             assert_eq!(pair.read(100), Some(1));
         }
-        assert!(pair.stream.held() <= ROOM, "{}", pair.stream.held());
+        assert!(pair.stream.buffer_capacity() <= READ_BUFFER_SIZE, "{}", pair.stream.buffer_capacity());
         pair.write(100);
         pair.end(true);
         let mut pair = Pair::new(is_client, usize::MAX, 0);

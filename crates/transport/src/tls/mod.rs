@@ -42,7 +42,7 @@ pub(crate) use stream::Stream;
 /// libp2p's protocol id for TLS.
 pub(crate) const NAME: &str = "/tls/1.0.0";
 /// The ALPN protocol name.
-const APPLICATION: &[u8] = b"libp2p";
+const ALPN_PROTOCOL: &[u8] = b"libp2p";
 /// A placeholder that is never sent, because peers are identified by their keys.
 const SERVER_NAME: Ipv4Addr = Ipv4Addr::UNSPECIFIED;
 
@@ -90,13 +90,17 @@ impl Config {
         } else {
             [TLS13_CHACHA20_POLY1305_SHA256, TLS13_AES_128_GCM_SHA256, TLS13_AES_256_GCM_SHA384]
         };
-        let (certificate, key) = certificate::make(keypair)?;
+        let (certificate, key) = certificate::generate(keypair)?;
         let certified = CertifiedKey::new(vec![certificate], any_ecdsa_type(&key)?);
         Config::with(&suites, !has_aes, certified)
     }
 
     /// Offers these cipher suites in order. With `prefer_own_order`, a server ignores the client's order.
-    fn with(suites: &[SupportedCipherSuite], insists: bool, certified: CertifiedKey) -> Result<Config, TlsError> {
+    fn with(
+        suites: &[SupportedCipherSuite],
+        prefer_own_order: bool,
+        certified: CertifiedKey,
+    ) -> Result<Config, TlsError> {
         let provider = Arc::new(CryptoProvider { cipher_suites: suites.to_vec(), ..enroute_crypto::provider() });
         let certified = Arc::new(SingleCertAndKey::from(certified));
         let verifier = Arc::new(Verifier(provider.signature_verification_algorithms));
@@ -107,7 +111,7 @@ impl Config {
             .dangerous()
             .with_custom_certificate_verifier(Arc::clone(&verifier) as _)
             .with_client_cert_resolver(Arc::clone(&certified) as _);
-        client.alpn_protocols = vec![APPLICATION.to_vec()];
+        client.alpn_protocols = vec![ALPN_PROTOCOL.to_vec()];
         client.enable_sni = false;
         // Both sides authenticate on every connection.
         client.resumption = Resumption::disabled();
@@ -116,8 +120,8 @@ impl Config {
             .with_protocol_versions(versions)?
             .with_client_cert_verifier(verifier)
             .with_cert_resolver(certified);
-        server.alpn_protocols = vec![APPLICATION.to_vec()];
-        server.ignore_client_order = insists;
+        server.alpn_protocols = vec![ALPN_PROTOCOL.to_vec()];
+        server.ignore_client_order = prefer_own_order;
         server.send_tls13_tickets = 0;
         server.session_storage = Arc::new(NoServerSessionStorage {});
         Ok(Config { client: Arc::new(client), server: Arc::new(server) })

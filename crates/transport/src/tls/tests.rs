@@ -1,6 +1,6 @@
-use super::stream::ROOM;
+use super::stream::READ_BUFFER_SIZE;
 use super::*;
-use crate::coalescing::MUCH;
+use crate::coalescing::BUFFER_SIZE;
 use crate::test_socket::{Socket, pattern};
 use futures::future::{join, poll_fn};
 use futures::{AsyncReadExt, AsyncWriteExt};
@@ -70,7 +70,7 @@ async fn exchange<A: AsyncRead + AsyncWrite + Unpin, B: AsyncRead + AsyncWrite +
 }
 
 #[tokio::test]
-async fn what_is_written_comes_in_order_and_from_whom_it_is() {
+async fn peers_are_authenticated_and_data_arrives_in_order() {
     let keys = [keypair(), keypair()];
     let (client, server) = open(Config::new(&keys[0], true).unwrap(), Config::new(&keys[1], true).unwrap()).await;
     let ((of_server, client), (of_client, server)) = (client.unwrap(), server.unwrap());
@@ -79,7 +79,7 @@ async fn what_is_written_comes_in_order_and_from_whom_it_is() {
 }
 
 #[tokio::test]
-async fn libp2p_s_own_tls_understands_it() {
+async fn interoperates_with_libp2p_tls() {
     let keys = [keypair(), keypair()];
     let [ours, other] = keys.each_ref().map(|key| key.public().to_peer_id());
     let config = Config::new(&keys[0], true).unwrap();
@@ -101,7 +101,7 @@ async fn libp2p_s_own_tls_understands_it() {
 }
 
 #[tokio::test]
-async fn a_processor_without_instructions_for_aes_need_not_encrypt_it() {
+async fn a_cpu_without_aes_gets_chacha20() {
     for (client, server, suite) in [
         (true, true, CipherSuite::TLS13_AES_128_GCM_SHA256),
         (true, false, CipherSuite::TLS13_CHACHA20_POLY1305_SHA256),
@@ -116,14 +116,14 @@ async fn a_processor_without_instructions_for_aes_need_not_encrypt_it() {
 }
 
 #[tokio::test]
-async fn keys_change_while_much_goes_both_ways() {
+async fn keys_are_updated_under_load() {
     // Lower the number of records per key from the real limit of 2^24.
     let usual = TLS13_AES_128_GCM_SHA256.tls13().unwrap();
     let common = CipherSuiteCommon { confidentiality_limit: 10, ..usual.common };
     let suite = Tls13CipherSuite { common, ..*usual };
     let suite = SupportedCipherSuite::Tls13(Box::leak(Box::new(suite)));
     let config = || {
-        let (certificate, key) = certificate::make(&keypair()).unwrap();
+        let (certificate, key) = certificate::generate(&keypair()).unwrap();
         let certified = CertifiedKey::new(vec![certificate], any_ecdsa_type(&key).unwrap());
         Config::with(&[suite], false, certified).unwrap()
     };
@@ -138,7 +138,7 @@ async fn ends(mut stream: Stream<Pipe>) -> io::Result<usize> {
 }
 
 #[tokio::test]
-async fn an_end_that_was_meant_is_not_one_that_was_cut_off() {
+async fn a_clean_close_differs_from_truncation() {
     let (mut client, server) = opened(config(), config()).await;
     client.write_all(&pattern(100)).await.unwrap();
     client.close().await.unwrap();
@@ -152,7 +152,7 @@ async fn an_end_that_was_meant_is_not_one_that_was_cut_off() {
 }
 
 #[tokio::test]
-async fn who_ends_may_still_be_written_to() {
+async fn a_half_closed_stream_can_still_read() {
     let (mut client, mut server) = opened(config(), config()).await;
     let closed = async {
         client.close().await.unwrap();
@@ -180,9 +180,9 @@ fn config_with(certificates: Vec<CertificateDer<'static>>, key: &rustls::pki_typ
 
 /// Configurations with invalid certificates, each with a description.
 fn bad_configs() -> Vec<(&'static str, Config)> {
-    let (good, key) = certificate::make(&keypair()).unwrap();
-    let (other, _) = certificate::make(&keypair()).unwrap();
-    let spoilt = |at: usize| {
+    let (good, key) = certificate::generate(&keypair()).unwrap();
+    let (other, _) = certificate::generate(&keypair()).unwrap();
+    let corrupted = |at: usize| {
         let mut bytes = good.to_vec();
         bytes[at] ^= 1;
         vec![CertificateDer::from(bytes)]
@@ -194,8 +194,8 @@ fn bad_configs() -> Vec<(&'static str, Config)> {
         ("two of them", config_with(vec![good.clone(), other], &key)),
         ("none", config_with(vec![], &key)),
         ("no certificate", config_with(vec![CertificateDer::from(pattern(300))], &key)),
-        ("a spoilt signature", config_with(spoilt(last), &key)),
-        ("a spoilt middle", config_with(spoilt(last / 2), &key)),
+        ("a spoilt signature", config_with(corrupted(last), &key)),
+        ("a spoilt middle", config_with(corrupted(last / 2), &key)),
     ]
 }
 
@@ -251,12 +251,12 @@ async fn rubbish_instead_of_a_handshake_is_refused_soon() {
     for (what, bytes) in rubbish {
         for is_client in [false, true] {
             let socket = Socket::new(usize::MAX, 0);
-            socket.inner().incoming.extend(bytes.iter().cycle().take(4 * ROOM));
+            socket.inner().incoming.extend(bytes.iter().cycle().take(4 * READ_BUFFER_SIZE));
             socket.inner().is_ended = true;
             let error = Stream::open(socket.clone(), config().session(is_client).unwrap()).await.err().expect(what);
             assert_eq!(error.kind(), io::ErrorKind::InvalidData, "{what}: {error}");
-            let taken = 4 * ROOM - socket.inner().incoming.len();
-            assert!(taken <= 2 * ROOM, "{what}: {taken} bytes");
+            let taken = 4 * READ_BUFFER_SIZE - socket.inner().incoming.len();
+            assert!(taken <= 2 * READ_BUFFER_SIZE, "{what}: {taken} bytes");
         }
     }
 }
@@ -274,7 +274,7 @@ async fn rubbish_after_the_handshake_is_refused() {
 }
 
 #[tokio::test]
-async fn what_is_not_taken_is_bounded_and_an_idle_stream_holds_nothing() {
+async fn buffers_are_bounded_and_freed_when_idle() {
     let (mut client, mut server) = opened(config(), config()).await;
     let mut written = 0;
     // With no reader, write until backpressure stops the stream.
@@ -284,7 +284,7 @@ async fn what_is_not_taken_is_bounded_and_an_idle_stream_holds_nothing() {
                 Poll::Ready(count) => written += count.unwrap(),
                 Poll::Pending => return Poll::Ready(()),
             }
-            assert!(client.held() <= 2 * MUCH + ROOM, "{}", client.held());
+            assert!(client.buffer_capacity() <= 2 * BUFFER_SIZE + READ_BUFFER_SIZE, "{}", client.buffer_capacity());
         }
     })
     .await;
@@ -294,7 +294,7 @@ async fn what_is_not_taken_is_bounded_and_an_idle_stream_holds_nothing() {
         let mut count = 0;
         while count < written {
             let more = server.read(&mut [0; 1_000]).await.unwrap();
-            assert!(server.held() <= 2 * ROOM, "{}", server.held());
+            assert!(server.buffer_capacity() <= 2 * READ_BUFFER_SIZE, "{}", server.buffer_capacity());
             count += more;
         }
     };
@@ -308,5 +308,5 @@ async fn what_is_not_taken_is_bounded_and_an_idle_stream_holds_nothing() {
         server.flush().await.unwrap();
         client.read_exact(&mut [0; 4]).await.unwrap();
     }
-    assert_eq!((client.held(), server.held()), (0, 0));
+    assert_eq!((client.buffer_capacity(), server.buffer_capacity()), (0, 0));
 }

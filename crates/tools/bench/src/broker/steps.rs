@@ -5,7 +5,7 @@
 
 use crate::clock::thread_time;
 use enroute_broker::{
-    Broker, BrokerId, ClientId, Command, Config, Identity, Input, Letters, LinkId, Message, Neighbour, Output,
+    Broker, BrokerId, ClientId, Command, Config, ControlBatch, Identity, Input, LinkId, Message, Neighbour, Output,
     RequestId, Role, Time,
 };
 use enroute_filter::{Comparison, Conjunction, Constraint, Event, Filter, Limits, Test, ValueRef};
@@ -244,8 +244,8 @@ fn toggle_covering_filter(announcer: &mut Core, above: &Filter) -> [Steps; 2] {
 /// Splits a batch of control messages into single ones, as a node does for its core.
 fn split_batch(message: Message) -> Vec<Message> {
     match message {
-        Message::Routed(Letters(letters)) => {
-            letters.into_iter().map(|letter| Message::Routed(Letters(vec![letter]))).collect()
+        Message::Routed(ControlBatch(letters)) => {
+            letters.into_iter().map(|letter| Message::Routed(ControlBatch(vec![letter]))).collect()
         }
         message => vec![message],
     }

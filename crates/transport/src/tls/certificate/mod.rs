@@ -21,7 +21,7 @@ const PUBLIC_KEY_EXTENSION: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.3
 /// The prefix that is added to the TLS key before the owner signs it.
 const SIGNING_PREFIX: &[u8] = b"libp2p-tls-handshake:";
 /// Valid from 1975 to 4096, to tolerate wrong clocks.
-const VALID: [Duration; 2] = [Duration::from_secs(157_766_400), Duration::from_secs(67_090_118_400)];
+const VALIDITY: [Duration; 2] = [Duration::from_secs(157_766_400), Duration::from_secs(67_090_118_400)];
 
 /// A failure to generate a certificate.
 #[derive(Debug, thiserror::Error)]
@@ -116,7 +116,7 @@ struct SignedKey<'a> {
 }
 
 /// Generates a TLS key and a certificate in which `owner` signs that key.
-pub(crate) fn make(owner: &Keypair) -> Result<(CertificateDer<'static>, PrivateKeyDer<'static>), NoCertificate> {
+pub(crate) fn generate(owner: &Keypair) -> Result<(CertificateDer<'static>, PrivateKeyDer<'static>), NoCertificate> {
     let random = SystemRandom::new();
     let pkcs8 = EcdsaKeyPair::generate_pkcs8(&ECDSA_P256_SHA256_ASN1_SIGNING, &random)?;
     let pair = EcdsaKeyPair::from_pkcs8(&ECDSA_P256_SHA256_ASN1_SIGNING, pkcs8.as_ref(), &random)
@@ -126,8 +126,8 @@ pub(crate) fn make(owner: &Keypair) -> Result<(CertificateDer<'static>, PrivateK
     let key =
         SubjectPublicKeyInfo { algorithm, key: BitStringRef::from_bytes(pair.public_key().as_ref())? }.to_der()?;
     let signature = owner.sign(&[SIGNING_PREFIX, &key].concat())?;
-    let vouched = SignedKey { key: &owner.public().encode_protobuf(), signature: &signature }.to_der()?;
-    let [not_before, not_after] = VALID.map(|time| GeneralizedTime::from_unix_duration(time)?.to_der());
+    let signed_key = SignedKey { key: &owner.public().encode_protobuf(), signature: &signature }.to_der()?;
+    let [not_before, not_after] = VALIDITY.map(|time| GeneralizedTime::from_unix_duration(time)?.to_der());
     let (not_before, not_after) = (not_before?, not_after?);
     let extension = PUBLIC_KEY_EXTENSION.to_der()?;
     let content = TbsCertificate {
@@ -140,7 +140,7 @@ pub(crate) fn make(owner: &Keypair) -> Result<(CertificateDer<'static>, PrivateK
         key: AnyRef::from_der(&key)?,
         issuer_unique_id: None,
         subject_unique_id: None,
-        extensions: vec![Extension { id: AnyRef::from_der(&extension)?, critical: true, value: &vouched }],
+        extensions: vec![Extension { id: AnyRef::from_der(&extension)?, critical: true, value: &signed_key }],
     };
     let content = content.to_der()?;
     let signature = pair.sign(&random, &content)?;
@@ -180,8 +180,8 @@ pub(crate) fn check(
     known.verify_signature(key, &signed.to_der()?, signature).map_err(|_| BadCertificate::Signature)?;
 
     let owner = owner(&content.extensions)?;
-    let vouched = [SIGNING_PREFIX, &content.key.to_der()?].concat();
-    if !public_key(&owner)?.verify(&vouched, owner.signature) {
+    let signed_key = [SIGNING_PREFIX, &content.key.to_der()?].concat();
+    if !public_key(&owner)?.verify(&signed_key, owner.signature) {
         return Err(BadCertificate::Signature);
     }
     Ok(())
@@ -202,11 +202,11 @@ pub(crate) fn peer(certificate: &CertificateDer<'_>) -> Result<PeerId, BadCertif
 }
 
 fn owner<'a>(extensions: &[Extension<'a>]) -> Result<SignedKey<'a>, BadCertificate> {
-    let says_whose = |extension: &&Extension<'_>| extension.id.value() == PUBLIC_KEY_EXTENSION.as_bytes();
-    if extensions.iter().any(|extension| extension.critical && !says_whose(&extension)) {
+    let is_owner_extension = |extension: &&Extension<'_>| extension.id.value() == PUBLIC_KEY_EXTENSION.as_bytes();
+    if extensions.iter().any(|extension| extension.critical && !is_owner_extension(&extension)) {
         return Err(BadCertificate::Extension);
     }
-    let mut owners = extensions.iter().filter(says_whose);
+    let mut owners = extensions.iter().filter(is_owner_extension);
     match (owners.next(), owners.next()) {
         (Some(owner), None) => Ok(SignedKey::from_der(owner.value)?),
         _ => Err(BadCertificate::Owner),

@@ -11,10 +11,10 @@ fn check_at(certificate: &CertificateDer<'_>, at: u64) -> Result<(), BadCertific
 const NOW: u64 = 1_790_000_000;
 
 #[test]
-fn libp2p_takes_our_certificates_and_we_take_its() {
+fn certificates_interoperate_with_libp2p() {
     let owner = Keypair::generate_ed25519();
     let id = owner.public().to_peer_id();
-    let (ours, _) = make(&owner).unwrap();
+    let (ours, _) = generate(&owner).unwrap();
     assert_eq!(theirs::parse(&ours).unwrap().peer_id(), id);
     let (other, _) = theirs::generate(&owner).unwrap();
     for certificate in [ours, other] {
@@ -25,7 +25,7 @@ fn libp2p_takes_our_certificates_and_we_take_its() {
 
 #[test]
 fn no_bit_of_a_certificate_may_change() {
-    let (good, _) = make(&Keypair::generate_ed25519()).unwrap();
+    let (good, _) = generate(&Keypair::generate_ed25519()).unwrap();
     for at in 0..good.len() {
         for bit in 0..8 {
             let mut bytes = good.to_vec();
@@ -40,7 +40,7 @@ fn no_bit_of_a_certificate_may_change() {
 
 /// Generates a certificate and applies `change` before it is self-signed.
 fn changed(change: impl FnOnce(&mut TbsCertificate<'_>)) -> CertificateDer<'static> {
-    let (certificate, key) = make(&Keypair::generate_ed25519()).unwrap();
+    let (certificate, key) = generate(&Keypair::generate_ed25519()).unwrap();
     let mut content = Certificate::from_der(&certificate).unwrap().content.decode_as().unwrap();
     change(&mut content);
     let content = content.to_der().unwrap();
@@ -59,7 +59,7 @@ fn changed(change: impl FnOnce(&mut TbsCertificate<'_>)) -> CertificateDer<'stat
 
 #[test]
 fn a_certificate_is_for_the_key_that_its_owner_has_signed() {
-    let (other, _) = make(&Keypair::generate_ed25519()).unwrap();
+    let (other, _) = generate(&Keypair::generate_ed25519()).unwrap();
     let stolen: TbsCertificate<'_> = Certificate::from_der(&other).unwrap().content.decode_as().unwrap();
     let forged = changed(|content| {
         let value = stolen.extensions[0].value.to_vec().leak();
@@ -70,7 +70,7 @@ fn a_certificate_is_for_the_key_that_its_owner_has_signed() {
 }
 
 #[test]
-fn certificates_of_others_may_begin_in_the_year_1_and_say_more() {
+fn early_start_dates_and_non_critical_extensions_are_accepted() {
     let early = changed(|content| {
         content.validity.not_before = AnyRef::new(Tag::GeneralizedTime, b"00010101000000Z").unwrap();
     });
@@ -90,9 +90,9 @@ fn certificates_of_others_may_begin_in_the_year_1_and_say_more() {
 }
 
 #[test]
-fn a_certificate_has_its_time() {
-    let (certificate, _) = make(&Keypair::generate_ed25519()).unwrap();
-    let [from, until] = VALID.map(|time| time.as_secs());
+fn the_validity_period_is_enforced() {
+    let (certificate, _) = generate(&Keypair::generate_ed25519()).unwrap();
+    let [from, until] = VALIDITY.map(|time| time.as_secs());
     for (at, is_valid) in [(from - 1, false), (from, true), (until, true), (until + 1, false)] {
         assert_eq!(check_at(&certificate, at).is_ok(), is_valid, "{at}");
     }
