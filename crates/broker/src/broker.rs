@@ -1,9 +1,9 @@
 //! The broker itself: its parts, the one entry point, and what follows from changes.
 
-use crate::common::{EVENTS, PREFETCH_BATCH, PublicationQueue};
+use crate::common::{EVENTS_PER_THREAD, PREFETCH_BATCH, PublicationQueue};
 use crate::context::Context;
 use crate::envelope::reserved::PARENT;
-use crate::interest::{Network, OwnFilters, RemoteFilters, WatchId};
+use crate::interest::{Network, PrivateFilters, RemoteFilters, WatchId};
 use crate::pipeline::Publisher;
 use crate::recipients::Recipients;
 use crate::streams::Streams;
@@ -29,7 +29,7 @@ pub struct Broker {
 impl Broker {
     /// A broker that starts at `now`.
     pub fn new(identity: Identity, config: Config, now: Time) -> Broker {
-        Broker::with_filters(identity, config, now, Box::new(OwnFilters::default()))
+        Broker::with_filters(identity, config, now, Box::new(PrivateFilters::default()))
     }
 
     /// As [`Broker::new`], with a place for the filters of other brokers, in which there are none yet.
@@ -73,7 +73,7 @@ impl Broker {
     pub fn handle(&mut self, input: Input, now: Time, out: &mut Vec<Output>) {
         self.net.cx.now = self.net.cx.now.max(now);
         std::mem::swap(&mut self.net.cx.out, out);
-        self.take_in(input);
+        self.dispatch(input);
         std::mem::swap(&mut self.net.cx.out, out);
     }
 
@@ -81,14 +81,14 @@ impl Broker {
     /// many inputs it has taken.
     #[inline]
     pub fn handle_some(&mut self, inputs: impl Iterator<Item = Input>, now: Time, out: &mut Vec<Output>) -> usize {
-        const ENOUGH: usize = 64;
+        const MAX_OUTPUTS: usize = 64;
         self.net.cx.now = self.net.cx.now.max(now);
         std::mem::swap(&mut self.net.cx.out, out);
         let mut taken = 0;
         for input in inputs {
-            self.take_in(input);
+            self.dispatch(input);
             taken += 1;
-            if self.net.cx.out.len() >= ENOUGH {
+            if self.net.cx.out.len() >= MAX_OUTPUTS {
                 break;
             }
         }
@@ -107,7 +107,7 @@ impl Broker {
         self.net.cx.out_ext.get_or_insert_default();
         self.net.cx.now = self.net.cx.now.max(now);
         std::mem::swap(&mut self.net.cx.out, out);
-        self.take_in_ext(input);
+        self.dispatch_ext(input);
         std::mem::swap(&mut self.net.cx.out, out);
     }
 
@@ -117,44 +117,50 @@ impl Broker {
         self.net.cx.out_ext.as_mut().map(std::mem::take).unwrap_or_default()
     }
 
-    /// So many subscriptions are best [expected](Broker::expect_subscriptions) at a time: what they need stays in the processor's cache.
-    pub const EXPECTED: usize = PREFETCH_BATCH;
+    /// So many subscriptions are best [expected](Broker::prefetch_subscriptions) at a time: what they need stays in the processor's cache.
+    pub const PREFETCH_BATCH: usize = PREFETCH_BATCH;
 
-    /// Whether it pays to [look ahead](Broker::look_ahead) at so many inputs.
-    pub fn may_look_ahead(&self, inputs: usize) -> bool {
-        inputs >= 2 * EVENTS
-            && (self.local.clients.subscribers.looking_ahead_pays() || self.net.interest.remote().looking_ahead_pays())
+    /// Whether it pays to [look ahead](Broker::match_batch) at so many inputs.
+    pub fn should_match_batch(&self, inputs: usize) -> bool {
+        inputs >= 2 * EVENTS_PER_THREAD
+            && (self.local.clients.index.should_match_batch() || self.net.interest.remote.filters.looking_ahead_pays())
     }
 
     /// Matches the events of inputs that will be handled next, by several threads. The outputs are the same without; they come sooner where
     /// events are compared with very many filters, and processors have nothing else to do.
-    pub fn look_ahead(&mut self, inputs: &[Input], threads: usize) {
-        let published: Vec<Event> = inputs.iter().filter_map(published_by).cloned().collect();
-        self.net.interest.look_ahead(&published, threads);
-        let event = |input| published_by(input).cloned().or_else(|| self.arriving(input));
+    pub fn match_batch(&mut self, inputs: &[Input], threads: usize) {
+        let published: Vec<Event> = inputs.iter().filter_map(published_event).cloned().collect();
+        self.net.interest.remote.filters.look_ahead(&published, threads);
+        let event = |input| published_event(input).cloned().or_else(|| self.arriving_event(input));
         let events: Vec<Event> = inputs.iter().filter_map(event).collect();
-        self.local.clients.subscribers.look_ahead(&events, threads);
+        self.local.clients.index.match_batch(&events, threads);
     }
 
-    /// Whether it pays to [expect events](Broker::expect_events).
-    pub fn expects_events(&self) -> bool {
-        self.local.clients.subscribers.expects_events() || self.net.interest.remote().expects_events()
+    /// Whether it pays to [expect events](Broker::prefetch_events).
+    pub fn should_prefetch_events(&self) -> bool {
+        self.local.clients.index.should_prefetch_events() || self.net.interest.remote.filters.expects_events()
     }
 
     /// Asks the processor for what matching the events of a few dozen inputs will need. The outputs are the same without.
-    pub fn expect_events(&mut self, inputs: &[Input]) {
-        if self.net.interest.remote().expects_events() {
-            self.net.interest.expect_events(&inputs.iter().filter_map(published_by).collect::<Vec<_>>());
+    pub fn prefetch_events(&mut self, inputs: &[Input]) {
+        if self.net.interest.remote.filters.expects_events() {
+            self.net
+                .interest
+                .remote
+                .filters
+                .expect_events(&inputs.iter().filter_map(published_event).collect::<Vec<_>>());
         }
-        if self.local.clients.subscribers.expects_events() {
-            let event = |input| published_by(input).map(Cow::Borrowed).or_else(|| self.arriving(input).map(Cow::Owned));
+        if self.local.clients.index.should_prefetch_events() {
+            let event = |input| {
+                published_event(input).map(Cow::Borrowed).or_else(|| self.arriving_event(input).map(Cow::Owned))
+            };
             let events: Vec<Cow<'_, Event>> = inputs.iter().filter_map(event).collect();
-            self.local.clients.subscribers.expect_events(&events.iter().map(|event| &**event).collect::<Vec<_>>());
+            self.local.clients.index.prefetch_events(&events.iter().map(|event| &**event).collect::<Vec<_>>());
         }
     }
 
     /// The event that comes here by a link.
-    fn arriving(&self, input: &Input) -> Option<Event> {
+    fn arriving_event(&self, input: &Input) -> Option<Event> {
         let Input::Event { frame, .. } = input else { return None };
         let is_here = frame.destinations.contains(&self.net.cx.identity.id);
         is_here.then(|| Event::from_bytes(frame.event.clone(), &self.net.cx.config.limits).ok()).flatten()
@@ -162,26 +168,26 @@ impl Broker {
 
     /// Puts off a third of what placing subscriptions takes, until [`Broker::take_insertions`]. The outputs are the same without. They come
     /// sooner where dozens of subscriptions come together, and a processor has nothing else to do.
-    pub fn put_off_insertions(&mut self) {
+    pub fn defer_insertions(&mut self) {
         if !cfg!(enroute_small) {
-            self.local.clients.subscribers.matcher.put_off.get_or_insert_default();
+            self.local.clients.index.matcher.deferred.get_or_insert_default();
         }
     }
 
     /// What was put off, for another thread. Nothing more is put off then. It waits until what was taken last is done.
     pub fn take_insertions(&mut self) -> Option<Insertions> {
-        if cfg!(enroute_small) { None } else { self.local.clients.subscribers.matcher.lend() }
+        if cfg!(enroute_small) { None } else { self.local.clients.index.matcher.lend() }
     }
 
     /// Asks the processor for what some subscriptions will need that a client places next. The outputs are the same without; they
     /// come sooner among very many subscriptions.
-    pub fn expect_subscriptions(&mut self, client: ClientId, coming: &[(&str, &Filter)]) {
+    pub fn prefetch_subscriptions(&mut self, client: ClientId, coming: &[(&str, &Filter)]) {
         self.local.clients.prefetch_subscriptions(client, coming, &mut self.net);
     }
 
     /// The nonce of the link to a neighbour, as both ends list it.
     pub fn link_nonce(&self, neighbour: BrokerId) -> Option<u64> {
-        self.net.router.nonce_of_link(neighbour)
+        self.net.router.link_nonce_of(neighbour)
     }
 
     /// Tells the latest incarnation that another broker can have at `now`: the Unix time in milliseconds, and as much
@@ -198,7 +204,7 @@ impl Broker {
     /// any more. Returns the link state that says so; when all brokers have theirs, [`Broker::know_settled`] must
     /// follow.
     pub fn link_settled(&mut self, links: impl IntoIterator<Item = (LinkId, Neighbour)>) -> Option<&Arc<LinkState>> {
-        self.net.router.link_at_once(links, &mut self.net.cx)
+        self.net.router.add_synced_links(links, &mut self.net.cx)
     }
 
     /// Changes [`Config::gather`](crate::Config::gather). A simulation turns batching off while it builds a converged network.
@@ -209,8 +215,8 @@ impl Broker {
     /// Knows all members of the network at once, itself among them, and the ways to them. Most of what it holds of
     /// them, it shares with the others that begin with these, until that changes.
     pub fn know_settled(&mut self, members: &Members) {
-        self.net.router.know_members(members, &self.net.cx);
-        self.net.interest.view_changed_throughout(&self.net.router, &self.net.cx);
+        self.net.router.load_members(members, &self.net.cx);
+        self.net.interest.reset_view(&self.net.router, &self.net.cx);
     }
 
     /// Begins to watch a filter; the first answer comes with the next [`Broker::take_watched`].
@@ -237,9 +243,9 @@ impl Broker {
     pub fn interested(&mut self, event: &Event, now: Time) -> Interested {
         let Broker { net, local, .. } = self;
         net.cx.now = net.cx.now.max(now);
-        let wanted = local.clients.subscribers.want(event)
+        let wanted = local.clients.index.has_match(event)
             || local.groups.want(event)
-            || (net.interest.relies_on_others(&net.cx) && !net.interest.interested(event).is_empty());
+            || (net.interest.can_trust_remote_interest(&net.cx) && !net.interest.interested(event).is_empty());
         if wanted {
             Interested::Yes
         } else if net.router.has_event_in_scope(event, &net.cx) && net.interest.view_is_complete(&net.router, &net.cx) {
@@ -258,18 +264,54 @@ impl Broker {
     /// How many filters of other brokers are held here, and how many have been told others, each as often as there are
     /// brokers.
     pub fn interest_held_and_told(&self) -> [u64; 2] {
-        [self.net.interest.remote().total(), self.net.interest.announcements().total_told()]
+        [self.net.interest.remote().total(), self.net.interest.announcements().total_announced()]
     }
 
     /// How many filters of clients and of other brokers an event is matched against.
     pub fn filter_count(&self) -> u64 {
         let remote = self.net.interest.remote();
-        self.local.clients.subscribers.len() as u64 + remote.total() + remote.count(PARENT)
+        self.local.clients.index.len() as u64 + remote.total() + remote.count(PARENT)
+    }
+}
+
+/// Old names.
+impl Broker {
+    /// Old name of [`Broker::PREFETCH_BATCH`].
+    pub const EXPECTED: usize = PREFETCH_BATCH;
+
+    /// Old name of [`Broker::should_match_batch`].
+    pub fn may_look_ahead(&self, inputs: usize) -> bool {
+        self.should_match_batch(inputs)
+    }
+
+    /// Old name of [`Broker::match_batch`].
+    pub fn look_ahead(&mut self, inputs: &[Input], threads: usize) {
+        self.match_batch(inputs, threads);
+    }
+
+    /// Old name of [`Broker::should_prefetch_events`].
+    pub fn expects_events(&self) -> bool {
+        self.should_prefetch_events()
+    }
+
+    /// Old name of [`Broker::prefetch_events`].
+    pub fn expect_events(&mut self, inputs: &[Input]) {
+        self.prefetch_events(inputs);
+    }
+
+    /// Old name of [`Broker::prefetch_subscriptions`].
+    pub fn expect_subscriptions(&mut self, client: ClientId, coming: &[(&str, &Filter)]) {
+        self.prefetch_subscriptions(client, coming);
+    }
+
+    /// Old name of [`Broker::defer_insertions`].
+    pub fn put_off_insertions(&mut self) {
+        self.defer_insertions();
     }
 }
 
 /// The event that is published, if it is matched at once.
-fn published_by(input: &Input) -> Option<&Event> {
+fn published_event(input: &Input) -> Option<&Event> {
     match input {
         Input::Publish { event, .. }
         | Input::PublishAs { purpose: Purpose::Event(Mode::BestEffort | Mode::Reliable), event, .. } => Some(event),

@@ -1,9 +1,9 @@
 //! Client commands, and the status and trace of the broker. Each command goes to the subsystem that owns it.
 
 use crate::envelope::reserved::PARENT;
-use crate::status::{ROOTS, predicate_status, root_status};
+use crate::status::{MAX_LISTED_ROOTS, predicate_status, root_status};
 use crate::status::{broker_status, merging_status};
-use crate::trace::{COMPARED, Judge};
+use crate::trace::{MAX_COMPARED, Tracer};
 use crate::trace::{trace_brokers, trace_leaves, trace_parent};
 use crate::{BrokerId, ClientId, Command, Refusal, Reply, RequestId, Status, StatusExt, Time, Trace};
 use enroute_filter::Event;
@@ -83,7 +83,7 @@ impl Broker {
         self.streams.end_replays(client, &mut self.net);
         self.local.groups.leave_groups(client, &mut self.local.requests, &mut self.net);
         if self.local.clients.remove_client(client, &mut self.net) {
-            self.forget_wants();
+            self.collect_garbage();
         }
     }
 
@@ -101,7 +101,16 @@ impl Broker {
     pub fn own_status(&mut self) -> Status {
         Status {
             predicates: self.net.interest.local().predicates().into_iter().map(predicate_status).collect(),
-            roots: self.net.interest.local().clients().largest_roots(ROOTS).iter().flatten().map(root_status).collect(),
+            roots: self
+                .net
+                .interest
+                .local()
+                .clients()
+                .largest_roots(MAX_LISTED_ROOTS)
+                .iter()
+                .flatten()
+                .map(root_status)
+                .collect(),
             ..self.brief_status()
         }
     }
@@ -159,11 +168,11 @@ impl Broker {
     pub fn trace(&mut self, event: &Event, now: Time) -> Trace {
         self.net.cx.now = self.net.cx.now.max(now);
         let brokers = self.net.router.topology().brokers().count() + self.net.interest.leaves.interests().count();
-        let mut here = Judge { event, left: COMPARED, brokers: 0 };
-        let mut judge = Judge { event, left: COMPARED, brokers };
-        let (places, links) = self.local.clients.subscribers.that_want(event);
+        let mut here = Tracer { event, left: MAX_COMPARED, brokers: 0 };
+        let mut tracer = Tracer { event, left: MAX_COMPARED, brokers };
+        let (slots, links) = self.local.clients.index.matches(event);
         let subscriptions =
-            here.subscriptions(self.local.clients.subscriptions_at(&places), self.local.clients.all_subscriptions());
+            here.subscriptions(self.local.clients.subscriptions_at(&slots), self.local.clients.all_subscriptions());
         let wanting = self.net.interest.interested(event).iter().map(|owner| BrokerId(owner.0)).collect();
         Trace {
             complete: self.net.router.has_event_in_scope(event, &self.net.cx)
@@ -171,9 +180,9 @@ impl Broker {
             subscriptions,
             durable: self.streams.storage.durable_that_want(event),
             groups: self.local.groups.groups_that_want(event, &self.net),
-            brokers: trace_brokers(&wanting, &mut judge, &self.net),
-            leaves: trace_leaves(&links, &mut judge, &self.net),
-            parent: trace_parent(&wanting, &mut judge, &self.net),
+            brokers: trace_brokers(&wanting, &mut tracer, &self.net),
+            leaves: trace_leaves(&links, &mut tracer, &self.net),
+            parent: trace_parent(&wanting, &mut tracer, &self.net),
         }
     }
 }

@@ -2,11 +2,11 @@
 //!
 //! All consequences of a change that crosses layers are listed here, in their order.
 
-use crate::common::Room;
+use crate::common::CleanupBudget;
 use crate::context::Timer;
 use crate::envelope::is_parcel;
-use crate::interest::{Asker, DeferredAck, LeafUpdate, Network, Uplink};
-use crate::routing::{Control, RecordUpdate, RouteChange};
+use crate::interest::{DeferredAck, LeafUpdate, Network, Requester, Uplink};
+use crate::routing::{ChannelEvent, RecordUpdate, RouteChange};
 use crate::{
     BrokerId, CloseReason, Detach, EventFrame, Input, InputExt, LeafMessage, LinkId, LinkState, MAX_PATH, Message,
     Neighbour, Output, Payload, Purpose, Role, ScopeRecord,
@@ -18,7 +18,7 @@ use crate::broker::Broker;
 
 impl Broker {
     #[cfg_attr(not(enroute_small), inline(always))]
-    pub(super) fn take_in(&mut self, input: Input) {
+    pub(super) fn dispatch(&mut self, input: Input) {
         // Nothing more goes over a link that is gone, also not what is due.
         let gone = matches!(input, Input::LinkDown { .. });
         if !gone {
@@ -82,55 +82,55 @@ impl Broker {
     #[cold]
     fn on_timer(&mut self, timer: Timer) {
         match timer {
-            Timer::Started => self.end_start(),
+            Timer::StartPhaseEnd => self.end_start(),
             Timer::FloodLinkState => self.net.router.flood_link_state(&mut self.net.cx),
-            Timer::Jump => {
+            Timer::JumpIncarnation => {
                 if let Some(incarnation) = self.net.router.take_delayed_jump(&self.net.cx) {
                     self.restart_above(incarnation);
                 }
             }
-            Timer::OfferAgain(link) => self.net.router.on_offer_again_due(link, &mut self.net.cx),
+            Timer::ResendOffer(link) => self.net.router.on_offer_again_due(link, &mut self.net.cx),
             Timer::Resend(broker) => self.net.router.resend(broker, &mut self.net.cx),
             Timer::SendBatch(link) => self.net.router.on_batch_due(link),
             Timer::Resync(broker) => self.net.interest.on_resync_due(broker, &mut self.net.router, &mut self.net.cx),
             Timer::Unreachable(_) => self.net.interest.check_waits(&self.net.router, &mut self.net.cx),
             Timer::Purge(broker) => {
                 self.net.router.purge(broker, &mut self.net.cx);
-                self.forget_incarnation(broker);
+                self.drop_peer_state(broker);
                 self.net.interest.scopes_changed();
             }
-            Timer::Publish => self.publish_waiting(),
-            Timer::Answer => self.net.interest.on_answers_due(&self.net.router, &mut self.net.cx),
-            Timer::Park => self.net.router.on_parked_due(&mut self.net.cx),
-            Timer::Narrow => self.net.interest.on_narrow(
+            Timer::PublishDeadline => self.publish_waiting(),
+            Timer::ConfirmDeadline => self.net.interest.on_confirmations_due(&self.net.router, &mut self.net.cx),
+            Timer::ParkDeadline => self.net.router.on_parked_due(&mut self.net.cx),
+            Timer::NarrowScope => self.net.interest.on_narrow(
                 self.streams.keeps_stream(&self.net.cx),
                 &mut self.net.router,
                 &mut self.net.cx,
             ),
-            Timer::TellScope => self.net.interest.tell_scope(&mut self.net.router, &mut self.net.cx),
-            Timer::Lease(link) => self.net.interest.on_lease_over(link, &mut self.net.router, &mut self.net.cx),
-            Timer::ForgetWants => self.forget_wants(),
-            Timer::Renew => self.net.interest.renew(&mut self.net.cx),
+            Timer::AnnounceScope => self.net.interest.announce_scope(&mut self.net.router, &mut self.net.cx),
+            Timer::LeafLeaseEnd(link) => self.net.interest.on_lease_over(link, &mut self.net.router, &mut self.net.cx),
+            Timer::Cleanup => self.collect_garbage(),
+            Timer::RenewLease => self.net.interest.request_lease(&mut self.net.cx),
             Timer::LeaseEnd => self.net.interest.end_lease(&mut self.net.cx),
             Timer::AnnounceUp => self.net.interest.announce_up(&mut self.net.cx),
-            Timer::Keep(origin) => self.streams.on_keep_due(origin, &mut self.net),
-            Timer::Room => self.streams.publish_waiting_for_room(&mut self.local, &mut self.net),
-            Timer::Ask(broker, stream) => self.streams.ask((broker, stream), &mut self.net),
-            Timer::Taken(broker, stream) => self.streams.say_taken((broker, stream), &mut self.net),
-            Timer::Replay(question) => self.streams.on_replay_due(question, &mut self.net),
-            Timer::Replays => self.streams.on_replays_due(&mut self.net),
-            Timer::GiveUp(origin) => self.streams.on_give_up_due(origin, &self.local, &mut self.net),
-            Timer::Feed => self.streams.restart_feed(&mut self.net),
-            Timer::Reached => self.streams.on_reached_due(&mut self.net.cx),
-            Timer::Search => self.streams.storage.on_search_due(&mut self.net),
-            Timer::Tries => self.streams.on_tries_due(&mut self.local, &mut self.net),
-            Timer::Path => {
+            Timer::EvictEvents(origin) => self.streams.on_keep_due(origin, &mut self.net),
+            Timer::StreamBufferDeadline => self.streams.publish_waiting_for_room(&mut self.local, &mut self.net),
+            Timer::RetryFetch(broker, stream) => self.streams.ask((broker, stream), &mut self.net),
+            Timer::SendAck(broker, stream) => self.streams.say_taken((broker, stream), &mut self.net),
+            Timer::RetryReplay(question) => self.streams.on_replay_due(question, &mut self.net),
+            Timer::CheckReplays => self.streams.on_replays_due(&mut self.net),
+            Timer::SourceUnreachable(origin) => self.streams.on_give_up_due(origin, &self.local, &mut self.net),
+            Timer::RequestFeed => self.streams.restart_feed(&mut self.net),
+            Timer::StoreOffsets => self.streams.on_reached_due(&mut self.net.cx),
+            Timer::LookupDeadline => self.streams.storage.on_search_due(&mut self.net),
+            Timer::Redelivery => self.streams.on_tries_due(&mut self.local, &mut self.net),
+            Timer::PathDeadline => {
                 if let Some(link) = self.net.interest.give_up_path() {
                     self.close(link, CloseReason::NoPath);
                 }
                 self.net.interest.check_waits(&self.net.router, &mut self.net.cx);
             }
-            Timer::Shares => self.local.groups.on_shares_due(&mut self.local.requests, &mut self.net),
+            Timer::AssignmentDeadline => self.local.groups.on_shares_due(&mut self.local.requests, &mut self.net),
         }
     }
 
@@ -146,7 +146,7 @@ impl Broker {
                 unsent.iter().filter(|frame| !is_parcel(&frame.event)).count() as u64;
             return self.on_leaf_gone(id);
         }
-        self.net.router.forget_link(id);
+        self.net.router.remove_link(id);
         if self.net.interest.uplink.is_some() {
             // Of a link that was closed here. What was on its way up, not down, still is.
             let up = unsent.into_iter().filter(|frame| frame.hop_limit > 0).collect();
@@ -159,7 +159,7 @@ impl Broker {
         }
     }
 
-    pub(super) fn take_in_ext(&mut self, input: InputExt) {
+    pub(super) fn dispatch_ext(&mut self, input: InputExt) {
         self.on_timers();
         match input {
             InputExt::Command { client, request, command, readable } => {
@@ -216,7 +216,7 @@ impl Broker {
         self.apply_interest_changes();
         if has_view_changed {
             self.publish_waiting();
-            self.net.interest.judge_leases(false, &self.net.router, &mut self.net.cx);
+            self.net.interest.update_leases(false, &self.net.router, &mut self.net.cx);
         }
     }
 
@@ -236,22 +236,22 @@ impl Broker {
     }
 
     /// Forgets a piece of what those wanted who have gone, and does so again until nothing is left.
-    pub(super) fn forget_wants(&mut self) {
+    pub(super) fn collect_garbage(&mut self) {
         if !self.net.interest.local().is_settled() {
             self.net.interest.settle_forests(&mut self.net.router, &mut self.net.cx);
-            return self.net.cx.go_on_soon();
+            return self.net.cx.schedule_cleanup();
         }
-        let mut room = Room::default();
-        self.local.clients.forget_clients(&mut room, &mut self.net);
+        let mut budget = CleanupBudget::default();
+        self.local.clients.collect_client_filters(&mut budget, &mut self.net);
         while let Some(update) =
-            self.net.interest.forget_some_of_leaf(&mut room, &mut self.net.router, &mut self.net.cx)
+            self.net.interest.collect_leaf_filters(&mut budget, &mut self.net.router, &mut self.net.cx)
         {
             self.apply_leaf_update(&update);
         }
-        self.net.interest.forget_brokers(&mut room, &mut self.net.router, &mut self.net.cx);
+        self.net.interest.collect_remote_filters(&mut budget, &mut self.net.router, &mut self.net.cx);
         self.apply_interest_changes();
-        if room.is_full() {
-            self.net.cx.go_on_soon();
+        if budget.is_spent() {
+            self.net.cx.schedule_cleanup();
         }
     }
 
@@ -277,7 +277,7 @@ impl Broker {
         match neighbour.role {
             Role::Core => {
                 if router.on_core_up(link, neighbour, cx) {
-                    interest.meet(broker, router, cx);
+                    interest.note_newcomer(broker, router, cx);
                 }
             }
             Role::Leaf => interest.leaves.on_leaf_up(link, neighbour, cx),
@@ -290,7 +290,7 @@ impl Broker {
         self.net.cx.out.push(Output::CloseLink { link, reason });
         if self.net.interest.is_uplink(link) {
             self.on_parent_gone();
-        } else if !self.net.router.forget_link(link) {
+        } else if !self.net.router.remove_link(link) {
             self.on_leaf_gone(link);
         }
     }
@@ -348,16 +348,16 @@ impl Broker {
             RecordUpdate::Impersonated(incarnation) => self.on_impersonated(incarnation),
             RecordUpdate::Accepted { has_restarted } => {
                 if has_restarted {
-                    self.forget_incarnation(origin);
+                    self.drop_peer_state(origin);
                     self.streams.end_reading(origin, record.version.incarnation, &self.local, &mut self.net.cx);
                 }
-                self.net.interest.meet(origin, &self.net.router, &self.net.cx);
+                self.net.interest.note_newcomer(origin, &self.net.router, &self.net.cx);
                 for link in &record.links {
-                    self.net.interest.meet(link.neighbour, &self.net.router, &self.net.cx);
+                    self.net.interest.note_newcomer(link.neighbour, &self.net.router, &self.net.cx);
                 }
                 self.on_peer_changed(origin);
                 self.net.router.flood(&Message::LinkState(record), Some(link), &mut self.net.cx);
-                self.net.interest.answer_scope(origin, &mut self.net.router, &mut self.net.cx);
+                self.net.interest.sync_if_scope_changed(origin, &mut self.net.router, &mut self.net.cx);
             }
         }
         Ok(())
@@ -370,14 +370,14 @@ impl Broker {
             RecordUpdate::Impersonated(incarnation) => self.on_impersonated(incarnation),
             RecordUpdate::Accepted { .. } => {
                 self.net.interest.scopes_changed();
-                self.net.interest.answer_scope(origin, &mut self.net.router, &mut self.net.cx);
+                self.net.interest.sync_if_scope_changed(origin, &mut self.net.router, &mut self.net.cx);
             }
         }
     }
 
-    fn on_channel(&mut self, from: BrokerId, control: Control) {
+    fn on_channel(&mut self, from: BrokerId, control: ChannelEvent) {
         match control {
-            Control::Data { epoch, received, is_new_epoch, payloads } => {
+            ChannelEvent::Data { epoch, received, is_new_epoch, payloads } => {
                 if is_new_epoch {
                     self.net.interest.discard_partial_step(from);
                 }
@@ -390,14 +390,16 @@ impl Broker {
                     &mut self.net.cx,
                 );
             }
-            Control::Acknowledged => {
+            ChannelEvent::Acknowledged => {
                 if self.net.interest.on_acknowledged(from, &mut self.net.router, &mut self.net.cx) {
                     self.apply_interest_changes();
                     self.streams.ask_for_streams(from, &mut self.net);
                 }
             }
-            Control::Restarted => self.net.interest.on_channel_restarted(from, &mut self.net.router, &mut self.net.cx),
-            Control::Impersonated => self.on_impersonated(self.net.cx.identity.incarnation),
+            ChannelEvent::Restarted => {
+                self.net.interest.on_channel_restarted(from, &mut self.net.router, &mut self.net.cx)
+            }
+            ChannelEvent::Impersonated => self.on_impersonated(self.net.cx.identity.incarnation),
         }
     }
 
@@ -412,7 +414,7 @@ impl Broker {
             }
             Payload::Resync { .. } => {
                 self.net.cx.counters.resyncs += 1;
-                self.net.interest.announce_whole(from, &mut self.net.router, &mut self.net.cx);
+                self.net.interest.start_full_sync(from, &mut self.net.router, &mut self.net.cx);
             }
             Payload::Detach(detach) => self.on_detach(detach, false),
         }
@@ -423,17 +425,17 @@ impl Broker {
             self.on_peer_changed(broker);
         }
         for &broker in &change.vanished {
-            self.net.interest.on_gone(broker, &self.net.cx);
+            self.net.interest.pause_deadlines(broker, &self.net.cx);
             self.streams.doubt_streams(broker, &mut self.net);
         }
         for &broker in &change.appeared {
             self.net.router.send_withheld_records(broker, &mut self.net.cx);
-            self.net.interest.answer_scope(broker, &mut self.net.router, &mut self.net.cx);
+            self.net.interest.sync_if_scope_changed(broker, &mut self.net.router, &mut self.net.cx);
             self.streams.storage.announce_homes_to(broker, &mut self.net.cx);
         }
         for &broker in change.appeared.iter().chain(&change.moved) {
             self.net.router.on_path_changed(broker, &mut self.net.cx);
-            self.net.interest.expect_answer(broker, &mut self.net.cx);
+            self.net.interest.schedule_resync(broker, &mut self.net.cx);
             self.streams.ask_for_streams(broker, &mut self.net);
         }
         self.net.interest.scopes_changed();
@@ -448,11 +450,11 @@ impl Broker {
     }
 
     /// Forgets all state that was shared with a broker which has restarted or was purged.
-    fn forget_incarnation(&mut self, broker: BrokerId) {
+    fn drop_peer_state(&mut self, broker: BrokerId) {
         self.net.router.drop_channel(broker, &mut self.net.cx);
         self.net.interest.on_channel_dropped(broker);
-        self.net.interest.forget_interest(broker);
-        self.forget_wants();
+        self.net.interest.drop_remote_interest(broker);
+        self.collect_garbage();
         self.streams.forget_reader(broker);
         self.net.cx.timers.set(Timer::Resync(broker), None);
         self.on_peer_changed(broker);
@@ -470,12 +472,12 @@ impl Broker {
         for broker in net.router.jump_above(incarnation, &mut net.cx) {
             net.interest.on_channel_dropped(broker);
         }
-        net.interest.forget_all_interest(&net.router, &mut net.cx);
+        net.interest.clear_remote_interest(&net.router, &mut net.cx);
         streams.forget_readers(net);
-        net.interest.tell_scope_anew(&mut net.router, &mut net.cx);
+        net.interest.announce_new_scope_version(&mut net.router, &mut net.cx);
         let publishers: Vec<BrokerId> = net.router.topology().publishers().map(|(broker, _)| broker).collect();
         for broker in publishers {
-            net.interest.answer_scope(broker, &mut net.router, &mut net.cx);
+            net.interest.sync_if_scope_changed(broker, &mut net.router, &mut net.cx);
         }
     }
 }
@@ -501,8 +503,8 @@ impl Broker {
                 };
                 self.apply_leaf_update(&update);
                 if let Some(step) = update.outcome? {
-                    self.net.interest.await_force(
-                        Asker::Leaf { link, step },
+                    self.net.interest.await_propagation(
+                        Requester::Leaf { link, step },
                         Arc::new(Filter::always()),
                         &self.net.router,
                         &mut self.net.cx,
@@ -510,7 +512,7 @@ impl Broker {
                 }
             }
             LeafMessage::Held { step, .. } => {
-                self.net.interest.on_leaf_holds(link, step, &mut self.net.router, &mut self.net.cx)
+                self.net.interest.on_leaf_ack(link, step, &mut self.net.router, &mut self.net.cx)
             }
             LeafMessage::Scope { version, scope } => {
                 self.net.interest.on_leaf_scope(link, version, &scope, &mut self.net.router, &mut self.net.cx)?
@@ -530,10 +532,10 @@ impl Broker {
     fn apply_leaf_update(&mut self, LeafUpdate { link, changes, added, removed, .. }: &LeafUpdate) {
         let Broker { net, local, .. } = self;
         for (conjunction, id) in added {
-            local.clients.subscribers.insert_of_leaf(*link, *id, conjunction);
+            local.clients.index.insert_leaf_filter(*link, *id, conjunction);
         }
         for (_, id) in removed {
-            local.clients.subscribers.remove_of_leaf(*id);
+            local.clients.index.remove_leaf_filter(*id);
         }
         local.groups.note_members_of_leaf(*link, &changes.added, true, &mut local.requests, net);
         local.groups.note_members_of_leaf(*link, &changes.removed, false, &mut local.requests, net);
@@ -546,7 +548,7 @@ impl Broker {
                 let change = self.net.interest.on_path(path, &mut self.net.cx)?;
                 if change.has_attached {
                     self.end_start();
-                    self.time_publications();
+                    self.schedule_publish_deadline();
                 }
                 if change.has_path {
                     self.streams.begin_streams_up(&mut self.net);
@@ -556,7 +558,7 @@ impl Broker {
                 self.net.interest.on_interest_from_parent(link, interest, &mut self.net.router, &mut self.net.cx)?
             }
             LeafMessage::Held { step, brokers, missing } => {
-                self.net.interest.on_held(step, brokers, missing, &self.net.router, &mut self.net.cx)
+                self.net.interest.on_parent_ack(step, brokers, missing, &self.net.router, &mut self.net.cx)
             }
             LeafMessage::Lease { number, lasts_us } => {
                 if self.net.interest.on_lease(number, lasts_us, &self.net.router, &mut self.net.cx) {
@@ -575,7 +577,7 @@ impl Broker {
 
     /// A leaf has attached to another parent.
     fn on_detach(&mut self, detach: Detach, from_below: bool) {
-        if !self.net.router.can_have_begun(detach.incarnation, &self.net.cx) {
+        if !self.net.router.is_plausible(detach.incarnation, &self.net.cx) {
             return;
         }
         if let Some(link) = self.net.interest.leaves.superseded_link(&detach) {
@@ -593,7 +595,7 @@ impl Broker {
         let Some(leaf) = self.net.interest.remove_leaf(link, &mut self.net.cx) else { return };
         self.streams.end_streams_below(link, &mut self.net);
         self.streams.doubt_streams(leaf.id, &mut self.net);
-        self.forget_wants();
+        self.collect_garbage();
         self.net.interest.release_scope(&leaf, &mut self.net.router, &mut self.net.cx);
     }
 

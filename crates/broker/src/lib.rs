@@ -28,7 +28,7 @@
 //!
 //! Interest travels as [`Routed`] control: from broker to broker along the shortest path, ordered, acknowledged, sent
 //! again until it has arrived. The brokers in between hold nothing of it, but what many tell one, or one tells many,
-//! goes over a link together, and what is the same in it once ([`Letters`]). The two ends number their channel; who has
+//! goes over a link together, and what is the same in it once ([`ControlBatch`]). The two ends number their channel; who has
 //! forgotten the other, or begins a new life, begins a new one.
 //!
 //! **Subscribing.** A subscription is answered when every broker whose scope it overlaps has acknowledged the *current*
@@ -107,7 +107,9 @@ mod subscribers;
 mod trace;
 
 pub use broker::Broker;
-pub use common::{Bound, Room, is_revocation};
+/// Old name of [`CleanupBudget`].
+pub use common::CleanupBudget as Room;
+pub use common::{Bound, CleanupBudget, is_revocation};
 pub use config::{Config, Identity};
 pub use enroute_covering::{Budget, MergingConfig};
 pub use enroute_protocol::*;

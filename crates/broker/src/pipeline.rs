@@ -14,8 +14,8 @@
 use crate::broker::Broker;
 use crate::envelope::{Envelope, MAX_UP};
 use crate::interest::Uplink;
-use crate::routing::Sent;
-use crate::subscribers::Reached;
+use crate::routing::SentCopies;
+use crate::subscribers::DeliveryCounts;
 use crate::{CloseReason, EventFrame, Notice};
 use bytes::Bytes;
 
@@ -31,14 +31,14 @@ pub(super) enum Publisher {
     /// An own client, which waits for the receipt.
     Client(ClientId, RequestId),
     /// An own client that has drawn this token, and waits for answers too.
-    Asker(ClientId, RequestId, u64),
+    Request(ClientId, RequestId, u64),
     /// Somebody below a leaf broker.
-    Leaf(FromBelow),
+    Leaf(LeafOrigin),
 }
 
 /// What comes with an event from a leaf broker below.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct FromBelow {
+pub(super) struct LeafOrigin {
     /// The link to the leaf.
     pub(super) link: LinkId,
     /// The id that it got where it was published.
@@ -46,7 +46,7 @@ pub(super) struct FromBelow {
     /// How often it may go further up.
     pub(super) hop_limit: u16,
     /// Whether it has been here, but not beyond: who was below is above now, and kept it.
-    pub(super) again: bool,
+    pub(super) is_duplicate: bool,
 }
 
 impl Broker {
@@ -73,7 +73,7 @@ impl Broker {
             Purpose::Numbered(number) => {
                 self.streams.publish_durably((client, request), Some(number), &event, &mut self.local, &mut self.net)
             }
-            Purpose::Request(token) => self.publish_when_complete(Publisher::Asker(client, request, token), event),
+            Purpose::Request(token) => self.publish_when_complete(Publisher::Request(client, request, token), event),
             Purpose::Event(_) | Purpose::Answer(_) => self.publish_when_complete(publisher, event),
         };
         if let Err(refusal) = published {
@@ -83,13 +83,13 @@ impl Broker {
 
     /// Gives a client its receipt.
     fn acknowledge(&mut self, publisher: Publisher, id: EventId, destinations: usize, complete: bool) {
-        if let Publisher::Client(client, request) | Publisher::Asker(client, request, _) = publisher {
-            self.net.cx.give_receipt((client, request), id, destinations, complete);
+        if let Publisher::Client(client, request) | Publisher::Request(client, request, _) = publisher {
+            self.net.cx.send_receipt((client, request), id, destinations, complete);
         }
     }
 
     /// Publishes an event that has come up from a leaf.
-    pub(super) fn publish_from_leaf(&mut self, from: FromBelow, event: Event) {
+    pub(super) fn publish_from_leaf(&mut self, from: LeafOrigin, event: Event) {
         if self.publish_when_complete(Publisher::Leaf(from), event).is_err() {
             self.net.cx.counters.lost_overflow += 1;
         }
@@ -101,11 +101,11 @@ impl Broker {
             return Ok(());
         }
         self.waiting.push(publisher, &event, self.net.cx.now, &self.net.cx.config)?;
-        self.time_publications();
+        self.schedule_publish_deadline();
         Ok(())
     }
 
-    pub(crate) fn time_publications(&mut self) {
+    pub(crate) fn schedule_publish_deadline(&mut self) {
         let waiting = self.waiting.deadline();
         let keeps = self
             .net
@@ -118,7 +118,7 @@ impl Broker {
         } else {
             None
         };
-        self.net.cx.timers.set(Timer::Publish, waiting.into_iter().chain(awaited).min());
+        self.net.cx.timers.set(Timer::PublishDeadline, waiting.into_iter().chain(awaited).min());
     }
 
     /// The events that wait here on their way up: those come up from leaves for the view to be complete, then those
@@ -126,7 +126,7 @@ impl Broker {
     /// among them.
     pub fn waiting_to_go_up(&self) -> impl Iterator<Item = EventId> {
         let from_below = self.waiting.publishers().filter_map(|publisher| match publisher {
-            Publisher::Client(..) | Publisher::Asker(..) => None,
+            Publisher::Client(..) | Publisher::Request(..) => None,
             Publisher::Leaf(from) => Some(from.id),
         });
         from_below.chain(self.net.interest.uplink.iter().flat_map(Uplink::queued_events))
@@ -149,7 +149,7 @@ impl Broker {
             let Some(publisher) = self.waiting.pop() else { break };
             self.publish(publisher, &event);
         }
-        self.time_publications();
+        self.schedule_publish_deadline();
     }
 
     fn publish(&mut self, publisher: Publisher, event: &Event) {
@@ -160,13 +160,15 @@ impl Broker {
                 let id = self.net.cx.next_event_id();
                 (id, MAX_UP, self.streams.deliver(id, event, None, &mut self.local, &mut self.net))
             }
-            Publisher::Asker(_, _, token) => {
+            Publisher::Request(_, _, token) => {
                 let id = self.net.interest.request_id(token, &self.net.cx);
-                self.net.cx.note_own(id);
+                self.net.cx.record_own_event(id);
                 (id, MAX_UP, self.streams.deliver(id, event, None, &mut self.local, &mut self.net))
             }
-            Publisher::Leaf(FromBelow { id, hop_limit, again: true, .. }) => (id, hop_limit, Reached::default()),
-            Publisher::Leaf(FromBelow { link, id, hop_limit, again: false }) => {
+            Publisher::Leaf(LeafOrigin { id, hop_limit, is_duplicate: true, .. }) => {
+                (id, hop_limit, DeliveryCounts::default())
+            }
+            Publisher::Leaf(LeafOrigin { link, id, hop_limit, is_duplicate: false }) => {
                 (id, hop_limit, self.streams.deliver(id, event, Some(link), &mut self.local, &mut self.net))
             }
         };
@@ -180,9 +182,9 @@ impl Broker {
             Some(_) => self.net.interest.send_event_up(id, hop_limit, event, &mut self.net.cx),
         };
         let sent = here.leaves.and(beyond);
-        self.acknowledge(publisher, id, sent.copies - sent.stuck, complete);
+        self.acknowledge(publisher, id, sent.copies - sent.unroutable, complete);
         if id.is_request() {
-            self.local.requests.await_answers(id, (here.hearers(), sent), complete, &mut self.net);
+            self.local.requests.await_answers(id, (here.responders(), sent), complete, &mut self.net);
         }
     }
 
@@ -190,11 +192,11 @@ impl Broker {
     fn begin_request(&mut self, publisher: Publisher) {
         let Broker { net, local, .. } = self;
         match publisher {
-            Publisher::Asker(client, _, token) => {
+            Publisher::Request(client, _, token) => {
                 let id = net.interest.request_id(token, &net.cx);
                 local.requests.begin(id, Asker::Client(client));
             }
-            Publisher::Leaf(from) if from.id.is_request() && !from.again => {
+            Publisher::Leaf(from) if from.id.is_request() && !from.is_duplicate => {
                 local.requests.begin(from.id, Asker::Leaf(from.link));
             }
             Publisher::Client(..) | Publisher::Leaf(_) => {}
@@ -202,14 +204,14 @@ impl Broker {
     }
 
     /// Sends an event to the core brokers that want it, and says to which.
-    fn send_to_interested(&mut self, id: EventId, event: &Event) -> Sent {
-        let (mut destinations, mut sent) = (SmallVec::new(), Sent::default());
+    fn send_to_interested(&mut self, id: EventId, event: &Event) -> SentCopies {
+        let (mut destinations, mut sent) = (SmallVec::new(), SentCopies::default());
         for owner in self.net.interest.interested(event) {
             destinations.push(BrokerId(owner.0));
             sent.add(owner.0);
         }
         if !destinations.is_empty() {
-            sent.stuck = self.net.router.send_to(destinations, id, event.as_bytes().clone(), &mut self.net.cx);
+            sent.unroutable = self.net.router.send_to(destinations, id, event.as_bytes().clone(), &mut self.net.cx);
         }
         sent
     }
@@ -232,7 +234,7 @@ impl Broker {
         if let Ok(index) = frame.destinations.binary_search(&self.net.cx.identity.id) {
             frame.destinations.remove(index);
             match Envelope::read(&frame, &self.net.cx.config.limits) {
-                Envelope::Event => self.arrive(frame.id, frame.event.clone()),
+                Envelope::Event => self.decode_and_deliver(frame.id, frame.event.clone()),
                 Envelope::Stream(message) => self.streams.on_parcel(frame.id, message, &mut self.local, &mut self.net),
                 Envelope::Group(message) => {
                     self.local.groups.on_share(frame.id.origin, message, &mut self.local.requests, &mut self.net)
@@ -240,7 +242,7 @@ impl Broker {
                 Envelope::Lookup(message) => self.streams.storage.on_search(frame.id.origin, message, &mut self.net),
                 Envelope::Reply(reply) => self.local.requests.on_word(reply, &mut self.net),
                 Envelope::Malformed => self.net.cx.counters.strays += 1,
-                Envelope::Unknown => self.net.cx.tell_unknown(frame.id.origin),
+                Envelope::Unknown => self.net.cx.report_unknown_message(frame.id.origin),
             }
         }
         if frame.destinations.is_empty() {
@@ -256,10 +258,10 @@ impl Broker {
     }
 
     /// An event is at its destination: only here is it looked into.
-    fn arrive(&mut self, id: EventId, event: Bytes) {
+    fn decode_and_deliver(&mut self, id: EventId, event: Bytes) {
         match Event::from_bytes(event, &self.net.cx.config.limits) {
             Ok(event) => {
-                self.arrive_here(id, &event);
+                self.deliver_arrived(id, &event);
             }
             Err(error) => {
                 let what = format!("event {id}: {error}");
@@ -268,10 +270,10 @@ impl Broker {
         }
     }
 
-    fn arrive_here(&mut self, id: EventId, event: &Event) {
+    fn deliver_arrived(&mut self, id: EventId, event: &Event) {
         let Broker { net, local, streams, .. } = self;
-        let mut reached = Reached::default();
-        if net.interest.lets_in(id.origin, event, &mut net.cx) {
+        let mut reached = DeliveryCounts::default();
+        if net.interest.is_authorized(id.origin, event, &mut net.cx) {
             reached = streams.deliver(id, event, None, local, net);
             net.cx.count_arrival(reached.total());
         }
@@ -298,7 +300,7 @@ impl Broker {
                 }
             }
             Envelope::Malformed => {}
-            Envelope::Lookup(_) | Envelope::Unknown => self.net.cx.tell_unknown(frame.id.origin),
+            Envelope::Lookup(_) | Envelope::Unknown => self.net.cx.report_unknown_message(frame.id.origin),
         }
     }
 
@@ -306,21 +308,21 @@ impl Broker {
         let origin = frame.id.origin;
         // A leaf cannot speak for the core, but to have requests answered there. In a leaf broker, events may come round while paths
         // are being told.
-        let of_core = self.net.interest.uplink.is_none()
+        let claims_core_origin = self.net.interest.uplink.is_none()
             && !frame.id.is_request()
             && (origin == self.net.cx.identity.id || self.net.router.topology().route(origin).is_some());
-        match self.for_oneself(frame) {
+        match self.decode_own_event(frame) {
             // Whoever sends it may have been sent it by the one who lies.
-            Some(_) if self.net.interest.uplink.is_none() && self.net.interest.leaves.is_claimed(link, frame.id) => {
+            Some(_) if self.net.interest.uplink.is_none() && self.net.interest.leaves.is_spoofed(link, frame.id) => {
                 self.net.cx.counters.strays += 1
             }
-            Some(event) if !of_core => {
-                let again = !self.net.cx.is_new_event(frame.id);
-                if again && self.net.interest.uplink.is_none() {
+            Some(event) if !claims_core_origin => {
+                let is_duplicate = !self.net.cx.is_new_event(frame.id);
+                if is_duplicate && self.net.interest.uplink.is_none() {
                     self.net.cx.counters.seen_again += 1;
                 } else {
                     let hop_limit = frame.hop_limit;
-                    self.publish_from_leaf(FromBelow { link, id: frame.id, hop_limit, again }, event);
+                    self.publish_from_leaf(LeafOrigin { link, id: frame.id, hop_limit, is_duplicate }, event);
                 }
             }
             Some(_) | None => self.on_bad_event(link),
@@ -342,18 +344,18 @@ impl Broker {
             }
             Envelope::Reply(reply) => return self.local.requests.on_word(reply, &mut self.net),
             Envelope::Malformed => return self.net.cx.counters.strays += 1,
-            Envelope::Lookup(_) | Envelope::Unknown => return self.net.cx.tell_unknown(frame.id.origin),
+            Envelope::Lookup(_) | Envelope::Unknown => return self.net.cx.report_unknown_message(frame.id.origin),
         }
-        let Some(event) = self.for_oneself(&frame) else { return self.on_bad_event(link) };
+        let Some(event) = self.decode_own_event(&frame) else { return self.on_bad_event(link) };
         if self.net.cx.is_new_event(frame.id) {
-            self.arrive_here(frame.id, &event);
+            self.deliver_arrived(frame.id, &event);
         } else {
             self.net.cx.counters.seen_again += 1;
         }
     }
 
     /// The event of a frame that comes from a leaf or parent, if it is one and for this broker.
-    fn for_oneself(&self, frame: &EventFrame) -> Option<Event> {
+    fn decode_own_event(&self, frame: &EventFrame) -> Option<Event> {
         let event = Event::from_bytes(frame.event.clone(), &self.net.cx.config.limits).ok()?;
         (frame.destinations[..] == [self.net.cx.identity.id]).then_some(event)
     }

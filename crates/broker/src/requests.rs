@@ -16,8 +16,8 @@
 
 use crate::envelope::{Heard, MAX_UP, ReplyKind, ReplyMessage};
 use crate::interest::Network;
-use crate::routing::Sent;
-use crate::subscribers::Reached;
+use crate::routing::SentCopies;
+use crate::subscribers::DeliveryCounts;
 
 use crate::{ClientId, EventId, LinkId, Output};
 use bytes::Bytes;
@@ -71,12 +71,12 @@ impl Requests {
     pub(crate) fn await_answers(
         &mut self,
         id: EventId,
-        (hearers, sent): (usize, Sent),
+        (hearers, sent): (usize, SentCopies),
         complete: bool,
         net: &mut Network,
     ) {
         // Who has not said what it wants may want it, and so may those beyond a parent that cannot be asked.
-        let is_cut_off = net.interest.uplink.as_ref().is_some_and(|uplink| uplink.parent_that_asks().is_none());
+        let is_cut_off = net.interest.uplink.as_ref().is_some_and(|uplink| uplink.control_capable_parent().is_none());
         if let Some(open) = self.open.get_mut(&id).filter(|open| !open.is_sent) {
             open.is_sent = complete && !is_cut_off;
             open.unheard = open.unheard.wrapping_add(sent.sum);
@@ -86,8 +86,8 @@ impl Requests {
     }
 
     /// A request has come from another broker, and has reached some here: the asker is told by how many it has been heard.
-    pub(crate) fn tell_heard(&mut self, id: EventId, here: Reached, net: &mut Network) {
-        let heard = Heard::new(net.cx.identity.id.0, here.hearers(), here.leaves.sum);
+    pub(crate) fn tell_heard(&mut self, id: EventId, here: DeliveryCounts, net: &mut Network) {
+        let heard = Heard::new(net.cx.identity.id.0, here.responders(), here.leaves.sum);
         self.send_back(ReplyMessage { request: id, kind: ReplyKind::Responders, body: heard.to_bytes() }, MAX_UP, net);
     }
 
@@ -105,7 +105,7 @@ impl Requests {
 
     /// Something is said about a request by somebody here or below; says whether there is a way back.
     pub(crate) fn send_back(&mut self, reply: ReplyMessage, hop_limit: u16, net: &mut Network) -> bool {
-        let (id, about) = (reply.frame_id(), reply.request);
+        let (id, about) = (reply.next_control_id(), reply.request);
         if let Some(open) = self.open.get_mut(&about) {
             // A leaf broker waits for the answer, and the core broker above for the word that somebody has got it.
             if reply.kind == ReplyKind::GroupResponders
@@ -181,7 +181,7 @@ impl Requests {
                     (ReplyKind::Answer, event)
                 };
                 let reply = ReplyMessage { request: to, kind, body };
-                net.interest.leaves.send_to_child(link, reply.frame_id(), reply.body, &mut net.cx);
+                net.interest.leaves.send_to_child(link, reply.next_control_id(), reply.body, &mut net.cx);
             }
         }
     }

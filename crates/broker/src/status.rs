@@ -6,13 +6,13 @@ use enroute_covering::{Budget, MergingConfig, PredicateSummary, RootSummary};
 use std::fmt;
 
 /// Roots that the status lists.
-pub(super) const ROOTS: usize = 8;
+pub(super) const MAX_LISTED_ROOTS: usize = 8;
 /// Characters of a filter that are told: some filters have megabytes.
-const SHOWN: usize = 500;
+const MAX_FILTER_CHARS: usize = 500;
 
 /// What somebody wants, or the beginning of it.
-pub(crate) fn in_short(what: &impl fmt::Display) -> String {
-    format!("{what:.SHOWN$}")
+pub(crate) fn abbreviate(what: &impl fmt::Display) -> String {
+    format!("{what:.MAX_FILTER_CHARS$}")
 }
 
 pub(super) fn predicate_status(summary: PredicateSummary) -> PredicateStatus {
@@ -26,9 +26,9 @@ pub(super) fn predicate_status(summary: PredicateSummary) -> PredicateStatus {
 
 pub(super) fn root_status(summary: &RootSummary) -> RootStatus {
     RootStatus {
-        filter: in_short(&summary.conjunction),
+        filter: abbreviate(&summary.conjunction),
         subscriptions: summary.owners as u64,
-        example: summary.example.as_ref().map(in_short),
+        example: summary.example.as_ref().map(abbreviate),
     }
 }
 
@@ -50,12 +50,12 @@ pub(super) fn broker_status(broker: BrokerId, net: &Network) -> BrokerStatus {
         peer_id: record.map_or(String::new(), |record| record.peer_id.to_string()),
         reachable: route.is_some() || broker == net.cx.identity.id,
         next_hop: route.map(|route| route.next_hop.to_string()),
-        parent: net.router.topology().before(broker).map(|parent| parent.to_string()),
+        parent: net.router.topology().predecessor(broker).map(|parent| parent.to_string()),
         distance: route.map_or(0, |route| route.distance.cost),
         neighbours: record.iter().flat_map(|record| &record.links).map(|link| link.neighbour.to_string()).collect(),
         addresses: record.map_or(Vec::new(), |record| record.addresses.clone()),
         scope: net.router.topology().scope(broker).describe(),
         interest: net.interest.remote().count(broker),
-        announced: net.interest.announcements().told(broker),
+        announced: net.interest.announcements().announced_to(broker),
     }
 }

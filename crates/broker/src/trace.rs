@@ -4,7 +4,7 @@ use crate::envelope::is_marked;
 use crate::envelope::reserved::PARENT;
 use crate::interest::FilterSet;
 use crate::interest::Network;
-use crate::status::in_short;
+use crate::status::abbreviate;
 use crate::subscribers::Subscription;
 use crate::{BrokerId, BrokerTrace, LinkId, SubscriptionTrace, Verdict};
 use enroute_filter::{Conjunction, Event, Filter, Test, Timestamp, Value, ValueRef, ValueSet};
@@ -12,43 +12,47 @@ use std::collections::BTreeSet;
 use std::fmt::Display;
 
 /// Conjunctions that are looked through for those that match or come close: of clients here, and as many of other brokers.
-pub(super) const COMPARED: usize = 1 << 14;
+pub(super) const MAX_COMPARED: usize = 1 << 14;
 /// Subscriptions that do not match, and are told.
-const CLOSE: usize = 10;
+const MAX_NEAR_MISSES: usize = 10;
 /// Subscriptions, and brokers, that are told.
-const LISTED: usize = 10_000;
+const MAX_LISTED: usize = 10_000;
 
-pub(super) fn trace_brokers(wanting: &BTreeSet<BrokerId>, judge: &mut Judge<'_>, net: &Network) -> Vec<BrokerTrace> {
-    let others = net.router.topology().brokers().filter(|&broker| broker != net.cx.identity.id).take(LISTED);
+pub(super) fn trace_brokers(wanting: &BTreeSet<BrokerId>, tracer: &mut Tracer<'_>, net: &Network) -> Vec<BrokerTrace> {
+    let others = net.router.topology().brokers().filter(|&broker| broker != net.cx.identity.id).take(MAX_LISTED);
     let trace = |id: BrokerId| {
         let filters = net.interest.remote().filters_of(id).map(|filter| filter.or_always());
-        let verdict = match net.interest.bounds().of(id).filter(|bound| !bound.may_get(judge.event)) {
-            Some(bound) => judge.broker(false, bound.subscribe.conjunctions().iter().cloned()),
-            None => judge.broker(wanting.contains(&id), filters),
+        let verdict = match net.interest.bounds().of(id).filter(|bound| !bound.may_get(tracer.event)) {
+            Some(bound) => tracer.broker(false, bound.subscribe.conjunctions().iter().cloned()),
+            None => tracer.broker(wanting.contains(&id), filters),
         };
         BrokerTrace { id: id.to_string(), path: net.router.path_to(id, &net.cx), verdict }
     };
     others.map(trace).collect()
 }
 
-pub(super) fn trace_leaves(wanting: &BTreeSet<LinkId>, judge: &mut Judge<'_>, net: &Network) -> Vec<BrokerTrace> {
+pub(super) fn trace_leaves(wanting: &BTreeSet<LinkId>, tracer: &mut Tracer<'_>, net: &Network) -> Vec<BrokerTrace> {
     let trace = |(link, id, filters): (LinkId, BrokerId, &FilterSet)| {
-        let verdict = judge.broker(wanting.contains(&link), filters.iter().map(|(filter, _)| filter.or_always()));
+        let verdict = tracer.broker(wanting.contains(&link), filters.iter().map(|(filter, _)| filter.or_always()));
         BrokerTrace { id: id.to_string(), path: vec![id.to_string()], verdict }
     };
-    net.interest.leaves.interests().take(LISTED).map(trace).collect()
+    net.interest.leaves.interests().take(MAX_LISTED).map(trace).collect()
 }
 
 /// Without a lease all goes up, whoever wants it.
-pub(super) fn trace_parent(wanting: &BTreeSet<BrokerId>, judge: &mut Judge<'_>, net: &Network) -> Option<BrokerTrace> {
+pub(super) fn trace_parent(
+    wanting: &BTreeSet<BrokerId>,
+    tracer: &mut Tracer<'_>,
+    net: &Network,
+) -> Option<BrokerTrace> {
     let id = net.interest.uplink.as_ref()?.parent()?.to_string();
     let filters = net.interest.remote().filters_of(PARENT).map(|filter| filter.or_always());
-    let verdict = judge.broker(!net.interest.is_leased(&net.cx) || wanting.contains(&PARENT), filters);
+    let verdict = tracer.broker(!net.interest.is_leased(&net.cx) || wanting.contains(&PARENT), filters);
     Some(BrokerTrace { path: vec![id.clone()], id, verdict })
 }
 
 /// Says why an event is wanted or not, as long as that does not take too long.
-pub(super) struct Judge<'e> {
+pub(super) struct Tracer<'e> {
     pub(super) event: &'e Event,
     /// Conjunctions that may still be looked at.
     pub(super) left: usize,
@@ -60,7 +64,7 @@ pub(super) struct Judge<'e> {
 /// on are in the order of the floats.
 type Distance = (usize, u64);
 
-impl Judge<'_> {
+impl Tracer<'_> {
     /// By the conjunction that matches, or else comes closest.
     fn verdict(&mut self, wants: bool, conjunctions: impl Iterator<Item = Conjunction>) -> (Distance, Verdict) {
         let looked_at = conjunctions.inspect(|_| self.left = self.left.saturating_sub(1));
@@ -70,8 +74,8 @@ impl Judge<'_> {
         let Some((distance, closest)) = closest.filter(|((fails, _), _)| !wants || *fails == 0) else {
             return ((usize::MAX, 0), Verdict { wants, ..Verdict::default() });
         };
-        let fails = failing(&closest, self.event).map(|(what, _)| in_short(&what)).collect();
-        (distance, Verdict { wants, fails, filter: Some(in_short(&closest)) })
+        let fails = failing(&closest, self.event).map(|(what, _)| abbreviate(&what)).collect();
+        (distance, Verdict { wants, fails, filter: Some(abbreviate(&closest)) })
     }
 
     fn broker(&mut self, wants: bool, filters: impl Iterator<Item = Conjunction>) -> Verdict {
@@ -98,13 +102,13 @@ impl Judge<'_> {
         matching: Vec<&Subscription>,
         all: impl Iterator<Item = &'a Subscription>,
     ) -> Vec<SubscriptionTrace> {
-        let matching = matching.into_iter().take(LISTED).map(|one| self.subscription(true, one));
+        let matching = matching.into_iter().take(MAX_LISTED).map(|one| self.subscription(true, one));
         let matching: Vec<_> = matching.collect();
-        let others = all.filter(|other| !other.filter.matches(self.event)).take(self.left.max(CLOSE));
+        let others = all.filter(|other| !other.filter.matches(self.event)).take(self.left.max(MAX_NEAR_MISSES));
         let others: Vec<&Subscription> = others.collect();
         let mut close: Vec<_> = others.into_iter().map(|one| self.subscription(false, one)).collect();
         close.sort_by_key(|(distance, _)| *distance);
-        close.truncate(CLOSE);
+        close.truncate(MAX_NEAR_MISSES);
         matching.into_iter().chain(close).map(|(_, trace)| trace).collect()
     }
 }
@@ -119,34 +123,34 @@ fn failing<'a>(conjunction: &'a Conjunction, event: &'a Event) -> impl Iterator<
     let constraints = conjunction.own_constraints().filter_map(|one| {
         let value = event.get(one.attribute());
         let values = if let Test::In(values) = one.test() { Some(values) } else { None };
-        (!one.matches(value)).then(|| (one as &dyn Display, how_far(values, value)))
+        (!one.matches(value)).then(|| (one as &dyn Display, value_distance(values, value)))
     });
     let formulas = conjunction.formulas().iter().filter(|one| !one.matches(event)).map(|one| {
         let value = one.formula().reckon(event);
-        (one as &dyn Display, how_far(Some(one.values()), value.as_ref().map(Value::as_ref)))
+        (one as &dyn Display, value_distance(Some(one.values()), value.as_ref().map(Value::as_ref)))
     });
     constraints.chain(formulas)
 }
 
 /// How far a value is from those that are wanted: less than 1 for a number or a time, else 1, and 2 if there is no value.
-fn how_far(wanted: Option<&ValueSet>, value: Option<ValueRef<'_>>) -> f64 {
+fn value_distance(wanted: Option<&ValueSet>, value: Option<ValueRef<'_>>) -> f64 {
     let Some(value) = value else { return 2.0 };
     let gap = wanted.and_then(|wanted| match value {
-        ValueRef::Int(int) => from_numbers(wanted, int as f64),
-        ValueRef::Float(float) => from_numbers(wanted, float),
-        ValueRef::Time(time) => from_times(wanted, time),
+        ValueRef::Int(int) => number_distance(wanted, int as f64),
+        ValueRef::Float(float) => number_distance(wanted, float),
+        ValueRef::Time(time) => time_distance(wanted, time),
         ValueRef::Bool(_) | ValueRef::String(_) => None,
     });
     gap.map_or(1.0, |gap| 1.0 - 1.0 / (1.0 + gap))
 }
 
-fn from_numbers(wanted: &ValueSet, number: f64) -> Option<f64> {
+fn number_distance(wanted: &ValueSet, number: f64) -> Option<f64> {
     let ends = wanted.numbers().intervals().flat_map(|(first, last)| [first, last]);
     ends.map(|end| (end.to_f64_rounded() - number).abs()).min_by(f64::total_cmp)
 }
 
 /// In seconds.
-fn from_times(wanted: &ValueSet, time: Timestamp) -> Option<f64> {
+fn time_distance(wanted: &ValueSet, time: Timestamp) -> Option<f64> {
     let ends = wanted.times().intervals().flat_map(|(first, last)| [first, last]);
     ends.map(|end| end.0.abs_diff(time.0) as f64 / 1e9).min_by(f64::total_cmp)
 }

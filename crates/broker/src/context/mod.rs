@@ -23,9 +23,9 @@ pub(crate) struct Context {
     pub(crate) config_ext: ConfigExt,
     pub(crate) now: Time,
     /// The time at which this process started the broker.
-    pub(crate) began: Time,
+    pub(crate) started_at: Time,
     /// The running time of all earlier incarnations that the log knows.
-    pub(crate) ran: Duration,
+    pub(crate) earlier_uptime: Duration,
     pub(crate) timers: Timers,
     pub(crate) counters: Counters,
     pub(crate) counters_ext: CountersExt,
@@ -55,8 +55,8 @@ impl Context {
             config,
             config_ext: ConfigExt::default(),
             now,
-            began: now,
-            ran: Duration::ZERO,
+            started_at: now,
+            earlier_uptime: Duration::ZERO,
             timers: Timers::default(),
             counters: Counters::default(),
             counters_ext: CountersExt::default(),
@@ -65,6 +65,21 @@ impl Context {
             ids: Ids::default(),
             duplicates: DuplicateWindow::default(),
         }
+    }
+
+    /// The context of a peer in its first incarnation, at time 0.
+    #[cfg(test)]
+    pub(crate) fn for_test(peer: &str, config: Config) -> Context {
+        let identity = Identity {
+            id: BrokerId::of_peer(peer),
+            peer_id: peer.into(),
+            incarnation: 1,
+            start_nonce: crate::start_nonce(1),
+            addresses: Vec::new(),
+            invitation: None,
+            letter_key: None,
+        };
+        Context::new(identity, config, Time(0))
     }
 
     /// Emits an extension output. A driver that has not opted in would never drain it, so it gets none.
@@ -95,7 +110,7 @@ impl Context {
     }
 
     /// Acknowledges a publication.
-    pub(crate) fn give_receipt(
+    pub(crate) fn send_receipt(
         &mut self,
         (client, request): (ClientId, RequestId),
         id: EventId,
@@ -112,12 +127,12 @@ impl Context {
         self.ids.last_event += 1;
         let (origin, incarnation) = (self.identity.id, self.identity.incarnation);
         let id = EventId { origin, incarnation, sequence: self.ids.last_event };
-        self.note_own(id);
+        self.record_own_event(id);
         id
     }
 
     /// What a leaf broker publishes may come back down when the uplink has changed.
-    pub(crate) fn note_own(&mut self, id: EventId) {
+    pub(crate) fn record_own_event(&mut self, id: EventId) {
         if self.config.leaf {
             self.is_new_event(id);
         }
@@ -129,22 +144,22 @@ impl Context {
     }
 
     /// An id for a frame that bears no new event: no event has it.
-    pub(crate) fn frame_id(&mut self) -> EventId {
+    pub(crate) fn next_control_id(&mut self) -> EventId {
         self.ids.control_frames += 1;
         let sequence = LAST_CONTROL_SEQUENCE - self.ids.control_frames;
         EventId { origin: self.identity.id, incarnation: self.identity.incarnation, sequence }
     }
 
     /// For how long this broker has run, in all its lives that the log knows of.
-    pub(crate) fn running(&self) -> Time {
-        Time(0) + self.ran + self.now.since(self.began)
+    pub(crate) fn uptime(&self) -> Time {
+        Time(0) + self.earlier_uptime + self.now.since(self.started_at)
     }
 
-    pub(crate) fn own(&self, stream: Stream) -> Origin {
+    pub(crate) fn own_stream(&self, stream: Stream) -> Origin {
         (self.identity.id, stream)
     }
 
-    pub(crate) fn tell_unknown(&mut self, broker: BrokerId) {
+    pub(crate) fn report_unknown_message(&mut self, broker: BrokerId) {
         let what = "an unknown stream message, which a newer release may have sent".into();
         self.out.push(Output::Notice(Notice::Unreadable { broker, what }));
     }
@@ -161,13 +176,13 @@ impl Context {
 
     /// When an event was published at the latest that is said to be so old: the way here took some time, and clocks
     /// differ in their pace by far less than one in a hundred.
-    pub(crate) fn published_by(&self, age: Duration) -> Time {
+    pub(crate) fn latest_publish_time(&self, age: Duration) -> Time {
         Time(self.now.0.saturating_sub((age - age / 100).as_micros() as u64))
     }
 
     /// There is more to forget, or to complete. Not in this moment, which lasts until all that is due has been done.
-    pub(crate) fn go_on_soon(&mut self) {
-        self.timers.start(Timer::ForgetWants, self.now + Duration::from_micros(1));
+    pub(crate) fn schedule_cleanup(&mut self) {
+        self.timers.start(Timer::Cleanup, self.now + Duration::from_micros(1));
     }
 
     /// Counts an event that has arrived from another broker.

@@ -8,13 +8,13 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Timer {
     /// The broker stops counting as starting.
-    Started,
+    StartPhaseEnd,
     /// The own link state has changes that are not flooded yet.
     FloodLinkState,
     /// Somebody else speaks under this broker's name and is to be outdone once more.
-    Jump,
+    JumpIncarnation,
     /// A neighbour is asked again for its records, some of which were not believed.
-    OfferAgain(LinkId),
+    ResendOffer(LinkId),
     /// Unacknowledged messages of a channel go out again.
     Resend(BrokerId),
     /// The batch of control that has gathered for a link goes.
@@ -26,51 +26,51 @@ pub(crate) enum Timer {
     /// A broker has been unreachable for so long that it is forgotten.
     Purge(BrokerId),
     /// The first waiting publication has waited long enough.
-    Publish,
+    PublishDeadline,
     /// The first waiting subscription or advertisement has.
-    Answer,
+    ConfirmDeadline,
     /// The first parked event has.
-    Park,
+    ParkDeadline,
     /// The first part of the scope that is no longer needed is given up.
-    Narrow,
+    NarrowScope,
     /// The own scope has changes that are not told yet.
-    TellScope,
+    AnnounceScope,
     /// A leaf below has no lease any more, whatever it heard.
-    Lease(LinkId),
+    LeafLeaseEnd(LinkId),
     /// More is forgotten of what those wanted who have gone, or more is done of a change of the forests.
-    ForgetWants,
+    Cleanup,
     /// A lease of others' interest is to be asked for again.
-    Renew,
+    RenewLease,
     /// The lease of others' interest has run out.
     LeaseEnd,
     /// What has gathered for the parent is told it, though much is not acknowledged.
     AnnounceUp,
     /// Events of a stream are old enough to be forgotten.
-    Keep(Origin),
+    EvictEvents(Origin),
     /// The first reliable publication has waited long enough for room.
-    Room,
+    StreamBufferDeadline,
     /// A source has not answered a question.
-    Ask(BrokerId, Stream),
+    RetryFetch(BrokerId, Stream),
     /// A source is told what has been taken of its stream.
-    Taken(BrokerId, Stream),
+    SendAck(BrokerId, Stream),
     /// A question of a subscription that begins in the past has no answer.
-    Replay(u64),
+    RetryReplay(u64),
     /// Replays that wait for something, or have dropped events, are checked.
-    Replays,
+    CheckReplays,
     /// A source may have been unreachable for long enough to report a gap.
-    GiveUp(Origin),
+    SourceUnreachable(Origin),
     /// A leaf broker requests the feed for its changed durable subscriptions.
-    Feed,
+    RequestFeed,
     /// How far the durable events of others have been read is stored again.
-    Reached,
+    StoreOffsets,
     /// An event that was refused is to be tried again, or somebody takes too long for one.
-    Tries,
+    Redelivery,
     /// Some broker has not said whether it has a durable subscription.
-    Search,
+    LookupDeadline,
     /// Events that wait for a member of a group have perhaps waited for long enough.
-    Shares,
+    AssignmentDeadline,
     /// The parent has been without a path to the core for long enough.
-    Path,
+    PathDeadline,
 }
 
 /// The timers that run. Large networks have very many at a time, so each should be small.

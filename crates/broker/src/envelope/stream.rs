@@ -120,7 +120,7 @@ pub(crate) struct Age {
 }
 
 impl Age {
-    pub(crate) fn running(running: Duration) -> Age {
+    pub(crate) fn uptime(running: Duration) -> Age {
         Age { running, downtime: Duration::ZERO }
     }
 

@@ -8,7 +8,7 @@ use crate::common::Wanted;
 use crate::envelope::{Mark, Share, Word, largest_group_event};
 use crate::interest::Network;
 use crate::requests::Requests;
-use crate::routing::Sent;
+use crate::routing::SentCopies;
 
 use crate::routing::{LONG_WAY, Route};
 use crate::{AnnouncedFilter, BrokerId, EventId, Time};
@@ -116,17 +116,29 @@ impl RemoteMembers {
 impl Groups {
     /// An event has come into the core: each group that wants it gets its share. Says which do.
     #[inline]
-    pub(crate) fn share_out(&mut self, id: EventId, event: &Event, requests: &mut Requests, net: &mut Network) -> Sent {
+    pub(crate) fn share_out(
+        &mut self,
+        id: EventId,
+        event: &Event,
+        requests: &mut Requests,
+        net: &mut Network,
+    ) -> SentCopies {
         let nobody = self.wanted.is_empty() && self.remote_members.held.is_empty();
         if nobody || net.interest.uplink.is_some() {
-            Sent::default()
+            SentCopies::default()
         } else {
             self.share_out_to_groups(id, event, requests, net)
         }
     }
 
-    fn share_out_to_groups(&mut self, id: EventId, event: &Event, requests: &mut Requests, net: &mut Network) -> Sent {
-        let mut sent = Sent::default();
+    fn share_out_to_groups(
+        &mut self,
+        id: EventId,
+        event: &Event,
+        requests: &mut Requests,
+        net: &mut Network,
+    ) -> SentCopies {
+        let mut sent = SentCopies::default();
         let (own, places) = (net.cx.identity.id, self.places(event, net));
         for (group, places) in places {
             sent.add(number_of(&group));

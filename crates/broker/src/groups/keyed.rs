@@ -55,7 +55,7 @@ impl Groups {
         }
         let key = (share.group.clone(), key);
         self.keyed.outbound.push(&key, share, net.cx.now + MAX_WAIT);
-        net.cx.timers.start(Timer::Shares, net.cx.now + TICK);
+        net.cx.timers.start(Timer::AssignmentDeadline, net.cx.now + TICK);
         self.dispatch_key(&key, requests, net);
     }
 
@@ -158,7 +158,7 @@ impl Groups {
     /// Queues a share for the member that its key belongs to.
     pub(super) fn offer_keyed(&mut self, key: u64, share: Share, requests: &mut Requests, net: &mut Network) {
         let key = (share.group.clone(), key);
-        net.cx.timers.start(Timer::Shares, net.cx.now + TICK);
+        net.cx.timers.start(Timer::AssignmentDeadline, net.cx.now + TICK);
         if share.run == Some(Run::Start) {
             let fence = self.fence_of(&key, &share, net);
             self.keyed.fences.remove(&fence);
@@ -241,7 +241,7 @@ impl Groups {
         let share = Share { key: Some(key.1), run, ..share };
         let is_fenced = self.is_fenced(&key, &share, net);
         self.keyed.inbound.insert(&key, place, share);
-        net.cx.timers.start(Timer::Shares, net.cx.now + TICK);
+        net.cx.timers.start(Timer::AssignmentDeadline, net.cx.now + TICK);
         if is_fenced {
             self.return_key(&key, Word::Gone, requests, net);
         } else if word == Word::Unwanted {
@@ -301,7 +301,7 @@ impl Groups {
         self.keyed.fences.retain(|_, until| *until > now);
         let (abandoned, resumed) = self.keyed.inbound.tick(now, |taker| match taker {
             Taker::Client(_) => true,
-            Taker::Leaf(link) => net.interest.leaves.that_asks(link).is_some(),
+            Taker::Leaf(link) => net.interest.leaves.control_capable_leaf(link).is_some(),
         });
         for in_flight in abandoned.iter().filter(|in_flight| in_flight.run.is_some()) {
             self.confirm(&in_flight.ticket, requests, net);

@@ -7,7 +7,7 @@ use crate::context::Context;
 use crate::context::Timer;
 use crate::envelope::{GroupMessage, MAX_NAMES, MAX_UNWANTED, Mark, Share, Word, is_marked};
 use crate::interest::Network;
-use crate::interest::{Asker, Wish};
+use crate::interest::{MemberFilter, Requester};
 use crate::requests::Requests;
 use crate::{
     AnnouncedFilter, BrokerId, ClientId, Delivery, GroupStatus, LinkId, Output, Position, Refusal, RequestId, Sharing,
@@ -56,7 +56,7 @@ pub(super) struct Group {
 #[derive(Debug, Default)]
 struct Member {
     /// One of a client, several of a leaf broker.
-    wishes: BTreeMap<u64, Wish>,
+    wishes: BTreeMap<u64, MemberFilter>,
     by: Option<Arc<str>>,
     /// Events that it may have in hand.
     at_once: usize,
@@ -149,11 +149,11 @@ impl Group {
         self.members.get(&taker).is_some_and(|member| member.wishes.values().any(|wish| wish.confirms))
     }
 
-    pub(super) fn wishes_of(&self, taker: Taker) -> BTreeMap<u64, Wish> {
+    pub(super) fn wishes_of(&self, taker: Taker) -> BTreeMap<u64, MemberFilter> {
         self.members.get(&taker).map(|member| member.wishes.clone()).unwrap_or_default()
     }
 
-    pub(super) fn replace_wish(&mut self, taker: Taker, number: u64, wish: Wish) {
+    pub(super) fn replace_wish(&mut self, taker: Taker, number: u64, wish: MemberFilter) {
         if let Some(member) = self.members.get_mut(&taker) {
             member.wishes.insert(number, wish);
         }
@@ -200,10 +200,10 @@ impl Groups {
         // Who joins again still has what it has in hand.
         let before = self.numbers_of(name, taker);
         let number = net.cx.new_subscription_id().0;
-        let wish = Wish { filter: filter.clone(), requested: filter.clone(), confirms: true, members: 1, by };
+        let wish = MemberFilter { filter: filter.clone(), requested: filter.clone(), confirms: true, members: 1, by };
         self.add_wish(name, taker, (number, wish), at_once, net);
         before.into_iter().for_each(|number| self.remove_wish(name, taker, number, net));
-        net.interest.await_force(Asker::Client(client, request), Arc::new(filter), &net.router, &mut net.cx);
+        net.interest.await_propagation(Requester::Client(client, request), Arc::new(filter), &net.router, &mut net.cx);
         self.serve(name, requests, net);
         self.rebalance(name, requests, net);
     }
@@ -219,7 +219,7 @@ impl Groups {
         &mut self,
         name: &Arc<str>,
         taker: Taker,
-        (number, wish): (u64, Wish),
+        (number, wish): (u64, MemberFilter),
         at_once: usize,
         net: &mut Network,
     ) {
@@ -231,7 +231,7 @@ impl Groups {
         let member = group.members.entry(taker).or_insert_with(|| Member { served, ..Member::default() });
         (member.at_once, member.by) = (at_once, wish.by.clone());
         member.wishes.insert(number, wish.clone());
-        net.interest.wish(name, &wish, true, &mut net.router, &mut net.cx);
+        net.interest.update_member_filter(name, &wish, true, &mut net.router, &mut net.cx);
     }
 
     /// A member has a filter less; without any it is none any more, and what it has in hand is given back by [`Groups::end_member`].
@@ -239,7 +239,7 @@ impl Groups {
         self.wanted.remove(&(name.clone(), taker, number));
         let member = self.here.get_mut(name).and_then(|group| group.members.get_mut(&taker));
         if let Some(wish) = member.and_then(|member| member.wishes.remove(&number)) {
-            net.interest.wish(name, &wish, false, &mut net.router, &mut net.cx);
+            net.interest.update_member_filter(name, &wish, false, &mut net.router, &mut net.cx);
         }
     }
 
@@ -333,7 +333,7 @@ impl Groups {
         let turns = u32::from(share.turns.max(1));
         let wait = FIRST_WAIT * 4_u32.pow(turns.min(TURNS) - 1);
         group.put(cx.now + wait.min(LAST_WAIT), share);
-        cx.timers.start(Timer::Shares, cx.now + TICK);
+        cx.timers.start(Timer::AssignmentDeadline, cx.now + TICK);
     }
 
     /// Somebody elsewhere has joined groups: what waits here for want of members has somewhere to go.
@@ -353,7 +353,7 @@ impl Groups {
         let has_declined = |taker: &Taker| match taker {
             Taker::Client(_) => false,
             Taker::Leaf(link) => {
-                net.interest.leaves.that_asks(*link).is_some_and(|leaf| share.unwanted_at.contains(&leaf))
+                net.interest.leaves.control_capable_leaf(*link).is_some_and(|leaf| share.unwanted_at.contains(&leaf))
             }
         };
         let wanting = self.readers_that_want(&share.event).into_iter().filter(|(name, _)| *name == share.group);
@@ -366,7 +366,7 @@ impl Groups {
         // What a leaf broker wanted that is gone may still be there.
         takers.retain(|taker| match taker {
             Taker::Client(_) => true,
-            Taker::Leaf(link) => net.interest.leaves.that_asks(*link).is_some(),
+            Taker::Leaf(link) => net.interest.leaves.control_capable_leaf(*link).is_some(),
         });
         takers.order();
         takers.dedup();
@@ -387,7 +387,7 @@ impl Groups {
         member.served += 1_000_000 / u64::from(members);
         match taker {
             Taker::Leaf(link) => {
-                let id = net.cx.frame_id();
+                let id = net.cx.next_control_id();
                 net.interest.leaves.send_to_child(link, id, share.to_bytes(Word::Give), &mut net.cx);
             }
             Taker::Client(client) => {
@@ -475,7 +475,7 @@ impl Groups {
         due.into_iter().for_each(|share| self.return_share(share, Word::Full, requests, net));
         self.forget_empty_groups();
         if self.tick_keyed(requests, net) || self.here.values().any(|group| !group.waiting.is_empty()) {
-            net.cx.timers.start(Timer::Shares, now + TICK);
+            net.cx.timers.start(Timer::AssignmentDeadline, now + TICK);
         }
     }
 
@@ -514,7 +514,7 @@ impl Groups {
     ) {
         match message {
             GroupMessage::Share(Word::Give, share)
-                if !net.interest.lets_in(share.chooser, &share.event, &mut net.cx) =>
+                if !net.interest.is_authorized(share.chooser, &share.event, &mut net.cx) =>
             {
                 if share.run.is_some() {
                     self.confirm(&share.ticket(), requests, net);
@@ -546,7 +546,7 @@ impl Groups {
             return;
         };
         let mut share = Share { key: None, run: None, ..share };
-        match net.interest.leaves.that_asks(link) {
+        match net.interest.leaves.control_capable_leaf(link) {
             Some(leaf) if word == Word::Unwanted && share.unwanted_at.len() < MAX_UNWANTED => {
                 share.unwanted_at.push(leaf);
             }
@@ -578,7 +578,7 @@ impl Groups {
                 Some((Mark { group, members, by, confirms, .. }, conjunction)) if is_more => {
                     let requested = Filter::from(conjunction);
                     let filter = self.readable_part(link, &requested);
-                    let wish = Wish { filter, requested, confirms, members: members as usize, by };
+                    let wish = MemberFilter { filter, requested, confirms, members: members as usize, by };
                     self.add_wish(&group, taker, (id.0, wish), usize::MAX, net);
                     changed.insert(group);
                 }

@@ -53,8 +53,8 @@ impl Groups {
             let mut new = old.clone();
             new.filter = self.readable_part(link, &old.requested);
             // The new filter is announced first, so that the part that both have is never withdrawn.
-            net.interest.wish(name, &new, true, &mut net.router, &mut net.cx);
-            net.interest.wish(name, &old, false, &mut net.router, &mut net.cx);
+            net.interest.update_member_filter(name, &new, true, &mut net.router, &mut net.cx);
+            net.interest.update_member_filter(name, &old, false, &mut net.router, &mut net.cx);
             let (id, key) = (net.cx.new_subscription_id(), (name.clone(), taker, number));
             self.wanted.remove(&key);
             self.wanted.insert(id, key, &Arc::new(new.filter.clone()));

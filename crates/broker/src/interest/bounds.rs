@@ -38,7 +38,7 @@ impl Bounds {
 impl Interests {
     /// Others are to hold a broker to this from now on, or to nothing.
     pub(crate) fn on_bound(&mut self, broker: BrokerId, bound: Option<Arc<Bound>>, router: &mut Router) {
-        router.bind_link(broker, bound.is_some());
+        router.set_restricted(broker, bound.is_some());
         let bounds = &mut self.bounds.0;
         match bound {
             Some(bound) => _ = bounds.insert(broker, bound),
@@ -47,7 +47,7 @@ impl Interests {
     }
 
     /// Whether an event may come from the broker that answers for it. One that may not is counted, and nobody here gets it.
-    pub(crate) fn lets_in(&self, from: BrokerId, event: &Event, cx: &mut Context) -> bool {
+    pub(crate) fn is_authorized(&self, from: BrokerId, event: &Event, cx: &mut Context) -> bool {
         let is_permitted = self.bounds.of(from).is_none_or(|bound| bound.may_publish(event));
         cx.counters.not_permitted += u64::from(!is_permitted);
         is_permitted
@@ -60,7 +60,7 @@ mod tests {
     use enroute_filter::Filter;
 
     #[test]
-    fn only_events_for_brokers_alone_pass_a_bound_that_they_do_not_match() {
+    fn only_revocations_bypass_a_bound() {
         let bound = Bound { publish: Filter::never(), subscribe: Filter::never() };
         let event = |names: &[&str]| {
             let event = names.iter().fold(Event::builder(), |event, name| event.attribute(*name, true));

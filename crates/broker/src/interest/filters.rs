@@ -1,6 +1,6 @@
 //! Where the filters of other brokers stand, and which brokers an event matches.
 
-use crate::common::{Ahead, PREFETCH_BATCH, Room};
+use crate::common::{CleanupBudget, MatchCache, PREFETCH_BATCH};
 use crate::interest::sync::receiver::{Changes, FilterSet, Step};
 use crate::{AnnouncedFilter, BrokerId};
 use enroute_filter::{Event, Filter};
@@ -39,7 +39,7 @@ pub trait RemoteFilters: Send {
     fn forget(&mut self, origin: BrokerId);
 
     /// Clears away filters of sets that are forgotten, as many as there is room for or more, and says which.
-    fn forget_some(&mut self, room: &mut Room) -> Changes;
+    fn forget_some(&mut self, budget: &mut CleanupBudget) -> Changes;
 
     /// Forgets everything.
     fn clear(&mut self);
@@ -69,16 +69,16 @@ pub trait RemoteFilters: Send {
 
 /// The filters of others, and a matcher over them, of one broker alone.
 #[derive(Default)]
-pub(crate) struct OwnFilters {
+pub(crate) struct PrivateFilters {
     sets: BTreeMap<BrokerId, FilterSet>,
     /// Sets that are forgotten, and not yet cleared away.
-    forgotten: VecDeque<FilterSet>,
+    garbage: VecDeque<FilterSet>,
     matcher: Enindex,
-    ahead: Ahead<Owner>,
+    cache: MatchCache<Owner>,
     last_id: u64,
 }
 
-impl RemoteFilters for OwnFilters {
+impl RemoteFilters for PrivateFilters {
     fn count(&self, origin: BrokerId) -> usize {
         self.sets.get(&origin).map_or(0, FilterSet::len)
     }
@@ -100,7 +100,7 @@ impl RemoteFilters for OwnFilters {
     ) -> Changes {
         let set = self.sets.entry(origin).or_default();
         let changes = set.change(Step { whole, added, removed }, &mut self.last_id);
-        self.ahead.void();
+        self.cache.invalidate();
         for some in changes.added.chunks(PREFETCH_BATCH) {
             let filters: Vec<_> = some.iter().map(|(filter, id)| (*id, Filter::from(filter.or_always()))).collect();
             self.matcher.expect(filters.iter().map(|(id, filter)| (*id, filter)));
@@ -113,20 +113,20 @@ impl RemoteFilters for OwnFilters {
     }
 
     fn forget(&mut self, origin: BrokerId) {
-        self.forgotten.extend(self.sets.remove(&origin));
+        self.garbage.extend(self.sets.remove(&origin));
     }
 
-    fn forget_some(&mut self, room: &mut Room) -> Changes {
+    fn forget_some(&mut self, budget: &mut CleanupBudget) -> Changes {
         let mut removed = Vec::new();
-        while !room.is_full()
-            && let Some(set) = self.forgotten.front_mut()
+        while !budget.is_spent()
+            && let Some(set) = self.garbage.front_mut()
         {
-            removed.extend(set.take_some(room));
+            removed.extend(set.drain_within(budget));
             if set.len() == 0 {
-                self.forgotten.pop_front();
+                self.garbage.pop_front();
             }
         }
-        self.ahead.void();
+        self.cache.invalidate();
         for (_, id) in &removed {
             self.matcher.remove(*id);
         }
@@ -134,42 +134,42 @@ impl RemoteFilters for OwnFilters {
     }
 
     fn clear(&mut self) {
-        *self = OwnFilters { last_id: self.last_id, ..OwnFilters::default() };
+        *self = PrivateFilters { last_id: self.last_id, ..PrivateFilters::default() };
     }
 
     fn filters(&self) -> Box<dyn Iterator<Item = AnnouncedFilter> + '_> {
-        let sets = self.sets.values().chain(&self.forgotten);
+        let sets = self.sets.values().chain(&self.garbage);
         Box::new(sets.flat_map(FilterSet::iter).map(|(filter, _)| filter.clone()))
     }
 
     fn interested(&mut self, event: &Event, origins: &mut Vec<Owner>) {
-        if let Some(answer) = self.ahead.take(event) {
+        if let Some(answer) = self.cache.take(event) {
             *origins = answer;
         } else if !self.matcher.is_empty() {
             // Not even reading the event pays where nobody else wants anything.
-            self.matcher.interested(event, self.ahead.scratch(), origins);
+            self.matcher.interested(event, self.cache.scratch(), origins);
         }
-        if !self.forgotten.is_empty() {
+        if !self.garbage.is_empty() {
             origins.retain(|origin| self.sets.contains_key(&BrokerId(origin.0)));
         }
     }
 
     fn expect_events(&mut self, events: &[&Event]) {
-        self.matcher.expect_events(events, self.ahead.scratch());
+        self.matcher.expect_events(events, self.cache.scratch());
     }
 
     fn expects_events(&self) -> bool {
-        self.ahead.expecting_pays(&self.matcher)
+        self.cache.should_prefetch(&self.matcher)
     }
 
     fn look_ahead(&mut self, events: &[Event], threads: usize) {
         let matcher = &self.matcher;
         let answer =
             |event: &Event, scratch: &mut Scratch, out: &mut Vec<Owner>| matcher.interested(event, scratch, out);
-        self.ahead.find(events, threads, answer);
+        self.cache.fill(events, threads, answer);
     }
 
     fn looking_ahead_pays(&self) -> bool {
-        self.ahead.pays()
+        self.cache.should_batch()
     }
 }

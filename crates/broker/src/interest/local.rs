@@ -98,7 +98,7 @@ impl LocalInterest {
         self.forests.forest_mut(CLIENTS).change(added, removed)
     }
 
-    pub(super) fn expect(&mut self, conjunctions: &[&Conjunction]) {
+    pub(super) fn prefetch(&mut self, conjunctions: &[&Conjunction]) {
         self.forests.forest_mut(CLIENTS).expect(conjunctions);
     }
 
@@ -108,7 +108,7 @@ impl LocalInterest {
     }
 
     /// A leaf wants some of this, and does not want the rest any more.
-    pub(super) fn change_of_leaf(
+    pub(super) fn change_leaf_filters(
         &mut self,
         added: &[(Arc<Conjunction>, SubscriptionId)],
         removed: &[(Arc<Conjunction>, SubscriptionId)],
@@ -129,7 +129,7 @@ impl Interests {
         let roots = self.local.forests.apply(LEAVES, &change);
         for roots in [roots, self.local.forests.settle()] {
             if !roots.is_empty() {
-                self.tell_interest(Source::Clients, &RootChange::default(), &roots, router, cx);
+                self.propagate_change(Source::Clients, &RootChange::default(), &roots, router, cx);
             }
         }
     }
@@ -138,20 +138,20 @@ impl Interests {
     pub(crate) fn clients_interest_changed(&mut self, change: &RootChange, router: &mut Router, cx: &mut Context) {
         if !change.is_empty() {
             let roots = self.local.forests.apply(CLIENTS, change);
-            self.tell_interest(Source::Clients, change, &roots, router, cx);
+            self.propagate_change(Source::Clients, change, &roots, router, cx);
         }
-        self.settle_soon(cx);
+        self.schedule_settling(cx);
     }
 
     /// Sees to it that what a change leaves to be done is done.
-    pub(crate) fn settle_soon(&self, cx: &mut Context) {
+    pub(crate) fn schedule_settling(&self, cx: &mut Context) {
         if !self.local.is_settled() {
-            cx.go_on_soon();
+            cx.schedule_cleanup();
         }
     }
 
     /// What one source wants has changed, and with it the roots over all: who is concerned is told.
-    pub(crate) fn tell_interest(
+    pub(crate) fn propagate_change(
         &mut self,
         source: Source,
         change: &RootChange,
@@ -165,22 +165,22 @@ impl Interests {
             self.announcements.version += 1;
         }
         self.announce_change(&announced, router, cx);
-        self.tell_quenched(source, change, cx);
+        self.announce_to_leaves(source, change, cx);
     }
 
     /// Members of groups here want something else. Others are told by marked filters, and the leaves below what those let through: what
     /// they publish goes up, also for their own members, since the core shares it out.
-    pub(crate) fn tell_groups(
+    pub(crate) fn announce_group_change(
         &mut self,
         marked: &RootChange,
         plain: &RootChange,
         router: &mut Router,
         cx: &mut Context,
     ) {
-        self.tell_interest(Source::Clients, plain, &RootChange::default(), router, cx);
+        self.propagate_change(Source::Clients, plain, &RootChange::default(), router, cx);
         if !marked.is_empty() {
             self.announcements.version += 1;
-            self.announcements.remember(marked);
+            self.announcements.update_group_filters(marked);
             self.announce_change(marked, router, cx);
         }
     }
@@ -191,13 +191,13 @@ impl Interests {
             let all =
                 |list: &[(AnnouncedFilter, _)]| list.iter().map(|(filter, _)| Arc::new(without_mark(filter))).collect();
             let change = RootChange { added: all(&changes.added), removed: all(&changes.removed) };
-            self.tell_interest(Source::Remote, &change, &RootChange::default(), router, cx);
+            self.propagate_change(Source::Remote, &change, &RootChange::default(), router, cx);
         }
         self.changes.remote.push(changes);
     }
 
     /// Events have shown that the same roots should be announced otherwise.
-    pub(super) fn announce_as_learnt(&mut self, router: &mut Router, cx: &mut Context) {
+    pub(super) fn announce_remerged(&mut self, router: &mut Router, cx: &mut Context) {
         let Some(merging) = &mut self.local.merging else { return };
         let change = merging.apply(&RootChange::default());
         if !change.is_empty() {

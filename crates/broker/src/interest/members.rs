@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 /// What some members want.
 #[derive(Clone, Debug)]
-pub(crate) struct Wish {
+pub(crate) struct MemberFilter {
     /// The part of `requested` that they may read.
     pub(crate) filter: Filter,
     pub(crate) requested: Filter,
@@ -28,11 +28,11 @@ pub(super) type MemberCounts = BTreeMap<(Arc<str>, Option<Arc<str>>, Conjunction
 
 impl Interests {
     /// A member has a filter more or less, which so many others have too.
-    pub(crate) fn wish(
+    pub(crate) fn update_member_filter(
         &mut self,
         group: &Arc<str>,
-        Wish { filter, members, by, .. }: &Wish,
-        is_more: bool,
+        MemberFilter { filter, members, by, .. }: &MemberFilter,
+        is_added: bool,
         router: &mut Router,
         cx: &mut Context,
     ) {
@@ -41,7 +41,8 @@ impl Interests {
         let mark = |members| Mark { group: group.clone(), broker, members, by: by.clone(), confirms };
         for conjunction in filter.conjunctions().iter().map(Conjunction::without_formulas) {
             let wish = self.members.entry((group.clone(), by.clone(), conjunction.clone())).or_default();
-            let before = std::mem::replace(wish, if is_more { *wish + members } else { wish.saturating_sub(*members) });
+            let before =
+                std::mem::replace(wish, if is_added { *wish + members } else { wish.saturating_sub(*members) });
             let now = *wish;
             if now == 0 {
                 self.members.remove(&(group.clone(), by.clone(), conjunction.clone()));
@@ -59,7 +60,7 @@ impl Interests {
                 marked.removed.extend(on(before));
             }
         }
-        self.tell_groups(&marked, &plain, router, cx);
+        self.announce_group_change(&marked, &plain, router, cx);
     }
 
     /// The conjunctions of all members.

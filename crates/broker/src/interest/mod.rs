@@ -2,6 +2,7 @@
 
 mod announce;
 mod bounds;
+mod confirmations;
 mod deadlines;
 mod filters;
 mod leaves;
@@ -13,7 +14,6 @@ mod scope;
 mod sync;
 mod uplink;
 mod view;
-mod waits;
 mod watch;
 
 use crate::Config;
@@ -22,22 +22,23 @@ use crate::routing::Router;
 pub use filters::RemoteFilters;
 pub(crate) use leaves::{DeferredAck, LeafUpdate, Leaves};
 use members::MemberCounts;
-pub(crate) use members::Wish;
+pub(crate) use members::MemberFilter;
 pub(crate) use network::Network;
 pub use sync::receiver::Changes;
 pub(crate) use sync::receiver::FilterSet;
 pub(crate) use uplink::Uplink;
 pub use watch::WatchId;
 
-pub(crate) use filters::OwnFilters;
+pub(crate) use filters::PrivateFilters;
 pub(crate) use local::Source;
 
-pub(crate) use sync::snapshot::WholeOf;
-pub(crate) use waits::Asker;
+pub(crate) use confirmations::Requester;
+pub(crate) use sync::snapshot::SnapshotKey;
 
 use crate::{BrokerId, LinkId};
 use announce::Announcements;
 use bounds::Bounds;
+use confirmations::Waits;
 use enroute_covering::RootChange;
 use enroute_filter::{Conjunction, Event, Filter};
 use enroute_matcher::{Owner, SubscriptionId};
@@ -47,7 +48,6 @@ use scope::OwnScope;
 use std::borrow::Cow;
 use std::sync::Arc;
 use view::View;
-use waits::Waits;
 use watch::Watches;
 
 /// All interests that a broker knows, and its own scope. Other rooms read them, and change them by methods of the
@@ -59,7 +59,7 @@ pub(crate) struct Interests {
     pub(crate) uplink: Option<Uplink>,
     local: LocalInterest,
     announcements: Announcements,
-    remote: RemoteInterest,
+    pub(crate) remote: RemoteInterest,
     bounds: Bounds,
     scope: OwnScope,
     view: View,
@@ -166,8 +166,8 @@ impl Interests {
     }
 
     /// Clients will want these next: see [`enroute_covering::Forest::expect`].
-    pub(crate) fn expect(&mut self, conjunctions: &[&Conjunction]) {
-        self.local.expect(conjunctions);
+    pub(crate) fn prefetch(&mut self, conjunctions: &[&Conjunction]) {
+        self.local.prefetch(conjunctions);
     }
 
     /// An event has been matched here: merging learns from it.
@@ -178,16 +178,6 @@ impl Interests {
     /// The core brokers that want an event and may get it, sorted; in a leaf broker [`PARENT`] stands for all others.
     pub(crate) fn interested(&mut self, event: &Event) -> &[Owner] {
         self.remote.interested(event, &self.bounds)
-    }
-
-    /// Finds out by several threads who wants what will be published next.
-    pub(crate) fn look_ahead(&mut self, events: &[Event], threads: usize) {
-        self.remote.look_ahead(events, threads);
-    }
-
-    /// Asks the processor for what finding out who wants these events will need.
-    pub(crate) fn expect_events(&mut self, events: &[&Event]) {
-        self.remote.expect_events(events);
     }
 
     /// The reachable brokers that have not said what they want of what may be published here.
@@ -207,12 +197,12 @@ impl Interests {
 
     /// Publications wait for a broker as long as for any, since it has answered.
     pub(crate) fn answered(&mut self, broker: BrokerId) {
-        self.view.patience.answered(broker);
+        self.view.response_deadlines.answered(broker);
     }
 
     /// How many acknowledgements a leaf waits for.
-    pub(crate) fn asked_by_leaf(&self, link: LinkId) -> usize {
-        self.waits.asked_by_leaf(link)
+    pub(crate) fn pending_acks_of_leaf(&self, link: LinkId) -> usize {
+        self.waits.pending_acks_of_leaf(link)
     }
 }
 
@@ -234,7 +224,7 @@ impl Interests {
     /// changed, so that waiting publications and leases have to be checked.
     pub(crate) fn settle_interest(&mut self, router: &mut Router, cx: &mut Context) -> bool {
         if std::mem::take(&mut self.unsettled.merging) {
-            self.announce_as_learnt(router, cx);
+            self.announce_remerged(router, cx);
         }
         let scopes = std::mem::take(&mut self.unsettled.scopes);
         let view = std::mem::take(&mut self.unsettled.view);
@@ -261,13 +251,13 @@ impl Interests {
 
     /// Starts a full sync with a broker whose channel has dropped all unacknowledged messages.
     pub(crate) fn on_channel_restarted(&mut self, broker: BrokerId, router: &mut Router, cx: &mut Context) {
-        self.expect_answer(broker, cx);
+        self.schedule_resync(broker, cx);
         self.announcements.forget(broker);
-        self.announce_whole(broker, router, cx);
+        self.start_full_sync(broker, router, cx);
     }
 
     /// Such things are wanted now in place of others.
-    pub(crate) fn interest_replaced(
+    pub(crate) fn replace_subscriptions(
         &mut self,
         added: &[Subscribed],
         removed: &[Subscribed],

@@ -3,11 +3,11 @@
 use super::Interests;
 use super::bounds::Bounds;
 use super::filters::RemoteFilters;
-use crate::common::Room;
+use crate::common::CleanupBudget;
 use crate::context::Context;
 use crate::context::Timer;
 use crate::envelope::reserved::PARENT;
-use crate::interest::sync::receiver::{Received, Step, Taken};
+use crate::interest::sync::receiver::{InterestReceiver, Progress, Step};
 use crate::routing::Router;
 use crate::{AnnouncedFilter, BrokerId, Interest, Notice, Output, Payload};
 use enroute_filter::{Conjunction, Event};
@@ -16,32 +16,32 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Full syncs that may fail before both sides rest.
-const FULL_SYNCS: u32 = 2;
+const MAX_FAILED_SYNCS: u32 = 2;
 
 /// How long they rest.
-const REST: Duration = Duration::from_secs(60);
+const RESYNC_DELAY: Duration = Duration::from_secs(60);
 
 /// How far what one broker announces here has come.
 #[derive(Debug, Default)]
-struct Table {
-    interest: Received,
+struct PeerSync {
+    interest: InterestReceiver,
     /// Whether it has been asked for the whole, which has not come.
-    asked: bool,
+    is_resync_requested: bool,
     /// Wholes that did not come out right, one after the other.
     failures: u32,
 }
 
 /// What all other brokers want.
 pub(crate) struct RemoteInterest {
-    tables: BTreeMap<BrokerId, Table>,
-    filters: Box<dyn RemoteFilters>,
+    peers: BTreeMap<BrokerId, PeerSync>,
+    pub(crate) filters: Box<dyn RemoteFilters>,
     /// Who wants the last event that was asked for; kept for its memory.
     interested: Vec<Owner>,
 }
 
 impl RemoteInterest {
     pub(super) fn new(filters: Box<dyn RemoteFilters>) -> RemoteInterest {
-        RemoteInterest { tables: BTreeMap::new(), filters, interested: Vec::new() }
+        RemoteInterest { peers: BTreeMap::new(), filters, interested: Vec::new() }
     }
 
     /// How many filters a broker has announced.
@@ -56,13 +56,13 @@ impl RemoteInterest {
 
     /// How many filters all core brokers have announced.
     pub(crate) fn total(&self) -> u64 {
-        self.tables.keys().filter(|broker| **broker != PARENT).map(|&broker| self.count(broker)).sum()
+        self.peers.keys().filter(|broker| **broker != PARENT).map(|&broker| self.count(broker)).sum()
     }
 
     /// Whether a broker has answered this version of the own scope, and rightly.
     pub(crate) fn answered(&self, by: BrokerId, scope_version: u64) -> bool {
-        let answers = |interest: &Received| interest.right && interest.scope_version == scope_version;
-        self.tables.get(&by).is_some_and(|table| answers(&table.interest))
+        let answers = |interest: &InterestReceiver| interest.is_verified && interest.scope_version == scope_version;
+        self.peers.get(&by).is_some_and(|peer| answers(&peer.interest))
     }
 
     /// All filters that are announced, as often as brokers have announced them.
@@ -78,34 +78,18 @@ impl RemoteInterest {
         &self.interested
     }
 
-    pub(super) fn look_ahead(&mut self, events: &[Event], threads: usize) {
-        self.filters.look_ahead(events, threads);
-    }
-
-    pub(super) fn expect_events(&mut self, events: &[&Event]) {
-        self.filters.expect_events(events);
-    }
-
-    pub(crate) fn expects_events(&self) -> bool {
-        self.filters.expects_events()
-    }
-
-    pub(crate) fn looking_ahead_pays(&self) -> bool {
-        self.filters.looking_ahead_pays()
-    }
-
     /// Forgets the parts of a step whose other parts will not come: their channel has begun anew.
     pub(super) fn discard_partial_step(&mut self, broker: BrokerId) {
-        if let Some(table) = self.tables.get_mut(&broker) {
-            table.interest.discard_partial_step();
+        if let Some(peer) = self.peers.get_mut(&broker) {
+            peer.interest.discard_partial_step();
         }
     }
 
     /// Holds what the last parent told, and waits for the next one to say what is so.
     pub(crate) fn lose_parent(&mut self) {
         self.discard_partial_step(PARENT);
-        if let Some(table) = self.tables.get_mut(&PARENT) {
-            table.interest.scope_version = 0;
+        if let Some(peer) = self.peers.get_mut(&PARENT) {
+            peer.interest.scope_version = 0;
         }
     }
 }
@@ -113,25 +97,25 @@ impl RemoteInterest {
 impl Interests {
     /// Takes in a part of the interest of another core broker, or of [`PARENT`], which may have `limit` filters. Says how far the step has
     /// come; nothing if the scope that it answers was given up meanwhile, since it may build on what is forgotten.
-    pub(crate) fn take_interest(
+    pub(crate) fn apply_interest(
         &mut self,
         from: BrokerId,
         interest: Interest,
         limit: usize,
         router: &mut Router,
         cx: &mut Context,
-    ) -> Option<Taken> {
-        if self.scope.is_forgotten(interest.scope_version) {
+    ) -> Option<Progress> {
+        if self.scope.is_obsolete(interest.scope_version) {
             return None;
         }
         let Interest { scope_version, part } = interest;
-        let RemoteInterest { tables, filters, .. } = &mut self.remote;
-        let received = &mut tables.entry(from).or_default().interest;
-        let (taken, changes) = received.take(scope_version, part, limit, |Step { whole, added, removed }| {
+        let RemoteInterest { peers, filters, .. } = &mut self.remote;
+        let received = &mut peers.entry(from).or_default().interest;
+        let (progress, changes) = received.apply(scope_version, part, limit, |Step { whole, added, removed }| {
             (filters.change(from, whole, added, removed), filters.count(from))
         });
         self.remote_interest_changed(changes, router, cx);
-        Some(taken)
+        Some(progress)
     }
 
     /// Handles a part of another core broker's interest. Returns whether it has completed a step.
@@ -148,46 +132,46 @@ impl Interests {
         }
         let (version, whole, scope_version) = (interest.part.version, interest.part.whole, interest.scope_version);
         let limit = cx.config.filters_per_broker;
-        let before = self.remote.tables.get(&from).map_or(0, |table| table.interest.scope_version);
-        match self.take_interest(from, interest, limit, router, cx) {
-            None | Some(Taken::Part) => return false,
-            Some(Taken::Step) => self.check_digest(from, version, scope_version, whole, router, cx),
-            Some(Taken::TooMany) => {
+        let before = self.remote.peers.get(&from).map_or(0, |peer| peer.interest.scope_version);
+        match self.apply_interest(from, interest, limit, router, cx) {
+            None | Some(Progress::Incomplete) => return false,
+            Some(Progress::Complete) => self.check_digest(from, version, scope_version, whole, router, cx),
+            Some(Progress::TooMany) => {
                 let what = format!("the announced subscriptions exceed the limit of {limit} filters");
                 cx.out.push(Output::Notice(Notice::Unreadable { broker: from, what }));
-                self.take_for_everything(from, scope_version, router, cx);
+                self.assume_match_all(from, scope_version, router, cx);
             }
         }
         if scope_version > before {
             // However fast the scope changes: that is no fault of whoever answers.
-            self.view.patience.answered(from);
+            self.view.response_deadlines.answered(from);
         }
         true
     }
 
     /// Forgets what a broker has announced.
-    pub(crate) fn forget_interest(&mut self, broker: BrokerId) {
-        self.remote.tables.remove(&broker);
+    pub(crate) fn drop_remote_interest(&mut self, broker: BrokerId) {
+        self.remote.peers.remove(&broker);
         self.remote.filters.forget(broker);
     }
 
     /// Clears away as much as there is room for of what brokers have announced that is forgotten.
-    pub(crate) fn forget_brokers(&mut self, room: &mut Room, router: &mut Router, cx: &mut Context) {
-        let changes = self.remote.filters.forget_some(room);
+    pub(crate) fn collect_remote_filters(&mut self, budget: &mut CleanupBudget, router: &mut Router, cx: &mut Context) {
+        let changes = self.remote.filters.forget_some(budget);
         if !changes.removed.is_empty() {
             self.remote_interest_changed(changes, router, cx);
         }
     }
 
     /// Forgets what all others have announced, members of groups among it. It is heard anew, if anybody publishes here.
-    pub(crate) fn forget_all_interest(&mut self, router: &Router, cx: &mut Context) {
-        self.remote.tables.clear();
+    pub(crate) fn clear_remote_interest(&mut self, router: &Router, cx: &mut Context) {
+        self.remote.peers.clear();
         self.remote.filters.clear();
         self.changes.remote.clear();
         self.changes.is_remote_cleared = true;
-        self.view_changed_throughout(router, cx);
+        self.reset_view(router, cx);
         self.watches.recheck_remote();
-        self.quench_anew(cx);
+        self.resync_leaves(cx);
     }
 
     /// The origin arbitrates: if the digest is wrong it is asked for the whole, and after two that came out wrong both
@@ -201,46 +185,46 @@ impl Interests {
         router: &mut Router,
         cx: &mut Context,
     ) {
-        let Some(table) = self.remote.tables.get_mut(&from) else { return };
-        if table.interest.right {
-            (table.asked, table.failures) = (false, 0);
+        let Some(peer) = self.remote.peers.get_mut(&from) else { return };
+        if peer.interest.is_verified {
+            (peer.is_resync_requested, peer.failures) = (false, 0);
             cx.timers.set(Timer::Resync(from), None);
             return;
         }
         // Changes that were under way before the whole that it has been asked for cannot come out right.
-        if table.asked && !whole {
+        if peer.is_resync_requested && !whole {
             return;
         }
-        table.failures += u32::from(whole);
-        if table.failures < FULL_SYNCS {
-            table.asked = true;
-            router.tell(from, Payload::Resync { version }, cx);
+        peer.failures += u32::from(whole);
+        if peer.failures < MAX_FAILED_SYNCS {
+            peer.is_resync_requested = true;
+            router.send_reliably(from, Payload::Resync { version }, cx);
         } else {
             cx.out.push(Output::Notice(Notice::DigestMismatch { broker: from }));
-            self.take_for_everything(from, scope_version, router, cx);
+            self.assume_match_all(from, scope_version, router, cx);
         }
     }
 
     /// An interest that cannot be held as it is said is taken as all there is, for a while: more traffic, but nothing
     /// lost.
-    fn take_for_everything(&mut self, from: BrokerId, scope_version: u64, router: &mut Router, cx: &mut Context) {
-        self.forget_interest(from);
-        let mut room = Room::default();
-        self.forget_brokers(&mut room, router, cx);
-        if room.is_full() {
-            cx.go_on_soon();
+    fn assume_match_all(&mut self, from: BrokerId, scope_version: u64, router: &mut Router, cx: &mut Context) {
+        self.drop_remote_interest(from);
+        let mut budget = CleanupBudget::default();
+        self.collect_remote_filters(&mut budget, router, cx);
+        if budget.is_spent() {
+            cx.schedule_cleanup();
         }
         let everything = vec![AnnouncedFilter::of(&Conjunction::always())];
         let changes = self.remote.filters.change(from, true, everything, Vec::new());
-        let interest = Received::taken_for(scope_version, &changes);
+        let interest = InterestReceiver::trusted(scope_version, &changes);
         self.remote_interest_changed(changes, router, cx);
-        self.remote.tables.insert(from, Table { interest, asked: false, failures: FULL_SYNCS });
-        cx.timers.start(Timer::Resync(from), cx.now + REST);
+        self.remote.peers.insert(from, PeerSync { interest, is_resync_requested: false, failures: MAX_FAILED_SYNCS });
+        cx.timers.start(Timer::Resync(from), cx.now + RESYNC_DELAY);
     }
 
     /// There is a path to a broker again. If it does not say soon what it wants, it is asked: it may have been
     /// forgotten here and not know it.
-    pub(crate) fn expect_answer(&self, from: BrokerId, cx: &mut Context) {
+    pub(crate) fn schedule_resync(&self, from: BrokerId, cx: &mut Context) {
         if !self.scope.is_nobody() && !self.remote.answered(from, self.scope.version()) {
             cx.timers.start(Timer::Resync(from), cx.now + 2 * cx.config.resend);
         }
@@ -248,10 +232,10 @@ impl Interests {
 
     /// The rest after failed syncs is over, or an answer has not come.
     pub(crate) fn on_resync_due(&mut self, from: BrokerId, router: &mut Router, cx: &mut Context) {
-        let rested = self.remote.tables.get_mut(&from).is_some_and(|table| std::mem::take(&mut table.failures) > 0);
+        let had_failed = self.remote.peers.get_mut(&from).is_some_and(|peer| std::mem::take(&mut peer.failures) > 0);
         let answered = self.scope.is_nobody() || self.remote.answered(from, self.scope.version());
-        if rested || (!answered && router.topology().route(from).is_some()) {
-            router.tell(from, Payload::Resync { version: 0 }, cx);
+        if had_failed || (!answered && router.topology().route(from).is_some()) {
+            router.send_reliably(from, Payload::Resync { version: 0 }, cx);
         }
     }
 }

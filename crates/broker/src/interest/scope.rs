@@ -6,11 +6,11 @@
 use super::Interests;
 use crate::context::Context;
 use crate::context::Timer;
-use crate::interest::deadlines::Patience;
+use crate::interest::deadlines::ResponseDeadlines;
 use crate::interest::uplink::Uplink;
 use crate::routing::Router;
 use crate::routing::ScopeView;
-use crate::routing::{MAX_BYTES, MAX_FILTERS};
+use crate::routing::{MAX_SCOPE_BYTES, MAX_SCOPE_FILTERS};
 use crate::{AnnouncedFilter, Message, Scope, ScopeRecord, Time, Version};
 use enroute_covering::Forest;
 use enroute_filter::Conjunction;
@@ -22,7 +22,7 @@ use std::time::Duration;
 const MAX_RETIRING: usize = 65_536;
 
 /// Parts that are given up together, so that nobody waits long.
-const GIVEN_UP_AT_A_TIME: usize = 256;
+const NARROWING_BATCH: usize = 256;
 
 /// Something that widens the scope.
 #[derive(Debug)]
@@ -41,14 +41,14 @@ pub(crate) struct OwnScope {
     anything: usize,
     retiring: VecDeque<(Time, Part)>,
     /// What is told.
-    told: Scope,
+    announced: Scope,
     sequence: u64,
     /// When it was last told.
-    told_at: Option<Time>,
+    announced_at: Option<Time>,
     /// Whether it has changed since and is still to be told.
     pending: bool,
     /// The sequence of the last scope with which all was forgotten that others want, as nobody published any more.
-    forgotten_with: u64,
+    last_empty_version: u64,
 }
 
 impl OwnScope {
@@ -59,13 +59,13 @@ impl OwnScope {
 
     /// Whether somebody publishes.
     pub(crate) fn is_nobody(&self) -> bool {
-        self.told == Scope::Nobody
+        self.announced == Scope::Nobody
     }
 
     /// Whether what others want of a version of the scope has been forgotten since. What is still under way of that,
     /// wholes and changes, says nothing any more: a scope that came later is answered with a whole of its own.
-    pub(crate) fn is_forgotten(&self, version: u64) -> bool {
-        version < self.forgotten_with
+    pub(crate) fn is_obsolete(&self, version: u64) -> bool {
+        version < self.last_empty_version
     }
 
     /// Whether others have still to be told the scope as it is now, wider or narrower than what they know.
@@ -74,24 +74,24 @@ impl OwnScope {
     }
 
     /// The scope that is told.
-    pub(crate) fn told(&self) -> &Scope {
-        &self.told
+    pub(crate) fn announced(&self) -> &Scope {
+        &self.announced
     }
 
-    fn present(&self) -> Scope {
+    fn current(&self) -> Scope {
         // Asked first, as collecting the roots costs a walk through the forest.
-        if self.anything > 0 || self.forest.root_count() > MAX_FILTERS {
+        if self.anything > 0 || self.forest.root_count() > MAX_SCOPE_FILTERS {
             return Scope::Anything;
         }
         let roots: Vec<AnnouncedFilter> = self.forest.roots().map(AnnouncedFilter::of).collect();
         match Scope::Filters(roots) {
             Scope::Filters(roots) if roots.is_empty() => Scope::Nobody,
-            scope if scope.bytes() > MAX_BYTES => Scope::Anything,
+            scope if scope.bytes() > MAX_SCOPE_BYTES => Scope::Anything,
             scope => scope,
         }
     }
 
-    fn give_up(&mut self, part: &Part) {
+    fn remove(&mut self, part: &Part) {
         match part {
             Part::Advertised(number, conjunction) => {
                 self.forest.remove(*number, &conjunction.without_formulas());
@@ -117,9 +117,9 @@ impl OwnScope {
         if self.retiring.len() > MAX_RETIRING
             && let Some((_, oldest)) = self.retiring.pop_front()
         {
-            self.give_up(&oldest);
+            self.remove(&oldest);
         }
-        cx.timers.set(Timer::Narrow, self.retiring.front().map(|&(at, _)| at));
+        cx.timers.set(Timer::NarrowScope, self.retiring.front().map(|&(at, _)| at));
     }
 }
 
@@ -136,13 +136,13 @@ impl Interests {
             // Others are told more than is published, as not all of them know formulas.
             self.scope.forest.insert(number, &conjunction.without_formulas());
         }
-        self.tell_scope(router, cx);
+        self.announce_scope(router, cx);
     }
 
     /// A client publishes without having advertised.
     pub(crate) fn widen_scope_to_anything(&mut self, router: &mut Router, cx: &mut Context) {
         self.scope.anything += 1;
-        self.tell_scope(router, cx);
+        self.announce_scope(router, cx);
     }
 
     /// An advertisement is gone; the scope keeps it for a while.
@@ -163,7 +163,7 @@ impl Interests {
         for conjunction in conjunctions {
             self.scope.forest.remove(number, &conjunction.without_formulas());
         }
-        self.tell_scope(router, cx);
+        self.announce_scope(router, cx);
     }
 
     /// A client that published without having advertised is gone, or has advertised now.
@@ -187,7 +187,7 @@ impl Interests {
         }
         self.scope.anything += usize::from(*new.1 == ScopeView::Anything);
         self.scope.anything -= usize::from(*old.1 == ScopeView::Anything);
-        self.tell_scope(router, cx);
+        self.announce_scope(router, cx);
     }
 
     /// A leaf is gone; its scope is kept for a while.
@@ -204,50 +204,50 @@ impl Interests {
     /// these.
     pub(crate) fn on_narrow(&mut self, keeps_stream: bool, router: &mut Router, cx: &mut Context) {
         if keeps_stream || self.uplink.as_ref().is_some_and(Uplink::has_queued_events) {
-            return cx.timers.set(Timer::Narrow, Some(cx.now + cx.config.publish_wait));
+            return cx.timers.set(Timer::NarrowScope, Some(cx.now + cx.config.publish_wait));
         }
-        for _ in 0..GIVEN_UP_AT_A_TIME {
+        for _ in 0..NARROWING_BATCH {
             let Some((_, part)) = self.scope.retiring.pop_front_if(|(at, _)| *at <= cx.now) else { break };
-            self.scope.give_up(&part);
+            self.scope.remove(&part);
         }
         // What is left of those that are due is not given up in this moment, which lasts until all that is due has been done.
         let soon = cx.now + Duration::from_micros(1);
-        cx.timers.set(Timer::Narrow, self.scope.retiring.front().map(|&(at, _)| at.max(soon)));
-        self.tell_scope(router, cx);
+        cx.timers.set(Timer::NarrowScope, self.scope.retiring.front().map(|&(at, _)| at.max(soon)));
+        self.announce_scope(router, cx);
     }
 
     /// Tells the scope if it is another one: a first change at once, those that follow soon after together.
-    pub(crate) fn tell_scope(&mut self, router: &mut Router, cx: &mut Context) {
-        let present = self.scope.present();
-        let changed = present != self.scope.told;
-        let due = self.scope.told_at.map_or(cx.now, |at| at + cx.config.scope_pause);
+    pub(crate) fn announce_scope(&mut self, router: &mut Router, cx: &mut Context) {
+        let present = self.scope.current();
+        let changed = present != self.scope.announced;
+        let due = self.scope.announced_at.map_or(cx.now, |at| at + cx.config.scope_pause);
         let pending = changed && due > cx.now;
-        cx.timers.set(Timer::TellScope, pending.then_some(due));
+        cx.timers.set(Timer::AnnounceScope, pending.then_some(due));
         if std::mem::replace(&mut self.scope.pending, pending) != pending {
             self.view_changed();
         }
         if changed && !pending {
-            self.scope.told = present;
-            self.tell_scope_anew(router, cx);
+            self.scope.announced = present;
+            self.announce_new_scope_version(router, cx);
         }
     }
 
     /// Tells the own scope to all, under a new version.
-    pub(crate) fn tell_scope_anew(&mut self, router: &mut Router, cx: &mut Context) {
+    pub(crate) fn announce_new_scope_version(&mut self, router: &mut Router, cx: &mut Context) {
         self.scope.sequence += 1;
-        self.scope.told_at = Some(cx.now);
+        self.scope.announced_at = Some(cx.now);
         let version = Version { incarnation: cx.identity.incarnation, sequence: self.scope.sequence };
-        let scope = self.scope.told.clone();
+        let scope = self.scope.announced.clone();
         let record = Arc::new(ScopeRecord { origin: cx.identity.id, version, scope, seal: None });
-        router.take_own_scope(record.clone());
+        router.set_own_scope(record.clone());
         if self.scope.is_nobody() {
-            self.scope.forgotten_with = self.scope.sequence;
-            self.forget_all_interest(router, cx);
+            self.scope.last_empty_version = self.scope.sequence;
+            self.clear_remote_interest(router, cx);
             // Nobody need answer any more, so that nobody can show to be back.
-            self.view.patience = Patience::default();
+            self.view.response_deadlines = ResponseDeadlines::default();
         }
         router.flood(&Message::Scope(record), None, cx);
-        self.tell_scope_up(cx);
-        self.view_changed_throughout(router, cx);
+        self.announce_scope_up(cx);
+        self.reset_view(router, cx);
     }
 }

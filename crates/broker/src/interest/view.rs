@@ -10,7 +10,7 @@
 
 use super::Interests;
 use crate::context::Context;
-use crate::interest::deadlines::Patience;
+use crate::interest::deadlines::ResponseDeadlines;
 use crate::routing::Router;
 use crate::{BrokerId, Time};
 use enroute_filter::Event;
@@ -23,7 +23,7 @@ pub(super) struct View {
     /// nobody publishes, and in a leaf broker.
     silent: BTreeSet<BrokerId>,
     /// Until when publications wait for those who do not answer.
-    pub(super) patience: Patience,
+    pub(super) response_deadlines: ResponseDeadlines,
     /// None if it has to be found out anew.
     missing: Option<Missing>,
 }
@@ -56,19 +56,19 @@ impl Interests {
         }
         let mut unanswered =
             if self.scope.is_nobody() { router.topology().reachable().collect() } else { self.view.silent.clone() };
-        unanswered.extend(self.coming(router));
+        unanswered.extend(self.joining_brokers(router));
         debug_assert_eq!(unanswered, self.unanswered_by_search(router, cx));
         unanswered
     }
 
     /// What [`Interests::unanswered`] must be, found by looking through all.
     fn unanswered_by_search(&self, router: &Router, cx: &Context) -> BTreeSet<BrokerId> {
-        let listed = router.topology().link_states().filter(|(_, in_reach)| *in_reach);
+        let listed = router.topology().link_states().filter(|(_, is_reachable)| *is_reachable);
         let listed = listed.flat_map(|(record, _)| record.links.iter().map(|link| link.neighbour));
         let listed = listed.filter(|&broker| !router.topology().is_outsider(broker));
-        let coming = router.neighbours().chain(listed);
-        let coming = coming.filter(|&broker| broker != cx.identity.id && router.topology().route(broker).is_none());
-        router.topology().reachable().filter(|&broker| !self.has_answered(broker, router)).chain(coming).collect()
+        let joining = router.neighbours().chain(listed);
+        let joining = joining.filter(|&broker| broker != cx.identity.id && router.topology().route(broker).is_none());
+        router.topology().reachable().filter(|&broker| !self.has_answered(broker, router)).chain(joining).collect()
     }
 
     /// Whether a broker is not starting and has answered the present scope.
@@ -78,34 +78,34 @@ impl Interests {
     }
 
     /// The brokers about to be reachable; some perhaps more than once.
-    fn coming(&self, router: &Router) -> impl Iterator<Item = BrokerId> {
+    fn joining_brokers(&self, router: &Router) -> impl Iterator<Item = BrokerId> {
         let linked = router.neighbours().filter(|&neighbour| router.topology().route(neighbour).is_none());
         linked.chain(router.topology().about_to_be_reachable())
     }
 
     /// Whether every reachable broker has said what it wants of all that may be published here.
     pub(crate) fn view_is_complete(&mut self, router: &Router, cx: &Context) -> bool {
-        !self.scope.is_pending() && !self.judge_answers(router, cx).any
+        !self.scope.is_pending() && !self.missing_answers(router, cx).any
     }
 
     /// Whether every reachable broker has said whether it wants an event.
     pub(crate) fn view_is_complete_for(&mut self, event: &Event, router: &Router, cx: &Context) -> bool {
-        self.is_told_of(event, router, cx) && !self.judge_answers(router, cx).any
+        self.is_scope_announced_for(event, router, cx) && !self.missing_answers(router, cx).any
     }
 
     /// Whether an event waits neither for a scope to be told nor for any answer.
     pub(crate) fn may_publish_now(&mut self, event: &Event, router: &Router, cx: &Context) -> bool {
-        self.is_told_of(event, router, cx) && !self.waits_for_answers(router, cx)
+        self.is_scope_announced_for(event, router, cx) && !self.waits_for_answers(router, cx)
     }
 
     /// Whether a broker has said what it wants of all that may be published here; if that is nothing, it need not.
-    pub(crate) fn is_known_what_wants(&self, broker: BrokerId, router: &Router) -> bool {
+    pub(crate) fn knows_interest_of(&self, broker: BrokerId, router: &Router) -> bool {
         !self.scope.is_pending() && (self.scope.is_nobody() || self.has_answered(broker, router))
     }
 
     /// Whether others know that an event may be published here: it is within the scope that was told, or that is the
     /// present one.
-    pub(crate) fn is_told_of(&self, event: &Event, router: &Router, cx: &Context) -> bool {
+    pub(crate) fn is_scope_announced_for(&self, event: &Event, router: &Router, cx: &Context) -> bool {
         !self.scope.is_pending() || router.has_event_in_scope(event, cx)
     }
 
@@ -116,19 +116,19 @@ impl Interests {
 
     /// Until when answers to the scope that was told are waited for, if they are; after that it is to be asked again.
     pub(crate) fn answers_awaited_until(&mut self, router: &Router, cx: &Context) -> Option<Time> {
-        self.judge_answers(router, cx).until
+        self.missing_answers(router, cx).until
     }
 
     #[inline]
-    fn judge_answers(&mut self, router: &Router, cx: &Context) -> Missing {
+    fn missing_answers(&mut self, router: &Router, cx: &Context) -> Missing {
         match self.view.missing {
             Some(missing) if missing.until.is_none_or(|until| until > cx.now) => missing,
-            Some(_) | None => self.judge_answers_anew(router, cx),
+            Some(_) | None => self.recompute_missing_answers(router, cx),
         }
     }
 
     #[cold]
-    fn judge_answers_anew(&mut self, router: &Router, cx: &Context) -> Missing {
+    fn recompute_missing_answers(&mut self, router: &Router, cx: &Context) -> Missing {
         let any = router.is_starting() || !self.is_all_answered(router, cx);
         // Of what nobody publishes here nobody is asked; an event comes all the same if a leaf below has kept it for
         // long.
@@ -146,11 +146,12 @@ impl Interests {
     /// goes on without one.
     fn first_awaited(&mut self, router: &Router, cx: &Context) -> Option<Time> {
         let (now, end) = (cx.now, cx.now + cx.config.publish_wait);
-        let mut coming: Vec<BrokerId> = self.coming(router).collect();
-        coming.extend(self.uplink.as_ref().and_then(|uplink| uplink.path().first()));
-        let View { silent, patience, .. } = &mut self.view;
-        let coming = coming.into_iter().map(|broker| patience.wait_for(broker, now, end)).max();
-        let mut awaited = coming.into_iter().chain(silent.iter().map(|&broker| patience.wait_for(broker, now, end)));
+        let mut joining: Vec<BrokerId> = self.joining_brokers(router).collect();
+        joining.extend(self.uplink.as_ref().and_then(|uplink| uplink.path().first()));
+        let View { silent, response_deadlines, .. } = &mut self.view;
+        let joining = joining.into_iter().map(|broker| response_deadlines.wait_for(broker, now, end)).max();
+        let mut awaited =
+            joining.into_iter().chain(silent.iter().map(|&broker| response_deadlines.wait_for(broker, now, end)));
         awaited.find(|&until| until > now)
     }
 
@@ -163,7 +164,7 @@ impl Interests {
             true => router.topology().reachable().next().is_some(),
             false => !self.view.silent.is_empty(),
         };
-        let all = !silent && self.coming(router).next().is_none();
+        let all = !silent && self.joining_brokers(router).next().is_none();
         debug_assert_eq!(all, self.unanswered(router, cx).is_empty());
         all
     }
@@ -176,9 +177,9 @@ impl Interests {
 
     /// A broker is linked, or others speak of it. If it is a stranger, and what may be published here has been told,
     /// then nothing that its clients want is in force before it is known here: publications do not wait for it.
-    pub(crate) fn meet(&mut self, broker: BrokerId, router: &Router, cx: &Context) {
-        if self.keeps_the_silent() && !router.is_starting() && !self.scope.is_pending() {
-            self.view.patience.meet(broker, cx.now);
+    pub(crate) fn note_newcomer(&mut self, broker: BrokerId, router: &Router, cx: &Context) {
+        if self.tracks_silent_brokers() && !router.is_starting() && !self.scope.is_pending() {
+            self.view.response_deadlines.note_newcomer(broker, cx.now);
         }
     }
 
@@ -186,11 +187,11 @@ impl Interests {
     pub(crate) fn view_changed_by(&mut self, broker: BrokerId, router: &Router, cx: &Context) {
         let answered = self.has_answered(broker, router);
         if answered {
-            self.view.patience.answered(broker);
+            self.view.response_deadlines.answered(broker);
         }
-        if self.keeps_the_silent() && router.topology().route(broker).is_some() && !answered {
+        if self.tracks_silent_brokers() && router.topology().route(broker).is_some() && !answered {
             self.view.silent.insert(broker);
-            self.view.patience.wait_for(broker, cx.now, cx.now + cx.config.publish_wait);
+            self.view.response_deadlines.wait_for(broker, cx.now, cx.now + cx.config.publish_wait);
         } else {
             self.view.silent.remove(&broker);
         }
@@ -199,18 +200,18 @@ impl Interests {
     }
 
     /// The own scope is another one: all have to answer.
-    pub(crate) fn view_changed_throughout(&mut self, router: &Router, cx: &Context) {
+    pub(crate) fn reset_view(&mut self, router: &Router, cx: &Context) {
         self.view.silent.clear();
-        if self.keeps_the_silent() {
+        if self.tracks_silent_brokers() {
             self.view.silent =
                 router.topology().reachable().filter(|&broker| !self.has_answered(broker, router)).collect();
             let (now, end) = (cx.now, cx.now + cx.config.publish_wait);
-            self.view.silent.iter().for_each(|&broker| _ = self.view.patience.wait_for(broker, now, end));
+            self.view.silent.iter().for_each(|&broker| _ = self.view.response_deadlines.wait_for(broker, now, end));
         }
         self.view_changed();
     }
 
-    fn keeps_the_silent(&self) -> bool {
+    fn tracks_silent_brokers(&self) -> bool {
         self.uplink.is_none() && !self.scope.is_nobody()
     }
 }

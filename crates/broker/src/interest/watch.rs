@@ -26,7 +26,7 @@ struct Watched {
     local: Option<bool>,
     /// Likewise, of the rest of the network.
     remote: Option<bool>,
-    told: Option<Interested>,
+    reported: Option<Interested>,
 }
 
 /// All watched filters.
@@ -80,7 +80,7 @@ fn overlaps_any<'a>(filter: &Filter, mut conjunctions: impl Iterator<Item = &'a 
 impl Interests {
     /// See [`Broker::watch`](crate::Broker::watch).
     pub(crate) fn add_watch(&mut self, watch: WatchId, filter: Filter) {
-        let watched = Watched { filter, local: None, remote: None, told: None };
+        let watched = Watched { filter, local: None, remote: None, reported: None };
         self.watches.watched.insert(watch, watched);
         self.watches.mark_stale();
     }
@@ -99,17 +99,17 @@ impl Interests {
         let mut watches = std::mem::take(&mut self.watches.watched);
         let mut answers = Vec::new();
         for (&watch, watched) in &mut watches {
-            let Watched { filter, local, remote, told } = watched;
+            let Watched { filter, local, remote, reported } = watched;
             let local = *local.get_or_insert_with(|| self.is_wanted_here(filter));
             let remote = *remote.get_or_insert_with(|| overlaps_any_announced(filter, self.remote.filters()));
-            let answer = if local || (remote && self.relies_on_others(cx)) {
+            let answer = if local || (remote && self.can_trust_remote_interest(cx)) {
                 Interested::Yes
             } else if complete && router.has_in_scope(filter, cx) {
                 Interested::No
             } else {
                 Interested::Unknown
             };
-            if told.replace(answer) != Some(answer) {
+            if reported.replace(answer) != Some(answer) {
                 answers.push((watch, answer));
             }
         }
@@ -118,7 +118,7 @@ impl Interests {
     }
 
     /// Whether what is held of others' interest holds: a leaf broker needs a lease for that.
-    pub(crate) fn relies_on_others(&self, cx: &Context) -> bool {
+    pub(crate) fn can_trust_remote_interest(&self, cx: &Context) -> bool {
         self.uplink.is_none() || self.is_leased(cx)
     }
 
@@ -143,10 +143,10 @@ mod tests {
     }
 
     #[test]
-    fn all_is_looked_through_again_only_when_something_is_gone_that_overlapped() {
+    fn only_the_removal_of_an_overlapping_filter_needs_a_rescan() {
         let mut watches = Watches::default();
         let filter = Filter::parse("n >= 0 AND n < 10 OR kind = 'x'").expect("a filter");
-        let watched = Watched { filter, local: Some(false), remote: Some(false), told: None };
+        let watched = Watched { filter, local: Some(false), remote: Some(false), reported: None };
         watches.watched.insert(WatchId(1), watched);
         let cases: [(Source, &[&str], &[&str], _, _); 7] = [
             (

@@ -2,31 +2,31 @@
 //!
 //! Few go at once. When many go over a link, since many answer a new publisher or a publisher acknowledges what many
 //! have said, the rest waits for a moment for what follows: what messages have in common then goes over the link once
-//! ([`Letters`]).
+//! ([`ControlBatch`]).
 
 use super::Router;
 use crate::context::Context;
 use crate::context::Timer;
-use crate::routing::Control;
-use crate::{Letters, LinkId, MAX_LETTERS, MAX_LETTERS_BYTES, Message, Routed, Time};
+use crate::routing::ChannelEvent;
+use crate::{ControlBatch, LinkId, MAX_BATCH_BYTES, MAX_BATCH_MESSAGES, Message, Routed, Time};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// Brokers that a message may pass; far more than on any path that tables would choose.
-const MOST_PASSED: u16 = 1_024;
+const MAX_HOPS: u16 = 1_024;
 
 /// How often messages go at once over a link within [`Config::gather`](crate::Config::gather).
-const BURST: u32 = 4;
+const MAX_IMMEDIATE_SENDS: u32 = 4;
 
 /// Bytes of messages that go together, unless a single one has more. What comes together mostly goes on together, and
-/// that is never more than [`MAX_LETTERS_BYTES`] with each part as often as it is named: who sends more than this makes
+/// that is never more than [`MAX_BATCH_BYTES`] with each part as often as it is named: who sends more than this makes
 /// nobody send over a link more than four times as much, and who sends less not more than twice as much.
-const BYTES: usize = 256 << 10;
+const BATCH_BYTES: usize = 256 << 10;
 
 /// Messages that are about to go over a link.
 #[derive(Debug, Default)]
-pub(super) struct ControlBatch {
+pub(super) struct PendingBatch {
     messages: Vec<Routed>,
     /// The most that they take as they are written, and would take with all that each says in it.
     bytes: usize,
@@ -36,33 +36,33 @@ pub(super) struct ControlBatch {
     /// The end of the time of gathering, how often messages may still go at once before it, and whether some wait for
     /// it.
     until: Time,
-    at_once: u32,
+    immediate_sends: u32,
     waiting: bool,
 }
 
-impl ControlBatch {
+impl PendingBatch {
     /// What a message would add.
-    fn added_by(&self, message: &Routed) -> Added {
+    fn size_of(&self, message: &Routed) -> MessageSize {
         let (alone, part) = (message.size_without_part(), message.body.part());
-        let Some(part) = part else { return Added { bytes: alone, unpacked: alone, part: None } };
+        let Some(part) = part else { return MessageSize { bytes: alone, unpacked: alone, part: None } };
         let address = Arc::as_ptr(part).addr();
         match self.parts.get(&address) {
-            Some(size) => Added { bytes: alone, unpacked: alone + size, part: None },
+            Some(size) => MessageSize { bytes: alone, unpacked: alone + size, part: None },
             None => {
                 let size = part.size();
-                Added { bytes: alone + size, unpacked: alone + size, part: Some((address, size)) }
+                MessageSize { bytes: alone + size, unpacked: alone + size, part: Some((address, size)) }
             }
         }
     }
 
-    fn has_room_for(&self, more: &Added) -> bool {
+    fn has_room_for(&self, more: &MessageSize) -> bool {
         self.messages.is_empty()
-            || (self.messages.len() < MAX_LETTERS
-                && self.bytes + more.bytes <= BYTES
-                && self.unpacked + more.unpacked <= MAX_LETTERS_BYTES)
+            || (self.messages.len() < MAX_BATCH_MESSAGES
+                && self.bytes + more.bytes <= BATCH_BYTES
+                && self.unpacked + more.unpacked <= MAX_BATCH_BYTES)
     }
 
-    fn push(&mut self, message: Routed, more: Added) {
+    fn push(&mut self, message: Routed, more: MessageSize) {
         self.bytes += more.bytes;
         self.unpacked += more.unpacked;
         self.parts.extend(more.part);
@@ -74,23 +74,23 @@ impl ControlBatch {
         if now >= self.until {
             self.until = now + gather;
             // After some that had to wait, more are likely to follow.
-            self.at_once = if std::mem::take(&mut self.waiting) { 0 } else { BURST };
+            self.immediate_sends = if std::mem::take(&mut self.waiting) { 0 } else { MAX_IMMEDIATE_SENDS };
             return now;
         }
-        self.waiting = self.at_once == 0;
+        self.waiting = self.immediate_sends == 0;
         if self.waiting { self.until } else { now }
     }
 
-    pub(super) fn take(&mut self) -> Letters {
-        self.at_once = self.at_once.saturating_sub(1);
+    pub(super) fn take(&mut self) -> ControlBatch {
+        self.immediate_sends = self.immediate_sends.saturating_sub(1);
         (self.bytes, self.unpacked) = (0, 0);
         self.parts.clear();
-        Letters(std::mem::take(&mut self.messages))
+        ControlBatch(std::mem::take(&mut self.messages))
     }
 }
 
 /// What a message adds to others.
-struct Added {
+struct MessageSize {
     /// The most that it adds to what is written. A part of an interest that others say too is written once.
     bytes: usize,
     /// The most that it would add with all that it says in it.
@@ -105,10 +105,10 @@ impl Router {
         let route = self.topology.route(message.destination.broker);
         let Some(id) = route.and_then(|route| self.links.to(route.next_hop)) else { return };
         let Some(batch) = self.links.get(id).map(|link| &link.batch) else { return };
-        let mut more = batch.added_by(&message);
+        let mut more = batch.size_of(&message);
         if !batch.has_room_for(&more) {
             self.send_batch(id, cx);
-            more = ControlBatch::default().added_by(&message);
+            more = PendingBatch::default().size_of(&message);
         }
         if let Some(link) = self.links.get_mut(id) {
             link.batch.push(message, more);
@@ -144,12 +144,12 @@ impl Router {
     }
 
     /// Forwards a routed message, or passes it to its channel if it is addressed to this broker.
-    pub(crate) fn on_routed(&mut self, mut message: Routed, cx: &mut Context) -> Option<Control> {
+    pub(crate) fn on_routed(&mut self, mut message: Routed, cx: &mut Context) -> Option<ChannelEvent> {
         if message.destination.broker == cx.identity.id {
             // A message that names this broker as its source is forged, but the neighbour that forwarded it is not to blame.
             return if message.source.broker == cx.identity.id { None } else { self.on_control(message, cx) };
         }
-        if message.passed < MOST_PASSED {
+        if message.passed < MAX_HOPS {
             message.passed += 1;
             self.forward_control(message, cx);
         }
@@ -160,12 +160,12 @@ impl Router {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{AnnouncedFilter, BrokerId, Digest, Interest, InterestPart, Life, Payload, RoutedBody};
+    use crate::{AnnouncedFilter, BrokerId, BrokerIncarnation, Digest, Interest, InterestPart, Payload, RoutedBody};
 
     const GATHER: Duration = Duration::from_micros(10);
 
     fn message(body: RoutedBody) -> Routed {
-        let life = |broker| Life { broker: BrokerId(broker), incarnation: 1 };
+        let life = |broker| BrokerIncarnation { broker: BrokerId(broker), incarnation: 1 };
         Routed { source: life(1), destination: life(2), passed: 0, body, mac: None }
     }
 
@@ -184,17 +184,17 @@ mod tests {
     }
 
     /// Adds a message at a time, and says how many go then, or when they will.
-    fn add(batch: &mut ControlBatch, now: u64) -> Result<usize, u64> {
-        let more = batch.added_by(&ack(now));
+    fn add(batch: &mut PendingBatch, now: u64) -> Result<usize, u64> {
+        let more = batch.size_of(&ack(now));
         batch.push(ack(now), more);
         let due = batch.due(Time(now), GATHER);
         if due <= Time(now) { Ok(batch.take().0.len()) } else { Err(due.0) }
     }
 
     #[test]
-    fn few_go_at_once_and_many_together() {
-        let mut batch = ControlBatch::default();
-        for now in 100..100 + u64::from(BURST) {
+    fn few_messages_are_sent_immediately_and_many_are_batched() {
+        let mut batch = PendingBatch::default();
+        for now in 100..100 + u64::from(MAX_IMMEDIATE_SENDS) {
             assert_eq!(add(&mut batch, now), Ok(1));
         }
         assert_eq!([104, 105, 109].map(|now| add(&mut batch, now)), [Err(110); 3]);
@@ -206,10 +206,10 @@ mod tests {
     }
 
     /// How many of these, over and over, are added before there is no room.
-    fn fill(batch: &mut ControlBatch, messages: &[Routed]) -> usize {
-        let mut messages = messages.iter().cycle().take(2 * MAX_LETTERS);
+    fn fill(batch: &mut PendingBatch, messages: &[Routed]) -> usize {
+        let mut messages = messages.iter().cycle().take(2 * MAX_BATCH_MESSAGES);
         let fits = |message: &&Routed| {
-            let more = batch.added_by(message);
+            let more = batch.size_of(message);
             let fits = batch.has_room_for(&more);
             if fits {
                 batch.push((*message).clone(), more);
@@ -220,9 +220,9 @@ mod tests {
     }
 
     #[test]
-    fn what_goes_together_is_bounded_and_the_same_counts_once() {
-        let (mut batch, third) = (ControlBatch::default(), BYTES / 3);
-        assert_eq!(fill(&mut batch, &[interest(&part(2 * BYTES))]), 1, "a single one may be large");
+    fn a_batch_is_limited_and_counts_shared_parts_once() {
+        let (mut batch, third) = (PendingBatch::default(), BATCH_BYTES / 3);
+        assert_eq!(fill(&mut batch, &[interest(&part(2 * BATCH_BYTES))]), 1, "a single one may be large");
         batch.take();
         // Each of the same two is written once, but what they say is all reckoned with.
         let two = [interest(&part(third)), interest(&part(third - 1_000))];
@@ -231,6 +231,6 @@ mod tests {
         let many: Vec<Routed> = (0..9).map(|_| interest(&part(third))).collect();
         assert_eq!(fill(&mut batch, &many), 2);
         batch.take();
-        assert_eq!(fill(&mut batch, &[ack(1)]), MAX_LETTERS);
+        assert_eq!(fill(&mut batch, &[ack(1)]), MAX_BATCH_MESSAGES);
     }
 }

@@ -9,12 +9,12 @@
 use super::Router;
 use crate::context::Context;
 use crate::context::Timer;
-use crate::{BrokerId, Life, Payload, Routed, RoutedBody};
+use crate::{BrokerId, BrokerIncarnation, Payload, Routed, RoutedBody};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 /// Messages under way at a time on one channel; with frames of 64 KiB this bounds what a link's queue holds for it.
-pub(crate) const WINDOW: usize = 16;
+pub(crate) const CHANNEL_WINDOW: usize = 16;
 
 /// Both directions of the conversation with one other broker. There are as many as brokers, and most are silent most of
 /// the time: then none takes more than these numbers.
@@ -33,13 +33,13 @@ pub(super) struct Channel {
 /// The messages of a channel that have been sent or have come, and that is not the end of it.
 #[derive(Debug, Default)]
 struct Pending {
-    /// Not acknowledged: the first [`WINDOW`] are under way, the others wait.
+    /// Not acknowledged: the first [`CHANNEL_WINDOW`] are under way, the others wait.
     unacknowledged: VecDeque<Payload>,
-    under_way: usize,
+    in_flight: usize,
     /// How long the first is waited for; nothing until it is.
-    wait: Duration,
+    resend_delay: Duration,
     /// Came before one that was sent before them.
-    early: BTreeMap<u64, Payload>,
+    out_of_order: BTreeMap<u64, Payload>,
 }
 
 impl Channel {
@@ -53,8 +53,8 @@ impl Channel {
         self.pending.as_ref().map_or(0, |pending| pending.unacknowledged.len())
     }
 
-    fn under_way(&self) -> usize {
-        self.pending.as_ref().map_or(0, |pending| pending.under_way)
+    fn in_flight(&self) -> usize {
+        self.pending.as_ref().map_or(0, |pending| pending.in_flight)
     }
 
     /// Puts a message behind the others and says its sequence.
@@ -67,8 +67,8 @@ impl Channel {
     /// The messages that the window lets go now, as numbered bodies.
     fn next_messages(&mut self) -> Vec<RoutedBody> {
         let Some(pending) = &mut self.pending else { return Vec::new() };
-        let from = pending.under_way;
-        pending.under_way = pending.unacknowledged.len().min(WINDOW);
+        let from = pending.in_flight;
+        pending.in_flight = pending.unacknowledged.len().min(CHANNEL_WINDOW);
         self.bodies(from)
     }
 
@@ -81,7 +81,7 @@ impl Channel {
             sequence: first + index as u64,
             payload: pending.unacknowledged[index].clone(),
         };
-        (from..pending.under_way).map(body).collect()
+        (from..pending.in_flight).map(body).collect()
     }
 
     /// Takes in an acknowledgement; false if it says nothing new.
@@ -89,7 +89,7 @@ impl Channel {
         let fresh = received.min(self.sent).saturating_sub(self.acknowledged()) as usize;
         if let Some(pending) = &mut self.pending {
             pending.unacknowledged.drain(..fresh);
-            pending.under_way = pending.under_way.saturating_sub(fresh);
+            pending.in_flight = pending.in_flight.saturating_sub(fresh);
         }
         self.release_if_idle();
         fresh > 0
@@ -97,7 +97,7 @@ impl Channel {
 
     /// Takes in a numbered message; gives those that are in order now.
     fn receive(&mut self, sequence: u64, payload: Payload) -> Vec<Payload> {
-        if sequence <= self.received || sequence > self.received + WINDOW as u64 {
+        if sequence <= self.received || sequence > self.received + CHANNEL_WINDOW as u64 {
             return Vec::new();
         }
         let mut ready = Vec::new();
@@ -105,10 +105,10 @@ impl Channel {
             self.received += 1;
             ready.push(payload);
         } else {
-            self.pending.get_or_insert_default().early.insert(sequence, payload);
+            self.pending.get_or_insert_default().out_of_order.insert(sequence, payload);
         }
         while let Some(pending) = &mut self.pending
-            && let Some(payload) = pending.early.remove(&(self.received + 1))
+            && let Some(payload) = pending.out_of_order.remove(&(self.received + 1))
         {
             self.received += 1;
             ready.push(payload);
@@ -118,35 +118,35 @@ impl Channel {
     }
 
     /// The next message is waited for as long as is usual.
-    fn wait_as_usual(&mut self) {
-        self.pending.iter_mut().for_each(|pending| pending.wait = Duration::ZERO);
+    fn reset_backoff(&mut self) {
+        self.pending.iter_mut().for_each(|pending| pending.resend_delay = Duration::ZERO);
     }
 
     /// Their half begins anew: what came early of the old one is void.
-    fn begin_theirs(&mut self, epoch: u64) {
+    fn restart_receiving(&mut self, epoch: u64) {
         (self.their_epoch, self.received) = (epoch, 0);
-        self.pending.iter_mut().for_each(|pending| pending.early.clear());
+        self.pending.iter_mut().for_each(|pending| pending.out_of_order.clear());
         self.release_if_idle();
     }
 
     /// The own half begins anew: what has not been acknowledged is dropped.
-    fn begin_own(&mut self, epoch: u64) {
+    fn restart_sending(&mut self, epoch: u64) {
         (self.epoch, self.sent) = (epoch, 0);
         if let Some(pending) = &mut self.pending {
-            **pending = Pending { early: std::mem::take(&mut pending.early), ..Pending::default() };
+            **pending = Pending { out_of_order: std::mem::take(&mut pending.out_of_order), ..Pending::default() };
         }
         self.release_if_idle();
     }
 
     /// Keeps no room for messages if there are none.
     fn release_if_idle(&mut self) {
-        self.pending.take_if(|pending| pending.unacknowledged.is_empty() && pending.early.is_empty());
+        self.pending.take_if(|pending| pending.unacknowledged.is_empty() && pending.out_of_order.is_empty());
     }
 }
 
 /// The result of a routed message, as far as it concerns other subsystems.
 #[derive(Debug)]
-pub(crate) enum Control {
+pub(crate) enum ChannelEvent {
     /// Payloads are ready, in order. The caller handles them and then acknowledges `received`.
     Data { epoch: u64, received: u64, is_new_epoch: bool, payloads: Vec<Payload> },
     /// The sender has acknowledged more messages.
@@ -159,7 +159,7 @@ pub(crate) enum Control {
 
 impl Router {
     /// Sends a message on the channel to `to`, which must be known, and says its sequence.
-    pub(crate) fn tell(&mut self, to: BrokerId, payload: Payload, cx: &mut Context) -> u64 {
+    pub(crate) fn send_reliably(&mut self, to: BrokerId, payload: Payload, cx: &mut Context) -> u64 {
         let sequence = self.channel(to).push(payload);
         self.send_window(to, cx);
         sequence
@@ -180,7 +180,7 @@ impl Router {
     pub(crate) fn restart_channel(&mut self, with: BrokerId, cx: &mut Context) {
         self.last_epoch += 1;
         let epoch = self.last_epoch;
-        self.channel(with).begin_own(epoch);
+        self.channel(with).restart_sending(epoch);
 
         cx.timers.set(Timer::Resend(with), None);
     }
@@ -189,19 +189,19 @@ impl Router {
         for body in self.channel(to).next_messages() {
             self.send_routed(to, body, cx);
         }
-        self.time_resend(to, cx);
+        self.schedule_resend(to, cx);
     }
 
-    fn time_resend(&mut self, to: BrokerId, cx: &mut Context) {
+    fn schedule_resend(&mut self, to: BrokerId, cx: &mut Context) {
         let (first, now) = (cx.config.resend, cx.now);
-        let pending = self.channel(to).pending.as_mut().filter(|pending| pending.under_way > 0);
-        let wait = pending.map(|pending| {
-            pending.wait = pending.wait.max(first);
-            pending.wait
+        let pending = self.channel(to).pending.as_mut().filter(|pending| pending.in_flight > 0);
+        let resend_delay = pending.map(|pending| {
+            pending.resend_delay = pending.resend_delay.max(first);
+            pending.resend_delay
         });
-        match wait {
+        match resend_delay {
             None => cx.timers.set(Timer::Resend(to), None),
-            Some(wait) => _ = cx.timers.start(Timer::Resend(to), now + wait),
+            Some(resend_delay) => _ = cx.timers.start(Timer::Resend(to), now + resend_delay),
         }
     }
 
@@ -210,28 +210,28 @@ impl Router {
     pub(crate) fn resend(&mut self, to: BrokerId, cx: &mut Context) {
         cx.timers.set(Timer::Resend(to), None);
         let Some(channel) = self.channels.get_mut(&to) else { return };
-        if channel.under_way() == 0 || self.topology.route(to).is_none() {
+        if channel.in_flight() == 0 || self.topology.route(to).is_none() {
             return;
         }
         if let Some(pending) = &mut channel.pending {
-            pending.wait = (pending.wait * 2).clamp(cx.config.resend, cx.config.resend_max);
+            pending.resend_delay = (pending.resend_delay * 2).clamp(cx.config.resend, cx.config.resend_max);
         }
         for body in channel.bodies(0) {
             cx.counters.resent += 1;
             self.send_routed(to, body, cx);
         }
-        self.time_resend(to, cx);
+        self.schedule_resend(to, cx);
     }
 
     pub(crate) fn send_routed(&mut self, destination: BrokerId, body: RoutedBody, cx: &mut Context) {
-        let source = Life { broker: cx.identity.id, incarnation: cx.identity.incarnation };
+        let source = BrokerIncarnation { broker: cx.identity.id, incarnation: cx.identity.incarnation };
         let incarnation = self.topology.incarnation(destination).unwrap_or(0);
-        let destination = Life { broker: destination, incarnation };
+        let destination = BrokerIncarnation { broker: destination, incarnation };
         self.forward_control(Routed { source, destination, passed: 0, body, mac: None }, cx);
     }
 
     /// Control for this broker, from another one.
-    pub(super) fn on_control(&mut self, message: Routed, cx: &mut Context) -> Option<Control> {
+    pub(super) fn on_control(&mut self, message: Routed, cx: &mut Context) -> Option<ChannelEvent> {
         let from = message.source.broker;
         // Words of another life, or of one not heard of yet: dropped, and sent again if they still hold.
         let present = message.destination.incarnation == cx.identity.incarnation
@@ -244,7 +244,7 @@ impl Router {
             RoutedBody::Ack { epoch, received } => self.on_ack(from, epoch, received, cx),
             RoutedBody::Restart { epoch } => (self.channel(from).epoch == epoch).then(|| {
                 self.restart_channel(from, cx);
-                Control::Restarted
+                ChannelEvent::Restarted
             }),
         }
     }
@@ -256,7 +256,7 @@ impl Router {
         sequence: u64,
         payload: Payload,
         cx: &mut Context,
-    ) -> Option<Control> {
+    ) -> Option<ChannelEvent> {
         let channel = self.channel(from);
         if epoch < channel.their_epoch {
             return None;
@@ -267,24 +267,24 @@ impl Router {
                 self.send_routed(from, RoutedBody::Restart { epoch }, cx);
                 return None;
             }
-            channel.begin_theirs(epoch);
+            channel.restart_receiving(epoch);
         }
         let payloads = channel.receive(sequence, payload);
-        Some(Control::Data { epoch, received: channel.received, is_new_epoch, payloads })
+        Some(ChannelEvent::Data { epoch, received: channel.received, is_new_epoch, payloads })
     }
 
-    fn on_ack(&mut self, from: BrokerId, epoch: u64, received: u64, cx: &mut Context) -> Option<Control> {
+    fn on_ack(&mut self, from: BrokerId, epoch: u64, received: u64, cx: &mut Context) -> Option<ChannelEvent> {
         let channel = self.channel(from);
         if epoch > channel.epoch {
-            return Some(Control::Impersonated);
+            return Some(ChannelEvent::Impersonated);
         }
         if channel.epoch != epoch || !channel.acknowledge(received) {
             return None;
         }
-        channel.wait_as_usual();
+        channel.reset_backoff();
         cx.timers.set(Timer::Resend(from), None);
         self.send_window(from, cx);
-        Some(Control::Acknowledged)
+        Some(ChannelEvent::Acknowledged)
     }
 
     /// Forgets the channel with a broker.
@@ -297,7 +297,7 @@ impl Router {
     /// The way to a broker is new or another one: what went down with the old one goes out again at once.
     pub(crate) fn on_path_changed(&mut self, to: BrokerId, cx: &mut Context) {
         if let Some(channel) = self.channels.get_mut(&to) {
-            channel.wait_as_usual();
+            channel.reset_backoff();
             self.resend(to, cx);
         }
     }

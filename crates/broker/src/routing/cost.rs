@@ -11,16 +11,16 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 /// How long a round trip counts.
-const WINDOW: Duration = Duration::from_secs(60);
+const SAMPLE_WINDOW: Duration = Duration::from_secs(60);
 
 /// Round trips are kept by the shortest in each span of so many microseconds: that bounds how many there are.
-const SPAN: u64 = 1_000_000;
+const SAMPLE_INTERVAL_US: u64 = 1_000_000;
 
 /// The cost of a link is at most 2 to the power of this.
 const MAX_LEVEL: u32 = 16;
 
 /// Of the links of one broker one may change its cost in this time.
-pub(super) const DAMPING: Duration = Duration::from_secs(600);
+pub(super) const COST_CHANGE_INTERVAL: Duration = Duration::from_secs(600);
 
 /// The cost of one link at this end.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -42,11 +42,11 @@ struct Measured {
 
 /// What a round trip did.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Effect {
+pub(super) enum CostChange {
     /// The cost is what it was.
     Same,
     /// The cost is known, or known better: a young link.
-    Known,
+    Initial,
     /// The cost of a link that has been in use for some time is another one.
     Changed,
 }
@@ -68,38 +68,38 @@ impl Cost {
     }
 
     /// Takes in a round trip; the cost of a link that is no longer young changes only if it may.
-    pub(super) fn measure(&mut self, round_trip: Duration, now: Time, may_change: bool) -> Effect {
+    pub(super) fn measure(&mut self, round_trip: Duration, now: Time, may_change: bool) -> CostChange {
         let microseconds = u64::try_from(round_trip.as_micros()).unwrap_or(u64::MAX);
         let Some(measured) = &mut self.measured else {
             let shortest = VecDeque::from([(now, microseconds)]);
-            self.measured = Some(Measured { level: nearest(microseconds), since: now, shortest });
-            return Effect::Known;
+            self.measured = Some(Measured { level: nearest_level(microseconds), since: now, shortest });
+            return CostChange::Initial;
         };
-        let shortest = measured.take(microseconds, now);
-        let young = now.since(measured.since) < WINDOW;
-        if young && nearest(shortest) < measured.level {
-            measured.level = nearest(shortest);
-            return Effect::Known;
+        let shortest = measured.add_sample(microseconds, now);
+        let young = now.since(measured.since) < SAMPLE_WINDOW;
+        if young && nearest_level(shortest) < measured.level {
+            measured.level = nearest_level(shortest);
+            return CostChange::Initial;
         }
         if !young && may_change && is_far(shortest, measured.level) {
-            measured.level = nearest(shortest);
-            return Effect::Changed;
+            measured.level = nearest_level(shortest);
+            return CostChange::Changed;
         }
-        Effect::Same
+        CostChange::Same
     }
 }
 
 impl Measured {
     /// Takes in a round trip and returns the shortest that counts.
-    fn take(&mut self, microseconds: u64, now: Time) -> u64 {
-        while self.shortest.front().is_some_and(|&(at, _)| now.since(at) >= WINDOW) {
+    fn add_sample(&mut self, microseconds: u64, now: Time) -> u64 {
+        while self.shortest.front().is_some_and(|&(at, _)| now.since(at) >= SAMPLE_WINDOW) {
             self.shortest.pop_front();
         }
         while self.shortest.back().is_some_and(|&(_, longer)| longer >= microseconds) {
             self.shortest.pop_back();
         }
         // A longer one in the span of the last is no news before that one is forgotten, about then.
-        if self.shortest.back().is_none_or(|&(at, _)| at.0 / SPAN != now.0 / SPAN) {
+        if self.shortest.back().is_none_or(|&(at, _)| at.0 / SAMPLE_INTERVAL_US != now.0 / SAMPLE_INTERVAL_US) {
             self.shortest.push_back((now, microseconds));
         }
         self.shortest.front().map_or(microseconds, |&(_, shortest)| shortest)
@@ -108,11 +108,11 @@ impl Measured {
 
 /// The cost that this round trip would give a link.
 pub fn cost_of(round_trip: Duration) -> u32 {
-    1 << nearest(u64::try_from(round_trip.as_micros()).unwrap_or(u64::MAX))
+    1 << nearest_level(u64::try_from(round_trip.as_micros()).unwrap_or(u64::MAX))
 }
 
 /// The level whose milliseconds are nearest, as factors go.
-fn nearest(microseconds: u64) -> u32 {
+fn nearest_level(microseconds: u64) -> u32 {
     (0..MAX_LEVEL).find(|&level| !reaches(microseconds, 2 * level + 1)).unwrap_or(MAX_LEVEL)
 }
 
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn the_nearest_power_of_two_as_factors_go() {
+    fn the_cost_is_the_nearest_power_of_two_on_a_log_scale() {
         let table = [
             (0.0, 1),
             (0.2, 1),
@@ -163,37 +163,37 @@ mod tests {
     }
 
     #[test]
-    fn a_link_costs_what_it_is_said_to_until_it_is_measured() {
+    fn a_link_has_its_configured_cost_until_it_is_measured() {
         let mut cost = Cost::new(0);
         assert_eq!((cost.get(), cost.round_trip()), (1, None));
         assert_eq!(Cost::new(7).get(), 7);
         assert_eq!(
             cost.measure(ms(20.0), Time(5), false),
-            Effect::Known,
+            CostChange::Initial,
             "the first one counts, whatever else has changed"
         );
         assert_eq!((cost.get(), cost.round_trip()), (16, Some(20_000)));
     }
 
     #[test]
-    fn a_young_link_may_come_to_cost_less_and_not_more() {
+    fn the_cost_of_a_new_link_can_only_fall() {
         let mut cost = Cost::new(1);
         cost.measure(ms(40.0), Time(0), false);
-        assert_eq!(cost.measure(ms(500.0), Time(SECOND), true), Effect::Same);
-        assert_eq!(cost.measure(ms(20.0), Time(2 * SECOND), false), Effect::Known);
-        assert_eq!(cost.measure(ms(19.0), Time(3 * SECOND), false), Effect::Same);
+        assert_eq!(cost.measure(ms(500.0), Time(SECOND), true), CostChange::Same);
+        assert_eq!(cost.measure(ms(20.0), Time(2 * SECOND), false), CostChange::Initial);
+        assert_eq!(cost.measure(ms(19.0), Time(3 * SECOND), false), CostChange::Same);
         assert_eq!(cost.get(), 16);
     }
 
     #[test]
-    fn only_what_is_far_from_the_cost_changes_it_and_only_when_it_may() {
+    fn only_a_large_deviation_changes_the_cost_and_only_if_allowed() {
         // One round trip a minute: each is the only one that counts.
         for (milliseconds, changed) in [(8.0, 8), (22.5, 8), (22.7, 32), (40.0, 32), (2.9, 8), (2.8, 2), (0.1, 1)] {
             let mut cost = Cost::new(1);
             cost.measure(ms(8.0), Time(0), true);
-            assert_eq!(cost.measure(ms(milliseconds), Time(60 * SECOND), false), Effect::Same, "it may not");
+            assert_eq!(cost.measure(ms(milliseconds), Time(60 * SECOND), false), CostChange::Same, "it may not");
             let effect = cost.measure(ms(milliseconds), Time(120 * SECOND), true);
-            assert_eq!((cost.get(), effect == Effect::Changed), (changed, changed != 8), "{milliseconds} ms");
+            assert_eq!((cost.get(), effect == CostChange::Changed), (changed, changed != 8), "{milliseconds} ms");
         }
     }
 
@@ -202,25 +202,25 @@ mod tests {
         for (first, then) in [(0.1, 0.001), (0.001, 1.2), (1e6, 1e9), (1e9, 60_000.0)] {
             let mut cost = Cost::new(1);
             cost.measure(ms(first), Time(0), true);
-            assert_eq!(cost.measure(ms(then), Time(60 * SECOND), true), Effect::Same, "{first} ms, then {then}");
+            assert_eq!(cost.measure(ms(then), Time(60 * SECOND), true), CostChange::Same, "{first} ms, then {then}");
         }
     }
 
     #[test]
-    fn slow_ones_count_only_when_there_is_no_other_for_a_minute() {
+    fn slow_samples_count_only_after_a_minute_without_a_fast_one() {
         let mut cost = Cost::new(1);
         let mut at = |second: u64, milliseconds| cost.measure(ms(milliseconds), Time(second * SECOND), true);
         for second in (0..120).step_by(15) {
             at(second, 2.0);
         }
         for second in (120..165).step_by(1) {
-            assert_eq!(at(second, 400.0), Effect::Same, "at {second} s");
+            assert_eq!(at(second, 400.0), CostChange::Same, "at {second} s");
         }
-        assert_eq!(at(165, 400.0), Effect::Changed, "a minute has gone by without a fast one");
+        assert_eq!(at(165, 400.0), CostChange::Changed, "a minute has gone by without a fast one");
     }
 
     #[test]
-    fn what_is_kept_is_bounded_however_often_it_is_measured() {
+    fn the_number_of_samples_is_limited() {
         let mut cost = Cost::new(1);
         for step in 0..1_000_000u64 {
             cost.measure(Duration::from_micros(step), Time(step * 200), true);
@@ -230,7 +230,7 @@ mod tests {
         // The truth: the shortest of the last minute, to a second's grain.
         let last = 999_999 * 200;
         let shortest = cost.round_trip().unwrap();
-        let expected = (last - WINDOW.as_micros() as u64) / 200;
-        assert!((expected..=expected + SPAN / 200).contains(&shortest), "{shortest} {expected}");
+        let expected = (last - SAMPLE_WINDOW.as_micros() as u64) / 200;
+        assert!((expected..=expected + SAMPLE_INTERVAL_US / 200).contains(&shortest), "{shortest} {expected}");
     }
 }

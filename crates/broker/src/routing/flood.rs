@@ -10,7 +10,7 @@ use crate::{
 use std::sync::Arc;
 
 /// Bytes of an address; the wire carries no longer text.
-const MAX_ADDRESS: usize = 256;
+const MAX_ADDRESS_BYTES: usize = 256;
 
 /// The result of a flooded record, as far as it concerns other subsystems.
 #[derive(Debug, PartialEq, Eq)]
@@ -35,7 +35,7 @@ impl Router {
             start_nonce: cx.identity.start_nonce,
             version,
             starting: self.starting,
-            addresses: tellable(&cx.identity.addresses),
+            addresses: announceable(&cx.identity.addresses),
             links: self.links.listed(),
             invitation: cx.identity.invitation.clone(),
             letter_key: cx.identity.letter_key,
@@ -50,7 +50,7 @@ impl Router {
         let unchanged = self.topology.link_state(cx.identity.id).is_some_and(|told| {
             told.starting == self.starting
                 && told.links == self.links.listed()
-                && told.addresses == tellable(&cx.identity.addresses)
+                && told.addresses == announceable(&cx.identity.addresses)
         });
         if unchanged {
             return;
@@ -81,13 +81,13 @@ impl Router {
     ) -> Result<RecordUpdate, CloseReason> {
         check_link_state(record, cx.config.links).map_err(|what| CloseReason::Violation(what.into()))?;
         let origin = record.origin;
-        if !self.believes(link, origin, record.version.incarnation, record.seal.is_some(), cx) {
+        if !self.check_incarnation(link, origin, record.version.incarnation, record.seal.is_some(), cx) {
             return Ok(RecordUpdate::Ignored);
         }
         if origin == cx.identity.id {
             return Ok(self.on_own_link_state(record, cx));
         }
-        self.put_off_purge(origin, cx);
+        self.postpone_purge(origin, cx);
         match self.topology.accept_link_state(record.clone()) {
             Accepted::Old => {}
             Accepted::Full => {
@@ -99,9 +99,9 @@ impl Router {
                 let refused = record.peer_id.clone();
                 cx.out.push(Output::Notice(Notice::IdClash { id: origin, held_by, refused }));
             }
-            Accepted::New { new_life, links_changed } => {
-                self.unsettled.routes |= new_life || links_changed;
-                return Ok(RecordUpdate::Accepted { has_restarted: new_life });
+            Accepted::New { is_new_incarnation, links_changed } => {
+                self.unsettled.routes |= is_new_incarnation || links_changed;
+                return Ok(RecordUpdate::Accepted { has_restarted: is_new_incarnation });
             }
         }
         Ok(RecordUpdate::Ignored)
@@ -109,7 +109,7 @@ impl Router {
 
     /// A neighbour speaks of a broker that is out of reach here: it can reach it, and will not say the same once more
     /// when this broker can too. So nothing is forgotten before the links in between are in sync.
-    fn put_off_purge(&self, broker: BrokerId, cx: &mut Context) {
+    fn postpone_purge(&self, broker: BrokerId, cx: &mut Context) {
         if self.topology.unreachable_since(broker).is_some() {
             cx.timers.set(Timer::Purge(broker), Some(cx.now + cx.config.grace));
         }
@@ -119,12 +119,13 @@ impl Router {
     /// earlier one is outdone already; to a later one this broker must not yield.
     fn on_own_link_state(&self, record: &LinkState, cx: &Context) -> RecordUpdate {
         let Some(own) = self.topology.link_state(cx.identity.id) else { return RecordUpdate::Ignored };
-        let is_foreign = record.version > own.version || (record.version == own.version && !record.says_the_same(own));
+        let is_foreign =
+            record.version > own.version || (record.version == own.version && !record.has_same_content(own));
         if is_foreign { RecordUpdate::Impersonated(record.version.incarnation) } else { RecordUpdate::Ignored }
     }
 
     /// Writes the own scope into the tables, which still has to be told.
-    pub(crate) fn take_own_scope(&mut self, record: Arc<ScopeRecord>) {
+    pub(crate) fn set_own_scope(&mut self, record: Arc<ScopeRecord>) {
         self.topology.accept_scope(record);
     }
 
@@ -141,17 +142,17 @@ impl Router {
     /// Stores a scope, and floods it if it is new.
     pub(crate) fn accept_scope(&mut self, link: LinkId, record: Arc<ScopeRecord>, cx: &mut Context) -> RecordUpdate {
         let origin = record.origin;
-        if !self.believes(link, origin, record.version.incarnation, record.seal.is_some(), cx) {
+        if !self.check_incarnation(link, origin, record.version.incarnation, record.seal.is_some(), cx) {
             return RecordUpdate::Ignored;
         }
         if origin == cx.identity.id {
             return self.on_own_scope(&record, cx);
         }
-        self.put_off_purge(origin, cx);
+        self.postpone_purge(origin, cx);
         match self.topology.accept_scope(record.clone()) {
             Accepted::Old | Accepted::Full | Accepted::Clash { .. } => RecordUpdate::Ignored,
-            Accepted::New { new_life, links_changed: _ } => {
-                self.unsettled.routes |= new_life;
+            Accepted::New { is_new_incarnation, links_changed: _ } => {
+                self.unsettled.routes |= is_new_incarnation;
 
                 // As it is held here: perhaps there was no room for all of it.
                 let record = self.topology.scope_record(origin).cloned().unwrap_or(record);
@@ -163,8 +164,8 @@ impl Router {
 }
 
 /// Of a broker's own addresses those that it can tell: with more, nobody would take its link state.
-fn tellable(addresses: &[String]) -> Vec<String> {
-    addresses.iter().filter(|address| address.len() <= MAX_ADDRESS).take(MAX_ADDRESSES).cloned().collect()
+fn announceable(addresses: &[String]) -> Vec<String> {
+    addresses.iter().filter(|address| address.len() <= MAX_ADDRESS_BYTES).take(MAX_ADDRESSES).cloned().collect()
 }
 
 /// Whether a link state from elsewhere keeps within what it may say.
@@ -181,7 +182,9 @@ fn check_link_state(record: &LinkState, max_links: usize) -> Result<(), &'static
     if record.links.iter().any(|link| link.cost == 0 || link.neighbour == record.origin) {
         return Err("a link state has a link with cost 0 or a link to its own broker");
     }
-    if record.addresses.len() > MAX_ADDRESSES || record.addresses.iter().any(|address| address.len() > MAX_ADDRESS) {
+    if record.addresses.len() > MAX_ADDRESSES
+        || record.addresses.iter().any(|address| address.len() > MAX_ADDRESS_BYTES)
+    {
         return Err("a link state has too many addresses, or an address that is too long");
     }
     Ok(())

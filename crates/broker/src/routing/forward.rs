@@ -38,26 +38,26 @@ fn parked_size(frame: &EventFrame) -> usize {
 
 /// Where copies of an event have gone.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Sent {
+pub(crate) struct SentCopies {
     /// How many there are.
     pub(crate) copies: usize,
     /// How many of them have no way to go at the moment.
-    pub(crate) stuck: usize,
+    pub(crate) unroutable: usize,
     /// The numbers of their receivers, summed up: if each of these is taken away once, 0 is left.
     pub(crate) sum: u64,
 }
 
-impl Sent {
+impl SentCopies {
     /// A copy goes to a broker or a group of this number.
     pub(crate) fn add(&mut self, receiver: u64) {
         self.copies += 1;
         self.sum = self.sum.wrapping_add(receiver);
     }
 
-    pub(crate) fn and(self, other: Sent) -> Sent {
-        Sent {
+    pub(crate) fn and(self, other: SentCopies) -> SentCopies {
+        SentCopies {
             copies: self.copies + other.copies,
-            stuck: self.stuck + other.stuck,
+            unroutable: self.unroutable + other.unroutable,
             sum: self.sum.wrapping_add(other.sum),
         }
     }
@@ -78,7 +78,7 @@ impl Router {
 
     /// Sends an encoded control message to other core brokers.
     pub(crate) fn send_control(&mut self, destinations: SmallVec<[BrokerId; 2]>, body: Bytes, cx: &mut Context) {
-        let id = cx.frame_id();
+        let id = cx.next_control_id();
         self.send_to(destinations, id, body, cx);
     }
 
@@ -94,26 +94,26 @@ impl Router {
             self.send_copy(first, frame, cx);
             return 0;
         }
-        let Some(stuck) = self.send_copies(frame, from, cx) else { return 0 };
-        let count = stuck.destinations.len();
-        self.park(stuck, cx);
+        let Some(unroutable) = self.send_copies(frame, from, cx) else { return 0 };
+        let count = unroutable.destinations.len();
+        self.park(unroutable, cx);
         count
     }
 
     /// Sends the copies that can be sent; gives what is left.
     fn send_copies(&mut self, frame: EventFrame, from: Option<BrokerId>, cx: &mut Context) -> Option<EventFrame> {
         let mut copies: BTreeMap<LinkId, SmallVec<[BrokerId; 2]>> = BTreeMap::new();
-        let mut stuck = SmallVec::new();
+        let mut unroutable = SmallVec::new();
         for &destination in &frame.destinations {
             match self.link_towards(destination, from) {
                 Some(link) => copies.entry(link).or_default().push(destination),
-                None => stuck.push(destination),
+                None => unroutable.push(destination),
             }
         }
         for (link, destinations) in copies {
             self.send_copy(link, EventFrame { destinations, ..frame.clone() }, cx);
         }
-        (!stuck.is_empty()).then_some(EventFrame { destinations: stuck, ..frame })
+        (!unroutable.is_empty()).then_some(EventFrame { destinations: unroutable, ..frame })
     }
 
     #[inline]
@@ -133,11 +133,11 @@ impl Router {
         // The bytes may be a piece of a much larger read, which would be kept as a whole.
         frame.event = Bytes::copy_from_slice(&frame.event);
         self.parked.events.push_back(ParkedEvent { frame, deadline: cx.now + cx.config.park });
-        self.time_parked(cx);
+        self.schedule_park_deadline(cx);
     }
 
-    fn time_parked(&self, cx: &mut Context) {
-        cx.timers.set(Timer::Park, self.parked.events.front().map(|parked| parked.deadline));
+    fn schedule_park_deadline(&self, cx: &mut Context) {
+        cx.timers.set(Timer::ParkDeadline, self.parked.events.front().map(|parked| parked.deadline));
     }
 
     /// The tables have changed: tries all parked events again, in order. They may now go back to where they came from:
@@ -145,13 +145,13 @@ impl Router {
     pub(crate) fn unpark(&mut self, cx: &mut Context) {
         for mut parked in std::mem::take(&mut self.parked.events) {
             self.parked.bytes -= parked_size(&parked.frame);
-            if let Some(stuck) = self.send_copies(parked.frame, None, cx) {
-                self.parked.bytes += parked_size(&stuck);
-                parked.frame = stuck;
+            if let Some(unroutable) = self.send_copies(parked.frame, None, cx) {
+                self.parked.bytes += parked_size(&unroutable);
+                parked.frame = unroutable;
                 self.parked.events.push_back(parked);
             }
         }
-        self.time_parked(cx);
+        self.schedule_park_deadline(cx);
     }
 
     /// The first parked events have waited long enough. If the tables still lead back to where an event came from, then
@@ -162,7 +162,7 @@ impl Router {
             let lost = self.send_copies(parked.frame, None, cx);
             cx.counters.lost_no_path += lost.map_or(0, |frame| frame.destinations.len() as u64);
         }
-        self.time_parked(cx);
+        self.schedule_park_deadline(cx);
     }
 
     /// No way is longer than there are brokers, whatever fails meanwhile; and some more for turns on the way.

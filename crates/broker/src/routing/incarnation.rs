@@ -16,25 +16,25 @@ use std::time::Duration;
 
 /// Without a clock every incarnation up to this one is believed. As milliseconds since 1970 it is thousands of years
 /// away, and very many follow it.
-const LAST: u64 = 1 << 48;
+const MAX_INCARNATION: u64 = 1 << 48;
 
-/// A broker that hears somebody else speak under its name jumps above it at once this often within [`JUMPS_WITHIN`].
-/// After that it lets [`PAUSE`] pass before each time.
-const JUMPS: usize = 2;
+/// A broker that hears somebody else speak under its name jumps above it at once this often within [`JUMP_WINDOW`].
+/// After that it lets [`JUMP_DELAY`] pass before each time.
+const MAX_IMMEDIATE_JUMPS: usize = 2;
 
-/// See [`JUMPS`].
-const JUMPS_WITHIN: Duration = Duration::from_secs(60);
+/// See [`MAX_IMMEDIATE_JUMPS`].
+const JUMP_WINDOW: Duration = Duration::from_secs(60);
 
-/// See [`JUMPS`].
-const PAUSE: Duration = Duration::from_secs(10);
+/// See [`MAX_IMMEDIATE_JUMPS`].
+const JUMP_DELAY: Duration = Duration::from_secs(10);
 
 /// A neighbour that has told a life that is not believed is asked for its records again after this: the clock may have
 /// been set.
-const OFFER_AGAIN: Duration = Duration::from_secs(60);
+const OFFER_RETRY_DELAY: Duration = Duration::from_secs(60);
 
 /// See the module's page.
 #[derive(Debug, Default)]
-pub(super) struct Lives {
+pub(super) struct Incarnations {
     /// The latest incarnation that is believed, and when that was so.
     latest: Option<(Time, u64)>,
     /// When this broker has jumped above another that speaks under its name.
@@ -43,29 +43,31 @@ pub(super) struct Lives {
     above: Option<u64>,
 }
 
-impl Lives {
+impl Incarnations {
     /// Incarnations are at least the Unix time in milliseconds at which they begin: the limit moves on with the time.
     fn latest(&self, now: Time) -> u64 {
-        self.latest.map_or(LAST, |(at, latest)| latest.saturating_add(now.since(at).as_millis() as u64).min(LAST))
+        self.latest.map_or(MAX_INCARNATION, |(at, latest)| {
+            latest.saturating_add(now.since(at).as_millis() as u64).min(MAX_INCARNATION)
+        })
     }
 }
 
 impl Router {
     /// See [`Broker::set_latest_incarnation`](crate::Broker::set_latest_incarnation).
     pub(crate) fn limit_incarnations(&mut self, latest: u64, now: Time) {
-        if self.lives.latest.is_none() || latest > self.lives.latest(now) {
-            self.lives.latest = Some((now, latest));
+        if self.incarnations.latest.is_none() || latest > self.incarnations.latest(now) {
+            self.incarnations.latest = Some((now, latest));
         }
     }
 
     /// Whether a broker can be in that life.
-    pub(crate) fn can_have_begun(&self, incarnation: u64, cx: &Context) -> bool {
-        incarnation <= self.lives.latest(cx.now)
+    pub(crate) fn is_plausible(&self, incarnation: u64, cx: &Context) -> bool {
+        incarnation <= self.incarnations.latest(cx.now)
     }
 
     /// Whether what a neighbour passes on is of a life that can have begun. If not, it is forgotten, and the neighbour
     /// is asked again later.
-    pub(super) fn believes(
+    pub(super) fn check_incarnation(
         &self,
         link: LinkId,
         origin: BrokerId,
@@ -73,11 +75,14 @@ impl Router {
         is_signed: bool,
         cx: &mut Context,
     ) -> bool {
-        if self.can_have_begun(incarnation, cx) || (is_signed && accepts_authenticated(incarnation)) {
+        if self.is_plausible(incarnation, cx) || (is_signed && accepts_authenticated(incarnation)) {
             return true;
         }
-        if cx.timers.start(Timer::OfferAgain(link), cx.now + OFFER_AGAIN) {
-            cx.out.push(Output::Notice(Notice::Unreadable { broker: origin, what: not_begun(incarnation) }));
+        if cx.timers.start(Timer::ResendOffer(link), cx.now + OFFER_RETRY_DELAY) {
+            cx.out.push(Output::Notice(Notice::Unreadable {
+                broker: origin,
+                what: implausible_incarnation(incarnation),
+            }));
         }
         false
     }
@@ -91,13 +96,13 @@ impl Router {
 
     /// Another broker uses this identity. Returns an incarnation to [jump above](Router::jump_above) now, if any.
     pub(crate) fn note_impersonation(&mut self, incarnation: u64, cx: &mut Context) -> Option<u64> {
-        let Lives { jumps, above, .. } = &mut self.lives;
-        while jumps.pop_front_if(|at| cx.now.since(*at) > JUMPS_WITHIN).is_some() {}
-        if jumps.len() < JUMPS {
+        let Incarnations { jumps, above, .. } = &mut self.incarnations;
+        while jumps.pop_front_if(|at| cx.now.since(*at) > JUMP_WINDOW).is_some() {}
+        if jumps.len() < MAX_IMMEDIATE_JUMPS {
             return Some(incarnation);
         }
         *above = (*above).max(Some(incarnation));
-        if cx.timers.start(Timer::Jump, cx.now + PAUSE) {
+        if cx.timers.start(Timer::JumpIncarnation, cx.now + JUMP_DELAY) {
             cx.out.push(Output::IdentityInUse);
         }
         None
@@ -105,12 +110,12 @@ impl Router {
 
     /// Ends the pause between jumps. Returns an incarnation to jump above, if one is still in the way.
     pub(crate) fn take_delayed_jump(&mut self, cx: &Context) -> Option<u64> {
-        self.lives.above.take().filter(|&above| above >= cx.identity.incarnation)
+        self.incarnations.above.take().filter(|&above| above >= cx.identity.incarnation)
     }
 
     /// Starts an incarnation above that of an impersonator. Returns the brokers whose channels were dropped.
     pub(crate) fn jump_above(&mut self, incarnation: u64, cx: &mut Context) -> Vec<BrokerId> {
-        self.lives.jumps.push_back(cx.now);
+        self.incarnations.jumps.push_back(cx.now);
         let incarnation = incarnation + 1;
         cx.identity.incarnation = incarnation;
         cx.ids.last_event = 0;
@@ -128,7 +133,7 @@ impl Router {
 }
 
 /// What is wrong with a life that is not believed.
-pub(crate) fn not_begun(incarnation: u64) -> String {
+pub(crate) fn implausible_incarnation(incarnation: u64) -> String {
     format!(
         "incarnation {incarnation} is ahead of this broker's clock: one of the clocks is wrong, or the message is forged"
     )
@@ -136,5 +141,5 @@ pub(crate) fn not_begun(incarnation: u64) -> String {
 
 /// Whether an incarnation is acceptable from the broker that has it.
 pub(crate) fn accepts_authenticated(incarnation: u64) -> bool {
-    incarnation <= LAST
+    incarnation <= MAX_INCARNATION
 }

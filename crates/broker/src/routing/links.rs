@@ -6,11 +6,11 @@
 //! list it.
 
 use super::Router;
-use super::batch::ControlBatch;
-use super::cost::{Cost, DAMPING, Effect};
-use super::incarnation::{accepts_authenticated, not_begun};
+use super::batch::PendingBatch;
+use super::cost::{COST_CHANGE_INTERVAL, Cost, CostChange};
+use super::incarnation::{accepts_authenticated, implausible_incarnation};
 use crate::context::Context;
-use crate::{BrokerId, CloseReason, Held, LinkEnd, LinkId, LinkStatus, Message, Neighbour, Output, Version};
+use crate::{BrokerId, CloseReason, LinkEnd, LinkId, LinkStatus, Message, Neighbour, Output, RecordVersions, Version};
 use enroute_tables::Order;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use std::time::Duration;
 pub const LONG_WAY: u32 = 1 << 24;
 
 /// Records named in one part of an offer: far below the frame limit.
-const OFFER_PART: usize = 4_096;
+const OFFER_PART_RECORDS: usize = 4_096;
 
 /// One connection.
 #[derive(Debug)]
@@ -35,7 +35,7 @@ pub(super) struct Link {
     we_synced: bool,
     pub(super) counts: LinkCounts,
     /// Routed control that is about to go over it.
-    pub(super) batch: ControlBatch,
+    pub(super) batch: PendingBatch,
 }
 
 /// What a link has carried.
@@ -51,12 +51,12 @@ impl Link {
     fn new(neighbour: Neighbour, nonce: u64, in_sync: bool, is_bound: bool) -> Link {
         let (cost, offered) = (Cost::new(neighbour.cost), BTreeMap::new());
         let (they_synced, we_synced) = (in_sync, in_sync);
-        let (counts, batch) = (LinkCounts::default(), ControlBatch::default());
+        let (counts, batch) = (LinkCounts::default(), PendingBatch::default());
         Link { neighbour, nonce, cost, is_bound, offered, they_synced, we_synced, counts, batch }
     }
 
     /// What this end says that it costs.
-    fn told_cost(&self) -> u32 {
+    fn announced_cost(&self) -> u32 {
         self.cost.get().saturating_add(if self.is_bound { LONG_WAY } else { 0 })
     }
 
@@ -71,7 +71,7 @@ impl Link {
             link: id.0,
             neighbour: self.neighbour.broker.to_string(),
             peer_id: self.neighbour.peer_id.to_string(),
-            cost: self.told_cost(),
+            cost: self.announced_cost(),
             round_trip_us: self.cost.round_trip(),
             in_sync: self.in_sync(),
             control_sent: self.counts.control_sent,
@@ -128,17 +128,17 @@ impl Links {
     pub(super) fn listed(&self) -> Vec<LinkEnd> {
         let end = |(&neighbour, id): (&BrokerId, &LinkId)| {
             let link = self.links.get(id).filter(|link| link.in_sync())?;
-            Some(LinkEnd { neighbour, cost: link.told_cost(), nonce: link.nonce })
+            Some(LinkEnd { neighbour, cost: link.announced_cost(), nonce: link.nonce })
         };
         self.by_neighbour.iter().filter_map(end).collect()
     }
 }
 
 /// Equal at both ends, and another one in each pair of lives.
-fn link_nonce(mut lives: [(BrokerId, u64, u64); 2]) -> u64 {
-    lives.order();
+fn link_nonce(mut incarnations: [(BrokerId, u64, u64); 2]) -> u64 {
+    incarnations.order();
     let mut bytes = Vec::with_capacity(48);
-    for (broker, incarnation, start_nonce) in lives {
+    for (broker, incarnation, start_nonce) in incarnations {
         for number in [broker.0, incarnation, start_nonce] {
             bytes.extend_from_slice(&number.to_le_bytes());
         }
@@ -165,7 +165,7 @@ fn clash(held_by: Arc<str>, refused: &Neighbour) -> CloseReason {
 
 impl Router {
     /// See [`Broker::link_nonce`](crate::Broker::link_nonce).
-    pub(crate) fn nonce_of_link(&self, neighbour: BrokerId) -> Option<u64> {
+    pub(crate) fn link_nonce_of(&self, neighbour: BrokerId) -> Option<u64> {
         self.links.get(self.links.to(neighbour)?).map(|link| link.nonce)
     }
 
@@ -180,36 +180,36 @@ impl Router {
             return false;
         }
         let broker = neighbour.broker;
-        let (mut same_lives, mut cost) = (false, None);
+        let (mut is_same_incarnations, mut cost) = (false, None);
         if let Some(older_id) = self.links.to(broker) {
             let older = &self.links.links[&older_id];
             if !newer_wins(&older.neighbour, &neighbour) {
                 cx.out.push(Output::CloseLink { link: id, reason: CloseReason::Duplicate });
                 return false;
             }
-            same_lives = older.neighbour.incarnation == neighbour.incarnation
+            is_same_incarnations = older.neighbour.incarnation == neighbour.incarnation
                 && older.neighbour.start_nonce == neighbour.start_nonce
                 && older.neighbour.told_incarnation == neighbour.told_incarnation
                 && older.in_sync();
-            cost = self.take_link_away(older_id).filter(|_| same_lives).map(|older| older.cost);
+            cost = self.detach_link(older_id).filter(|_| is_same_incarnations).map(|older| older.cost);
             cx.out.push(Output::CloseLink { link: older_id, reason: CloseReason::Duplicate });
         }
         // A link that replaces one between the same lives keeps its place in the tables: no link goes down for it.
-        self.use_link(id, neighbour, same_lives, cost, cx);
+        self.insert_link(id, neighbour, is_same_incarnations, cost, cx);
         self.offer(id, cx);
         true
     }
 
     /// A link to a core broker is gone; what was to go over it next goes another way when the tables know.
-    fn take_link_away(&mut self, id: LinkId) -> Option<Link> {
+    fn detach_link(&mut self, id: LinkId) -> Option<Link> {
         let mut link = self.links.remove(id)?;
-        self.unsettled.stray.append(&mut link.batch.take().0);
+        self.unsettled.orphaned.append(&mut link.batch.take().0);
         Some(link)
     }
 
     /// Forgets a link to a core broker; false if it is none.
-    pub(crate) fn forget_link(&mut self, id: LinkId) -> bool {
-        let is_gone = self.take_link_away(id).is_some();
+    pub(crate) fn remove_link(&mut self, id: LinkId) -> bool {
+        let is_gone = self.detach_link(id).is_some();
         if is_gone {
             self.links_changed();
         }
@@ -217,7 +217,7 @@ impl Router {
     }
 
     /// A connection becomes the link to its neighbour.
-    pub(super) fn use_link(
+    pub(super) fn insert_link(
         &mut self,
         id: LinkId,
         neighbour: Neighbour,
@@ -238,7 +238,7 @@ impl Router {
     }
 
     /// A broker has a bound now, or has none any more.
-    pub(crate) fn bind_link(&mut self, broker: BrokerId, is_bound: bool) {
+    pub(crate) fn set_restricted(&mut self, broker: BrokerId, is_bound: bool) {
         if is_bound {
             self.bounded.insert(broker);
         } else {
@@ -253,12 +253,12 @@ impl Router {
 
     /// Takes in how long something took to the other end and back.
     pub(crate) fn on_round_trip(&mut self, id: LinkId, took: Duration, cx: &Context) {
-        let may_change = self.cost_changed_at.is_none_or(|at| cx.now.since(at) >= DAMPING);
+        let may_change = self.cost_changed_at.is_none_or(|at| cx.now.since(at) >= COST_CHANGE_INTERVAL);
         let Some(link) = self.links.get_mut(id).filter(|_| cx.config.measured) else { return };
         match link.cost.measure(took, cx.now, may_change) {
-            Effect::Same => return,
-            Effect::Known => {}
-            Effect::Changed => self.cost_changed_at = Some(cx.now),
+            CostChange::Same => return,
+            CostChange::Initial => {}
+            CostChange::Changed => self.cost_changed_at = Some(cx.now),
         }
         self.links_changed();
     }
@@ -279,7 +279,7 @@ impl Router {
             return Err(CloseReason::Violation("the broker id is not the hash of the peer id".into()));
         }
         if !accepts_authenticated(neighbour.incarnation) {
-            return Err(CloseReason::Violation(not_begun(neighbour.incarnation)));
+            return Err(CloseReason::Violation(implausible_incarnation(neighbour.incarnation)));
         }
         if self.links.links.len() >= cx.config.links {
             return Err(CloseReason::Violation(format!(
@@ -296,10 +296,10 @@ impl Router {
 
     pub(super) fn offer(&mut self, link: LinkId, cx: &mut Context) {
         let held = self.topology.offer();
-        let parts = held.len().div_ceil(OFFER_PART).max(1);
+        let parts = held.len().div_ceil(OFFER_PART_RECORDS).max(1);
         for part in 0..parts {
-            let from = part * OFFER_PART;
-            let held = held[from..held.len().min(from + OFFER_PART)].to_vec();
+            let from = part * OFFER_PART_RECORDS;
+            let held = held[from..held.len().min(from + OFFER_PART_RECORDS)].to_vec();
             self.send(link, Message::Offer { held, last: part + 1 == parts }, cx);
         }
     }
@@ -307,7 +307,7 @@ impl Router {
     pub(crate) fn on_offer(
         &mut self,
         id: LinkId,
-        held: Vec<Held>,
+        held: Vec<RecordVersions>,
         last: bool,
         cx: &mut Context,
     ) -> Result<(), CloseReason> {

@@ -7,31 +7,31 @@ mod cost;
 mod flood;
 mod forward;
 mod incarnation;
+mod index;
+mod link_states;
 mod links;
-mod numbers;
 mod paths;
-mod reach;
-mod records;
-mod settled;
+mod preload;
+mod reachability;
 mod start;
 mod topology;
 
 pub use cost::cost_of;
 pub use links::LONG_WAY;
-pub use settled::Members;
+pub use preload::Members;
 
-pub(crate) use channel::{Control, WINDOW};
+pub(crate) use channel::{CHANNEL_WINDOW, ChannelEvent};
 pub(crate) use flood::RecordUpdate;
-pub(crate) use forward::Sent;
-pub(crate) use incarnation::{accepts_authenticated, not_begun};
+pub(crate) use forward::SentCopies;
+pub(crate) use incarnation::{accepts_authenticated, implausible_incarnation};
 pub(crate) use links::LinkCounts;
 pub(crate) use paths::Route;
-pub(crate) use topology::{MAX_BYTES, MAX_FILTERS, RouteChange, ScopeView, Topology};
+pub(crate) use topology::{MAX_SCOPE_BYTES, MAX_SCOPE_FILTERS, RouteChange, ScopeView, Topology};
 
 use crate::{BrokerId, LinkId, LinkStatus, Routed, Time};
 use channel::Channel;
 use forward::Parked;
-use incarnation::Lives;
+use incarnation::Incarnations;
 use links::Links;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -49,7 +49,7 @@ pub(crate) struct Router {
     flooded_at: Option<Time>,
     /// When a link that had been in use for some time last changed its cost.
     cost_changed_at: Option<Time>,
-    lives: Lives,
+    incarnations: Incarnations,
     channels: BTreeMap<BrokerId, Channel>,
     last_epoch: u64,
     unsettled: Unsettled,
@@ -68,15 +68,15 @@ struct Unsettled {
     /// Links for which routed control has gathered.
     batches: BTreeSet<LinkId>,
     /// What had gathered for links that are gone.
-    stray: Vec<Routed>,
+    orphaned: Vec<Routed>,
 }
 
 impl Router {
     /// Whether no consequence is still to be drawn.
     #[inline]
     pub(crate) fn is_settled(&self) -> bool {
-        let Unsettled { links, routes, batches, stray } = &self.unsettled;
-        !links && !routes && batches.is_empty() && stray.is_empty()
+        let Unsettled { links, routes, batches, orphaned } = &self.unsettled;
+        !links && !routes && batches.is_empty() && orphaned.is_empty()
     }
 
     /// Of a broker that knows itself alone, and at most so many.
@@ -89,7 +89,7 @@ impl Router {
             link_state_sequence: 0,
             flooded_at: None,
             cost_changed_at: None,
-            lives: Lives::default(),
+            incarnations: Incarnations::default(),
             channels: BTreeMap::new(),
             last_epoch: 0,
             unsettled: Unsettled::default(),
@@ -161,7 +161,7 @@ impl Router {
 
 /// A link state that says nothing but these links, which stand in order of their neighbours.
 #[cfg(test)]
-fn listing(origin: BrokerId, links: Vec<crate::LinkEnd>) -> crate::LinkState {
+fn link_state_with(origin: BrokerId, links: Vec<crate::LinkEnd>) -> crate::LinkState {
     crate::LinkState {
         origin,
         peer_id: "".into(),

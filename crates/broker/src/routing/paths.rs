@@ -5,7 +5,7 @@
 //! best path from b to a, and each part of a best path is a best path: what one broker expects another to do, the other
 //! does.
 
-use super::records::{Records, length};
+use super::link_states::{LinkStateDb, length};
 use crate::{BrokerId, LinkState};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
@@ -65,7 +65,7 @@ pub(super) struct Routes {
 
 /// An offer to reach a broker over a neighbour of it: length of the path, the numbers of the broker and of the
 /// neighbour.
-type Offer = Reverse<(Distance, u32, u32)>;
+type Candidate = Reverse<(Distance, u32, u32)>;
 
 /// By the numbers of brokers: what was before a change.
 pub(super) type Before<T> = BTreeMap<u32, Option<T>>;
@@ -76,10 +76,10 @@ impl Routes {
     }
 
     /// All routes at once: what [`Routes::update`] would make of these records, all of which are new.
-    pub(super) fn from_nothing(me: u32, records: &Records) -> Routes {
-        let (mut routes, mut offers) = (Routes::new(me), BinaryHeap::new());
-        routes.each_link(me, records, |neighbour, link| routes.offer(me, neighbour, link, &mut offers));
-        routes.take_offers(offers, records, |_, _| {});
+    pub(super) fn from_scratch(me: u32, records: &LinkStateDb) -> Routes {
+        let (mut routes, mut candidates) = (Routes::new(me), BinaryHeap::new());
+        routes.each_link(me, records, |neighbour, link| routes.relax(me, neighbour, link, &mut candidates));
+        routes.run_dijkstra(candidates, records, |_, _| {});
         routes
     }
 
@@ -95,22 +95,22 @@ impl Routes {
     /// shortest offers first, as Dijkstra's algorithm has it, brokers are reached anew that were cut off or can be
     /// reached better. So the cost is about that of the routes that change and the links at their ends, times a
     /// logarithm; not that of all brokers.
-    pub(super) fn update(&mut self, changed: &Before<Arc<LinkState>>, records: &Records) -> Before<Route> {
+    pub(super) fn update(&mut self, changed: &Before<Arc<LinkState>>, records: &LinkStateDb) -> Before<Route> {
         let mut before = Before::new();
         for (&origin, old) in changed {
             self.cut_changed_links(origin, old.as_deref(), records, &mut before);
         }
-        let mut offers = BinaryHeap::new();
+        let mut candidates = BinaryHeap::new();
         for &broker in before.keys() {
-            self.each_link(broker, records, |neighbour, link| self.offer(neighbour, broker, link, &mut offers));
+            self.each_link(broker, records, |neighbour, link| self.relax(neighbour, broker, link, &mut candidates));
         }
         for &origin in changed.keys() {
             self.each_link(origin, records, |neighbour, link| {
-                self.offer(neighbour, origin, link, &mut offers);
-                self.offer(origin, neighbour, link, &mut offers);
+                self.relax(neighbour, origin, link, &mut candidates);
+                self.relax(origin, neighbour, link, &mut candidates);
             });
         }
-        self.take_offers(offers, records, |broker, old| {
+        self.run_dijkstra(candidates, records, |broker, old| {
             before.entry(broker).or_insert(old);
         });
         before.retain(|&broker, old| self.get(broker) != old.as_ref());
@@ -123,7 +123,7 @@ impl Routes {
         &mut self,
         origin: u32,
         old: Option<&LinkState>,
-        records: &Records,
+        records: &LinkStateDb,
         before: &mut Before<Route>,
     ) {
         let listed = old.into_iter().flat_map(|old| &old.links);
@@ -140,7 +140,7 @@ impl Routes {
     }
 
     /// Cuts off a broker and all that hangs on it.
-    fn cut(&mut self, broker: u32, records: &Records, before: &mut Before<Route>) {
+    fn cut(&mut self, broker: u32, records: &LinkStateDb, before: &mut Before<Route>) {
         let mut cut = vec![broker];
         while let Some(broker) = cut.pop() {
             let Some(route) = self.routes.get_mut(broker as usize).and_then(Option::take) else { continue };
@@ -153,13 +153,13 @@ impl Routes {
 
     /// Takes the shortest offers first, each where it is better than what there is, and makes those that follow from
     /// it. Calls with each broker that is reached another way, and the route that it had.
-    fn take_offers(
+    fn run_dijkstra(
         &mut self,
-        mut offers: BinaryHeap<Offer>,
-        records: &Records,
+        mut candidates: BinaryHeap<Candidate>,
+        records: &LinkStateDb,
         mut note: impl FnMut(u32, Option<Route>),
     ) {
-        while let Some(Reverse((distance, broker, parent))) = offers.pop() {
+        while let Some(Reverse((distance, broker, parent))) = candidates.pop() {
             if self.distance(broker).is_some_and(|present| present <= distance) {
                 continue;
             }
@@ -173,20 +173,20 @@ impl Routes {
             }
             let old = self.routes[broker as usize].replace(Route { next_hop, distance, parent, hops });
             note(broker, old);
-            self.each_link(broker, records, |neighbour, link| self.offer(broker, neighbour, link, &mut offers));
+            self.each_link(broker, records, |neighbour, link| self.relax(broker, neighbour, link, &mut candidates));
         }
     }
 
     /// Offers `from` as the parent of `to`, if that is better than what there is.
-    fn offer(&self, from: u32, to: u32, link: Distance, offers: &mut BinaryHeap<Offer>) {
+    fn relax(&self, from: u32, to: u32, link: Distance, candidates: &mut BinaryHeap<Candidate>) {
         let Some(distance) = self.distance(from).map(|to_it| to_it.plus(link)) else { return };
         if self.distance(to).is_none_or(|present| distance < present) {
-            offers.push(Reverse((distance, to, from)));
+            candidates.push(Reverse((distance, to, from)));
         }
     }
 
     /// Calls with the number of each neighbour of a broker and the length of the link.
-    fn each_link(&self, broker: u32, records: &Records, mut each: impl FnMut(u32, Distance)) {
+    fn each_link(&self, broker: u32, records: &LinkStateDb, mut each: impl FnMut(u32, Distance)) {
         records.links_of(broker).iter().for_each(|&(neighbour, length)| each(neighbour, length));
     }
 
@@ -205,10 +205,10 @@ impl Routes {
 mod tests {
     use super::*;
     use crate::LinkEnd;
-    use crate::routing::listing;
+    use crate::routing::link_state_with;
 
     /// Dijkstra's algorithm from nothing: what the routes kept up to date must be.
-    fn shortest_paths(me: BrokerId, records: &Records) -> BTreeMap<BrokerId, Route> {
+    fn shortest_paths(me: BrokerId, records: &LinkStateDb) -> BTreeMap<BrokerId, Route> {
         let mut routes = BTreeMap::new();
         let number = |broker| records.numbers.get(broker).unwrap();
         let mut queue = BinaryHeap::from([Reverse((Distance::default(), me, me, me, 0u16))]);
@@ -229,7 +229,7 @@ mod tests {
         routes
     }
 
-    fn network(edges: &[(u64, u64, u32)]) -> Records {
+    fn network(edges: &[(u64, u64, u32)]) -> LinkStateDb {
         let mut links: BTreeMap<BrokerId, Vec<LinkEnd>> = BTreeMap::new();
         for &(a, b, cost) in edges {
             links.entry(BrokerId(a)).or_default().push(LinkEnd { neighbour: BrokerId(b), cost, nonce: a ^ b });
@@ -237,9 +237,9 @@ mod tests {
         }
         let record = |(origin, mut links): (BrokerId, Vec<LinkEnd>)| {
             links.sort_by_key(|link| link.neighbour);
-            Arc::new(listing(origin, links))
+            Arc::new(link_state_with(origin, links))
         };
-        let mut records = Records::default();
+        let mut records = LinkStateDb::default();
         for origin in links {
             records.insert(record(origin));
         }
@@ -247,7 +247,7 @@ mod tests {
     }
 
     /// All simple paths, the obvious way.
-    fn best(records: &Records, from: BrokerId, to: BrokerId) -> Option<(Distance, Vec<BrokerId>)> {
+    fn best(records: &LinkStateDb, from: BrokerId, to: BrokerId) -> Option<(Distance, Vec<BrokerId>)> {
         let mut found: Option<(Distance, Vec<BrokerId>)> = None;
         let mut stack = vec![(Distance::default(), vec![from])];
         while let Some((distance, path)) = stack.pop() {
@@ -300,7 +300,7 @@ mod tests {
     /// Random changes of random networks, several at once: the routes kept up to date are those computed from nothing,
     /// and what is said to have changed is what has.
     #[test]
-    fn updates_give_what_a_computation_from_nothing_gives() {
+    fn incremental_updates_equal_a_full_computation() {
         let mut random = 1_u64;
         let mut below = move |bound: u64| {
             random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
@@ -310,8 +310,8 @@ mod tests {
         for _ in 0..60 {
             let brokers = 3 + below(12);
             let me = BrokerId(1);
-            let mut records = Records::default();
-            let mut routes = Routes::new(records.numbers.take(me));
+            let mut records = LinkStateDb::default();
+            let mut routes = Routes::new(records.numbers.assign(me));
             for _ in 0..60 {
                 let mut changed = BTreeMap::new();
                 for _ in 0..=below(3) {
@@ -331,14 +331,14 @@ mod tests {
                             }
                         }
                     });
-                    let record = listing(origin, links.collect());
+                    let record = link_state_with(origin, links.collect());
                     let (number, old) = records.insert(Arc::new(record));
                     changed.entry(number).or_insert(old);
                 }
                 let old_routes = Routes { me: routes.me, routes: routes.routes.clone() };
                 let before = routes.update(&changed, &records);
                 let expected = shortest_paths(me, &records);
-                let anew = Routes::from_nothing(routes.me, &records);
+                let anew = Routes::from_scratch(routes.me, &records);
                 for broker in (1..=brokers).map(BrokerId) {
                     let new = expected.get(&broker);
                     let Some(number) = records.numbers.get(broker) else {

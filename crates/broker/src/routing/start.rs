@@ -10,7 +10,7 @@ use crate::context::Timer;
 impl Router {
     /// Begins with oneself alone.
     pub(crate) fn begin_start(&mut self, cx: &mut Context) {
-        cx.timers.set(Timer::Started, Some(cx.now + cx.config.starting));
+        cx.timers.set(Timer::StartPhaseEnd, Some(cx.now + cx.config.starting));
         self.renew_link_state(cx);
         self.topology.update_routes(cx.now);
     }
@@ -31,7 +31,7 @@ impl Router {
     pub(crate) fn leave_start_phase(&mut self, cx: &mut Context) -> bool {
         let was_starting = std::mem::take(&mut self.starting);
         if was_starting {
-            cx.timers.set(Timer::Started, None);
+            cx.timers.set(Timer::StartPhaseEnd, None);
             self.links_changed();
         }
         was_starting

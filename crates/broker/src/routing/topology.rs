@@ -1,9 +1,9 @@
 //! What is known of all brokers: their link states, their scopes, and the routes that follow.
 
+use super::link_states::LinkStateDb;
 use super::paths::{Before, Route, Routes};
-use super::records::Records;
 
-use crate::{AnnouncedFilter, BrokerId, Held, LinkState, Scope, ScopeRecord, Time, Version};
+use crate::{AnnouncedFilter, BrokerId, LinkState, RecordVersions, Scope, ScopeRecord, Time, Version};
 use enroute_covering::overlaps;
 use enroute_filter::{Conjunction, Filter};
 use enroute_tables::Order;
@@ -12,16 +12,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// Filters in a scope; with more it is simply "anything".
-pub(crate) const MAX_FILTERS: usize = 256;
+pub(crate) const MAX_SCOPE_FILTERS: usize = 256;
 
 /// Bytes of filters in a scope, likewise.
-pub(crate) const MAX_BYTES: usize = 128 << 10;
+pub(crate) const MAX_SCOPE_BYTES: usize = 128 << 10;
 /// Bytes that the scopes of all others may take together. Whoever comes when that is full may publish anything, as far
 /// as is known here.
-const MAX_SCOPES: usize = 64 << 20;
+const MAX_TOTAL_SCOPE_BYTES: usize = 64 << 20;
 
 /// Bytes of a link state for which there is room however many brokers there are; more is taken while others take less.
-const LINK_STATE: usize = 1 << 10;
+const LINK_STATE_BYTES: usize = 1 << 10;
 
 /// A scope with its filters decoded.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -42,7 +42,7 @@ impl ScopeView {
         match scope {
             Scope::Nobody => ScopeView::Nobody,
             Scope::Anything => ScopeView::Anything,
-            Scope::Filters(filters) if filters.len() > MAX_FILTERS => ScopeView::Anything,
+            Scope::Filters(filters) if filters.len() > MAX_SCOPE_FILTERS => ScopeView::Anything,
             Scope::Filters(filters) => {
                 match filters.iter().map(AnnouncedFilter::conjunction).collect::<Result<Vec<_>, _>>() {
                     Ok(conjunctions) if !conjunctions.contains(&Conjunction::always()) => {
@@ -82,7 +82,7 @@ impl ScopeView {
 
 /// What a broker has last said of its scope.
 #[derive(Clone, Debug)]
-struct Known {
+struct StoredScope {
     record: Arc<ScopeRecord>,
     scope: ScopeView,
 }
@@ -95,7 +95,7 @@ pub(super) enum Accepted {
     /// Taken in. For link states: whether it begins a new life of its origin, and whether its links are other ones.
     New {
         /// The first record of this incarnation.
-        new_life: bool,
+        is_new_incarnation: bool,
         /// Routes may change.
         links_changed: bool,
     },
@@ -125,9 +125,9 @@ pub(crate) struct RouteChange {
 pub(crate) struct Topology {
     me: BrokerId,
     capacity: usize,
-    link_states: Records,
+    link_states: LinkStateDb,
     routes: Routes,
-    scopes: BTreeMap<BrokerId, Known>,
+    scopes: BTreeMap<BrokerId, StoredScope>,
     /// Bytes of all scopes.
     scope_bytes: usize,
     /// The known brokers that there is no path to, and since when.
@@ -142,8 +142,8 @@ pub(crate) struct Topology {
 
 impl Topology {
     pub(super) fn new(me: BrokerId, capacity: usize) -> Topology {
-        let mut link_states = Records::default();
-        let routes = Routes::new(link_states.numbers.take(me));
+        let mut link_states = LinkStateDb::default();
+        let routes = Routes::new(link_states.numbers.assign(me));
         Topology {
             me,
             capacity,
@@ -159,8 +159,8 @@ impl Topology {
     }
 
     /// Holds these link states instead of those that it held, and the routes that follow.
-    pub(super) fn begin(&mut self, mut link_states: Records, now: Time) {
-        self.routes = Routes::from_nothing(link_states.numbers.take(self.me), &link_states);
+    pub(super) fn load(&mut self, mut link_states: LinkStateDb, now: Time) {
+        self.routes = Routes::from_scratch(link_states.numbers.assign(self.me), &link_states);
         self.changed.clear();
         let out_of_reach = |&(broker, number): &(BrokerId, u32)| broker != self.me && self.routes.get(number).is_none();
         self.unreachable = link_states.numbers.iter().filter(out_of_reach).map(|(broker, _)| (broker, now)).collect();
@@ -196,7 +196,7 @@ impl Topology {
     }
 
     /// The last broker before another one on the path to it.
-    pub(crate) fn before(&self, broker: BrokerId) -> Option<BrokerId> {
+    pub(crate) fn predecessor(&self, broker: BrokerId) -> Option<BrokerId> {
         let parent = self.routes.parent(self.link_states.numbers.get(broker)?)?;
         self.link_states.at(parent).map(|record| record.origin)
     }
@@ -222,8 +222,9 @@ impl Topology {
     /// Brokers without a path to them that one with a path, or this one, lists as a neighbour: those that do not list
     /// the link yet.
     pub(crate) fn about_to_be_reachable(&self) -> impl Iterator<Item = BrokerId> {
-        let in_reach = |broker: BrokerId| broker == self.me || self.route(broker).is_some();
-        let coming = move |&(to, from): &(BrokerId, BrokerId)| !in_reach(to) && in_reach(from) && !self.is_outsider(to);
+        let is_reachable = |broker: BrokerId| broker == self.me || self.route(broker).is_some();
+        let coming =
+            move |&(to, from): &(BrokerId, BrokerId)| !is_reachable(to) && is_reachable(from) && !self.is_outsider(to);
         self.link_states.half_links().filter(coming).map(|(to, _)| to)
     }
 
@@ -242,7 +243,7 @@ impl Topology {
 
     /// The other brokers within reach whose link states have no seal.
     pub(crate) fn unsigned(&self) -> u64 {
-        let is_unsigned = |&(record, in_reach): &(&Arc<LinkState>, bool)| in_reach && record.seal.is_none();
+        let is_unsigned = |&(record, is_reachable): &(&Arc<LinkState>, bool)| is_reachable && record.seal.is_none();
         self.link_states().filter(is_unsigned).filter(|(record, _)| record.origin != self.me).count() as u64
     }
 
@@ -253,7 +254,7 @@ impl Topology {
 
     /// The brokers whose clients publish, with what; those of whom no link state is held are not among them.
     pub(crate) fn publishers(&self) -> impl Iterator<Item = (BrokerId, &ScopeView)> {
-        let publishes = |(broker, known): &(&BrokerId, &Known)| {
+        let publishes = |(broker, known): &(&BrokerId, &StoredScope)| {
             known.scope != ScopeView::Nobody && self.link_states.get(**broker).is_some()
         };
         self.scopes.iter().filter(publishes).map(|(&broker, known)| (broker, &known.scope))
@@ -264,12 +265,12 @@ impl Topology {
     }
 
     /// What can be offered to a new neighbour: the origins that there is a path to, and oneself.
-    pub(super) fn offer(&self) -> Vec<Held> {
+    pub(super) fn offer(&self) -> Vec<RecordVersions> {
         let held = |record: &LinkState| {
             let origin = record.origin;
-            Held { origin, links: record.version, scope: self.scope_version(origin) }
+            RecordVersions { origin, links: record.version, scope: self.scope_version(origin) }
         };
-        self.link_states().filter(|(_, in_reach)| *in_reach).map(|(record, _)| held(record)).collect()
+        self.link_states().filter(|(_, is_reachable)| *is_reachable).map(|(record, _)| held(record)).collect()
     }
 
     /// A neighbour is told of what can be reached only: notes which brokers were left out.
@@ -285,7 +286,7 @@ impl Topology {
     /// Takes in a link state if it is newer than what is held, or as new and has a seal where that has none.
     pub(super) fn accept_link_state(&mut self, record: Arc<LinkState>) -> Accepted {
         let origin = record.origin;
-        let (new_life, links_changed) = match self.link_state(origin) {
+        let (is_new_incarnation, links_changed) = match self.link_state(origin) {
             // Who can sign for an id is its owner.
             Some(held) if held.peer_id != record.peer_id && record.seal.is_some() && held.seal.is_none() => {
                 self.forget_scope(origin);
@@ -300,7 +301,7 @@ impl Topology {
             None => (true, true),
         };
         let all = self.link_states.bytes() + record.bytes();
-        if origin != self.me && record.bytes() > LINK_STATE && all > LINK_STATE * self.capacity {
+        if origin != self.me && record.bytes() > LINK_STATE_BYTES && all > LINK_STATE_BYTES * self.capacity {
             return Accepted::Full;
         }
         if self.scope_version(origin).incarnation < record.version.incarnation {
@@ -309,7 +310,7 @@ impl Topology {
         self.outsiders.remove(&origin);
         let (number, old) = self.link_states.insert(record);
         self.changed.entry(number).or_insert(old);
-        Accepted::New { new_life, links_changed }
+        Accepted::New { is_new_incarnation, links_changed }
     }
 
     /// Takes in a scope if it is newer than what is held and not of an earlier life. It may come before the link state
@@ -331,24 +332,24 @@ impl Topology {
         // Whether there is a path to one whose link state is held has been judged with that. Any incarnation may be the
         // first, 0 too: who is never judged would never be forgotten.
         let first = held == Version::default() || held.incarnation < version.incarnation;
-        let new_life = first && present != Some(version.incarnation);
-        let number = self.link_states.numbers.take(origin);
-        if new_life {
+        let is_new_incarnation = first && present != Some(version.incarnation);
+        let number = self.link_states.numbers.assign(origin);
+        if is_new_incarnation {
             self.changed.entry(number).or_insert_with(|| self.link_states.at(number).cloned());
         }
         self.forget_scope(origin);
         let record = self.bounded(record);
         let scope = ScopeView::read(&record.scope);
         self.scope_bytes += record.scope.bytes();
-        self.scopes.insert(origin, Known { record, scope });
-        Accepted::New { new_life, links_changed: false }
+        self.scopes.insert(origin, StoredScope { record, scope });
+        Accepted::New { is_new_incarnation, links_changed: false }
     }
 
     /// A scope that there is room for: in place of more than any broker says of itself, or than all may say together,
     /// it is "anything".
     fn bounded(&self, record: Arc<ScopeRecord>) -> Arc<ScopeRecord> {
         let bytes = record.scope.bytes();
-        let fits = bytes <= MAX_BYTES && self.scope_bytes + bytes <= MAX_SCOPES;
+        let fits = bytes <= MAX_SCOPE_BYTES && self.scope_bytes + bytes <= MAX_TOTAL_SCOPE_BYTES;
         match fits || record.origin == self.me {
             true => record,
             false => Arc::new(ScopeRecord { scope: Scope::Anything, seal: record.seal.clone(), ..*record }),
@@ -396,7 +397,7 @@ impl Topology {
             self.changed.remove(&number);
         }
         self.link_states.remove(broker);
-        self.link_states.numbers.give_up(broker);
+        self.link_states.numbers.release(broker);
         self.forget_scope(broker);
         self.unreachable.remove(&broker);
         self.withheld.remove(&broker);
@@ -407,7 +408,7 @@ impl Topology {
 mod tests {
     use super::*;
     use crate::LinkEnd;
-    use crate::routing::listing;
+    use crate::routing::link_state_with;
 
     const ME: BrokerId = BrokerId(1);
     const OTHER: BrokerId = BrokerId(2);
@@ -416,13 +417,13 @@ mod tests {
     fn record(peer_id: &str, sequence: u64, sealed: bool) -> Arc<LinkState> {
         let seal = sealed.then(|| vec![0].into());
         let version = Version { incarnation: 1, sequence };
-        Arc::new(LinkState { peer_id: peer_id.into(), version, seal, ..listing(OTHER, vec![]) })
+        Arc::new(LinkState { peer_id: peer_id.into(), version, seal, ..link_state_with(OTHER, vec![]) })
     }
 
     #[test]
-    fn who_can_sign_for_an_id_owns_it() {
+    fn a_signed_record_wins_an_id_clash() {
         let mut topology = Topology::new(ME, 10);
-        let new = Accepted::New { new_life: true, links_changed: true };
+        let new = Accepted::New { is_new_incarnation: true, links_changed: true };
         assert_eq!(topology.accept_link_state(record("liar", 9, false)), new);
         assert!(matches!(topology.accept_link_state(record("owner", 1, false)), Accepted::Clash { .. }));
         assert_eq!(topology.accept_link_state(record("owner", 1, true)), new);
@@ -432,10 +433,10 @@ mod tests {
     }
 
     #[test]
-    fn a_seal_is_taken_in_later() {
+    fn a_signed_copy_replaces_an_unsigned_record() {
         let mut topology = Topology::new(ME, 10);
         topology.accept_link_state(record("other", 1, false));
-        let same = Accepted::New { new_life: false, links_changed: false };
+        let same = Accepted::New { is_new_incarnation: false, links_changed: false };
         assert_eq!(topology.accept_link_state(record("other", 1, true)), same);
         for sealed in [false, true] {
             assert_eq!(topology.accept_link_state(record("other", 1, sealed)), Accepted::Old);
@@ -443,18 +444,18 @@ mod tests {
     }
 
     #[test]
-    fn nothing_waits_for_who_is_no_member() {
+    fn an_outsider_is_not_awaited() {
         let mut topology = Topology::new(ME, 10);
         let link = |neighbour| LinkEnd { neighbour, cost: 1, nonce: 1 };
-        topology.accept_link_state(Arc::new(listing(ME, vec![link(OTHER)])));
-        topology.accept_link_state(Arc::new(listing(OTHER, vec![link(ME), link(STRANGER)])));
+        topology.accept_link_state(Arc::new(link_state_with(ME, vec![link(OTHER)])));
+        topology.accept_link_state(Arc::new(link_state_with(OTHER, vec![link(ME), link(STRANGER)])));
         topology.update_routes(Time(0));
         let coming = |topology: &Topology| topology.about_to_be_reachable().collect::<Vec<_>>();
         assert_eq!(coming(&topology), [STRANGER]);
         topology.exclude(STRANGER);
         assert_eq!(coming(&topology), []);
         // It is let in after all.
-        topology.accept_link_state(Arc::new(listing(STRANGER, vec![link(OTHER)])));
+        topology.accept_link_state(Arc::new(link_state_with(STRANGER, vec![link(OTHER)])));
         assert!(!topology.is_outsider(STRANGER));
     }
 }

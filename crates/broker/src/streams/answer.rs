@@ -85,7 +85,7 @@ impl Streams {
         (after, since): (Position, Duration),
         net: &mut Network,
     ) {
-        let answered = from == net.cx.identity.id || net.interest.is_known_what_wants(from, &net.router);
+        let answered = from == net.cx.identity.id || net.interest.knows_interest_of(from, &net.router);
         let Some(reader) = self.sources[origin].readers.get_mut(&from) else { return };
         if reader.invitation != invitation || question <= reader.question || !answered {
             return;
@@ -133,7 +133,7 @@ impl Streams {
         } else if since.is_none() && !self.sources[origin].knows_position(answer.at, origin.1) {
             return self.ask_leaf(answer, Duration::ZERO, net);
         }
-        let begin = since.map(|since| Time(net.cx.running().0.saturating_sub(since.min(FOREVER).as_micros() as u64)));
+        let begin = since.map(|since| Time(net.cx.uptime().0.saturating_sub(since.min(FOREVER).as_micros() as u64)));
         let source = &self.sources[answer.origin];
         let (gone, gone_at) = source.gone.unwrap_or_default();
         let is_gone = match begin {
@@ -153,7 +153,7 @@ impl Streams {
             return;
         }
         if is_gone {
-            self.answer_lost(&mut answer, gone, Age::running(net.cx.running().since(gone_at)), net);
+            self.answer_lost(&mut answer, gone, Age::uptime(net.cx.uptime().since(gone_at)), net);
         }
         self.answer_from_memory(answer, start, net);
     }
@@ -207,7 +207,7 @@ impl Streams {
         let mut next = start;
         while next < end && !answer.is_long() {
             let Kept { at, published, delay, event } = self.sources[answer.origin].events[next].clone();
-            let age = Age { running: net.cx.running().since(published), downtime: delay };
+            let age = Age { running: net.cx.uptime().since(published), downtime: delay };
             self.answer_with(&mut answer, at, &event, age, net);
             next += 1;
         }
@@ -243,7 +243,7 @@ impl Streams {
         }
         let Some(answer) = self.check_window_start(answer, found, net) else { return };
         let age_of = |at: Position, stored: Time| {
-            let running = net.cx.running().since(stored);
+            let running = net.cx.uptime().since(stored);
             Age { running, downtime: self.storage.age_with_downtime(at, stored, &net.cx).saturating_sub(running) }
         };
         let item = |Entry { at, stored, what, event }: &Entry| {

@@ -63,12 +63,12 @@ impl Streams {
             return;
         }
         if self.feed.is_unfiltered && self.storage.has_durable_subscriptions() {
-            net.cx.timers.start(Timer::Feed, net.cx.now + NARROWING_DELAY);
+            net.cx.timers.start(Timer::RequestFeed, net.cx.now + NARROWING_DELAY);
         } else if net.cx.now < self.feed.next_request {
             // The current feed must stop now: it would move the positions past events that only the new filter matches.
             let Feed { asked, next_request, .. } = self.feed;
             self.feed = Feed { asked: asked + 1, next_request, ..Feed::default() };
-            net.cx.timers.set(Timer::Feed, Some(next_request));
+            net.cx.timers.set(Timer::RequestFeed, Some(next_request));
         } else {
             self.restart_feed(net);
         }
@@ -76,7 +76,7 @@ impl Streams {
 
     /// Requests a new feed, which continues after the positions that this leaf has reached.
     pub(crate) fn restart_feed(&mut self, net: &mut Network) {
-        net.cx.timers.set(Timer::Feed, None);
+        net.cx.timers.set(Timer::RequestFeed, None);
         if !self.storage.has_durable_subscriptions() && self.feed.asked == 0 {
             return;
         }
@@ -93,14 +93,14 @@ impl Streams {
         let after = read.map(|((source, _), reading)| (*source, reading.reached())).collect();
         // Once this leaf has had a position for every source, all events of any other source are new to it. Until then
         // only the clock keeps out events that are older than the subscriptions.
-        let has_positions = self.readings.contains_key(&net.cx.own(Stream::Durable));
+        let has_positions = self.readings.contains_key(&net.cx.own_stream(Stream::Durable));
         let since = if has_positions {
             self.first_contact_span(&net.cx)
         } else {
             self.storage.interested_since(&net.cx).min(FOREVER)
         };
         let parcel = Parcel::Feed(FeedRequest { feed: self.feed(&net.cx), since, after, filter });
-        net.interest.send_parcel_up(parcel.to_bytes(Stream::Durable, None), &mut net.cx);
+        net.interest.send_stream_message_up(parcel.to_bytes(Stream::Durable, None), &mut net.cx);
     }
 
     /// An event has come for the durable subscriptions here.
@@ -124,7 +124,7 @@ impl Streams {
         } else if self.advance(origin, at) {
             // A message without an event carries only a position.
             if let Ok(event) = Event::from_bytes(event, &net.cx.config.limits) {
-                let (latest, age) = (net.cx.published_by(age), age.saturating_add(self.feed.downtime));
+                let (latest, age) = (net.cx.latest_publish_time(age), age.saturating_add(self.feed.downtime));
                 self.storage.keep_late_for_durable(id, Some(Stream::Durable), &event, latest, age, &mut net.cx);
             }
             self.storage.store_new_stream(origin, at, &mut net.cx);
@@ -175,7 +175,7 @@ impl Streams {
         if came >= acknowledged + least && !self.storage.is_storing_much(&net.cx) {
             self.feed.acknowledged = came;
             let upto = Position { number: came, ..self.feed(&net.cx) };
-            net.interest.send_parcel_up(Parcel::Taken { upto }.to_bytes(Stream::Durable, None), &mut net.cx);
+            net.interest.send_stream_message_up(Parcel::Taken { upto }.to_bytes(Stream::Durable, None), &mut net.cx);
         }
     }
 

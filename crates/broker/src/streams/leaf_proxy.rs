@@ -90,9 +90,9 @@ impl Streams {
     /// the parent has answered the present scope: else whoever speaks for this leaf would not know who wants it. Says to how many it went.
     pub(super) fn send_stream_up(&mut self, stream: Stream, net: &mut Network) -> usize {
         self.move_past_log_gaps(&net.cx);
-        let (own, is_old) = (net.cx.own(stream), net.interest.has_old_parent());
+        let (own, is_old) = (net.cx.own_stream(stream), net.interest.has_old_parent());
         let is_known = is_old
-            || net.interest.has_way_up() && net.interest.is_leased(&net.cx) && !net.interest.scope().is_pending();
+            || net.interest.has_path_to_core() && net.interest.is_leased(&net.cx) && !net.interest.scope().is_pending();
         let source = &mut self.sources[own];
         if source.gone.is_none() || !is_known {
             return 0;
@@ -106,7 +106,7 @@ impl Streams {
             self.offer_stream(stream, previous, net);
         }
         let count = usize::from(!unsent.is_empty());
-        let (running, mut announced) = (net.cx.running(), Position::default());
+        let (running, mut announced) = (net.cx.uptime(), Position::default());
         let waited = |kept: &Kept| Duration::from_secs(running.since(kept.published).as_secs());
         for (index, kept) in unsent.iter().enumerate() {
             let (at, event, delay) = (kept.at, &kept.event, waited(kept));
@@ -114,7 +114,7 @@ impl Streams {
                 let same_delay = unsent[index..].iter().take_while(|next| waited(next) == delay);
                 announced = same_delay.last().map_or(at, |last| last.at);
                 let step = Step { at: announced, ..Step::of_downtime(Position::default(), delay) };
-                net.interest.send_parcel_up(Parcel::Step(step).to_bytes(stream, None), &mut net.cx);
+                net.interest.send_stream_message_up(Parcel::Step(step).to_bytes(stream, None), &mut net.cx);
             }
             let id = EventId { origin: net.cx.identity.id, incarnation: at.incarnation, sequence: at.number };
             if is_old {
@@ -133,7 +133,7 @@ impl Streams {
         self.below.offers += 1;
         let number = self.below.offers << 32;
         let invitation = Position { incarnation: net.cx.identity.incarnation, number };
-        net.interest.send_parcel_up(Parcel::Offer { invitation, head }.to_bytes(stream, None), &mut net.cx);
+        net.interest.send_stream_message_up(Parcel::Offer { invitation, head }.to_bytes(stream, None), &mut net.cx);
     }
 
     /// A word about a stream has come down: for this leaf broker, for one below, or an event for whoever wants it.
@@ -167,7 +167,7 @@ impl Streams {
             }
             Parcel::Missing { feed, number, after } => self.on_missing((feed, number), after, frame.id, net),
             Parcel::Replay { question, after, .. } if after == barrier(after.number) => {
-                let own = net.cx.own(stream);
+                let own = net.cx.own_stream(stream);
                 // The replay repeats a barrier that gets no answer.
                 if self.sources[own].sent_up >= self.sources[own].head() {
                     let (age, event) = (Duration::ZERO, Bytes::new());
@@ -176,7 +176,7 @@ impl Streams {
                 }
             }
             Parcel::Replay { question, after, since, filter } => {
-                let own = net.cx.own(stream);
+                let own = net.cx.own_stream(stream);
                 self.sources[own].note_backlog(after, net.cx.now);
                 self.answer_replay((from, own), question, (after, since), filter, net);
             }
@@ -203,7 +203,7 @@ impl Streams {
         // Whoever invents leaf brokers takes no memory by it.
         let links = &net.interest.leaves.sources;
         let is_too_many = links.len() >= net.cx.config.brokers && !links.contains_key(&leaf);
-        if of_core || is_too_many || net.interest.leaves.that_asks(link).is_none() {
+        if of_core || is_too_many || net.interest.leaves.control_capable_leaf(link).is_none() {
             net.cx.counters.strays += 1;
             return;
         }
@@ -254,7 +254,7 @@ impl Streams {
     /// A leaf broker has a stream, and this one speaks for it from now on.
     fn begin_speaking(&mut self, origin: Origin, invitation: Position, head: Position, net: &mut Network) {
         self.forget_readers_of(origin);
-        let head = (head, net.cx.running());
+        let head = (head, net.cx.uptime());
         self.sources[origin] = Source::of_leaf(invitation, head);
         self.invite_to(origin, net.cx.identity.id, net);
         self.invite_all(origin, net);
@@ -270,7 +270,7 @@ impl Streams {
         local: &mut Recipients,
         net: &mut Network,
     ) {
-        let (running, source) = (net.cx.running(), &mut self.sources[origin]);
+        let (running, source) = (net.cx.uptime(), &mut self.sources[origin]);
         let event = Event::from_bytes(event, &net.cx.config.limits).ok();
         let Some(event) = event.filter(|_| source.gone.is_some()) else { return net.cx.counters.strays += 1 };
         let (delay, is_missing) = (source.delay_of(id.into()), previous != source.head());
@@ -309,7 +309,7 @@ impl Streams {
             below.questions.pop_first();
         }
         let parcel = Parcel::Replay { question, after, since, filter };
-        let id = net.cx.frame_id();
+        let id = net.cx.next_control_id();
         net.interest.leaves.send_down(leaf, id, parcel.to_bytes(stream, Some(leaf)), &mut net.cx);
     }
 
@@ -348,7 +348,7 @@ impl Streams {
         for leaf in gone {
             self.stop_speaking(leaf, net);
             let away = Parcel::Away { invitation: Position::default() };
-            net.interest.send_parcel_up(away.to_bytes(Stream::Durable, Some(leaf)), &mut net.cx);
+            net.interest.send_stream_message_up(away.to_bytes(Stream::Durable, Some(leaf)), &mut net.cx);
         }
     }
 
@@ -364,7 +364,7 @@ impl Streams {
                 self.send_parcel(broker, origin, &Parcel::Away { invitation }, net);
             }
             self.forget_readers_of(origin);
-            net.cx.timers.set(Timer::Keep(origin), None);
+            net.cx.timers.set(Timer::EvictEvents(origin), None);
             self.sources.forget(origin);
         }
     }

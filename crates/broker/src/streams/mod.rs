@@ -141,18 +141,18 @@ impl Streams {
 
     /// Whether some durable subscriptions are older than this run of the broker.
     fn has_subscriptions_from_earlier_runs(&self, cx: &Context) -> bool {
-        self.storage.interested_since(cx) > cx.now.since(cx.began)
+        self.storage.interested_since(cx) > cx.now.since(cx.started_at)
     }
 
     /// The own durable events are in the log up to a position.
     pub(crate) fn go_on_behind(&mut self, stored: Position, cx: &Context) {
-        let (own, running) = (cx.own(Stream::Durable), cx.running());
+        let (own, running) = (cx.own_stream(Stream::Durable), cx.uptime());
         self.sources[own].gone = Some((stored, running));
     }
 
     /// Offers this broker's durable stream even if the log has no event of it, so that its readers get a gap.
     pub(crate) fn resume_own_stream(&mut self, net: &mut Network) {
-        let own = net.cx.own(Stream::Durable);
+        let own = net.cx.own_stream(Stream::Durable);
         if self.sources[own].gone.is_none() {
             self.go_on_behind(self.storage.last_stored(), &net.cx);
             self.move_past_log_gaps(&net.cx);
@@ -179,7 +179,7 @@ impl Streams {
             }
             return;
         }
-        if matches!(parcel, Parcel::Ask { .. }) && asked == net.cx.own(Stream::Durable) {
+        if matches!(parcel, Parcel::Ask { .. }) && asked == net.cx.own_stream(Stream::Durable) {
             // The reader knows a stream that this log does not: it was restored from before the stream's first event.
             self.resume_own_stream(net);
         }
@@ -216,13 +216,13 @@ impl Streams {
             reading.asks() && in_reach(&speaker) && publishes(speaker)
         };
         let asking = self.readings.iter().filter(asking).count() as u64;
-        let [reliable, durable] = Stream::ALL.map(|stream| self.sources[net.cx.own(stream)].status(in_reach));
+        let [reliable, durable] = Stream::ALL.map(|stream| self.sources[net.cx.own_stream(stream)].status(in_reach));
         ReliableStatus { asking, behind: reliable.behind + durable.behind, ..reliable }
     }
 
     /// Sends something that is no new event to one broker, if there is a path; who lacks it asks.
     fn send_parcel(&mut self, to: BrokerId, origin: Origin, parcel: &Parcel, net: &mut Network) {
-        let id = net.cx.frame_id();
+        let id = net.cx.next_control_id();
         self.send_to_one(to, id, origin, parcel, net);
     }
 

@@ -41,7 +41,7 @@ impl Streams {
         let Some(&until) = self.storage.log_history().gaps.values().max() else { return };
         // Number 0 would mean that the stream has no past. Entry 1 of an incarnation is never an event.
         let end = Position { number: until.number.max(1), ..until };
-        let own = cx.own(Stream::Durable);
+        let own = cx.own_stream(Stream::Durable);
         self.sources[own].evict_up_to(end);
     }
 
@@ -72,7 +72,7 @@ impl Streams {
         let end = Position { incarnation, number: run.last };
         let downtime = match incarnations.get(&next) {
             Some(next) => next.downtime.saturating_sub(run.downtime),
-            None => self.storage.age_with_downtime(end, cx.running(), cx),
+            None => self.storage.age_with_downtime(end, cx.uptime(), cx),
         };
         let ended_at = u128::from(next).saturating_sub(downtime.as_millis());
         // Without downtime, the broker has jumped above the unknown incarnation while it ran.
@@ -82,7 +82,7 @@ impl Streams {
 
     fn is_unknown_position(&self, at: Position, cx: &Context) -> bool {
         let history = self.storage.log_history();
-        let has_stream = self.sources[cx.own(Stream::Durable)].gone.is_some();
+        let has_stream = self.sources[cx.own_stream(Stream::Durable)].gone.is_some();
         let has_log = has_stream || !history.incarnations.is_empty();
         at.number > 0 && self.end_of_log_gap_at(at).is_none() && !(has_log && history.may_contain(at))
     }
@@ -94,13 +94,13 @@ impl Streams {
 
     /// Losses are found at startup, so the lost events are at least as old as this run.
     fn age_of_log_gaps(&self, cx: &Context) -> Age {
-        Age::running(cx.now.since(cx.began))
+        Age::uptime(cx.now.since(cx.started_at))
     }
 
     /// Ends an answer if a lost range lies before `next`, and returns whether it did. The reader's next request starts
     /// at the range. Brokers that speak for a leaf handle a loss correctly only at the start of an answer.
     pub(super) fn stops_at_log_gap(&mut self, answer: &mut Answer, next: Position, net: &mut Network) -> bool {
-        if answer.origin != net.cx.own(Stream::Durable) || answer.at == Position::default() {
+        if answer.origin != net.cx.own_stream(Stream::Durable) || answer.at == Position::default() {
             return false;
         }
         let Some((after, _)) = self.storage.log_history().next_gap(answer.at).filter(|(after, _)| *after < next) else {

@@ -6,7 +6,7 @@ use crate::context::Timer;
 use crate::envelope::{Stream, largest_event};
 use crate::interest::Network;
 use crate::recipients::Recipients;
-use crate::subscribers::{ANY_TIME, Reached};
+use crate::subscribers::{ANY_TIME, DeliveryCounts};
 use crate::{ClientId, EventId, LinkId, Refusal, RequestId};
 use bytes::Bytes;
 use enroute_filter::Event;
@@ -28,7 +28,7 @@ impl Streams {
             return Ok(());
         }
         self.for_room.push(publisher, event, net.cx.now, &net.cx.config)?;
-        net.cx.timers.start(Timer::Room, net.cx.now + net.cx.config.publish_wait);
+        net.cx.timers.start(Timer::StreamBufferDeadline, net.cx.now + net.cx.config.publish_wait);
         Ok(())
     }
 
@@ -44,7 +44,7 @@ impl Streams {
             let Some(publisher) = self.for_room.pop() else { break };
             self.publish_reliably(publisher, &event, local, net);
         }
-        net.cx.timers.set(Timer::Room, self.for_room.deadline());
+        net.cx.timers.set(Timer::StreamBufferDeadline, self.for_room.deadline());
     }
 
     fn publish_reliably(
@@ -58,7 +58,7 @@ impl Streams {
         let here = self.deliver(id, event, None, local, net);
         let beyond = self.publish_in_stream(Stream::Reliable, id, event, net)
             + local.groups.share_out(id, event, &mut local.requests, net).copies;
-        net.cx.give_receipt(publisher, id, here.leaves.copies + beyond, true);
+        net.cx.send_receipt(publisher, id, here.leaves.copies + beyond, true);
     }
 
     /// The number of reliable publications that wait for room.
@@ -74,14 +74,14 @@ impl Streams {
         from: Option<LinkId>,
         local: &mut Recipients,
         net: &mut Network,
-    ) -> Reached {
+    ) -> DeliveryCounts {
         let durable = match self.is_gathering() {
             true => {
                 self.storage.keep_for_durable(id, None, event, &mut net.cx) + self.hand_to_replays(id, None, event, net)
             }
             false => 0,
         };
-        Reached { durable, ..local.clients.deliver_late((id, None), event, from, ANY_TIME, net) }
+        DeliveryCounts { durable, ..local.clients.deliver_published_by((id, None), event, from, ANY_TIME, net) }
     }
 
     /// Whether anybody here takes events that must not be missed.
@@ -101,7 +101,7 @@ impl Streams {
     ) {
         if !net.cx.is_new_event(id) {
         } else if stream == Stream::Durable {
-            local.clients.deliver_late((id, Some(stream)), event, Some(link), ANY_TIME, net);
+            local.clients.deliver_published_by((id, Some(stream)), event, Some(link), ANY_TIME, net);
             self.offer_to_relays(id, event, net);
         } else {
             self.deliver(id, event, Some(link), local, net);
@@ -119,7 +119,7 @@ impl Streams {
     ) {
         let event = Event::from_bytes(event, &net.cx.config.limits).ok();
         if let Some(event) = event.filter(|_| net.cx.is_new_event(id)) {
-            let mut reached = local.clients.deliver_late((id, Some(stream)), &event, None, ANY_TIME, net);
+            let mut reached = local.clients.deliver_published_by((id, Some(stream)), &event, None, ANY_TIME, net);
             reached.durable = self.offer_to_relays(id, &event, net);
             net.cx.count_arrival(reached.total());
         } else {

@@ -193,7 +193,7 @@ impl Streams {
         if let Some((speaker, reading)) = reading.and_then(|reading| Some((reading.speaker.take()?, reading))) {
             reading.doubt();
             self.spoken_for.remove(&(speaker, origin));
-            net.cx.timers.set(Timer::Ask(origin.0, origin.1), None);
+            net.cx.timers.set(Timer::RetryFetch(origin.0, origin.1), None);
             self.watch_source(origin, net);
             self.replays.check_replays_soon(&mut net.cx);
         }
@@ -265,15 +265,15 @@ impl Streams {
     pub(crate) fn ask(&mut self, origin: Origin, net: &mut Network) {
         let (source, stream) = origin;
         let speaker = self.readings.get(&origin).filter(|it| it.asks()).and_then(Reading::speaker);
-        let speaker = speaker.filter(|speaker| net.interest.may_ask(*speaker, &net.router, &net.cx));
+        let speaker = speaker.filter(|speaker| net.interest.can_fetch_from(*speaker, &net.router, &net.cx));
         let since = self.first_contact_span(&net.cx);
         let (Some(speaker), Some(reading)) = (speaker, self.readings.get_mut(&origin)) else {
-            return net.cx.timers.set(Timer::Ask(source, stream), None);
+            return net.cx.timers.set(Timer::RetryFetch(source, stream), None);
         };
         reading.asked += 1;
         let question = Position { incarnation: net.cx.identity.incarnation, number: reading.asked };
         let (invitation, after, again) = (reading.invitation, reading.reached, reading.again.advance());
-        net.cx.timers.set(Timer::Ask(source, stream), Some(net.cx.now + again));
+        net.cx.timers.set(Timer::RetryFetch(source, stream), Some(net.cx.now + again));
         self.send_parcel(speaker, origin, &Parcel::Ask { invitation, question, after, since }, net);
     }
 
@@ -304,7 +304,7 @@ impl Streams {
             if much {
                 self.say_taken(origin, net);
             } else {
-                net.cx.timers.start(Timer::Taken(id.origin, stream), net.cx.now + TAKEN);
+                net.cx.timers.start(Timer::SendAck(id.origin, stream), net.cx.now + TAKEN);
             }
         }
     }
@@ -327,7 +327,7 @@ impl Streams {
             reading.reached = step.at;
             reading.again = Backoff::INITIAL;
             let downtime = if reading.downtime.0 == step.question { reading.downtime.1 } else { Duration::ZERO };
-            let (latest, age) = (net.cx.published_by(step.age), Age { running: step.age, downtime });
+            let (latest, age) = (net.cx.latest_publish_time(step.age), Age { running: step.age, downtime });
             if step.then == Then::Lost {
                 self.tell_gap(origin, [before, step.at], latest, local, &mut net.cx);
                 if stream == Stream::Durable {
@@ -367,8 +367,8 @@ impl Streams {
                 // Without a stored position, a crash would make this broker fetch all events of the source.
                 self.store_reached(&mut net.cx);
             }
-            net.cx.timers.set(Timer::GiveUp(origin), None);
-            net.cx.timers.set(Timer::Ask(origin.0, origin.1), None);
+            net.cx.timers.set(Timer::SourceUnreachable(origin), None);
+            net.cx.timers.set(Timer::RetryFetch(origin.0, origin.1), None);
             self.say_taken(origin, net);
         }
     }
@@ -384,7 +384,7 @@ impl Streams {
     /// Tells a source what need not be kept for this broker any more.
     pub(crate) fn say_taken(&mut self, origin: Origin, net: &mut Network) {
         let (source, stream) = origin;
-        net.cx.timers.set(Timer::Taken(source, stream), None);
+        net.cx.timers.set(Timer::SendAck(source, stream), None);
         if let Some(reading) = self.readings.get_mut(&origin) {
             reading.bytes = 0;
             let (upto, speaker) = (reading.reached, reading.speaker);
@@ -409,13 +409,13 @@ impl Streams {
         local: &mut Recipients,
         net: &mut Network,
     ) {
-        let is_old = latest < net.cx.began && net.cx.now.since(latest) >= net.cx.config.seen;
+        let is_old = latest < net.cx.started_at && net.cx.now.since(latest) >= net.cx.config.seen;
         match Event::from_bytes(event, &net.cx.config.limits) {
             // It counts as read, so that it is not asked for again.
-            Ok(event) if !net.interest.lets_in(self.speaker_for((id.origin, stream)), &event, &mut net.cx) => {}
+            Ok(event) if !net.interest.is_authorized(self.speaker_for((id.origin, stream)), &event, &mut net.cx) => {}
             Ok(event) => {
-                let reached =
-                    (!is_old).then(|| local.clients.deliver_late((id, Some(stream)), &event, None, latest, net));
+                let reached = (!is_old)
+                    .then(|| local.clients.deliver_published_by((id, Some(stream)), &event, None, latest, net));
                 let mut durable =
                     self.storage.keep_late_for_durable(id, Some(stream), &event, latest, age.total(), &mut net.cx);
                 durable += self.hand_late_to_replays(id, Some(stream), &event, age, net);

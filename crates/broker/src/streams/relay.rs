@@ -146,7 +146,7 @@ impl Streams {
         let after = relay.reached.iter().map(|(source, at)| (*source, *at)).collect();
         self.cancel_relay(previous, net);
         let request = FeedRequest { feed: net.cx.own_position(number), since, after, filter };
-        net.interest.send_parcel_up(Parcel::Relay(request).to_bytes(Stream::Durable, None), &mut net.cx);
+        net.interest.send_stream_message_up(Parcel::Relay(request).to_bytes(Stream::Durable, None), &mut net.cx);
         self.replays.check_replay_soon(key, &mut net.cx);
     }
 
@@ -159,7 +159,7 @@ impl Streams {
         if self.relays.keys.remove(&number).is_some() {
             let (feed, filter) = (net.cx.own_position(number), Filter::never());
             let request = FeedRequest { feed, since: Duration::ZERO, after: Vec::new(), filter };
-            net.interest.send_parcel_up(Parcel::Relay(request).to_bytes(Stream::Durable, None), &mut net.cx);
+            net.interest.send_stream_message_up(Parcel::Relay(request).to_bytes(Stream::Durable, None), &mut net.cx);
         }
     }
 
@@ -222,14 +222,14 @@ impl Streams {
             (relay.acknowledged, relay.active_at) = (relay.received, net.cx.now);
             let (feed, number) = (relay.number, relay.received);
             let ack = Parcel::RelayTaken { feed: net.cx.own_position(feed), number };
-            net.interest.send_parcel_up(ack.to_bytes(Stream::Durable, None), &mut net.cx);
+            net.interest.send_stream_message_up(ack.to_bytes(Stream::Durable, None), &mut net.cx);
             self.replays.check_replay_soon(key, &mut net.cx);
         }
     }
 
     /// Applies the timeouts of a relay.
     pub(super) fn check_relay(&mut self, key: &Key, net: &mut Network) {
-        let has_path = net.interest.has_way_up();
+        let has_path = net.interest.has_path_to_core();
         let expects_path = net.interest.uplink.as_ref().is_some_and(|uplink| uplink.waits_for_path());
         let Some(replay) = self.replays.replays.get(key) else { return };
         let Some(relay) = &replay.relay else { return };
@@ -255,7 +255,7 @@ impl Streams {
         let stand_in = path.last().copied().unwrap_or(own);
         let mut sources: BTreeSet<BrokerId> = self.durable_sources(&net.cx).filter(|it| *it != own).collect();
         sources.insert(stand_in);
-        let has_parent = net.interest.has_way_up() || net.interest.has_old_parent();
+        let has_parent = net.interest.has_path_to_core() || net.interest.has_old_parent();
         let Some(relay) = self.relay(key) else { return };
         relay.state = State::Unavailable;
         relay.answered.clear();
@@ -275,7 +275,7 @@ impl Streams {
     /// Offers the replays at a leaf broker a durable event that passes outside of their relays. Returns the number of
     /// replays that match it.
     pub(crate) fn offer_to_relays(&mut self, id: EventId, event: &Event, net: &mut Network) -> usize {
-        let (keys, has_path) = (self.replays.wanted.that_want(event), net.interest.has_way_up());
+        let (keys, has_path) = (self.replays.wanted.that_want(event), net.interest.has_path_to_core());
         for key in &keys {
             let Some(relay) = self.relay(key) else { continue };
             match relay.state {
@@ -328,7 +328,7 @@ impl Streams {
     }
 
     pub(super) fn send_relay_status(&mut self, key: &Key, is_caught_up: bool, net: &mut Network) {
-        let id = net.cx.frame_id();
+        let id = net.cx.next_control_id();
         self.replays.send_to_feed(key, id, 0, |feed, number| Parcel::RelayStatus { feed, number, is_caught_up }, net);
     }
 

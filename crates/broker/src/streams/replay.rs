@@ -17,8 +17,8 @@ use crate::common::{Backoff, Wanted, Window};
 use crate::context::Context;
 use crate::context::Timer;
 use crate::envelope::{Age, Parcel, Step, Stream, Then};
-use crate::interest::Asker;
 use crate::interest::Network;
+use crate::interest::Requester;
 use crate::{BrokerId, ClientId, Delivery, EventId, Gap, Output, OutputExt, Position, RequestId, Time};
 use bytes::Bytes;
 use enroute_filter::{Event, Filter};
@@ -37,7 +37,7 @@ pub(super) type Key = (ClientId, Arc<str>);
 pub(crate) struct Replays {
     pub(super) wanted: Wanted<Key>,
     pub(super) replays: BTreeMap<Key, Replay>,
-    /// The replays to check when [`Timer::Replays`] fires.
+    /// The replays to check when [`Timer::CheckReplays`] fires.
     waiting: BTreeSet<Key>,
     /// Questions without an answer, by their numbers.
     questions: BTreeMap<u64, (Key, BrokerId)>,
@@ -160,7 +160,7 @@ impl Replays {
     }
 
     fn close_question(&mut self, question: u64, cx: &mut Context) -> Option<(Key, BrokerId)> {
-        cx.timers.set(Timer::Replay(question), None);
+        cx.timers.set(Timer::RetryReplay(question), None);
         let (key, source) = self.questions.remove(&question)?;
         let progress = self.replays.get_mut(&key)?.sources.get_mut(&source)?;
         progress.question = None;
@@ -169,7 +169,7 @@ impl Replays {
 
     pub(super) fn check_replay_soon(&mut self, key: &Key, cx: &mut Context) {
         self.waiting.insert(key.clone());
-        cx.timers.start(Timer::Replays, cx.now + CHECK_INTERVAL);
+        cx.timers.start(Timer::CheckReplays, cx.now + CHECK_INTERVAL);
     }
 
     /// Checks the replays that have not caught up, because a source may have become unreachable.
@@ -327,7 +327,7 @@ impl Streams {
             (since, after.into_iter().map(|id| (id.origin, id.into())).collect()),
             net,
         );
-        net.interest.await_force(Asker::Client(key.0, request), filter, &net.router, &mut net.cx);
+        net.interest.await_propagation(Requester::Client(key.0, request), filter, &net.router, &mut net.cx);
         self.request_relay(&key, net);
         self.read_back(&key, net);
     }
@@ -346,7 +346,12 @@ impl Streams {
         let replaced = self.replays.wanted.insert(id, key.clone(), &filter);
         // A leaf's own interest covers its feed. A relay must not go live before the sources know its filter.
         if !target.is_feed() {
-            net.interest.interest_replaced(&[(id, filter.clone())], replaced.as_slice(), &mut net.router, &mut net.cx);
+            net.interest.replace_subscriptions(
+                &[(id, filter.clone())],
+                replaced.as_slice(),
+                &mut net.router,
+                &mut net.cx,
+            );
         }
         let mut sources: BTreeMap<BrokerId, Progress> =
             self.durable_sources(&net.cx).map(|source| (source, Progress::after(Position::default()))).collect();
@@ -381,7 +386,7 @@ impl Streams {
 
     /// The brokers that have published durable events, as far as is known here.
     pub(super) fn durable_sources(&self, cx: &Context) -> impl Iterator<Item = BrokerId> {
-        let own = self.sources[cx.own(Stream::Durable)].gone.map(|_| cx.identity.id);
+        let own = self.sources[cx.own_stream(Stream::Durable)].gone.map(|_| cx.identity.id);
         let others = self.readings.keys().filter(|(_, stream)| *stream == Stream::Durable);
         let is_unmet = |source: &BrokerId| !self.readings.contains_key(&(*source, Stream::Durable));
         let others = others.map(|(source, _)| *source).chain(self.storage.remembered_sources(cx).filter(is_unmet));
@@ -423,7 +428,7 @@ impl Streams {
     fn ask_back(&mut self, key: &Key, source: BrokerId, net: &mut Network) {
         let origin = (source, Stream::Durable);
         let speaker = self.speaker_for(origin);
-        let may_ask = self.is_in_reach(source, net) && net.interest.may_ask(speaker, &net.router, &net.cx);
+        let may_ask = self.is_in_reach(source, net) && net.interest.can_fetch_from(speaker, &net.router, &net.cx);
         let replays = &mut self.replays;
         let Some(replay) = replays.replays.get_mut(key).filter(|replay| may_ask && replay.window.has_room()) else {
             return;
@@ -444,7 +449,7 @@ impl Streams {
         };
         let after = if progress.barrier == Barrier::Done { progress.reached } else { barrier(number) };
 
-        net.cx.timers.set(Timer::Replay(number), Some(net.cx.now + again));
+        net.cx.timers.set(Timer::RetryReplay(number), Some(net.cx.now + again));
         // The source measures the window from the question's arrival, which is within `again` if the answer counts.
         // Events that the margin adds are skipped here.
         let since = if is_feed || source == net.cx.identity.id { window } else { window + again };
@@ -511,7 +516,7 @@ impl Streams {
             } else if step.event.is_empty() {
                 self.replays.send_mark(&key, id, Duration::ZERO, net);
             } else if let Ok(event) = Event::from_bytes(step.event, &net.cx.config.limits)
-                && net.interest.lets_in(self.speaker_for((source, Stream::Durable)), &event, &mut net.cx)
+                && net.interest.is_authorized(self.speaker_for((source, Stream::Durable)), &event, &mut net.cx)
             {
                 self.replays.hand_back(&key, id, &event, (true, age), net);
             }
@@ -539,7 +544,7 @@ impl Streams {
                 (progress.is_before_window, progress.is_reported) = (false, false);
             }
             if is_all && !progress.is_live {
-                return net.cx.timers.set(Timer::Replay(question), Some(net.cx.now + progress.again.delay()));
+                return net.cx.timers.set(Timer::RetryReplay(question), Some(net.cx.now + progress.again.delay()));
             }
             self.replays.close_question(question, &mut net.cx);
             self.ask_back(key, source, net);
@@ -708,7 +713,7 @@ impl Streams {
         let removed = self.replays.wanted.remove(key);
         let Some(replay) = self.replays.replays.remove(key) else { return false };
         if !replay.target.is_feed() {
-            net.interest.interest_replaced(&[], removed.as_slice(), &mut net.router, &mut net.cx);
+            net.interest.replace_subscriptions(&[], removed.as_slice(), &mut net.router, &mut net.cx);
         }
         self.discard_replay(key, replay, net);
         true
@@ -722,7 +727,7 @@ impl Streams {
         }
         for question in replay.sources.into_values().filter_map(|progress| progress.question) {
             self.replays.questions.remove(&question);
-            net.cx.timers.set(Timer::Replay(question), None);
+            net.cx.timers.set(Timer::RetryReplay(question), None);
         }
     }
 

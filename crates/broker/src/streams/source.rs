@@ -30,7 +30,7 @@ const BACKLOG_TIMEOUT: Duration = Duration::from_secs(30);
 #[derive(Clone, Debug)]
 pub(super) struct Kept {
     pub(super) at: Position,
-    /// In the broker's [running time](Context::running).
+    /// In the broker's [running time](Context::uptime).
     pub(super) published: Time,
     /// The time that the event waited at its leaf broker before `published`.
     pub(super) delay: Duration,
@@ -228,14 +228,14 @@ impl Source {
 impl Streams {
     /// Whether events are kept for readers: then nothing of the scope that they need is given up.
     pub(crate) fn keeps_stream(&self, cx: &Context) -> bool {
-        let [reliable, durable] = Stream::ALL.map(|stream| &self.sources[cx.own(stream)]);
+        let [reliable, durable] = Stream::ALL.map(|stream| &self.sources[cx.own_stream(stream)]);
         !reliable.events.is_empty() || durable.gone.is_some()
     }
 
     /// The position up to which a broker has all durable events of this one that it wants, if it reads them live.
     /// That is the highest possible position if it lacks nothing.
     pub(crate) fn progress_of(&self, broker: BrokerId, net: &Network) -> Option<Position> {
-        let source = &self.sources[net.cx.own(Stream::Durable)];
+        let source = &self.sources[net.cx.own_stream(Stream::Durable)];
         let reader = source.readers.get(&broker).filter(|reader| reader.standing == Standing::Live)?;
         net.router.topology().route(broker)?;
         Some(if reader.is_due() { reader.taken } else { Position { incarnation: u64::MAX, number: u64::MAX } })
@@ -244,7 +244,7 @@ impl Streams {
     /// Whether a known reader may still need durable events of this broker at or before a position. A reader is known
     /// until it has been unreachable for [`Config::grace`](crate::Config).
     pub(crate) fn has_reader_before(&self, upto: Position, net: &Network) -> bool {
-        let source = &self.sources[net.cx.own(Stream::Durable)];
+        let source = &self.sources[net.cx.own_stream(Stream::Durable)];
         let upto = upto.min(source.head());
         if net.interest.uplink.is_some() {
             let (needed, expires) = source.backlog;
@@ -255,7 +255,7 @@ impl Streams {
 
     /// Makes room for a reliable event by forgetting what all readers in reach have taken. False if that is not enough.
     pub(crate) fn make_room(&mut self, event: &Event, net: &Network) -> bool {
-        let (own, most) = (net.cx.own(Stream::Reliable), net.cx.config.stream_bytes);
+        let (own, most) = (net.cx.own_stream(Stream::Reliable), net.cx.config.stream_bytes);
         while self.sources[own].bytes + event.as_bytes().len() > most {
             let source = &self.sources[own];
             let Some(oldest) = source.events.front().map(|kept| kept.at) else { return true };
@@ -274,14 +274,14 @@ impl Streams {
     /// Readers have been waited for long enough: all that is kept may go for what comes. So one that never takes anything
     /// holds publishers up once, not with each event.
     pub(crate) fn stop_waiting_for_readers(&mut self, cx: &Context) {
-        let own = cx.own(Stream::Reliable);
+        let own = cx.own_stream(Stream::Reliable);
         let source = &mut self.sources[own];
         source.taken = source.head();
     }
 
     /// Up to where all readers in reach have taken what is for them of the reliable events.
     fn taken_by_all(&self, net: &Network) -> Position {
-        let source = &self.sources[net.cx.own(Stream::Reliable)];
+        let source = &self.sources[net.cx.own_stream(Stream::Reliable)];
         let in_reach = source.readers.iter().filter(|(broker, _)| net.router.topology().route(**broker).is_some());
         let taken = in_reach.map(|(_, reader)| if reader.is_due() { reader.taken } else { source.head() });
         taken.min().unwrap_or(source.head())
@@ -290,7 +290,7 @@ impl Streams {
     /// Keeps an event that has just been published, whatever must go for it, and sends it to the live readers that want
     /// it. To brokers that do not know streams it goes as any event. Says to how many it went.
     pub(crate) fn publish_in_stream(&mut self, stream: Stream, id: EventId, event: &Event, net: &mut Network) -> usize {
-        let own = net.cx.own(stream);
+        let own = net.cx.own_stream(stream);
         if self.sources[own].gone.is_none() {
             self.begin_stream(stream, net);
         }
@@ -303,7 +303,7 @@ impl Streams {
 
     /// Keeps an event of a stream for those who will ask for it.
     pub(super) fn keep(&mut self, origin: Origin, id: EventId, event: &Event, net: &mut Network) {
-        let (published, bytes) = (net.cx.running(), event.as_bytes().len());
+        let (published, bytes) = (net.cx.uptime(), event.as_bytes().len());
         let source = &mut self.sources[origin];
         let most = if source.life.is_some() { OF_A_LEAF } else { net.cx.config.stream_bytes };
         while source.bytes + bytes > most && !source.events.is_empty() {
@@ -319,14 +319,14 @@ impl Streams {
         let event = if has_own { event.clone() } else { event.unshared() };
         let delay = source.delay_of(id.into());
         source.events.push_back(Kept { at: id.into(), published, delay, event });
-        net.cx.timers.start(Timer::Keep(origin), net.cx.now + net.cx.config.stream_age / 2);
+        net.cx.timers.start(Timer::EvictEvents(origin), net.cx.now + net.cx.config.stream_age / 2);
     }
 
     /// The first event of the own stream is published: others are invited.
     fn begin_stream(&mut self, stream: Stream, net: &mut Network) {
-        let own = net.cx.own(stream);
+        let own = net.cx.own_stream(stream);
         let beginning = Position { incarnation: net.cx.identity.incarnation, number: 0 };
-        self.sources[own].gone = Some((beginning, net.cx.running()));
+        self.sources[own].gone = Some((beginning, net.cx.uptime()));
         self.invite_all(own, net);
     }
 
@@ -337,7 +337,7 @@ impl Streams {
 
     /// Readers that have not said whether they want an event like this one get nothing live until they have.
     fn leave_the_silent_behind(&mut self, origin: Origin, event: &Event, net: &Network) {
-        let silent: Vec<BrokerId> = match net.interest.is_told_of(event, &net.router, &net.cx) {
+        let silent: Vec<BrokerId> = match net.interest.is_scope_announced_for(event, &net.router, &net.cx) {
             false => self.sources[origin].readers.keys().copied().collect(),
             true => net.interest.silent().collect(),
         };
@@ -390,7 +390,7 @@ impl Streams {
 
     pub(super) fn invite_to(&mut self, origin: Origin, broker: BrokerId, net: &mut Network) {
         let has_begun = self.sources[origin].gone.is_some();
-        let is_known = broker == net.cx.identity.id || net.interest.is_known_what_wants(broker, &net.router);
+        let is_known = broker == net.cx.identity.id || net.interest.knows_interest_of(broker, &net.router);
         if !has_begun || !is_known || !net.router.reads_streams(broker, &net.cx) {
             return;
         }
@@ -484,13 +484,13 @@ impl Streams {
     /// Half the time that events are kept is over: what is older than that time is forgotten.
     pub(crate) fn on_keep_due(&mut self, origin: Origin, net: &mut Network) {
         self.tell_the_quiet(origin, net);
-        let (age, now) = (net.cx.config.stream_age, net.cx.running());
+        let (age, now) = (net.cx.config.stream_age, net.cx.uptime());
         let source = &mut self.sources[origin];
         while source.events.front().is_some_and(|kept| now.since(kept.published) >= age) {
             source.forget_oldest();
         }
         if !source.events.is_empty() {
-            net.cx.timers.set(Timer::Keep(origin), Some(net.cx.now + age / 2));
+            net.cx.timers.set(Timer::EvictEvents(origin), Some(net.cx.now + age / 2));
         }
     }
 

@@ -20,7 +20,7 @@ impl Streams {
         // Durable events survive maintenance, and leaf brokers are expected to be offline at times.
         let is_volatile = origin.1 == Stream::Reliable && reading.speaker() == Some(origin.0);
         let timeout = if is_volatile { net.cx.config.grace } else { net.cx.config.stream_age };
-        net.cx.timers.set(Timer::GiveUp(origin), Some(net.cx.now + timeout));
+        net.cx.timers.set(Timer::SourceUnreachable(origin), Some(net.cx.now + timeout));
     }
 
     /// Whether some broker can answer for a stream.

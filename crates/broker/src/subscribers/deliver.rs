@@ -3,7 +3,7 @@
 use super::Clients;
 use crate::envelope::{Stream, as_durable};
 use crate::interest::Network;
-use crate::routing::Sent;
+use crate::routing::SentCopies;
 
 use crate::{EventFrame, EventId, LinkId, Output, Time};
 use enroute_filter::Event;
@@ -11,43 +11,43 @@ use smallvec::smallvec;
 
 /// Whom an event has reached here.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Reached {
+pub(crate) struct DeliveryCounts {
     /// Clients that it was delivered to.
     pub(crate) clients: usize,
     /// Leaf brokers that it was sent down to.
-    pub(crate) leaves: Sent,
+    pub(crate) leaves: SentCopies,
     /// Durable subscriptions that it is kept for.
     pub(crate) durable: usize,
 }
 
-impl Reached {
+impl DeliveryCounts {
     /// Who may answer, if it is a request.
-    pub(crate) fn hearers(&self) -> usize {
+    pub(crate) fn responders(&self) -> usize {
         self.clients + self.durable
     }
 
     /// The number of recipients of all kinds.
     pub(crate) fn total(&self) -> usize {
-        self.hearers() + self.leaves.copies
+        self.responders() + self.leaves.copies
     }
 }
 
 impl Clients {
     /// As [`Streams::deliver`], but not to subscriptions that are newer than the event, which was published at `latest`. It may be of a
     /// stream.
-    pub(crate) fn deliver_late(
+    pub(crate) fn deliver_published_by(
         &mut self,
         (id, stream): (EventId, Option<Stream>),
         event: &Event,
         from: Option<LinkId>,
         latest: Time,
         net: &mut Network,
-    ) -> Reached {
+    ) -> DeliveryCounts {
         net.interest.observe(event);
         let from = from.or_else(|| net.interest.leaves.link_to_source(id.origin));
         let before = net.cx.out.len();
         let mut leaves = self.deliver(id, event, latest, &mut net.cx.out);
-        let mut reached = Reached { clients: net.cx.out.len() - before, ..Reached::default() };
+        let mut reached = DeliveryCounts { clients: net.cx.out.len() - before, ..DeliveryCounts::default() };
         net.cx.counters.delivered += reached.clients as u64;
         if leaves.is_empty() {
             return reached;
@@ -59,7 +59,7 @@ impl Clients {
             let Some(leaf) = net.interest.leaves.count_event_sent(link) else { continue };
             reached.leaves.add(leaf.0);
             let event = match stream {
-                Some(Stream::Durable) if net.interest.leaves.that_asks(link).is_some() => as_durable(event),
+                Some(Stream::Durable) if net.interest.leaves.control_capable_leaf(link).is_some() => as_durable(event),
                 _ => event.as_bytes().clone(),
             };
             let frame = EventFrame { hop_limit: 0, destinations: smallvec![leaf], id, event };

@@ -1,7 +1,7 @@
 //! Who wants an event here: the subscriptions of clients and the filters of leaf brokers, in one matcher.
 
-use super::insertions::Matcher;
-use crate::common::Ahead;
+use super::insertions::DeferredMatcher;
+use crate::common::MatchCache;
 use crate::interest::Subscribed;
 use crate::{ClientId, LinkId, Time};
 use enroute_filter::{Conjunction, Event, Filter, RawText};
@@ -13,9 +13,9 @@ use std::ops::Index;
 use std::sync::Arc;
 
 /// As many subscriptions that match one event take no memory to be sorted.
-const FEW: usize = 16;
+const INLINE_MATCHES: usize = 16;
 /// So many subscriptions of a client have their list of names ready.
-const LISTED: usize = 1024;
+const MAX_PREBUILT_NAMES: usize = 1024;
 /// Later than any subscription was placed.
 pub(crate) const ANY_TIME: Time = Time(u64::MAX);
 
@@ -24,7 +24,7 @@ pub(crate) const ANY_TIME: Time = Time(u64::MAX);
 pub(crate) struct Subscription {
     pub(crate) client: ClientId,
     pub(crate) name: Name,
-    pub(crate) placed: Time,
+    pub(crate) created_at: Time,
     pub(crate) filter: Filter,
 }
 
@@ -32,7 +32,7 @@ pub(crate) struct Subscription {
 #[derive(Debug)]
 pub(crate) enum Name {
     /// As the list that a delivery has: mostly nothing else of the client's matches.
-    Listed(Arc<[Arc<str>; 1]>),
+    Prebuilt(Arc<[Arc<str>; 1]>),
     /// In less memory.
     Bare(Arc<str>),
 }
@@ -40,20 +40,20 @@ pub(crate) enum Name {
 impl Name {
     /// Of a client that has so many other subscriptions.
     pub(crate) fn new(name: Arc<str>, others: usize) -> Name {
-        if others < LISTED { Name::Listed(Arc::new([name])) } else { Name::Bare(name) }
+        if others < MAX_PREBUILT_NAMES { Name::Prebuilt(Arc::new([name])) } else { Name::Bare(name) }
     }
 
     pub(crate) fn text(&self) -> &Arc<str> {
         match self {
-            Name::Listed(list) => &list[0],
+            Name::Prebuilt(list) => &list[0],
             Name::Bare(name) => name,
         }
     }
 
     #[inline]
-    fn alone(&self) -> Arc<[Arc<str>]> {
+    fn to_list(&self) -> Arc<[Arc<str>]> {
         match self {
-            Name::Listed(list) => Arc::<[_; 1]>::clone(list),
+            Name::Prebuilt(list) => Arc::<[_; 1]>::clone(list),
             Name::Bare(name) => Arc::new([name.clone()]),
         }
     }
@@ -61,27 +61,27 @@ impl Name {
 
 /// Where a subscription stands. The place of one that has gone is used again.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Place(pub(crate) u32);
+pub(crate) struct Slot(pub(crate) u32);
 
-impl Place {
+impl Slot {
     /// Who owns its filter in the forest: above all numbers that the broker counts up.
-    pub(crate) fn in_forest(self) -> SubscriptionId {
+    pub(crate) fn forest_id(self) -> SubscriptionId {
         SubscriptionId(1 << 63 | u64::from(self.0))
     }
 
     /// Even, and small: the matcher finds ids of 30 bits soonest.
-    fn in_matcher(self) -> SubscriptionId {
+    fn matcher_id(self) -> SubscriptionId {
         SubscriptionId(2 * u64::from(self.0))
     }
 
     /// None if the matcher's id is a leaf's.
-    fn of(id: SubscriptionId) -> Option<Place> {
-        id.0.is_multiple_of(2).then_some(Place((id.0 / 2) as u32))
+    fn of(id: SubscriptionId) -> Option<Slot> {
+        id.0.is_multiple_of(2).then_some(Slot((id.0 / 2) as u32))
     }
 }
 
 /// The filters of leaves have the odd ids of the matcher.
-fn of_leaf(id: SubscriptionId) -> SubscriptionId {
+fn leaf_matcher_id(id: SubscriptionId) -> SubscriptionId {
     SubscriptionId(2 * id.0 + 1)
 }
 
@@ -95,10 +95,10 @@ pub(crate) enum Receiver {
 
 /// See the [module's page](self).
 #[derive(Default)]
-pub(crate) struct Subscribers {
+pub(crate) struct SubscriptionIndex {
     owners: Owners,
-    pub(crate) matcher: Matcher,
-    ahead: Ahead<Receiver>,
+    pub(crate) matcher: DeferredMatcher,
+    cache: MatchCache<Receiver>,
     /// Room for the matcher's answer, kept from event to event.
     matching: Vec<SubscriptionId>,
 }
@@ -113,30 +113,30 @@ struct Owners {
 impl Owners {
     /// None if the id is a leaf's.
     fn subscription(&self, id: SubscriptionId) -> Option<&Subscription> {
-        self.subscriptions[Place::of(id)?.0].as_ref()
+        self.subscriptions[Slot::of(id)?.0].as_ref()
     }
 
     /// Who is behind what matches: each client once and in order, for what it had placed by `latest`.
     fn receivers(&self, matching: &[SubscriptionId], latest: Time, mut each: impl FnMut(Receiver)) {
         if let [only] = matching
-            && let Some(it) = self.subscription(*only).filter(|it| it.placed <= latest)
+            && let Some(it) = self.subscription(*only).filter(|it| it.created_at <= latest)
         {
-            return each(Receiver::Client(it.client, it.name.alone()));
+            return each(Receiver::Client(it.client, it.name.to_list()));
         }
         matching
             .iter()
             .filter(|id| id.0.is_multiple_of(2))
             .for_each(|id| prefetch(&self.subscriptions[(id.0 / 2) as u32]));
         // Each with the first bytes of its name, by which nearly all are sorted.
-        let mut names = SmallVec::<[_; FEW]>::with_capacity(matching.len());
+        let mut names = SmallVec::<[_; INLINE_MATCHES]>::with_capacity(matching.len());
         for id in matching {
             match self.subscription(*id) {
-                Some(it) if it.placed <= latest => names.push((it.client, 0, &it.name)),
+                Some(it) if it.created_at <= latest => names.push((it.client, 0, &it.name)),
                 Some(_) => {}
                 None => each(Receiver::Leaf(self.leaves[id])),
             }
         }
-        if names.len() > FEW {
+        if names.len() > INLINE_MATCHES {
             // In steps, each of which waits for the memory of many names at a time.
             let texts: Vec<&str> = names.iter().map(|(_, _, name)| &**name.text()).collect();
             texts.iter().filter_map(|text| text.as_bytes().first()).for_each(prefetch);
@@ -148,7 +148,7 @@ impl Owners {
         names.order_by(|a, b| (a.0, a.1).cmp(&(b.0, b.1)).then_with(|| a.2.text().cmp(b.2.text())));
         for names in names.chunk_by(|one, other| one.0 == other.0) {
             let all: Arc<[Arc<str>]> = match names {
-                [(_, _, only)] => only.alone(),
+                [(_, _, only)] => only.to_list(),
                 names => names.iter().map(|(_, _, name)| name.text().clone()).collect(),
             };
             each(Receiver::Client(names[0].0, all));
@@ -156,80 +156,80 @@ impl Owners {
     }
 }
 
-impl Index<Place> for Subscribers {
+impl Index<Slot> for SubscriptionIndex {
     type Output = Subscription;
 
-    fn index(&self, place: Place) -> &Subscription {
-        self.owners.subscription(place.in_matcher()).expect("a subscription with a place has not been removed")
+    fn index(&self, slot: Slot) -> &Subscription {
+        self.owners.subscription(slot.matcher_id()).expect("a subscription with a place has not been removed")
     }
 }
 
-impl Subscribers {
+impl SubscriptionIndex {
     /// How many filters there are, of clients and of leaves.
     pub(crate) fn len(&self) -> usize {
         self.matcher.len()
     }
 
     /// Asks the processor for what inserting these filters next will need.
-    pub(crate) fn expect(&self, filters: &[&Filter]) {
-        if !self.matcher.is_putting_off() {
-            let ids = self.owners.subscriptions.next_numbers().map(|place| Place(place).in_matcher());
-            self.matcher.at_hand().expect(ids.zip(filters.iter().copied()));
+    pub(crate) fn prefetch_insertions(&self, filters: &[&Filter]) {
+        if !self.matcher.is_deferring() {
+            let ids = self.owners.subscriptions.next_numbers().map(|slot| Slot(slot).matcher_id());
+            self.matcher.possibly_stale().expect(ids.zip(filters.iter().copied()));
         }
     }
 
-    pub(crate) fn insert(&mut self, subscription: Subscription) -> Place {
-        let place = Place(self.owners.subscriptions.insert(None));
-        self.ahead.void();
-        self.matcher.insert(place.in_matcher(), Owner(subscription.client.0), &subscription.filter);
-        self.owners.subscriptions[place.0] = Some(subscription);
-        place
+    pub(crate) fn insert(&mut self, subscription: Subscription) -> Slot {
+        let slot = Slot(self.owners.subscriptions.insert(None));
+        self.cache.invalidate();
+        self.matcher.insert(slot.matcher_id(), Owner(subscription.client.0), &subscription.filter);
+        self.owners.subscriptions[slot.0] = Some(subscription);
+        slot
     }
 
     /// Gives what the forest has to forget before the next subscription comes.
-    pub(crate) fn remove(&mut self, place: Place) -> Subscribed {
-        self.ahead.void();
-        self.matcher.remove(place.in_matcher());
+    pub(crate) fn remove(&mut self, slot: Slot) -> Subscribed {
+        self.cache.invalidate();
+        self.matcher.remove(slot.matcher_id());
         let subscriptions = &mut self.owners.subscriptions;
-        let subscription = subscriptions[place.0].take().expect("a subscription is removed once");
-        subscriptions.vacate(place.0);
+        let subscription = subscriptions[slot.0].take().expect("a subscription is removed once");
+        subscriptions.vacate(slot.0);
         if subscriptions.is_empty() {
             *subscriptions = Pages::default();
         }
-        (place.in_forest(), Arc::new(subscription.filter))
+        (slot.forest_id(), Arc::new(subscription.filter))
     }
 
     /// A leaf wants this, known by that id.
-    pub(crate) fn insert_of_leaf(&mut self, link: LinkId, id: SubscriptionId, conjunction: &Conjunction) {
-        self.ahead.void();
-        self.matcher.insert(of_leaf(id), Owner(link.0), &Filter::from(conjunction.clone()));
-        self.owners.leaves.insert(of_leaf(id), link);
+    pub(crate) fn insert_leaf_filter(&mut self, link: LinkId, id: SubscriptionId, conjunction: &Conjunction) {
+        self.cache.invalidate();
+        self.matcher.insert(leaf_matcher_id(id), Owner(link.0), &Filter::from(conjunction.clone()));
+        self.owners.leaves.insert(leaf_matcher_id(id), link);
     }
 
     /// A leaf does not want this any more.
-    pub(crate) fn remove_of_leaf(&mut self, id: SubscriptionId) {
-        self.ahead.void();
-        self.matcher.remove(of_leaf(id));
-        self.owners.leaves.remove(&of_leaf(id));
+    pub(crate) fn remove_leaf_filter(&mut self, id: SubscriptionId) {
+        self.cache.invalidate();
+        self.matcher.remove(leaf_matcher_id(id));
+        self.owners.leaves.remove(&leaf_matcher_id(id));
     }
 
     /// Who gets an event: each client once and in order, for what it had placed by `latest`.
     pub(crate) fn receivers(&mut self, event: &Event, latest: Time, each: impl FnMut(Receiver)) {
-        match self.ahead.take(event).filter(|_| latest == ANY_TIME) {
+        match self.cache.take(event).filter(|_| latest == ANY_TIME) {
             Some(receivers) => receivers.into_iter().for_each(each),
             None if self.len() == 0 => {}
             None => {
-                self.matcher.index().matches(event, self.ahead.scratch(), &mut self.matching);
+                self.matcher.index().matches(event, self.cache.scratch(), &mut self.matching);
                 self.owners.receivers(&self.matching, latest, each);
             }
         }
     }
 
     /// Finds out by several threads who gets the events that come next.
-    pub(crate) fn look_ahead(&mut self, events: &[Event], threads: usize) {
-        let Subscribers { owners, matcher, ahead, .. } = self;
+    pub(crate) fn match_batch(&mut self, events: &[Event], threads: usize) {
+        let SubscriptionIndex { owners, matcher, cache, .. } = self;
         let matcher = &*matcher.index();
-        ahead.find(events, threads, |event: &Event, scratch: &mut Scratch, out: &mut Vec<Receiver>| {
+        cache.fill(events, threads, |event: &Event, scratch: &mut Scratch, out: &mut Vec<Receiver>| {
             let mut matching = Vec::new();
             matcher.matches(event, scratch, &mut matching);
             owners.receivers(&matching, ANY_TIME, |receiver| out.push(receiver));
@@ -239,33 +239,33 @@ impl Subscribers {
     /// How many events are answered ahead.
     #[cfg(test)]
     pub(crate) fn answered_ahead(&self) -> usize {
-        self.ahead.len()
+        self.cache.len()
     }
 
-    pub(crate) fn expects_events(&self) -> bool {
-        self.ahead.expecting_pays(self.matcher.at_hand())
+    pub(crate) fn should_prefetch_events(&self) -> bool {
+        self.cache.should_prefetch(self.matcher.possibly_stale())
     }
 
     /// Asks the processor for what matching these events next will need.
-    pub(crate) fn expect_events(&mut self, events: &[&Event]) {
-        self.matcher.at_hand().expect_events(events, self.ahead.scratch());
+    pub(crate) fn prefetch_events(&mut self, events: &[&Event]) {
+        self.matcher.possibly_stale().expect_events(events, self.cache.scratch());
     }
 
-    pub(crate) fn looking_ahead_pays(&self) -> bool {
-        self.len() > 0 && self.ahead.pays()
+    pub(crate) fn should_match_batch(&self) -> bool {
+        self.len() > 0 && self.cache.should_batch()
     }
 
     /// The subscriptions that match an event, and the links to the leaf brokers that want it.
-    pub(crate) fn that_want(&mut self, event: &Event) -> (Vec<Place>, BTreeSet<LinkId>) {
+    pub(crate) fn matches(&mut self, event: &Event) -> (Vec<Slot>, BTreeSet<LinkId>) {
         let mut matching = Vec::new();
         self.matcher.index().matches(event, &mut Scratch::default(), &mut matching);
-        let subscriptions = matching.iter().filter_map(|id| Place::of(*id)).collect();
+        let subscriptions = matching.iter().filter_map(|id| Slot::of(*id)).collect();
         (subscriptions, matching.iter().filter_map(|id| self.owners.leaves.get(id).copied()).collect())
     }
 
     /// Whether anybody here wants an event.
-    pub(crate) fn want(&mut self, event: &Event) -> bool {
-        self.matcher.index().matches(event, self.ahead.scratch(), &mut self.matching);
+    pub(crate) fn has_match(&mut self, event: &Event) -> bool {
+        self.matcher.index().matches(event, self.cache.scratch(), &mut self.matching);
         !self.matching.is_empty()
     }
 }
@@ -276,22 +276,22 @@ mod tests {
 
     #[test]
     fn each_client_is_named_once_with_its_names_in_order() {
-        let mut subscribers = Subscribers::default();
+        let mut index = SubscriptionIndex::default();
         let name = |number: u64| Arc::<str>::from(format!("{}{number}", "é, ".repeat(number as usize % 7)));
         let subscription = |number: u64| Subscription {
             client: ClientId(number % 2),
             name: Name::new(name(number), number as usize),
-            placed: Time(number),
+            created_at: Time(number),
             filter: Filter::always(),
         };
-        let places: Vec<Place> = (0..2_000).map(|number| subscribers.insert(subscription(number))).collect();
-        places[..500].iter().for_each(|place| drop(subscribers.remove(*place)));
-        (2_000..2_500).for_each(|number| _ = subscribers.insert(subscription(number)));
-        assert_eq!(subscribers.owners.subscriptions.bound(), 2_000, "places are used again");
-        subscribers.insert_of_leaf(LinkId(9), SubscriptionId(700), &Conjunction::always());
+        let slots: Vec<Slot> = (0..2_000).map(|number| index.insert(subscription(number))).collect();
+        slots[..500].iter().for_each(|slot| drop(index.remove(*slot)));
+        (2_000..2_500).for_each(|number| _ = index.insert(subscription(number)));
+        assert_eq!(index.owners.subscriptions.bound(), 2_000, "places are used again");
+        index.insert_leaf_filter(LinkId(9), SubscriptionId(700), &Conjunction::always());
 
         let (mut clients, mut leaves) = (Vec::new(), Vec::new());
-        subscribers.receivers(&Event::builder().build().expect("an event"), Time(2_399), |receiver| match receiver {
+        index.receivers(&Event::builder().build().expect("an event"), Time(2_399), |receiver| match receiver {
             Receiver::Client(client, names) => clients.push((client.0, names.to_vec())),
             Receiver::Leaf(link) => leaves.push(link),
         });

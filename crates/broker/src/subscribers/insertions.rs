@@ -14,12 +14,12 @@ type Insertion = (SubscriptionId, Owner, Filter);
 
 /// A matcher whose insertions may be put off.
 #[derive(Default)]
-pub(crate) struct Matcher {
+pub(crate) struct DeferredMatcher {
     /// Empty while it is lent.
     index: Enindex,
     lent: Option<Insertions>,
     /// What is put off behind that which is lent. None if nothing is to be put off.
-    pub(crate) put_off: Option<Vec<Insertion>>,
+    pub(crate) deferred: Option<Vec<Insertion>>,
     len: usize,
 }
 
@@ -48,7 +48,7 @@ fn insert_all(index: &mut Enindex, insertions: &mut Vec<Insertion>) {
     insertions.clear();
 }
 
-impl Matcher {
+impl DeferredMatcher {
     pub(crate) fn len(&self) -> usize {
         self.len
     }
@@ -56,25 +56,25 @@ impl Matcher {
     /// The index with all filters.
     #[inline]
     pub(crate) fn index(&mut self) -> &mut Enindex {
-        if !cfg!(enroute_small) && (self.lent.is_some() || self.put_off.is_some()) {
+        if !cfg!(enroute_small) && (self.lent.is_some() || self.deferred.is_some()) {
             self.catch_up();
         }
         &mut self.index
     }
 
     /// The index as it is, which may lack any filter. It tells what pays, and never what matches.
-    pub(crate) fn at_hand(&self) -> &Enindex {
+    pub(crate) fn possibly_stale(&self) -> &Enindex {
         &self.index
     }
 
-    pub(crate) fn is_putting_off(&self) -> bool {
-        self.put_off.is_some()
+    pub(crate) fn is_deferring(&self) -> bool {
+        self.deferred.is_some()
     }
 
     #[cold]
     fn catch_up(&mut self) {
         self.take_back();
-        if let Some(insertions) = &mut self.put_off {
+        if let Some(insertions) = &mut self.deferred {
             insert_all(&mut self.index, insertions);
         }
     }
@@ -88,7 +88,7 @@ impl Matcher {
     /// The id must be a new one.
     pub(crate) fn insert(&mut self, id: SubscriptionId, owner: Owner, filter: &Filter) {
         self.len += 1;
-        match &mut self.put_off {
+        match &mut self.deferred {
             Some(insertions) if !cfg!(enroute_small) => insertions.push((id, owner, filter.clone())),
             Some(_) | None => _ = self.index().insert(id, owner, filter),
         }
@@ -99,7 +99,7 @@ impl Matcher {
     }
 
     pub(crate) fn lend(&mut self) -> Option<Insertions> {
-        let insertions = self.put_off.take().filter(|insertions| !insertions.is_empty())?;
+        let insertions = self.deferred.take().filter(|insertions| !insertions.is_empty())?;
         self.take_back();
         let work = Arc::new(Mutex::new((std::mem::take(&mut self.index), insertions)));
         self.lent = Some(Insertions(Arc::clone(&work)));
@@ -116,13 +116,13 @@ mod tests {
 
     /// Insertions are made by a thread, too late, or never. Removals and events come at any point.
     #[test]
-    fn the_index_has_all_filters_whoever_inserts_them() {
-        let (mut matcher, mut model, mut late) = (Matcher::default(), BTreeSet::new(), Vec::new());
+    fn the_index_has_all_filters_whichever_thread_inserts_them() {
+        let (mut matcher, mut model, mut late) = (DeferredMatcher::default(), BTreeSet::new(), Vec::new());
         let event = Event::builder().attribute("n", 5_000).build().expect("an event");
         std::thread::scope(|scope| {
             for step in 0..3_000_u64 {
                 match step.wrapping_mul(0x9E37_79B9_7F4A_7C15).rotate_left(17).wrapping_mul(step | 1) % 31 {
-                    0..4 => _ = matcher.put_off.get_or_insert_default(),
+                    0..4 => _ = matcher.deferred.get_or_insert_default(),
                     4 => matcher.lend().into_iter().for_each(|work| _ = scope.spawn(|| work.make())),
                     5 => late.extend(matcher.lend()),
                     6 => drop(matcher.lend()),

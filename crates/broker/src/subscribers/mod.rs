@@ -5,31 +5,31 @@ mod index;
 mod insertions;
 mod names;
 
-pub(crate) use deliver::Reached;
+pub(crate) use deliver::DeliveryCounts;
 pub(crate) use index::{ANY_TIME, Subscription};
 pub use insertions::Insertions;
 
-use crate::common::Room;
+use crate::common::CleanupBudget;
 use crate::context::Context;
 use crate::envelope::is_marked;
 use crate::interest::Network;
-use crate::interest::{Asker, Interests};
+use crate::interest::{Interests, Requester};
 use crate::io::put;
 use crate::{ClientId, Delivery, EventId, LinkId, Output, Refusal, Reply, RequestId, Time};
 use enroute_covering::RootChange;
 use enroute_filter::{Event, Filter};
 use enroute_tables::{Order, prefetch_all};
-use index::{Name, Place, Receiver, Subscribers};
+use index::{Name, Receiver, Slot, SubscriptionIndex};
 use names::Names;
 use std::collections::{BTreeMap, VecDeque, btree_map};
 use std::sync::Arc;
 
 /// So many bytes of a filter are not counted: short filters are bounded by their number.
-const SHORT: usize = 256;
+const SHORT_FILTER_BYTES: usize = 256;
 /// Bytes beyond these that the filters of one client may have, and those of all. In memory each is some six bytes.
-const LONG: usize = 32 << 20;
-/// See [`LONG`].
-const LONG_OF_ALL: usize = 96 << 20;
+const MAX_CLIENT_WEIGHT: usize = 32 << 20;
+/// See [`MAX_CLIENT_WEIGHT`].
+const MAX_TOTAL_WEIGHT: usize = 96 << 20;
 
 /// One client.
 #[derive(Debug, Default)]
@@ -56,8 +56,8 @@ impl Client {
 }
 
 /// What a client that has gone wanted and might publish, as far as it is still to be forgotten.
-struct Leaving {
-    subscriptions: Box<dyn Iterator<Item = Place> + Send>,
+struct DepartedClient {
+    subscriptions: Box<dyn Iterator<Item = Slot> + Send>,
     advertisements: btree_map::IntoValues<Arc<str>, (u64, Arc<Filter>)>,
     /// The [weight](weight_of) of one of its filters, on average.
     weight: usize,
@@ -67,8 +67,8 @@ struct Leaving {
 #[derive(Default)]
 pub(crate) struct Clients {
     clients: BTreeMap<ClientId, Client>,
-    leaving: VecDeque<Leaving>,
-    pub(crate) subscribers: Subscribers,
+    departed: VecDeque<DepartedClient>,
+    pub(crate) index: SubscriptionIndex,
 
     /// The [weight](weight_of) of all clients' filters.
     weight: usize,
@@ -91,8 +91,8 @@ impl Clients {
 
     /// The clients that have a subscription since `latest` or longer.
     pub(crate) fn subscribed_by(&self, latest: Time) -> Vec<ClientId> {
-        let is_old = |place: Place| self.subscribers[place].placed <= latest;
-        let subscribed = self.clients.iter().filter(|(_, client)| client.subscriptions.places().any(is_old));
+        let is_old = |slot: Slot| self.index[slot].created_at <= latest;
+        let subscribed = self.clients.iter().filter(|(_, client)| client.subscriptions.slots().any(is_old));
         subscribed.map(|(&client, _)| client).collect()
     }
 
@@ -100,12 +100,12 @@ impl Clients {
     /// `latest`. Gives the links to the leaf brokers that want it.
     pub(crate) fn deliver(&mut self, id: EventId, event: &Event, latest: Time, out: &mut Vec<Output>) -> Vec<LinkId> {
         let mut leaves = Vec::new();
-        self.subscribers.receivers(
+        self.index.receivers(
             event,
             latest,
             #[inline(always)]
             |receiver| match receiver {
-                Receiver::Client(client, _) if !self.leaving.is_empty() && !self.clients.contains_key(&client) => {}
+                Receiver::Client(client, _) if !self.departed.is_empty() && !self.clients.contains_key(&client) => {}
                 Receiver::Client(client, subscriptions) => {
                     let event = event.as_bytes().clone();
                     put(out, || Output::Deliver { client, delivery: Delivery { id, event, subscriptions } });
@@ -121,8 +121,8 @@ impl Clients {
     }
 
     /// The subscriptions at these places, sorted, but for those of clients that have gone.
-    pub(crate) fn subscriptions_at(&self, places: &[Place]) -> Vec<&Subscription> {
-        let subscriptions = places.iter().map(|place| &self.subscribers[*place]);
+    pub(crate) fn subscriptions_at(&self, slots: &[Slot]) -> Vec<&Subscription> {
+        let subscriptions = slots.iter().map(|slot| &self.index[*slot]);
         let mut subscriptions: Vec<_> = subscriptions.filter(|it| self.clients.contains_key(&it.client)).collect();
         subscriptions.order_by_key(|it| (it.client, it.name.text()));
         subscriptions
@@ -130,11 +130,11 @@ impl Clients {
 
     /// All subscriptions of clients.
     pub(crate) fn all_subscriptions(&self) -> impl Iterator<Item = &Subscription> {
-        self.clients.values().flat_map(|client| client.subscriptions.places()).map(|place| &self.subscribers[place])
+        self.clients.values().flat_map(|client| client.subscriptions.slots()).map(|slot| &self.index[slot])
     }
 
     /// A client's filters have become heavier or lighter.
-    fn weigh(&mut self, client: ClientId, more: usize, less: usize) {
+    fn adjust_weight(&mut self, client: ClientId, more: usize, less: usize) {
         let client = self.clients.entry(client).or_default();
         client.weight = client.weight + more - less;
         self.weight = self.weight + more - less;
@@ -150,13 +150,17 @@ impl Clients {
     ) -> RootChange {
         let names = &mut self.clients.entry(client).or_default().subscriptions;
         // What one replaces has a claim to older events, which the other takes over.
-        let placed = names.get(name, &self.subscribers).map_or(now, |replaced| self.subscribers[replaced].placed);
-        let subscription =
-            Subscription { client, name: Name::new(name.clone(), names.len()), placed, filter: Filter::clone(filter) };
-        let place = self.subscribers.insert(subscription);
-        let replaced = names.insert(name, place, &self.subscribers);
-        let replaced = replaced.map(|replaced| self.subscribers.remove(replaced));
-        interests.change(&[(place.in_forest(), filter.clone())], replaced.as_slice())
+        let created_at = names.get(name, &self.index).map_or(now, |replaced| self.index[replaced].created_at);
+        let subscription = Subscription {
+            client,
+            name: Name::new(name.clone(), names.len()),
+            created_at,
+            filter: Filter::clone(filter),
+        };
+        let slot = self.index.insert(subscription);
+        let replaced = names.insert(name, slot, &self.index);
+        let replaced = replaced.map(|replaced| self.index.remove(replaced));
+        interests.change(&[(slot.forest_id(), filter.clone())], replaced.as_slice())
     }
 
     pub(crate) fn on_client_connected(&mut self, client: ClientId) {
@@ -168,8 +172,8 @@ impl Clients {
         let Some(client) = self.clients.remove(&id) else { return false };
         self.weight -= client.weight;
         let weight = client.weight / client.names().max(1);
-        self.leaving.push_back(Leaving {
-            subscriptions: Box::new(client.subscriptions.into_places()),
+        self.departed.push_back(DepartedClient {
+            subscriptions: Box::new(client.subscriptions.into_slots()),
             advertisements: client.advertisements.into_values(),
             weight,
         });
@@ -180,23 +184,23 @@ impl Clients {
     }
 
     /// Forgets as much as there is room for of what clients wanted and might publish that have gone.
-    pub(crate) fn forget_clients(&mut self, room: &mut Room, net: &mut Network) {
+    pub(crate) fn collect_client_filters(&mut self, budget: &mut CleanupBudget, net: &mut Network) {
         let (mut subscriptions, mut advertisements) = (Vec::new(), Vec::new());
-        while !room.is_full()
-            && let Some(leaving) = self.leaving.front_mut()
+        while !budget.is_spent()
+            && let Some(departed) = self.departed.front_mut()
         {
-            if let Some(place) = leaving.subscriptions.next() {
-                let (id, filter) = self.subscribers.remove(place);
-                room.take(filter.conjunctions().len(), leaving.weight);
+            if let Some(slot) = departed.subscriptions.next() {
+                let (id, filter) = self.index.remove(slot);
+                budget.spend(filter.conjunctions().len(), departed.weight);
                 subscriptions.push((id, filter));
-            } else if let Some((number, filter)) = leaving.advertisements.next() {
-                room.take(filter.conjunctions().len(), leaving.weight);
+            } else if let Some((number, filter)) = departed.advertisements.next() {
+                budget.spend(filter.conjunctions().len(), departed.weight);
                 advertisements.push((number, filter));
             } else {
-                self.leaving.pop_front();
+                self.departed.pop_front();
             }
         }
-        net.interest.interest_replaced(&[], &subscriptions, &mut net.router, &mut net.cx);
+        net.interest.replace_subscriptions(&[], &subscriptions, &mut net.router, &mut net.cx);
         for (number, filter) in advertisements {
             net.interest.retire_advertisement(number, filter.conjunctions(), &mut net.cx);
         }
@@ -229,14 +233,14 @@ impl Clients {
         let [weight, of_all] = [client.weight, self.weight].map(|weight| weight + more - less);
         for (what, found, limit) in [
             ("subscriptions and advertisements of one client", names, cx.config.names_per_client),
-            ("bytes of one client's long filters", weight, LONG),
-            ("bytes of all clients' long filters", of_all, LONG_OF_ALL),
+            ("bytes of one client's long filters", weight, MAX_CLIENT_WEIGHT),
+            ("bytes of all clients' long filters", of_all, MAX_TOTAL_WEIGHT),
         ] {
             if found > limit && (replaced.is_none() || more > less) {
                 return Err(Refusal::Limit { what: what.into(), limit: limit as u64 });
             }
         }
-        self.weigh(id, more, less);
+        self.adjust_weight(id, more, less);
         Ok(())
     }
 
@@ -248,27 +252,27 @@ impl Clients {
         filter: Filter,
         net: &mut Network,
     ) {
-        let replaced = self.clients[&id].subscriptions.get(&name, &self.subscribers);
-        let replaced = replaced.map(|place| self.subscribers[place].filter.clone());
+        let replaced = self.clients[&id].subscriptions.get(&name, &self.index);
+        let replaced = replaced.map(|slot| self.index[slot].filter.clone());
         if let Err(refusal) = self.admit_filter(id, &filter, replaced.as_ref(), &net.cx) {
             return net.cx.refuse(id, request, refusal);
         }
         let filter = Arc::new(filter);
         let roots = self.insert_subscription(id, &name, &filter, net.cx.now, &mut net.interest);
         net.interest.clients_interest_changed(&roots, &mut net.router, &mut net.cx);
-        net.interest.ask_again_if_partial(&mut net.cx);
-        net.interest.await_force(Asker::Client(id, request), filter, &net.router, &mut net.cx);
+        net.interest.resync_if_partial(&mut net.cx);
+        net.interest.await_propagation(Requester::Client(id, request), filter, &net.router, &mut net.cx);
     }
 
     /// Removes a plain subscription. Returns false if the client has none of that name.
     pub(crate) fn unsubscribe(&mut self, id: ClientId, name: &str, net: &mut Network) -> bool {
-        let Clients { clients, subscribers, .. } = self;
-        let Some(place) = clients.get_mut(&id).and_then(|client| client.subscriptions.remove(name, subscribers)) else {
+        let Clients { clients, index, .. } = self;
+        let Some(slot) = clients.get_mut(&id).and_then(|client| client.subscriptions.remove(name, index)) else {
             return false;
         };
-        let removed = self.subscribers.remove(place);
-        self.weigh(id, 0, weight_of(&removed.1));
-        net.interest.interest_replaced(&[], &[removed], &mut net.router, &mut net.cx);
+        let removed = self.index.remove(slot);
+        self.adjust_weight(id, 0, weight_of(&removed.1));
+        net.interest.replace_subscriptions(&[], &[removed], &mut net.router, &mut net.cx);
         true
     }
 
@@ -296,7 +300,7 @@ impl Clients {
         if published_anything {
             net.interest.retire_anything(&mut net.cx);
         }
-        net.interest.await_view(Asker::Client(id, request), &net.router, &mut net.cx);
+        net.interest.await_view(Requester::Client(id, request), &net.router, &mut net.cx);
     }
 
     pub(crate) fn on_unadvertise(&mut self, id: ClientId, request: RequestId, name: Arc<str>, net: &mut Network) {
@@ -304,7 +308,7 @@ impl Clients {
         let Some((number, filter)) = advertisements.and_then(|advertisements| advertisements.remove(&name)) else {
             return net.cx.refuse(id, request, Refusal::UnknownName { name });
         };
-        self.weigh(id, 0, weight_of(&filter));
+        self.adjust_weight(id, 0, weight_of(&filter));
         if self.clients[&id].has_published {
             net.interest.retire_advertisement(number, filter.conjunctions(), &mut net.cx);
         } else {
@@ -334,18 +338,22 @@ impl Clients {
     /// Prefetches the memory that inserting these subscriptions will need.
     pub(crate) fn prefetch_subscriptions(&self, client: ClientId, coming: &[(&str, &Filter)], net: &mut Network) {
         let Some(client) = self.clients.get(&client) else { return };
-        coming.iter().for_each(|(name, _)| client.subscriptions.expect(name));
+        coming.iter().for_each(|(name, _)| client.subscriptions.prefetch(name));
         let filters: Vec<&Filter> = coming.iter().map(|(_, filter)| *filter).collect();
         let conjunctions: Vec<_> = filters.iter().filter_map(|filter| filter.conjunctions().first()).collect();
         // Another thread has decoded them, so they are not in this processor's cache.
         let constraints = conjunctions.iter().flat_map(|conjunction| conjunction.constraints().iter().take(8));
         constraints.for_each(|constraint| prefetch_all(std::slice::from_ref(constraint.test())));
-        self.subscribers.expect(&filters);
-        net.interest.expect(&conjunctions);
+        self.index.prefetch_insertions(&filters);
+        net.interest.prefetch(&conjunctions);
     }
 }
 
 /// The bytes of a filter that count.
 fn weight_of(filter: &Filter) -> usize {
-    if filter.bytes_at_most() <= SHORT { 0 } else { filter.to_bytes().len().saturating_sub(SHORT) }
+    if filter.bytes_at_most() <= SHORT_FILTER_BYTES {
+        0
+    } else {
+        filter.to_bytes().len().saturating_sub(SHORT_FILTER_BYTES)
+    }
 }

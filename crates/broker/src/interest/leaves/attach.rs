@@ -7,10 +7,10 @@ use super::Leaf;
 use super::Leaves;
 use crate::context::Context;
 use crate::interest::Interests;
-use crate::interest::sync::receiver::{FilterSet, Received};
+use crate::interest::sync::receiver::{FilterSet, InterestReceiver};
 use crate::routing::Router;
 use crate::routing::accepts_authenticated;
-use crate::routing::{LinkCounts, ScopeView, not_begun};
+use crate::routing::{LinkCounts, ScopeView, implausible_incarnation};
 use crate::{
     Attach, BrokerId, CloseReason, Detach, LeafMessage, LinkId, MAX_PATH, Neighbour, Output, Payload, is_reliable,
 };
@@ -27,7 +27,7 @@ impl Leaves {
         } else if BrokerId::of_peer(&neighbour.peer_id) != neighbour.broker {
             CloseReason::Violation("the broker id is not the hash of the peer id".into())
         } else if !accepts_authenticated(neighbour.incarnation) {
-            CloseReason::Violation(not_begun(neighbour.incarnation))
+            CloseReason::Violation(implausible_incarnation(neighbour.incarnation))
         } else if self.by_link.len() >= limit {
             CloseReason::Full { limit: limit as u64 }
         } else {
@@ -35,11 +35,11 @@ impl Leaves {
                 id: neighbour.broker,
                 peer_id: neighbour.peer_id,
                 incarnation: neighbour.incarnation,
-                asks: is_reliable(neighbour.start_nonce),
+                supports_control: is_reliable(neighbour.start_nonce),
                 epoch: None,
-                only_here: false,
+                has_never_moved: false,
                 table: 0,
-                interest: Received::default(),
+                interest: InterestReceiver::default(),
                 filters: FilterSet::default(),
                 scope_version: 0,
                 scope: ScopeView::Nobody,
@@ -71,7 +71,7 @@ impl Leaves {
 
     /// The link of an attachment that a leaf's move has superseded.
     pub(crate) fn superseded_link(&self, detach: &Detach) -> Option<LinkId> {
-        self.to(detach.leaf).filter(|link| self.is_earlier(*link, detach.incarnation, detach.epoch))
+        self.link_to(detach.leaf).filter(|link| self.is_earlier(*link, detach.incarnation, detach.epoch))
     }
 }
 
@@ -85,7 +85,7 @@ impl Interests {
     ) -> Result<Option<LinkId>, CloseReason> {
         let path = self.live_path(cx);
         let Some(leaf) = self.leaves.by_link.get(&link) else { return Ok(None) };
-        match self.leaves.to(leaf.id) {
+        match self.leaves.link_to(leaf.id) {
             _ if attach.previous.len() > MAX_PATH => {
                 Err(CloseReason::Violation(format!("the leaf's path is longer than {MAX_PATH} brokers")))
             }
@@ -101,7 +101,7 @@ impl Interests {
     pub(crate) fn attach_leaf(&mut self, link: LinkId, attach: Attach, cx: &mut Context) -> Option<Detach> {
         let leaf = self.leaves.by_link.get_mut(&link)?;
         (leaf.epoch, leaf.table) = (Some(attach.epoch), attach.table as usize);
-        leaf.only_here = attach.previous.is_empty();
+        leaf.has_never_moved = attach.previous.is_empty();
         let detach =
             Detach { leaf: leaf.id, incarnation: leaf.incarnation, epoch: attach.epoch, path: attach.previous };
         self.leaves.attached.insert(detach.leaf, link);
@@ -119,7 +119,7 @@ impl Interests {
     }
 
     /// The own path has changed: all leaves are told.
-    pub(crate) fn tell_path(&mut self, cx: &mut Context) {
+    pub(crate) fn announce_path(&mut self, cx: &mut Context) {
         let path = self.live_path(cx);
         for link in self.leaves.attached() {
             self.leaves.send_to_leaf(link, LeafMessage::Path(path.clone()), cx);
@@ -132,7 +132,7 @@ impl Interests {
         match detach.path.iter().position(|&broker| broker == cx.identity.id) {
             Some(0) => {}
             Some(place) => {
-                if let Some(link) = self.leaves.to(detach.path[place - 1]) {
+                if let Some(link) = self.leaves.link_to(detach.path[place - 1]) {
                     self.leaves.send_to_leaf(link, LeafMessage::Detach(detach), cx);
                 }
             }
@@ -143,7 +143,7 @@ impl Interests {
                 let core = detach.path.last().copied().filter(|&core| router.topology().route(core).is_some());
                 let room = |core: &BrokerId| router.unacknowledged(*core) < MAX_DETACHES;
                 if let Some(core) = core.filter(room) {
-                    router.tell(core, Payload::Detach(detach), cx);
+                    router.send_reliably(core, Payload::Detach(detach), cx);
                 }
             }
         }

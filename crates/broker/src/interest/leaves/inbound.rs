@@ -4,12 +4,12 @@
 //! same scope.
 
 use super::Leaf;
-use crate::common::Room;
+use crate::common::CleanupBudget;
 use crate::context::Context;
 use crate::envelope::is_of_group;
 use crate::interest::Interests;
-use crate::interest::sync::receiver::Taken;
-use crate::interest::sync::sender::MOST_STEPS;
+use crate::interest::sync::receiver::Progress;
+use crate::interest::sync::sender::MAX_STEPS_IN_FLIGHT;
 use crate::interest::{Changes, Source};
 use crate::routing::Router;
 use crate::routing::ScopeView;
@@ -26,8 +26,8 @@ pub(crate) struct LeafUpdate {
     /// All changed filters, including those of group members.
     pub(crate) changes: Changes,
     /// The decoded conjunctions of plain subscriptions that were added.
-    pub(crate) added: Vec<Known>,
-    pub(crate) removed: Vec<Known>,
+    pub(crate) added: Vec<DecodedFilter>,
+    pub(crate) removed: Vec<DecodedFilter>,
     /// The step that is complete and has to be acknowledged, if any, or the leaf's violation of the protocol.
     pub(crate) outcome: Result<Option<u64>, CloseReason>,
 }
@@ -54,20 +54,20 @@ impl Interests {
         let limit = cx.config.filters_per_broker;
         let Leaf { interest: received, filters, .. } = self.leaves.by_link.get_mut(&link)?;
         let last_id = &mut cx.ids.last_filter;
-        let (taken, changes) =
-            received.take(scope_version, part, limit, |step| (filters.change(step, last_id), filters.len()));
-        let is_right = taken == Taken::Part || received.right;
-        let [added, removed] = [&changes.added, &changes.removed].map(|filters| read_all(filters));
+        let (progress, changes) =
+            received.apply(scope_version, part, limit, |step| (filters.change(step, last_id), filters.len()));
+        let has_valid_digest = progress == Progress::Incomplete || received.is_verified;
+        let [added, removed] = [&changes.added, &changes.removed].map(|filters| decode_plain(filters));
         let readable = changes.added.iter().filter(|(filter, _)| !is_of_group(filter)).count() == added.len();
-        let good = readable && is_right && self.asked_by_leaf(link) < MOST_STEPS;
+        let good = readable && has_valid_digest && self.pending_acks_of_leaf(link) < MAX_STEPS_IN_FLIGHT;
         self.change_leaf_interest(link, &added, &removed, router, cx);
-        let outcome = match taken {
-            Taken::TooMany => Err(format!("the announced subscriptions exceed the limit of {limit} filters")),
+        let outcome = match progress {
+            Progress::TooMany => Err(format!("the announced subscriptions exceed the limit of {limit} filters")),
             _ if !good => Err(
                 "the leaf's subscription update is malformed, fails its digest, or did not wait for an acknowledgement"
                     .into(),
             ),
-            _ => Ok((taken == Taken::Step).then_some(step)),
+            _ => Ok((progress == Progress::Complete).then_some(step)),
         };
         Some(LeafUpdate { link, changes, added, removed, outcome: outcome.map_err(CloseReason::Violation) })
     }
@@ -75,15 +75,15 @@ impl Interests {
     fn change_leaf_interest(
         &mut self,
         link: LinkId,
-        added: &[Known],
-        removed: &[Known],
+        added: &[DecodedFilter],
+        removed: &[DecodedFilter],
         router: &mut Router,
         cx: &mut Context,
     ) {
-        let roots = self.local.change_of_leaf(added, removed);
+        let roots = self.local.change_leaf_filters(added, removed);
         let [added, removed] = [added, removed].map(|known| known.iter().map(|(it, _)| it.clone()).collect());
-        self.tell_interest(Source::Leaf(link), &RootChange { added, removed }, &roots, router, cx);
-        self.settle_soon(cx);
+        self.propagate_change(Source::Leaf(link), &RootChange { added, removed }, &roots, router, cx);
+        self.schedule_settling(cx);
     }
 
     pub(crate) fn on_leaf_scope(
@@ -113,8 +113,8 @@ impl Interests {
     pub(crate) fn remove_leaf(&mut self, link: LinkId, cx: &mut Context) -> Option<RemovedLeaf> {
         let Leaf { id, filters, scope, scope_number, .. } = self.leaves.remove(link)?;
         self.waits.drop_waits_of_leaf(link, cx);
-        self.on_gone(id, cx);
-        self.leaves.forgotten.push_back((link, filters));
+        self.pause_deadlines(id, cx);
+        self.leaves.garbage.push_back((link, filters));
         Some(RemovedLeaf { id, scope_number, scope })
     }
 
@@ -126,28 +126,28 @@ impl Interests {
     }
 
     /// Removes as many filters of one removed leaf as the budget allows.
-    pub(crate) fn forget_some_of_leaf(
+    pub(crate) fn collect_leaf_filters(
         &mut self,
-        room: &mut Room,
+        budget: &mut CleanupBudget,
         router: &mut Router,
         cx: &mut Context,
     ) -> Option<LeafUpdate> {
-        let (link, mut filters) = self.leaves.forgotten.pop_front_if(|_| !room.is_full())?;
-        let changes = Changes { added: Vec::new(), removed: filters.take_some(room) };
+        let (link, mut filters) = self.leaves.garbage.pop_front_if(|_| !budget.is_spent())?;
+        let changes = Changes { added: Vec::new(), removed: filters.drain_within(budget) };
         if filters.len() > 0 {
-            self.leaves.forgotten.push_front((link, filters));
+            self.leaves.garbage.push_front((link, filters));
         }
-        let removed = read_all(&changes.removed);
+        let removed = decode_plain(&changes.removed);
         self.change_leaf_interest(link, &[], &removed, router, cx);
         Some(LeafUpdate { link, changes, added: Vec::new(), removed, outcome: Ok(None) })
     }
 }
 
 /// A conjunction with the id that it is known by here.
-type Known = (Arc<Conjunction>, SubscriptionId);
+type DecodedFilter = (Arc<Conjunction>, SubscriptionId);
 
 /// Those that can be read, but not what members of groups want.
-fn read_all(filters: &[(AnnouncedFilter, SubscriptionId)]) -> Vec<Known> {
+fn decode_plain(filters: &[(AnnouncedFilter, SubscriptionId)]) -> Vec<DecodedFilter> {
     let filters = filters.iter().filter(|(filter, _)| !is_of_group(filter));
     filters.filter_map(|(filter, id)| Some((Arc::new(filter.conjunction().ok()?), *id))).collect()
 }

@@ -9,7 +9,7 @@ pub(crate) use inbound::LeafUpdate;
 pub(crate) use quench::DeferredAck;
 
 use crate::context::Context;
-use crate::interest::sync::receiver::{FilterSet, Received};
+use crate::interest::sync::receiver::{FilterSet, InterestReceiver};
 use crate::routing::{LinkCounts, ScopeView};
 use crate::{AnnouncedFilter, BrokerId, EventFrame, EventId, LeafMessage, LeafStatus, LinkId, Message, Output, Time};
 use bytes::Bytes;
@@ -29,14 +29,14 @@ struct Leaf {
     peer_id: Arc<str>,
     incarnation: u64,
     /// Whether it knows requests and their answers.
-    asks: bool,
+    supports_control: bool,
     /// Of its attachment; none before.
     epoch: Option<u64>,
     /// Whether it has hung nowhere else in its life.
-    only_here: bool,
+    has_never_moved: bool,
     /// Filters that it can hold.
     table: usize,
-    interest: Received,
+    interest: InterestReceiver,
     filters: FilterSet,
     scope_version: u64,
     scope: ScopeView,
@@ -53,7 +53,7 @@ pub(crate) struct Leaves {
     attached: BTreeMap<BrokerId, LinkId>,
     moved: BTreeSet<LinkId>,
     /// What leaves wanted that are gone, as far as it is still to be forgotten.
-    forgotten: VecDeque<(LinkId, FilterSet)>,
+    garbage: VecDeque<(LinkId, FilterSet)>,
     quench: Quench,
     /// The link that leads to each leaf broker below that has streams, at any depth.
     pub(crate) sources: BTreeMap<BrokerId, LinkId>,
@@ -68,7 +68,7 @@ impl Leaf {
             peer_id: self.peer_id.to_string(),
             scope: self.scope.describe(),
             interest: self.filters.len() as u64,
-            told: self.quenched.as_ref().map_or(0, |quenched| quenched.told.filters()),
+            told: self.quenched.as_ref().map_or(0, |quenched| quenched.sender.filters()),
             control_sent: self.counts.control_sent,
             control_received: self.counts.control_received,
             events_sent: self.counts.events_sent,
@@ -85,7 +85,7 @@ impl Leaves {
 
     /// What the leaves want, and what is still to be forgotten of those that are gone.
     pub(crate) fn filters(&self) -> impl Iterator<Item = &AnnouncedFilter> {
-        let sets = self.by_link.values().map(|leaf| &leaf.filters).chain(self.forgotten.iter().map(|(_, set)| set));
+        let sets = self.by_link.values().map(|leaf| &leaf.filters).chain(self.garbage.iter().map(|(_, set)| set));
         sets.flat_map(FilterSet::iter).map(|(filter, _)| filter)
     }
 
@@ -95,7 +95,7 @@ impl Leaves {
     }
 
     /// The leaves that rely on what they hold of others' interest, and may publish what a filter matches.
-    pub(crate) fn concerned(&self, filter: &Filter) -> impl Iterator<Item = BrokerId> {
+    pub(crate) fn overlapping_publishers(&self, filter: &Filter) -> impl Iterator<Item = BrokerId> {
         let concerned = |leaf: &&Leaf| leaf.quenched.is_some() && leaf.scope.overlaps_any(filter);
         self.by_link.values().filter(concerned).map(|leaf| leaf.id)
     }
@@ -103,7 +103,7 @@ impl Leaves {
     /// Whether a leaf holds the interest of a version, or does not rely on what it holds; none if it is no leaf of this
     /// broker.
     pub(crate) fn holds(&self, leaf: BrokerId, version: u64, now: Time) -> Option<bool> {
-        let leaf = self.by_link.get(&self.to(leaf)?)?;
+        let leaf = self.by_link.get(&self.link_to(leaf)?)?;
         Some(leaf.quenched.as_ref().is_none_or(|quenched| quenched.holds(version, now)))
     }
 
@@ -118,8 +118,8 @@ impl Leaves {
     }
 
     /// A leaf has gone away: its time does not run while it is not there.
-    pub(crate) fn leave(&mut self, leaf: BrokerId, now: Time) {
-        self.quench.patience.leave(leaf, now);
+    pub(crate) fn pause(&mut self, leaf: BrokerId, now: Time) {
+        self.quench.response_deadlines.pause(leaf, now);
     }
 
     /// Counts an event that has come from a leaf.
@@ -142,7 +142,7 @@ impl Leaves {
     }
 
     /// The link to an attached leaf.
-    pub(crate) fn to(&self, leaf: BrokerId) -> Option<LinkId> {
+    pub(crate) fn link_to(&self, leaf: BrokerId) -> Option<LinkId> {
         self.attached.get(&leaf).copied()
     }
 
@@ -153,15 +153,15 @@ impl Leaves {
 
     /// Whether an event cannot have come up over this link: the leaf that published it hangs here by another one, and
     /// has hung nowhere else in that life. (Below a leaf broker, events can come round.)
-    pub(crate) fn is_claimed(&self, link: LinkId, id: EventId) -> bool {
-        let own = self.to(id.origin).filter(|&own| own != link);
+    pub(crate) fn is_spoofed(&self, link: LinkId, id: EventId) -> bool {
+        let own = self.link_to(id.origin).filter(|&own| own != link);
         let own = own.and_then(|own| self.by_link.get(&own));
-        own.is_some_and(|leaf| leaf.only_here && leaf.incarnation == id.incarnation)
+        own.is_some_and(|leaf| leaf.has_never_moved && leaf.incarnation == id.incarnation)
     }
 
     /// The leaf broker at the other end of a link, if it is one that asks and answers.
-    pub(crate) fn that_asks(&self, link: LinkId) -> Option<BrokerId> {
-        self.by_link.get(&link).filter(|leaf| leaf.asks).map(|leaf| leaf.id)
+    pub(crate) fn control_capable_leaf(&self, link: LinkId) -> Option<BrokerId> {
+        self.by_link.get(&link).filter(|leaf| leaf.supports_control).map(|leaf| leaf.id)
     }
 
     /// Whether events of a leaf come, or may still come, over this link.
@@ -171,7 +171,7 @@ impl Leaves {
 
     fn remove(&mut self, link: LinkId) -> Option<Leaf> {
         let leaf = self.by_link.remove(&link)?;
-        if self.to(leaf.id) == Some(link) {
+        if self.link_to(leaf.id) == Some(link) {
             self.attached.remove(&leaf.id);
         }
         Some(leaf)
@@ -194,7 +194,7 @@ impl Leaves {
 
     /// Sends an encoded control message or reply to the leaf broker on a link, unless that broker is too old to know it.
     pub(crate) fn send_to_child(&self, link: LinkId, id: EventId, event: Bytes, cx: &mut Context) {
-        if let Some(leaf) = self.that_asks(link) {
+        if let Some(leaf) = self.control_capable_leaf(link) {
             let frame = EventFrame { hop_limit: 0, destinations: smallvec![leaf], id, event };
             cx.out.push(Output::Forward { link, frame });
         }

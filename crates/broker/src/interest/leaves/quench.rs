@@ -13,12 +13,12 @@ use crate::context::Timer;
 use crate::envelope::{is_of_group, without_mark};
 use crate::interest::Interests;
 use crate::interest::Source;
-use crate::interest::deadlines::Patience;
-use crate::interest::sync::sender::Told;
+use crate::interest::deadlines::ResponseDeadlines;
+use crate::interest::sync::sender::InterestSender;
 use crate::interest::uplink::Uplink;
+use crate::routing::CHANNEL_WINDOW;
 use crate::routing::Router;
 use crate::routing::ScopeView;
-use crate::routing::WINDOW;
 use crate::{AnnouncedFilter, BrokerId, Interest, LeafMessage, LinkId, RoutedBody, Time};
 use enroute_covering::RootChange;
 use enroute_filter::Conjunction;
@@ -28,11 +28,11 @@ use std::sync::Arc;
 /// How one leaf is quenched.
 #[derive(Debug, Default)]
 pub(super) struct Quenched {
-    pub(super) told: Told,
+    pub(super) sender: InterestSender,
     /// Whether it is told "anything", since the rest is more than it can hold.
-    everything: bool,
+    is_match_all: bool,
     /// The last question for a lease, and when it came; none if it is answered.
-    asked: Option<(u64, Time)>,
+    lease_request: Option<(u64, Time)>,
     /// Whether the last word was a lease.
     granted: bool,
     /// Until when the leaf is reckoned with.
@@ -42,13 +42,13 @@ pub(super) struct Quenched {
 impl Quenched {
     /// Whether the leaf does not rely on less than the interest as it was at a version.
     pub(super) fn holds(&self, version: u64, now: Time) -> bool {
-        self.until <= now || self.told.holds(version)
+        self.until <= now || self.sender.holds(version)
     }
 }
 
 /// A filter that is wanted.
 #[derive(Debug)]
-struct Wanted {
+struct WantedFilter {
     conjunction: Arc<Conjunction>,
     /// How many want it: the clients together, each leaf, each broker beyond.
     sources: usize,
@@ -79,12 +79,12 @@ impl DeferredAck {
 #[derive(Debug, Default)]
 pub(super) struct Quench {
     /// What anybody wants; kept only while a leaf is quenched.
-    wanted: Option<BTreeMap<AnnouncedFilter, Wanted>>,
-    /// Each with the version that it acknowledges, which do not descend; at most [`WINDOW`] to one broker. Whoever
+    wanted: Option<BTreeMap<AnnouncedFilter, WantedFilter>>,
+    /// Each with the version that it acknowledges, which do not descend; at most [`CHANNEL_WINDOW`] to one broker. Whoever
     /// keeps to the rules waits for these before it says more.
     deferred_acks: VecDeque<(u64, DeferredAck)>,
     /// Until when each leaf may have a lease that does not acknowledge what it is told.
-    pub(super) patience: Patience,
+    pub(super) response_deadlines: ResponseDeadlines,
 }
 
 impl Quench {
@@ -99,39 +99,39 @@ impl Quench {
 }
 
 impl Leaves {
-    fn tell_all_quenched_next(&mut self, cx: &mut Context) {
+    fn send_steps_to_all(&mut self, cx: &mut Context) {
         for link in self.attached() {
-            self.tell_quenched_next(link, cx);
+            self.send_steps(link, cx);
         }
     }
 
     /// Sends a quenched leaf the next steps, if there are any, until much is under way.
-    fn tell_quenched_next(&mut self, link: LinkId, cx: &mut Context) {
-        let Quench { wanted: Some(wanted), patience, .. } = &mut self.quench else { return };
+    fn send_steps(&mut self, link: LinkId, cx: &mut Context) {
+        let Quench { wanted: Some(wanted), response_deadlines, .. } = &mut self.quench else { return };
         let Some(leaf) = self.by_link.get_mut(&link) else { return };
         let (scope, own, table) = (&leaf.scope, &leaf.filters, leaf.table);
-        let Some(Quenched { told, everything, .. }) = &mut leaf.quenched else { return };
-        if told.most_filters() > table as u64 && !*everything {
-            told.tell_whole(told.scope_version);
+        let Some(Quenched { sender, is_match_all, .. }) = &mut leaf.quenched else { return };
+        if sender.peak_filters() > table as u64 && !*is_match_all {
+            sender.request_full_sync(sender.scope_version);
         }
-        let of_others = |(filter, wanted): &(&AnnouncedFilter, &Wanted)| {
+        let of_others = |(filter, wanted): &(&AnnouncedFilter, &WantedFilter)| {
             wanted.sources > usize::from(own.contains(filter)) && scope.overlaps(&wanted.conjunction)
         };
-        let number = told.next_number();
-        let step = told.next_step(number, false, || {
+        let number = sender.next_number();
+        let step = sender.next_step(number, false, || {
             let wanted = wanted.iter().filter(of_others).map(|(filter, _)| filter.clone());
             let wanted: Vec<AnnouncedFilter> = wanted.take(table.saturating_add(1)).collect();
-            *everything = wanted.len() > table;
-            if *everything { vec![AnnouncedFilter::of(&Conjunction::always())] } else { wanted }
+            *is_match_all = wanted.len() > table;
+            if *is_match_all { vec![AnnouncedFilter::of(&Conjunction::always())] } else { wanted }
         });
         let Some(step) = step else { return };
-        told.sent(number, step.since);
-        patience.wait_for(leaf.id, cx.now, cx.now + 2 * cx.config.lease_margin);
-        let scope_version = told.scope_version;
+        sender.sent(number, step.since);
+        response_deadlines.wait_for(leaf.id, cx.now, cx.now + 2 * cx.config.lease_margin);
+        let scope_version = sender.scope_version;
         for part in step.parts {
             self.send_to_leaf(link, LeafMessage::Interest(Interest::new(scope_version, part)), cx);
         }
-        self.tell_quenched_next(link, cx);
+        self.send_steps(link, cx);
     }
 
     fn leaves_hold(&self, version: u64, cx: &Context) -> bool {
@@ -148,12 +148,12 @@ impl Interests {
             return self.on_quenching_ended(router, cx);
         }
         let quenched = leaf.quenched.get_or_insert_default();
-        quenched.everything = false;
-        quenched.told.tell_whole(scope_version);
+        quenched.is_match_all = false;
+        quenched.sender.request_full_sync(scope_version);
         if !self.leaves.quench.is_active() {
             self.collect_wanted();
         }
-        self.leaves.tell_quenched_next(link, cx);
+        self.leaves.send_steps(link, cx);
     }
 
     /// A leaf is not quenched any more.
@@ -166,9 +166,9 @@ impl Interests {
 
     /// Collects what everybody wants.
     fn collect_wanted(&mut self) {
-        let mut wanted: BTreeMap<AnnouncedFilter, Wanted> = BTreeMap::new();
+        let mut wanted: BTreeMap<AnnouncedFilter, WantedFilter> = BTreeMap::new();
         let mut add = |conjunction: &Conjunction| {
-            let new = || Wanted { conjunction: Arc::new(conjunction.clone()), sources: 0 };
+            let new = || WantedFilter { conjunction: Arc::new(conjunction.clone()), sources: 0 };
             wanted.entry(AnnouncedFilter::of(conjunction)).or_insert_with(new).sources += 1;
         };
         self.local().clients().unsorted_roots().for_each(&mut add);
@@ -179,56 +179,56 @@ impl Interests {
     }
 
     /// All that is known of others' interest has been forgotten or replaced.
-    pub(crate) fn quench_anew(&mut self, cx: &mut Context) {
+    pub(crate) fn resync_leaves(&mut self, cx: &mut Context) {
         if self.leaves.quench.is_active() {
             self.collect_wanted();
             for leaf in self.leaves.by_link.values_mut() {
-                let scope_version = leaf.quenched.as_ref().map_or(0, |quenched| quenched.told.scope_version);
-                leaf.quenched.iter_mut().for_each(|quenched| quenched.told.tell_whole(scope_version));
+                let scope_version = leaf.quenched.as_ref().map_or(0, |quenched| quenched.sender.scope_version);
+                leaf.quenched.iter_mut().for_each(|quenched| quenched.sender.request_full_sync(scope_version));
             }
-            self.leaves.tell_all_quenched_next(cx);
+            self.leaves.send_steps_to_all(cx);
         }
     }
 
     /// What a source wants has changed: the leaves whose scope it overlaps are told, but for that source. What several
     /// want is told once.
-    pub(crate) fn tell_quenched(&mut self, source: Source, change: &RootChange, cx: &mut Context) {
+    pub(crate) fn announce_to_leaves(&mut self, source: Source, change: &RootChange, cx: &mut Context) {
         let version = self.version();
         let Some(wanted) = &mut self.leaves.quench.wanted else { return };
         let added = change.added.iter().map(|conjunction| (conjunction, true));
         for (conjunction, is_added) in added.chain(change.removed.iter().map(|conjunction| (conjunction, false))) {
             let filter = AnnouncedFilter::of(conjunction);
-            let new = || Wanted { conjunction: conjunction.clone(), sources: 0 };
+            let new = || WantedFilter { conjunction: conjunction.clone(), sources: 0 };
             let entry = wanted.entry(filter.clone()).or_insert_with(new);
             let without_it = if is_added { entry.sources } else { entry.sources.saturating_sub(1) };
             entry.sources = without_it + usize::from(is_added);
             for (_, leaf) in self.leaves.by_link.iter_mut().filter(|(link, _)| source != Source::Leaf(**link)) {
                 let others = without_it - usize::from(leaf.filters.contains(&filter)).min(without_it);
-                let Some(quenched) = leaf.quenched.as_mut().filter(|quenched| !quenched.everything) else { continue };
+                let Some(quenched) = leaf.quenched.as_mut().filter(|quenched| !quenched.is_match_all) else { continue };
                 if others == 0 && leaf.scope.overlaps(conjunction) {
-                    quenched.told.gather(&filter, is_added, version);
+                    quenched.sender.queue_change(&filter, is_added, version);
                 }
             }
             if entry.sources == 0 {
                 wanted.remove(&filter);
             }
         }
-        self.leaves.tell_all_quenched_next(cx);
+        self.leaves.send_steps_to_all(cx);
     }
 
     /// A quenched leaf holds a step.
-    pub(crate) fn on_leaf_holds(&mut self, link: LinkId, step: u64, router: &mut Router, cx: &mut Context) {
+    pub(crate) fn on_leaf_ack(&mut self, link: LinkId, step: u64, router: &mut Router, cx: &mut Context) {
         let Some(leaf) = self.leaves.by_link.get_mut(&link) else { return };
         let id = leaf.id;
         let Some(quenched) = &mut leaf.quenched else { return };
-        quenched.told.acknowledge(step);
-        self.leaves.quench.patience.answered(id);
-        if quenched.told.under_way() > 0 {
-            self.leaves.quench.patience.wait_for(id, cx.now, cx.now + 2 * cx.config.lease_margin);
+        quenched.sender.acknowledge(step);
+        self.leaves.quench.response_deadlines.answered(id);
+        if quenched.sender.in_flight() > 0 {
+            self.leaves.quench.response_deadlines.wait_for(id, cx.now, cx.now + 2 * cx.config.lease_margin);
         }
-        self.leaves.tell_quenched_next(link, cx);
-        self.judge_lease(link, false, router, cx);
-        self.on_held_by(id, router, cx);
+        self.leaves.send_steps(link, cx);
+        self.update_lease(link, false, router, cx);
+        self.on_interest_acked(id, router, cx);
         self.send_deferred_acks(router, cx);
     }
 
@@ -241,7 +241,7 @@ impl Interests {
             // Said again; the earlier one says as much, and sooner.
             Some(place) if all[place].1 == ack => {}
             Some(place) if all[place].0 == version => all[place].1 = ack,
-            Some(place) if count == WINDOW => {
+            Some(place) if count == CHANNEL_WINDOW => {
                 all.remove(place);
                 all.push_back((version, ack));
             }
@@ -259,7 +259,7 @@ impl Interests {
                 DeferredAck::Channel { to, epoch, received } => {
                     router.send_routed(to, RoutedBody::Ack { epoch, received }, cx);
                 }
-                DeferredAck::Uplink { link, step } => self.send_held_up(link, step, cx),
+                DeferredAck::Uplink { link, step } => self.send_ack_up(link, step, cx),
             }
         }
     }
@@ -267,35 +267,35 @@ impl Interests {
     pub(crate) fn on_renew(&mut self, link: LinkId, number: u64, router: &Router, cx: &mut Context) {
         let now = cx.now;
         if let Some(quenched) = self.leaves.by_link.get_mut(&link).and_then(|leaf| leaf.quenched.as_mut()) {
-            quenched.asked = Some((number, now));
-            self.judge_lease(link, false, router, cx);
+            quenched.lease_request = Some((number, now));
+            self.update_lease(link, false, router, cx);
         }
     }
 
     /// The view has changed, or the own lease is renewed: leases are revoked, or those that are asked for given.
-    pub(crate) fn judge_leases(&mut self, renewed: bool, router: &Router, cx: &mut Context) {
+    pub(crate) fn update_leases(&mut self, renewed: bool, router: &Router, cx: &mut Context) {
         for link in self.leaves.attached() {
-            self.judge_lease(link, renewed, router, cx);
+            self.update_lease(link, renewed, router, cx);
         }
     }
 
     /// In a leaf broker, whoever below has a lease already gets the next one when the own one is `renewed`, so that it
     /// lasts as long, however many leaves there are in between.
-    fn judge_lease(&mut self, link: LinkId, renewed: bool, router: &Router, cx: &mut Context) {
+    fn update_lease(&mut self, link: LinkId, renewed: bool, router: &Router, cx: &mut Context) {
         let complete = self.view_is_complete(router, cx);
         let own = self.uplink.as_ref().map(Uplink::lease_until);
         let Some(leaf) = self.leaves.by_link.get_mut(&link) else { return };
         // Those who wait for a leaf must not wait for ever for one that renews its lease and acknowledges nothing.
-        let stalled = self.leaves.quench.patience.is_over(leaf.id, cx.now);
+        let stalled = self.leaves.quench.response_deadlines.is_overdue(leaf.id, cx.now);
         let Some(quenched) = &mut leaf.quenched else { return };
-        if complete && quenched.told.all_sent() && !stalled {
-            let put_off = own.is_some() && quenched.granted && !renewed;
-            let Some((number, asked_at)) = quenched.asked.take_if(|_| !put_off) else { return };
+        if complete && quenched.sender.all_sent() && !stalled {
+            let is_deferred = own.is_some() && quenched.granted && !renewed;
+            let Some((number, asked_at)) = quenched.lease_request.take_if(|_| !is_deferred) else { return };
             // No longer than the own one: whoever gave that reckons with nobody below.
             let lasts = own.map_or(cx.config.lease, |until| until.since(asked_at));
             quenched.granted = true;
             quenched.until = cx.now + cx.config.lease_margin;
-            cx.timers.set(Timer::Lease(link), Some(quenched.until));
+            cx.timers.set(Timer::LeafLeaseEnd(link), Some(quenched.until));
             let lasts_us = u64::try_from(lasts.as_micros()).unwrap_or(u64::MAX);
             self.leaves.send_to_leaf(link, LeafMessage::Lease { number, lasts_us }, cx);
         } else if !complete && std::mem::take(&mut quenched.granted) {

@@ -1,6 +1,6 @@
 //! The holding end of a set of filters that another broker tells in steps.
 
-use crate::common::Room;
+use crate::common::CleanupBudget;
 use crate::{AnnouncedFilter, Digest, InterestPart};
 use enroute_matcher::SubscriptionId;
 use std::collections::{BTreeMap, BTreeSet};
@@ -8,20 +8,20 @@ use std::sync::Arc;
 
 /// What one broker has told, but for the filters themselves: whoever holds these changes them as it is told here.
 #[derive(Debug, Default)]
-pub(crate) struct Received {
+pub(crate) struct InterestReceiver {
     /// The sequence of the scope that the set answers.
     pub(crate) scope_version: u64,
     /// Whether the digest came out as its origin said.
-    pub(crate) right: bool,
+    pub(crate) is_verified: bool,
     /// Of the set as it is, in the middle of a step too.
     digest: Digest,
     /// A whole of which parts are still to come: most of the time there is none.
-    coming: Option<Box<Whole>>,
+    full_sync: Option<Box<FullSync>>,
 }
 
 /// What a whole has named so far.
 #[derive(Debug, Default)]
-struct Whole(Vec<AnnouncedFilter>);
+struct FullSync(Vec<AnnouncedFilter>);
 
 /// A change of a set: what is added, then removed; of a `whole`, all goes that is not added.
 #[derive(Debug, Default)]
@@ -33,11 +33,11 @@ pub(crate) struct Step {
 
 /// How far a step has come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Taken {
+pub(crate) enum Progress {
     /// Parts of it are still to come.
-    Part,
+    Incomplete,
     /// It is complete.
-    Step,
+    Complete,
     /// There are more filters than allowed: the set cannot be used any more.
     TooMany,
 }
@@ -51,39 +51,39 @@ pub struct Changes {
     pub removed: Vec<(AnnouncedFilter, SubscriptionId)>,
 }
 
-impl Received {
+impl InterestReceiver {
     /// Of a set that is taken for right, whatever its origin says: it was empty and has been changed like this.
-    pub(crate) fn taken_for(scope_version: u64, changes: &Changes) -> Received {
-        let mut received = Received { scope_version, right: true, ..Received::default() };
+    pub(crate) fn trusted(scope_version: u64, changes: &Changes) -> InterestReceiver {
+        let mut received = InterestReceiver { scope_version, is_verified: true, ..InterestReceiver::default() };
         received.update_digest(changes);
         received
     }
 
     /// No more parts of the step at hand will come. What it has added so far stays until a whole takes it back.
     pub(crate) fn discard_partial_step(&mut self) {
-        self.coming = None;
+        self.full_sync = None;
     }
 
     /// Takes in a part of a step. `change` changes the set, and says how and how many filters there are after it.
     ///
     /// Each part is applied when it comes, so that nobody waits long, however much another broker wants; only what a whole takes back goes
     /// at once. Meanwhile there is more in the set than is wanted and nothing is missing: what a step adds comes before what it removes.
-    pub(crate) fn take(
+    pub(crate) fn apply(
         &mut self,
         scope_version: u64,
         part: Arc<InterestPart>,
         limit: usize,
         mut change: impl FnMut(Step) -> (Changes, usize),
-    ) -> (Taken, Changes) {
+    ) -> (Progress, Changes) {
         let InterestPart { version: _, whole, added, removed, last, digest } = Arc::unwrap_or_clone(part);
         let removed = if whole { Vec::new() } else { removed };
         if whole {
-            self.coming.get_or_insert_default().0.extend_from_slice(&added);
+            self.full_sync.get_or_insert_default().0.extend_from_slice(&added);
         }
-        let named = self.coming.as_ref().map_or(0, |whole| whole.0.len());
+        let named = self.full_sync.as_ref().map_or(0, |whole| whole.0.len());
         let (mut changes, mut len) = change(Step { whole: false, added, removed });
         if last
-            && let Some(Whole(named)) = self.coming.take().map(|whole| *whole)
+            && let Some(FullSync(named)) = self.full_sync.take().map(|whole| *whole)
             && named.len() != len
         {
             let (more, left) = change(Step { whole: true, added: named, removed: Vec::new() });
@@ -93,14 +93,14 @@ impl Received {
         self.update_digest(&changes);
         // Who replaces everything by as much has twice that meanwhile.
         if len.max(named) > if last { limit } else { limit.saturating_mul(2) } {
-            (self.right, self.coming) = (false, None);
-            return (Taken::TooMany, changes);
+            (self.is_verified, self.full_sync) = (false, None);
+            return (Progress::TooMany, changes);
         }
         if !last {
-            return (Taken::Part, changes);
+            return (Progress::Incomplete, changes);
         }
-        (self.scope_version, self.right) = (scope_version, self.digest == digest);
-        (Taken::Step, changes)
+        (self.scope_version, self.is_verified) = (scope_version, self.digest == digest);
+        (Progress::Complete, changes)
     }
 
     fn update_digest(&mut self, changes: &Changes) {
@@ -158,12 +158,12 @@ impl FilterSet {
     }
 
     /// Takes out as many as there is room for.
-    pub(crate) fn take_some(&mut self, room: &mut Room) -> Vec<(AnnouncedFilter, SubscriptionId)> {
+    pub(crate) fn drain_within(&mut self, budget: &mut CleanupBudget) -> Vec<(AnnouncedFilter, SubscriptionId)> {
         let mut some = Vec::new();
-        while !room.is_full()
+        while !budget.is_spent()
             && let Some((filter, id)) = self.0.pop_first()
         {
-            room.take(1, filter.0.len());
+            budget.spend(1, filter.0.len());
             some.push((filter, id));
         }
         some
@@ -188,36 +188,36 @@ mod tests {
     }
 
     #[test]
-    fn a_step_may_replace_everything_and_what_is_not_there_makes_no_room() {
-        let (mut received, mut filters, mut last_id) = (Received::default(), FilterSet::default(), 0);
+    fn the_limit_allows_a_full_replacement_and_ignores_unknown_removals() {
+        let (mut received, mut filters, mut last_id) = (InterestReceiver::default(), FilterSet::default(), 0);
         let mut take = |part: InterestPart| {
-            let (taken, _) =
-                received.take(1, part.into(), 2, |step| (filters.change(step, &mut last_id), filters.len()));
-            (taken, filters.len())
+            let (progress, _) =
+                received.apply(1, part.into(), 2, |step| (filters.change(step, &mut last_id), filters.len()));
+            (progress, filters.len())
         };
-        assert_eq!(take(step(&["a", "b"], &[])), (Taken::Step, 2));
-        assert_eq!(take(step(&["c", "d"], &["a", "b"])), (Taken::Step, 2));
-        assert_eq!(take(step(&["e"], &["a"])), (Taken::TooMany, 3), "it is gone already");
-        assert_eq!(take(step(&[], &["c", "c"])), (Taken::Step, 2));
-        assert_eq!(take(InterestPart { whole: true, ..step(&["f", "g"], &[]) }), (Taken::Step, 2));
-        assert_eq!(take(InterestPart { last: false, ..step(&["h", "i"], &[]) }), (Taken::Part, 4));
-        assert_eq!(take(InterestPart { last: false, ..step(&["j"], &[]) }), (Taken::TooMany, 5));
-        assert_eq!(take(InterestPart { whole: true, ..step(&["f"], &[]) }), (Taken::Step, 1));
+        assert_eq!(take(step(&["a", "b"], &[])), (Progress::Complete, 2));
+        assert_eq!(take(step(&["c", "d"], &["a", "b"])), (Progress::Complete, 2));
+        assert_eq!(take(step(&["e"], &["a"])), (Progress::TooMany, 3), "it is gone already");
+        assert_eq!(take(step(&[], &["c", "c"])), (Progress::Complete, 2));
+        assert_eq!(take(InterestPart { whole: true, ..step(&["f", "g"], &[]) }), (Progress::Complete, 2));
+        assert_eq!(take(InterestPart { last: false, ..step(&["h", "i"], &[]) }), (Progress::Incomplete, 4));
+        assert_eq!(take(InterestPart { last: false, ..step(&["j"], &[]) }), (Progress::TooMany, 5));
+        assert_eq!(take(InterestPart { whole: true, ..step(&["f"], &[]) }), (Progress::Complete, 1));
         let again = || InterestPart { whole: true, last: false, ..step(&["f", "f"], &[]) };
         assert_eq!(
             [take(again()), take(again()), take(again())].map(|it| it.0),
-            [Taken::Part, Taken::Part, Taken::TooMany]
+            [Progress::Incomplete, Progress::Incomplete, Progress::TooMany]
         );
     }
 
     #[test]
-    fn nothing_of_what_is_wanted_is_missing_while_a_whole_comes() {
-        let (mut received, mut filters, mut last_id) = (Received::default(), FilterSet::default(), 0);
+    fn no_filter_is_missing_during_a_full_sync() {
+        let (mut received, mut filters, mut last_id) = (InterestReceiver::default(), FilterSet::default(), 0);
         let mut take = |part: InterestPart| {
-            let (taken, _) =
-                received.take(1, part.into(), 9, |step| (filters.change(step, &mut last_id), filters.len()));
+            let (progress, _) =
+                received.apply(1, part.into(), 9, |step| (filters.change(step, &mut last_id), filters.len()));
             let held: Vec<_> = filters.iter().map(|(filter, _)| filter.clone()).collect();
-            (taken, received.right, held)
+            (progress, received.is_verified, held)
         };
         let digest = |names: &[&'static str]| self::filters(names).iter().fold(Digest::default(), Digest::with);
         let part = |names: &[&'static str], last, of: &[&'static str]| InterestPart {
@@ -226,10 +226,13 @@ mod tests {
             digest: digest(of),
             ..step(names, &[])
         };
-        assert_eq!(take(part(&["a", "b"], true, &["a", "b"])), (Taken::Step, true, self::filters(&["a", "b"])));
+        assert_eq!(take(part(&["a", "b"], true, &["a", "b"])), (Progress::Complete, true, self::filters(&["a", "b"])));
         let next = ["b", "c", "d"];
-        assert_eq!(take(part(&["b", "c"], false, &next)), (Taken::Part, true, self::filters(&["a", "b", "c"])));
-        assert_eq!(take(part(&["d"], true, &next)), (Taken::Step, true, self::filters(&next)));
-        assert_eq!(take(part(&["d"], true, &next)), (Taken::Step, false, self::filters(&["d"])));
+        assert_eq!(
+            take(part(&["b", "c"], false, &next)),
+            (Progress::Incomplete, true, self::filters(&["a", "b", "c"]))
+        );
+        assert_eq!(take(part(&["d"], true, &next)), (Progress::Complete, true, self::filters(&next)));
+        assert_eq!(take(part(&["d"], true, &next)), (Progress::Complete, false, self::filters(&["d"])));
     }
 }

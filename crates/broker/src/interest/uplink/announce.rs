@@ -9,7 +9,7 @@ use std::time::Duration;
 
 /// How long changes gather when much is under way that the parent has not acknowledged. It may be waiting for a broker
 /// far away, and meanwhile leaves below must not go without what they want.
-const GATHERING: Duration = Duration::from_millis(250);
+const MAX_BATCHING_DELAY: Duration = Duration::from_millis(250);
 
 impl Interests {
     /// Tells the parent the next steps of the own interest, if there are any, until much is under way.
@@ -18,16 +18,16 @@ impl Interests {
         if uplink.attached().is_none() {
             return;
         }
-        let number = uplink.told.next_number();
-        let pressing_at = uplink.told_at + GATHERING;
-        let pressing = pressing_at <= cx.now;
-        let Some(step) = uplink.told.next_step(number, pressing, || self.announcements.all(&self.local)) else {
-            let gathers = !uplink.told.all_sent() && !pressing;
-            return cx.timers.set(Timer::AnnounceUp, gathers.then_some(pressing_at));
+        let number = uplink.sender.next_number();
+        let urgent_at = uplink.announced_at + MAX_BATCHING_DELAY;
+        let is_urgent = urgent_at <= cx.now;
+        let Some(step) = uplink.sender.next_step(number, is_urgent, || self.announcements.all(&self.local)) else {
+            let gathers = !uplink.sender.all_sent() && !is_urgent;
+            return cx.timers.set(Timer::AnnounceUp, gathers.then_some(urgent_at));
         };
-        uplink.told.sent(number, step.since);
-        uplink.told_at = cx.now;
-        let scope_version = uplink.told.scope_version;
+        uplink.sender.sent(number, step.since);
+        uplink.announced_at = cx.now;
+        let scope_version = uplink.sender.scope_version;
         for part in step.parts {
             self.send_up(LeafMessage::Interest(Interest::new(scope_version, part)), cx);
         }
@@ -35,7 +35,7 @@ impl Interests {
     }
 
     /// The parent, and all beyond that it concerns, hold a step of the own interest.
-    pub(crate) fn on_held(
+    pub(crate) fn on_parent_ack(
         &mut self,
         step: u64,
         brokers: u32,
@@ -44,43 +44,43 @@ impl Interests {
         cx: &mut Context,
     ) {
         let Some(uplink) = &mut self.uplink else { return };
-        uplink.told.acknowledge(step);
+        uplink.sender.acknowledge(step);
         uplink.brokers = brokers.saturating_add(1);
         uplink.missing = missing;
         let parent = uplink.parent.as_ref().map(|parent| parent.id);
         self.announce_up(cx);
-        parent.into_iter().for_each(|parent| self.on_held_by(parent, router, cx));
+        parent.into_iter().for_each(|parent| self.on_interest_acked(parent, router, cx));
     }
 
     /// Some broker beyond had not acknowledged the interest in time: asks once more, with the whole of it.
-    pub(crate) fn ask_again_if_partial(&mut self, cx: &mut Context) {
+    pub(crate) fn resync_if_partial(&mut self, cx: &mut Context) {
         if let Some(uplink) = &mut self.uplink
             && !std::mem::take(&mut uplink.missing).is_empty()
         {
-            uplink.told.tell_whole(0);
+            uplink.sender.request_full_sync(0);
             self.announce_up(cx);
         }
     }
 
     /// Acknowledges a step of others' interest, if it came over the present uplink.
-    pub(crate) fn send_held_up(&mut self, link: LinkId, step: u64, cx: &mut Context) {
+    pub(crate) fn send_ack_up(&mut self, link: LinkId, step: u64, cx: &mut Context) {
         if self.is_uplink(link) {
             self.send_up(LeafMessage::Held { step, brokers: 0, missing: Vec::new() }, cx);
         }
     }
 
     /// Tells the parent the own scope; until it answers with a lease, nothing is known of what others want of it.
-    pub(crate) fn tell_scope_up(&mut self, cx: &mut Context) {
+    pub(crate) fn announce_scope_up(&mut self, cx: &mut Context) {
         let Some(uplink) = &mut self.uplink else { return };
         if uplink.attached().is_none() {
             return;
         }
-        let (version, scope) = (self.scope().version(), self.scope().told().clone());
+        let (version, scope) = (self.scope().version(), self.scope().announced().clone());
         let publishes = scope != Scope::Nobody;
         self.end_lease(cx);
         self.send_up(LeafMessage::Scope { version, scope }, cx);
         if publishes {
-            self.renew(cx);
+            self.request_lease(cx);
         }
     }
 }

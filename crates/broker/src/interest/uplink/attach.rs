@@ -8,7 +8,7 @@ use super::Parent;
 use crate::context::Context;
 use crate::context::Timer;
 use crate::interest::Interests;
-use crate::interest::sync::sender::Told;
+use crate::interest::sync::sender::InterestSender;
 use crate::routing::LinkCounts;
 use crate::{Attach, BrokerId, CloseReason, LeafMessage, LinkId, MAX_PATH, Neighbour, Output, is_reliable};
 
@@ -41,9 +41,9 @@ impl Interests {
         let Some(uplink) = &mut self.uplink else { return };
         uplink.epoch += 1;
         let attach = Attach { epoch: uplink.epoch, previous: uplink.previous.clone(), table };
-        let (id, peer_id, asks) = (neighbour.broker, neighbour.peer_id, is_reliable(neighbour.start_nonce));
+        let (id, peer_id, supports_control) = (neighbour.broker, neighbour.peer_id, is_reliable(neighbour.start_nonce));
         let (path, counts) = (Vec::new(), LinkCounts::default());
-        uplink.parent = Some(Parent { link, id, peer_id, attached: false, asks, path, counts });
+        uplink.parent = Some(Parent { link, id, peer_id, attached: false, supports_control, path, counts });
         self.send_up(LeafMessage::Attach(attach), cx);
     }
 
@@ -76,7 +76,7 @@ impl Interests {
         let lost = path.is_empty();
         if !lost {
             uplink.previous = path.clone();
-            uplink.cut_off = false;
+            uplink.is_offline = false;
         }
         parent.path = path;
         let has_attached = !std::mem::replace(&mut parent.attached, true);
@@ -84,8 +84,8 @@ impl Interests {
             self.on_attached(cx);
         }
         let deadline = lost.then_some(cx.now + cx.config.path_wait);
-        cx.timers.set(Timer::Path, deadline);
-        self.tell_path(cx);
+        cx.timers.set(Timer::PathDeadline, deadline);
+        self.announce_path(cx);
         Ok(PathChange { has_attached, has_path: !lost })
     }
 
@@ -93,7 +93,7 @@ impl Interests {
     fn on_attached(&mut self, cx: &mut Context) {
         self.announce_up(cx);
         if !self.scope().is_nobody() {
-            self.tell_scope_up(cx);
+            self.announce_scope_up(cx);
         }
 
         self.view_changed();
@@ -104,7 +104,7 @@ impl Interests {
     /// parent may have a path.
     pub(crate) fn give_up_path(&mut self) -> Option<LinkId> {
         let uplink = self.uplink.as_mut()?;
-        uplink.cut_off = true;
+        uplink.is_offline = true;
         uplink.attached().map(|parent| parent.link)
     }
 
@@ -114,19 +114,19 @@ impl Interests {
         let uplink = self.uplink.as_mut()?;
         let had_path = !uplink.path().is_empty();
         let parent = uplink.parent.take()?.id;
-        uplink.told = Told::default();
-        uplink.told.tell_whole(0);
+        uplink.sender = InterestSender::default();
+        uplink.sender.request_full_sync(0);
         uplink.missing.clear();
-        uplink.lease.questions.clear();
+        uplink.lease.requests.clear();
         self.lose_parent();
-        self.on_gone(parent, cx);
-        cx.timers.set(Timer::Renew, None);
+        self.pause_deadlines(parent, cx);
+        cx.timers.set(Timer::RenewLease, None);
         self.end_lease(cx);
         self.view_changed();
         self.scopes_changed();
         if had_path {
-            cx.timers.set(Timer::Path, Some(cx.now + cx.config.path_wait));
-            self.tell_path(cx);
+            cx.timers.set(Timer::PathDeadline, Some(cx.now + cx.config.path_wait));
+            self.announce_path(cx);
         }
         Some(parent)
     }

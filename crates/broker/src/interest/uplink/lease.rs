@@ -6,21 +6,21 @@ use crate::context::Timer;
 use crate::envelope::reserved::PARENT;
 use crate::interest::Interests;
 use crate::interest::leaves::DeferredAck;
-use crate::interest::sync::receiver::Taken;
+use crate::interest::sync::receiver::Progress;
 use crate::routing::Router;
 use crate::{CloseReason, Interest, LeafMessage, LinkId, Time};
 use std::collections::VecDeque;
 use std::time::Duration;
 
 /// Questions for a lease that may be unanswered at a time.
-const QUESTIONS: usize = 8;
+const MAX_LEASE_REQUESTS: usize = 8;
 
 /// The lease, and the questions for the next one.
 #[derive(Debug, Default)]
 pub(super) struct Lease {
     /// Those that are not answered: their numbers, and when they were sent.
-    pub(super) questions: VecDeque<(u64, Time)>,
-    last_question: u64,
+    pub(super) requests: VecDeque<(u64, Time)>,
+    last_request: u64,
     /// Until when the interest can be relied on.
     pub(super) until: Time,
 }
@@ -36,46 +36,46 @@ impl Interests {
         let (scope_version, step) = (interest.scope_version, interest.part.version);
         // What stands for too much to be told is one filter itself.
         let limit = cx.config.leaf_table.max(1) as usize;
-        match self.take_interest(PARENT, interest, limit, router, cx) {
+        match self.apply_interest(PARENT, interest, limit, router, cx) {
             // What is forgotten is not acknowledged either: the parent forgets that step when it hears of the scope, and counts anew.
-            None | Some(Taken::Part) => return Ok(()),
-            Some(Taken::Step) if self.remote().answered(PARENT, scope_version) => {
+            None | Some(Progress::Incomplete) => return Ok(()),
+            Some(Progress::Complete) if self.remote().answered(PARENT, scope_version) => {
                 self.ack_when_leaves_hold(DeferredAck::Uplink { link, step }, router, cx);
                 return Ok(());
             }
             // It stays for the next parent, though it is wrong: all that goes by it must go by the same.
-            Some(Taken::Step) => {}
+            Some(Progress::Complete) => {}
             // Else the next parent could not tell anything new.
-            Some(Taken::TooMany) => self.forget_all_interest(router, cx),
+            Some(Progress::TooMany) => self.clear_remote_interest(router, cx),
         }
         let what = "the parent's subscription update fails its digest, or exceeds this leaf's filter limit";
         Err(CloseReason::Violation(what.into()))
     }
 
     /// Asks for a lease, and goes on asking.
-    pub(crate) fn renew(&mut self, cx: &mut Context) {
+    pub(crate) fn request_lease(&mut self, cx: &mut Context) {
         let now = cx.now;
         let publishes = !self.scope().is_nobody();
         let Some(uplink) = self.uplink.as_mut().filter(|uplink| publishes && uplink.attached().is_some()) else {
             return;
         };
         let lease = &mut uplink.lease;
-        lease.last_question += 1;
-        let number = lease.last_question;
-        lease.questions.push_back((number, now));
-        if lease.questions.len() > QUESTIONS {
-            lease.questions.pop_front();
+        lease.last_request += 1;
+        let number = lease.last_request;
+        lease.requests.push_back((number, now));
+        if lease.requests.len() > MAX_LEASE_REQUESTS {
+            lease.requests.pop_front();
         }
         self.send_up(LeafMessage::Renew { number }, cx);
-        cx.timers.set(Timer::Renew, Some(now + cx.config.lease / 4));
+        cx.timers.set(Timer::RenewLease, Some(now + cx.config.lease / 4));
     }
 
     /// The interest can be relied on, from the time that the question was sent: the parent reckons from later.
     /// Returns whether the lease is valid.
     pub(crate) fn on_lease(&mut self, number: u64, lasts_us: u64, router: &Router, cx: &mut Context) -> bool {
         let Some(lease) = self.uplink.as_mut().map(|uplink| &mut uplink.lease) else { return false };
-        let Some(place) = lease.questions.iter().position(|&(asked, _)| asked == number) else { return false };
-        let Some((_, sent)) = lease.questions.drain(..=place).next_back() else { return false };
+        let Some(place) = lease.requests.iter().position(|&(asked, _)| asked == number) else { return false };
+        let Some((_, sent)) = lease.requests.drain(..=place).next_back() else { return false };
         let until = sent + Duration::from_micros(lasts_us).min(cx.config.lease_margin);
         if until <= cx.now || !self.remote.answered(PARENT, self.scope.version()) {
             return false;
@@ -84,7 +84,7 @@ impl Interests {
         cx.timers.set(Timer::LeaseEnd, Some(until));
 
         if renewed {
-            self.judge_leases(true, router, cx);
+            self.update_leases(true, router, cx);
         } else {
             let parent = self.uplink.as_ref().and_then(|uplink| uplink.attached()).map(|parent| parent.id);
             parent.into_iter().for_each(|parent| self.answered(parent));

@@ -3,17 +3,17 @@
 
 mod announce;
 mod attach;
+mod buffer;
 mod lease;
-mod outgoing;
 mod send;
 
 use crate::context::Context;
 use crate::interest::Interests;
-use crate::interest::sync::sender::Told;
+use crate::interest::sync::sender::InterestSender;
 use crate::routing::LinkCounts;
 use crate::{AnnouncedFilter, BrokerId, EventId, LeafMessage, LinkId, Message, Output, Time, UplinkStatus};
+use buffer::OutgoingQueue;
 use lease::Lease;
-use outgoing::OutgoingQueue;
 use std::sync::Arc;
 
 /// The parent, or one that may become it.
@@ -25,7 +25,7 @@ struct Parent {
     /// Whether it has taken this leaf in.
     attached: bool,
     /// Whether it knows requests and their answers.
-    asks: bool,
+    supports_control: bool,
     /// Its path to the core, itself first; empty while it has none.
     path: Vec<BrokerId>,
     counts: LinkCounts,
@@ -36,15 +36,15 @@ struct Parent {
 pub(crate) struct Uplink {
     parent: Option<Parent>,
     /// Whether there has been no way up for so long that answers do not wait for one any more.
-    cut_off: bool,
+    is_offline: bool,
     /// Counts the attachments.
     epoch: u64,
     /// The last path of the last attachment.
     previous: Vec<BrokerId>,
     /// What the parent has been told of the own interest.
-    told: Told,
+    sender: InterestSender,
     /// When it was told the last step.
-    told_at: Time,
+    announced_at: Time,
     /// At how many brokers the interest that was last acknowledged is in force.
     brokers: u32,
     /// Which had not acknowledged that.
@@ -56,15 +56,15 @@ pub(crate) struct Uplink {
 impl Uplink {
     /// None yet.
     pub(crate) fn new() -> Uplink {
-        let mut told = Told::default();
-        told.tell_whole(0);
+        let mut sender = InterestSender::default();
+        sender.request_full_sync(0);
         Uplink {
             parent: None,
-            cut_off: false,
+            is_offline: false,
             epoch: 0,
             previous: Vec::new(),
-            told,
-            told_at: Time::default(),
+            sender,
+            announced_at: Time::default(),
             brokers: 0,
             missing: Vec::new(),
             lease: Lease::default(),
@@ -93,13 +93,13 @@ impl Uplink {
     }
 
     /// The parent, if it is one that asks and answers.
-    pub(crate) fn parent_that_asks(&self) -> Option<(LinkId, BrokerId)> {
-        self.attached().filter(|parent| parent.asks).map(|parent| (parent.link, parent.id))
+    pub(crate) fn control_capable_parent(&self) -> Option<(LinkId, BrokerId)> {
+        self.attached().filter(|parent| parent.supports_control).map(|parent| (parent.link, parent.id))
     }
 
     /// Whether the parent is too old for that.
     fn is_old(&self) -> bool {
-        self.attached().is_some_and(|parent| !parent.asks)
+        self.attached().is_some_and(|parent| !parent.supports_control)
     }
 
     /// Whether a parent has been asked to take this leaf in, and has not answered.
@@ -109,21 +109,21 @@ impl Uplink {
 
     /// Whether there is no way up, and has not been for a short while only.
     pub(crate) fn waits_for_path(&self) -> bool {
-        self.path().is_empty() && !self.cut_off
+        self.path().is_empty() && !self.is_offline
     }
 
     /// A filter has been added to the own interest, or removed from it.
-    pub(crate) fn gather(&mut self, filter: &AnnouncedFilter, is_added: bool, version: u64) {
-        self.told.gather(filter, is_added, version);
+    pub(crate) fn queue_change(&mut self, filter: &AnnouncedFilter, is_added: bool, version: u64) {
+        self.sender.queue_change(filter, is_added, version);
     }
 
     /// Whether a broker is the parent and holds the own interest as it was at a version.
     pub(crate) fn holds(&self, broker: BrokerId, version: u64) -> bool {
-        self.parent() == Some(broker) && self.told.holds(version)
+        self.parent() == Some(broker) && self.sender.holds(version)
     }
 
     /// At how many brokers the interest that was last acknowledged is in force, and which had not acknowledged it.
-    pub(crate) fn in_force(&self) -> (u32, &[BrokerId]) {
+    pub(crate) fn last_confirmation(&self) -> (u32, &[BrokerId]) {
         (self.brokers, &self.missing)
     }
 
@@ -156,7 +156,7 @@ impl Uplink {
             link: self.parent.as_ref().map(|parent| parent.link.0),
             peer_id: self.parent.as_ref().map(|parent| parent.peer_id.to_string()),
             path: self.path().iter().map(BrokerId::to_string).collect(),
-            announced: self.told.filters(),
+            announced: self.sender.filters(),
             interest,
             kept_events: self.outgoing.len() as u64,
             control_sent: counts.map_or(0, |counts| counts.control_sent),
@@ -164,10 +164,6 @@ impl Uplink {
             events_sent: counts.map_or(0, |counts| counts.events_sent),
             events_received: counts.map_or(0, |counts| counts.events_received),
         }
-    }
-
-    fn is_over(&self, link: LinkId) -> bool {
-        self.parent.as_ref().is_some_and(|parent| parent.link == link)
     }
 }
 
@@ -181,6 +177,6 @@ impl Interests {
 
     /// Whether a link is the uplink.
     pub(crate) fn is_uplink(&self, link: LinkId) -> bool {
-        self.uplink.as_ref().is_some_and(|uplink| uplink.is_over(link))
+        self.uplink.as_ref().is_some_and(|uplink| uplink.parent.as_ref().is_some_and(|parent| parent.link == link))
     }
 }

@@ -4,7 +4,7 @@ use super::Uplink;
 use crate::context::Context;
 use crate::envelope::MAX_UP;
 use crate::interest::Interests;
-use crate::routing::Sent;
+use crate::routing::SentCopies;
 
 use crate::{EventFrame, EventId, Output};
 use bytes::Bytes;
@@ -13,16 +13,16 @@ use smallvec::{SmallVec, smallvec};
 
 impl Interests {
     /// Sends an event up if anybody there may want it, or keeps it for the next uplink; says where it was sent.
-    pub(crate) fn send_event_up(&mut self, id: EventId, hop_limit: u16, event: &Event, cx: &mut Context) -> Sent {
-        let mut sent = Sent::default();
+    pub(crate) fn send_event_up(&mut self, id: EventId, hop_limit: u16, event: &Event, cx: &mut Context) -> SentCopies {
+        let mut sent = SentCopies::default();
         let Some(uplink) = &mut self.uplink else { return sent };
         // Its answers go to the core broker above now, and an older parent does not know what it is.
-        if id.is_request() && uplink.parent_that_asks().is_none() {
+        if id.is_request() && uplink.control_capable_parent().is_none() {
             return sent;
         }
         let Some(parent) = uplink.parent.as_mut().filter(|parent| parent.attached) else {
             uplink.outgoing.push((id, hop_limit, event.clone()));
-            self.bound_queue(cx);
+            self.trim_queue(cx);
             return sent;
         };
         let Some(hop_limit) = hop_limit.checked_sub(1) else {
@@ -46,17 +46,19 @@ impl Interests {
     }
 
     /// Whether there is a way to the core, by a parent that knows what a stream is.
-    pub(crate) fn has_way_up(&self) -> bool {
-        self.uplink.as_ref().is_some_and(|uplink| uplink.parent_that_asks().is_some() && !uplink.path().is_empty())
+    pub(crate) fn has_path_to_core(&self) -> bool {
+        self.uplink
+            .as_ref()
+            .is_some_and(|uplink| uplink.control_capable_parent().is_some() && !uplink.path().is_empty())
     }
 
     /// Sends a stream message to the core, if there is a path to it.
-    pub(crate) fn send_parcel_up(&mut self, parcel: Bytes, cx: &mut Context) {
-        let id = cx.frame_id();
+    pub(crate) fn send_stream_message_up(&mut self, parcel: Bytes, cx: &mut Context) {
+        let id = cx.next_control_id();
         self.send_stream_frame_up(id, parcel, cx);
     }
 
-    /// As [`Interests::send_parcel_up`], for a message that has the id of its event.
+    /// As [`Interests::send_stream_message_up`], for a message that has the id of its event.
     pub(crate) fn send_stream_frame_up(&mut self, id: EventId, event: Bytes, cx: &mut Context) {
         self.forward_up(EventFrame { hop_limit: MAX_UP, destinations: SmallVec::new(), id, event }, cx);
     }
@@ -64,7 +66,9 @@ impl Interests {
     /// Sends a frame to the parent if that has a way to the core and knows what it is.
     pub(crate) fn forward_up(&mut self, frame: EventFrame, cx: &mut Context) {
         let parent = self.uplink.as_mut().and_then(|uplink| uplink.parent.as_mut());
-        let Some(parent) = parent.filter(|it| it.attached && it.asks && !it.path.is_empty()) else { return };
+        let Some(parent) = parent.filter(|it| it.attached && it.supports_control && !it.path.is_empty()) else {
+            return;
+        };
         parent.counts.events_sent += 1;
         let frame = EventFrame { destinations: smallvec![parent.id], ..frame };
         cx.out.push(Output::Forward { link: parent.link, frame });
@@ -84,23 +88,23 @@ impl Interests {
         for frame in unsent.into_iter().rev().filter(|frame| !frame.id.is_request()) {
             let event = Event::from_bytes(frame.event, &cx.config.limits);
             if let (Some(uplink), Ok(event)) = (&mut self.uplink, event) {
-                uplink.outgoing.put_back((frame.id, frame.hop_limit, event));
+                uplink.outgoing.push_front((frame.id, frame.hop_limit, event));
             }
         }
-        self.bound_queue(cx);
+        self.trim_queue(cx);
         self.view_changed();
     }
 
-    fn bound_queue(&mut self, cx: &mut Context) {
+    fn trim_queue(&mut self, cx: &mut Context) {
         let (events, bytes) = (cx.config.kept_events, cx.config.kept_bytes);
         if let Some(uplink) = &mut self.uplink {
-            cx.counters.lost_kept += uplink.outgoing.bound(events, bytes);
+            cx.counters.lost_kept += uplink.outgoing.trim(events, bytes);
         }
     }
 
     /// Sends an encoded control message or reply to the parent. Returns false if there is none, or it is too old to know it.
     pub(crate) fn send_to_parent(&self, id: EventId, event: Bytes, hop_limit: u16, cx: &mut Context) -> bool {
-        let Some((link, parent)) = self.uplink.as_ref().and_then(Uplink::parent_that_asks) else { return false };
+        let Some((link, parent)) = self.uplink.as_ref().and_then(Uplink::control_capable_parent) else { return false };
         let frame = EventFrame { hop_limit, destinations: smallvec![parent], id, event };
         cx.out.push(Output::Forward { link, frame });
         true
@@ -108,10 +112,10 @@ impl Interests {
 
     /// Sends the parent a control message that it does not forward. Returns false if there is no parent.
     pub(crate) fn send_control_to_parent(&self, body: Bytes, cx: &mut Context) -> bool {
-        if self.uplink.as_ref().and_then(Uplink::parent_that_asks).is_none() {
+        if self.uplink.as_ref().and_then(Uplink::control_capable_parent).is_none() {
             return false;
         }
-        let id = cx.frame_id();
+        let id = cx.next_control_id();
         self.send_to_parent(id, body, 0, cx)
     }
 

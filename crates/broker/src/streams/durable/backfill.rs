@@ -88,7 +88,7 @@ impl Streams {
         if self.storage.backfills.running.values().any(|backfill| backfill.name == *name) {
             return;
         }
-        let passed = (net.cx.running().since(Time(0)) + self.storage.ledger.away).saturating_sub(reach.measured_at);
+        let passed = (net.cx.uptime().since(Time(0)) + self.storage.ledger.away).saturating_sub(reach.measured_at);
         let since = reach.since.map_or(FOREVER, |since| since.min(FOREVER) + passed);
         let id = |(&origin, at): (_, &Position)| EventId { origin, incarnation: at.incarnation, sequence: at.number };
         let mut after: Vec<EventId> = subscription.details.backfilled.iter().map(id).collect();

@@ -143,7 +143,7 @@ impl Streams {
             };
             let open = tally.open.iter().filter(|at| !subscription.done.has(**at)).count() as u64;
             let waiting = tally.found + open + (subscription.added - tally.added);
-            let oldest = tally.oldest.or(Some(net.cx.running())).filter(|_| waiting > 0);
+            let oldest = tally.oldest.or(Some(net.cx.uptime())).filter(|_| waiting > 0);
             let (cursor, shrinkage) = (subscription.cursor(), subscription.waiting.saturating_sub(waiting));
             match count.lost.filter(|lost| *lost > cursor && shrinkage > 0) {
                 Some(lost) => self.storage.record_gap(

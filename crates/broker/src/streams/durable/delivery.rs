@@ -228,7 +228,7 @@ impl Storage {
         names: &[Arc<str>],
         net: &mut Network,
     ) {
-        let now = net.cx.running();
+        let now = net.cx.uptime();
         for name in names {
             let Some(subscription) = self.ledger.subscriptions.get_mut(name) else { continue };
             subscription.unstored = subscription.unstored.saturating_sub(1);

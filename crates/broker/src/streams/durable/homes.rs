@@ -82,7 +82,7 @@ impl Homes {
 impl Storage {
     /// Tells all reachable brokers that a subscription exists here, or has been deleted.
     pub(super) fn announce_home(&self, name: &str, exists: bool, net: &mut Network) {
-        let others = net.router.topology().reachable().filter(|broker| net.router.knows_streams(*broker)).collect();
+        let others = net.router.topology().reachable().filter(|broker| net.router.supports_streams(*broker)).collect();
         self.send_search(if exists { HOME_BIT } else { DELETED_BIT } | hash_of(name), name, &others, net);
     }
 
@@ -99,7 +99,7 @@ impl Storage {
 
     pub(super) fn announce_some_homes(&mut self, net: &mut Network) {
         for (broker, last) in std::mem::take(&mut self.homes.progress) {
-            if net.router.topology().route(broker).is_none() || !net.router.knows_streams(broker) {
+            if net.router.topology().route(broker).is_none() || !net.router.supports_streams(broker) {
                 continue;
             }
             let rest = (last.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);

@@ -114,7 +114,7 @@ impl Storage {
         };
         let (id, delay) = match &entry.what {
             What::Published { .. } => (cx.own_id(entry.at), Duration::ZERO),
-            What::Received { id, .. } => (*id, Duration::ZERO),
+            What::InterestReceiver { id, .. } => (*id, Duration::ZERO),
             What::ReceivedLate { id, age, .. } | What::Backfilled { id, age, .. } => (*id, *age),
             _ => return true,
         };
@@ -203,7 +203,7 @@ impl Streams {
         let end = self.storage.stored;
         let after = match start {
             StartPosition::End => After::Position(end),
-            StartPosition::Ago(ago) => After::Ran(Time(0) + net.cx.running().since(Time(0)).saturating_sub(ago)),
+            StartPosition::Ago(ago) => After::Ran(Time(0) + net.cx.uptime().since(Time(0)).saturating_sub(ago)),
             StartPosition::Start | StartPosition::Event(_) => After::Position(Position::default()),
             _ => return Err(RejectionKind::Unsupported.refusal("this broker does not know that start position")),
         };
@@ -267,7 +267,7 @@ impl Streams {
         let after = locate.found.map_or(locate.end, |(at, _)| before(at)).max(ledger.evicted_upto);
         let complete_after = ledger.subscriptions.get(&locate.caller.name).and_then(|it| it.details.complete_after);
         let is_local = complete_after.is_some_and(|complete| complete <= after);
-        let measured_at = cx.running().since(Time(0)) + ledger.away;
+        let measured_at = cx.uptime().since(Time(0)) + ledger.away;
         let network = |since, event| Seek::Network { after, reach: Reach { since, measured_at, after: event } };
         Ok(match (locate.start, locate.found) {
             (StartPosition::Start, _) => network(None, None),

@@ -105,7 +105,9 @@ impl Subscription {
                 let Position { incarnation, number: sequence } = entry.at;
                 Some((EventId { origin: broker, incarnation, sequence }, Duration::ZERO))
             }
-            What::Received { id, stream, too_new } => is_for_us(stream, too_new).then_some((*id, Duration::ZERO)),
+            What::InterestReceiver { id, stream, too_new } => {
+                is_for_us(stream, too_new).then_some((*id, Duration::ZERO))
+            }
             What::ReceivedLate { id, stream, too_new, age } => is_for_us(stream, too_new).then_some((*id, *age)),
             What::Backfilled { name, id, age } => (is_current && **name == *own_name).then_some((*id, *age)),
             What::Redelivered { name, id, age, .. } => {
@@ -244,7 +246,7 @@ impl Ledger {
                     self.note_produced(name, *number, event);
                 }
             }
-            What::Received { id, stream, .. } | What::ReceivedLate { id, stream, .. } => {
+            What::InterestReceiver { id, stream, .. } | What::ReceivedLate { id, stream, .. } => {
                 if let Some(stream) = stream {
                     self.reached.insert((id.origin, *stream), (*id).into());
                 }

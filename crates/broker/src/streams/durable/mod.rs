@@ -34,8 +34,8 @@ use crate::common::Wanted;
 use crate::context::Context;
 use crate::context::Timer;
 use crate::envelope::{Origin, Stream};
-use crate::interest::Asker;
 use crate::interest::Network;
+use crate::interest::Requester;
 use crate::recipients::Recipients;
 use crate::streams::Answer;
 use crate::streams::Streams;
@@ -186,7 +186,7 @@ impl Storage {
             (What::Backfilled { name, .. } | What::Redelivered { name, .. }, Some(_)) => {
                 self.count_waiting(std::slice::from_ref(name), Some(stored), &net.cx);
             }
-            (What::Received { too_new, .. } | What::ReceivedLate { too_new, .. }, Some(event)) => {
+            (What::InterestReceiver { too_new, .. } | What::ReceivedLate { too_new, .. }, Some(event)) => {
                 let mut names = self.subscriptions.that_want(event);
                 names.retain(|name| !too_new.contains(name));
                 self.count_waiting(&names, Some(stored), &net.cx);
@@ -316,14 +316,14 @@ impl Storage {
     /// The time since an entry was stored, including the downtime that the wall clock has measured since then.
     pub(crate) fn age_with_downtime(&self, at: Position, stored: Time, cx: &Context) -> Duration {
         let Ledger { away, history, .. } = &self.ledger;
-        cx.running().since(stored) + away.saturating_sub(history.downtime_before(at).unwrap_or(*away))
+        cx.uptime().since(stored) + away.saturating_sub(history.downtime_before(at).unwrap_or(*away))
     }
 
     /// For how long somebody here has been interested in events, at the longest.
     pub(crate) fn interested_since(&self, cx: &Context) -> Duration {
         match self.has_old_subscriptions {
-            true => cx.running().since(Time(0)) + self.ledger.away,
-            false => cx.now.since(cx.began),
+            true => cx.uptime().since(Time(0)) + self.ledger.away,
+            false => cx.now.since(cx.started_at),
         }
     }
 
@@ -380,7 +380,7 @@ impl Storage {
         }
         self.report_dropped(cx);
         let what = match age {
-            Duration::ZERO => What::Received { id, stream, too_new },
+            Duration::ZERO => What::InterestReceiver { id, stream, too_new },
             _ => What::ReceivedLate { id, stream, too_new, age },
         };
         let count = names.len();
@@ -430,7 +430,7 @@ impl Streams {
             let reason = "the log's checkpoint is of a newer version".to_owned();
             return self.storage.on_storage_failed(reason, &mut net.cx);
         };
-        net.cx.ran = ran;
+        net.cx.earlier_uptime = ran;
         self.storage = Storage { is_there: true, ledger, stored, recovered: stored, ..Storage::default() };
         self.storage.begin_subscriptions(net);
         for entry in entries {
@@ -447,7 +447,7 @@ impl Streams {
         }
         if !self.storage.subscriptions.is_empty() {
             self.storage.has_old_subscriptions = true;
-            net.cx.timers.set(Timer::Reached, Some(net.cx.now + REACHED));
+            net.cx.timers.set(Timer::StoreOffsets, Some(net.cx.now + REACHED));
         }
         if self.storage.ledger.publishes {
             self.go_on_behind(stored, &net.cx);
@@ -504,7 +504,7 @@ impl Streams {
             // Nobody waits for the answer of a client that has gone meanwhile.
             Then::Force(client, ..) if !self.storage.users.contains_key(&client) => {}
             Then::Force(client, request, filter) => {
-                net.interest.await_force(Asker::Client(client, request), filter, &net.router, &mut net.cx)
+                net.interest.await_propagation(Requester::Client(client, request), filter, &net.router, &mut net.cx)
             }
             Then::Reply(client, request, reply) => net.cx.reply(client, request, reply),
             Then::ReplyExt(client, request, reply) => net.cx.reply_ext(client, request, reply),
@@ -536,7 +536,7 @@ impl Streams {
                 }
             }
         }
-        let stored = entries.first().map_or(net.cx.running(), |entry| entry.stored);
+        let stored = entries.first().map_or(net.cx.uptime(), |entry| entry.stored);
         let found = Found { entries, is_end: fetched.end, lost: fetched.lost.map(|lost| (lost, stored)) };
         match purpose {
             Read::Answer(answer) => self.on_found_for_reader(answer, &found, net),
@@ -552,7 +552,7 @@ impl Streams {
         if !reached.is_empty() && self.storage.failed.is_none() {
             self.storage.append(&What::Reached(reached), None, Then::Nothing, cx);
         }
-        cx.timers.set(Timer::Reached, Some(cx.now + REACHED));
+        cx.timers.set(Timer::StoreOffsets, Some(cx.now + REACHED));
     }
 
     pub(crate) fn on_reached_due(&mut self, cx: &mut Context) {

@@ -148,13 +148,13 @@ impl Streams {
         net: &mut Network,
     ) {
         let id = EventId { origin: net.cx.identity.id, incarnation: at.incarnation, sequence: at.number };
-        let here = local.clients.deliver_late((id, Some(Stream::Durable)), event, None, ANY_TIME, net);
+        let here = local.clients.deliver_published_by((id, Some(Stream::Durable)), event, None, ANY_TIME, net);
         let beyond = self.publish_in_stream(Stream::Durable, id, event, net)
             + local.groups.share_out(id, event, &mut local.requests, net).copies;
         self.storage.hand_over(at, (id, Duration::ZERO), event, names, net);
         self.hand_to_replays(id, Some(Stream::Durable), event, net);
         if let Some(publisher) = publisher {
-            net.cx.give_receipt(publisher, id, here.leaves.copies + beyond, true);
+            net.cx.send_receipt(publisher, id, here.leaves.copies + beyond, true);
         }
     }
 }

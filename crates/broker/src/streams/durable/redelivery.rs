@@ -71,7 +71,7 @@ impl Storage {
     pub(super) fn do_later(&mut self, at: Time, name: &Arc<str>, due: Due, cx: &mut Context) {
         self.due.insert((at, name.clone(), due));
         let first = self.due.first().map(|(at, ..)| *at);
-        cx.timers.set(Timer::Tries, first);
+        cx.timers.set(Timer::Redelivery, first);
     }
 
     pub(super) fn read_later(&mut self, name: &Arc<str>, cx: &mut Context) {
@@ -137,7 +137,7 @@ impl Streams {
             self.storage.read_on(&name, net);
         }
         let first = self.storage.due.first().map(|(at, ..)| *at);
-        net.cx.timers.set(Timer::Tries, first);
+        net.cx.timers.set(Timer::Redelivery, first);
     }
 }
 

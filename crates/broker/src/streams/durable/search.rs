@@ -59,7 +59,7 @@ impl Storage {
         searches.last = searches.last.max(net.cx.identity.incarnation) + 1;
         let number = searches.last;
         searches.open.insert(number, search);
-        net.cx.timers.start(Timer::Search, until);
+        net.cx.timers.start(Timer::LookupDeadline, until);
         if !net.router.is_starting() {
             self.ask_all(number, net);
         }
@@ -76,7 +76,8 @@ impl Storage {
         let is_here = net.interest.uplink.is_some()
             || self.ledger.subscriptions.contains_key(name)
             || self.searches.expects(name, net.cx.now) && self.homes.of(name).next().is_none();
-        let others = net.router.topology().reachable().filter(|broker| !is_here && net.router.knows_streams(*broker));
+        let others =
+            net.router.topology().reachable().filter(|broker| !is_here && net.router.supports_streams(*broker));
         let others: BTreeSet<BrokerId> = others.collect();
         self.ask_where(number, others, net);
     }
@@ -170,7 +171,7 @@ impl Storage {
             }
         }
         let next = self.searches.open.values().map(|search| search.until).min();
-        net.cx.timers.set(Timer::Search, next);
+        net.cx.timers.set(Timer::LookupDeadline, next);
     }
 
     fn end_search(&mut self, number: u64, net: &mut Network) {

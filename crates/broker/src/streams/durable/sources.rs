@@ -18,7 +18,7 @@ const SOURCE_MEMORY: Duration = Duration::from_secs(7 * 86_400);
 impl Storage {
     /// The sources that the log has recorded.
     pub(crate) fn remembered_sources(&self, cx: &Context) -> impl Iterator<Item = BrokerId> {
-        let running = cx.running();
+        let running = cx.uptime();
         let sources = self.ledger.sources.iter();
         sources.filter(move |(_, seen)| running.since(**seen) < SOURCE_MEMORY).map(|(source, _)| *source)
     }
@@ -33,7 +33,7 @@ impl Storage {
 
     pub(super) fn record_sources(&mut self, cx: &mut Context) {
         while let Some(source) = self.unrecorded_sources.pop_first() {
-            let running = cx.running();
+            let running = cx.uptime();
             let seen = self.ledger.sources.get(&source);
             if seen.is_none_or(|seen| running.since(*seen) > SOURCE_MEMORY / 7) {
                 self.append(&What::SourceSeen { source, at: running }, None, Then::Nothing, cx);
@@ -45,7 +45,7 @@ impl Storage {
 impl Streams {
     /// Updates the times of contact for the next checkpoint.
     pub(super) fn refresh_sources(&mut self, net: &Network) {
-        let running = net.cx.running();
+        let running = net.cx.uptime();
         let mut sources = std::mem::take(&mut self.storage.ledger.sources);
         sources.retain(|source, seen| {
             if net.router.topology().route(self.speaker_for((*source, Stream::Durable))).is_some() {

@@ -54,7 +54,7 @@ impl Storage {
 
     fn oldest_seconds(&self, name: &str, subscription: &Subscription, cx: &Context) -> Option<u64> {
         let open = self.consumers.get(name).and_then(|consumer| consumer.oldest());
-        open.or(subscription.oldest).map(|oldest| cx.running().since(oldest).as_secs())
+        open.or(subscription.oldest).map(|oldest| cx.uptime().since(oldest).as_secs())
     }
 
     pub(super) fn durable_info(&self, name: &str, subscription: &Subscription, cx: &Context) -> DurableInfo {

@@ -6,8 +6,8 @@ use super::entry::{Seek, Settings};
 use super::ledger::Subscription;
 use super::{Then, What};
 use crate::context::Context;
-use crate::interest::Asker;
 use crate::interest::Network;
+use crate::interest::Requester;
 use crate::recipients::Recipients;
 use crate::streams::Streams;
 use crate::{Attachment, ClientId, FilterChange, Output, Portion, Refusal, RejectionKind, Reply, RequestId, Time};
@@ -43,12 +43,12 @@ impl Storage {
     pub(super) fn place_durable(&mut self, name: &Arc<str>, filter: &Arc<Filter>, net: &mut Network) {
         let id = net.cx.new_subscription_id();
         let replaced = self.subscriptions.insert(id, name.clone(), filter);
-        net.interest.interest_replaced(&[(id, filter.clone())], replaced.as_slice(), &mut net.router, &mut net.cx);
+        net.interest.replace_subscriptions(&[(id, filter.clone())], replaced.as_slice(), &mut net.router, &mut net.cx);
     }
 
     pub(super) fn remove_durable(&mut self, name: &Arc<str>, net: &mut Network) {
         let removed = self.subscriptions.remove(name);
-        net.interest.interest_replaced(&[], removed.as_slice(), &mut net.router, &mut net.cx);
+        net.interest.replace_subscriptions(&[], removed.as_slice(), &mut net.router, &mut net.cx);
     }
 
     /// Adds an event that is about to be appended to the backlogs of the subscriptions that match it, and returns them.
@@ -60,7 +60,7 @@ impl Storage {
 
     /// Adds an event to backlogs. `stored` is `None` for an event that is about to be appended.
     pub(super) fn count_waiting(&mut self, names: &[Arc<str>], stored: Option<Time>, cx: &Context) {
-        let time = stored.unwrap_or_else(|| cx.running());
+        let time = stored.unwrap_or_else(|| cx.uptime());
         for name in names {
             if let Some(subscription) = self.ledger.subscriptions.get_mut(name) {
                 subscription.gather(time);
@@ -234,7 +234,7 @@ impl Streams {
             // Nothing has to be written, so this works on a full disk too.
             Some(unchanged) if unchanged.defined_at <= self.storage.stored => {
                 self.storage.begin_consuming(name, client, shared, net);
-                net.interest.await_force(Asker::Client(client, request), filter, &net.router, &mut net.cx);
+                net.interest.await_propagation(Requester::Client(client, request), filter, &net.router, &mut net.cx);
             }
             Some(_) => {
                 self.storage.begin_consuming(name, client, shared, net);

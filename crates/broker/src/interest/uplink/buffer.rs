@@ -36,7 +36,7 @@ impl OutgoingQueue {
     }
 
     /// Keeps an event that has been on its way up already, before all others.
-    pub(super) fn put_back(&mut self, mut queued: QueuedEvent) {
+    pub(super) fn push_front(&mut self, mut queued: QueuedEvent) {
         queued.2 = queued.2.unshared();
         self.bytes += queued.2.as_bytes().len();
         self.events.push_front(queued);
@@ -50,7 +50,7 @@ impl OutgoingQueue {
     }
 
     /// Drops the oldest events until no more than so many are left, of no more than so many bytes; says how many.
-    pub(super) fn bound(&mut self, events: usize, bytes: usize) -> u64 {
+    pub(super) fn trim(&mut self, events: usize, bytes: usize) -> u64 {
         let mut dropped = 0;
         while (self.events.len() > events || self.bytes > bytes) && self.pop().is_some() {
             dropped += 1;
@@ -71,9 +71,9 @@ mod tests {
         let id = |sequence| EventId { origin: BrokerId(1), incarnation: 1, sequence };
         let mut queue = OutgoingQueue::default();
         (2..=5).for_each(|sequence| queue.push((id(sequence), 9, event.clone())));
-        queue.put_back((id(1), 9, event.clone()));
-        assert_eq!(queue.bound(4, 100 * size), 1);
-        assert_eq!(queue.bound(4, 3 * size + 1), 1);
+        queue.push_front((id(1), 9, event.clone()));
+        assert_eq!(queue.trim(4, 100 * size), 1);
+        assert_eq!(queue.trim(4, 3 * size + 1), 1);
         let left: Vec<u64> = std::iter::from_fn(|| queue.pop()).map(|(id, _, _)| id.sequence).collect();
         assert_eq!((left, queue.bytes, queue.is_empty()), (vec![3, 4, 5], 0, true));
     }

@@ -1,6 +1,6 @@
 //! The link states that are held, and the links that they make.
 
-use super::numbers::Numbers;
+use super::index::BrokerIndex;
 use super::paths::Distance;
 use crate::{BrokerId, LinkEnd, LinkState};
 use std::collections::BTreeSet;
@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 /// Link states by the numbers of their origins.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Records {
-    pub(super) numbers: Numbers,
+pub(super) struct LinkStateDb {
+    pub(super) numbers: BrokerIndex,
     held: Vec<Option<Arc<Node>>>,
     count: usize,
     bytes: usize,
@@ -26,7 +26,7 @@ struct Node {
     links: Box<[(u32, Distance)]>,
 }
 
-impl Records {
+impl LinkStateDb {
     pub(super) fn get(&self, origin: BrokerId) -> Option<&Arc<LinkState>> {
         self.at(self.numbers.get(origin)?)
     }
@@ -58,7 +58,7 @@ impl Records {
     /// Puts a link state in the place of an earlier one, and gives the number of its origin and the earlier one.
     pub(super) fn insert(&mut self, record: Arc<LinkState>) -> (u32, Option<Arc<LinkState>>) {
         let origin = record.origin;
-        let number = self.numbers.take(origin);
+        let number = self.numbers.assign(origin);
         let place = number as usize;
         if self.held.len() <= place {
             self.held.resize(place + 1, None);
@@ -73,8 +73,8 @@ impl Records {
         self.count += usize::from(old.is_none());
         self.bytes += record.bytes();
         self.bytes -= old.as_ref().map_or(0, |old| old.bytes());
-        self.judge_links(old.as_deref(), Some(&record));
-        self.judge_links(Some(&record), old.as_deref());
+        self.update_links(old.as_deref(), Some(&record));
+        self.update_links(Some(&record), old.as_deref());
         (number, old)
     }
 
@@ -84,18 +84,18 @@ impl Records {
         if let Some(old) = place.and_then(Option::take) {
             self.count -= 1;
             self.bytes -= old.record.bytes();
-            self.judge_links(Some(&old.record), None);
+            self.update_links(Some(&old.record), None);
         }
     }
 
     /// Judges anew those links of a listing that another listing of the same broker has not, or not so: which are
     /// links, how long they are, and which are halves.
-    fn judge_links(&mut self, listing: Option<&LinkState>, other: Option<&LinkState>) {
+    fn update_links(&mut self, listing: Option<&LinkState>, other: Option<&LinkState>) {
         let Some(listing) = listing else { return };
         let mut judged = false;
         for link in listing.links.iter().filter(|link| other.and_then(|it| it.link_to(link.neighbour)) != Some(link)) {
             judged = true;
-            self.judge_link(link.neighbour, listing.origin);
+            self.update_link(link.neighbour, listing.origin);
             for (from, to) in [(listing.origin, link.neighbour), (link.neighbour, listing.origin)] {
                 let lists = self.get(from).is_some_and(|record| record.link_to(to).is_some());
                 if lists && self.link(from, to).is_none() {
@@ -106,13 +106,13 @@ impl Records {
             }
         }
         if judged {
-            self.find_links(listing.origin);
+            self.rebuild_links(listing.origin);
         }
     }
 
     /// Judges anew what a broker has for a link to one other. Its other links are left as they are: a hub has very
     /// many, and each of its neighbours comes to this.
-    fn judge_link(&mut self, broker: BrokerId, neighbour: BrokerId) {
+    fn update_link(&mut self, broker: BrokerId, neighbour: BrokerId) {
         let numbers = &self.numbers;
         let (Some(number), Some(neighbours_number)) = (numbers.get(broker), numbers.get(neighbour)) else { return };
         let Some(node) = self.node(number) else { return };
@@ -128,7 +128,7 @@ impl Records {
     }
 
     /// Finds the links of a broker anew.
-    fn find_links(&mut self, broker: BrokerId) {
+    fn rebuild_links(&mut self, broker: BrokerId) {
         let Some(number) = self.numbers.get(broker) else { return };
         let Some(record) = self.at(number).cloned() else { return };
         let link = |end: &LinkEnd| {
@@ -165,7 +165,7 @@ pub(super) fn length(a: &LinkState, b: &LinkState) -> Option<Distance> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::routing::listing;
+    use crate::routing::link_state_with;
 
     /// Random listings that come, change and go: the links and half links kept up to date are those
     /// found by looking through all.
@@ -176,16 +176,16 @@ mod tests {
             random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
             (random >> 33) % bound
         };
-        let (mut records, mut found, mut lengths) = (Records::default(), 0, 0);
+        let (mut records, mut found, mut lengths) = (LinkStateDb::default(), 0, 0);
         for _ in 0..3_000 {
             let origin = BrokerId(below(6));
             if below(5) == 0 {
                 records.remove(origin);
-                records.numbers.give_up(origin);
+                records.numbers.release(origin);
             } else {
                 let neighbours = (0..6).map(BrokerId).filter(|&it| it != origin && below(2) == 0).collect::<Vec<_>>();
                 let end = |neighbour| LinkEnd { neighbour, cost: 1, nonce: below(2) };
-                let record = listing(origin, neighbours.into_iter().map(end).collect());
+                let record = link_state_with(origin, neighbours.into_iter().map(end).collect());
                 records.insert(Arc::new(record));
             }
             let all =

@@ -25,7 +25,7 @@ impl Router {
 
     /// Routes the control messages again that were batched for links which are gone.
     pub(crate) fn reroute_control(&mut self, cx: &mut Context) {
-        for message in std::mem::take(&mut self.unsettled.stray) {
+        for message in std::mem::take(&mut self.unsettled.orphaned) {
             self.forward_control(message, cx);
         }
     }
@@ -70,7 +70,7 @@ impl Router {
     }
 
     /// Whether a broker knows streams.
-    pub(crate) fn knows_streams(&self, broker: BrokerId) -> bool {
+    pub(crate) fn supports_streams(&self, broker: BrokerId) -> bool {
         self.topology().link_state(broker).is_some_and(|record| record.is_reliable())
     }
 
@@ -78,7 +78,7 @@ impl Router {
     pub(crate) fn path_to(&self, broker: BrokerId, cx: &Context) -> Vec<String> {
         let topology = self.topology();
         let last = topology.route(broker).map(|_| broker);
-        let back = std::iter::successors(last, |&at| topology.before(at)).take_while(|&at| at != cx.identity.id);
+        let back = std::iter::successors(last, |&at| topology.predecessor(at)).take_while(|&at| at != cx.identity.id);
         let mut path: Vec<String> = back.map(|at| at.to_string()).collect();
         path.reverse();
         path
@@ -106,6 +106,6 @@ impl Router {
 
     /// Whether a broker can be a reader. Of leaf brokers' streams, whoever speaks for them is one itself.
     pub(crate) fn reads_streams(&self, broker: BrokerId, cx: &Context) -> bool {
-        broker == cx.identity.id || self.knows_streams(broker)
+        broker == cx.identity.id || self.supports_streams(broker)
     }
 }

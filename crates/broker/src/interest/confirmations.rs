@@ -4,7 +4,7 @@
 use super::Interests;
 use crate::context::Context;
 use crate::context::Timer;
-use crate::interest::deadlines::Patience;
+use crate::interest::deadlines::ResponseDeadlines;
 use crate::interest::uplink::Uplink;
 use crate::routing::Router;
 use crate::routing::ScopeView;
@@ -16,16 +16,16 @@ use std::sync::Arc;
 
 /// What an answer waits for.
 #[derive(Debug)]
-enum Until {
+enum Condition {
     /// Every broker whose scope overlaps the filter holds the interest of this version.
-    Held { filter: Arc<Filter>, version: u64, missing: BTreeSet<BrokerId> },
+    Propagated { filter: Arc<Filter>, version: u64, missing: BTreeSet<BrokerId> },
     /// The view of what others want is complete for this version of the own scope.
-    Complete { scope_version: u64 },
+    ViewComplete { scope_version: u64 },
 }
 
 /// Who waits for an answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Asker {
+pub(crate) enum Requester {
     /// A client, for the answer to its request.
     Client(ClientId, RequestId),
     /// A leaf broker, for the acknowledgement of a step of its interest.
@@ -34,9 +34,9 @@ pub(crate) enum Asker {
 
 #[derive(Debug)]
 struct Wait {
-    asker: Asker,
+    requester: Requester,
     deadline: Time,
-    until: Until,
+    condition: Condition,
 }
 
 /// All answers that wait, in the order of their requests.
@@ -49,19 +49,19 @@ pub(super) struct Waits {
     by_leaf: BTreeMap<LinkId, usize>,
     deadlines: BTreeSet<(Time, u64)>,
     /// Until when subscriptions wait for those who do not hold them.
-    patience: Patience,
+    response_deadlines: ResponseDeadlines,
     last: u64,
 }
 
 impl Waits {
     /// How many acknowledgements a leaf waits for.
-    pub(super) fn asked_by_leaf(&self, link: LinkId) -> usize {
+    pub(super) fn pending_acks_of_leaf(&self, link: LinkId) -> usize {
         self.by_leaf.get(&link).copied().unwrap_or(0)
     }
 
     fn insert(&mut self, wait: Wait) -> u64 {
         self.last += 1;
-        if let Asker::Leaf { link, .. } = wait.asker {
+        if let Requester::Leaf { link, .. } = wait.requester {
             *self.by_leaf.entry(link).or_default() += 1;
         }
         self.deadlines.insert((wait.deadline, self.last));
@@ -72,7 +72,7 @@ impl Waits {
     fn remove(&mut self, number: u64) -> Option<Wait> {
         let wait = self.waits.remove(&number)?;
         self.deadlines.remove(&(wait.deadline, number));
-        if let Asker::Leaf { link, .. } = wait.asker
+        if let Requester::Leaf { link, .. } = wait.requester
             && let Entry::Occupied(mut asked) = self.by_leaf.entry(link)
         {
             *asked.get_mut() -= 1;
@@ -80,16 +80,16 @@ impl Waits {
                 asked.remove();
             }
         }
-        if let Until::Held { missing, .. } = &wait.until {
+        if let Condition::Propagated { missing, .. } = &wait.condition {
             for &broker in missing {
-                self.found(broker, number);
+                self.unindex(broker, number);
             }
         }
         Some(wait)
     }
 
     /// A wait does not miss a broker any more.
-    fn found(&mut self, broker: BrokerId, number: u64) {
+    fn unindex(&mut self, broker: BrokerId, number: u64) {
         if let Some(numbers) = self.by_missing.get_mut(&broker) {
             numbers.remove(&number);
             if numbers.is_empty() {
@@ -100,67 +100,80 @@ impl Waits {
 
     /// Replaces the set of brokers that a wait misses.
     fn set_missing(&mut self, number: u64, now_missing: BTreeSet<BrokerId>) {
-        let Some(Wait { until: Until::Held { missing, .. }, .. }) = self.waits.get_mut(&number) else { return };
+        let Some(Wait { condition: Condition::Propagated { missing, .. }, .. }) = self.waits.get_mut(&number) else {
+            return;
+        };
         let before = std::mem::replace(missing, now_missing.clone());
         for &broker in before.difference(&now_missing) {
-            self.found(broker, number);
+            self.unindex(broker, number);
         }
         for &broker in now_missing.difference(&before) {
             self.by_missing.entry(broker).or_default().insert(number);
         }
     }
 
-    fn time_answers(&self, cx: &mut Context) {
-        cx.timers.set(Timer::Answer, self.deadlines.first().map(|&(at, _)| at));
+    fn schedule_deadline(&self, cx: &mut Context) {
+        cx.timers.set(Timer::ConfirmDeadline, self.deadlines.first().map(|&(at, _)| at));
     }
 
     /// A leaf is gone: nobody waits for its acknowledgements.
     pub(crate) fn drop_waits_of_leaf(&mut self, link: LinkId, cx: &mut Context) {
-        self.drop_waits(|asker| matches!(asker, Asker::Leaf { link: asks, .. } if asks == link), cx);
+        self.drop_waits(|requester| matches!(requester, Requester::Leaf { link: asks, .. } if asks == link), cx);
     }
 
-    fn drop_waits(&mut self, which: impl Fn(Asker) -> bool, cx: &mut Context) {
+    fn drop_waits(&mut self, which: impl Fn(Requester) -> bool, cx: &mut Context) {
         let numbers: Vec<u64> =
-            self.waits.iter().filter(|(_, wait)| which(wait.asker)).map(|(&number, _)| number).collect();
+            self.waits.iter().filter(|(_, wait)| which(wait.requester)).map(|(&number, _)| number).collect();
         for number in numbers {
             self.remove(number);
         }
-        self.time_answers(cx);
+        self.schedule_deadline(cx);
     }
 }
 
 impl Interests {
     /// Answers a subscription when it is in force.
-    pub(crate) fn await_force(&mut self, asker: Asker, filter: Arc<Filter>, router: &Router, cx: &mut Context) {
-        let wait = match asker {
-            Asker::Client(..) => cx.config.subscribe_wait,
+    pub(crate) fn await_propagation(
+        &mut self,
+        requester: Requester,
+        filter: Arc<Filter>,
+        router: &Router,
+        cx: &mut Context,
+    ) {
+        let wait = match requester {
+            Requester::Client(..) => cx.config.subscribe_wait,
             // So that a leaf hears who is missing before its own wait runs out.
-            Asker::Leaf { .. } => cx.config.subscribe_wait * 3 / 4,
+            Requester::Leaf { .. } => cx.config.subscribe_wait * 3 / 4,
         };
         let deadline = cx.now + wait;
         let version = self.announcements.version;
-        let is_held = !router.is_starting() && self.lacking(&filter, version, router, cx).next().is_none();
-        let wait = Wait { asker, deadline, until: Until::Held { filter, version, missing: BTreeSet::new() } };
+        let is_held =
+            !router.is_starting() && self.unacknowledged_publishers(&filter, version, router, cx).next().is_none();
+        let wait = Wait {
+            requester,
+            deadline,
+            condition: Condition::Propagated { filter, version, missing: BTreeSet::new() },
+        };
         if is_held {
-            return self.answer_as_it_is(wait, router, cx);
+            return self.confirm(wait, router, cx);
         }
         let number = self.waits.insert(wait);
         self.check_wait(number, router, cx);
-        self.waits.time_answers(cx);
+        self.waits.schedule_deadline(cx);
     }
 
     /// Answers an advertisement when others have said what they want of it.
-    pub(crate) fn await_view(&mut self, asker: Asker, router: &Router, cx: &mut Context) {
+    pub(crate) fn await_view(&mut self, requester: Requester, router: &Router, cx: &mut Context) {
         let deadline = cx.now + cx.config.publish_wait;
-        let until = Until::Complete { scope_version: self.scope.version() };
-        let number = self.waits.insert(Wait { asker, deadline, until });
+        let condition = Condition::ViewComplete { scope_version: self.scope.version() };
+        let number = self.waits.insert(Wait { requester, deadline, condition });
         self.check_wait(number, router, cx);
-        self.waits.time_answers(cx);
+        self.waits.schedule_deadline(cx);
     }
 
     /// A client is gone: nobody waits for its answers.
     pub(crate) fn drop_waits_of_client(&mut self, client: ClientId, cx: &mut Context) {
-        self.waits.drop_waits(|asker| matches!(asker, Asker::Client(asks, _) if asks == client), cx);
+        self.waits.drop_waits(|requester| matches!(requester, Requester::Client(asks, _) if asks == client), cx);
     }
 
     /// Topology, scopes or the view have changed: every wait is judged anew.
@@ -169,46 +182,56 @@ impl Interests {
         for number in numbers {
             self.check_wait(number, router, cx);
         }
-        self.waits.time_answers(cx);
+        self.waits.schedule_deadline(cx);
     }
 
     fn check_wait(&mut self, number: u64, router: &Router, cx: &mut Context) {
         let Some(wait) = self.waits.waits.get(&number) else { return };
         let deadline = wait.deadline;
-        let over = match &wait.until {
-            Until::Held { filter, version, .. } => {
-                let missing: BTreeSet<BrokerId> = self.lacking(filter, *version, router, cx).collect();
+        let over = match &wait.condition {
+            Condition::Propagated { filter, version, .. } => {
+                let missing: BTreeSet<BrokerId> =
+                    self.unacknowledged_publishers(filter, *version, router, cx).collect();
                 let is_there = |broker: &&BrokerId| router.topology().unreachable_since(**broker).is_none();
                 for &broker in missing.iter().filter(is_there) {
-                    self.waits.patience.wait_for(broker, cx.now, deadline);
+                    self.waits.response_deadlines.wait_for(broker, cx.now, deadline);
                 }
-                let over = self.ends_with(&missing, router, cx);
+                let over = self.can_confirm(&missing, router, cx);
                 self.waits.set_missing(number, missing);
                 over
             }
-            Until::Complete { scope_version } => {
+            Condition::ViewComplete { scope_version } => {
                 self.scope.version() >= *scope_version && !self.waits_for_view(router, cx)
             }
         };
         if over {
-            self.answer(number, router, cx);
+            self.finish_wait(number, router, cx);
         }
     }
 
     /// The brokers that might publish what the filter matches and do not hold the interest of this version yet: core
     /// brokers, leaves that rely on what they hold, and for a leaf broker the uplink, which speaks for all beyond. A
     /// leaf broker without an uplink is missing itself.
-    fn lacking(&self, filter: &Filter, version: u64, router: &Router, cx: &Context) -> impl Iterator<Item = BrokerId> {
+    fn unacknowledged_publishers(
+        &self,
+        filter: &Filter,
+        version: u64,
+        router: &Router,
+        cx: &Context,
+    ) -> impl Iterator<Item = BrokerId> {
         let above = self.uplink.as_ref().map(|uplink| uplink.parent().unwrap_or(cx.identity.id));
-        let all = self.concerned(filter, router, cx).chain(self.leaves.concerned(filter)).chain(above);
+        let all = self
+            .overlapping_publishers(filter, router, cx)
+            .chain(self.leaves.overlapping_publishers(filter))
+            .chain(above);
         all.filter(move |&broker| !self.holds(broker, version, router, cx))
     }
 
     /// Whether a wait is over that misses these: none of them is waited for any more.
-    fn ends_with(&self, missing: &BTreeSet<BrokerId>, router: &Router, cx: &Context) -> bool {
+    fn can_confirm(&self, missing: &BTreeSet<BrokerId>, router: &Router, cx: &Context) -> bool {
         let is_awaited = |broker: BrokerId| match broker == cx.identity.id {
             true => self.waits_for_uplink(),
-            false => !self.waits.patience.is_over(broker, cx.now),
+            false => !self.waits.response_deadlines.is_overdue(broker, cx.now),
         };
         !router.is_starting() && !missing.iter().any(|&broker| is_awaited(broker))
     }
@@ -235,29 +258,29 @@ impl Interests {
     }
 
     /// The brokers whose scope overlaps the filter, but for those long out of reach.
-    fn concerned(&self, filter: &Filter, router: &Router, cx: &Context) -> impl Iterator<Item = BrokerId> {
-        let in_reach = |broker: BrokerId| match router.topology().unreachable_since(broker) {
+    fn overlapping_publishers(&self, filter: &Filter, router: &Router, cx: &Context) -> impl Iterator<Item = BrokerId> {
+        let is_reachable = |broker: BrokerId| match router.topology().unreachable_since(broker) {
             None => true,
             Some(since) => cx.now < since + cx.config.unreachable,
         };
         let concerned = move |&(broker, scope): &(BrokerId, &ScopeView)| {
-            broker != cx.identity.id && in_reach(broker) && scope.overlaps_any(filter)
+            broker != cx.identity.id && is_reachable(broker) && scope.overlaps_any(filter)
         };
         router.topology().publishers().filter(concerned).map(|(broker, _)| broker)
     }
 
     /// A broker holds more than before.
-    pub(crate) fn on_held_by(&mut self, broker: BrokerId, router: &Router, cx: &mut Context) {
-        self.waits.patience.answered(broker);
+    pub(crate) fn on_interest_acked(&mut self, broker: BrokerId, router: &Router, cx: &mut Context) {
+        self.waits.response_deadlines.answered(broker);
         self.end_waits_for(broker, router, cx);
     }
 
     /// A broker, leaf or parent has gone away: its time does not run while it is not there.
-    pub(crate) fn on_gone(&mut self, broker: BrokerId, cx: &Context) {
-        for patience in [&mut self.waits.patience, &mut self.view.patience] {
-            patience.leave(broker, cx.now);
+    pub(crate) fn pause_deadlines(&mut self, broker: BrokerId, cx: &Context) {
+        for response_deadlines in [&mut self.waits.response_deadlines, &mut self.view.response_deadlines] {
+            response_deadlines.pause(broker, cx.now);
         }
-        self.leaves.leave(broker, cx.now);
+        self.leaves.pause(broker, cx.now);
     }
 
     /// Ends the waits that missed only a broker which holds what they are for.
@@ -265,66 +288,68 @@ impl Interests {
         let Some(numbers) = self.waits.by_missing.get(&broker) else { return };
         let numbers: Vec<u64> = numbers.iter().copied().collect();
         for number in numbers {
-            let Some(Wait { until: Until::Held { version, .. }, .. }) = self.waits.waits.get(&number) else {
+            let Some(Wait { condition: Condition::Propagated { version, .. }, .. }) = self.waits.waits.get(&number)
+            else {
                 continue;
             };
             if !self.holds(broker, *version, router, cx) {
                 break;
             }
-            let Some(Wait { until: Until::Held { missing, .. }, .. }) = self.waits.waits.get_mut(&number) else {
+            let Some(Wait { condition: Condition::Propagated { missing, .. }, .. }) = self.waits.waits.get_mut(&number)
+            else {
                 continue;
             };
             missing.remove(&broker);
             let missing = missing.clone();
-            self.waits.found(broker, number);
-            if self.ends_with(&missing, router, cx) {
-                self.answer(number, router, cx);
+            self.waits.unindex(broker, number);
+            if self.can_confirm(&missing, router, cx) {
+                self.finish_wait(number, router, cx);
             }
         }
-        self.waits.time_answers(cx);
+        self.waits.schedule_deadline(cx);
     }
 
     /// Ends a wait with the answer that is true now.
-    fn answer(&mut self, number: u64, router: &Router, cx: &mut Context) {
+    fn finish_wait(&mut self, number: u64, router: &Router, cx: &mut Context) {
         if let Some(wait) = self.waits.remove(number) {
-            self.answer_as_it_is(wait, router, cx);
+            self.confirm(wait, router, cx);
         }
     }
 
-    fn answer_as_it_is(&mut self, wait: Wait, router: &Router, cx: &mut Context) {
-        let here = match &wait.until {
-            Until::Held { filter, .. } => self.concerned(filter, router, cx).count(),
-            Until::Complete { .. } => router.topology().reachable().count(),
+    fn confirm(&mut self, wait: Wait, router: &Router, cx: &mut Context) {
+        let here = match &wait.condition {
+            Condition::Propagated { filter, .. } => self.overlapping_publishers(filter, router, cx).count(),
+            Condition::ViewComplete { .. } => router.topology().reachable().count(),
         };
-        let mut missing: Vec<BrokerId> = match wait.until {
-            Until::Held { missing, .. } => missing.into_iter().collect(),
-            Until::Complete { .. } => self.unanswered(router, cx).into_iter().collect(),
+        let mut missing: Vec<BrokerId> = match wait.condition {
+            Condition::Propagated { missing, .. } => missing.into_iter().collect(),
+            Condition::ViewComplete { .. } => self.unanswered(router, cx).into_iter().collect(),
         };
         let mut brokers = here as u32;
         if let Some(uplink) = &self.uplink {
-            let (in_force, not_yet) = uplink.in_force();
+            let (in_force, not_yet) = uplink.last_confirmation();
             brokers = in_force;
             missing.extend(not_yet);
         }
         self.changes.unconfirmed.extend(&missing);
-        match wait.asker {
-            Asker::Client(client, request) => {
+        match wait.requester {
+            Requester::Client(client, request) => {
                 let reply = if missing.is_empty() { Reply::InForce { brokers } } else { Reply::Partial { missing } };
                 cx.reply(client, request, reply);
             }
-            Asker::Leaf { link, step } => {
+            Requester::Leaf { link, step } => {
                 self.leaves.send_to_leaf(link, LeafMessage::Held { step, brokers, missing }, cx)
             }
         }
     }
 
     /// Answers all whose time is up.
-    pub(crate) fn on_answers_due(&mut self, router: &Router, cx: &mut Context) {
+    pub(crate) fn on_confirmations_due(&mut self, router: &Router, cx: &mut Context) {
         while let Some(&(at, number)) = self.waits.deadlines.first()
             && at <= cx.now
         {
-            self.answer(number, router, cx);
+            self.finish_wait(number, router, cx);
         }
-        self.waits.time_answers(cx);
+        self.waits.schedule_deadline(cx);
     }
 }
