@@ -22,9 +22,10 @@ pub use rules::{AccessRules, parse_who};
 use audit::Audit;
 use enroute_broker::Bound;
 use enroute_session::AccessStatus;
+use parking_lot::Mutex;
 use std::fmt;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::watch;
 
 /// Reads the rules, from wherever they are.
@@ -66,7 +67,7 @@ impl Access {
 
     /// Reads the rules again. They hold at once and all together; what is wrong changes nothing. Gives how many they are.
     pub(crate) fn reload(&self) -> Result<usize, String> {
-        let _reading = self.reading.lock().unwrap_or_else(PoisonError::into_inner);
+        let _reading = self.reading.lock();
         let Some(read) = &self.source.0 else {
             return Err("this broker was started without a configuration file, so it has no rules to reload".into());
         };

@@ -6,9 +6,10 @@ use crate::invitation::{Invitation, Invited, Revocation, read_invitation};
 use bytes::Bytes;
 use enroute_broker::{Bound, BrokerId, RevocationInfo, Role};
 use libp2p::PeerId;
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use tokio::sync::Notify;
 
 /// The size of the cache of verified invitations, which is cleared when it is full.
@@ -53,10 +54,6 @@ struct Admitted {
 
 /// What a broker may publish and get from now on, as the core is told.
 pub(crate) type NewBound = (BrokerId, Option<Arc<Bound>>);
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
 
 fn revoked(peer: &PeerId) -> String {
     format!("the invitation of peer {peer} is revoked")
@@ -167,7 +164,7 @@ impl Admission {
     }
 
     fn note_admitted(&self, peer: &PeerId, since: u64, until: Option<u64>) {
-        let mut all = lock(&self.admitted);
+        let mut all = self.admitted.lock();
         let admitted = all.entry(*peer).or_insert(Admitted { oldest: since, newest: None });
         admitted.oldest = admitted.oldest.min(since);
         admitted.newest = admitted.newest.max(until.map(|until| (since, until)));
@@ -175,14 +172,14 @@ impl Admission {
 
     /// The admitted brokers whose invitations have expired since the last call.
     pub(crate) fn take_expired(&self, now: u64) -> Vec<PeerId> {
-        let mut all = lock(&self.admitted);
+        let mut all = self.admitted.lock();
         all.iter_mut().filter_map(|(peer, it)| it.newest.take_if(|(_, until)| *until < now).map(|_| *peer)).collect()
     }
 
     /// Whether a revoked peer may still be connected with an invitation that is no longer valid.
     pub(crate) fn must_disconnect(&self, peer: &PeerId) -> bool {
         let at = self.revoked_at(peer);
-        lock(&self.admitted).get(peer).is_none_or(|admitted| Some(admitted.oldest) <= at)
+        self.admitted.lock().get(peer).is_none_or(|admitted| Some(admitted.oldest) <= at)
     }
 
     /// What a broker may publish and get by the invitation that it shows, which has been judged; none if that is everything.
@@ -195,7 +192,7 @@ impl Admission {
     pub(crate) fn new_bound(&self, peer: &PeerId, shown: Option<&Bytes>) -> Option<NewBound> {
         let invitation = self.of_this_network(peer, shown)?;
         let (since, bound) = (invitation.since, invitation.bound());
-        let mut all = self.bound.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.bound.lock();
         let (latest, was_bound) = all.get(peer).copied().unwrap_or_default();
         if since < latest {
             return None;
@@ -211,11 +208,11 @@ impl Admission {
 
     /// Verifies an invitation's signature, or finds it in the cache.
     fn read(&self, peer: &PeerId, shown: &Bytes) -> Option<Invitation> {
-        if let Some((_, invitation)) = lock(&self.known).get(peer).filter(|(bytes, _)| bytes == shown) {
+        if let Some((_, invitation)) = self.known.lock().get(peer).filter(|(bytes, _)| bytes == shown) {
             return Some(invitation.clone());
         }
         let invitation = Invitation::verify(shown)?;
-        let mut known = lock(&self.known);
+        let mut known = self.known.lock();
         if known.len() >= KNOWN {
             known.clear();
         }
@@ -224,7 +221,7 @@ impl Admission {
     }
 
     fn revoked_at(&self, peer: &PeerId) -> Option<u64> {
-        lock(&self.revoked).get(peer)?.values().map(|revoked| revoked.at).max()
+        self.revoked.lock().get(peer)?.values().map(|revoked| revoked.at).max()
     }
 
     pub(crate) fn is_revoked(&self, invitation: &Invitation) -> bool {
@@ -234,7 +231,7 @@ impl Admission {
     /// Records a revocation and returns its peer. `None` if it is invalid, of another network, or already known.
     pub(crate) fn revoke(&self, line: &str) -> Option<PeerId> {
         let Revocation { network, peer, at } = Revocation::verify(line).filter(|it| self.trusts(it.network))?;
-        let mut all = lock(&self.revoked);
+        let mut all = self.revoked.lock();
         let by_network = all.entry(peer).or_default();
         if by_network.get(&network).is_some_and(|known| known.at >= at) {
             return None;
@@ -245,12 +242,12 @@ impl Admission {
 
     /// All signed revocations, in an order that is the same at every broker.
     pub(crate) fn revocations(&self) -> Vec<String> {
-        lock(&self.revoked).values().flat_map(BTreeMap::values).map(|revoked| revoked.line.clone()).collect()
+        self.revoked.lock().values().flat_map(BTreeMap::values).map(|revoked| revoked.line.clone()).collect()
     }
 
     /// The latest revocation of each peer that follows `after`, up to a limit.
     pub(crate) fn list_revocations(&self, after: Option<PeerId>, limit: usize) -> Vec<RevocationInfo> {
-        let all = lock(&self.revoked);
+        let all = self.revoked.lock();
         let latest = all.range((after.map_or(Unbounded, Excluded), Unbounded)).filter_map(|(peer, by_network)| {
             let (network, revoked) = by_network.iter().max_by_key(|(_, revoked)| revoked.at)?;
             let mut info = RevocationInfo::default();
@@ -263,7 +260,7 @@ impl Admission {
     /// Schedules an exchange of revocations with the neighbour on a new link.
     pub(crate) fn note_neighbour(&self, peer: PeerId) {
         if self.network.is_some() {
-            lock(&self.neighbours).insert(peer);
+            self.neighbours.lock().insert(peer);
             self.has_neighbours.notify_one();
         }
     }
@@ -271,7 +268,7 @@ impl Admission {
     /// Waits for new neighbours. Cancelling the wait loses none.
     pub(crate) async fn new_neighbours(&self) -> BTreeSet<PeerId> {
         self.has_neighbours.notified().await;
-        std::mem::take(&mut *lock(&self.neighbours))
+        std::mem::take(&mut *self.neighbours.lock())
     }
 }
 

@@ -28,7 +28,7 @@ use libp2p::{Multiaddr, PeerId, Swarm};
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
@@ -264,7 +264,7 @@ impl NodeBuilder {
         let (finished_sender, finished) = watch::channel(None);
         tokio::spawn(finish(context.clone(), swarm_task, over, finished_sender).in_current_span());
         tracing::info!(id = %context.broker, name = context.settings.told_name(), peer = %context.peer, incarnation, "broker node started");
-        Ok(Node { context, finished, handed_over: Mutex::default() })
+        Ok(Node { context, finished, handed_over: Default::default() })
     }
 }
 

@@ -23,9 +23,10 @@ use futures::future::BoxFuture;
 use libp2p::identity::Keypair;
 use libp2p::multiaddr::Protocol;
 use libp2p::{Multiaddr, PeerId};
+use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinError;
@@ -123,7 +124,7 @@ pub(crate) struct Seldom(Mutex<Option<Instant>>);
 impl Seldom {
     /// Whether it is to be spoken of now.
     pub(crate) fn is_due(&self) -> bool {
-        let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.0.lock();
         let due = last.is_none_or(|last| last.elapsed() >= SELDOM);
         if due {
             *last = Some(Instant::now());
@@ -139,7 +140,7 @@ struct Refusals(Mutex<VecDeque<RefusedStatus>>);
 impl Refusals {
     /// Remembers one, and says whether it was not known.
     fn note(&self, refusal: RefusedStatus) -> bool {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.0.lock();
         let known = all.iter().position(|other| *other == refusal);
         known.map(|place| all.remove(place));
         if all.len() == REFUSALS {
@@ -150,7 +151,7 @@ impl Refusals {
     }
 
     fn all(&self) -> Vec<RefusedStatus> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).iter().cloned().collect()
+        self.0.lock().iter().cloned().collect()
     }
 }
 
@@ -396,7 +397,7 @@ impl Context {
 
     /// Addresses at which the node listens, with its peer id.
     pub(crate) fn addresses(&self) -> Vec<Multiaddr> {
-        self.addresses.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.addresses.lock().clone()
     }
 
     /// The addresses to tell others, with the peer id.

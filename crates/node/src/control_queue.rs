@@ -3,7 +3,7 @@
 use bytes::BytesMut;
 use enroute_broker::Message;
 use enroute_wire::WireError;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 /// Filled by the event loop, emptied by the link's control writer.
@@ -37,7 +37,7 @@ impl ControlQueue {
 
     /// Appends a message.
     pub(crate) fn push(&self, message: &Message) -> Result<(), ControlError> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if state.finished {
             return Ok(());
         }
@@ -53,7 +53,7 @@ impl ControlQueue {
 
     /// Appends last words; nothing is taken in afterwards.
     pub(crate) fn finish(&self, last_words: &[u8]) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if !state.finished {
             state.bytes.extend_from_slice(last_words);
             state.finished = true;
@@ -66,7 +66,7 @@ impl ControlQueue {
     pub(crate) async fn take(&self) -> Option<BytesMut> {
         loop {
             {
-                let mut state = self.lock();
+                let mut state = self.state.lock();
                 if !state.bytes.is_empty() {
                     return Some(state.bytes.split());
                 }
@@ -80,11 +80,7 @@ impl ControlQueue {
 
     /// Bytes waiting.
     pub(crate) fn waiting_bytes(&self) -> usize {
-        self.lock().bytes.len()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().bytes.len()
     }
 }
 

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use enroute_broker::EventFrame;
 use enroute_session::SlowSubscriber;
 use enroute_wire::{DataFrame, FrameReader, Traffic, carries, encode_event_frame, event_frame_size, first_frame_size};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use parking_lot::Mutex;
 use tokio::sync::{Notify, OwnedSemaphorePermit};
 use tokio::time::Instant;
 
@@ -39,7 +39,7 @@ impl EventQueue {
 
     /// Appends an event, by the policy.
     pub(crate) fn push(&self, frame: &EventFrame) -> Queued {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if !carries(self.version, &frame.event) {
             return state.waiting.drop_new();
         }
@@ -53,17 +53,17 @@ impl EventQueue {
 
     /// Keeps a source from going on until less waits, or until it is [released](EventQueue::release).
     pub(crate) fn hold(&self, permit: OwnedSemaphorePermit, until: Instant) {
-        self.lock().waiting.hold(permit, until);
+        self.state.lock().waiting.hold(permit, until);
     }
 
     /// Lets those sources go on that were to be held until `now` at most.
     pub(crate) fn release(&self, now: Instant) {
-        self.lock().waiting.release(now);
+        self.state.lock().waiting.release(now);
     }
 
     /// Nothing is taken in any more; what waits still goes out.
     pub(crate) fn finish(&self) {
-        self.lock().waiting.finish();
+        self.state.lock().waiting.finish();
         self.filled.notify_one();
     }
 
@@ -71,7 +71,7 @@ impl EventQueue {
     pub(crate) async fn take(&self) -> Option<Bytes> {
         loop {
             {
-                let mut state = self.lock();
+                let mut state = self.state.lock();
                 if let Some(piece) = state.waiting.take(usize::MAX) {
                     state.writing = piece.bytes.freeze();
                     state.begun = 0;
@@ -89,7 +89,7 @@ impl EventQueue {
     /// The first `bytes` of what was taken last have gone to the transport: the events begun are out of our hands. Returns how
     /// many more than before.
     pub(crate) fn written(&self, bytes: usize) -> u64 {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let mut events = 0;
         while state.begun < bytes.min(state.writing.len()) {
             state.begun += first_frame_size(&state.writing[state.begun..]);
@@ -100,7 +100,7 @@ impl EventQueue {
 
     /// Ends the queue and takes back all events of which no byte has gone out, in order.
     pub(crate) fn take_unsent(&self) -> Vec<EventFrame> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.waiting.finish();
         let (writing, begun) = (std::mem::take(&mut state.writing), std::mem::take(&mut state.begun));
         let mut unsent = Vec::new();
@@ -123,16 +123,12 @@ impl EventQueue {
 
     /// Events dropped, most of them because too much waited.
     pub(crate) fn dropped(&self) -> u64 {
-        self.lock().waiting.dropped
+        self.state.lock().waiting.dropped
     }
 
     /// Events waiting.
     pub(crate) fn waiting(&self) -> usize {
-        self.lock().waiting.events.frames()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().waiting.events.frames()
     }
 }
 

@@ -16,8 +16,8 @@ use enroute_wire::{
 };
 use libp2p::{PeerId, Stream, StreamProtocol};
 use libp2p_stream::{Control, OpenStreamError};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::sync::oneshot;
@@ -90,14 +90,14 @@ pub(crate) struct AwaitedStreams {
 impl AwaitedStreams {
     fn expect(&self, peer: PeerId, hello: &Hello) -> oneshot::Receiver<StreamFrames> {
         let (sender, receiver) = oneshot::channel();
-        let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut waiting = self.waiting.lock();
         waiting.retain(|_, sender| !sender.is_closed());
         waiting.insert((peer, hello.dialled_by, hello.dial), sender);
         receiver
     }
 
     fn take(&self, peer: PeerId, hello: DataHello) -> Option<oneshot::Sender<StreamFrames>> {
-        let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut waiting = self.waiting.lock();
         waiting.remove(&(peer, hello.dialled_by, hello.dial))
     }
 }

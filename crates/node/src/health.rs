@@ -6,8 +6,9 @@ use crate::link::Link;
 use crate::{Node, NodeError};
 use enroute_broker::StatusExt;
 use enroute_session::{HealthMonitor, NodeStatus, QueueKind, StatusReport};
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -69,16 +70,16 @@ impl HealthTracker {
     }
 
     fn track(&self, number: u64, queue: Queue) -> TrackedQueue<'_> {
-        self.lock().queues.insert(number, (queue, 0));
+        self.state.lock().queues.insert(number, (queue, 0));
         TrackedQueue { tracker: self, number }
     }
 
     pub(crate) fn record_link_failure(&self, link: &Link, reason: &str) {
-        self.lock().monitor.record_link_failure(&link.neighbour_name(), reason, self.started.elapsed());
+        self.state.lock().monitor.record_link_failure(&link.neighbour_name(), reason, self.started.elapsed());
     }
 
     pub(crate) fn record_identity_conflict(&self) {
-        self.lock().monitor.record_identity_conflict(self.started.elapsed());
+        self.state.lock().monitor.record_identity_conflict(self.started.elapsed());
     }
 
     /// Combines the parts of the status, and adds the health.
@@ -92,22 +93,18 @@ impl HealthTracker {
     }
 
     fn sample_queues(&self) -> MutexGuard<'_, State> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let (State { monitor, queues }, now) = (&mut *state, self.started.elapsed());
         for (queue, recorded) in queues.values_mut() {
             queue.record_new_drops(recorded, monitor, now);
         }
         state
     }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl Drop for TrackedQueue<'_> {
     fn drop(&mut self) {
-        let mut state = self.tracker.lock();
+        let mut state = self.tracker.state.lock();
         if let Some((queue, mut recorded)) = state.queues.remove(&self.number) {
             queue.record_new_drops(&mut recorded, &mut state.monitor, self.tracker.started.elapsed());
         }

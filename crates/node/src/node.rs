@@ -10,9 +10,9 @@ use enroute_session::{Client, ClientError, HandedOver, NodeStatus, Options};
 use enroute_transport::check_address;
 use futures::future::{BoxFuture, join_all};
 use libp2p::{Multiaddr, PeerId};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 use tokio::sync::{oneshot, watch};
 
@@ -145,7 +145,7 @@ impl Node {
             std::future::ready(Ok(near))
         };
         let client = Client::start(connect, options).await?;
-        let mut handed_over = self.handed_over.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut handed_over = self.handed_over.lock();
         handed_over.retain(|handed_over| !handed_over.is_over());
         handed_over.push(client.handed_over());
         drop(handed_over);
@@ -190,7 +190,7 @@ impl Node {
     /// Shuts down gracefully: handles the pending requests of in-process clients, drains the queues, and closes links
     /// and connections. Returns when every task has ended, which takes at most about ten seconds.
     pub async fn shutdown(&self) {
-        let handed_over = std::mem::take(&mut *self.handed_over.lock().unwrap_or_else(PoisonError::into_inner));
+        let handed_over = std::mem::take(&mut *self.handed_over.lock());
         // Whoever goes on publishing is cut off then.
         let _ = tokio::time::timeout(HANDED_OVER, join_all(handed_over.iter().map(HandedOver::answered))).await;
         self.context.stopping.cancel();

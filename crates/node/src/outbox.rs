@@ -13,8 +13,9 @@ use enroute_wire::{
     Goodbye, ServerFrame, ServerFrameExt, ShortText, WireError, carries, decode_reply_ext, encode_delivery, promises,
     refusal_for, tells_losses,
 };
+use parking_lot::Mutex;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::{Notify, OwnedSemaphorePermit};
 use tokio::time::Instant;
@@ -101,7 +102,7 @@ impl Outbox {
     }
 
     pub(crate) fn policy(&self) -> SlowSubscriber {
-        self.lock().deliveries.policy
+        self.state.lock().deliveries.policy
     }
 
     /// Counts what waits here among what waits for all clients.
@@ -117,19 +118,19 @@ impl Outbox {
             return false;
         }
         let reply = if let Reply::Refused(it) = reply { Reply::Refused(refusal_for(self.version, it)) } else { reply };
-        self.lock().answer(ServerFrame::Reply { request, reply }, None)
+        self.state.lock().answer(ServerFrame::Reply { request, reply }, None)
     }
 
     /// As [`Outbox::reply`], for publications. Receipts that continue each other become one answer.
     #[must_use]
     pub(crate) fn give_receipts(&self, receipts: Receipts) -> bool {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         receipts.first != UNANSWERED && !state.deliveries.finished && state.answers.push_receipts(receipts)
     }
 
     /// Appends what is no answer and must not be dropped. Says whether the client's writer is to be woken.
     pub(crate) fn send(&self, mut frame: ServerFrame) -> bool {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         // The filter of a peeked subscription is covered by the rule, but can still match forbidden dead letters.
         if let (Some(permit), ServerFrame::Status { request, json }) = (&state.permit, &frame)
             && permit.hides_dead_letters()
@@ -151,19 +152,19 @@ impl Outbox {
 
     /// From now on the client gets no durable event that this does not permit.
     pub(crate) fn hold_to(&self, permit: &Permit) {
-        self.lock().permit = permit.readable().map(|_| permit.clone());
+        self.state.lock().permit = permit.readable().map(|_| permit.clone());
     }
 
     /// Tells a client of reliable events that cannot be had any more. Says whether its writer is to be woken.
     pub(crate) fn tell_gap(&self, gap: Gap) -> bool {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         // One that reads nothing need not know more than that there are very many.
         promises(self.version) && state.answers.len() < GAPS && state.answer(ServerFrame::Gap(gap), None)
     }
 
     /// Hands a client an answer to its request, unless as much waits of these as may of deliveries. Says whether its writer is to be woken.
     pub(crate) fn give_answer(&self, to: EventId, event: Bytes) -> bool {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if state.answers.event_bytes() + event.len() > self.bound_bytes {
             state.deliveries.dropped += 1;
             return false;
@@ -173,7 +174,7 @@ impl Outbox {
 
     /// Counts events that the core has dropped because this client is too slow. The writer reports them when it wakes.
     pub(crate) fn count_dropped(&self, events: u64) {
-        self.lock().deliveries.dropped += events;
+        self.state.lock().deliveries.dropped += events;
     }
 
     /// Wakes the client's writer: something has been put in.
@@ -184,14 +185,14 @@ impl Outbox {
     /// Appends an answer that may be long: the permit is given back when it has left the queue, so that no more of its kind
     /// wait than there are permits.
     pub(crate) fn answer_holding(&self, frame: ServerFrame, permit: OwnedSemaphorePermit) {
-        self.lock().answer(frame, Some(permit));
+        self.state.lock().answer(frame, Some(permit));
         self.filled.notify_one();
     }
 
     /// Appends a delivery, by the client's policy.
     pub(crate) fn deliver(&self, delivery: &Delivery) -> Queued {
         let size = frame_size(delivery);
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         // A client that leaves was not too slow for these, so they do not count as dropped.
         if state.deliveries.finished {
             return Queued::NOTHING;
@@ -225,17 +226,17 @@ impl Outbox {
 
     /// Keeps a publisher from going on until less waits, or until it is [released](Outbox::release).
     pub(crate) fn hold(&self, permit: OwnedSemaphorePermit, until: Instant) {
-        self.lock().deliveries.hold(permit, until);
+        self.state.lock().deliveries.hold(permit, until);
     }
 
     /// Lets those publishers go on that were to be held until `now` at most.
     pub(crate) fn release(&self, now: Instant) {
-        self.lock().deliveries.release(now);
+        self.state.lock().deliveries.release(now);
     }
 
     /// The client has room for more.
     pub(crate) fn add_credit(&self, deliveries: u32) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.credit = state.credit.saturating_add(u64::from(deliveries));
         drop(state);
         self.filled.notify_one();
@@ -243,7 +244,7 @@ impl Outbox {
 
     /// Takes nothing in any more. Answers that wait still go out, and deliveries as far as there is credit; then the goodbye.
     pub(crate) fn finish(&self, goodbye: Goodbye) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if !state.deliveries.finished {
             state.deliveries.finish();
             state.goodbye = Some(goodbye);
@@ -254,7 +255,7 @@ impl Outbox {
 
     /// Drops all that waits: nobody will take it any more.
     pub(crate) fn close(&self) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.answers = Answers::default();
         state.deliveries.close();
         state.count(&self.all);
@@ -267,7 +268,7 @@ impl Outbox {
     pub(crate) async fn take(&self) -> Result<Option<Batch>, WireError> {
         loop {
             {
-                let mut state = self.lock();
+                let mut state = self.state.lock();
                 if tells_losses(self.version) {
                     state.tell_losses();
                 }
@@ -285,17 +286,13 @@ impl Outbox {
     }
 
     pub(crate) fn counts(&self) -> OutboxCounts {
-        let state = self.lock();
+        let state = self.state.lock();
         OutboxCounts {
             delivered: state.delivered,
             dropped: state.deliveries.dropped,
             waiting: state.deliveries.events.frames(),
             waiting_bytes: state.deliveries.events.bytes(),
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -1,7 +1,7 @@
 //! Conditions that make the node degraded and that only its own tasks can detect, such as a damaged log.
 
 use enroute_broker::Problem;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use parking_lot::Mutex;
 
 /// The current problems, at most one of each kind.
 #[derive(Debug, Default)]
@@ -10,21 +10,17 @@ pub(crate) struct Problems(Mutex<Vec<Problem>>);
 impl Problems {
     /// Adds a problem, or replaces the one of its kind.
     pub(crate) fn report(&self, problem: Problem) {
-        let mut all = self.lock();
+        let mut all = self.0.lock();
         all.retain(|known| known.kind != problem.kind);
         all.push(problem);
     }
 
     /// Removes the problem of a kind.
     pub(crate) fn clear(&self, kind: &str) {
-        self.lock().retain(|known| known.kind != kind);
+        self.0.lock().retain(|known| known.kind != kind);
     }
 
     pub(crate) fn all(&self) -> Vec<Problem> {
-        self.lock().clone()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Vec<Problem>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().clone()
     }
 }

@@ -3,9 +3,9 @@
 use libp2p::multiaddr::Protocol;
 use libp2p::swarm::ConnectionId;
 use libp2p::{Multiaddr, PeerId};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// The most connections of one peer id that a description considers.
 const MAX_DESCRIBED: usize = 8;
@@ -19,12 +19,12 @@ pub(crate) struct RemoteAddresses(Mutex<Connections>);
 impl RemoteAddresses {
     pub(crate) fn insert(&self, peer: PeerId, connection: ConnectionId, address: &Multiaddr) {
         if let Some(address) = socket_address(address) {
-            self.lock().entry(peer.to_string()).or_default().insert(connection, address);
+            self.0.lock().entry(peer.to_string()).or_default().insert(connection, address);
         }
     }
 
     pub(crate) fn remove(&self, peer: PeerId, connection: ConnectionId) {
-        let (peer, mut all) = (peer.to_string(), self.lock());
+        let (peer, mut all) = (peer.to_string(), self.0.lock());
         if let Some(connections) = all.get_mut(&peer) {
             connections.remove(&connection);
             if connections.is_empty() {
@@ -38,7 +38,7 @@ impl RemoteAddresses {
     /// libp2p does not say which connection a stream belongs to. If several clients share an identity, the result
     /// therefore lists their hosts, without ports.
     pub(crate) fn describe(&self, peer_id: &str) -> Option<String> {
-        let all = self.lock();
+        let all = self.0.lock();
         let connections = all.get(peer_id)?;
         if connections.len() == 1 {
             return connections.values().next().map(ToString::to_string);
@@ -53,10 +53,6 @@ impl RemoteAddresses {
             hosts.push("another".to_owned());
         }
         Some(hosts.join(" or "))
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Connections> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -89,6 +85,6 @@ mod tests {
         addresses.remove(peer, first);
         assert_eq!(describe().unwrap(), "[2001:db8::1]:5000");
         addresses.remove(peer, second);
-        assert!(describe().is_none() && addresses.lock().is_empty());
+        assert!(describe().is_none() && addresses.0.lock().is_empty());
     }
 }

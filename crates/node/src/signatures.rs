@@ -7,9 +7,10 @@ use enroute_broker::{BrokerId, LinkState, Message, ScopeRecord};
 use enroute_wire::{Claim, Doubt, SIGNATURE, WireError, check_record, seal_link_state, seal_scope};
 use libp2p::PeerId;
 use libp2p::identity::PublicKey;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 /// Records that are known to be right; beyond, all are forgotten, and checked again when they come again.
 const VOUCHED: usize = 1 << 17;
@@ -84,11 +85,11 @@ pub(crate) struct Vouched(Mutex<BTreeMap<(BrokerId, bool), Bytes>>);
 
 impl Vouched {
     fn holds(&self, about: (BrokerId, bool), seal: &Bytes) -> bool {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).get(&about) == Some(seal)
+        self.0.lock().get(&about) == Some(seal)
     }
 
     fn note(&self, about: (BrokerId, bool), seal: Bytes) {
-        let mut seals = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut seals = self.0.lock();
         if seals.len() >= VOUCHED {
             seals.clear();
         }

@@ -16,7 +16,6 @@ use libp2p::swarm::{ConnectionId, DialError, ListenError, SwarmEvent};
 use libp2p::{Multiaddr, PeerId, Swarm, ping};
 use libp2p_stream::Control;
 use std::collections::{BTreeMap, HashMap};
-use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
@@ -194,7 +193,7 @@ impl<const WHOLE: bool> SwarmTask<WHOLE> {
             SwarmEvent::ExpiredListenAddr { address, .. } => {
                 let address = with_own_id(&self.context, address);
                 tracing::warn!(%address, "no longer listening");
-                let mut addresses = self.context.addresses.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut addresses = self.context.addresses.lock();
                 addresses.retain(|other| *other != address);
                 drop(addresses);
                 self.tell_addresses();
@@ -443,7 +442,7 @@ impl<const WHOLE: bool> SwarmTask<WHOLE> {
 /// Makes a listen address known, with the peer id at its end.
 pub(crate) fn add_address(context: &Shared, address: Multiaddr) {
     let address = with_own_id(context, address);
-    let mut addresses = context.addresses.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut addresses = context.addresses.lock();
     if !addresses.contains(&address) {
         addresses.push(address);
     }

@@ -2,9 +2,10 @@
 
 use enroute_broker::{Denial, Right};
 use enroute_filter::{Event, Filter};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -63,7 +64,7 @@ impl Audit {
     /// How often this client has been refused such a thing, if that is to be written down now.
     fn times(&self, denial: &Denial) -> Option<u64> {
         let now = Instant::now();
-        let mut crowds = self.crowds.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut crowds = self.crowds.lock();
         let key = (denial.client.clone(), denial.right == Right::Publish);
         if crowds.len() >= CLIENTS && !crowds.contains_key(&key) {
             crowds.retain(|_, (_, last)| now - *last < REST);
@@ -93,6 +94,6 @@ mod tests {
         let written: Vec<u64> = (0..2_000).filter_map(|_| audit.times(&denial("a"))).collect();
         assert_eq!((written, audit.times(&denial("b"))), (vec![1, 10, 100, 1_000], Some(1)));
         (0..5_000).for_each(|client| _ = audit.times(&denial(&client.to_string())));
-        assert!(audit.crowds.lock().unwrap().len() <= CLIENTS + 2);
+        assert!(audit.crowds.lock().len() <= CLIENTS + 2);
     }
 }

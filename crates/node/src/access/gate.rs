@@ -7,10 +7,11 @@ use enroute_broker::{
     Bound, Denial, EventFrame, Right, event_of, group_event_of, is_about_request, is_revocation, without_event,
 };
 use enroute_filter::{Event, Filter};
+use parking_lot::{Mutex, MutexGuard};
 use std::borrow::Cow;
 use std::collections::HashSet;
 use std::hash::{BuildHasher, RandomState};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use tokio::sync::watch;
 
 /// The number of most recent group events that a leaf can always return.
@@ -105,7 +106,7 @@ impl Gate {
         let Some((denial, _)) = self.judge(frame, Right::Subscribe) else {
             return Some(Cow::Borrowed(frame));
         };
-        let mut held = self.held.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut held = self.held.lock();
         if !std::mem::replace(&mut held.is_told, true) {
             tracing::warn!(
                 leaf = self.leaf.peer_id(),
@@ -152,7 +153,7 @@ impl Gate {
 
     /// The leaf's state under the current rules.
     fn current(&self) -> MutexGuard<'_, Held> {
-        let mut guard = self.held.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut guard = self.held.lock();
         let held = &mut *guard;
         if held.rules.has_changed().unwrap_or(false) {
             held.permit = held.rules.borrow_and_update().permit_of(&self.leaf);

@@ -117,15 +117,15 @@ fn what_is_wrong_with_rules_is_said_with_its_place() {
 fn rules_are_read_again_whole_or_not_at_all() {
     let text = Arc::new(Mutex::new(RULES.to_owned()));
     let source = Arc::clone(&text);
-    let read = move || AccessRules::from_toml(&source.lock().unwrap()).map_err(|error| error.to_string());
+    let read = move || AccessRules::from_toml(&source.lock()).map_err(|error| error.to_string());
     let access = Access::begin(Source(Some(Arc::new(read))), None).unwrap();
     let mut rules = access.follow();
     for (wrong, words) in [("[[access.rule]]", "name"), ("", "allow all clients everything")] {
-        *text.lock().unwrap() = wrong.to_owned();
+        *text.lock() = wrong.to_owned();
         assert!(access.reload().unwrap_err().contains(words));
     }
     assert!(!rules.has_changed().unwrap() && rules.borrow_and_update().count() == 2);
-    *text.lock().unwrap() = "[[access.rule]]\nname = 'a'\nwho = ['*']".into();
+    *text.lock() = "[[access.rule]]\nname = 'a'\nwho = ['*']".into();
     assert_eq!((access.reload(), rules.has_changed().unwrap(), rules.borrow().count()), (Ok(1), true, 1));
     assert!(Access::begin(Source::default(), None).unwrap().reload().unwrap_err().contains("configuration file"));
 }

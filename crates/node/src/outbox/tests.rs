@@ -81,7 +81,7 @@ fn policies_differ_in_what_is_lost() {
 #[test]
 fn who_pushes_back_for_too_long_loses_the_oldest_until_it_has_caught_up() {
     let (outbox, _) = filled(SlowSubscriber::PushBack);
-    outbox.lock().pushing_back = Instant::now().checked_sub(PATIENCE);
+    outbox.state.lock().pushing_back = Instant::now().checked_sub(PATIENCE);
     assert_eq!([6, 7].map(|sequence| outbox.deliver(&delivery(sequence)).put), [Put::Done; 2]);
     outbox.add_credit(9);
     assert_eq!(sequences(&sent(&outbox)).last_chunk(), Some(&[6, 7]));
