@@ -44,15 +44,9 @@ fn reserve(_: &File, _: u64) -> io::Result<()> {
 }
 
 /// Returns when files that were created, renamed or removed in `dir` are so on the disk.
-#[cfg(unix)]
 pub(crate) fn sync_directory(dir: &Path) -> io::Result<()> {
-    File::open(dir)?.sync_all()
-}
-
-/// Windows opens no directories, and orders such changes by itself.
-#[cfg(not(unix))]
-pub(crate) fn sync_directory(_: &Path) -> io::Result<()> {
-    Ok(())
+    // Windows cannot open a directory, and orders such changes by itself.
+    if cfg!(unix) { File::open(dir)?.sync_all() } else { Ok(()) }
 }
 
 /// Whether the disk took nothing for lack of room.

@@ -155,7 +155,9 @@ impl Table {
         let first = self.segments[0].number;
         let segment = number.checked_sub(first).and_then(|index| self.segments.get_mut(index as usize));
         if let Some(segment) = segment {
-            marks.into_iter().for_each(|mark| mark_place(&mut segment.marks, mark));
+            for mark in marks {
+                mark_place(&mut segment.marks, mark);
+            }
         }
     }
 }

@@ -148,17 +148,22 @@ pub(crate) fn create(
 /// Reads what a segment begins with.
 pub(crate) fn read_header(path: &Path, file: &mut File) -> Result<(Header, u32), Error> {
     let mut bytes = [0; HEADER_BYTES];
-    let decoded = match file.read_exact(&mut bytes) {
-        Ok(()) => Header::decode(&bytes),
-        Err(e) if e.kind() == ErrorKind::UnexpectedEof => Err(NoHeader::Damaged),
-        Err(e) => return Err(Error::io("read", path)(e)),
-    };
+    let decoded = if read_exact(path, file, &mut bytes)? { Header::decode(&bytes) } else { Err(NoHeader::Damaged) };
     decoded.map_err(|error| match error {
         NoHeader::Newer(version) => Error::NewerFormat { file: path.to_owned(), version, known: VERSION },
         NoHeader::Damaged => {
             Error::Damaged { file: path.to_owned(), offset: 0, cure: "the header is unreadable".into() }
         }
     })
+}
+
+/// Fills `bytes` from a file. Returns false if the file ends too early.
+fn read_exact(path: &Path, file: &mut impl Read, bytes: &mut [u8]) -> Result<bool, Error> {
+    match file.read_exact(bytes) {
+        Ok(()) => Ok(true),
+        Err(e) if e.kind() == ErrorKind::UnexpectedEof => Ok(false),
+        Err(e) => Err(Error::io("read", path)(e)),
+    }
 }
 
 /// Goes from write to write.
@@ -197,7 +202,7 @@ impl Walk {
     /// The next write. [`Error::Unreadable`] if there is no whole one.
     pub(crate) fn next(&mut self, is_wanted: impl FnOnce(&Head) -> bool) -> Result<Write, Error> {
         let mut bytes = [0; HEAD_BYTES];
-        let is_read = self.read(&mut bytes)?;
+        let is_read = read_exact(&self.path, &mut self.file, &mut bytes)?;
         let head = Head::decode(&bytes, self.seed, self.offset).filter(|_| is_read);
         let head = head.ok_or_else(|| self.unreadable(self.upto))?;
         let entries = if is_wanted(&head) {
@@ -215,7 +220,7 @@ impl Walk {
     /// None if they are not what was written.
     fn entries(&mut self, head: &Head) -> Result<Option<Vec<Entry>>, Error> {
         let mut bytes = vec![0; head.length as usize];
-        if !self.read(&mut bytes)? || crc32c(&bytes) != head.checksum {
+        if !read_exact(&self.path, &mut self.file, &mut bytes)? || crc32c(&bytes) != head.checksum {
             return Ok(None);
         }
         let (mut bytes, mut entries) = (Bytes::from(bytes), Vec::new());
@@ -224,15 +229,6 @@ impl Walk {
             entries.push(entry);
         }
         Ok(Some(entries))
-    }
-
-    /// False where the file ends too early.
-    fn read(&mut self, bytes: &mut [u8]) -> Result<bool, Error> {
-        match self.file.read_exact(bytes) {
-            Ok(()) => Ok(true),
-            Err(e) if e.kind() == ErrorKind::UnexpectedEof => Ok(false),
-            Err(e) => Err(Error::io("read", &self.path)(e)),
-        }
     }
 
     fn unreadable(&self, upto: Position) -> Error {

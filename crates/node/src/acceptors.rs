@@ -35,50 +35,47 @@ impl Acceptors {
     /// One task for each protocol, which does nothing but accept: streams that come while it does something else are lost.
     pub(crate) fn spawn(self, context: &Shared) {
         let awaited = Arc::new(AwaitedStreams::default());
-        let places = Arc::new(Semaphore::new(HANDSHAKES));
-        let (context, control_awaited, control_places) = (context.clone(), awaited.clone(), places.clone());
-        let shared = context.clone();
-        context.spawn(accept(context.clone(), self.control, move |peer, stream| {
-            if let Ok(place) = control_places.clone().try_acquire_owned() {
-                let (context, awaited) = (shared.clone(), control_awaited.clone());
-                shared.spawn(async move {
-                    let established = handshake::accept(&context, &awaited, peer, stream).await;
-                    drop(place);
-                    match established {
-                        Ok(established) => link::run(context, established, None).await,
-                        Err(error) => report(&context, peer, &error),
-                    }
-                });
-            }
-        }));
-        let (shared, data_places) = (context.clone(), places.clone());
-        context.spawn(accept(context.clone(), self.data, move |peer, stream| {
-            if let Ok(place) = data_places.clone().try_acquire_owned() {
-                let (context, awaited) = (shared.clone(), awaited.clone());
-                shared.spawn(async move {
-                    let _place = place;
-                    if let Err(error) = handshake::accept_data(&awaited, peer, stream).await {
-                        report(&context, peer, &error);
-                    }
-                });
-            }
-        }));
-        let shared = context.clone();
-        context.spawn(accept(context.clone(), self.clients, move |peer, stream| {
+        let slots = Arc::new(Semaphore::new(HANDSHAKES));
+        let (control_awaited, control_slots) = (awaited.clone(), slots.clone());
+        accept(context, self.control, move |context, peer, stream| {
+            let (slot, awaited) = (control_slots.clone().try_acquire_owned().ok()?, control_awaited.clone());
+            Some(async move {
+                let established = handshake::accept(&context, &awaited, peer, stream).await;
+                drop(slot);
+                match established {
+                    Ok(established) => link::run(context, established, None).await,
+                    Err(error) => report(&context, peer, &error),
+                }
+            })
+        });
+        accept(context, self.data, move |context, peer, stream| {
+            let (slot, awaited) = (slots.clone().try_acquire_owned().ok()?, awaited.clone());
+            Some(async move {
+                let _slot = slot;
+                if let Err(error) = handshake::accept_data(&awaited, peer, stream).await {
+                    report(&context, peer, &error);
+                }
+            })
+        });
+        accept(context, self.clients, |context, peer, stream| {
             let whose = Whose::Peer(peer.to_string(), None);
-            shared.spawn(shared.bundled(clients::serve(shared.clone(), whose, stream.compat())));
-        }));
+            Some(context.bundled(clients::serve(context.clone(), whose, stream.compat())))
+        });
     }
 }
 
-async fn accept(context: Shared, mut streams: IncomingStreams, mut on_stream: impl FnMut(PeerId, Stream)) {
-    loop {
-        tokio::select! {
-            next = streams.next() => match next {
-                Some((peer, stream)) => on_stream(peer, stream),
-                None => return,
-            },
-            () = context.stopping.cancelled() => return,
+/// Spawns the task that `serve` returns for each incoming stream. If it returns `None`, the stream is dropped.
+fn accept<F: Future<Output = ()> + Send + 'static>(
+    context: &Shared,
+    mut streams: IncomingStreams,
+    serve: impl Fn(Shared, PeerId, Stream) -> Option<F> + Send + 'static,
+) {
+    let shared = context.clone();
+    context.spawn_until_stopped(async move {
+        while let Some((peer, stream)) = streams.next().await {
+            if let Some(task) = serve(shared.clone(), peer, stream) {
+                shared.spawn(task);
+            }
         }
-    }
+    });
 }

@@ -55,14 +55,7 @@ impl Access {
         let rules = source.0.as_ref().map_or_else(|| Ok(AccessRules::default()), |read| read())?;
         let rules = within(rules, bound.as_deref())?;
         let is_closed = AtomicBool::new(rules.count() > 0);
-        Ok(Access {
-            source,
-            bound,
-            is_closed,
-            rules: watch::channel(rules).0,
-            audit: Audit::default(),
-            reading: Mutex::default(),
-        })
+        Ok(Access { source, bound, is_closed, rules: watch::channel(rules).0, ..Access::default() })
     }
 
     /// Reads the rules again. They hold at once and all together; what is wrong changes nothing. Gives how many they are.

@@ -4,7 +4,7 @@ use crate::event_loop::ControlInput;
 use crate::{Client, ClientError, Interested, Node, Publication};
 use enroute_broker::Receipt;
 use enroute_filter::{Event, Filter};
-use tokio::sync::{oneshot, watch};
+use tokio::sync::watch;
 
 /// The name of the advertisement in its session, where it is the only one.
 const NAME: &str = "advertisement";
@@ -104,12 +104,8 @@ impl Node {
     /// Whether the event would reach any subscriber in the network if it were published here now. The answer is known
     /// only for advertised events, and not at a leaf broker without a parent. It costs as much as matching the event.
     pub async fn interested(&self, event: &Event) -> Interested {
-        let (answer, interested) = oneshot::channel();
-        let question = ControlInput::Interested { event: event.clone(), answer };
-        match self.context.control.send(question).await {
-            Ok(()) => interested.await.unwrap_or(Interested::Unknown),
-            Err(_) => Interested::Unknown,
-        }
+        let query = |answer| ControlInput::Interested { event: event.clone(), answer };
+        self.context.query(query).await.unwrap_or(Interested::Unknown)
     }
 }
 

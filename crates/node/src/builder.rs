@@ -249,7 +249,7 @@ impl NodeBuilder {
         let over = CancellationToken::new();
         let swarm_task = SwarmTask::<WHOLE>::new(context.clone(), swarm, streams);
         if context.admission.network().is_some() {
-            context.spawn(revocations::follow(context.clone(), disk.clone()));
+            context.spawn_until_stopped(revocations::follow(context.clone(), disk.clone()));
             expiry::watch(&context);
         } else if WHOLE
             && !context.access.is_open()
@@ -372,25 +372,22 @@ async fn listen(swarm: &mut Swarm<Behaviour>, context: &Shared) -> Result<(), No
         pending.push((listener, address.clone()));
     }
     while !pending.is_empty() {
-        match swarm.select_next_some().await {
+        let (listener_id, reason) = match swarm.select_next_some().await {
             SwarmEvent::NewListenAddr { listener_id, address } => {
                 tracing::info!(%address, "listening");
                 add_address(context, address);
                 pending.retain(|(listener, _)| *listener != listener_id);
+                continue;
             }
             SwarmEvent::ListenerClosed { listener_id, reason, .. } => {
-                if let Some((_, address)) = pending.iter().find(|(listener, _)| *listener == listener_id) {
-                    let reason = reason.err().map_or("closed".to_owned(), |error| error.to_string());
-                    return Err(failed(address, reason));
-                }
+                (listener_id, reason.err().map_or("closed".to_owned(), |error| error.to_string()))
             }
-            SwarmEvent::ListenerError { listener_id, error } => {
-                if let Some((_, address)) = pending.iter().find(|(listener, _)| *listener == listener_id) {
-                    return Err(failed(address, error.to_string()));
-                }
-            }
+            SwarmEvent::ListenerError { listener_id, error } => (listener_id, error.to_string()),
             // Nobody has been dialled yet; whoever dials us already is told to the swarm's task by what it does next.
-            _ => {}
+            _ => continue,
+        };
+        if let Some((_, address)) = pending.iter().find(|(listener, _)| *listener == listener_id) {
+            return Err(failed(address, reason));
         }
     }
     Ok(())

@@ -1,26 +1,25 @@
 //! A client's connection: the hello, its requests one way, answers and deliveries the other.
 
-use crate::access::{Authorized, Door, Whose};
-use crate::batches::{BATCHES, BatchLength, batch_for};
-use crate::clock::unix_milliseconds;
+mod requests;
+
+use crate::access::{Door, Whose};
+use crate::batches::{BATCHES, BatchLength};
+use crate::clock::unix_seconds;
 use crate::context::Shared;
-use crate::event_loop::{ClientRequest, ControlInput, ExtensionRequest, Traffic};
+use crate::event_loop::{ControlInput, Traffic};
 use crate::expiry;
 use crate::frames::{Frames, FramesError, write};
 use crate::handshake::send_last;
 use crate::invitation::Invitation;
-use crate::long_filters::LONG;
 use crate::outbox::{Batch, Outbox};
-use crate::questions;
-use bytes::Bytes;
 use bytes::BytesMut;
-use enroute_broker::{ClientId, Purpose, RejectionKind, RequestId};
-use enroute_filter::Event;
+use enroute_broker::ClientId;
 use enroute_session::{ClientStatus, SignsOfLife, Silence, SlowSubscriber};
 use enroute_wire::{
-    CLIENT_VERSIONS, ClientFrame, ClientFrameExt, ClientHello, Frame, FrameReader, Goodbye, HelloRefused, Kind,
-    RefusalCode, ServerFrame, ServerHello, ShortText, keeps_alive, supports_extensions,
+    CLIENT_VERSIONS, ClientFrame, ClientHello, Goodbye, HelloRefused, RefusalCode, ServerFrame, ServerHello, ShortText,
+    keeps_alive,
 };
+use requests::{End, RequestReader};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -32,10 +31,6 @@ use tracing::Instrument;
 const STEP: Duration = Duration::from_secs(5);
 /// Requests of one client that may be unanswered.
 const MAX_REQUESTS: usize = 8_192;
-/// So many of these the reader takes at a time.
-const AT_A_TIME: usize = 128;
-/// By how much longer a command takes the core than an event of as many bytes.
-const COMMAND_WEIGHT: usize = 8;
 
 /// What the event loop holds of a client.
 pub(crate) struct ClientEntry {
@@ -48,52 +43,15 @@ pub(crate) struct ClientEntry {
     status: Arc<Semaphore>,
 }
 
-/// How many more requests a client may have unanswered. Only its reader takes of them, and so takes many at a time.
-struct Window<'a> {
-    open: &'a Semaphore,
-    at_hand: usize,
-}
-
-impl Window<'_> {
-    /// Takes one, which is given back when the answer is written; waits for it if need be.
-    async fn take(&mut self) -> Result<(), End> {
-        if self.at_hand == 0 {
-            let many = self.open.available_permits().clamp(1, AT_A_TIME);
-            self.open.acquire_many(many as u32).await.map_err(|_| End::Gone("over".into()))?.forget();
-            self.at_hand = many;
-        }
-        self.at_hand -= 1;
-        Ok(())
-    }
-
-    fn is_open(&self) -> bool {
-        self.at_hand > 0 || self.open.available_permits() > 0
-    }
-}
-
-/// Why nothing more is read from a client.
-enum End {
-    /// It has said goodbye, closed its stream, or is gone.
-    Gone(String),
-    /// It has sent what cannot be read.
-    Unreadable(String),
-}
-
 impl ClientEntry {
     pub(crate) fn new(id: ClientId, outbox: Outbox, peer_id: String, software: String) -> ClientEntry {
-        ClientEntry {
-            id,
-            outbox,
-            peer_id,
-            batch_length: BatchLength::default(),
-            software,
-            status: Arc::new(Semaphore::new(1)),
-        }
+        let status = Arc::new(Semaphore::new(1));
+        ClientEntry { id, outbox, peer_id, batch_length: BatchLength::default(), software, status }
     }
 
     pub(crate) fn status(&self) -> ClientStatus {
         let counts = self.outbox.counts();
-        let slow_subscriber = match self.outbox.policy() {
+        let slow_subscriber = match self.outbox.backlog().policy {
             SlowSubscriber::DropOldest => "drop_oldest",
             SlowSubscriber::DropNewest => "drop_newest",
             SlowSubscriber::Disconnect => "disconnect",
@@ -186,7 +144,7 @@ async fn read_hello<S: AsyncRead + Unpin>(
         let is_required = context.settings.require_client_invitation == Some(true);
         invitation = context
             .admission
-            .admit_client(peer_id, hello.invitation.as_ref(), is_required, unix_milliseconds() / 1_000)
+            .admit_client(peer_id, hello.invitation.as_ref(), is_required, unix_seconds())
             .map_err(|error| Some(HelloRefused::new(RefusalCode::NotAllowed, error)))?;
         *team = invitation.as_ref().and_then(|invitation| invitation.team.clone());
     }
@@ -197,10 +155,8 @@ async fn read_hello<S: AsyncRead + Unpin>(
     let limit = context.max_clients;
     let place = |clients: usize| (clients < limit).then_some(clients + 1);
     if context.clients.fetch_update(Ordering::AcqRel, Ordering::Acquire, place).is_err() {
-        return Err(Some(HelloRefused::new(
-            RefusalCode::Busy,
-            format!("this broker has reached its limit of {limit} clients"),
-        )));
+        let text = format!("this broker has reached its limit of {limit} clients");
+        return Err(Some(HelloRefused::new(RefusalCode::Busy, text)));
     }
     Ok((hello, invitation))
 }
@@ -236,9 +192,9 @@ async fn run<S: AsyncRead + AsyncWrite + Unpin>(
     let silence = Silence::new(keeps_alive && !entry.peer_id.is_empty());
     let mut output = Box::pin(write_all(entry, writer, SignsOfLife::new(keeps_alive), &window));
     let permits = Arc::new(Semaphore::new(BATCHES));
-    let mut input = Box::pin(read(context, entry, door, frames, silence, (&window, &permits)));
+    let mut input = Box::pin(RequestReader::new(context, entry, door, &window, &permits).run(frames, silence));
     let end = tokio::select! {
-        end = &mut input => end,
+        Err(end) = &mut input => end,
         never = end_at_expiry(entry, expires) => match never {},
         told = &mut output => match told {
             Ok(()) => {
@@ -276,257 +232,6 @@ async fn end_at_expiry(entry: &ClientEntry, expires: Option<u64>) -> std::conver
     std::future::pending().await
 }
 
-/// Takes in requests until the client ends.
-async fn read<R: AsyncRead + Unpin>(
-    context: &Shared,
-    entry: &Arc<ClientEntry>,
-    mut door: Door,
-    mut frames: Frames<R>,
-    mut silence: Silence,
-    (window, permits): (&Semaphore, &Arc<Semaphore>),
-) -> End {
-    let reads = frames.reads();
-    let mut window = Window { open: window, at_hand: 0 };
-    loop {
-        let withdrawn = door.follow();
-        if let Some(end) = hand_over(context, entry, permits, withdrawn).await {
-            return end;
-        }
-        let next = tokio::select! {
-            biased;
-            next = frames.next() => next,
-            () = door.changed() => continue,
-            () = silence.is_too_long(&reads) => return End::Gone("heartbeat timeout".into()),
-        };
-        let mut next = match next {
-            Ok(Some(frame)) => Some(frame),
-            Ok(None) => return End::Gone("the client closed the connection".into()),
-            Err(error) => return failed(error),
-        };
-        let (most, most_bytes) = entry.batch_length.get(&context.config);
-        let most = door.pace.batch(most);
-        let (mut batch, mut bytes, mut end) = (batch_for(frames.at_hand(), most), 0, None);
-        while let Some(frame) = next.take() {
-            if door.is_judging()
-                && !matches!(frame.kind, Kind::Credit | Kind::KeepAlive)
-                && let Some(end) = finish_judging(context, entry, permits, &mut door).await
-            {
-                return end;
-            }
-            if frame.kind == Kind::Request && frame.size() > LONG {
-                if let Some(end) = hand_over(context, entry, permits, std::mem::take(&mut batch)).await {
-                    return end;
-                }
-                context.long_filters.turn(frame.size()).await;
-            }
-            bytes += frame.size() * if frame.kind == Kind::Request { COMMAND_WEIGHT } else { 1 };
-            let taken = match ClientFrameExt::decode(&frame) {
-                Ok(Some(frame)) if supports_extensions(door.version) => {
-                    take_in_extension(&mut door, frame, &mut window).await
-                }
-                Ok(_) => take_in(context, entry, &mut door, frame, &mut window).await,
-                Err(error) => Err(End::Unreadable(error.to_string())),
-            };
-            let taken = match taken {
-                Ok(Some(Authorized::Extension(request))) => {
-                    // Earlier requests go first.
-                    if let Some(end) = hand_over(context, entry, permits, std::mem::take(&mut batch)).await {
-                        return end;
-                    }
-                    hand_over_extension(context, entry, permits, request).await
-                }
-                Ok(Some(Authorized::Request(request))) => {
-                    batch.push(request);
-                    Ok(())
-                }
-                Ok(None) => Ok(()),
-                Err(end) => Err(end),
-            };
-            let taken =
-                taken.and_then(|()| take_in_flood(context, &mut door, frames.at_hand(), &mut window, &mut batch, most));
-            match taken {
-                Ok(more) => bytes += more,
-                Err(reason) => end = Some(reason),
-            }
-            // A full window opens only when what is in the batch is answered.
-            let has_room = batch.len() < most && bytes < most_bytes;
-            if end.is_none() && has_room && window.is_open() {
-                match frames.next_ready() {
-                    Ok(frame) => next = frame,
-                    Err(error) => end = Some(failed(error)),
-                }
-            }
-        }
-        if let Some(end) = hand_over(context, entry, permits, batch).await.or(end) {
-            return end;
-        }
-        door.pace.keep().await;
-    }
-}
-
-/// Holds all subscriptions to the new rules. Gives the end if the event loop is over.
-async fn finish_judging(
-    context: &Shared,
-    entry: &ClientEntry,
-    permits: &Arc<Semaphore>,
-    door: &mut Door,
-) -> Option<End> {
-    while door.is_judging() {
-        tokio::task::yield_now().await;
-        if let Some(end) = hand_over(context, entry, permits, door.follow()).await {
-            return Some(end);
-        }
-    }
-    None
-}
-
-/// Hands requests to the event loop, if there are any. Gives the end if that is over.
-async fn hand_over(
-    context: &Shared,
-    entry: &ClientEntry,
-    permits: &Arc<Semaphore>,
-    requests: Vec<ClientRequest>,
-) -> Option<End> {
-    if requests.is_empty() {
-        return None;
-    }
-    let Ok(permit) = Arc::clone(permits).acquire_owned().await else { return Some(End::Gone("over".into())) };
-    let sent = context.traffic.send(Traffic::Requests { client: entry.id, requests, permit }).await;
-    sent.err().map(|_| End::Gone("the broker has stopped".into()))
-}
-
-fn failed(error: FramesError) -> End {
-    match error {
-        FramesError::Wire(error) => End::Unreadable(error.to_string()),
-        FramesError::Io(_) | FramesError::BrokenOff => End::Gone(error.to_string()),
-    }
-}
-
-/// Takes in the plain publications that come next and need no wait, until the batch has `most`. Gives their bytes.
-fn take_in_flood(
-    context: &Shared,
-    door: &mut Door,
-    frames: &mut FrameReader,
-    window: &mut Window<'_>,
-    batch: &mut Vec<ClientRequest>,
-    most: usize,
-) -> Result<usize, End> {
-    let before = frames.pending();
-    while batch.len() < most
-        && !door.is_judging()
-        && window.at_hand > 0
-        && let Some((request, event)) = frames.next_publication()
-    {
-        window.at_hand -= 1;
-        if let Some(request) = read_publication(context, door, request, Purpose::default(), event)? {
-            batch.push(request);
-        }
-    }
-    Ok(before - frames.pending())
-}
-
-#[inline(always)]
-fn read_publication(
-    context: &Shared,
-    door: &mut Door,
-    request: RequestId,
-    purpose: Purpose,
-    event: Bytes,
-) -> Result<Option<ClientRequest>, End> {
-    match Event::from_bytes(event, &context.limits) {
-        Ok(event) => Ok(door.publish(request, purpose, event)),
-        Err(error) => Err(End::Unreadable(error.to_string())),
-    }
-}
-
-/// One frame; what is for the core is returned.
-async fn take_in(
-    context: &Shared,
-    entry: &Arc<ClientEntry>,
-    door: &mut Door,
-    frame: Frame,
-    window: &mut Window<'_>,
-) -> Result<Option<Authorized>, End> {
-    let frame = ClientFrame::decode(frame).map_err(|error| End::Unreadable(error.to_string()))?;
-    match frame {
-        ClientFrame::Request { .. }
-        | ClientFrame::Publish { .. }
-        | ClientFrame::PublishAs { .. }
-        | ClientFrame::StatusRequest { .. }
-        | ClientFrame::Trace { .. } => {
-            window.take().await?;
-        }
-        ClientFrame::Hello(_) | ClientFrame::Credit { .. } | ClientFrame::KeepAlive | ClientFrame::Goodbye(_) => {}
-    }
-    match frame {
-        ClientFrame::Request { request, command } => Ok(door.command(request, command)),
-        ClientFrame::Publish { request, event } => {
-            read_publication(context, door, request, Purpose::default(), event).map(|it| it.map(Authorized::Request))
-        }
-        ClientFrame::PublishAs { request, purpose, event } => {
-            read_publication(context, door, request, purpose, event).map(|it| it.map(Authorized::Request))
-        }
-        ClientFrame::StatusRequest { request } | ClientFrame::Trace { request, .. } if !door.status(request) => {
-            Ok(None)
-        }
-        ClientFrame::StatusRequest { request } => say(context, entry, request, None).await,
-        ClientFrame::Trace { request, event } => match Event::from_bytes(event, &context.limits) {
-            Ok(event) => say(context, entry, request, Some(event)).await,
-            Err(error) => Err(End::Unreadable(error.to_string())),
-        },
-        ClientFrame::Credit { deliveries } => {
-            entry.outbox.add_credit(deliveries);
-            Ok(None)
-        }
-        ClientFrame::KeepAlive => Ok(None),
-        ClientFrame::Goodbye(goodbye) => Err(End::Gone(format!("the client said goodbye: {goodbye}"))),
-        ClientFrame::Hello(_) => Err(End::Unreadable("a second hello".into())),
-    }
-}
-
-/// Authorizes an extension frame, and returns the request for the core if there is one.
-async fn take_in_extension(
-    door: &mut Door,
-    frame: ClientFrameExt,
-    window: &mut Window<'_>,
-) -> Result<Option<Authorized>, End> {
-    window.take().await?;
-    match frame {
-        ClientFrameExt::Command { request, command } => Ok(door.command_ext(request, command)),
-        ClientFrameExt::Unsupported { request, reason } => {
-            let message = format!("this broker does not support the request, and may need an upgrade: {reason}");
-            door.refuse(request, RejectionKind::Unsupported.refusal(message));
-            Ok(None)
-        }
-        _ => Err(End::Unreadable("an unknown extension frame".into())),
-    }
-}
-
-/// Passes an extension command to the event loop.
-async fn hand_over_extension(
-    context: &Shared,
-    entry: &ClientEntry,
-    permits: &Arc<Semaphore>,
-    request: Box<ExtensionRequest>,
-) -> Result<(), End> {
-    let stopped = || End::Gone("the broker has stopped".into());
-    let permit = Arc::clone(permits).acquire_owned().await.map_err(|_| stopped())?;
-    context.traffic.send(Traffic::Extension { client: entry.id, request, permit }).await.map_err(|_| stopped())
-}
-
-/// Says how the broker is; or where an event would go, if there is one.
-async fn say(
-    context: &Shared,
-    entry: &Arc<ClientEntry>,
-    request: RequestId,
-    event: Option<Event>,
-) -> Result<Option<Authorized>, End> {
-    // A client that asks and does not read has one answer waiting here, not one for each request.
-    let one = Arc::clone(&entry.status).acquire_owned().await.map_err(|_| End::Gone("over".into()))?;
-    context.spawn(questions::answer(Arc::clone(context), Arc::clone(entry), request, event, one));
-    Ok(None)
-}
-
 /// Sends what waits for the client until it has been told to go; the error says why it ends before.
 async fn write_all<S: AsyncWrite>(
     entry: &ClientEntry,
@@ -550,9 +255,7 @@ async fn write_all<S: AsyncWrite>(
                 return Err(error.to_string());
             }
         };
-        if let Err(error) = write_batch(&mut writer, &batch).await {
-            return Err(error.to_string());
-        }
+        write_batch(&mut writer, &batch).await.map_err(|error| error.to_string())?;
         window.add_permits(batch.answered);
     }
     // It is over either way.

@@ -12,6 +12,10 @@ pub(crate) fn unix_milliseconds() -> u64 {
     milliseconds(SystemTime::now())
 }
 
+pub(crate) fn unix_seconds() -> u64 {
+    unix_milliseconds() / 1_000
+}
+
 /// The latest incarnation that any broker can have at this moment, by this machine's clock; `None` if that has not been set.
 pub(crate) fn latest_incarnation() -> Option<u64> {
     let now = SystemTime::now();

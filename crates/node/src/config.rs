@@ -214,16 +214,12 @@ impl NodeConfig {
                 Some(Protocol::Dns(host) | Protocol::Dns4(host) | Protocol::Dns6(host)) if name == "listen" => {
                     let own = if host == "localhost" { "127.0.0.1" } else { "0.0.0.0" };
                     let port = port.unwrap_or_default();
-                    return refuse(
-                        name,
-                        format!("cannot listen on a host name: write {own}:{port} instead of '{address}'"),
-                    );
+                    let reason = format!("cannot listen on a host name: write {own}:{port} instead of '{address}'");
+                    return refuse(name, reason);
                 }
                 _ if port == Some(0) && name != "listen" => {
-                    return refuse(
-                        name,
-                        format!("'{address}' has port 0, which cannot be dialled; the default port is 7440"),
-                    );
+                    let reason = format!("'{address}' has port 0, which cannot be dialled; the default port is 7440");
+                    return refuse(name, reason);
                 }
                 _ => {}
             }

@@ -2,7 +2,7 @@
 
 use crate::access::Access;
 use crate::admission::Admission;
-use crate::clock::unix_milliseconds;
+use crate::clock::unix_seconds;
 use crate::event_loop::{ControlInput, Traffic};
 use crate::files::Room;
 use crate::health::HealthTracker;
@@ -14,8 +14,8 @@ use crate::signatures::Vouched;
 use crate::swarm::{DialStatus, SwarmCommand};
 use crate::{NodeConfig, Settings};
 use bytes::Bytes;
-use enroute_broker::{BrokerId, ClientId, LinkId, Role, StatusExt, Trace, WatchId};
-use enroute_filter::Event;
+use enroute_broker::{BrokerId, ClientId, LinkId, Role, StatusExt, WatchId};
+
 use enroute_session::{NodeStatus, RefusedStatus, StatusReport};
 use enroute_transport::Bundle;
 use enroute_wire::{BROKER_VERSIONS, Hello, HelloRefused, RefusalCode, ShortText};
@@ -176,52 +176,35 @@ pub(crate) struct ContextParts {
 
 impl Context {
     pub(crate) fn new(parts: ContextParts) -> Context {
-        let ContextParts {
-            config,
-            settings,
-            keypair,
-            access,
-            admission,
-            invitation,
-            start_nonce,
-            incarnation,
-            limits,
-            max_clients,
-            room,
-            bundle,
-            control,
-            traffic,
-            swarm,
-        } = parts;
-        let peer = keypair.public().to_peer_id();
+        let peer = parts.keypair.public().to_peer_id();
         Context {
-            software: ShortText::clip(format!("{SOFTWARE}{ON}{}", settings.told_name())),
-            settings,
+            software: ShortText::clip(format!("{SOFTWARE}{ON}{}", parts.settings.told_name())),
+            settings: parts.settings,
             broker: BrokerId::of_peer(&peer.to_string()),
             peer,
-            keypair,
-            start_nonce,
-            incarnation: AtomicU64::new(incarnation),
+            keypair: parts.keypair,
+            start_nonce: parts.start_nonce,
+            incarnation: AtomicU64::new(parts.incarnation),
             is_disk_full: AtomicBool::new(false),
             problems: Problems::default(),
             health: HealthTracker::new(),
             remote_addresses: RemoteAddresses::default(),
-            admission,
-            invitation,
+            admission: parts.admission,
+            invitation: parts.invitation,
             letter_secret: rand::random(),
             vouched: Vouched::default(),
             refused_records: AtomicU64::new(0),
-            access,
-            limits,
-            max_clients,
-            room,
-            bundle,
+            access: parts.access,
+            limits: parts.limits,
+            max_clients: parts.max_clients,
+            room: parts.room,
+            bundle: parts.bundle,
             connections: AtomicU32::new(0),
             crowding: Seldom::default(),
             impostor: Seldom::default(),
-            control,
-            traffic,
-            swarm,
+            control: parts.control,
+            traffic: parts.traffic,
+            swarm: parts.swarm,
             addresses: Mutex::default(),
             clients: AtomicUsize::new(0),
             asking: tokio::sync::Mutex::default(),
@@ -235,7 +218,7 @@ impl Context {
             stopping: CancellationToken::new(),
             halt: CancellationToken::new(),
             failure: OnceLock::new(),
-            config,
+            config: parts.config,
         }
     }
 
@@ -250,6 +233,12 @@ impl Context {
     /// Spawns a task that is waited for when the node stops, and cut short if that takes too long.
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         self.spawn_boxed(Box::pin(task));
+    }
+
+    /// Spawns a background task that is cancelled as soon as the node begins to stop.
+    pub(crate) fn spawn_until_stopped(&self, task: impl Future<Output = ()> + Send + 'static) {
+        let stopping = self.stopping.clone();
+        self.spawn(async move { _ = stopping.run_until_cancelled(task).await });
     }
 
     /// tokio makes kilobytes of code for each type of task.
@@ -368,14 +357,9 @@ impl Context {
         self.connections.load(Ordering::Relaxed) > self.room.with_clients
     }
 
-    /// Whether a broker may be a member of this network, as a neighbour or far away, with the invitation that it shows.
-    pub(crate) fn may_be_member(&self, peer: &PeerId, invitation: Option<&Bytes>) -> bool {
-        self.admit(peer, invitation, Role::Core).is_ok()
-    }
-
     /// The same, for this role on a link. The error says why not.
     pub(crate) fn admit(&self, peer: &PeerId, invitation: Option<&Bytes>, role: Role) -> Result<(), HelloRefused> {
-        let admitted = self.admission.admit(peer, invitation, role, unix_milliseconds() / 1_000);
+        let admitted = self.admission.admit(peer, invitation, role, unix_seconds());
         admitted.map_err(|reason| HelloRefused::new(RefusalCode::NotAllowed, reason))
     }
 
@@ -400,34 +384,29 @@ impl Context {
         self.addresses.lock().clone()
     }
 
+    /// Appends this node's peer id to an address that has none.
+    pub(crate) fn with_own_id(&self, address: Multiaddr) -> Multiaddr {
+        address.with_p2p(self.peer).unwrap_or_else(|address| address)
+    }
+
     /// The addresses to tell others, with the peer id.
     pub(crate) fn told_addresses(&self) -> Vec<String> {
-        let with_id = |address: &Multiaddr| address.clone().with_p2p(self.peer).unwrap_or_else(|address| address);
-        let announced = self.config.announce.iter().map(with_id).collect();
+        let announced = self.config.announce.iter().map(|address| self.with_own_id(address.clone())).collect();
         worth_telling(announced, self.addresses()).iter().map(ToString::to_string).collect()
     }
 
-    /// Where an event would go; `None` once the node has stopped.
-    pub(crate) async fn trace(&self, event: Event) -> Option<Trace> {
-        let (sender, answer) = oneshot::channel();
-        self.control.send(ControlInput::Trace { event, answer: sender }).await.ok()?;
-        answer.await.ok()
+    /// Sends a query to the event loop and waits for the reply. Returns `None` once the node has stopped.
+    pub(crate) async fn query<T>(&self, input: impl FnOnce(oneshot::Sender<T>) -> ControlInput) -> Option<T> {
+        let (sender, reply) = oneshot::channel();
+        self.control.send(input(sender)).await.ok()?;
+        reply.await.ok()
     }
 
     /// The extension of the status; `None` once the node has stopped.
     pub(crate) async fn status_ext(&self) -> Option<StatusExt> {
-        let (sender, answer) = oneshot::channel();
-        self.control.send(ControlInput::StatusExt(sender)).await.ok()?;
-        let mut status = answer.await.ok()?;
+        let mut status = self.query(ControlInput::StatusExt).await?;
         status.problems.extend(self.problems.all());
         Some(status)
-    }
-
-    /// The status of the core and the links; `None` once the node has stopped.
-    pub(crate) async fn core_status(&self) -> Option<NodeStatus> {
-        let (sender, answer) = oneshot::channel();
-        self.control.send(ControlInput::Status(sender)).await.ok()?;
-        answer.await.ok()
     }
 
     /// The status with its extension and the health; `None` once the node has stopped.
@@ -448,13 +427,11 @@ impl Context {
     }
 
     async fn status_and_full_peers(&self) -> Option<(NodeStatus, Vec<String>)> {
-        let mut status = self.core_status().await?;
+        let mut status = self.query(ControlInput::Status).await?;
         // Whoever comes later is left out, so that this ends.
         let (mut behind, newest) = (ClientId(0), ClientId(self.numbers.load(Ordering::Relaxed)));
         while behind < newest {
-            let (sender, answer) = oneshot::channel();
-            self.control.send(ControlInput::Clients { behind, most: TOGETHER, answer: sender }).await.ok()?;
-            let clients = answer.await.ok()?;
+            let clients = self.query(|answer| ControlInput::Clients { behind, most: TOGETHER, answer }).await?;
             let old = clients.iter().take_while(|entry| entry.id <= newest);
             status.clients.extend(old.map(|entry| entry.status()));
             behind = clients.get(TOGETHER - 1).map_or(newest, |last| last.id);
@@ -522,7 +499,7 @@ mod tests {
         let refusal = |number: usize| RefusedStatus { peer_id: number.to_string(), reason: "a reason".into() };
         assert!(refusals.note(refusal(0)) && refusals.note(refusal(1)) && !refusals.note(refusal(0)));
         assert_eq!(refusals.all(), [refusal(1), refusal(0)]);
-        (2..=REFUSALS).for_each(|number| assert!(refusals.note(refusal(number))));
+        assert!((2..=REFUSALS).all(|number| refusals.note(refusal(number))));
         assert_eq!((refusals.all().len(), &refusals.all()[0]), (REFUSALS, &refusal(0)));
     }
 

@@ -7,6 +7,7 @@ mod traffic;
 
 pub(crate) use inputs::{ClientRequest, ControlInput, ExtensionRequest, Traffic};
 
+use crate::backlog::Backlog;
 use crate::clients::ClientEntry;
 use crate::clock::latest_incarnation;
 use crate::context::Shared;
@@ -26,6 +27,7 @@ use enroute_session::NodeStatus;
 use enroute_transport::Bundle;
 use enroute_wire::{Goodbye, ShortText};
 use inserter::Inserter;
+use parking_lot::MappedMutexGuard;
 use std::collections::{BTreeMap, VecDeque};
 use std::future::poll_fn;
 use std::num::NonZero;
@@ -137,7 +139,9 @@ impl EventLoop {
             last_event: None,
             unfinished: VecDeque::new(),
         };
-        recovered.into_iter().for_each(|recovered| event_loop.handle(Input::Recovered(recovered)));
+        if let Some(recovered) = recovered {
+            event_loop.handle(Input::Recovered(recovered));
+        }
         event_loop
     }
 
@@ -229,16 +233,20 @@ impl EventLoop {
                 let rights = link.leaf_rights();
                 self.links.insert(link.id, link);
                 self.handle(input);
-                rights.into_iter().for_each(|rights| self.handle_ext(rights));
+                if let Some(rights) = rights {
+                    self.handle_ext(rights);
+                }
             }
             ControlInput::RulesChanged => {
-                let rights: Vec<_> = self.links.values().filter_map(|link| link.leaf_rights()).collect();
-                rights.into_iter().for_each(|rights| self.handle_ext(rights));
+                for rights in self.links.values().filter_map(|link| link.leaf_rights()).collect::<Vec<_>>() {
+                    self.handle_ext(rights);
+                }
             }
             ControlInput::RoundTrip { neighbour, took } => {
                 let to_it = |link: &&Arc<Link>| link.neighbour.broker == neighbour;
-                let links: Vec<LinkId> = self.links.values().filter(to_it).map(|link| link.id).collect();
-                links.into_iter().for_each(|link| self.handle(Input::RoundTrip { link, took }));
+                for link in self.links.values().filter(to_it).map(|link| link.id).collect::<Vec<_>>() {
+                    self.handle(Input::RoundTrip { link, took });
+                }
             }
             ControlInput::Addresses(addresses) => self.handle(Input::Addresses(addresses)),
             ControlInput::Known(answer) => {
@@ -268,15 +276,8 @@ impl EventLoop {
                 let next = self.clients.range((Bound::Excluded(behind), Bound::Unbounded)).take(most);
                 let _ = answer.send(next.map(|(_, entry)| Arc::clone(entry)).collect());
             }
-            ControlInput::Trace { event, answer } => {
-                let now = self.now();
-                let _ = answer.send(self.broker.trace(&event, now));
-            }
-            ControlInput::Interested { event, answer } => {
-                let now = self.now();
-                // Whoever has stopped waiting does not mind here either.
-                let _ = answer.send(self.broker.interested(&event, now));
-            }
+            ControlInput::Trace { event, answer } => _ = answer.send(self.broker.trace(&event, self.now())),
+            ControlInput::Interested { event, answer } => _ = answer.send(self.broker.interested(&event, self.now())),
             ControlInput::Watch { filter, interest } => self.watch(filter, interest),
             ControlInput::Storage(input) => self.handle(input),
             ControlInput::StorageExt(input) => self.handle_ext(input),
@@ -315,7 +316,7 @@ impl EventLoop {
             Some(ended) => (Some(ended), true),
             None => (self.closing.remove(&link), false),
         };
-        let unsent = ended.map(|ended| ended.take_unsent()).unwrap_or_default();
+        let unsent = ended.map(|ended| ended.events.take_unsent()).unwrap_or_default();
         // Of a link it has closed itself the core need only know what did not get out any more.
         if known || !unsent.is_empty() {
             self.handle(Input::LinkDown { link, unsent });
@@ -331,17 +332,17 @@ impl EventLoop {
 
     fn hold(&mut self, slow: Party, permit: OwnedSemaphorePermit) {
         let until = Instant::now() + PUSH_BACK;
-        match slow {
-            Party::Client(client) => match self.clients.get(&client) {
-                Some(entry) => entry.outbox.hold(permit, until),
-                None => return,
-            },
-            Party::Link(link) => match self.links.get(&link) {
-                Some(link) => link.events.hold(permit, until),
-                None => return,
-            },
+        if self.backlog(slow).map(|mut backlog| backlog.hold(permit, until)).is_some() {
+            self.held.push_back((until, slow));
         }
-        self.held.push_back((until, slow));
+    }
+
+    /// Locks the event queue of a client or link, unless it is gone.
+    fn backlog(&self, party: Party) -> Option<MappedMutexGuard<'_, Backlog>> {
+        match party {
+            Party::Client(client) => Some(self.clients.get(&client)?.outbox.backlog()),
+            Party::Link(link) => Some(self.links.get(&link)?.events.backlog()),
+        }
     }
 
     fn release_held(&mut self) {
@@ -350,11 +351,8 @@ impl EventLoop {
         }
         let now = Instant::now();
         while let Some((_, slow)) = self.held.pop_front_if(|(until, _)| *until <= now) {
-            match slow {
-                Party::Client(client) => {
-                    self.clients.get(&client).into_iter().for_each(|entry| entry.outbox.release(now))
-                }
-                Party::Link(link) => self.links.get(&link).into_iter().for_each(|link| link.events.release(now)),
+            if let Some(mut backlog) = self.backlog(slow) {
+                backlog.release(now);
             }
         }
     }
@@ -395,15 +393,24 @@ impl EventLoop {
         if is_idle && !self.with_receipts.is_empty() {
             tokio::task::yield_now().await;
         }
-        let clients = self.with_receipts.drain(..).filter_map(|client| self.clients.get(&client));
-        clients.for_each(|entry| entry.outbox.wake());
+        for entry in self.with_receipts.drain(..).filter_map(|client| self.clients.get(&client)) {
+            entry.outbox.wake();
+        }
     }
 
     fn wake_writers(&mut self) {
         for party in self.to_wake.drain(..) {
             match party {
-                Party::Client(client) => self.clients.get(&client).into_iter().for_each(|entry| entry.outbox.wake()),
-                Party::Link(link) => self.links.get(&link).into_iter().for_each(|link| link.events.wake()),
+                Party::Client(client) => {
+                    if let Some(entry) = self.clients.get(&client) {
+                        entry.outbox.wake();
+                    }
+                }
+                Party::Link(link) => {
+                    if let Some(link) = self.links.get(&link) {
+                        link.events.wake();
+                    }
+                }
             }
         }
     }
@@ -414,7 +421,7 @@ impl EventLoop {
             self.dispatch_all();
             let Some(link) = self.overflowed.pop() else { break };
             if let Some(ended) = self.links.remove(&link) {
-                let unsent = ended.take_unsent();
+                let unsent = ended.events.take_unsent();
                 self.closing.insert(link, ended);
                 self.broker.handle(Input::LinkDown { link, unsent }, now, &mut self.outputs);
             }
@@ -463,20 +470,10 @@ impl EventLoop {
     fn close_link(&mut self, link: LinkId, reason: CloseReason) {
         let Some(closed) = self.links.remove(&link) else { return };
         let neighbour = closed.neighbour_name();
-        match &reason {
-            CloseReason::Duplicate => tracing::debug!(link = link.0, neighbour, %reason, "closing a link"),
-            CloseReason::Violation(_)
-            | CloseReason::Oneself
-            | CloseReason::IdClash { .. }
-            | CloseReason::OldIncarnation
-            | CloseReason::NoPath
-            | CloseReason::Cycle
-            | CloseReason::Moved
-            | CloseReason::Full { .. } => {
-                if self.context.note_refusal(closed.neighbour.peer_id.to_string(), reason.to_string()) {
-                    tracing::warn!(link = link.0, neighbour, %reason, "closing a link");
-                }
-            }
+        if matches!(reason, CloseReason::Duplicate) {
+            tracing::debug!(link = link.0, neighbour, %reason, "closing a link");
+        } else if self.context.note_refusal(closed.neighbour.peer_id.to_string(), reason.to_string()) {
+            tracing::warn!(link = link.0, neighbour, %reason, "closing a link");
         }
         closed.close(Goodbye::Closed(reason));
         self.closing.insert(link, closed);
@@ -499,7 +496,7 @@ impl EventLoop {
         };
         tracing::info!(link = dropped.id.0, neighbour = dropped.neighbour_name(), "dropping a link: {reason}");
         dropped.close(Goodbye::Other(ShortText::clip(reason)));
-        let unsent = dropped.take_unsent();
+        let unsent = dropped.events.take_unsent();
         self.links.remove(&dropped.id);
         self.handle(Input::LinkDown { link: dropped.id, unsent });
         self.closing.insert(dropped.id, dropped);
@@ -542,26 +539,8 @@ impl EventLoop {
                 entry.outbox.finish(Goodbye::ShuttingDown);
                 self.clients.insert(entry.id, entry);
             }
-            ControlInput::Message { .. }
-            | ControlInput::Outsider(_)
-            | ControlInput::Bound(_)
-            | ControlInput::RulesChanged
-            | ControlInput::RoundTrip { .. }
-            | ControlInput::Addresses(_)
-            | ControlInput::Known(_)
-            | ControlInput::Drop(_)
-            | ControlInput::PutOut(_)
-            | ControlInput::PeersTried
-            | ControlInput::Status(_)
-            | ControlInput::FilterCount(_)
-            | ControlInput::Clients { .. }
-            | ControlInput::Trace { .. }
-            | ControlInput::Interested { .. }
-            | ControlInput::Watch { .. }
-            | ControlInput::Storage(_)
-            | ControlInput::StorageExt(_)
-            | ControlInput::StatusExt(_)
-            | ControlInput::Joined { .. } => {}
+            // The core has stopped. Dropping a query tells its sender so.
+            _ => {}
         }
     }
 

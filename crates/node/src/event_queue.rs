@@ -6,7 +6,7 @@ use bytes::Bytes;
 use enroute_broker::EventFrame;
 use enroute_session::SlowSubscriber;
 use enroute_wire::{DataFrame, FrameReader, Traffic, carries, encode_event_frame, event_frame_size, first_frame_size};
-use parking_lot::Mutex;
+use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use tokio::sync::{Notify, OwnedSemaphorePermit};
 use tokio::time::Instant;
 
@@ -51,14 +51,9 @@ impl EventQueue {
         self.filled.notify_one();
     }
 
-    /// Keeps a source from going on until less waits, or until it is [released](EventQueue::release).
-    pub(crate) fn hold(&self, permit: OwnedSemaphorePermit, until: Instant) {
-        self.state.lock().waiting.hold(permit, until);
-    }
-
-    /// Lets those sources go on that were to be held until `now` at most.
-    pub(crate) fn release(&self, now: Instant) {
-        self.state.lock().waiting.release(now);
+    /// Locks the events that the writer has not taken yet.
+    pub(crate) fn backlog(&self) -> MappedMutexGuard<'_, Backlog> {
+        MutexGuard::map(self.state.lock(), |state| &mut state.waiting)
     }
 
     /// Nothing is taken in any more; what waits still goes out.

@@ -2,7 +2,7 @@
 //!
 //! Invitations state wall-clock times. The clock can be set and the machine can be suspended, so this module polls it.
 
-use crate::clock::unix_milliseconds;
+use crate::clock::unix_seconds;
 use crate::context::{Context, Shared};
 use crate::event_loop::ControlInput;
 use crate::invitation::{DAY, Invitation};
@@ -18,10 +18,6 @@ const CLIENT_INTERVAL: u64 = 10;
 
 const EXPIRING: &str = "invitation_expiring";
 const REVOKED: &str = "invitation_revoked";
-
-pub(crate) fn now() -> u64 {
-    unix_milliseconds() / 1_000
-}
 
 /// A warning for an invitation that is valid up to `until`, if that is past or near.
 pub(crate) fn warning(until: u64, now: u64) -> Option<String> {
@@ -42,7 +38,7 @@ fn approximately(seconds: u64) -> String {
 
 /// Returns when the second `until` has passed.
 pub(crate) async fn passed(until: u64) {
-    while let Some(left) = until.checked_sub(now()) {
+    while let Some(left) = until.checked_sub(unix_seconds()) {
         tokio::time::sleep(Duration::from_secs(left.clamp(1, CLIENT_INTERVAL))).await; // sleep: polls the wall clock
     }
 }
@@ -51,24 +47,21 @@ pub(crate) async fn passed(until: u64) {
 pub(crate) fn watch(context: &Shared) {
     let mut own = context.invitation.as_deref().and_then(Invitation::verify).map(|it| OwnInvitation(it, None));
     if let Some(own) = &mut own {
-        own.check(context, now());
+        own.check(context, unix_seconds());
     }
     let shared = context.clone();
-    context.spawn(async move {
+    context.spawn_until_stopped(async move {
         let context = &shared;
-        let check_forever = async {
-            loop {
-                tokio::time::sleep(BROKER_INTERVAL).await; // sleep: polls the wall clock
-                if let Some(own) = &mut own {
-                    own.check(context, now());
-                }
-                for peer in context.admission.take_expired(now()) {
-                    tracing::warn!(%peer, "excluding a broker whose invitation has expired");
-                    let _ = context.control.send(ControlInput::PutOut(peer)).await;
-                }
+        loop {
+            tokio::time::sleep(BROKER_INTERVAL).await; // sleep: polls the wall clock
+            if let Some(own) = &mut own {
+                own.check(context, unix_seconds());
             }
-        };
-        let _: Option<()> = context.stopping.run_until_cancelled(check_forever).await;
+            for peer in context.admission.take_expired(unix_seconds()) {
+                tracing::warn!(%peer, "excluding a broker whose invitation has expired");
+                let _ = context.control.send(ControlInput::PutOut(peer)).await;
+            }
+        }
     });
 }
 

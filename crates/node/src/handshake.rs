@@ -8,7 +8,7 @@
 use crate::context::Shared;
 use crate::frames::{Frames, FramesError, write};
 use crate::signatures::Signatures;
-use bytes::{Bytes, BytesMut};
+use bytes::BytesMut;
 use enroute_broker::{BrokerId, Neighbour, Role};
 use enroute_wire::{
     BROKER_PROTOCOL, BROKER_VERSIONS, ControlFrame, DataFrame, DataHello, EVENT_PROTOCOL, Hello, HelloAck,
@@ -41,17 +41,23 @@ pub(crate) struct Established {
     pub(crate) peer: PeerId,
     /// Of the protocol that both sides speak.
     pub(crate) version: u16,
-    pub(crate) neighbour: Neighbour,
-    /// What the neighbour has shown to be let in.
-    pub(crate) invitation: Option<Bytes>,
-    pub(crate) software: String,
-    pub(crate) dialled: bool,
-    /// Within how many milliseconds the neighbour wants to hear something; 0 if it does not say.
-    pub(crate) keep_alive_ms: u32,
+    /// The neighbour's hello.
+    pub(crate) hello: Hello,
+    /// The incarnation that this broker sent in its own hello.
+    own_incarnation: u64,
     /// How long a hello took to be answered, the faster of the two, if this side has dialled.
     pub(crate) round_trip: Option<Duration>,
     pub(crate) control: StreamFrames,
     pub(crate) data: StreamFrames,
+}
+
+impl Established {
+    /// Describes the neighbour for the core.
+    pub(crate) fn neighbour(&self) -> Neighbour {
+        let Hello { broker, role, incarnation, start_nonce, dialled_by, dial, .. } = self.hello;
+        let (peer_id, told_incarnation) = (self.peer.to_string().into(), self.own_incarnation);
+        Neighbour { broker, role, peer_id, incarnation, start_nonce, dialled_by, dial, cost: COST, told_incarnation }
+    }
 }
 
 /// Why there is no link.
@@ -97,8 +103,7 @@ impl AwaitedStreams {
     }
 
     fn take(&self, peer: PeerId, hello: DataHello) -> Option<oneshot::Sender<StreamFrames>> {
-        let mut waiting = self.waiting.lock();
-        waiting.remove(&(peer, hello.dialled_by, hello.dial))
+        self.waiting.lock().remove(&(peer, hello.dialled_by, hello.dial))
     }
 }
 
@@ -111,7 +116,7 @@ pub(crate) async fn dial(
 ) -> Result<Established, HandshakeError> {
     let (role, expected) = if context.is_leaf() { (Role::Leaf, Role::Parent) } else { (Role::Core, Role::Core) };
     let hello = context.hello(context.broker, context.next_dial(), role, spare);
-    let (dialled_by, dial, told) = (hello.dialled_by, hello.dial, hello.incarnation);
+    let (dialled_by, dial, own_incarnation) = (hello.dialled_by, hello.dial, hello.incarnation);
     let first = encode(&ControlFrame::Hello(hello))?;
     let (control, frame, round_trip) = open(streams, peer, BROKER_PROTOCOL, Traffic::Control, &first).await?;
     let (version, answer) = match in_protocol(ControlFrame::decode(&frame))? {
@@ -138,29 +143,13 @@ pub(crate) async fn dial(
         )));
     }
     let hello = DataHello { dialled_by, dial };
-    let mut first = BytesMut::new();
-    in_protocol(DataFrame::Hello(hello).encode(&mut first))?;
+    let first = encode_data_hello(hello)?;
     let (data, frame, second) = open(streams, peer, EVENT_PROTOCOL, Traffic::Data, &first).await?;
     if in_protocol(DataFrame::decode(frame))? != DataFrame::Hello(hello) {
         return Err(HandshakeError::Protocol("its data stream does not begin with this link's id".into()));
     }
-    let neighbour = neighbour(peer, &answer, told);
-    let software = answer.software.to_string();
     let round_trip = Some(round_trip.min(second));
-    let keep_alive_ms = answer.keep_alive_ms;
-    context.admission.note_neighbour(peer);
-    Ok(Established {
-        peer,
-        version,
-        neighbour,
-        invitation: answer.invitation,
-        software,
-        dialled: true,
-        keep_alive_ms,
-        round_trip,
-        control,
-        data,
-    })
+    Ok(Established { peer, version, hello: answer, own_incarnation, round_trip, control, data })
 }
 
 /// Opens a stream, sends its first frame and waits for the first one to come back; how long that took. A stream that is lost
@@ -218,28 +207,13 @@ pub(crate) async fn accept(
     };
     let role = if hello.role == Role::Leaf { Role::Parent } else { Role::Core };
     let own = context.hello(hello.dialled_by, hello.dial, role, false);
-    let told = own.incarnation;
+    let own_incarnation = own.incarnation;
     let version = in_protocol(BROKER_VERSIONS.highest_common(hello.versions))?;
     let data = awaited.expect(peer, &hello);
     send(control.get_mut(), &encode(&ControlFrame::HelloAck(HelloAck { version, hello: own }))?).await?;
     let data = tokio::time::timeout(STEP * 2, data).await.map_err(|_| HandshakeError::Timeout)?;
     let data = data.map_err(|_| HandshakeError::Ended)?;
-    let neighbour = neighbour(peer, &hello, told);
-    let software = hello.software.to_string();
-    let keep_alive_ms = hello.keep_alive_ms;
-    context.admission.note_neighbour(peer);
-    Ok(Established {
-        peer,
-        version,
-        neighbour,
-        invitation: hello.invitation,
-        software,
-        dialled: false,
-        keep_alive_ms,
-        round_trip: None,
-        control,
-        data,
-    })
+    Ok(Established { peer, version, hello, own_incarnation, round_trip: None, control, data })
 }
 
 /// Hands a data stream that has come to the link it belongs to.
@@ -253,9 +227,7 @@ pub(crate) async fn accept_data(awaited: &AwaitedStreams, peer: PeerId, stream: 
     };
     let link = awaited.take(peer, hello);
     let link = link.ok_or_else(|| HandshakeError::Protocol("a data stream without a control stream".into()))?;
-    let mut bytes = BytesMut::new();
-    in_protocol(DataFrame::Hello(hello).encode(&mut bytes))?;
-    send(data.get_mut(), &bytes).await?;
+    send(data.get_mut(), &encode_data_hello(hello)?).await?;
     link.send(data).map_err(|_| HandshakeError::Ended)
 }
 
@@ -296,10 +268,9 @@ async fn read_hello(context: &Shared, peer: PeerId, control: &mut StreamFrames) 
         Role::Core | Role::Leaf => {}
     }
     if hello.role == Role::Core && hello.spare && context.is_full() {
-        return refuse(
-            RefusalCode::Busy,
-            format!("the broker has reached its limit of {} links, and other paths exist", context.config.max_links),
-        );
+        let limit = context.config.max_links;
+        let text = format!("the broker has reached its limit of {limit} links, and other paths exist");
+        return refuse(RefusalCode::Busy, text);
     }
     if context.stopping.is_cancelled() {
         return refuse(RefusalCode::ShuttingDown, "the broker is shutting down".into());
@@ -329,24 +300,14 @@ fn check_signs(context: &Shared, hello: &Hello) -> Result<(), HandshakeError> {
     Err(HandshakeError::RefusedThem(HelloRefused::new(RefusalCode::Version, text)))
 }
 
-fn neighbour(peer: PeerId, hello: &Hello, told_incarnation: u64) -> Neighbour {
-    Neighbour {
-        broker: hello.broker,
-        role: hello.role,
-        peer_id: peer.to_string().into(),
-        incarnation: hello.incarnation,
-        start_nonce: hello.start_nonce,
-        dialled_by: hello.dialled_by,
-        dial: hello.dial,
-        cost: COST,
-        told_incarnation,
-    }
-}
-
 fn encode(frame: &ControlFrame) -> Result<BytesMut, HandshakeError> {
     let mut bytes = BytesMut::new();
-    in_protocol(frame.encode(&mut bytes))?;
-    Ok(bytes)
+    in_protocol(frame.encode(&mut bytes)).map(|()| bytes)
+}
+
+fn encode_data_hello(hello: DataHello) -> Result<BytesMut, HandshakeError> {
+    let mut bytes = BytesMut::new();
+    in_protocol(DataFrame::Hello(hello).encode(&mut bytes)).map(|()| bytes)
 }
 
 /// An error of the wire as one of the handshake.

@@ -2,8 +2,9 @@
 
 use crate::clients::ClientEntry;
 use crate::context::Shared;
+use crate::event_loop::ControlInput;
 use crate::link::Link;
-use crate::{Node, NodeError};
+
 use enroute_broker::StatusExt;
 use enroute_session::{HealthMonitor, NodeStatus, QueueKind, StatusReport};
 use parking_lot::{Mutex, MutexGuard};
@@ -113,23 +114,12 @@ impl Drop for TrackedQueue<'_> {
 
 /// Samples the loss counters until the node stops.
 pub(crate) async fn sample_periodically(context: Shared) {
-    let sample = async {
-        while let (Some(status), Some(extension)) = (context.core_status().await, context.status_ext().await) {
-            let now = context.health.started.elapsed();
-            context.health.sample_queues().monitor.observe(&status.broker.counters, &extension.counters, now);
-            drop((status, extension));
-            tokio::time::sleep(SAMPLE_INTERVAL).await; // sleep: the sampling interval
-        }
-    };
-    context.stopping.run_until_cancelled(sample).await;
-}
-
-impl Node {
-    /// Returns the node's status and health, as `enroute status --json` prints them.
-    ///
-    /// # Errors
-    /// [`NodeError::Stopped`].
-    pub async fn status_report(&self) -> Result<StatusReport, NodeError> {
-        self.context.status_report().await.ok_or(NodeError::Stopped)
+    while let Some(status) = context.query(ControlInput::Status).await
+        && let Some(extension) = context.status_ext().await
+    {
+        let now = context.health.started.elapsed();
+        context.health.sample_queues().monitor.observe(&status.broker.counters, &extension.counters, now);
+        drop((status, extension));
+        tokio::time::sleep(SAMPLE_INTERVAL).await; // sleep: the sampling interval
     }
 }

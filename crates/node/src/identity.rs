@@ -62,14 +62,12 @@ impl DataDir {
     /// # Errors
     /// [`NodeError::DataDir`], [`NodeError::Damaged`].
     pub fn keypair(&self) -> Result<Keypair, NodeError> {
-        match read_keypair(&self.path)? {
-            Some(keypair) => Ok(keypair),
-            None => {
-                let keypair = Keypair::generate_ed25519();
-                self.store_keypair(&keypair)?;
-                Ok(keypair)
-            }
+        if let Some(keypair) = read_keypair(&self.path)? {
+            return Ok(keypair);
         }
+        let keypair = Keypair::generate_ed25519();
+        self.store_keypair(&keypair)?;
+        Ok(keypair)
     }
 
     /// Stores a key where there is none yet.
@@ -113,7 +111,7 @@ impl DataDir {
     /// 0 before the first life.
     fn read_incarnation(&self) -> Result<u64, NodeError> {
         let path = self.path.join(INCARNATION);
-        let Some(bytes) = read(&path)? else { return Ok(0) };
+        let Some(bytes) = read(&path, MAX_FILE)? else { return Ok(0) };
         let number = std::str::from_utf8(&bytes).ok().and_then(|text| text.trim().parse().ok());
         number.ok_or_else(|| NodeError::Damaged { path, reason: "not a number".into() })
     }
@@ -182,7 +180,7 @@ pub(crate) fn create(path: &Path) -> io::Result<()> {
 /// [`NodeError::DataDir`], [`NodeError::Damaged`].
 pub fn read_keypair(data_dir: &Path) -> Result<Option<Keypair>, NodeError> {
     let path = data_dir.join(KEY);
-    let Some(bytes) = read(&path)? else { return Ok(None) };
+    let Some(bytes) = read(&path, MAX_FILE)? else { return Ok(None) };
     warn_of_readers(&path);
     // What the decoder says of no bytes at all is of another kind of key.
     match Keypair::from_protobuf_encoding(&bytes) {
@@ -217,15 +215,20 @@ pub(crate) fn replace(data_dir: &Path, name: &str, content: &[u8]) -> Result<(),
     write().map_err(|source| failed("write", &file, source))
 }
 
+/// Reads a whole file. Returns `None` if it does not exist.
+pub(crate) fn read_if_exists(path: &Path) -> Result<Option<Vec<u8>>, NodeError> {
+    read(path, u64::MAX)
+}
+
 /// A small file; `None` if it does not exist.
-fn read(path: &Path) -> Result<Option<Vec<u8>>, NodeError> {
+fn read(path: &Path, max_bytes: u64) -> Result<Option<Vec<u8>>, NodeError> {
     let file = match File::open(path) {
         Ok(file) => file,
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(source) => return Err(failed("read", path, source)),
     };
     let mut bytes = Vec::new();
-    file.take(MAX_FILE).read_to_end(&mut bytes).map_err(|source| failed("read", path, source))?;
+    file.take(max_bytes).read_to_end(&mut bytes).map_err(|source| failed("read", path, source))?;
     Ok(Some(bytes))
 }
 

@@ -81,7 +81,6 @@ mod peers;
 mod problems;
 mod questions;
 mod remote_addresses;
-mod reporting;
 mod revocations;
 mod settings;
 mod signatures;

@@ -152,11 +152,6 @@ impl Link {
         self.events.finish();
     }
 
-    /// After the end: the events of which no byte has gone out.
-    pub(crate) fn take_unsent(&self) -> Vec<EventFrame> {
-        self.events.take_unsent()
-    }
-
     pub(crate) fn status(&self) -> LinkQueueStatus {
         let get = |count: &AtomicU64| count.load(Ordering::Relaxed);
         LinkQueueStatus {
@@ -183,18 +178,10 @@ impl Link {
 
 /// Runs a link from its hellos to its end. `target` is what was dialled for it, if this side dialled.
 pub(crate) async fn run(context: Shared, established: Established, target: Option<Target>) {
-    let Established {
-        peer,
-        version,
-        neighbour,
-        invitation,
-        software,
-        dialled,
-        keep_alive_ms,
-        round_trip,
-        control,
-        data,
-    } = established;
+    let neighbour = established.neighbour();
+    let Established { peer, version, hello, round_trip, control, data, .. } = established;
+    let (invitation, dialled) = (hello.invitation, target.is_some());
+    context.admission.note_neighbour(peer);
     let config = &context.config;
     let gate = (neighbour.role == Role::Leaf)
         .then(|| Gate::new(&context, &neighbour.peer_id, context.admission.bound(&peer, invitation.as_ref())));
@@ -203,9 +190,9 @@ pub(crate) async fn run(context: Shared, established: Established, target: Optio
     let link = Arc::new(Link {
         id: context.next_link(),
         neighbour,
-        software,
+        software: hello.software.to_string(),
         dialled,
-        signs: config.signs_of_life(keep_alive_ms),
+        signs: config.signs_of_life(hello.keep_alive_ms),
         control: ControlQueue::new(version, config.link_control_bytes),
         events: EventQueue::new(version, config.full_link, config.link_queue_events, config.link_queue_bytes),
         gate,
@@ -401,17 +388,23 @@ async fn read_control<R: AsyncRead + Unpin>(context: Shared, link: Arc<Link>, mu
             Ok(ControlFrame::Message(message)) => {
                 add(&link.counts.control_received, 1);
                 tracing::trace!(?message, "control");
-                let inputs: Vec<ControlInput> = match context.judge(&message) {
+                let verdict = context.judge(&message);
+                if verdict != Verdict::Believed {
+                    context.count_refused(1);
+                }
+                let inputs: Vec<ControlInput> = match verdict {
                     Verdict::Believed => {
                         let bound = context.new_bound(&message).map(ControlInput::Bound);
                         let messages = one_by_one(message, frame.size()).into_iter();
                         let messages = messages.map(|message| ControlInput::Message { link: link.id, message });
                         bound.into_iter().chain(messages).collect()
                     }
-                    refused => match refuse(&context, &link, refused) {
-                        Ok(input) => input.into_iter().collect(),
-                        Err(end) => return end,
-                    },
+                    Verdict::Outsider(broker) => vec![ControlInput::Outsider(broker)],
+                    Verdict::Doubted(reason) => {
+                        context.note_refusal(link.neighbour.peer_id.to_string(), reason.into());
+                        continue;
+                    }
+                    Verdict::Forged(reason) => return End::Forged(reason),
                 };
                 for input in inputs {
                     if context.control.send(input).await.is_err() {
@@ -429,20 +422,6 @@ async fn read_control<R: AsyncRead + Unpin>(context: Shared, link: Arc<Link>, mu
             }
             Err(error) => return End::Unreadable(error),
         }
-    }
-}
-
-/// Counts a message that the core must not hear, and says what it should hear in place of it, or that this is the end of the link.
-fn refuse(context: &Shared, link: &Link, verdict: Verdict) -> Result<Option<ControlInput>, End> {
-    context.count_refused(1);
-    match verdict {
-        Verdict::Believed => Ok(None),
-        Verdict::Outsider(broker) => Ok(Some(ControlInput::Outsider(broker))),
-        Verdict::Doubted(reason) => {
-            context.note_refusal(link.neighbour.peer_id.to_string(), reason.into());
-            Ok(None)
-        }
-        Verdict::Forged(reason) => Err(End::Forged(reason)),
     }
 }
 
@@ -547,8 +526,7 @@ async fn finish<W: AsyncWrite + Unpin>(mut writer: W) -> End {
 fn failed(error: FramesError) -> End {
     match error {
         FramesError::Wire(error) => End::Unreadable(error),
-        FramesError::Io(error) => End::Broken(error.to_string()),
-        FramesError::BrokenOff => End::Broken(FramesError::BrokenOff.to_string()),
+        FramesError::Io(_) | FramesError::BrokenOff => End::Broken(error.to_string()),
     }
 }
 

@@ -1,13 +1,13 @@
 //! The file `membership` in the data directory, which keeps a closed broker closed when an option is forgotten.
 
 use crate::disk::Disk;
-use crate::identity::replace;
+use crate::identity::{read_if_exists, replace};
 use crate::invitation::read_invitation;
 use crate::{NodeConfig, NodeError, Settings};
 use libp2p::multiaddr::Protocol;
 use libp2p::{Multiaddr, PeerId};
 use serde::{Deserialize, Serialize};
-use std::io::ErrorKind;
+
 use std::path::Path;
 
 const FILE: &str = "membership";
@@ -35,12 +35,9 @@ impl Membership {
     /// A directory without the file belongs to an open broker.
     fn read(dir: &Path) -> Result<Membership, NodeError> {
         let path = dir.join(FILE);
-        match std::fs::read(&path) {
-            Ok(bytes) => serde_json::from_slice(&bytes)
-                .map_err(|error| NodeError::Damaged { path, reason: format!("{error}. {REMEDY}") }),
-            Err(error) if error.kind() == ErrorKind::NotFound => Ok(Membership::default()),
-            Err(source) => Err(NodeError::DataDir { action: "read", path, source }),
-        }
+        let Some(bytes) = read_if_exists(&path)? else { return Ok(Membership::default()) };
+        serde_json::from_slice(&bytes)
+            .map_err(|error| NodeError::Damaged { path, reason: format!("{error}. {REMEDY}") })
     }
 
     /// Writes the file if it differs. If that fails, the broker still starts, and `disk` warns and keeps trying.

@@ -5,8 +5,8 @@ use crate::context::Shared;
 use crate::event_loop::ControlInput;
 use crate::swarm::SwarmCommand;
 use crate::{NodeBuilder, NodeError, clients};
-use enroute_broker::{BrokerId, RevocationInfo, StatusExt};
-use enroute_session::{Client, ClientError, HandedOver, NodeStatus, Options};
+use enroute_broker::{BrokerId, Problem, RevocationInfo, StatusExt};
+use enroute_session::{Client, ClientError, HandedOver, NodeStatus, Options, StatusReport};
 use enroute_transport::check_address;
 use futures::future::{BoxFuture, join_all};
 use libp2p::{Multiaddr, PeerId};
@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::watch;
 
 /// Bytes of each direction of the pipe between a client in the same process and the broker.
 const PIPE: usize = 64 << 10;
@@ -77,12 +77,32 @@ impl Node {
         self.context.status_ext().await.ok_or(NodeError::Stopped)
     }
 
+    /// Returns the node's status and health, as `enroute status --json` prints them.
+    ///
+    /// # Errors
+    /// [`NodeError::Stopped`].
+    pub async fn status_report(&self) -> Result<StatusReport, NodeError> {
+        self.context.status_report().await.ok_or(NodeError::Stopped)
+    }
+
+    /// Marks the node as degraded until [`Node::clear_problem`] is called with the same kind. Status, metrics and the
+    /// dashboard show the problem. It replaces an earlier problem of the same kind.
+    ///
+    /// `kind` is a stable identifier in snake case, such as `certificate_expiring`. `cause` describes the condition to
+    /// an operator, and `remedy` the action that ends it.
+    pub fn report_problem(&self, kind: &str, cause: impl Into<String>, remedy: impl Into<String>) {
+        self.context.problems.report(Problem::new(kind, cause, remedy));
+    }
+
+    /// Removes the problem of this kind, if there is one.
+    pub fn clear_problem(&self, kind: &str) {
+        self.context.problems.clear(kind);
+    }
+
     /// The number of filters, from clients and other brokers, that an event is matched against. `None` if the node has
     /// stopped. This is much cheaper than [`Node::status`].
     pub async fn filter_count(&self) -> Option<u64> {
-        let (sender, answer) = oneshot::channel();
-        self.context.control.send(ControlInput::FilterCount(sender)).await.ok()?;
-        answer.await.ok()
+        self.context.query(ControlInput::FilterCount).await
     }
 
     /// The broker's counters and gauges by name; see [`NodeStatus::metrics`].
@@ -148,7 +168,7 @@ impl Node {
         let mut handed_over = self.handed_over.lock();
         handed_over.retain(|handed_over| !handed_over.is_over());
         handed_over.push(client.handed_over());
-        drop(handed_over);
+
         Ok(client)
     }
 
@@ -181,10 +201,7 @@ impl Node {
     /// # Errors
     /// [`NodeError::Stopped`].
     pub async fn joined(&self, others: usize) -> Result<(), NodeError> {
-        let (joined, has_joined) = oneshot::channel();
-        let question = ControlInput::Joined { others, joined };
-        self.context.control.send(question).await.map_err(|_| NodeError::Stopped)?;
-        has_joined.await.map_err(|_| NodeError::Stopped)
+        self.context.query(|joined| ControlInput::Joined { others, joined }).await.ok_or(NodeError::Stopped)
     }
 
     /// Shuts down gracefully: handles the pending requests of in-process clients, drains the queues, and closes links

@@ -13,7 +13,7 @@ use enroute_wire::{
     Goodbye, ServerFrame, ServerFrameExt, ShortText, WireError, carries, decode_reply_ext, encode_delivery, promises,
     refusal_for, tells_losses,
 };
-use parking_lot::Mutex;
+use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -101,10 +101,6 @@ impl Outbox {
         Outbox { state: Mutex::new(state), filled: Notify::new(), version, bound_bytes, all: Arc::default() }
     }
 
-    pub(crate) fn policy(&self) -> SlowSubscriber {
-        self.state.lock().deliveries.policy
-    }
-
     /// Counts what waits here among what waits for all clients.
     pub(crate) fn among(self, all: &Arc<AtomicUsize>) -> Outbox {
         Outbox { all: Arc::clone(all), ..self }
@@ -172,11 +168,6 @@ impl Outbox {
         state.answer(ServerFrame::Answer { to, event }, None)
     }
 
-    /// Counts events that the core has dropped because this client is too slow. The writer reports them when it wakes.
-    pub(crate) fn count_dropped(&self, events: u64) {
-        self.state.lock().deliveries.dropped += events;
-    }
-
     /// Wakes the client's writer: something has been put in.
     pub(crate) fn wake(&self) {
         self.filled.notify_one();
@@ -224,14 +215,9 @@ impl Outbox {
         state.deliveries.events.bytes().max(LITTLE).min(self.bound_bytes)
     }
 
-    /// Keeps a publisher from going on until less waits, or until it is [released](Outbox::release).
-    pub(crate) fn hold(&self, permit: OwnedSemaphorePermit, until: Instant) {
-        self.state.lock().deliveries.hold(permit, until);
-    }
-
-    /// Lets those publishers go on that were to be held until `now` at most.
-    pub(crate) fn release(&self, now: Instant) {
-        self.state.lock().deliveries.release(now);
+    /// Locks the queue of deliveries.
+    pub(crate) fn backlog(&self) -> MappedMutexGuard<'_, Backlog> {
+        MutexGuard::map(self.state.lock(), |state| &mut state.deliveries)
     }
 
     /// The client has room for more.

@@ -1,5 +1,6 @@
 //! Whom to dial and when: plain values, no sockets.
 
+use enroute_session::PeerStatus;
 use libp2p::multiaddr::Protocol;
 use libp2p::swarm::ConnectionId;
 use libp2p::{Multiaddr, PeerId};
@@ -63,15 +64,6 @@ enum State {
     Busy,
     /// It is this node's own address: never dialled again.
     Oneself,
-}
-
-/// What is known of an entry, for the status.
-pub(crate) struct PeerView<'a> {
-    pub(crate) address: &'a Multiaddr,
-    pub(crate) peer: Option<PeerId>,
-    pub(crate) linked: bool,
-    pub(crate) oneself: bool,
-    pub(crate) last_error: Option<&'a str>,
 }
 
 impl Peers {
@@ -246,14 +238,15 @@ impl Peers {
     }
 
     /// All entries, in the order they were added.
-    pub(crate) fn views(&self) -> impl Iterator<Item = PeerView<'_>> {
-        self.entries.iter().map(|entry| PeerView {
-            address: &entry.address,
-            peer: entry.peer,
-            linked: entry.peer.is_some_and(|peer| self.links.contains_key(&peer)),
+    pub(crate) fn status(&self) -> Vec<PeerStatus> {
+        let status = |entry: &Entry| PeerStatus {
+            address: entry.address.to_string(),
+            peer_id: entry.peer.map(|peer| peer.to_string()),
+            linked: entry.peer.is_some_and(|peer| self.is_linked(peer)),
             oneself: entry.state == State::Oneself,
-            last_error: entry.last_error.as_deref(),
-        })
+            last_error: entry.last_error.clone(),
+        };
+        self.entries.iter().map(status).collect()
     }
 }
 
@@ -403,6 +396,6 @@ mod tests {
         peers.take_due(now);
         peers.is_oneself(0);
         assert!(peers.all_tried() && peers.next_due().is_none());
-        assert!(peers.views().all(|view| view.oneself));
+        assert!(peers.status().iter().all(|peer| peer.oneself));
     }
 }

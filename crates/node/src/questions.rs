@@ -2,6 +2,7 @@
 
 use crate::clients::ClientEntry;
 use crate::context::Shared;
+use crate::event_loop::ControlInput;
 use enroute_broker::RequestId;
 use enroute_filter::Event;
 use enroute_session::StatusReport;
@@ -32,7 +33,10 @@ pub(crate) async fn answer(
     let _turn = context.asking.lock().await;
     let begun = Instant::now();
     let json = match event {
-        Some(event) => serde_json::to_string(&context.trace(event).await.unwrap_or_default()).unwrap_or_default(),
+        Some(event) => {
+            let trace = context.query(|answer| ControlInput::Trace { event, answer }).await;
+            serde_json::to_string(&trace.unwrap_or_default()).unwrap_or_default()
+        }
         None => {
             let status = context.status_report().await.unwrap_or_default();
             // With thousands of clients this takes some 10 ms, for which nobody else should have to wait.

@@ -14,6 +14,7 @@ use crate::admission::Admission;
 use crate::context::Shared;
 use crate::disk::Disk;
 use crate::event_loop::ControlInput;
+use crate::identity::read_if_exists;
 use crate::invitation::Revocation;
 use crate::{NodeError, clients};
 use data_encoding::HEXLOWER;
@@ -23,10 +24,9 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use libp2p::PeerId;
 use sha2::{Digest, Sha256};
-use std::io::ErrorKind;
 use std::path::Path;
 use std::time::Duration;
-use tokio::sync::{OnceCell, oneshot};
+use tokio::sync::OnceCell;
 use tokio::time::{Instant, sleep, sleep_until};
 
 /// The attribute that carries a revocation from [`revoke`](crate::revoke).
@@ -57,21 +57,15 @@ const LINES_PER_REPLY: usize = 3_000;
 /// Loads the stored revocations. An unreadable file is an error, because ignoring it would admit revoked peers.
 pub(crate) fn load(dir: &Path, admission: &Admission) -> Result<(), NodeError> {
     let path = dir.join(FILE);
-    let bytes = match std::fs::read(&path) {
-        Ok(bytes) => bytes,
-        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
-        Err(source) => return Err(NodeError::DataDir { action: "read", path, source }),
-    };
+    let Some(bytes) = read_if_exists(&path)? else { return Ok(()) };
     // The file is only ever written with a revocation in it.
     if bytes.is_empty() {
         return Err(NodeError::Damaged { path, reason: format!("it is empty. {REMEDY}") });
     }
     for (index, line) in String::from_utf8_lossy(&bytes).lines().enumerate() {
         if admission.revoke(line).is_none() && !line.trim().is_empty() && Revocation::verify(line).is_none() {
-            return Err(NodeError::Damaged {
-                path,
-                reason: format!("line {} is not a valid revocation. {REMEDY}", index + 1),
-            });
+            let reason = format!("line {} is not a valid revocation. {REMEDY}", index + 1);
+            return Err(NodeError::Damaged { path, reason });
         }
     }
     Ok(())
@@ -104,13 +98,10 @@ pub(crate) fn check_published(admission: &Admission, event: &Event) -> Result<()
 
 /// Receives and exchanges revocations until the node stops.
 pub(crate) async fn follow(context: Shared, disk: Option<Disk>) {
-    let followed = async {
-        while let Err(error) = Follower::run(&context, disk.as_ref()).await {
-            tracing::warn!(%error, "cannot receive revocations; retrying");
-            sleep(TIMEOUT).await; // sleep: before trying again
-        }
-    };
-    let _ = context.stopping.run_until_cancelled(followed).await;
+    while let Err(error) = Follower::run(&context, disk.as_ref()).await {
+        tracing::warn!(%error, "cannot receive revocations; retrying");
+        sleep(TIMEOUT).await; // sleep: before trying again
+    }
 }
 
 /// The internal client.
@@ -162,9 +153,7 @@ impl Follower<'_> {
 
     async fn ask_hourly(&self) -> Result<(), ClientError> {
         // A broker that is alone has no one to ask.
-        let (joined, has_joined) = oneshot::channel();
-        let _ = self.context.control.send(ControlInput::Joined { others: 1, joined }).await;
-        let _ = has_joined.await;
+        self.context.query(|joined| ControlInput::Joined { others: 1, joined }).await;
         self.advertise().await?;
         loop {
             let question = Event::builder().attribute(QUESTION, true).build().map_err(|error| failed(&error))?;

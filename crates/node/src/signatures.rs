@@ -3,7 +3,7 @@
 use crate::admission::NewBound;
 use crate::context::{Context, Shared};
 use bytes::Bytes;
-use enroute_broker::{BrokerId, LinkState, Message, ScopeRecord};
+use enroute_broker::{BrokerId, LinkState, Message, Role, ScopeRecord};
 use enroute_wire::{Claim, Doubt, SIGNATURE, WireError, check_record, seal_link_state, seal_scope};
 use libp2p::PeerId;
 use libp2p::identity::PublicKey;
@@ -129,7 +129,7 @@ impl Context {
         let Ok(peer) = record.peer_id.parse::<PeerId>() else {
             return Verdict::Doubted("forwards records of brokers without a valid peer id");
         };
-        if peer == self.peer || self.may_be_member(&peer, record.invitation.as_ref()) {
+        if peer == self.peer || self.admit(&peer, record.invitation.as_ref(), Role::Core).is_ok() {
             return Verdict::Believed;
         }
         self.note_refusal(peer.to_string(), "the broker is not admitted to this network".into());

@@ -66,7 +66,7 @@ pub(crate) fn report(context: &Shared, peer: PeerId, error: &HandshakeError) {
                 tracing::warn!(%peer, %error, "broker refused");
             }
         }
-        HandshakeError::Full(_) => tracing::debug!(%peer, %error, "no link"),
+
         HandshakeError::RefusedUs(_) | HandshakeError::NoBroker(_) => {
             if context.note_refusal_by(peer.to_string(), error.to_string()) {
                 tracing::warn!(%peer, %error, "no link");
@@ -77,9 +77,7 @@ pub(crate) fn report(context: &Shared, peer: PeerId, error: &HandshakeError) {
                 tracing::warn!(%peer, %error, "peer sent a malformed frame");
             }
         }
-        HandshakeError::Open(_) | HandshakeError::Frames(_) | HandshakeError::Ended | HandshakeError::Timeout => {
-            tracing::debug!(%peer, %error, "no link");
-        }
+        _ => tracing::debug!(%peer, %error, "no link"),
     }
 }
 
@@ -109,7 +107,7 @@ impl<const WHOLE: bool> SwarmTask<WHOLE> {
 
     /// Runs until `over`: longer than all others, whose streams live by this.
     pub(crate) async fn run(mut self, mut commands: mpsc::Receiver<SwarmCommand>, over: CancellationToken) {
-        self.context.spawn(health::sample_periodically(self.context.clone()));
+        self.context.spawn_until_stopped(health::sample_periodically(self.context.clone()));
         loop {
             if !self.context.stopping.is_cancelled() {
                 self.dial_due();
@@ -135,11 +133,7 @@ impl<const WHOLE: bool> SwarmTask<WHOLE> {
                 continue;
             }
             let options = match peer {
-                Some(peer) => DialOpts::peer_id(peer)
-                    .condition(PeerCondition::Always)
-                    .addresses(vec![address])
-                    .allocate_new_port()
-                    .build(),
+                Some(peer) => dial_options(peer, vec![address]),
                 None => DialOpts::unknown_peer_id().address(address).allocate_new_port().build(),
             };
             let connection = options.connection_id();
@@ -156,10 +150,7 @@ impl<const WHOLE: bool> SwarmTask<WHOLE> {
         let joined = !self.peers.linked().is_empty() || self.mesh.as_ref().is_none_or(Mesh::all_tried);
         if !self.told_tried && joined && self.peers.all_tried() {
             self.told_tried = true;
-            let context = self.context.clone();
-            self.context.spawn(async move {
-                let _ = context.control.send(ControlInput::PeersTried).await;
-            });
+            self.tell(ControlInput::PeersTried);
         }
     }
 
@@ -191,11 +182,9 @@ impl<const WHOLE: bool> SwarmTask<WHOLE> {
                 self.tell_addresses();
             }
             SwarmEvent::ExpiredListenAddr { address, .. } => {
-                let address = with_own_id(&self.context, address);
+                let address = self.context.with_own_id(address);
                 tracing::warn!(%address, "no longer listening");
-                let mut addresses = self.context.addresses.lock();
-                addresses.retain(|other| *other != address);
-                drop(addresses);
+                self.context.addresses.lock().retain(|other| *other != address);
                 self.tell_addresses();
             }
             // Where files have run out this comes ten times a second.
@@ -346,8 +335,7 @@ impl<const WHOLE: bool> SwarmTask<WHOLE> {
     fn dial_member(&mut self, to: BrokerId, purpose: Purpose) {
         let Some(mesh) = &mut self.mesh else { return };
         let Some((peer, addresses)) = mesh.dial(to, purpose, Instant::now()) else { return };
-        let options = DialOpts::peer_id(peer).condition(PeerCondition::Always).addresses(addresses);
-        let options = options.allocate_new_port().build();
+        let options = dial_options(peer, addresses);
         let connection = options.connection_id();
         mesh.dialling(to, connection);
         if let Err(error) = self.swarm.dial(options) {
@@ -389,7 +377,9 @@ impl<const WHOLE: bool> SwarmTask<WHOLE> {
                     self.reached(target, peer);
                 }
                 self.peers.link_up(peer);
-                self.mesh.iter_mut().for_each(|mesh| mesh.link_up(&peer));
+                if let Some(mesh) = &mut self.mesh {
+                    mesh.link_up(&peer);
+                }
                 if let Some(&took) = self.round_trips.get(&peer) {
                     self.tell_round_trip(peer, took);
                 }
@@ -419,19 +409,12 @@ impl<const WHOLE: bool> SwarmTask<WHOLE> {
     }
 
     fn status(&self) -> DialStatus {
-        let peers = self.peers.views().map(|view| PeerStatus {
-            address: view.address.to_string(),
-            peer_id: view.peer.map(|peer| peer.to_string()),
-            linked: view.linked,
-            oneself: view.oneself,
-            last_error: view.last_error.map(str::to_owned),
-        });
         let reason = |(peer, named): (PeerId, bool)| {
             let unchosen = if named { LinkReason::Configured } else { LinkReason::Accepted };
             (peer.to_string(), self.mesh.as_ref().map_or(unchosen, |mesh| mesh.link_reason(&peer, named)))
         };
         DialStatus {
-            peers: peers.collect(),
+            peers: self.peers.status(),
             full_peers: self.peers.full_addresses(),
             members: self.mesh.as_ref().map(Mesh::status).unwrap_or_default(),
             reasons: self.peers.linked().into_iter().map(reason).collect(),
@@ -441,33 +424,26 @@ impl<const WHOLE: bool> SwarmTask<WHOLE> {
 
 /// Makes a listen address known, with the peer id at its end.
 pub(crate) fn add_address(context: &Shared, address: Multiaddr) {
-    let address = with_own_id(context, address);
+    let address = context.with_own_id(address);
     let mut addresses = context.addresses.lock();
     if !addresses.contains(&address) {
         addresses.push(address);
     }
 }
 
-fn with_own_id(context: &Shared, address: Multiaddr) -> Multiaddr {
-    address.with_p2p(context.peer).unwrap_or_else(|address| address)
+fn dial_options(peer: PeerId, addresses: Vec<Multiaddr>) -> DialOpts {
+    DialOpts::peer_id(peer).condition(PeerCondition::Always).addresses(addresses).allocate_new_port().build()
 }
 
 /// A dial error without the layers that say nothing.
 fn describe(error: &DialError) -> String {
     match error {
-        DialError::Transport(errors) => {
-            let texts: Vec<String> = errors.iter().map(|(_, error)| root(error)).collect();
-            texts.join("; ")
-        }
+        DialError::Transport(errors) => errors.iter().map(|(_, error)| root(error)).collect::<Vec<_>>().join("; "),
         error => error.to_string(),
     }
 }
 
 /// The text of the innermost cause.
 fn root(error: &(dyn std::error::Error + 'static)) -> String {
-    let mut innermost = error;
-    while let Some(source) = innermost.source() {
-        innermost = source;
-    }
-    innermost.to_string()
+    error.source().map_or_else(|| error.to_string(), root)
 }

@@ -93,7 +93,9 @@ mod tests {
         let denial = |client: &str| Denial::new(client.into(), None, Right::Publish);
         let written: Vec<u64> = (0..2_000).filter_map(|_| audit.times(&denial("a"))).collect();
         assert_eq!((written, audit.times(&denial("b"))), (vec![1, 10, 100, 1_000], Some(1)));
-        (0..5_000).for_each(|client| _ = audit.times(&denial(&client.to_string())));
+        for client in 0..5_000 {
+            audit.times(&denial(&client.to_string()));
+        }
         assert!(audit.crowds.lock().len() <= CLIENTS + 2);
     }
 }

@@ -133,7 +133,7 @@ impl Door {
 
     /// Whether the client may see how the broker is; if not, it is told so.
     pub(crate) fn status(&self, request: RequestId) -> bool {
-        let Err(denial) = self.permit.operate() else { return true };
+        let Err(denial) = self.permit.admin() else { return true };
         self.context.access.audit.denied(&denial, self.entry.id.0, None, None);
         if refusal_for(self.version, Refusal::Reserved) == Refusal::Reserved {
             self.refuse(request, Refusal::NotPermitted(denial.into()));
@@ -178,7 +178,9 @@ impl Door {
         while self.is_judging() {
             let number = self.next % self.placed.bound().max(1);
             (self.next, self.unjudged) = (number + 1, self.unjudged - 1);
-            self.placed.name(number).into_iter().for_each(|name| self.judge_again(&name, &mut commands));
+            if let Some(name) = self.placed.name(number) {
+                self.judge_again(&name, &mut commands);
+            }
             if begun.get_or_insert_with(Instant::now).elapsed() >= JUDGING {
                 break;
             }
@@ -320,7 +322,7 @@ impl Door {
     }
 
     fn reload(&self) -> Reply {
-        if let Err(refusal) = self.permitted(self.permit.operate(), None) {
+        if let Err(refusal) = self.permitted(self.permit.admin(), None) {
             return Reply::Refused(refusal);
         }
         match self.context.access.reload() {

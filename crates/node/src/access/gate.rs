@@ -66,13 +66,9 @@ impl Gate {
 
     /// Tells the event loop about each reload of the rules, until the node stops.
     pub(crate) fn follow_rules(context: &Shared) {
-        let (mut rules, control, stopping) =
-            (context.access.follow(), context.control.clone(), context.stopping.clone());
-        context.spawn(async move {
-            let follow = async {
-                while rules.changed().await.is_ok() && control.send(ControlInput::RulesChanged).await.is_ok() {}
-            };
-            stopping.run_until_cancelled(follow).await;
+        let (mut rules, control) = (context.access.follow(), context.control.clone());
+        context.spawn_until_stopped(async move {
+            while rules.changed().await.is_ok() && control.send(ControlInput::RulesChanged).await.is_ok() {}
         });
     }
 

@@ -61,7 +61,9 @@ impl Placed {
     /// The plain one of a name has another filter.
     pub(super) fn narrow(&mut self, name: &Arc<str>, filter: &Filter) {
         self.change(name, |all| {
-            all.iter_mut().filter(|one| one.kind == Kind::Plain).for_each(|one| one.has = filter.clone())
+            for one in all.iter_mut().filter(|one| one.kind == Kind::Plain) {
+                one.has = filter.clone();
+            }
         });
     }
 

@@ -2,9 +2,9 @@
 
 use super::{EventLoop, Party};
 use crate::backlog::{Put, Queued, Wakes};
-use crate::outbox::Receipts;
+use crate::outbox::{Outbox, Receipts};
 use crate::storage::Work;
-use enroute_broker::{ClientId, Delivery, EventFrame, LinkId, Message, Output, OutputExt, Reply, RequestId};
+use enroute_broker::{ClientId, Delivery, EventFrame, LinkId, Message, Output, OutputExt, Reply};
 use enroute_wire::{ServerFrame, ServerFrameExt};
 
 impl EventLoop {
@@ -49,12 +49,10 @@ impl EventLoop {
                 self.answer(client, ServerFrameExt::Reply { request, reply }.into());
             }
             OutputExt::Release { upto } => self.work(Work::Release { upto }),
-            OutputExt::Dropped { client, events } => {
-                if let Some(entry) = self.clients.get(&client) {
-                    entry.outbox.count_dropped(events);
-                    self.to_wake.push(Party::Client(client));
-                }
-            }
+            OutputExt::Dropped { client, events } => self.enqueue(client, |outbox| {
+                outbox.backlog().dropped += events;
+                true
+            }),
             OutputExt::Warning(warning) => tracing::warn!("{warning}"),
             _ => tracing::error!("the node does not know an output of its core, which is a bug"),
         }
@@ -87,13 +85,6 @@ impl EventLoop {
         }
     }
 
-    fn reply(&mut self, client: ClientId, request: RequestId, reply: Reply) {
-        let Some(entry) = self.clients.get(&client) else { return };
-        if entry.outbox.reply(request, reply) {
-            self.to_wake.push(Party::Client(client));
-        }
-    }
-
     #[inline(never)]
     fn dispatch(&mut self, output: Output) {
         match output {
@@ -113,22 +104,14 @@ impl EventLoop {
             Output::DeliverDurably { client, at, delivery, durable, age, tries } => {
                 self.answer(client, ServerFrame::DurableDelivery { at, delivery, durable, age, tries });
             }
-            Output::Answer { client, to, event } => {
-                if self.clients.get(&client).is_some_and(|entry| entry.outbox.give_answer(to, event)) {
-                    self.to_wake.push(Party::Client(client));
-                }
-            }
+            Output::Answer { client, to, event } => self.enqueue(client, |outbox| outbox.give_answer(to, event)),
             Output::TakenOver { client, name } => self.answer(client, ServerFrame::TakenOver(name)),
             Output::CaughtUp { client, name } => self.answer(client, ServerFrame::CaughtUp(name)),
             Output::Append { at, entry } => self.work(Work::Append { at, entry }),
             Output::Checkpoint(checkpoint) => self.work(Work::Checkpoint(checkpoint)),
             Output::Fetch { read, after, bytes } => self.work(Work::Fetch { read, after, bytes }),
-            Output::Gap { client, gap } => {
-                if self.clients.get(&client).is_some_and(|entry| entry.outbox.tell_gap(gap)) {
-                    self.to_wake.push(Party::Client(client));
-                }
-            }
-            Output::Reply { client, request, reply } => self.reply(client, request, reply),
+            Output::Gap { client, gap } => self.enqueue(client, |outbox| outbox.tell_gap(gap)),
+            Output::Reply { client, request, reply } => self.enqueue(client, |outbox| outbox.reply(request, reply)),
             Output::CloseLink { link, reason } => self.close_link(link, reason),
             Output::StoreIncarnation(incarnation) => self.store_incarnation(incarnation),
             Output::IdentityInUse => self.context.on_identity_in_use(),
@@ -138,7 +121,12 @@ impl EventLoop {
 
     /// Sends a client what must not be dropped.
     fn answer(&mut self, client: ClientId, frame: ServerFrame) {
-        if self.clients.get(&client).is_some_and(|entry| entry.outbox.send(frame)) {
+        self.enqueue(client, |outbox| outbox.send(frame));
+    }
+
+    /// Applies `push` to a client's outbox, and schedules a wake-up of its writer if that returns true.
+    fn enqueue(&mut self, client: ClientId, push: impl FnOnce(&Outbox) -> bool) {
+        if self.clients.get(&client).is_some_and(|entry| push(&entry.outbox)) {
             self.to_wake.push(Party::Client(client));
         }
     }

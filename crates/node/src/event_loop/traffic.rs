@@ -116,8 +116,9 @@ impl EventLoop {
                 let (length, mut frames) = (frames.len(), frames.into_iter());
                 self.note_events();
                 self.handle_events(frames.by_ref().map(|frame| Input::Event { link, frame }), begun);
-                let (handled, took) = (length - frames.len(), begun.elapsed());
-                self.links.get(&link).into_iter().for_each(|link| link.batch_length.learn(handled, took));
+                if let Some(link) = self.links.get(&link) {
+                    link.batch_length.learn(length - frames.len(), begun.elapsed());
+                }
                 self.tell_news();
                 if frames.len() > 0 {
                     return Some(Traffic::Events { link, frames: frames.collect(), permit });
@@ -127,8 +128,9 @@ impl EventLoop {
             Traffic::Requests { client, requests, permit } => {
                 let (length, mut requests) = (requests.len(), requests.into_iter());
                 self.handle_requests(client, &mut requests, begun);
-                let (handled, took) = (length - requests.len(), begun.elapsed());
-                self.clients.get(&client).into_iter().for_each(|entry| entry.batch_length.learn(handled, took));
+                if let Some(entry) = self.clients.get(&client) {
+                    entry.batch_length.learn(length - requests.len(), begun.elapsed());
+                }
                 self.tell_news();
                 if requests.len() > 0 {
                     return Some(Traffic::Requests { client, requests: requests.collect(), permit });

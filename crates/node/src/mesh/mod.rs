@@ -388,12 +388,7 @@ fn id_of(peer: &PeerId) -> BrokerId {
 
 /// Has the swarm's task decide again and again, and stores what it wants remembered, until the node stops.
 pub(crate) async fn watch(context: Shared, disk: Option<Disk>) {
-    loop {
-        let (sender, known) = oneshot::channel();
-        if context.control.send(ControlInput::Known(sender)).await.is_err() {
-            return;
-        }
-        let Ok(known) = known.await else { return };
+    while let Some(known) = context.query(ControlInput::Known).await {
         let (remember, text) = oneshot::channel();
         if context.swarm.send(SwarmCommand::Look { known, remember }).await.is_err() {
             return;

@@ -4,10 +4,10 @@
 //! The broker deletes it when the log records them.
 
 use crate::NodeError;
-use crate::identity::{failed, replace};
+use crate::identity::{failed, read_if_exists, replace};
 use enroute_broker::Position;
 use std::fs;
-use std::io::ErrorKind;
+
 use std::path::Path;
 
 pub(super) const FILE: &str = "log.gaps";
@@ -29,12 +29,8 @@ pub(super) struct PendingGap {
 }
 
 pub(super) fn read(data_dir: &Path) -> Result<Vec<PendingGap>, NodeError> {
-    let path = data_dir.join(FILE);
-    match fs::read(&path) {
-        Ok(bytes) => Ok(parse(&String::from_utf8_lossy(&bytes))),
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(Vec::new()),
-        Err(error) => Err(failed("read", &path, error)),
-    }
+    let bytes = read_if_exists(&data_dir.join(FILE))?;
+    Ok(bytes.map_or_else(Vec::new, |bytes| parse(&String::from_utf8_lossy(&bytes))))
 }
 
 pub(super) fn write(data_dir: &Path, gaps: &[PendingGap]) -> Result<(), NodeError> {
@@ -75,11 +71,8 @@ fn parse_line(line: &str) -> Option<PendingGap> {
     let (cause, range) = line.split_once(' ')?;
     let (after, until) = range.split_once(' ')?;
     let cause = if cause == "restore" { Cause::Restore } else { Cause::Repair };
-    Some(PendingGap {
-        cause,
-        after: position(after)?,
-        until: if until == "end" { None } else { Some(position(until)?) },
-    })
+    let until = if until == "end" { None } else { Some(position(until)?) };
+    Some(PendingGap { cause, after: position(after)?, until })
 }
 
 #[cfg(test)]

@@ -126,11 +126,8 @@ fn repair(data_dir: &Path) -> Result<LogReport, NodeError> {
     // The losses are recorded first, because the repaired log no longer shows them.
     if !report.lost.is_empty() {
         let mut pending = gaps::read(data_dir)?;
-        pending.extend(report.lost.iter().map(|it| PendingGap {
-            cause: Cause::Repair,
-            after: it.after,
-            until: it.until,
-        }));
+        let gap = |lost: &LostRange| PendingGap { cause: Cause::Repair, after: lost.after, until: lost.until };
+        pending.extend(report.lost.iter().map(gap));
         gaps::write(data_dir, &pending)?;
     }
     let mut candidates = (1u64..).map(|number| data_dir.join(format!("{LOG_DIRECTORY}.damaged-{number}")));
