@@ -18,7 +18,9 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let mut writer = Writer::new(&dir)?;
     writer.measure(1_000, false, |log, _| log.bytes() < 4 << 30)?;
     // Opening takes longest when the last segment is nearly full.
-    (0..190).try_for_each(|_| writer.store(1_000, Duration::ZERO))?;
+    for _ in 0..190 {
+        writer.store(1_000, Duration::ZERO)?;
+    }
     drop(writer);
     recover(&dir)?;
 

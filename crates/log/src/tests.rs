@@ -60,14 +60,8 @@ struct Bench {
 impl Bench {
     fn new(name: &str) -> Bench {
         let dir = std::env::temp_dir().join(format!("enroute-log-faults-{}-{name}", std::process::id()));
-        Bench {
-            faults: Faults {
-                dir,
-                room: Arc::new(u64::MAX.into()),
-                is_failing: Arc::default(),
-                written: Arc::default(),
-            },
-        }
+        let room = Arc::new(u64::MAX.into());
+        Bench { faults: Faults { dir, room, is_failing: Arc::default(), written: Arc::default() } }
     }
 
     fn open(&self) -> Result<(Log, Recovered), Error> {

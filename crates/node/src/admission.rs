@@ -280,6 +280,13 @@ mod tests {
 
     const NOW: u64 = 1_800_000_000;
 
+    /// A network's key, a peer, and the admission control of a broker in that network.
+    fn closed_network() -> (Keypair, PeerId, Admission) {
+        let key = Keypair::generate_ed25519();
+        let admission = Admission::new(Some(key.public().to_peer_id()), BTreeSet::new());
+        (key, PeerId::random(), admission)
+    }
+
     fn invite(key: &Keypair, peer: PeerId, role: Invited, days: u32) -> Bytes {
         let line = Invitation::new(key, peer, role, NOW, days).sign(key).unwrap();
         assert!(line.starts_with("ey"), "no option of a command line: {line}");
@@ -316,8 +323,7 @@ mod tests {
 
     #[test]
     fn a_revocation_ends_older_invitations() {
-        let (key, peer) = (Keypair::generate_ed25519(), Keypair::generate_ed25519().public().to_peer_id());
-        let admission = Admission::new(Some(key.public().to_peer_id()), BTreeSet::new());
+        let (key, peer, admission) = closed_network();
         let core = invite(&key, peer, Invited::Core, 30);
         let revocation = |key: &Keypair| revoke(key, peer, NOW).unwrap();
         assert_eq!(admission.revoke(&revocation(&Keypair::generate_ed25519())), None, "of another network");
@@ -347,8 +353,7 @@ mod tests {
 
     #[test]
     fn a_late_revocation_spares_a_peer_with_a_newer_invitation() {
-        let (key, peer) = (Keypair::generate_ed25519(), PeerId::random());
-        let admission = Admission::new(Some(key.public().to_peer_id()), BTreeSet::new());
+        let (key, peer, admission) = closed_network();
         admission.admit(&peer, Some(&invite(&key, peer, Invited::Core, 1)), Role::Core, NOW).unwrap();
         for (at, must_disconnect) in [(NOW - 1, false), (NOW, true)] {
             admission.revoke(&revoke(&key, peer, at).unwrap());
@@ -358,8 +363,7 @@ mod tests {
 
     #[test]
     fn a_broker_expires_once_with_its_newest_invitation() {
-        let (key, peer) = (Keypair::generate_ed25519(), PeerId::random());
-        let admission = Admission::new(Some(key.public().to_peer_id()), BTreeSet::new());
+        let (key, peer, admission) = closed_network();
         for days in [1, 3, 1] {
             admission.admit(&peer, Some(&invite(&key, peer, Invited::Core, days)), Role::Core, NOW).unwrap();
         }
@@ -380,8 +384,7 @@ mod tests {
 
     #[test]
     fn an_invitation_may_say_what_a_broker_may_publish_and_get() {
-        let (key, peer) = (Keypair::generate_ed25519(), Keypair::generate_ed25519().public().to_peer_id());
-        let admission = Admission::new(Some(key.public().to_peer_id()), BTreeSet::new());
+        let (key, peer, admission) = closed_network();
         let whole = Invitation::new(&key, peer, Invited::Core, NOW, 1);
         let filter = |text: &str| Filter::parse(text).unwrap();
         let bound = Invitation { subscribe: Some(filter("site = 'north'")), ..whole.clone() };

@@ -141,7 +141,9 @@ mod tests {
     #[test]
     fn frames_leave_in_order_by_pieces_by_count_and_one_by_one() {
         let mut encoded = Encoded::default();
-        (0..2_000).for_each(|number| push(&mut encoded, number));
+        for number in 0..2_000 {
+            push(&mut encoded, number);
+        }
         let size = encoded.bytes() / 2_000;
         assert!(encoded.take(0).is_none());
         let some = encoded.take(3).unwrap();
@@ -168,7 +170,9 @@ mod tests {
                 push(&mut encoded);
             }
             encoded.take(usize::MAX);
-            (0..2_000).for_each(|_| push(&mut encoded));
+            for _ in 0..2_000 {
+                push(&mut encoded);
+            }
             // It is known by now that pieces become long.
             assert!(encoded.pieces.len() > 2);
             for piece in encoded.pieces.iter().skip(1) {

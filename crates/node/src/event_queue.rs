@@ -7,8 +7,7 @@ use enroute_broker::EventFrame;
 use enroute_session::SlowSubscriber;
 use enroute_wire::{DataFrame, FrameReader, Traffic, carries, encode_event_frame, event_frame_size, first_frame_size};
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
-use tokio::sync::{Notify, OwnedSemaphorePermit};
-use tokio::time::Instant;
+use tokio::sync::Notify;
 
 /// Filled by the event loop, emptied by the link's event writer; what is untouched when the link dies is taken back.
 pub(crate) struct EventQueue {

@@ -23,11 +23,15 @@ fn a_copy_is_consistent_whenever_segments_are_deleted_and_reused() {
         let dir = &bench.faults.dir;
         let [original, copy] = ["a", "b"].map(|name| LogFiles::new(dir.join(name), dir.join(format!("{name}.state"))));
         let (mut log, ..) = original.open(SETTINGS).unwrap();
-        (0..5).for_each(|_| turn(&mut log));
+        for _ in 0..5 {
+            turn(&mut log);
+        }
         let mut reads = 0;
         let mut interfere = |_| {
             if reads == moment {
-                (0..turns).for_each(|_| turn(&mut log));
+                for _ in 0..turns {
+                    turn(&mut log);
+                }
             }
             reads += 1;
         };

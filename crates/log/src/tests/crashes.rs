@@ -101,7 +101,9 @@ fn a_crash_at_any_step_loses_nothing_that_was_stored() {
     for (step, image) in images.iter().enumerate() {
         fs::remove_dir_all(&dir).unwrap();
         fs::create_dir_all(&dir).unwrap();
-        image.files.iter().for_each(|(path, bytes)| fs::write(path, bytes).unwrap());
+        for (path, bytes) in &image.files {
+            fs::write(path, bytes).unwrap();
+        }
         check(&dir, step, image.stored);
     }
     fs::remove_dir_all(&dir).unwrap();

@@ -44,7 +44,9 @@ fn a_write_that_is_torn_at_any_byte_is_cut_and_the_log_goes_on() {
 fn of_a_torn_commit_only_a_beginning_remains() {
     let dir = Directory::new();
     let write = |log: &mut Log, numbers: RangeInclusive<u64>, length: usize| {
-        numbers.for_each(|number| log.append(at(1, number), &vec![7; length]).unwrap());
+        for number in numbers {
+            log.append(at(1, number), &vec![7; length]).unwrap();
+        }
         log.commit(0, Duration::ZERO).unwrap();
     };
     let mut log = open(&dir, SEGMENT_BYTES).unwrap();
@@ -136,7 +138,9 @@ fn a_turned_bit_is_named_or_cuts_the_last_commit_and_nothing_before_it_is_lost()
 fn the_cure_for_a_damaged_segment_works() {
     let dir = Directory::new();
     let mut log = open(&dir, SEGMENT_BYTES).unwrap();
-    (0..5).for_each(|commit| store(&mut log, 1, commit * 5 + 1..commit * 5 + 6));
+    for commit in 0..5 {
+        store(&mut log, 1, commit * 5 + 1..commit * 5 + 6);
+    }
     drop(log);
     let file = dir.join("00000001.log");
     let mut bytes = fs::read(&file).unwrap();

@@ -27,8 +27,12 @@ impl Directory {
 
     /// Makes the directory what it was.
     pub(crate) fn restore(&self, files: &BTreeMap<PathBuf, Vec<u8>>) {
-        self.files().keys().filter(|path| !files.contains_key(*path)).for_each(|path| fs::remove_file(path).unwrap());
-        files.iter().for_each(|(path, bytes)| fs::write(path, bytes).unwrap());
+        for path in self.files().keys().filter(|path| !files.contains_key(*path)) {
+            fs::remove_file(path).unwrap();
+        }
+        for (path, bytes) in files {
+            fs::write(path, bytes).unwrap();
+        }
     }
 }
 

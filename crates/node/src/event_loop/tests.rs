@@ -72,6 +72,17 @@ fn event_loop_with(bound: usize, policy: SlowSubscriber, filter: &str) -> (Event
     (event_loop, subscriber)
 }
 
+fn publish_request(number: u32) -> ClientRequest {
+    let event = Event::builder().attribute("n", i64::from(number)).build().unwrap();
+    ClientRequest::Publish { request: RequestId(number.into()), purpose: Default::default(), event }
+}
+
+fn take_turns(event_loop: &mut EventLoop, count: usize) {
+    for _ in 0..count {
+        event_loop.go_on();
+    }
+}
+
 /// Handles a batch of so many publications. Before each comes `meanwhile`, and then the subscriber's writer has its turn if
 /// it has been woken; gives before which publications it had one.
 fn publish(event_loop: &mut EventLoop, subscriber: &ClientEntry, count: u64, meanwhile: impl Fn()) -> Vec<u64> {
@@ -85,16 +96,15 @@ fn publish(event_loop: &mut EventLoop, subscriber: &ClientEntry, count: u64, mea
         turn();
     }
     let mut turns = Vec::new();
-    let publication = |number| {
+    let next = |number: u32| {
         meanwhile();
         if woken.0.swap(false, Ordering::Relaxed) {
-            turns.push(number);
+            turns.push(u64::from(number));
             turn();
         }
-        let event = Event::builder().attribute("n", number as i64).build().unwrap();
-        Input::Publish { client: PUBLISHER, request: RequestId(number), event }
+        publication(PUBLISHER, number)
     };
-    event_loop.handle_until::<CLOCKED>((1..count as u32 + 1).map(u64::from).map(publication), None);
+    event_loop.handle_until::<CLOCKED>((1..count as u32 + 1).map(next), None);
     turns
 }
 
@@ -106,15 +116,11 @@ fn a_batch_larger_than_a_queue_cuts_off_nobody_who_keeps_up() {
     assert_eq!((counts.delivered + counts.waiting as u64, counts.dropped), (256, 0));
 }
 
-#[test]
-fn a_slow_batch_keeps_no_writer_waiting() {
+#[tokio::test(start_paused = true)]
+async fn a_slow_batch_keeps_no_writer_waiting() {
     let (mut event_loop, subscriber) = event_loop(1_000);
-    let slowly = || {
-        let begun = Instant::now();
-        while begun.elapsed() < BATCH_TIME {
-            std::hint::spin_loop();
-        }
-    };
+    // The first poll moves the clock. The rest of the future only yields.
+    let slowly = || _ = tokio::time::advance(BATCH_TIME).now_or_never();
     let clocked = u64::from(CLOCKED);
     let turns = publish(&mut event_loop, &subscriber, 4 * clocked, slowly);
     assert_eq!(turns, [1, 2, 3].map(|looks| looks * clocked + 1));
@@ -130,18 +136,16 @@ fn others_have_their_turn_within_a_long_batch_and_its_source_keeps_its_order() {
     let command = |command| ClientRequest::Command { request: RequestId(1), command };
     let subscribe =
         |number: u64| command(Command::Subscribe { name: number.to_string().into(), filter: Filter::never() });
-    let event = Event::builder().build().unwrap();
-    let publish =
-        |_| ClientRequest::Publish { request: RequestId(1), purpose: Default::default(), event: event.clone() };
+
     let state = |event_loop: &mut EventLoop| {
         (event_loop.broker.status().subscriptions, subscriber.outbox.counts().waiting, permits.available_permits())
     };
 
     event_loop.on_traffic(batch(OTHER, (0..40).map(subscribe).collect()));
     event_loop.on_traffic(batch(OTHER, vec![command(Command::Unsubscribe { name: "39".into() })]));
-    event_loop.on_traffic(batch(PUBLISHER, (0..CLOCKED + 3).map(publish).collect()));
+    event_loop.on_traffic(batch(PUBLISHER, (0..CLOCKED + 3).map(publish_request).collect()));
     assert_eq!(state(&mut event_loop), (2, CLOCKED as usize, 0));
-    (0..2).for_each(|_| event_loop.go_on());
+    take_turns(&mut event_loop, 2);
     assert_eq!(state(&mut event_loop), (3, CLOCKED as usize + 3, 1));
     while !event_loop.unfinished.is_empty() {
         event_loop.go_on();
@@ -153,14 +157,11 @@ fn others_have_their_turn_within_a_long_batch_and_its_source_keeps_its_order() {
 fn a_publisher_is_held_up_for_what_an_earlier_turn_of_its_batch_has_filled() {
     let (mut event_loop, _subscriber) = event_loop_with(2, SlowSubscriber::PushBack, "n < 3");
     let permits = Arc::new(tokio::sync::Semaphore::new(1));
-    let publish = |number: u32| {
-        let event = Event::builder().attribute("n", i64::from(number)).build().unwrap();
-        ClientRequest::Publish { request: RequestId(1), purpose: Default::default(), event }
-    };
+
     let (requests, permit) =
-        ((0..2 * CLOCKED + 1).map(publish).collect(), permits.clone().try_acquire_owned().unwrap());
+        ((0..2 * CLOCKED + 1).map(publish_request).collect(), permits.clone().try_acquire_owned().unwrap());
     event_loop.on_traffic(Traffic::Requests { client: PUBLISHER, requests, permit });
-    (0..2).for_each(|_| event_loop.go_on());
+    take_turns(&mut event_loop, 2);
     assert!(event_loop.unfinished.is_empty());
     assert_eq!(permits.available_permits(), 0);
 }
@@ -169,12 +170,10 @@ fn a_publisher_is_held_up_for_what_an_earlier_turn_of_its_batch_has_filled() {
 fn batches_pause_before_a_queue_that_pushes_back_loses_their_events() {
     let (mut event_loop, subscriber) = event_loop_with(100, SlowSubscriber::PushBack, "TRUE");
     let permits = Arc::new(tokio::sync::Semaphore::new(4));
-    let event = Event::builder().build().unwrap();
-    let publish =
-        |_| ClientRequest::Publish { request: RequestId(1), purpose: Default::default(), event: event.clone() };
+
     for client in (2..6).map(ClientId) {
         let permit = permits.clone().try_acquire_owned().unwrap();
-        event_loop.on_traffic(Traffic::Requests { client, requests: (0..200).map(publish).collect(), permit });
+        event_loop.on_traffic(Traffic::Requests { client, requests: (0..200).map(publish_request).collect(), permit });
     }
     let woken = Arc::new(Woken::default());
     let waker = Waker::from(woken.clone());
@@ -195,17 +194,15 @@ fn batches_pause_before_a_queue_that_pushes_back_loses_their_events() {
 fn a_batch_does_not_pause_before_the_end_of_its_source_or_of_the_node() {
     for is_source_ending in [true, false] {
         let (mut event_loop, _subscriber) = event_loop_with(100, SlowSubscriber::PushBack, "TRUE");
-        let event = Event::builder().build().unwrap();
-        let publish =
-            |_| ClientRequest::Publish { request: RequestId(1), purpose: Default::default(), event: event.clone() };
+
         let permit = Arc::new(tokio::sync::Semaphore::new(1)).try_acquire_owned().unwrap();
-        let requests = (0..300).map(publish).collect();
+        let requests = (0..300).map(publish_request).collect();
         event_loop.on_traffic(Traffic::Requests { client: PUBLISHER, requests, permit });
-        (0..300).for_each(|_| event_loop.go_on());
+        take_turns(&mut event_loop, 300);
         assert_eq!(event_loop.broker.status().counters.published, 152);
         if is_source_ending {
             event_loop.on_traffic(Traffic::ClientEnded(PUBLISHER));
-            (0..300).for_each(|_| event_loop.go_on());
+            take_turns(&mut event_loop, 300);
         } else {
             event_loop.finish_all();
         }

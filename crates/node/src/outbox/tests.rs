@@ -94,9 +94,9 @@ fn when_too_much_waits_for_all_no_queue_grows() {
     let all = Arc::new(AtomicUsize::new(0));
     let outbox = Outbox::new(1, SlowSubscriber::DropOldest, usize::MAX, 1 << 20).among(&all);
     let deliver = |count: u64| {
-        (0..count).for_each(|sequence| {
+        for sequence in 0..count {
             let _ = outbox.deliver(&delivery(sequence));
-        })
+        }
     };
     deliver(2_000);
     let waiting = outbox.counts().waiting_bytes;
@@ -181,7 +181,7 @@ fn receipts_that_continue_each_other_are_one_answer() {
 fn a_client_hears_once_how_much_it_has_lost_if_it_understands_that() {
     for (version, expected) in [(1, vec![]), (2, vec![ServerFrame::Lost { events: 3 }])] {
         let outbox = Outbox::new(version, SlowSubscriber::DropOldest, 2, usize::MAX);
-        (1..=5).for_each(|sequence| assert_eq!(outbox.deliver(&delivery(sequence)).put, Put::Done));
+        assert!((1..=5).all(|sequence| outbox.deliver(&delivery(sequence)).put == Put::Done));
         assert_eq!(sent(&outbox), expected, "without credit");
         assert_eq!(sent(&outbox), []);
     }

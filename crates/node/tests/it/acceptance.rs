@@ -1,6 +1,8 @@
 //! What is promised of answered subscriptions: at the two ends of a line of six brokers, and while links are replaced.
 
-use crate::support::{client, event, filter, knows, linked, linked_to, listening, loopback, take, until, within};
+use crate::support::{
+    client, event, filter, knows, linked, linked_to, listening, loopback, start, take, until, within, without_peer_id,
+};
 use enroute_client::Subscribed;
 use enroute_node::{Multiaddr, Node};
 
@@ -63,18 +65,15 @@ async fn nor_when_a_subscription_that_covers_it_is_just_being_placed() {
 
 /// The addresses of a node, without its peer id: whoever is told one of them does not know whom it dials.
 fn doors(node: &Node) -> Vec<Multiaddr> {
-    node.addresses().iter().map(|address| address.iter().take(2).collect()).collect()
+    node.addresses().iter().map(without_peer_id).collect()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nothing_is_lost_or_doubled_while_one_connection_replaces_another() {
     const DOORS: usize = 10;
     const EVENTS: i64 = 500;
-    let start = || {
-        let builder = (0..DOORS).fold(Node::builder(), |builder, _| builder.listen(loopback()));
-        async { within("start", builder.start()).await.unwrap() }
-    };
-    let (a, b) = (start().await, start().await);
+    let builder = || (0..DOORS).fold(Node::builder(), |builder, _| builder.listen(loopback()));
+    let (a, b) = (start(builder()).await, start(builder()).await);
     within("connect", a.connect(doors(&b)[0].clone())).await.unwrap();
     linked(&a, &[&b]).await;
     let (publisher, subscriber) = (client(&a).await, client(&b).await);

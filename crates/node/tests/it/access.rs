@@ -1,37 +1,11 @@
 //! Clients and their rules.
 
-use crate::raw::{RawPeer, frames_to_the_end, next_frame};
-use crate::support::{address, client, directory, event, filter, loopback, take, within};
-use bytes::BytesMut;
+use crate::raw::{RawPeer, client_hello, encode_client, frames_to_the_end, next_frame};
+use crate::support::{Rules, address, client, event, filter, start, take, within};
 use enroute_client::{Builder, Client, ClientError, Keypair, Notice};
-use enroute_node::{AccessRules, Denial, Mode, Node, NodeStatus, Options, Portion, Refusal, Sharing};
-use enroute_wire::{
-    CLIENT_PROTOCOL, ClientFrame, ClientHello, FrameReader, Goodbye, ServerFrame, ShortText, Traffic, VersionRange,
-};
-use std::sync::{Arc, Mutex};
+use enroute_node::{Denial, Mode, Node, NodeStatus, Options, Portion, Refusal, Sharing};
+use enroute_wire::{CLIENT_PROTOCOL, ClientFrame, FrameReader, Goodbye, ServerFrame, Traffic, VersionRange};
 use std::time::Duration;
-
-/// Rules that a test can replace.
-#[derive(Clone)]
-struct Rules(Arc<Mutex<String>>);
-
-impl Rules {
-    fn new(rules: &str) -> Rules {
-        Rules(Arc::new(Mutex::new(rules.to_owned())))
-    }
-
-    fn set(&self, rules: &str) {
-        *self.0.lock().unwrap() = rules.to_owned();
-    }
-
-    /// A node that holds others to these, and stores what is durable.
-    async fn node(&self, name: &str) -> Node {
-        let rules = self.0.clone();
-        let read = move || AccessRules::from_toml(&rules.lock().unwrap()).map_err(|error| error.to_string());
-        let node = Node::builder().listen(loopback()).data_dir(directory(name)).access(read);
-        within("start", node.start()).await.unwrap()
-    }
-}
 
 fn rule(who: &str, rights: &str) -> String {
     format!("[[access.rule]]\nname = 'one'\nwho = ['{who}']\n{rights}\n")
@@ -129,7 +103,7 @@ async fn the_rule_of_a_leaf_broker_holds_for_all_below_it() {
     let leaf_key = Keypair::generate_ed25519();
     let rights = "publish = 'n > 0'\nsubscribe = 'n < 10'";
     let parent = Rules::new(&rule(&leaf_key.public().to_peer_id().to_string(), rights)).node("parent").await;
-    let leaf = within("start", Node::builder().leaf([address(&parent)]).keypair(leaf_key).start()).await.unwrap();
+    let leaf = start(Node::builder().leaf([address(&parent)]).keypair(leaf_key)).await;
     within("attached", leaf.joined(1)).await.unwrap();
     let (above, below) = (client(&parent).await, client(&leaf).await);
     within("subscribe", above.subscribe("all", filter("TRUE"))).await.unwrap();
@@ -211,18 +185,15 @@ async fn new_rules_hold_for_what_stands() {
 async fn a_client_of_the_first_version_understands_a_refusal() {
     let rules = Rules::new(&rule("*", "subscribe = 'n > 0'\nnarrow = true"));
     let node = rules.node("first").await;
-    let versions = VersionRange { min: 1, max: 1 };
-    let hello = ClientHello { versions, slow_subscriber: None, software: ShortText::clip("0.1.0"), invitation: None };
+
     let subscribe = |request, wanted| ClientFrame::Request {
         request: enroute_broker::RequestId(request),
         command: enroute_broker::Command::Subscribe { name: "a".into(), filter: filter(wanted) },
     };
     let publish = ClientFrame::Publish { request: enroute_broker::RequestId(2), event: event(1).as_bytes().clone() };
     let status = ClientFrame::StatusRequest { request: enroute_broker::RequestId(3) };
-    let mut bytes = BytesMut::new();
-    for frame in [ClientFrame::Hello(hello), subscribe(1, "n < 5"), publish, status, subscribe(4, "n > 5")] {
-        frame.encode(&mut bytes).unwrap();
-    }
+    let hello = client_hello(VersionRange { min: 1, max: 1 });
+    let bytes = encode_client(&[hello, subscribe(1, "n < 5"), publish, status, subscribe(4, "n > 5")]);
     let mut peer = RawPeer::connect(address(&node)).await;
     let mut stream = peer.open(CLIENT_PROTOCOL, &bytes).await;
     let mut reader = FrameReader::new(Traffic::ToClient);

@@ -1,7 +1,8 @@
 //! Clients, in the same process and elsewhere.
 
 use crate::support::{
-    address, assert_delivers, client, directory, event, filter, listening, loopback, take, until, within,
+    address, assert_delivers, client, directory, event, filter, listening, loopback, start, take, until, within,
+    without_peer_id,
 };
 use enroute_client::{Builder, ClientError, Notice};
 use enroute_node::{Multiaddr, Node};
@@ -75,7 +76,7 @@ async fn a_hundred_clients_at_once_all_get_in() {
 #[tokio::test]
 async fn too_many_clients_are_told_so() {
     let core = enroute_broker::Config { clients: 1, ..enroute_broker::Config::default() };
-    let node = within("start", Node::builder().listen(loopback()).core(core).start()).await.unwrap();
+    let node = start(Node::builder().listen(loopback()).core(core)).await;
     let first = client(&node).await;
     let error = within("connect", enroute_client::connect(address(&node))).await.expect_err("one too many");
     assert!(matches!(error, ClientError::HelloRefused(_)) && error.to_string().contains("limit of 1"), "{error}");
@@ -112,11 +113,8 @@ async fn a_client_of_several_brokers_goes_to_the_next() {
 #[tokio::test]
 async fn a_client_comes_back_with_its_subscriptions() {
     let data_dir = directory("reconnect");
-    let start = |listen: Multiaddr| {
-        let builder = Node::builder().listen(listen).data_dir(&data_dir);
-        async { within("start", builder.start()).await.unwrap() }
-    };
-    let node = start(loopback()).await;
+    let start_at = |listen| start(Node::builder().listen(listen).data_dir(&data_dir));
+    let node = start_at(loopback()).await;
     let address = address(&node);
     let client = within("connect", Builder::new(address.clone()).reconnect(true).connect()).await.unwrap();
     within("advertise", client.advertise("mine", filter("n >= 0"))).await.unwrap();
@@ -129,7 +127,7 @@ async fn a_client_comes_back_with_its_subscriptions() {
     let error = within("an answer", client.publish(event(1))).await.unwrap_err();
     assert!(matches!(error, ClientError::Disconnected { .. }), "{error}");
 
-    let node = start(address.iter().take(2).collect()).await;
+    let node = start_at(without_peer_id(&address)).await;
     let notice = within("the return", client.next_notice()).await.unwrap();
     assert_eq!(notice, Notice::Reconnected { broker: node.id() });
     let mut again = Vec::new();

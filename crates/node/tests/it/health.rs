@@ -1,6 +1,6 @@
 //! The health that a running node reports.
 
-use crate::support::{address, client, event, filter, knows, listening, loopback, until, within};
+use crate::support::{address, client, configured, event, filter, knows, listening, start, until, within};
 use enroute_client::Builder;
 use enroute_node::{Keypair, Node, NodeConfig, StatusReport};
 
@@ -11,7 +11,7 @@ fn has_problem(report: &StatusReport, kind: &str) -> bool {
 #[tokio::test]
 async fn drops_outlive_the_slow_client() {
     let config = NodeConfig { client_queue_events: 10, ..NodeConfig::default() };
-    let node = within("start", Node::builder().config(config).listen(loopback()).start()).await.unwrap();
+    let node = configured(config).await;
     let slow = Builder::new(address(&node)).software("enroute-test 1 as billing").delivery_window(4).connect();
     let slow = within("connect", slow).await.unwrap();
     within("subscribe", slow.subscribe("all", filter("TRUE"))).await.unwrap();
@@ -38,8 +38,7 @@ async fn a_neighbour_that_keeps_restarting_is_a_flapping_link() {
     let (hub, keypair) = (listening().await, Keypair::generate_ed25519());
     for _ in 0..4 {
         assert!(!has_problem(&hub.status_report().await.unwrap(), "link_flapping"));
-        let other = Node::builder().keypair(keypair.clone()).mesh(false).peer(address(&hub)).start();
-        let other = within("start", other).await.unwrap();
+        let other = start(Node::builder().keypair(keypair.clone()).mesh(false).peer(address(&hub))).await;
         knows(&hub, &[&other]).await;
         other.shutdown().await;
         until(&hub, "the link's end", |status| status.link_queues.is_empty()).await;

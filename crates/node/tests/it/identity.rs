@@ -1,12 +1,12 @@
 //! The data directory: the key, the lock, the incarnation.
 
-use crate::support::{directory, listening, loopback, within};
+use crate::support::{address, directory, listening, loopback, start, within, without_peer_id};
 use enroute_node::{Node, NodeError};
 
 #[tokio::test]
 async fn a_data_directory_serves_one_node_at_a_time() {
     let path = directory("locked");
-    let first = within("start", Node::builder().data_dir(&path).start()).await.unwrap();
+    let first = start(Node::builder().data_dir(&path)).await;
     let error = within("start", Node::builder().data_dir(&path).start()).await.expect_err("it is locked");
     assert!(matches!(&error, NodeError::DataDirInUse { .. }), "{error}");
     assert!(error.to_string().contains(path.to_str().unwrap()), "{error}");
@@ -22,7 +22,7 @@ async fn only_its_owner_may_read_the_key_and_hold_the_lock() {
     use std::os::unix::fs::PermissionsExt;
     let mode = |path: &std::path::Path| std::fs::metadata(path).unwrap().permissions().mode() & 0o777;
     let path = directory("mode");
-    let node = within("start", Node::builder().data_dir(&path).start()).await.unwrap();
+    let node = start(Node::builder().data_dir(&path)).await;
     assert_eq!([&*path, &path.join("identity.key"), &path.join("lock")].map(mode), [0o700, 0o600, 0o600]);
     let key = enroute_node::read_keypair(&path).unwrap().expect("it is there");
     assert_eq!(key.public().to_peer_id(), node.peer_id());
@@ -30,7 +30,7 @@ async fn only_its_owner_may_read_the_key_and_hold_the_lock() {
     // As earlier versions left it.
     within("shutdown", node.shutdown()).await;
     std::fs::set_permissions(path.join("lock"), PermissionsExt::from_mode(0o644)).unwrap();
-    let _again = within("start", Node::builder().data_dir(&path).start()).await.unwrap();
+    let _again = start(Node::builder().data_dir(&path)).await;
     assert_eq!(mode(&path.join("lock")), 0o600);
 }
 
@@ -52,7 +52,7 @@ async fn begun_with(content: &str) -> (u64, String) {
     let path = directory("begun");
     std::fs::create_dir_all(&path).unwrap();
     std::fs::write(path.join("incarnation"), content).unwrap();
-    let node = within("start", Node::builder().data_dir(&path).start()).await.unwrap();
+    let node = start(Node::builder().data_dir(&path)).await;
     let incarnation = node.status().await.unwrap().broker.incarnation;
     (incarnation, std::fs::read_to_string(path.join("incarnation")).unwrap())
 }
@@ -73,12 +73,12 @@ async fn each_life_exceeds_the_last_one_and_nothing_in_the_file_prevents_a_start
 #[tokio::test]
 async fn a_disk_that_takes_nothing_prevents_no_start() {
     let path = directory("full");
-    let first = within("start", Node::builder().data_dir(&path).start()).await.unwrap();
+    let first = start(Node::builder().data_dir(&path)).await;
     within("shutdown", first.shutdown()).await;
     // Nothing can take the place of a directory that is not empty.
     std::fs::remove_file(path.join("incarnation")).unwrap();
     std::fs::create_dir_all(path.join("incarnation/in the way")).unwrap();
-    let second = within("start", Node::builder().data_dir(&path).start()).await.unwrap();
+    let second = start(Node::builder().data_dir(&path)).await;
     assert_eq!(second.id(), first.id());
 }
 
@@ -86,7 +86,7 @@ async fn a_disk_that_takes_nothing_prevents_no_start() {
 async fn a_second_key_for_one_directory_is_refused() {
     let path = directory("two-keys");
     let given = enroute_node::Keypair::generate_ed25519();
-    let node = within("start", Node::builder().data_dir(&path).keypair(given.clone()).start()).await.unwrap();
+    let node = start(Node::builder().data_dir(&path).keypair(given.clone())).await;
     assert_eq!(node.peer_id(), given.public().to_peer_id());
     within("shutdown", node.shutdown()).await;
     let other = enroute_node::Keypair::generate_ed25519();
@@ -97,8 +97,7 @@ async fn a_second_key_for_one_directory_is_refused() {
 #[tokio::test]
 async fn an_address_that_is_taken_is_named() {
     let node = listening().await;
-    let taken = node.addresses()[0].clone();
-    let bare = taken.iter().take(2).collect::<enroute_node::Multiaddr>();
+    let bare = without_peer_id(&address(&node));
     let error = within("start", Node::builder().listen(loopback()).listen(bare.clone()).start()).await.err().unwrap();
     assert!(matches!(&error, NodeError::Listen { address, .. } if *address == bare), "{error}");
     assert!(error.to_string().contains(&bare.to_string()), "{error}");

@@ -1,11 +1,10 @@
 //! What is published only if somebody wants it: on a core broker and on a leaf.
 
-use crate::support::{address, client, event, filter, linked, linked_to, listening, loopback, take, within};
+use crate::support::{address, client, event, filter, linked, linked_to, listening, loopback, start, take, within};
 use enroute_node::{Advertisement, Interested, Node};
 
 async fn leaf_of(parent: &Node) -> Node {
-    let node = Node::builder().listen(loopback()).leaf([address(parent)]).start();
-    within("start", node).await.expect("a node")
+    start(Node::builder().listen(loopback()).leaf([address(parent)])).await
 }
 
 async fn becomes(advertisement: &Advertisement, interested: Interested) {

@@ -1,32 +1,32 @@
 //! Neighbours that speak in the names of others: they are refused and counted, and harm nobody.
 
-use crate::hostile::{encode_control, hello_of, link_in};
-use crate::raw::{RawPeer, frames_to_the_end};
-use crate::support::{address, assert_delivers, client, event, filter, knows, linked, loopback, take, until, within};
+use crate::raw::{RawPeer, goodbyes, hello_of, link_in, refused_hello, send_messages};
+use crate::support::{
+    address, assert_delivers, client, event, filter, knows, linked, loopback, now, plain, refusal_of, start, take,
+    unresponsive, until, within,
+};
 use enroute_broker::{
     BrokerId, CloseReason, Digest, Interest, InterestPart, Letters, Life, LinkEnd, LinkState, Message, Payload, Routed,
     RoutedBody, Scope, ScopeRecord, Version,
 };
 use enroute_client::{Builder, ClientError};
-use enroute_node::{Invitation, Invited, Node, Refusal, Settings, Signatures};
+use enroute_node::{Invitation, Invited, Multiaddr, Node, Refusal, Settings, Signatures};
 use enroute_wire::{
-    BROKER_PROTOCOL, BROKER_VERSIONS, ControlFrame, Goodbye, RefusalCode, Traffic, VersionRange, seal_link_state,
-    seal_scope,
+    BROKER_VERSIONS, ControlFrame, Goodbye, RefusalCode, Traffic, VersionRange, seal_link_state, seal_scope,
 };
-use futures::AsyncWriteExt;
+
 use libp2p::identity::Keypair;
 use std::sync::Arc;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 /// Brokers of version 0.1.0, which sign nothing.
 const OLD: VersionRange = VersionRange { min: 1, max: 1 };
 
-async fn start(signatures: Signatures, peer: Option<&Node>) -> Node {
+async fn start_with(signatures: Signatures, peer: Option<&Node>) -> Node {
     let mut settings = Settings::default();
     settings.signatures = signatures;
     let builder = Node::builder().settings(settings).listen(loopback()).mesh(false);
     let builder = peer.map(address).into_iter().fold(builder, |builder, peer| builder.peer(peer));
-    within("start", builder.start()).await.expect("a node")
+    start(builder).await
 }
 
 /// A later life of a broker, in which it has no links and nobody publishes.
@@ -49,8 +49,8 @@ fn later_life(peer_id: &str, incarnation: u64) -> (LinkState, ScopeRecord) {
 
 #[tokio::test]
 async fn who_passes_on_what_others_have_not_signed_is_cut_off() {
-    let node = start(Signatures::Check, None).await;
-    let victim = start(Signatures::Check, Some(&node)).await;
+    let node = start_with(Signatures::Check, None).await;
+    let victim = start_with(Signatures::Check, Some(&node)).await;
     linked(&node, &[&victim]).await;
     let status = victim.status().await.expect("it runs");
     let (links, scope) = later_life(&status.broker.peer_id, status.broker.incarnation);
@@ -64,19 +64,9 @@ async fn who_passes_on_what_others_have_not_signed_is_cut_off() {
     for lie in lies {
         let mut liar = RawPeer::connect(address(&node)).await;
         let (mut control, _data) = link_in(&mut liar, BROKER_VERSIONS).await;
-        control.write_all(&encode_control(&ControlFrame::Message(lie))).await.expect("it listens");
-        control.flush().await.expect("it listens");
-        let frames = frames_to_the_end(&mut control, Traffic::Control).await;
-        let goodbye = frames.iter().filter_map(|frame| match ControlFrame::decode(frame) {
-            Ok(ControlFrame::Goodbye(goodbye)) => Some(goodbye),
-            _ => None,
-        });
-        assert!(matches!(goodbye.last(), Some(Goodbye::Closed(CloseReason::Violation(_)))));
-        let id = liar.id.to_string();
-        until(&node, "the refusal", |status| {
-            status.refused_records > 0 && status.refused.iter().any(|refused| refused.peer_id == id)
-        })
-        .await;
+        send_messages(&mut control, [lie]).await;
+        assert!(matches!(goodbyes(&mut control).await.last(), Some(Goodbye::Closed(CloseReason::Violation(_)))));
+        assert!(refusal_of(&node, liar.id).await.refused_records > 0);
     }
     linked(&node, &[&victim]).await;
     assert_eq!(victim.status().await.expect("it runs").broker.incarnation, status.broker.incarnation);
@@ -85,19 +75,16 @@ async fn who_passes_on_what_others_have_not_signed_is_cut_off() {
 
 #[tokio::test]
 async fn where_everything_must_be_signed_unsigned_words_change_nothing() {
-    let node = start(Signatures::Require, None).await;
-    let victim = start(Signatures::Require, Some(&node)).await;
+    let node = start_with(Signatures::Require, None).await;
+    let victim = start_with(Signatures::Require, Some(&node)).await;
     linked(&node, &[&victim]).await;
     let mut liar = RawPeer::connect(address(&node)).await;
     let (mut control, _data) = link_in(&mut liar, BROKER_VERSIONS).await;
     for named in [&node, &victim] {
         let status = named.status().await.expect("it runs");
         let (links, scope) = later_life(&status.broker.peer_id, status.broker.incarnation);
-        for lie in [Message::LinkState(links.into()), Message::Scope(scope.into())] {
-            control.write_all(&encode_control(&ControlFrame::Message(lie))).await.expect("it listens");
-        }
+        send_messages(&mut control, [Message::LinkState(links.into()), Message::Scope(scope.into())]).await;
     }
-    control.flush().await.expect("it listens");
     let status = until(&node, "all lies", |status| status.refused_records == 4).await;
     assert!(status.refused.iter().any(|refused| refused.peer_id == liar.id.to_string()), "{:?}", status.refused);
     assert_eq!((status.broker.brokers.len(), status.broker.unsigned), (2, 0));
@@ -109,8 +96,8 @@ async fn where_everything_must_be_signed_unsigned_words_change_nothing() {
 async fn nobody_takes_back_what_another_broker_wants() {
     // Where unsigned words are believed, a wrong code is refused all the same.
     for (signatures, mac) in [(Signatures::Check, Some([7; 16])), (Signatures::Require, None)] {
-        let node = start(signatures, None).await;
-        let victim = start(signatures, Some(&node)).await;
+        let node = start_with(signatures, None).await;
+        let victim = start_with(signatures, Some(&node)).await;
         linked(&node, &[&victim]).await;
         let [publisher, subscriber] = [client(&node).await, client(&victim).await];
         assert_delivers(&publisher, &subscriber, 1).await;
@@ -127,11 +114,10 @@ async fn nobody_takes_back_what_another_broker_wants() {
             let body = RoutedBody::Data { epoch: 1 << 40, sequence: number, payload };
             Routed { source: lives[0], destination: lives[1], passed: 0, body, mac }
         };
-        let lies = ControlFrame::Message(Message::Routed(Letters((1..=3).map(nothing).collect())));
+        let lies = Message::Routed(Letters((1..=3).map(nothing).collect()));
         let mut liar = RawPeer::connect(address(&node)).await;
         let (mut control, _data) = link_in(&mut liar, BROKER_VERSIONS).await;
-        control.write_all(&encode_control(&lies)).await.expect("it listens");
-        control.flush().await.expect("it listens");
+        send_messages(&mut control, [lies]).await;
         until(&node, "all lies", |status| status.refused_records == 3).await;
         let receipt = within("publish", publisher.publish(event(1))).await.expect("published");
         assert_eq!(receipt.destinations, 1);
@@ -140,7 +126,7 @@ async fn nobody_takes_back_what_another_broker_wants() {
 }
 
 /// Members that there are only in what one of them says, each linked to all others and signed with a key of its own.
-fn invented(count: usize) -> Vec<Message> {
+fn invented(count: usize, address: &Multiaddr) -> Vec<Message> {
     let keys: Vec<Keypair> = (0..count).map(|_| Keypair::generate_ed25519()).collect();
     let names: Vec<String> = keys.iter().map(|key| key.public().to_peer_id().to_string()).collect();
     let mut ids: Vec<BrokerId> = names.iter().map(|name| BrokerId::of_peer(name)).collect();
@@ -149,7 +135,7 @@ fn invented(count: usize) -> Vec<Message> {
         let (mut record, _) = later_life(name, 0);
         let others = ids.iter().filter(|id| **id != record.origin);
         record.links = others.map(|&neighbour| LinkEnd { neighbour, cost: 1, nonce: 1 }).collect();
-        record.addresses = vec!["/ip4/127.0.0.1/tcp/9".into()];
+        record.addresses = vec![address.to_string()];
         let sealed = seal_link_state(&record, |words| key.sign(words).unwrap().try_into().unwrap());
         Message::LinkState(sealed.unwrap().into())
     };
@@ -163,17 +149,13 @@ async fn invented_members_are_kept_out_or_of_no_consequence() {
         let friend_id = friend.public().to_peer_id().to_string();
         let builder = Node::builder().listen(loopback());
         let listed = [&friend, &liar].map(|key| key.public().to_peer_id()).into_iter().filter(|_| closed);
-        let node = listed.fold(builder, |builder, peer| builder.allow(peer)).start();
-        let node = within("start", node).await.expect("a node");
-        let friend = Node::builder().keypair(friend).listen(loopback()).mesh(false).peer(address(&node)).start();
-        let friend = within("start", friend).await.expect("a node");
+        let node = start(listed.fold(builder, |builder, peer| builder.allow(peer))).await;
+        let friend = start(plain().keypair(friend).peer(address(&node))).await;
         linked(&node, &[&friend]).await;
         let mut liar = RawPeer::connect_as(liar, address(&node)).await;
         let (mut control, _data) = link_in(&mut liar, BROKER_VERSIONS).await;
-        for lie in invented(20) {
-            control.write_all(&encode_control(&ControlFrame::Message(lie))).await.expect("it listens");
-        }
-        control.flush().await.expect("it listens");
+        let (_listener, nowhere) = unresponsive();
+        send_messages(&mut control, invented(20, &nowhere)).await;
         let status = until(&node, "all lies", |status| match closed {
             true => status.refused_records == 20,
             false => status.broker.brokers.len() == 22,
@@ -187,19 +169,18 @@ async fn invented_members_are_kept_out_or_of_no_consequence() {
 
 #[tokio::test]
 async fn a_name_that_is_no_peer_id_is_nobodys() {
-    let node = start(Signatures::Check, None).await;
+    let node = start_with(Signatures::Check, None).await;
     let mut liar = RawPeer::connect(address(&node)).await;
     let (mut control, _data) = link_in(&mut liar, BROKER_VERSIONS).await;
     let (links, _) = later_life("any text that has the wanted hash", 1);
-    control.write_all(&encode_control(&ControlFrame::Message(Message::LinkState(links.into())))).await.unwrap();
-    control.flush().await.unwrap();
+    send_messages(&mut control, [Message::LinkState(links.into())]).await;
     let status = until(&node, "the refusal", |status| status.refused_records == 1).await;
     assert_eq!(status.broker.brokers.len(), 1);
 }
 
 #[tokio::test]
 async fn old_brokers_are_counted_or_not_let_in() {
-    let node = start(Signatures::Check, None).await;
+    let node = start_with(Signatures::Check, None).await;
     let mut old = RawPeer::connect(address(&node)).await;
     let (mut control, _data) = link_in(&mut old, OLD).await;
     let status = until(&node, "the link", |status| status.broker.links.len() == 1).await;
@@ -209,23 +190,17 @@ async fn old_brokers_are_counted_or_not_let_in() {
     let me = BrokerId::of_peer(&status.broker.peer_id);
     let mut frames = vec![Message::Offer { held: vec![], last: true }, Message::Synced, Message::SyncedAck];
     frames.push(Message::LinkState(Arc::new(record.clone())));
-    for message in frames {
-        control.write_all(&encode_control(&ControlFrame::Message(message))).await.unwrap();
-    }
-    control.flush().await.unwrap();
+    send_messages(&mut control, frames).await;
     let link = within("the node's link state", own_link(&mut control, me)).await;
     record.version.sequence += 1;
     record.links = vec![LinkEnd { neighbour: me, ..link }];
-    control.write_all(&encode_control(&ControlFrame::Message(Message::LinkState(record.into())))).await.unwrap();
-    control.flush().await.unwrap();
+    send_messages(&mut control, [Message::LinkState(record.into())]).await;
     until(&node, "one that does not sign", |status| status.broker.unsigned == 1).await;
 
-    let strict = start(Signatures::Require, None).await;
+    let strict = start_with(Signatures::Require, None).await;
     let mut old = RawPeer::connect(address(&strict)).await;
-    let hello = ControlFrame::Hello(hello_of(&old, OLD));
-    let mut control = old.open(BROKER_PROTOCOL, &encode_control(&hello)).await;
-    let frames = frames_to_the_end(&mut control, Traffic::Control).await;
-    let Ok(ControlFrame::HelloRefused(refused)) = ControlFrame::decode(&frames[0]) else { panic!("{frames:?}") };
+    let hello = hello_of(&old, OLD);
+    let refused = refused_hello(&mut old, hello).await;
     assert!(refused.code == RefusalCode::Version && refused.text.as_str().contains("signs nothing"), "{refused:?}");
 }
 
@@ -247,15 +222,13 @@ async fn own_link(control: &mut libp2p::Stream, origin: BrokerId) -> LinkEnd {
 #[tokio::test]
 async fn whom_another_member_lets_in_is_no_member_here() {
     let [closed_key, middle_key] = [0; 2].map(|_| Keypair::generate_ed25519());
-    let middle = Node::builder().keypair(middle_key.clone()).listen(loopback()).mesh(false).start();
-    let middle = within("start", middle).await.expect("a node");
-    let guest = start(Signatures::Check, Some(&middle)).await;
+    let middle = start(plain().keypair(middle_key.clone())).await;
+    let guest = start_with(Signatures::Check, Some(&middle)).await;
     linked(&middle, &[&guest]).await;
     let closed = Node::builder().keypair(closed_key).allow(middle_key.public().to_peer_id()).mesh(false);
-    let closed = within("start", closed.peer(address(&middle)).start()).await.expect("a node");
+    let closed = start(closed.peer(address(&middle))).await;
     knows(&closed, &[&middle]).await;
-    let guest_id = guest.status().await.expect("it runs").broker.peer_id;
-    let status = until(&closed, "the refusal", |status| status.refused.iter().any(|it| it.peer_id == guest_id)).await;
+    let status = refusal_of(&closed, guest.peer_id()).await;
     assert_eq!(status.broker.brokers.len(), 2, "{:?}", status.broker.brokers);
     // Nothing waits for the guest, and nothing goes there.
     let [publisher, member, stranger] = [client(&closed).await, client(&middle).await, client(&guest).await];
@@ -279,11 +252,7 @@ async fn member(network: &Keypair, peer: Option<&Node>, role: Invited, bound: Op
         (Some(peer), _) => builder.peer(peer),
         (None, _) => builder,
     };
-    within("start", builder.start()).await.expect("a node")
-}
-
-fn now() -> u64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).expect("it is later than 1970").as_secs()
+    start(builder).await
 }
 
 #[tokio::test]

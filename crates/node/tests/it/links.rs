@@ -1,15 +1,11 @@
 //! Links between nodes: how they come, how they go, and that they carry what they should.
 
 use crate::support::{
-    address, assert_delivers, client, directory, event, filter, knows, linked, linked_to, listening, loopback, take,
-    until, within,
+    address, assert_delivers, client, directory, event, filter, knows, linked, linked_to, listening, loopback, start,
+    take, until, within, without_peer_id,
 };
-use enroute_node::{Multiaddr, Node, NodeConfig, StopReason, Subscribed};
+use enroute_node::{Node, NodeConfig, StopReason, Subscribed};
 use libp2p::multiaddr::Protocol;
-
-fn without_peer_id(address: Multiaddr) -> Multiaddr {
-    address.iter().filter(|part| !matches!(part, Protocol::P2p(_))).collect()
-}
 
 #[tokio::test]
 async fn two_nodes_link_publish_and_subscribe() {
@@ -57,22 +53,18 @@ async fn a_thousand_events_in_order_over_two_links() {
 #[tokio::test]
 async fn a_peer_may_start_later_and_come_back_without_its_address_changing() {
     let data_dir = directory("restart");
-    let start = |listen: Multiaddr| {
-        let builder = Node::builder().listen(listen).data_dir(&data_dir);
-        async { within("start", builder.start()).await.unwrap() }
-    };
+    let start_at = |listen| start(Node::builder().listen(listen).data_dir(&data_dir));
     // The first life only finds a free port and makes the key.
-    let first = start(loopback()).await;
+    let first = start_at(loopback()).await;
     let (address, id) = (address(&first), first.id());
     within("shutdown", first.shutdown()).await;
 
-    let dialler = Node::builder().peer(address.clone()).start();
-    let dialler = within("start", dialler).await.unwrap();
+    let dialler = start(Node::builder().peer(address.clone())).await;
     until(&dialler, "a failed dial", |status| status.peers[0].last_error.is_some()).await;
     let subscriber = client(&dialler).await;
     let mut incarnation = first.status().await.map_or(0, |status| status.broker.incarnation);
     for life in 1..=3 {
-        let node = start(without_peer_id(address.clone())).await;
+        let node = start_at(without_peer_id(&address)).await;
         assert_eq!(node.id(), id, "the key is kept");
         let status = linked(&node, &[&dialler]).await;
         assert!(status.broker.incarnation > incarnation, "each life is later than all before");
@@ -90,7 +82,7 @@ async fn two_that_dial_each_other_end_with_one_link() {
         let (a, b) = (listening().await, listening().await);
         let (to_b, to_a) = (address(&b), address(&a));
         // With and without a peer id: without, neither knows whom it dials.
-        let (to_b, to_a) = if round % 2 == 0 { (to_b, to_a) } else { (without_peer_id(to_b), without_peer_id(to_a)) };
+        let (to_b, to_a) = if round % 2 == 0 { (to_b, to_a) } else { (without_peer_id(&to_b), without_peer_id(&to_a)) };
         let (from_a, from_b) = tokio::join!(a.connect(to_b), b.connect(to_a));
         from_a.unwrap();
         from_b.unwrap();
@@ -106,7 +98,7 @@ async fn two_that_dial_each_other_end_with_one_link() {
 async fn a_node_does_not_link_to_itself() {
     let node = listening().await;
     node.connect(address(&node)).await.unwrap();
-    node.connect(without_peer_id(address(&node))).await.unwrap();
+    node.connect(without_peer_id(&address(&node))).await.unwrap();
     let status = until(&node, "both known for oneself", |status| {
         status.peers.len() == 2 && status.peers.iter().all(|peer| peer.oneself)
     });
@@ -118,7 +110,7 @@ async fn brokers_are_found_by_name() {
     let a = listening().await;
     let by_name = |host: Protocol<'static>| address(&a).replace(0, |_| Some(host)).expect("it has a host");
     let named = by_name(Protocol::Dns4("localhost".into()));
-    let b = within("start", Node::builder().mesh(false).peer(without_peer_id(named.clone())).start()).await.unwrap();
+    let b = start(Node::builder().mesh(false).peer(without_peer_id(&named))).await;
     linked(&a, &[&b]).await;
     let remote = within("connect", enroute_client::connect(named)).await.unwrap();
     assert_delivers(&remote, &client(&b).await, 1).await;
@@ -136,10 +128,8 @@ async fn brokers_are_found_by_name() {
 async fn who_is_not_allowed_is_told_so() {
     let stranger = enroute_node::Keypair::generate_ed25519();
     let friend = enroute_node::Keypair::generate_ed25519();
-    let closed = Node::builder().listen(loopback()).allow(friend.public().to_peer_id()).start();
-    let closed = within("start", closed).await.unwrap();
-    let refused = Node::builder().peer(address(&closed)).keypair(stranger).start();
-    let refused = within("start", refused).await.unwrap();
+    let closed = start(Node::builder().listen(loopback()).allow(friend.public().to_peer_id())).await;
+    let refused = start(Node::builder().peer(address(&closed)).keypair(stranger)).await;
     let their_view = until(&refused, "the refusal", |status| {
         status.peers[0].last_error.as_ref().is_some_and(|error| error.contains("allow-list"))
     });
@@ -148,16 +138,15 @@ async fn who_is_not_allowed_is_told_so() {
     assert_eq!(our_view.refused[0].peer_id, refused.peer_id().to_string());
     assert!(our_view.refused[0].reason.contains("allow-list"), "{:?}", our_view.refused);
 
-    let welcome = Node::builder().peer(address(&closed)).keypair(friend).start();
-    let welcome = within("start", welcome).await.unwrap();
+    let welcome = start(Node::builder().peer(address(&closed)).keypair(friend)).await;
     linked(&closed, &[&welcome]).await;
 }
 
 #[tokio::test]
 async fn who_dials_a_stranger_by_an_open_address_keeps_to_its_own_list() {
     let stranger = listening().await;
-    let node = Node::builder().peer(without_peer_id(address(&stranger))).allow(enroute_node::PeerId::random()).start();
-    let node = within("start", node).await.unwrap();
+    let node =
+        start(Node::builder().peer(without_peer_id(&address(&stranger))).allow(enroute_node::PeerId::random())).await;
     let status = until(&node, "the refusal", |status| status.peers[0].last_error.is_some()).await;
     assert!(status.peers[0].last_error.as_ref().unwrap().contains("not on the allow-list"), "{:?}", status.peers);
     assert!(status.broker.links.is_empty());
@@ -167,8 +156,8 @@ async fn who_dials_a_stranger_by_an_open_address_keeps_to_its_own_list() {
 async fn shutting_down_ends_every_task() {
     let tasks = || tokio::runtime::Handle::current().metrics().num_alive_tasks();
     let before = tasks();
-    let a = within("start", Node::builder().listen(loopback()).start()).await.unwrap();
-    let b = within("start", Node::builder().listen(loopback()).peer(address(&a)).start()).await.unwrap();
+    let a = start(Node::builder().listen(loopback())).await;
+    let b = start(Node::builder().listen(loopback()).peer(address(&a))).await;
     linked(&a, &[&b]).await;
     let local = client(&a).await;
     let remote = within("connect", enroute_client::connect(address(&a))).await.unwrap();
@@ -204,9 +193,9 @@ async fn a_goodbye_is_told_to_the_neighbour() {
 #[cfg(feature = "quic")]
 #[tokio::test]
 async fn a_link_over_quic() {
-    let listen: Multiaddr = "/ip4/127.0.0.1/udp/0/quic-v1".parse().unwrap();
-    let a = within("start", Node::builder().listen(listen.clone()).start()).await.unwrap();
-    let b = within("start", Node::builder().listen(listen).peer(address(&a)).start()).await.unwrap();
+    let listen: enroute_node::Multiaddr = "/ip4/127.0.0.1/udp/0/quic-v1".parse().unwrap();
+    let a = start(Node::builder().listen(listen.clone())).await;
+    let b = start(Node::builder().listen(listen).peer(address(&a))).await;
     linked(&a, &[&b]).await;
     assert_delivers(&client(&a).await, &client(&b).await, 1).await;
 }
@@ -214,8 +203,8 @@ async fn a_link_over_quic() {
 #[tokio::test]
 async fn a_leaf_without_an_uplink_keeps_as_much_as_it_is_told() {
     let config = NodeConfig { kept_events: 2, ..NodeConfig::default() };
-    let nobody = "/ip4/127.0.0.1/tcp/1".parse().unwrap();
-    let leaf = within("start", Node::builder().config(config).leaf([nobody]).start()).await.unwrap();
+    let nobody = "/memory/1".parse().unwrap();
+    let leaf = start(Node::builder().config(config).leaf([nobody])).await;
     let publisher = client(&leaf).await;
     for n in 0..5 {
         within("publish", publisher.publish(event(n))).await.unwrap();

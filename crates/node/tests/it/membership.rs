@@ -1,16 +1,13 @@
 //! Closed networks: restarts, revocations, expiry, and the invitations of clients.
 
-use crate::support::{address, client, directory, event, filter, knows, loopback, take, until, within};
+use crate::support::{
+    address, client, directory, event, filter, knows, now, plain, start, take, until, within, without_peer_id,
+};
 use enroute_client::{Builder, Client, ClientError};
 use enroute_node::{
     Event, Invitation, Invited, Keypair, Node, NodeBuilder, NodeError, PeerId, REVOCATION, Settings, revoke,
 };
 use std::path::Path;
-use std::time::{SystemTime, UNIX_EPOCH};
-
-fn now() -> u64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs()
-}
 
 fn id(key: &Keypair) -> PeerId {
     key.public().to_peer_id()
@@ -30,16 +27,8 @@ fn invited(network: &Keypair, invitation: &Invitation) -> Settings {
     settings
 }
 
-fn plain() -> NodeBuilder {
-    Node::builder().listen(loopback()).mesh(false)
-}
-
 fn member(network: &Keypair, key: &Keypair) -> NodeBuilder {
     plain().keypair(key.clone()).settings(invited(network, &invite(network, key, 365)))
-}
-
-async fn start(builder: NodeBuilder) -> Node {
-    within("start", builder.start()).await.unwrap()
 }
 
 async fn publish_revocation(node: &Node, network: &Keypair, peer: PeerId) -> Result<(), ClientError> {
@@ -179,8 +168,7 @@ async fn brokers_link_at_every_step_of_a_network_key_rotation() {
     for step in 1..steps.len() {
         let ahead = start(at_step(step, &a, &dirs[0])).await;
         // Without the peer id in the address, the peer needs an invitation.
-        let mut address = address(&ahead);
-        address.pop();
+        let address = without_peer_id(&address(&ahead));
         let behind = start(at_step(step - 1, &b, &dirs[1]).peer(address)).await;
         knows(&behind, &[&ahead]).await;
         ahead.shutdown().await;

@@ -1,6 +1,6 @@
 //! Nodes and clients of one process, which need no sockets.
 
-use crate::support::{client, event, filter, within};
+use crate::support::{client, event, filter, start, within};
 use enroute_client::Builder;
 use enroute_node::{Interested, Multiaddr, Node};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -17,7 +17,7 @@ async fn a_client_may_be_there_before_its_broker() {
     let mut all = within("subscribe", client.subscription("all", filter("TRUE"))).await.unwrap();
     drop(within("room", client.publish_nowait(event(1))).await.unwrap());
     assert!(!client.connection().borrow().is_connected());
-    let node = within("start", Node::builder().listen(address).start()).await.unwrap();
+    let node = start(Node::builder().listen(address)).await;
     assert_eq!(within("the event", all.next()).await.unwrap().event, event(1));
     assert_eq!(client.connection().borrow().broker(), Some(node.id()));
 }

@@ -1,13 +1,16 @@
 //! Nodes that find their neighbours by themselves. With processes, and deaths, this is tested in `enroute-cli`.
 
-use crate::support::{address, assert_delivers, client, directory, loopback, until, within};
+use crate::support::{
+    address, assert_delivers, client, configured, directory, linked_to, listening, loopback, start, unresponsive,
+    until, within,
+};
 use enroute_node::{LinkReason, Node, NodeConfig};
 
 /// A node that knows at most one other.
 async fn member(min_links: usize, max_links: usize, peer: Option<&Node>) -> Node {
     let peers = peer.map(address).into_iter().collect();
     let config = NodeConfig { min_links, max_links, peers, listen: vec![loopback()], ..NodeConfig::default() };
-    within("start", Node::builder().config(config).start()).await.unwrap()
+    start(Node::builder().config(config)).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -48,12 +51,9 @@ async fn nodes_that_know_one_address_link_up_within_their_bounds() {
 
 #[tokio::test]
 async fn without_a_mesh_there_are_only_the_links_that_were_named() {
-    let middle = within("start", Node::builder().listen(loopback()).mesh(false).start()).await.unwrap();
-    let end = || async {
-        let node = Node::builder().listen(loopback()).mesh(false).peer(address(&middle)).start();
-        within("start", node).await.unwrap()
-    };
-    let (left, right) = (end().await, end().await);
+    let middle = listening().await;
+
+    let (left, right) = (linked_to(&middle).await, linked_to(&middle).await);
     let all =
         |node| until(node, "all three", |status| status.broker.brokers.iter().filter(|it| it.reachable).count() == 3);
     let (of_left, of_right) = (all(&left).await, all(&right).await);
@@ -63,9 +63,9 @@ async fn without_a_mesh_there_are_only_the_links_that_were_named() {
 
 #[tokio::test]
 async fn announced_addresses_are_told_and_round_trips_measured() {
-    let announced = "/dns4/broker.example.org/tcp/7440";
-    let config = NodeConfig { announce: vec![announced.parse().unwrap()], ..NodeConfig::default() };
-    let node = within("start", Node::builder().config(config).listen(loopback()).start()).await.unwrap();
+    let (_listener, announced) = unresponsive();
+    let config = NodeConfig { announce: vec![announced.clone()], ..NodeConfig::default() };
+    let node = configured(config).await;
     let other = member(3, 8, Some(&node)).await;
     let expected = format!("{announced}/p2p/{}", node.peer_id());
     until(&other, "the address", |status| {
@@ -83,7 +83,7 @@ async fn a_damaged_file_of_members_does_no_harm() {
     let data_dir = directory("damaged-members");
     std::fs::create_dir_all(&data_dir).unwrap();
     std::fs::write(data_dir.join("members"), b"\xff\x00 nonsense\n/ip4/127.0.0.1/tcp/1\n").unwrap();
-    let node = within("start", Node::builder().listen(loopback()).data_dir(&data_dir).start()).await.unwrap();
+    let node = start(Node::builder().listen(loopback()).data_dir(&data_dir)).await;
     let other = member(3, 8, Some(&node)).await;
     let status = until(&node, "a member", |status| !status.members.is_empty()).await;
     assert_eq!(status.members[0].peer_id, other.peer_id().to_string());

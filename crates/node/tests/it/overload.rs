@@ -1,14 +1,15 @@
 //! A publisher that is faster than what lies behind a link.
 
-use crate::support::{address, client, filter, linked, loopback, number, until, within};
-use enroute_client::Builder;
-use enroute_filter::Event;
-use enroute_node::{Client, FullLink, Node, NodeConfig, SlowSubscriber, Subscribed};
+use crate::support::{
+    address, client, event_with_payload, filter, linked, loopback, number, stalled, start, until, within,
+};
+use enroute_node::{Client, FullLink, Node, NodeBuilder, NodeConfig, SlowSubscriber, Subscribed};
 
 /// Events that wait for the subscriber, and for a neighbour: more than are handled at a time.
 const QUEUE: usize = 300;
 /// So many are neither in these queues nor in the buffers of the connections.
 const EVENTS: i64 = 2_000;
+const PAYLOAD_BYTES: usize = 16 << 10;
 
 async fn broker(full_link: FullLink, peer: Option<&Node>) -> Node {
     let config = NodeConfig {
@@ -19,29 +20,14 @@ async fn broker(full_link: FullLink, peer: Option<&Node>) -> Node {
         ..NodeConfig::default()
     };
     let builder = Node::builder().config(config).listen(loopback());
-    let builder = match peer {
-        Some(peer) => builder.peer(address(peer)),
-        None => builder,
-    };
-    within("start", builder.start()).await.unwrap()
-}
-
-/// At the second broker of two, a subscriber that takes nothing until it is asked, and holds up its broker.
-async fn stalled(node: &Node) -> Client {
-    let client = Builder::new(address(node)).delivery_window(4).slow_subscriber(SlowSubscriber::PushBack).connect();
-    let client = within("connect", client).await.unwrap();
-    within("subscribe", client.subscribe("all", filter("TRUE"))).await.unwrap();
-    client
-}
-
-fn large(n: i64) -> Event {
-    Event::builder().attribute("n", n).payload(vec![0; 16 << 10]).build().unwrap()
+    let builder = peer.map(address).into_iter().fold(builder, NodeBuilder::peer);
+    start(builder).await
 }
 
 /// Publishes one after the other, each when the one before is on its way.
 async fn publish_all(publisher: Client) -> Client {
     for n in 0..EVENTS {
-        within("publish", publisher.publish(large(n))).await.unwrap();
+        within("publish", publisher.publish(event_with_payload(n, PAYLOAD_BYTES))).await.unwrap();
     }
     publisher
 }
@@ -51,7 +37,7 @@ async fn a_link_that_pushes_back_holds_the_publisher_loses_nothing_and_leaves_co
     let near = broker(FullLink::PushBack, None).await;
     let far = broker(FullLink::PushBack, Some(&near)).await;
     linked(&near, &[&far]).await;
-    let slow = stalled(&far).await;
+    let slow = stalled(&far, SlowSubscriber::PushBack).await;
     let publishing = tokio::spawn(publish_all(client(&near).await));
     until(&near, "a full link", |status| status.link_queues[0].events_waiting >= QUEUE as u64).await;
     // Control goes past the events that wait.
@@ -75,7 +61,7 @@ async fn a_link_that_drops_holds_up_nobody_and_counts() {
     let near = broker(FullLink::Drop, None).await;
     let far = broker(FullLink::Drop, Some(&near)).await;
     linked(&near, &[&far]).await;
-    let slow = stalled(&far).await;
+    let slow = stalled(&far, SlowSubscriber::PushBack).await;
     let publisher = publish_all(client(&near).await).await;
     let status = near.status().await.unwrap();
     let link = &status.link_queues[0];
@@ -92,7 +78,7 @@ async fn a_link_that_drops_holds_up_nobody_and_counts() {
     };
     within("what was not dropped", all).await;
     assert!(numbers.is_sorted_by(|a, b| a < b), "{numbers:?}");
-    within("publish", publisher.publish(large(EVENTS))).await.unwrap();
+    within("publish", publisher.publish(event_with_payload(EVENTS, PAYLOAD_BYTES))).await.unwrap();
     assert_eq!(number(&within("a delivery", slow.next()).await.unwrap().event), EVENTS);
 }
 

@@ -1,10 +1,9 @@
 //! Durable subscriptions under access rules: owned names, restricted consumers and dead letters.
 
-use crate::support::{client, directory, event, filter, number, take, within};
+use crate::support::{Rules, client, event, filter, number, take, within};
 use enroute_broker::{Attachment, CommandExt, DurableCommand, FilterChange, ReplyExt};
-use enroute_node::{AccessRules, Client, ClientError, Event, Mode, Node, Options, Portion, RejectionKind, Sharing};
+use enroute_node::{Client, ClientError, Event, Mode, Node, Options, Portion, RejectionKind, Sharing};
 use enroute_session::Response;
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 const RULES: &str = r#"
@@ -39,13 +38,6 @@ publish = "TRUE"
 subscribe = "TRUE"
 "#;
 
-async fn start(name: &str) -> (Node, Arc<Mutex<String>>) {
-    let text = Arc::new(Mutex::new(RULES.to_owned()));
-    let source = text.clone();
-    let read = move || AccessRules::from_toml(&source.lock().unwrap()).map_err(|error| error.to_string());
-    (within("start", Node::builder().data_dir(directory(name)).access(read).start()).await.unwrap(), text)
-}
-
 async fn user(node: &Node, name: &str) -> Client {
     within("connect", node.client_for(Some(name), Options::default())).await.unwrap()
 }
@@ -74,7 +66,7 @@ fn assert_not_owner<T>(result: Result<T, ClientError>) {
 
 #[tokio::test]
 async fn a_claimed_name_is_for_its_owner_and_for_admins() {
-    let (node, _) = start("owned-names").await;
+    let node = Rules::new(RULES).node("owned-names").await;
     let (billing, other, admin) = (user(&node, "billing").await, user(&node, "bob").await, user(&node, "admin").await);
     create(&billing, "billing-1", "TRUE").await;
     assert_not_owner(within("attach", other.durable("billing-1", filter("TRUE"))).await);
@@ -98,10 +90,11 @@ async fn a_claimed_name_is_for_its_owner_and_for_admins() {
 
 #[tokio::test]
 async fn a_reload_takes_a_name_from_its_previous_users() {
-    let (node, rules) = start("claimed-later").await;
+    let rules = Rules::new(RULES);
+    let node = rules.node("claimed-later").await;
     let other = user(&node, "bob").await;
     let mut consumer = within("attach", other.durable("ledger", filter("TRUE"))).await.unwrap();
-    *rules.lock().unwrap() = RULES.replace("billing-*", "ledger");
+    rules.set(&RULES.replace("billing-*", "ledger"));
     node.reload_access().unwrap();
     assert!(within("the end", consumer.next()).await.is_none());
     assert!(consumer.ended().unwrap().to_string().contains("'billing'"));
@@ -109,7 +102,7 @@ async fn a_reload_takes_a_name_from_its_previous_users() {
 
 #[tokio::test]
 async fn a_restricted_client_takes_nothing_from_a_wider_subscription() {
-    let (node, _) = start("restricted").await;
+    let node = Rules::new(RULES).node("restricted").await;
     let (own, restricted) = (client(&node).await, user(&node, "positive").await);
     create(&own, "orders", "n < 10").await;
     within("publish", own.publish_as(Mode::Durable, event(-1))).await.unwrap();
@@ -127,7 +120,7 @@ async fn a_restricted_client_takes_nothing_from_a_wider_subscription() {
 
 #[tokio::test]
 async fn a_dead_letter_of_a_forbidden_event_is_withheld_everywhere() {
-    let (node, _) = start("dead-letters").await;
+    let node = Rules::new(RULES).node("dead-letters").await;
     let (own, screen) = (client(&node).await, user(&node, "screen").await);
     let public = || filter("secret IS NULL");
     within("subscribe", screen.subscribe("plain", public())).await.unwrap();

@@ -1,7 +1,12 @@
 //! A peer that can say anything.
 
 use crate::support::within;
-use enroute_wire::{Frame, FrameReader, Traffic};
+use bytes::BytesMut;
+use enroute_broker::{BrokerId, Message, Role};
+use enroute_wire::{
+    BROKER_PROTOCOL, ClientFrame, ClientHello, ControlFrame, DataFrame, DataHello, EVENT_PROTOCOL, Frame, FrameReader,
+    Goodbye, Hello, HelloRefused, Kind, ShortText, Traffic, VersionRange,
+};
 use futures::{AsyncReadExt, AsyncWriteExt, StreamExt};
 use libp2p::identity::Keypair;
 use libp2p::swarm::SwarmEvent;
@@ -88,4 +93,80 @@ pub(crate) async fn next_frame(stream: &mut Stream, reader: &mut FrameReader) ->
         assert!(count > 0, "the stream has ended");
         reader.push(&chunk[..count]);
     }
+}
+
+pub(crate) fn encode_control(frame: &ControlFrame) -> BytesMut {
+    let mut bytes = BytesMut::new();
+    frame.encode(&mut bytes).unwrap();
+    bytes
+}
+
+pub(crate) fn encode_client(frames: &[ClientFrame]) -> BytesMut {
+    let mut bytes = BytesMut::new();
+    for frame in frames {
+        frame.encode(&mut bytes).unwrap();
+    }
+    bytes
+}
+
+pub(crate) fn hello_of(peer: &RawPeer, versions: VersionRange) -> Hello {
+    let broker = BrokerId::of_peer(&peer.id.to_string());
+    Hello {
+        versions,
+        broker,
+        incarnation: 1,
+        start_nonce: 1,
+        dialled_by: broker,
+        dial: 1,
+        software: ShortText::clip("a test"),
+        role: Role::Core,
+        spare: false,
+        keep_alive_ms: 0,
+        invitation: None,
+    }
+}
+
+pub(crate) fn client_hello(versions: VersionRange) -> ClientFrame {
+    let software = ShortText::clip("a test");
+    ClientFrame::Hello(ClientHello { versions, slow_subscriber: None, software, invitation: None })
+}
+
+/// Performs the handshake of a broker that speaks these versions. Returns the control stream and the data stream.
+pub(crate) async fn link_in(peer: &mut RawPeer, versions: VersionRange) -> (Stream, Stream) {
+    let hello = hello_of(peer, versions);
+    let name = DataHello { dialled_by: hello.dialled_by, dial: hello.dial };
+    let mut control = peer.open(BROKER_PROTOCOL, &encode_control(&ControlFrame::Hello(hello))).await;
+    let frame = next_frame(&mut control, &mut FrameReader::new(Traffic::Control)).await;
+    assert_eq!(frame.kind, Kind::HelloAck, "{frame:?}");
+    let mut bytes = BytesMut::new();
+    DataFrame::Hello(name).encode(&mut bytes).unwrap();
+    let mut data = peer.open(EVENT_PROTOCOL, &bytes).await;
+    let frame = next_frame(&mut data, &mut FrameReader::new(Traffic::Data)).await;
+    assert_eq!(DataFrame::decode(frame).unwrap(), DataFrame::Hello(name));
+    (control, data)
+}
+
+/// Writes messages to a control stream.
+pub(crate) async fn send_messages(control: &mut Stream, messages: impl IntoIterator<Item = Message>) {
+    for message in messages {
+        control.write_all(&encode_control(&ControlFrame::Message(message))).await.expect("the node reads");
+    }
+    control.flush().await.expect("the node reads");
+}
+
+/// Reads a control stream to its end, and returns its goodbyes.
+pub(crate) async fn goodbyes(control: &mut Stream) -> Vec<Goodbye> {
+    let goodbye = |frame: &Frame| match ControlFrame::decode(frame) {
+        Ok(ControlFrame::Goodbye(goodbye)) => Some(goodbye),
+        _ => None,
+    };
+    frames_to_the_end(control, Traffic::Control).await.iter().filter_map(goodbye).collect()
+}
+
+/// Sends a broker's hello that the node must refuse, and returns the refusal.
+pub(crate) async fn refused_hello(peer: &mut RawPeer, hello: Hello) -> HelloRefused {
+    let mut stream = peer.open(BROKER_PROTOCOL, &encode_control(&ControlFrame::Hello(hello))).await;
+    let frames = frames_to_the_end(&mut stream, Traffic::Control).await;
+    let Ok(ControlFrame::HelloRefused(refused)) = ControlFrame::decode(&frames[0]) else { panic!("{frames:?}") };
+    refused
 }

@@ -1,19 +1,14 @@
 //! Group members at a leaf broker that an access rule restricts.
 
-use crate::support::{address, client, event, filter, loopback, within};
-use enroute_node::{AccessRules, Node, Sharing};
-use std::sync::{Arc, Mutex};
+use crate::support::{Rules, address, client, event, filter, start, within};
+use enroute_node::{Node, Sharing};
 
 #[tokio::test]
 async fn a_restricted_leaf_takes_no_events_from_other_members() {
-    let readable = Arc::new(Mutex::new("n < 100"));
-    let current = Arc::clone(&readable);
-    let rules = move || {
-        let rule = format!("[[access.rule]]\nname = 'leaves'\nwho = ['*']\nsubscribe = '{}'", current.lock().unwrap());
-        AccessRules::from_toml(&rule).map_err(|error| error.to_string())
-    };
-    let hub = within("hub", Node::builder().listen(loopback()).access(rules).start()).await.unwrap();
-    let leaf = within("leaf", Node::builder().leaf([address(&hub)]).start()).await.unwrap();
+    let rule = |readable: &str| format!("[[access.rule]]\nname = 'leaves'\nwho = ['*']\nsubscribe = '{readable}'");
+    let rules = Rules::new(&rule("n < 100"));
+    let hub = rules.node("restricted-leaf").await;
+    let leaf = start(Node::builder().leaf([address(&hub)])).await;
     within("attach", leaf.joined(1)).await.unwrap();
     let (at_hub, at_leaf) = (within("client", hub.client()).await.unwrap(), client(&leaf).await);
     let join = async |client: &enroute_node::Client| {
@@ -31,8 +26,8 @@ async fn a_restricted_leaf_takes_no_events_from_other_members() {
     assert_eq!(within("the returned event", free.next()).await.unwrap().event, event(1));
 
     let _restricted = join(&at_leaf).await;
-    for (rule, unreadable) in [("n < 100", 100..110), ("n >= 100", 10..20)] {
-        *readable.lock().unwrap() = rule;
+    for (readable, unreadable) in [("n < 100", 100..110), ("n >= 100", 10..20)] {
+        rules.set(&rule(readable));
         hub.reload_access().unwrap();
         // The event loop hears of the reload before it answers this.
         within("status", at_hub.status()).await.unwrap();

@@ -1,44 +1,40 @@
 //! Sessions that end without a word, and those that must not.
 
-use crate::raw::RawPeer;
+use crate::raw::{RawPeer, client_hello, encode_client};
 use crate::support::{
-    address, assert_delivers, client, event, filter, linked, linked_to, listening, take, until, within,
+    address, assert_delivers, client, event, fast_forward, filter, linked, linked_to, listening, start, take, until,
+    within, without_peer_id,
 };
-use bytes::BytesMut;
 use enroute_client::{Builder, Notice};
 use enroute_node::Node;
-use enroute_wire::{CLIENT_PROTOCOL, CLIENT_VERSIONS, ClientFrame, ClientHello, ShortText};
+use enroute_wire::{CLIENT_PROTOCOL, CLIENT_VERSIONS};
 use std::time::Duration;
 
 #[tokio::test]
-async fn a_client_that_falls_silent_is_forgotten() {
+async fn a_silent_client_is_disconnected_and_an_idle_one_is_not() {
     let node = listening().await;
-    let hello = ClientHello {
-        versions: CLIENT_VERSIONS,
-        slow_subscriber: None,
-        software: ShortText::clip("a test"),
-        invitation: None,
-    };
-    let mut bytes = BytesMut::new();
-    ClientFrame::Hello(hello).encode(&mut bytes).unwrap();
-    let mut peer = RawPeer::connect(address(&node)).await;
-    let _stream = peer.open(CLIENT_PROTOCOL, &bytes).await;
-    until(&node, "the client", |status| status.clients.len() == 1).await;
-    until(&node, "its end", |status| status.clients.is_empty()).await;
+    let idle = Builder::new(address(&node)).runtime(tokio::runtime::Handle::current()).reconnect(false);
+    let idle = within("connect", idle.connect()).await.unwrap();
+    let mut silent = RawPeer::connect(address(&node)).await;
+    let _stream = silent.open(CLIENT_PROTOCOL, &encode_client(&[client_hello(CLIENT_VERSIONS)])).await;
+    until(&node, "both clients", |status| status.clients.len() == 2).await;
+    fast_forward(&node, Duration::from_secs(18)).await;
+    until(&node, "the silent client's end", |status| status.clients.len() == 1).await;
+    assert_delivers(&idle, &idle, 1).await;
 }
 
-/// Longer than a silent client is borne.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+/// The session, which also sends the heartbeats, keeps running while the runtime that created it stands still.
+#[tokio::test]
 async fn an_application_may_keep_its_own_thread_busy() {
     let node = listening().await;
     let address = address(&node);
     let application = tokio::task::spawn_blocking(move || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-        let client = runtime.block_on(enroute_client::connect(address)).unwrap();
-        std::thread::sleep(Duration::from_secs(18)); // sleep: this is what the application does
-        runtime.block_on(assert_delivers(&client, &client, 1));
+        (runtime.block_on(enroute_client::connect(address)).unwrap(), runtime)
     });
-    within("the application", application).await.unwrap();
+    let (client, stalled_runtime) = within("the application", application).await.unwrap();
+    assert_delivers(&client, &client, 1).await;
+    stalled_runtime.shutdown_background();
 }
 
 /// With two threads, the matcher's insertions are made beside the core.
@@ -87,11 +83,11 @@ async fn what_was_handed_over_before_the_shutdown_goes_out() {
 #[tokio::test]
 async fn a_broker_with_another_identity_is_named_in_a_notice_or_taken() {
     let node = listening().await;
-    let (named, place) = (address(&node), address(&node).iter().take(2).collect::<enroute_node::Multiaddr>());
+    let (named, place) = (address(&node), without_peer_id(&address(&node)));
     let strict = within("connect", Builder::new(named).reconnect(true).connect()).await.unwrap();
     let easy = within("connect", Builder::new(place.clone()).reconnect(true).connect()).await.unwrap();
     within("shutdown", node.shutdown()).await;
-    let other = within("start", Node::builder().listen(place).start()).await.unwrap();
+    let other = start(Node::builder().listen(place)).await;
     while !matches!(within("the return", easy.next_notice()).await, Some(Notice::Reconnected { .. })) {}
     assert_eq!(easy.broker(), other.id());
     let told = async {

@@ -1,25 +1,15 @@
 //! Subscribers that do not take what is delivered.
 
-use crate::support::{address, client, event, filter, loopback, take, until, within};
-use enroute_client::Builder;
-use enroute_node::{Client, Node, NodeConfig, Notice, SlowSubscriber};
+use crate::support::{client, configured, event, filter, stalled, take, until, within};
+use enroute_node::{Node, NodeConfig, Notice, Options, SlowSubscriber};
 
-/// Deliveries that wait in the client itself.
-const WINDOW: usize = 4;
 /// Deliveries that wait for it at its broker.
 const QUEUE: usize = 10;
 const EVENTS: i64 = 200;
 
 async fn node() -> Node {
     let config = NodeConfig { client_queue_events: QUEUE, ..NodeConfig::default() };
-    within("start", Node::builder().config(config).listen(loopback()).start()).await.unwrap()
-}
-
-async fn stalled(node: &Node, policy: SlowSubscriber) -> Client {
-    let client = Builder::new(address(node)).delivery_window(WINDOW).slow_subscriber(policy).connect();
-    let client = within("connect", client).await.unwrap();
-    within("subscribe", client.subscribe("all", filter("TRUE"))).await.unwrap();
-    client
+    configured(config).await
 }
 
 #[tokio::test]
@@ -85,7 +75,11 @@ async fn pushing_back_holds_the_publisher_and_loses_nothing() {
 #[tokio::test]
 async fn who_never_takes_anything_holds_the_publisher_only_so_long() {
     let node = node().await;
-    let _stalled = stalled(&node, SlowSubscriber::PushBack).await;
+    let options = Options { delivery_window: 4, slow_subscriber: Some(SlowSubscriber::PushBack), ..Options::default() };
+    let stalled = within("connect", node.client_with(options)).await.unwrap();
+    within("subscribe", stalled.subscribe("all", filter("TRUE"))).await.unwrap();
+    // Both clients are in this process, so the clock can skip each wait of the blocked publisher.
+    tokio::time::pause();
     let publisher = client(&node).await;
     for n in 0..3 * QUEUE as i64 {
         within("publish", publisher.publish(event(n))).await.unwrap();

@@ -1,12 +1,12 @@
 //! The log of a node: restarts, restores, retention and producers.
 
-use crate::support::{client, directory, event, filter, within};
+use crate::support::{client, directory, event, filter, start, within};
 use enroute_node::{ClientError, Mode, Node, RejectionKind, Settings, backup, chain_digest, check_log};
 use std::fs;
 use std::path::Path;
 
-async fn start(path: &Path) -> Node {
-    within("start", Node::builder().data_dir(path).start()).await.unwrap()
+async fn start_in(path: &Path) -> Node {
+    start(Node::builder().data_dir(path)).await
 }
 
 async fn store(node: &Node, n: i64) {
@@ -36,9 +36,9 @@ fn write_log(path: &Path, incarnation: u64, segments: u64, entry_bytes: usize) {
 async fn a_log_from_a_clock_that_was_years_ahead_stays_usable_in_a_network() {
     let (path, ahead) = (directory("clock-ahead"), 4_000_000_000_000);
     write_log(&path, ahead, 1, 1);
-    let other = within("start", Node::builder().listen("/memory/0".parse().unwrap()).start()).await.unwrap();
+    let other = start(Node::builder().listen("/memory/0".parse().unwrap())).await;
     let builder = Node::builder().data_dir(&path).peer(other.addresses()[0].clone());
-    let node = within("start", builder.start()).await.unwrap();
+    let node = start(builder).await;
     assert_eq!(node.status().await.unwrap().broker.incarnation, ahead + 1);
     within("join", other.joined(1)).await.unwrap();
     within("join", node.joined(1)).await.unwrap();
@@ -54,7 +54,7 @@ async fn a_lowered_size_limit_applies_without_any_publication() {
     write_log(&path, 1, 4, 1 << 20);
     let mut settings = Settings::default();
     settings.log_bytes = 5 << 19;
-    let node = within("start", Node::builder().data_dir(&path).settings(settings).start()).await.unwrap();
+    let node = start(Node::builder().data_dir(&path).settings(settings)).await;
     within("retention", async {
         while path.join("log/00000002.log").exists() {
             node.status().await.unwrap();
@@ -69,22 +69,22 @@ async fn a_lowered_size_limit_applies_without_any_publication() {
 #[tokio::test]
 async fn a_restored_node_is_degraded_for_one_run() {
     let (path, copy) = (directory("to-restore"), directory("restored"));
-    let original = start(&path).await;
+    let original = start_in(&path).await;
     store(&original, 1).await;
     backup(&path, &copy).unwrap();
     assert!(!is_damaged(&original).await);
-    let restored = start(&copy).await;
+    let restored = start_in(&copy).await;
     assert!(is_damaged(&restored).await);
     assert_eq!(restored.status_ext().await.unwrap().counters.log_gaps, 1);
     store(&restored, 2).await;
     within("shutdown", restored.shutdown()).await;
-    assert!(!is_damaged(&start(&copy).await).await);
+    assert!(!is_damaged(&start_in(&copy).await).await);
 }
 
 #[tokio::test]
 async fn a_segment_that_is_lost_at_run_time_degrades_the_node() {
     let path = directory("lost-at-run-time");
-    let node = start(&path).await;
+    let node = start_in(&path).await;
     let client = client(&node).await;
     drop(within("create", client.durable("all", filter("n > 0"))).await.unwrap());
     store(&node, 1).await;
@@ -95,7 +95,7 @@ async fn a_segment_that_is_lost_at_run_time_degrades_the_node() {
 
 #[tokio::test]
 async fn a_producer_leaves_no_hole_after_a_refused_event() {
-    let node = start(&directory("producer")).await;
+    let node = start_in(&directory("producer")).await;
     let client = client(&node).await;
     within("advertise", client.advertise("positive", filter("n > 0"))).await.unwrap();
     let mut producer = within("claim", client.publisher("meter")).await.unwrap();
@@ -118,7 +118,7 @@ async fn a_producer_leaves_no_hole_after_a_refused_event() {
 
 #[tokio::test]
 async fn a_producer_stops_when_its_broker_has_lost_acknowledged_events() {
-    let node = start(&directory("producer-lost")).await;
+    let node = start_in(&directory("producer-lost")).await;
     let client = client(&node).await;
     let mut producer = within("claim", client.publisher("meter")).await.unwrap();
     within("publish", producer.publish(event(1))).await.unwrap();

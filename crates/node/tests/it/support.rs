@@ -1,10 +1,13 @@
 //! What the tests share.
 
+use enroute_client::Builder;
 use enroute_filter::{Event, Filter};
-use enroute_node::{Client, Multiaddr, Node, NodeStatus};
-use std::future::Future;
+use enroute_node::{AccessRules, Client, Multiaddr, Node, NodeBuilder, NodeConfig, NodeStatus, PeerId, SlowSubscriber};
+use parking_lot::Mutex;
+use std::net::TcpListener;
 use std::path::PathBuf;
-use std::time::Duration;
+use std::sync::Arc;
+use std::time::{Duration, UNIX_EPOCH};
 
 /// Longer than anything takes that works, on a machine that has other things to do.
 const DEADLINE: Duration = Duration::from_secs(60);
@@ -38,18 +41,59 @@ pub(crate) fn loopback() -> Multiaddr {
     "/ip4/127.0.0.1/tcp/0".parse().expect("an address")
 }
 
+/// A builder for a node that listens on the loopback interface and has only the links that the test configures.
+pub(crate) fn plain() -> NodeBuilder {
+    Node::builder().listen(loopback()).mesh(false)
+}
+
+pub(crate) async fn start(builder: NodeBuilder) -> Node {
+    within("start", builder.start()).await.expect("a node")
+}
+
+/// Starts a node with this configuration that listens on the loopback interface.
+pub(crate) async fn configured(config: NodeConfig) -> Node {
+    start(Node::builder().config(config).listen(loopback())).await
+}
+
 /// A node that links to nobody by itself, so that a test has the links that it makes.
 pub(crate) async fn listening() -> Node {
-    within("start", Node::builder().listen(loopback()).mesh(false).start()).await.expect("a node")
+    start(plain()).await
 }
 
 pub(crate) async fn linked_to(other: &Node) -> Node {
-    let node = Node::builder().listen(loopback()).mesh(false).peer(address(other)).start();
-    within("start", node).await.expect("a node")
+    start(plain().peer(address(other))).await
 }
 
 pub(crate) fn address(node: &Node) -> Multiaddr {
     node.addresses().first().expect("it listens").clone()
+}
+
+/// A node's address without its peer id, so that the dialler does not know which broker it reaches.
+pub(crate) fn without_peer_id(address: &Multiaddr) -> Multiaddr {
+    address.iter().take(2).collect()
+}
+
+/// A loopback address at which connections are never served, for as long as the listener lives.
+pub(crate) fn unresponsive() -> (TcpListener, Multiaddr) {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let address = format!("/ip4/127.0.0.1/tcp/{}", listener.local_addr().expect("it is bound").port());
+    (listener, address.parse().expect("an address"))
+}
+
+/// Advances tokio's clock in small steps, between which the tasks of this runtime run. It needs a single-threaded runtime.
+pub(crate) async fn fast_forward(node: &Node, duration: Duration) {
+    const STEP: Duration = Duration::from_millis(50);
+    tokio::time::pause();
+    for _ in 0..duration.as_millis() / STEP.as_millis() {
+        tokio::time::advance(STEP).await;
+        node.status().await.expect("the node runs");
+    }
+    tokio::time::resume();
+}
+
+/// Waits until a node lists a peer as refused.
+pub(crate) async fn refusal_of(node: &Node, peer: PeerId) -> NodeStatus {
+    until(node, "the refusal", |status| status.refused.iter().any(|refused| refused.peer_id == peer.to_string())).await
 }
 
 /// Waits until a node has exactly these links, they carry events, and the neighbours know it too.
@@ -89,6 +133,42 @@ pub(crate) fn filter(text: &str) -> Filter {
 
 pub(crate) fn event(n: i64) -> Event {
     Event::builder().attribute("n", n).build().expect("an event")
+}
+
+pub(crate) fn event_with_payload(n: i64, bytes: usize) -> Event {
+    Event::builder().attribute("n", n).payload(vec![0; bytes]).build().expect("an event")
+}
+
+pub(crate) fn now() -> u64 {
+    UNIX_EPOCH.elapsed().expect("it is later than 1970").as_secs()
+}
+
+/// Connects a client that subscribes to everything and has room for four deliveries.
+pub(crate) async fn stalled(node: &Node, policy: SlowSubscriber) -> Client {
+    let builder = Builder::new(address(node)).delivery_window(4).slow_subscriber(policy);
+    let client = within("connect", builder.connect()).await.unwrap();
+    within("subscribe", client.subscribe("all", filter("TRUE"))).await.unwrap();
+    client
+}
+
+/// Access rules that a test can replace.
+pub(crate) struct Rules(Arc<Mutex<String>>);
+
+impl Rules {
+    pub(crate) fn new(rules: &str) -> Rules {
+        Rules(Arc::new(Mutex::new(rules.to_owned())))
+    }
+
+    pub(crate) fn set(&self, rules: &str) {
+        *self.0.lock() = rules.to_owned();
+    }
+
+    /// Starts a node that enforces these rules, with a data directory of this name.
+    pub(crate) async fn node(&self, name: &str) -> Node {
+        let rules = self.0.clone();
+        let read = move || AccessRules::from_toml(&rules.lock()).map_err(|error| error.to_string());
+        start(Node::builder().listen(loopback()).data_dir(directory(name)).access(read)).await
+    }
 }
 
 /// The numbers of the next events, in the order in which they come.

@@ -1,12 +1,13 @@
 //! A link that is far slower than what is published, and a client that reads nothing at all.
 
-use crate::raw::RawPeer;
-use crate::support::{address, assert_delivers, client, filter, linked, loopback, number, take, until, within};
-use bytes::BytesMut;
+use crate::raw::{RawPeer, client_hello, encode_client};
+use crate::support::{
+    address, assert_delivers, client, configured, event_with_payload, filter, linked, loopback, number, start, take,
+    until, within,
+};
 use enroute_broker::{Command, RequestId};
-use enroute_filter::Event;
 use enroute_node::{FullLink, Multiaddr, Node, NodeConfig, NodeStatus, Subscribed};
-use enroute_wire::{CLIENT_PROTOCOL, CLIENT_VERSIONS, ClientFrame, ClientHello, ShortText};
+use enroute_wire::{CLIENT_PROTOCOL, CLIENT_VERSIONS, ClientFrame};
 use libp2p::multiaddr::Protocol;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -22,6 +23,7 @@ const PIECE: usize = 1_250;
 const QUEUE: usize = 100;
 /// The number of the last event, far beyond those before it.
 const LAST: i64 = 1 << 40;
+const PAYLOAD_BYTES: usize = 1 << 10;
 
 /// Passes bytes to a node and back, slowly. Gives the address to dial.
 async fn throttled(node: &Node) -> Multiaddr {
@@ -55,10 +57,6 @@ async fn pass(mut from: OwnedReadHalf, mut to: OwnedWriteHalf) {
     }
 }
 
-fn large(n: i64) -> Event {
-    Event::builder().attribute("n", n).payload(vec![0; 1 << 10]).build().unwrap()
-}
-
 /// The numbers of the links, which change when a link is built anew.
 fn links(status: &NodeStatus) -> Vec<u64> {
     status.link_queues.iter().map(|link| link.link).collect()
@@ -67,15 +65,14 @@ fn links(status: &NodeStatus) -> Vec<u64> {
 #[tokio::test]
 async fn a_throttled_link_bounds_what_waits_and_all_is_as_before_when_less_comes() {
     let config = NodeConfig { link_queue_events: QUEUE, full_link: FullLink::Drop, ..NodeConfig::default() };
-    let near = within("start", Node::builder().config(config).listen(loopback()).start()).await.unwrap();
-    let far = Node::builder().listen(loopback()).peer(throttled(&near).await).start();
-    let far = within("start", far).await.unwrap();
+    let near = configured(config).await;
+    let far = start(Node::builder().listen(loopback()).peer(throttled(&near).await)).await;
     let before = linked(&near, &[&far]).await;
     let (publisher, subscriber, other) = (client(&near).await, client(&far).await, client(&far).await);
     within("subscribe", subscriber.subscribe("all", filter("n >= 0"))).await.unwrap();
     let overload = async {
         for n in 0.. {
-            within("publish", publisher.publish(large(n))).await.unwrap();
+            within("publish", publisher.publish(event_with_payload(n, PAYLOAD_BYTES))).await.unwrap();
         }
     };
     let control = async {
@@ -92,7 +89,7 @@ async fn a_throttled_link_bounds_what_waits_and_all_is_as_before_when_less_comes
     }
     // Nothing was lost but what was dropped and counted, and what is published now finds the link free.
     until(&near, "an empty queue", |status| status.link_queues[0].events_waiting == 0).await;
-    within("publish", publisher.publish(large(LAST))).await.unwrap();
+    within("publish", publisher.publish(event_with_payload(LAST, PAYLOAD_BYTES))).await.unwrap();
     let mut numbers = Vec::new();
     while numbers.last() != Some(&LAST) {
         numbers.push(number(&within("a delivery", subscriber.next()).await.unwrap().event));
@@ -107,28 +104,21 @@ async fn a_throttled_link_bounds_what_waits_and_all_is_as_before_when_less_comes
 #[tokio::test]
 async fn a_client_that_reads_nothing_costs_its_queue_and_nobody_else_anything() {
     let config = NodeConfig { client_queue_events: QUEUE, ..NodeConfig::default() };
-    let node = within("start", Node::builder().config(config).listen(loopback()).start()).await.unwrap();
+    let node = configured(config).await;
     let mut peer = RawPeer::connect(address(&node)).await;
-    let mut bytes = BytesMut::new();
-    let hello = ClientHello {
-        versions: CLIENT_VERSIONS,
-        slow_subscriber: None,
-        software: ShortText::clip("a test"),
-        invitation: None,
-    };
+
     let command = Command::Subscribe { name: "all".into(), filter: filter("TRUE") };
     let frames = [
-        ClientFrame::Hello(hello),
+        client_hello(CLIENT_VERSIONS),
         ClientFrame::Request { request: RequestId(1), command },
         ClientFrame::Credit { deliveries: u32::MAX },
     ];
-    frames.iter().for_each(|frame| frame.encode(&mut bytes).unwrap());
-    let stream = peer.open(CLIENT_PROTOCOL, &bytes).await;
+    let stream = peer.open(CLIENT_PROTOCOL, &encode_client(&frames)).await;
     until(&node, "its subscription", |status| status.broker.subscriptions == 1).await;
     let (publisher, busy) = (client(&node).await, client(&node).await);
     within("subscribe", busy.subscribe("all", filter("TRUE"))).await.unwrap();
     for n in 0..2_000 {
-        within("publish", publisher.publish(large(n))).await.unwrap();
+        within("publish", publisher.publish(event_with_payload(n, PAYLOAD_BYTES))).await.unwrap();
         assert_eq!(take(&busy, 1).await, [n]);
     }
     let status = node.status().await.unwrap();
