@@ -2,9 +2,9 @@
 
 use crate::format::{HEAD_BYTES, HEADER_BYTES, Head, Header, MARKER, NoHeader, Stamp, VERSION};
 use crate::format::{count_entries, first_position};
-use crate::gathered::WRITE_BYTES;
 use crate::segment::{self, MISSING, TRUNCATED, looks_truncated};
 use crate::state::State;
+use crate::write_buffer::WRITE_BYTES;
 use crate::{Error, LogFiles, Position};
 use crc32c::crc32c;
 use std::fs;

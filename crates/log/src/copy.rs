@@ -6,10 +6,10 @@
 use crate::check::{Report, heads, read_run};
 use crate::disk::sync_directory;
 use crate::format::{HEADER_BYTES, Header};
-use crate::gathered::PAGE_BYTES;
 use crate::recovery::create_directory;
 use crate::segment::{self, looks_truncated};
 use crate::state::{State, StateFile};
+use crate::write_buffer::PAGE_BYTES;
 use crate::{Error, LogFiles};
 use std::fs::{self, File};
 use std::io::{self, Write};

@@ -87,7 +87,6 @@ mod disk;
 mod error;
 mod files;
 mod format;
-mod gathered;
 mod lock;
 mod log;
 mod reader;
@@ -97,6 +96,7 @@ mod segment;
 mod state;
 #[cfg(test)]
 mod tests;
+mod write_buffer;
 
 pub use check::{Damage, Loss, Report};
 pub use error::Error;

@@ -2,12 +2,12 @@
 
 use crate::disk::{Disk, RealDisk, is_full, sync_directory};
 use crate::format::{MAX_BYTES, Stamp};
-use crate::gathered::Gathered;
 use crate::lock::Lock;
 use crate::reader::{After, Found, Reader};
 use crate::recovery::{self, Recovered};
 use crate::segment::{self, Mark, SPARE, mark_place};
 use crate::state::{State, StateFile};
+use crate::write_buffer::Gathered;
 use crate::{Error, Position};
 use std::fs::{self, File};
 use std::io;

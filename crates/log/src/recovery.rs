@@ -2,13 +2,13 @@
 
 use crate::disk::{Disk, is_full, sync_directory};
 use crate::format::{HEADER_BYTES, Stamp};
-use crate::gathered::Gathered;
 use crate::lock::Lock;
 use crate::log::{Log, Settings};
 use crate::reader::{After, Entries, Reader, Table};
 use crate::segment::{self, MISSING, NEW, Segment, TRUNCATED, Walk};
 use crate::segment::{ends_at, look_behind, looks_truncated, mark_place, path, read_header};
 use crate::state::{State, StateFile};
+use crate::write_buffer::Gathered;
 use crate::{Error, LogFiles, Opening};
 use crc32c::crc32c;
 use std::collections::VecDeque;

@@ -5,11 +5,11 @@
 use crate::check::{Report, Salvage, Survey, head_at, intact_entries};
 use crate::disk::sync_directory;
 use crate::format::{HEAD_BYTES, Head, Header, Stamp};
-use crate::gathered::PAGE_BYTES;
 use crate::lock::Lock;
 use crate::recovery::create_directory;
 use crate::segment::{self, NEW};
 use crate::state::{State, StateFile};
+use crate::write_buffer::PAGE_BYTES;
 use crate::{Error, LogFiles, Position};
 use crc32c::crc32c;
 use std::fs::{self, File};

@@ -2,7 +2,7 @@
 
 use crate::disk::Disk;
 use crate::format::{HEAD_BYTES, HEADER_BYTES, Head, Header, MARKER, NoHeader, Stamp, VERSION, take_entry};
-use crate::gathered::PAGE_BYTES;
+use crate::write_buffer::PAGE_BYTES;
 use crate::{Entry, Error, Position, Settings};
 use bytes::Bytes;
 use crc32c::crc32c;

@@ -1,20 +1,22 @@
 //! How a node is put together and started.
 
-use crate::acceptors::Acceptors;
-use crate::access::{Access, Source};
-use crate::admission::Admission;
 use crate::clock::unix_milliseconds;
 use crate::context::{Context, ContextParts, Shared};
-use crate::disk::Disk;
 use crate::event_loop::{self, EventLoop};
-use crate::files::Room;
-use crate::identity::{self, DataDir, stored_incarnation};
-use crate::letters::public_key;
-use crate::membership::Membership;
+use crate::links::acceptors::Acceptors;
+use crate::links::connection_limit::Room;
+use crate::links::swarm::{SwarmTask, add_address};
+use crate::links::transport::{self, Behaviour};
+use crate::neighbours::peers;
 use crate::node::StopReason;
-use crate::swarm::{SwarmTask, add_address};
-use crate::transport::{self, Behaviour};
-use crate::{AccessRules, Node, NodeConfig, NodeError, Settings, expiry, mesh, peers, revocations, storage};
+use crate::security::access::{Access, Source};
+use crate::security::admission::Admission;
+use crate::security::macs::public_key;
+use crate::security::membership::Membership;
+use crate::security::{expiry, revocations};
+use crate::storage::data_dir::{self, DataDir, stored_incarnation};
+use crate::storage::file_writer::Disk;
+use crate::{AccessRules, Node, NodeConfig, NodeError, Settings, neighbours, storage};
 use bytes::Bytes;
 use enroute_broker::{Broker, Config, Identity, Time};
 use enroute_transport::Bundle;
@@ -258,7 +260,7 @@ impl NodeBuilder {
             tracing::warn!("{warning}");
         }
         if WHOLE && context.mesh().is_some() {
-            context.spawn_vital("the task that chooses neighbours", mesh::watch(context.clone(), disk));
+            context.spawn_vital("the task that chooses neighbours", neighbours::watch(context.clone(), disk));
         }
         let swarm_task = tokio::spawn(swarm_task.run(swarm_commands, over.clone()).in_current_span());
         let (finished_sender, finished) = watch::channel(None);
@@ -320,7 +322,7 @@ fn choose_keypair(data_dir: Option<&DataDir>, given: Option<Keypair>) -> Result<
     match (data_dir, given) {
         (None, given) => Ok(given.unwrap_or_else(Keypair::generate_ed25519)),
         (Some(data_dir), None) => data_dir.keypair(),
-        (Some(data_dir), Some(given)) => match identity::read_keypair(data_dir.path())? {
+        (Some(data_dir), Some(given)) => match data_dir::read_keypair(data_dir.path())? {
             None => {
                 data_dir.store_keypair(&given)?;
                 Ok(given)

@@ -1,17 +1,17 @@
 //! What the tasks of a node share.
 
-use crate::access::Access;
-use crate::admission::Admission;
+use crate::clients::long_filters::LongFilters;
 use crate::clock::unix_seconds;
 use crate::event_loop::{ControlInput, Traffic};
-use crate::files::Room;
-use crate::health::HealthTracker;
-use crate::long_filters::LongFilters;
-use crate::mesh::Bounds;
-use crate::problems::Problems;
-use crate::remote_addresses::RemoteAddresses;
-use crate::signatures::Vouched;
-use crate::swarm::{DialStatus, SwarmCommand};
+use crate::health::{HealthTracker, Problems};
+use crate::links::connection_limit::Room;
+use crate::neighbours::Bounds;
+use crate::security::access::Access;
+use crate::security::admission::Admission;
+
+use crate::clients::remote_addresses::RemoteAddresses;
+use crate::links::swarm::{DialStatus, SwarmCommand};
+use crate::security::signatures::Vouched;
 use crate::{NodeConfig, Settings};
 use bytes::Bytes;
 use enroute_broker::{BrokerId, ClientId, LinkId, Role, StatusExt, WatchId};

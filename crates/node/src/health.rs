@@ -3,9 +3,9 @@
 use crate::clients::ClientEntry;
 use crate::context::Shared;
 use crate::event_loop::ControlInput;
-use crate::link::Link;
+use crate::links::Link;
 
-use enroute_broker::StatusExt;
+use enroute_broker::{Problem, StatusExt};
 use enroute_session::{HealthMonitor, NodeStatus, QueueKind, StatusReport};
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
@@ -109,6 +109,28 @@ impl Drop for TrackedQueue<'_> {
         if let Some((queue, mut recorded)) = state.queues.remove(&self.number) {
             queue.record_new_drops(&mut recorded, &mut state.monitor, self.tracker.started.elapsed());
         }
+    }
+}
+
+/// The current problems, at most one of each kind.
+#[derive(Debug, Default)]
+pub(crate) struct Problems(Mutex<Vec<Problem>>);
+
+impl Problems {
+    /// Adds a problem, or replaces the one of its kind.
+    pub(crate) fn report(&self, problem: Problem) {
+        let mut all = self.0.lock();
+        all.retain(|known| known.kind != problem.kind);
+        all.push(problem);
+    }
+
+    /// Removes the problem of a kind.
+    pub(crate) fn clear(&self, kind: &str) {
+        self.0.lock().retain(|known| known.kind != kind);
+    }
+
+    pub(crate) fn all(&self) -> Vec<Problem> {
+        self.0.lock().clone()
     }
 }
 

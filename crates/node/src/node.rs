@@ -1,9 +1,9 @@
 //! The handle of a running node.
 
-use crate::access::Whose;
 use crate::context::Shared;
 use crate::event_loop::ControlInput;
-use crate::swarm::SwarmCommand;
+use crate::links::swarm::SwarmCommand;
+use crate::security::access::Whose;
 use crate::{NodeBuilder, NodeError, clients};
 use enroute_broker::{BrokerId, Problem, RevocationInfo, StatusExt};
 use enroute_session::{Client, ClientError, HandedOver, NodeStatus, Options, StatusReport};

@@ -1,13 +1,13 @@
 //! Reads a client's frames, authorizes its requests, and passes them to the event loop in batches.
 
 use super::ClientEntry;
-use crate::access::{Authorized, Door};
-use crate::batches::batch_for;
+use crate::clients::diagnostics;
+use crate::clients::long_filters::LONG;
 use crate::context::Shared;
+use crate::event_loop::batches::batch_for;
 use crate::event_loop::{ClientRequest, Traffic};
-use crate::frames::{Frames, FramesError};
-use crate::long_filters::LONG;
-use crate::questions;
+use crate::links::frames::{Frames, FramesError};
+use crate::security::access::{Authorized, Door};
 use bytes::Bytes;
 use enroute_broker::{ClientId, Purpose, RejectionKind, RequestId};
 use enroute_filter::Event;
@@ -249,7 +249,7 @@ impl<'a> RequestReader<'a> {
             let event = event.map(|event| self.decode_event(event)).transpose()?;
             // A client that sends such requests and never reads gets one queued reply, not one per request.
             let permit = Arc::clone(&self.entry.status).acquire_owned().await.map_err(stopped)?;
-            self.context.spawn(questions::answer(self.context.clone(), self.entry.clone(), request, event, permit));
+            self.context.spawn(diagnostics::answer(self.context.clone(), self.entry.clone(), request, event, permit));
         }
         Ok(())
     }

@@ -1,9 +1,9 @@
 //! What comes to the core's task.
 
-use crate::admission::NewBound;
 use crate::clients::ClientEntry;
-use crate::link::Link;
-use crate::mesh::Known;
+use crate::links::Link;
+use crate::neighbours::Known;
+use crate::security::admission::NewBound;
 use enroute_broker::{
     BrokerId, ClientId, Command, CommandExt, EventFrame, Input, InputExt, Interested, LinkId, Message, Purpose,
     RequestId, StatusExt, Trace,

@@ -1,8 +1,8 @@
 //! Where the outputs of the core go: into the queues of clients and links, and to the log.
 
 use super::{EventLoop, Party};
-use crate::backlog::{Put, Queued, Wakes};
-use crate::outbox::{Outbox, Receipts};
+use crate::clients::outbox::{Outbox, Receipts};
+use crate::event_loop::backlog::{Put, Queued, Wakes};
 use crate::storage::Work;
 use enroute_broker::{ClientId, Delivery, EventFrame, LinkId, Message, Output, OutputExt, Reply};
 use enroute_wire::{ServerFrame, ServerFrameExt};

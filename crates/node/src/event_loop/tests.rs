@@ -1,10 +1,10 @@
 use super::traffic::CLOCKED;
 use super::*;
 use crate::Settings;
+use crate::clients::outbox::Outbox;
 use crate::config::NodeConfig;
 use crate::context::{Context, ContextParts};
-use crate::files::Room;
-use crate::outbox::Outbox;
+use crate::links::connection_limit::Room;
 use enroute_broker::{Command, Config, Identity, RequestId};
 use enroute_filter::Event;
 use enroute_session::SlowSubscriber;
@@ -37,8 +37,8 @@ fn event_loop_with(bound: usize, policy: SlowSubscriber, filter: &str) -> (Event
         config: NodeConfig::default(),
         settings: Settings::default(),
         keypair: libp2p::identity::Keypair::generate_ed25519(),
-        access: crate::access::Access::default(),
-        admission: crate::admission::Admission::default(),
+        access: crate::security::access::Access::default(),
+        admission: crate::security::admission::Admission::default(),
         invitation: None,
         start_nonce: 1,
         incarnation: 1,

@@ -14,7 +14,7 @@ use std::vec::IntoIter;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
-/// How long a batch may take at a time: twice what its [length](crate::batches) aims at. Nothing in tests, where only the count of inputs
+/// How long a batch may take at a time: twice what its [length](crate::event_loop::batches) aims at. Nothing in tests, where only the count of inputs
 /// between two looks at the time decides.
 const TURN: Duration = if cfg!(test) { Duration::ZERO } else { Duration::from_millis(4) };
 /// The time is looked at behind so many events: to look is cheap, and handling an event is not much more.

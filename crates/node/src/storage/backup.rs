@@ -3,7 +3,7 @@
 use super::gaps::{self, Cause, PendingGap};
 use super::{LOG_DIRECTORY, STATE_FILE, copy_owner, copy_owner_to_all, from_log, log_files, start_error};
 use crate::NodeError;
-use crate::identity::{LOCK, create, failed, require_data_dir};
+use crate::storage::data_dir::{LOCK, create, failed, require_data_dir};
 use enroute_broker::Position;
 use serde::Serialize;
 use std::fs::{self, File};

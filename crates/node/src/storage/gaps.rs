@@ -4,7 +4,7 @@
 //! The broker deletes it when the log records them.
 
 use crate::NodeError;
-use crate::identity::{failed, read_if_exists, replace};
+use crate::storage::data_dir::{failed, read_if_exists, replace};
 use enroute_broker::Position;
 use std::fs;
 

@@ -8,6 +8,8 @@
 //! | `log.damaged-N/` | the original segments that a repair has replaced |
 
 mod backup;
+pub(crate) mod data_dir;
+pub(crate) mod file_writer;
 mod gaps;
 mod repair;
 mod retention;

@@ -2,7 +2,7 @@
 
 use super::gaps::{self, Cause, PendingGap};
 use super::{LOG_DIRECTORY, STATE_FILE, backup, copy_owner_to_all, from_log, log_files};
-use crate::identity::{LOCK, require_data_dir};
+use crate::storage::data_dir::{LOCK, require_data_dir};
 use crate::{DataDir, NodeError};
 use enroute_broker::Position;
 use enroute_log::Report;

@@ -1,0 +1,275 @@
+//! A client's connection: the hello, its requests one way, answers and deliveries the other.
+
+mod diagnostics;
+pub(crate) mod long_filters;
+pub(crate) mod outbox;
+pub(crate) mod remote_addresses;
+mod requests;
+
+use crate::clients::outbox::{Batch, Outbox};
+use crate::clock::unix_seconds;
+use crate::context::Shared;
+use crate::event_loop::batches::{BATCHES, BatchLength};
+use crate::event_loop::{ControlInput, Traffic};
+use crate::links::frames::{Frames, FramesError, write};
+use crate::links::handshake::send_last;
+use crate::security::access::{Door, Whose};
+use crate::security::expiry;
+use crate::security::invitation::Invitation;
+use bytes::BytesMut;
+use enroute_broker::ClientId;
+use enroute_session::{ClientStatus, SignsOfLife, Silence, SlowSubscriber};
+use enroute_wire::{
+    CLIENT_VERSIONS, ClientFrame, ClientHello, Goodbye, HelloRefused, RefusalCode, ServerFrame, ServerHello, ShortText,
+    keeps_alive,
+};
+use requests::{End, RequestReader};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, WriteHalf};
+use tokio::sync::Semaphore;
+use tracing::Instrument;
+
+/// How long a client may take to say hello, and to take its last words.
+const STEP: Duration = Duration::from_secs(5);
+/// Requests of one client that may be unanswered.
+const MAX_REQUESTS: usize = 8_192;
+
+/// What the event loop holds of a client.
+pub(crate) struct ClientEntry {
+    pub(crate) id: ClientId,
+    pub(crate) outbox: Outbox,
+    pub(crate) peer_id: String,
+    pub(crate) batch_length: BatchLength,
+    software: String,
+    /// One permit: a status is far longer than the request for it.
+    status: Arc<Semaphore>,
+}
+
+impl ClientEntry {
+    pub(crate) fn new(id: ClientId, outbox: Outbox, peer_id: String, software: String) -> ClientEntry {
+        let status = Arc::new(Semaphore::new(1));
+        ClientEntry { id, outbox, peer_id, batch_length: BatchLength::default(), software, status }
+    }
+
+    pub(crate) fn status(&self) -> ClientStatus {
+        let counts = self.outbox.counts();
+        let slow_subscriber = match self.outbox.backlog().policy {
+            SlowSubscriber::DropOldest => "drop_oldest",
+            SlowSubscriber::DropNewest => "drop_newest",
+            SlowSubscriber::Disconnect => "disconnect",
+            SlowSubscriber::PushBack => "push_back",
+        };
+        ClientStatus {
+            client: self.id.0,
+            peer_id: self.peer_id.clone(),
+            software: self.software.clone(),
+            slow_subscriber: slow_subscriber.into(),
+            delivered: counts.delivered,
+            dropped: counts.dropped,
+            waiting: counts.waiting as u64,
+            waiting_bytes: counts.waiting_bytes as u64,
+        }
+    }
+}
+
+/// Serves a client over a stream, from its hello to its end.
+pub(crate) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(context: Shared, mut whose: Whose, stream: S) {
+    let peer_id = whose.peer_id().to_owned();
+    let mut frames = Frames::new(stream, enroute_wire::Traffic::FromClient);
+    let (hello, invitation) = match tokio::time::timeout(STEP, read_hello(&context, &mut whose, &mut frames)).await {
+        Ok(Ok(hello)) => hello,
+        Ok(Err(Some(refused))) => {
+            // Where there is no room for one there is none for a crowd.
+            if refused.code != RefusalCode::Busy || context.crowding.is_due() {
+                tracing::warn!(%peer_id, reason = %refused.text, "client refused");
+            }
+            context.note_refusal(peer_id, refused.text.to_string());
+            let mut bytes = BytesMut::new();
+            if ServerFrame::HelloRefused(refused).encode(&mut bytes).is_ok() {
+                send_last(frames.get_mut(), &bytes).await;
+            }
+            return;
+        }
+        Ok(Err(None)) => return tracing::debug!(%peer_id, "a client disconnected before the handshake"),
+        Err(_) => return tracing::debug!(%peer_id, "the handshake of a client timed out"),
+    };
+    // It has been compared when the hello was read.
+    let version = CLIENT_VERSIONS.highest_common(hello.versions).unwrap_or(CLIENT_VERSIONS.min);
+    // The place was taken by `read_hello`.
+    let config = &context.config;
+    let rules = context.access.follow();
+    let bounds = rules.borrow().permit_of(&whose).bounds();
+    let policy = match hello.slow_subscriber.unwrap_or(config.slow_subscriber) {
+        SlowSubscriber::PushBack if !bounds.push_back.unwrap_or(context.settings.allow_push_back) => {
+            SlowSubscriber::DropOldest
+        }
+        policy => policy,
+    };
+    let bytes = bounds.bytes.unwrap_or(config.client_queue_bytes);
+    let outbox = Outbox::new(version, policy, config.client_queue_events, bytes);
+    let outbox = outbox.among(&context.waiting);
+    let entry = Arc::new(ClientEntry::new(context.next_client(), outbox, peer_id, hello.software.to_string()));
+    let _tracked = context.health.track_client(&entry);
+    let span = tracing::info_span!("client", id = entry.id.0);
+    let (bound, expires) = invitation.map(|invitation| (invitation.filters(), invitation.until)).unzip();
+    let door = Door::new(&context, &entry, version, whose, bound.flatten(), rules);
+    // In a box, as these futures stand in the task several times otherwise, and there may be ten thousand.
+    Box::pin(run(&context, &entry, door, frames, expires)).instrument(span).await;
+    context.clients.fetch_sub(1, Ordering::AcqRel);
+}
+
+/// Reads and judges the hello; a client that is let in has taken a place. No refusal if there is nobody to tell.
+async fn read_hello<S: AsyncRead + Unpin>(
+    context: &Shared,
+    whose: &mut Whose,
+    frames: &mut Frames<S>,
+) -> Result<(ClientHello, Option<Invitation>), Option<HelloRefused>> {
+    let frame = match frames.hello().await {
+        Ok(Some(frame)) => frame,
+        Err(FramesError::Wire(error)) => return Err(Some((&error).into())),
+        Ok(None) | Err(FramesError::Io(_) | FramesError::BrokenOff) => return Err(None),
+    };
+    let kind = frame.kind;
+    let hello = match ClientFrame::decode(frame) {
+        Ok(ClientFrame::Hello(hello)) => hello,
+        Ok(_) => {
+            let text = format!("a {kind} frame before the hello");
+            return Err(Some(HelloRefused::new(RefusalCode::Unreadable, text)));
+        }
+        Err(error) => return Err(Some((&error).into())),
+    };
+    if context.stopping.is_cancelled() {
+        return Err(Some(HelloRefused::new(RefusalCode::ShuttingDown, "the broker is shutting down")));
+    }
+    let mut invitation = None;
+    if let Whose::Peer(peer_id, team) = &mut *whose {
+        let is_required = context.settings.require_client_invitation == Some(true);
+        invitation = context
+            .admission
+            .admit_client(peer_id, hello.invitation.as_ref(), is_required, unix_seconds())
+            .map_err(|error| Some(HelloRefused::new(RefusalCode::NotAllowed, error)))?;
+        *team = invitation.as_ref().and_then(|invitation| invitation.team.clone());
+    }
+    if !whose.peer_id().is_empty() && context.is_crowded() {
+        let text = "this broker accepts no more clients, because it has reached its limit of open files";
+        return Err(Some(HelloRefused::new(RefusalCode::Busy, text)));
+    }
+    let limit = context.max_clients;
+    let place = |clients: usize| (clients < limit).then_some(clients + 1);
+    if context.clients.fetch_update(Ordering::AcqRel, Ordering::Acquire, place).is_err() {
+        let text = format!("this broker has reached its limit of {limit} clients");
+        return Err(Some(HelloRefused::new(RefusalCode::Busy, text)));
+    }
+    Ok((hello, invitation))
+}
+
+/// Serves a client that has been let in, in a version that both sides speak.
+async fn run<S: AsyncRead + AsyncWrite + Unpin>(
+    context: &Shared,
+    entry: &Arc<ClientEntry>,
+    door: Door,
+    frames: Frames<S>,
+    expires: Option<u64>,
+) {
+    let version = door.version;
+    let (frames, mut writer) = frames.split();
+    let hello = ServerFrame::Hello(ServerHello {
+        version,
+        broker: context.broker,
+        max_requests: MAX_REQUESTS as u32,
+        limits: context.limits.clone(),
+        software: context.software.clone(),
+    });
+    let mut bytes = BytesMut::new();
+    if hello.encode(&mut bytes).is_err() || write(&mut writer, &bytes).await.is_err() {
+        return;
+    }
+    if context.control.send(ControlInput::ClientConnected(Arc::clone(entry))).await.is_err() {
+        return;
+    }
+    tracing::info!(peer_id = %entry.peer_id, software = %entry.software, "client connected");
+    let window = Semaphore::new(MAX_REQUESTS);
+    let keeps_alive = keeps_alive(version);
+    // In this process nobody goes without a word, and the application may hold up whoever says something.
+    let silence = Silence::new(keeps_alive && !entry.peer_id.is_empty());
+    let mut output = Box::pin(write_all(entry, writer, SignsOfLife::new(keeps_alive), &window));
+    let permits = Arc::new(Semaphore::new(BATCHES));
+    let mut input = Box::pin(RequestReader::new(context, entry, door, &window, &permits).run(frames, silence));
+    let end = tokio::select! {
+        Err(end) = &mut input => end,
+        never = end_at_expiry(entry, expires) => match never {},
+        told = &mut output => match told {
+            Ok(()) => {
+                // Its last words are lost if the connection goes before the client has them, and then it closes the stream.
+                let _ = tokio::time::timeout(STEP, &mut input).await;
+                End::Gone("the broker closed the connection".into())
+            }
+            Err(reason) => End::Gone(reason),
+        },
+    };
+    drop(input);
+    match end {
+        End::Gone(reason) => tracing::info!(reason, "client disconnected"),
+        End::Unreadable(reason) => {
+            tracing::warn!(reason, "the client sent an invalid frame");
+            context.note_refusal(entry.peer_id.clone(), reason.clone());
+            entry.outbox.finish(Goodbye::Unreadable(ShortText::clip(reason)));
+            // Whether the client still listens makes no difference any more.
+            let _ = tokio::time::timeout(STEP, output).await;
+        }
+    }
+    entry.outbox.close();
+    let _ = context.traffic.send(Traffic::ClientEnded(entry.id)).await;
+    // It keeps its place until the core is through with its requests.
+    let _ = permits.acquire_many(BATCHES as u32).await;
+}
+
+/// Says goodbye to the client when its invitation expires, which ends the writer and with it the connection.
+async fn end_at_expiry(entry: &ClientEntry, expires: Option<u64>) -> std::convert::Infallible {
+    if let Some(until) = expires {
+        expiry::passed(until).await;
+        tracing::warn!(peer_id = %entry.peer_id, "disconnecting a client whose invitation has expired");
+        entry.outbox.finish(Goodbye::Other(ShortText::clip("the client's invitation has expired")));
+    }
+    std::future::pending().await
+}
+
+/// Sends what waits for the client until it has been told to go; the error says why it ends before.
+async fn write_all<S: AsyncWrite>(
+    entry: &ClientEntry,
+    mut writer: WriteHalf<S>,
+    mut signs: SignsOfLife,
+    window: &Semaphore,
+) -> Result<(), String> {
+    let mut sign = BytesMut::new();
+    ServerFrame::KeepAlive.encode(&mut sign).map_err(|error| error.to_string())?;
+    loop {
+        let taken = tokio::select! {
+            biased;
+            taken = entry.outbox.take() => taken,
+            () = signs.due() => Ok(Some(Batch { answers: sign.clone(), ..Batch::default() })),
+        };
+        let batch = match taken {
+            Ok(Some(batch)) => batch,
+            Ok(None) => break,
+            Err(error) => {
+                tracing::error!(%error, "cannot encode a frame for this client");
+                return Err(error.to_string());
+            }
+        };
+        write_batch(&mut writer, &batch).await.map_err(|error| error.to_string())?;
+        window.add_permits(batch.answered);
+    }
+    // It is over either way.
+    let _ = tokio::time::timeout(STEP, writer.shutdown()).await;
+    Ok(())
+}
+
+async fn write_batch<S: AsyncWrite>(writer: &mut WriteHalf<S>, batch: &Batch) -> std::io::Result<()> {
+    if !batch.answers.is_empty() {
+        writer.write_all(&batch.answers).await?;
+    }
+    write(writer, &batch.deliveries).await
+}

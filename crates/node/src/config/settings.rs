@@ -1,0 +1,270 @@
+//! The settings that [`NodeConfig`] has no field for.
+
+use crate::config::{parse, units};
+use crate::security::invitation::{Invitation, read_invitation};
+use crate::{NodeConfig, NodeError, RetentionPolicy, Signatures};
+use bytes::Bytes;
+use enroute_transport::parse_peer_id;
+use libp2p::PeerId;
+use serde::{Deserialize, Serialize};
+use std::ops::Range;
+use std::time::Duration;
+use toml::de::DeTable;
+
+/// Two segments of the log.
+const LEAST_LOG: u64 = 128 << 20;
+/// Characters that a broker's name may have.
+const NAME: usize = 64;
+
+/// The settings of a node that [`NodeConfig`] has no field for. Both are read from the same file.
+///
+/// `NodeConfig` is exhaustive, so a new field would break programs that construct it. All new settings go here.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+#[non_exhaustive]
+pub struct Settings {
+    /// The broker's display name for its neighbours and clients, of at most 64 characters. Default: the host name.
+    pub name: Option<String>,
+    /// Whether a slow subscriber may choose backpressure, which blocks publishers for some seconds. Otherwise its
+    /// oldest events are dropped. A file calls it `allow_block`. Default: true.
+    #[serde(alias = "allow_block")]
+    pub allow_push_back: bool,
+    /// The size limit of the log of durable events, in bytes. A file calls it `retention_size`. Default: 4 GiB.
+    #[serde(alias = "retention_size", deserialize_with = "units::size")]
+    pub log_bytes: u64,
+    /// The age limit of durable events. Time in which the broker is stopped does not count. Default: `log_days`.
+    #[serde(deserialize_with = "units::optional_duration", serialize_with = "units::write_optional_duration")]
+    pub retention_age: Option<Duration>,
+    /// Old name of [`Settings::retention_age`], in days. Default: 7.
+    pub log_days: u32,
+    /// The treatment of unacknowledged events at a retention limit: `evict` deletes them and reports a gap, `refuse`
+    /// keeps them and refuses publishers while the log is too large. Default: `evict`.
+    pub retention_policy: RetentionPolicy,
+    /// The policy for signatures on routing records. Default: `check`.
+    pub signatures: Signatures,
+    /// The public key of the closed network. Brokers without an invitation to it are admitted only if
+    /// [`NodeConfig::allow`] lists them. Default: the network of the `invitation`.
+    pub network: Option<String>,
+    /// The invitation that this broker presents to others. Default: the one in the data directory, if there is one. See
+    /// [`Settings::restore_membership`].
+    pub invitation: Option<String>,
+    /// Further network keys whose invitations and revocations are accepted, for a key rotation. Default: none.
+    #[serde(deserialize_with = "parse::peer_ids")]
+    pub trusted_networks: Vec<PeerId>,
+    /// Whether clients that connect over the network must present an invitation. It does not apply to clients in the
+    /// same process, such as the gateway's users. Default: as at the last start with this data directory, else false.
+    pub require_client_invitation: Option<bool>,
+    /// Whether to discard the network, invitation and allow-list that the data directory holds, so that any broker can
+    /// join. Default: false.
+    pub open_network: bool,
+}
+
+impl Default for Settings {
+    fn default() -> Settings {
+        Settings {
+            name: None,
+            allow_push_back: true,
+            log_bytes: 4 << 30,
+            retention_age: None,
+            log_days: 7,
+            retention_policy: RetentionPolicy::Evict,
+            signatures: Signatures::Check,
+            network: None,
+            invitation: None,
+            trusted_networks: Vec::new(),
+            require_client_invitation: None,
+            open_network: false,
+        }
+    }
+}
+
+/// A closed network, and the invitation to it with what shows it to others.
+type Membership = (Option<PeerId>, Option<(Invitation, Bytes)>);
+
+/// The names of the settings in a file, without the old ones.
+const NAMES: [&str; 11] = [
+    "name",
+    "allow_block",
+    "retention_size",
+    "retention_age",
+    "retention_policy",
+    "signatures",
+    "network",
+    "invitation",
+    "trusted_networks",
+    "require_client_invitation",
+    "open_network",
+];
+
+/// The old and the new names of renamed settings. The last one belongs to [`NodeConfig`].
+const RENAMED: [(&str, &str); 4] = [
+    ("allow_push_back", "allow_block"),
+    ("log_bytes", "retention_size"),
+    ("log_days", "retention_age"),
+    ("keep_alive_ms", "keep_alive"),
+];
+
+impl Settings {
+    /// Parses a whole configuration file.
+    ///
+    /// # Errors
+    /// As [`NodeConfig::from_toml`].
+    pub fn from_toml(text: &str) -> Result<(NodeConfig, Settings), NodeError> {
+        let failed = |error: toml::de::Error| NodeError::Config(error.to_string());
+        let table = DeTable::parse(text).map_err(failed)?;
+        check_names(table.get_ref())?;
+        let is_setting =
+            |name: &str| NAMES.contains(&name) || RENAMED.iter().any(|(old, new)| *old == name && NAMES.contains(new));
+        let settings = table.get_ref().iter().filter(|(name, _)| is_setting(name.get_ref()));
+        let places: Vec<Range<usize>> = settings.map(|(name, value)| name.span().start..value.span().end).collect();
+        // Each part is read where it stands, so that errors show the line.
+        let config = toml::from_str(&blank(text, |at| places.iter().any(|place| place.contains(&at))));
+        let config: NodeConfig = config.map_err(|error| {
+            let names: String = NAMES.iter().map(|name| format!("`{name}`, ")).collect();
+            let text = error.to_string();
+            NodeError::Config(match error.message().starts_with("unknown field") {
+                true => text.replace("expected one of ", &format!("expected one of {names}")),
+                false => text,
+            })
+        })?;
+        let settings: Settings =
+            toml::from_str(&blank(text, |at| !places.iter().any(|place| place.contains(&at)))).map_err(failed)?;
+        config.check()?;
+        settings.check()?;
+        Ok((config, settings))
+    }
+
+    /// The running time after which retention deletes an event.
+    pub fn max_age(&self) -> Duration {
+        self.retention_age.unwrap_or(Duration::from_secs(u64::from(self.log_days) * 24 * 60 * 60))
+    }
+
+    fn check(&self) -> Result<(), NodeError> {
+        if self.log_bytes < LEAST_LOG {
+            let size = self.log_bytes;
+            let text = format!("retention_size (log_bytes) is {size} bytes, but must be at least 128 MiB");
+            return Err(NodeError::Config(text));
+        }
+        if self.max_age() < Duration::from_secs(1) {
+            return Err(NodeError::Config("retention_age (log_days) must be at least 1s".into()));
+        }
+        self.membership().map(drop)
+    }
+
+    /// The network that this broker belongs to, if it is one that invites its members, and its invitation.
+    pub(crate) fn membership(&self) -> Result<Membership, NodeError> {
+        let wrong = |setting: &str, reason: String| NodeError::Config(format!("{setting}: {reason}"));
+        let network = self.network.as_deref().map(parse_peer_id).transpose();
+        let network = network
+            .map_err(|_| wrong("network", "expected the network id that `enroute network init` prints".into()))?;
+        let invitation = self.invitation.as_deref().map(read_invitation).transpose();
+        let invitation = invitation.map_err(|error| wrong("invitation", error))?;
+        match (network, invitation.as_ref().map(|(invitation, _)| invitation.network)) {
+            (Some(network), Some(other)) if network != other => {
+                Err(wrong("invitation", format!("it is for network {other}, but `network` is {network}")))
+            }
+            (network, other) => Ok((network.or(other), invitation)),
+        }
+    }
+
+    /// The name, as others are told it.
+    pub(crate) fn told_name(&self) -> String {
+        let name = self.name.clone().filter(|name| !name.trim().is_empty()).unwrap_or_else(host_name);
+        name.trim().chars().map(|c| if c.is_control() { '\u{fffd}' } else { c }).take(NAME).collect()
+    }
+}
+
+/// Refuses a setting that is given under both of its names, and a number without a unit under a new name.
+fn check_names(table: &DeTable<'_>) -> Result<(), NodeError> {
+    if let Some((old, new)) = RENAMED.iter().find(|(old, new)| table.contains_key(*old) && table.contains_key(*new)) {
+        return Err(NodeError::Config(format!("`{old}` is the old name of `{new}`, and both are set: remove `{old}`")));
+    }
+    if table.get("keep_alive").is_some_and(|value| value.get_ref().is_integer()) {
+        return Err(NodeError::Config("keep_alive has no unit: write a duration such as \"500ms\" or \"2s\"".into()));
+    }
+    Ok(())
+}
+
+/// The text with spaces in place of all bytes that are not wanted.
+fn blank(text: &str, is_unwanted: impl Fn(usize) -> bool) -> String {
+    let kept =
+        |(at, c): (usize, char)| if c != '\n' && is_unwanted(at) { " ".repeat(c.len_utf8()) } else { c.to_string() };
+    text.char_indices().map(kept).collect()
+}
+
+#[cfg(unix)]
+fn host_name() -> String {
+    rustix::system::uname().nodename().to_string_lossy().into_owned()
+}
+
+#[cfg(not(unix))]
+fn host_name() -> String {
+    std::env::var("COMPUTERNAME").unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_holds_both_kinds_of_settings() {
+        let text = "keep_alive_ms = 500 # é\nname = 'Zürich'\nallow_push_back = false\nmesh = false\n";
+        let (config, settings) = Settings::from_toml(text).unwrap();
+        assert_eq!((config.keep_alive_ms, config.mesh), (500, false));
+        assert_eq!(settings, Settings { name: Some("Zürich".into()), allow_push_back: false, ..Settings::default() });
+        assert_eq!(Settings::from_toml("").unwrap(), (NodeConfig::default(), Settings::default()));
+    }
+
+    #[test]
+    fn new_names_and_units_mean_the_same_as_the_old_ones() {
+        let read = |text: &str| {
+            let (config, settings) = Settings::from_toml(text).unwrap();
+            (config, settings.log_bytes, settings.max_age(), settings.allow_push_back)
+        };
+        for (old, new) in [
+            ("log_bytes = 1073741824", "retention_size = '1 GiB'"),
+            ("log_days = 2", "retention_age = '48h'"),
+            ("keep_alive_ms = 1500", "keep_alive = '1.5s'"),
+            ("allow_push_back = false", "allow_block = false"),
+        ] {
+            assert!(read(old) == read(new) && read(new) != read(""), "{new}");
+            let error = Settings::from_toml(&format!("{old}\n{new}")).unwrap_err().to_string();
+            assert!(error.contains("old name"), "{error}");
+        }
+        for name in ["link_control_bytes", "link_queue_bytes", "kept_bytes", "client_queue_bytes"] {
+            assert_eq!(read(&format!("{name} = '2 MiB'")), read(&format!("{name} = 2097152")));
+        }
+        for name in ["full_link", "slow_subscriber"] {
+            assert_eq!(read(&format!("{name} = 'block'")), read(&format!("{name} = 'push_back'")));
+        }
+        for text in ["retention_age = 7", "retention_age = '7'", "keep_alive = 500"] {
+            assert!(Settings::from_toml(text).unwrap_err().to_string().contains("unit"), "{text}");
+        }
+        let (_, settings) = Settings::from_toml("retention_age = '90m'").unwrap();
+        assert_eq!(toml::from_str::<Settings>(&toml::to_string(&settings).unwrap()).unwrap(), settings);
+    }
+
+    #[test]
+    fn errors_name_the_line() {
+        for text in ["mesh = true\n\nname = 5\n", "name = 'hub'\n\nmes = true\n", "name = 'hub'\n\nname = 'hub'\n"] {
+            let error = Settings::from_toml(text).unwrap_err().to_string();
+            assert!(error.contains("line 3"), "{text}: {error}");
+        }
+    }
+
+    #[test]
+    fn errors_say_what_may_stand_there() {
+        let error = |text| Settings::from_toml(text).unwrap_err().to_string();
+        assert!(error("mes = true").contains("expected one of `name`, "));
+        assert!(error("slow_subscriber = 'drop-oldest'").contains("expected one of `drop_oldest`, "));
+    }
+
+    #[test]
+    fn names_are_short_and_print_as_one_line() {
+        let told = |name: &str| Settings { name: Some(name.into()), ..Settings::default() }.told_name();
+        assert_eq!(told(" hub\n"), "hub");
+        assert_eq!(told("a\u{1b}[2Jb\nc"), "a\u{fffd}[2Jb\u{fffd}c");
+        assert_eq!(told(&"é".repeat(100)), "é".repeat(NAME));
+        assert_eq!(told(" "), Settings::default().told_name(), "the host's");
+    }
+}

@@ -1,0 +1,569 @@
+//! The core's task: inputs in, outputs out, and never a wait for a client, a link or the disk.
+
+pub(crate) mod backlog;
+pub(crate) mod batches;
+mod frame_queue;
+mod inputs;
+mod inserter;
+mod outputs;
+mod traffic;
+
+pub(crate) use inputs::{ClientRequest, ControlInput, ExtensionRequest, Traffic};
+
+use crate::clients::ClientEntry;
+use crate::clock::latest_incarnation;
+use crate::context::Shared;
+use crate::event_loop::backlog::Backlog;
+use crate::links::{Link, PastNeighbours};
+use crate::neighbours::Known;
+use crate::security::macs::Codes;
+use crate::security::signatures::Signer;
+use crate::storage::Work;
+use crate::storage::data_dir::stored_incarnation;
+use crate::storage::file_writer::Disk;
+use enroute_broker::{
+    Broker, BrokerId, ClientId, CloseReason, ConfigExt, Input, InputExt, Interested, LeafMessage, LinkId, LinkState,
+    Message, Output, Recovered, Time, WatchId,
+};
+use enroute_filter::Filter;
+use enroute_session::NodeStatus;
+use enroute_transport::Bundle;
+use enroute_wire::{Goodbye, ShortText};
+use inserter::Inserter;
+use parking_lot::MappedMutexGuard;
+use std::collections::{BTreeMap, VecDeque};
+use std::future::poll_fn;
+use std::num::NonZero;
+use std::ops::Bound;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+use tokio::sync::mpsc::UnboundedSender;
+use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
+use tokio::time::Instant;
+use traffic::{Unfinished, poll_turn};
+
+/// Control inputs that may wait; as many are handled between two batches of traffic.
+pub(crate) const CONTROL: usize = 256;
+/// Batches of traffic that may wait.
+pub(crate) const TRAFFIC: usize = 32;
+/// Writers are woken for what has been queued for them when a batch is through, or when it has taken so long; a writer that too much
+/// could wait for before that, [at once](crate::event_loop::backlog::Wakes::AtOnce).
+const BATCH_TIME: Duration = Duration::from_millis(1);
+/// Events count as flowing for so long behind the last one.
+const FLOWING: Duration = Duration::from_secs(60);
+/// Why a link that can be spared is dropped, and why somebody is put out.
+const SPARED: &str = "the broker has enough links, and there are other paths";
+const REVOKED: &str = "the invitation is revoked or has expired";
+/// How long a subscriber or a link that pushes back can hold up those who publish.
+const PUSH_BACK: Duration = Duration::from_secs(1);
+
+/// The core and where its outputs go.
+pub(crate) struct EventLoop {
+    context: Shared,
+    broker: Broker,
+    disk: Option<Disk>,
+    log: Option<UnboundedSender<Work>>,
+    started: Instant,
+    links: BTreeMap<LinkId, Arc<Link>>,
+    past_neighbours: PastNeighbours,
+    /// Links the core has closed, and which still drain.
+    closing: BTreeMap<LinkId, Arc<Link>>,
+    clients: BTreeMap<ClientId, Arc<ClientEntry>>,
+    watches: BTreeMap<WatchId, watch::Sender<Interested>>,
+    /// Who waits for how many other brokers.
+    joining: Vec<(usize, oneshot::Sender<()>)>,
+    outputs: Vec<Output>,
+    /// By how many threads events may be matched together.
+    threads: usize,
+    inserter: Inserter,
+    signer: Signer,
+    codes: Codes,
+    /// Links that cannot take what they must, to be reported when the outputs at hand are dispatched.
+    overflowed: Vec<LinkId>,
+    /// Who asks for those who publish to be held up.
+    pushing_back: Option<Party>,
+    /// Whose queue is about to lose events in this turn.
+    brimming: Option<Party>,
+    /// Until when, at most, somebody is held up for whom.
+    held: VecDeque<(Instant, Party)>,
+    /// Whose writers are to be woken when the batch is through.
+    to_wake: Vec<Party>,
+    /// Whose writers wait with the receipt of a single event until that has left.
+    with_receipts: Vec<ClientId>,
+    last_event: Option<Instant>,
+    /// In turn. There is at most one for each client and link.
+    unfinished: VecDeque<Unfinished>,
+}
+
+/// A client or a neighbour, for whom or from whom something is queued.
+#[derive(Clone, Copy, PartialEq)]
+enum Party {
+    Client(ClientId),
+    Link(LinkId),
+}
+
+impl EventLoop {
+    /// With what the log has kept, if there is one.
+    pub(crate) fn new(
+        context: Shared,
+        mut broker: Broker,
+        started: Instant,
+        disk: Option<Disk>,
+        log: Option<(UnboundedSender<Work>, Recovered)>,
+    ) -> EventLoop {
+        let (log, recovered) = log.unzip();
+        let mut config = ConfigExt::default();
+        config.retention = context.settings.retention_policy;
+        broker.configure(config);
+        let mut event_loop = EventLoop {
+            signer: Signer::new(context.clone()),
+            codes: Codes::new(context.clone()),
+            context,
+            broker,
+            disk,
+            log,
+            started,
+            links: BTreeMap::new(),
+            past_neighbours: PastNeighbours::default(),
+            closing: BTreeMap::new(),
+            clients: BTreeMap::new(),
+            watches: BTreeMap::new(),
+            joining: Vec::new(),
+            outputs: Vec::new(),
+            threads: std::thread::available_parallelism().map_or(1, NonZero::get),
+            inserter: Inserter::default(),
+            overflowed: Vec::new(),
+            pushing_back: None,
+            brimming: None,
+            held: VecDeque::new(),
+            to_wake: Vec::new(),
+            with_receipts: Vec::new(),
+            last_event: None,
+            unfinished: VecDeque::new(),
+        };
+        if let Some(recovered) = recovered {
+            event_loop.handle(Input::Recovered(recovered));
+        }
+        event_loop
+    }
+
+    /// Runs until the node is stopped and all links and clients have ended.
+    pub(crate) async fn run(mut self, mut control: mpsc::Receiver<ControlInput>, mut traffic: mpsc::Receiver<Traffic>) {
+        let stopping = self.context.stopping.clone();
+        crate::security::access::Gate::follow_rules(&self.context);
+        let mut gave_way = Instant::now();
+        loop {
+            let wake = self.wake_at();
+            tokio::select! {
+                biased;
+                () = stopping.cancelled() => break,
+                Some(input) = control.recv() => {
+                    self.on_control(input);
+                    if let Ok(item) = traffic.try_recv() {
+                        self.on_traffic_after_control(item, &mut control);
+                    }
+                }
+                Some(item) = traffic.recv() => self.on_traffic_after_control(item, &mut control),
+                () = tokio::time::sleep_until(wake.unwrap_or_else(Instant::now)), if wake.is_some() => {
+                    self.handle(Input::Timer);
+                }
+                _ = poll_fn(|context| poll_turn(&mut self.unfinished, context)) => {}
+            }
+            self.go_on();
+            self.release_held();
+            let is_idle = control.is_empty() && traffic.is_empty() && self.unfinished.is_empty();
+            self.wake_for_receipts(is_idle).await;
+            // The writers that were woken may wait for this thread, and so may the look at sockets.
+            if is_idle {
+                gave_way = Instant::now();
+            } else if gave_way.elapsed() >= BATCH_TIME {
+                give_way(&self.context.bundle, self.do_events_flow()).await;
+                gave_way = Instant::now();
+            }
+        }
+        while let Ok(item) = traffic.try_recv() {
+            self.on_traffic_after_control(item, &mut control);
+        }
+        self.finish_all();
+        self.say_goodbye();
+        while !(self.links.is_empty() && self.closing.is_empty() && self.clients.is_empty()) {
+            tokio::select! {
+                Some(input) = control.recv() => self.on_last_control(input),
+                Some(item) = traffic.recv() => self.on_last_traffic(item),
+            }
+        }
+    }
+
+    fn do_events_flow(&self) -> bool {
+        self.last_event.is_some_and(|at| at.elapsed() < FLOWING)
+    }
+
+    /// What a source has said by way of control before it sent this comes first: without a link, for one, its events make no
+    /// sense. Where they do, they wait for a moment's work at most.
+    fn on_traffic_after_control(&mut self, item: Traffic, control: &mut mpsc::Receiver<ControlInput>) {
+        let begun = Instant::now();
+        for handled in 0..CONTROL {
+            if handled > 0 && begun.elapsed() >= BATCH_TIME && self.knows_source(&item) {
+                break;
+            }
+            match control.try_recv() {
+                Ok(input) => self.on_control(input),
+                Err(_) => break,
+            }
+        }
+        self.on_traffic(item);
+    }
+
+    /// Whether this can be handled whatever else its source has said.
+    fn knows_source(&self, item: &Traffic) -> bool {
+        match item {
+            Traffic::Events { link, .. } => self.links.contains_key(link),
+            Traffic::Requests { client, .. } | Traffic::Extension { client, .. } => self.clients.contains_key(client),
+            Traffic::LinkEnded(_) | Traffic::ClientEnded(_) => false,
+        }
+    }
+
+    fn on_control(&mut self, input: ControlInput) {
+        // Whatever speaks of a broker's life comes this way, and meanwhile the clock may have been set.
+        if let Some(latest) = latest_incarnation() {
+            self.broker.set_latest_incarnation(latest, self.now());
+        }
+        match input {
+            ControlInput::LinkUp(link) => {
+                let input = Input::LinkUp { link: link.id, neighbour: link.neighbour.clone() };
+                self.past_neighbours.note(&link);
+                let rights = link.leaf_rights();
+                self.links.insert(link.id, link);
+                self.handle(input);
+                if let Some(rights) = rights {
+                    self.handle_ext(rights);
+                }
+            }
+            ControlInput::RulesChanged => {
+                for rights in self.links.values().filter_map(|link| link.leaf_rights()).collect::<Vec<_>>() {
+                    self.handle_ext(rights);
+                }
+            }
+            ControlInput::RoundTrip { neighbour, took } => {
+                let to_it = |link: &&Arc<Link>| link.neighbour.broker == neighbour;
+                for link in self.links.values().filter(to_it).map(|link| link.id).collect::<Vec<_>>() {
+                    self.handle(Input::RoundTrip { link, took });
+                }
+            }
+            ControlInput::Addresses(addresses) => self.handle(Input::Addresses(addresses)),
+            ControlInput::Known(answer) => {
+                let known = |(record, reachable): (&Arc<LinkState>, bool)| Known { record: record.clone(), reachable };
+                // Whoever has stopped waiting does not mind.
+                let _ = answer.send(self.broker.members().map(known).collect());
+            }
+            ControlInput::Drop(neighbour) => self.drop_link(neighbour, SPARED),
+            ControlInput::PutOut(peer) => self.put_out(&peer.to_string()),
+            ControlInput::Message { link, message } => self.on_message(link, message),
+            ControlInput::Outsider(broker) => self.handle(Input::Outsider(broker)),
+            ControlInput::Bound((broker, bound)) => self.handle(Input::Bound { broker, bound }),
+            ControlInput::ClientConnected(entry) => {
+                let client = entry.id;
+                self.clients.insert(client, entry);
+                self.handle(Input::ClientConnected { client });
+            }
+            ControlInput::PeersTried => self.handle(Input::PeersTried),
+            // Whoever has stopped waiting does not mind.
+            ControlInput::Status(answer) => drop(answer.send(self.status())),
+            ControlInput::StatusExt(answer) => {
+                self.handle(Input::Timer);
+                drop(answer.send(self.broker.status_ext()));
+            }
+            ControlInput::FilterCount(answer) => _ = answer.send(self.broker.filter_count()),
+            ControlInput::Clients { behind, most, answer } => {
+                let next = self.clients.range((Bound::Excluded(behind), Bound::Unbounded)).take(most);
+                let _ = answer.send(next.map(|(_, entry)| Arc::clone(entry)).collect());
+            }
+            ControlInput::Trace { event, answer } => _ = answer.send(self.broker.trace(&event, self.now())),
+            ControlInput::Interested { event, answer } => _ = answer.send(self.broker.interested(&event, self.now())),
+            ControlInput::Watch { filter, interest } => self.watch(filter, interest),
+            ControlInput::Storage(input) => self.handle(input),
+            ControlInput::StorageExt(input) => self.handle_ext(input),
+            ControlInput::Joined { others, joined } => {
+                self.joining.push((others, joined));
+                self.tell_joined();
+            }
+        }
+    }
+
+    fn on_message(&mut self, link: LinkId, mut message: Message) {
+        if let Message::Routed(letters) = &mut message {
+            self.context.count_refused(self.codes.judge(letters, &self.broker));
+        }
+        let path = match &message {
+            Message::Leaf(LeafMessage::Path(path)) => Some(path.clone()),
+            _ => None,
+        };
+        self.handle(Input::Message { link, message });
+        // If the core did not like the path, the link is closed, and that is said.
+        if let Some(path) = path.filter(|_| self.links.contains_key(&link)) {
+            let path = path.iter().map(BrokerId::to_string).collect::<Vec<_>>().join(", ");
+            if path.is_empty() {
+                tracing::warn!(
+                    link = link.0,
+                    "the uplink has lost its path to a core broker; waiting briefly for a new one"
+                );
+            } else {
+                tracing::info!(link = link.0, path, "attached to the uplink");
+            }
+        }
+    }
+
+    fn on_link_ended(&mut self, link: LinkId) {
+        let (ended, known) = match self.links.remove(&link) {
+            Some(ended) => (Some(ended), true),
+            None => (self.closing.remove(&link), false),
+        };
+        let unsent = ended.map(|ended| ended.events.take_unsent()).unwrap_or_default();
+        // Of a link it has closed itself the core need only know what did not get out any more.
+        if known || !unsent.is_empty() {
+            self.handle(Input::LinkDown { link, unsent });
+        }
+    }
+
+    /// Lets a source go on, at once or when whoever pushes back has taken what waits.
+    fn give_back(&mut self, permit: OwnedSemaphorePermit) {
+        if let Some(slow) = self.pushing_back.take() {
+            self.hold(slow, permit);
+        }
+    }
+
+    fn hold(&mut self, slow: Party, permit: OwnedSemaphorePermit) {
+        let until = Instant::now() + PUSH_BACK;
+        if self.backlog(slow).map(|mut backlog| backlog.hold(permit, until)).is_some() {
+            self.held.push_back((until, slow));
+        }
+    }
+
+    /// Locks the event queue of a client or link, unless it is gone.
+    fn backlog(&self, party: Party) -> Option<MappedMutexGuard<'_, Backlog>> {
+        match party {
+            Party::Client(client) => Some(self.clients.get(&client)?.outbox.backlog()),
+            Party::Link(link) => Some(self.links.get(&link)?.events.backlog()),
+        }
+    }
+
+    fn release_held(&mut self) {
+        if self.held.is_empty() {
+            return;
+        }
+        let now = Instant::now();
+        while let Some((_, slow)) = self.held.pop_front_if(|(until, _)| *until <= now) {
+            if let Some(mut backlog) = self.backlog(slow) {
+                backlog.release(now);
+            }
+        }
+    }
+
+    fn wake_at(&self) -> Option<Instant> {
+        let core = self.broker.wake_at().map(|time| self.started + Duration::from_micros(time.0));
+        let held = self.held.front().map(|(until, _)| *until);
+        core.into_iter().chain(held).min()
+    }
+
+    fn now(&self) -> Time {
+        Time(u64::try_from(self.started.elapsed().as_micros()).unwrap_or(u64::MAX))
+    }
+
+    fn handle(&mut self, input: Input) {
+        let now = self.now();
+        self.broker.handle(input, now, &mut self.outputs);
+        self.follow_up(now);
+        self.tell_news();
+    }
+
+    fn handle_ext(&mut self, input: InputExt) {
+        let now = self.now();
+        self.broker.handle_ext(input, now, &mut self.outputs);
+        self.follow_up(now);
+        self.tell_news();
+    }
+
+    /// Says what has followed from one input or several.
+    fn tell_news(&mut self) {
+        self.wake_writers();
+        self.tell_watched();
+        self.tell_joined();
+    }
+
+    /// The event's writer goes first if there is nothing else to do. If both writers were woken together, tokio would wake another thread.
+    async fn wake_for_receipts(&mut self, is_idle: bool) {
+        if is_idle && !self.with_receipts.is_empty() {
+            tokio::task::yield_now().await;
+        }
+        for entry in self.with_receipts.drain(..).filter_map(|client| self.clients.get(&client)) {
+            entry.outbox.wake();
+        }
+    }
+
+    fn wake_writers(&mut self) {
+        for party in self.to_wake.drain(..) {
+            match party {
+                Party::Client(client) => {
+                    if let Some(entry) = self.clients.get(&client) {
+                        entry.outbox.wake();
+                    }
+                }
+                Party::Link(link) => {
+                    if let Some(link) = self.links.get(&link) {
+                        link.events.wake();
+                    }
+                }
+            }
+        }
+    }
+
+    /// Dispatches the outputs of the core, and all that follows from that.
+    fn follow_up(&mut self, now: Time) {
+        loop {
+            self.dispatch_all();
+            let Some(link) = self.overflowed.pop() else { break };
+            if let Some(ended) = self.links.remove(&link) {
+                let unsent = ended.events.take_unsent();
+                self.closing.insert(link, ended);
+                self.broker.handle(Input::LinkDown { link, unsent }, now, &mut self.outputs);
+            }
+        }
+    }
+
+    /// Tells whoever waits for brokers that are in reach. Mostly nobody does.
+    fn tell_joined(&mut self) {
+        if self.joining.is_empty() {
+            return;
+        }
+        let others = match self.broker.status().uplink {
+            Some(uplink) => uplink.path.len(),
+            None => self.broker.members().filter(|(_, reachable)| *reachable).count() - 1,
+        };
+        for (_, joined) in self.joining.extract_if(.., |(wanted, joined)| *wanted <= others || joined.is_closed()) {
+            // Whoever has stopped waiting does not mind.
+            let _ = joined.send(());
+        }
+    }
+
+    fn watch(&mut self, filter: Filter, interest: watch::Sender<Interested>) {
+        self.watches.retain(|&watch, interest| {
+            let listened_to = !interest.is_closed();
+            if !listened_to {
+                self.broker.unwatch(watch);
+            }
+            listened_to
+        });
+        let watch = self.context.next_watch();
+        self.broker.watch(watch, filter);
+        self.watches.insert(watch, interest);
+        self.tell_watched();
+    }
+
+    fn tell_watched(&mut self) {
+        for (watch, interested) in self.broker.take_watched() {
+            let interest = self.watches.get(&watch);
+            if interest.is_none_or(|interest| interest.send(interested).is_err()) {
+                self.broker.unwatch(watch);
+                self.watches.remove(&watch);
+            }
+        }
+    }
+
+    fn close_link(&mut self, link: LinkId, reason: CloseReason) {
+        let Some(closed) = self.links.remove(&link) else { return };
+        let neighbour = closed.neighbour_name();
+        if matches!(reason, CloseReason::Duplicate) {
+            tracing::debug!(link = link.0, neighbour, %reason, "closing a link");
+        } else if self.context.note_refusal(closed.neighbour.peer_id.to_string(), reason.to_string()) {
+            tracing::warn!(link = link.0, neighbour, %reason, "closing a link");
+        }
+        closed.close(Goodbye::Closed(reason));
+        self.closing.insert(link, closed);
+    }
+
+    /// Ends what there is with a peer. If it comes back it is judged anew.
+    fn put_out(&mut self, peer_id: &str) {
+        for entry in self.clients.values().filter(|entry| entry.peer_id == peer_id) {
+            entry.outbox.finish(Goodbye::Other(ShortText::clip(REVOKED)));
+        }
+        let broker = BrokerId::of_peer(peer_id);
+        self.drop_link(broker, REVOKED);
+        self.handle(Input::Outsider(broker));
+    }
+
+    /// Closes a link for a reason that the neighbour is told; what waits for it goes other ways.
+    fn drop_link(&mut self, neighbour: BrokerId, reason: &str) {
+        let Some(dropped) = self.links.values().find(|link| link.neighbour.broker == neighbour).cloned() else {
+            return;
+        };
+        tracing::info!(link = dropped.id.0, neighbour = dropped.neighbour_name(), "dropping a link: {reason}");
+        dropped.close(Goodbye::Other(ShortText::clip(reason)));
+        let unsent = dropped.events.take_unsent();
+        self.links.remove(&dropped.id);
+        self.handle(Input::LinkDown { link: dropped.id, unsent });
+        self.closing.insert(dropped.id, dropped);
+    }
+
+    /// Should this life end before that is stored, the next one hears of it from others and jumps above it again.
+    fn store_incarnation(&self, incarnation: u64) {
+        if let Some(disk) = &self.disk {
+            disk.write(stored_incarnation(incarnation));
+        }
+        self.context.incarnation.store(self.broker.incarnation().max(incarnation), Ordering::Release);
+    }
+
+    fn status(&mut self) -> NodeStatus {
+        let mut broker = self.broker.status();
+        broker.durable.is_disk_full = self.context.is_disk_full.load(Ordering::Relaxed);
+        let link_queues = self.links.values().map(|link| link.status()).collect();
+        let past_neighbours = self.past_neighbours.status();
+        NodeStatus { broker, link_queues, past_neighbours, ..NodeStatus::default() }
+    }
+
+    /// Ends all links and clients, in good order; what waits for them still goes out.
+    fn say_goodbye(&mut self) {
+        for entry in self.clients.values() {
+            entry.outbox.finish(Goodbye::ShuttingDown);
+        }
+        for (id, link) in std::mem::take(&mut self.links) {
+            link.close(Goodbye::ShuttingDown);
+            self.closing.insert(id, link);
+        }
+    }
+
+    fn on_last_control(&mut self, input: ControlInput) {
+        match input {
+            ControlInput::LinkUp(link) => {
+                link.close(Goodbye::ShuttingDown);
+                self.closing.insert(link.id, link);
+            }
+            ControlInput::ClientConnected(entry) => {
+                entry.outbox.finish(Goodbye::ShuttingDown);
+                self.clients.insert(entry.id, entry);
+            }
+            // The core has stopped. Dropping a query tells its sender so.
+            _ => {}
+        }
+    }
+
+    fn on_last_traffic(&mut self, item: Traffic) {
+        match item {
+            Traffic::LinkEnded(link) => drop(self.closing.remove(&link)),
+            Traffic::ClientEnded(client) => drop(self.clients.remove(&client)),
+            Traffic::Events { .. } | Traffic::Requests { .. } | Traffic::Extension { .. } => {}
+        }
+    }
+}
+
+/// Lets other tasks go on. While events flow, they get this thread, and the core goes on after a look at the sockets. Otherwise the bundle
+/// spreads: subscriptions are read and placed side by side, and the core stays with the processor whose cache has its tables.
+async fn give_way(bundle: &Bundle, do_events_flow: bool) {
+    if do_events_flow || !bundle.has_threads() {
+        return tokio::task::yield_now().await;
+    }
+    bundle.spread();
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,81 @@
+//! Streams that others open: each gets a task of its own.
+
+use crate::context::Shared;
+use crate::links::handshake::{self, AwaitedStreams};
+use crate::links::swarm::report;
+use crate::security::access::Whose;
+use crate::{clients, links};
+use enroute_wire::{BROKER_PROTOCOL, CLIENT_PROTOCOL, EVENT_PROTOCOL};
+use futures::StreamExt;
+use libp2p::{PeerId, Stream, StreamProtocol};
+use libp2p_stream::{AlreadyRegistered, Control, IncomingStreams};
+use std::sync::Arc;
+use tokio::sync::Semaphore;
+use tokio_util::compat::FuturesAsyncReadCompatExt;
+
+/// Streams from outside that may be at their hellos at a time; further ones are dropped, and opened again by who lost them.
+const HANDSHAKES: usize = 512;
+
+/// The protocols of brokers and clients, before anybody can open a stream.
+pub(crate) struct Acceptors {
+    control: IncomingStreams,
+    data: IncomingStreams,
+    clients: IncomingStreams,
+}
+
+impl Acceptors {
+    pub(crate) fn register(streams: &mut Control) -> Result<Acceptors, AlreadyRegistered> {
+        Ok(Acceptors {
+            control: streams.accept(StreamProtocol::new(BROKER_PROTOCOL))?,
+            data: streams.accept(StreamProtocol::new(EVENT_PROTOCOL))?,
+            clients: streams.accept(StreamProtocol::new(CLIENT_PROTOCOL))?,
+        })
+    }
+
+    /// One task for each protocol, which does nothing but accept: streams that come while it does something else are lost.
+    pub(crate) fn spawn(self, context: &Shared) {
+        let awaited = Arc::new(AwaitedStreams::default());
+        let slots = Arc::new(Semaphore::new(HANDSHAKES));
+        let (control_awaited, control_slots) = (awaited.clone(), slots.clone());
+        accept(context, self.control, move |context, peer, stream| {
+            let (slot, awaited) = (control_slots.clone().try_acquire_owned().ok()?, control_awaited.clone());
+            Some(async move {
+                let established = handshake::accept(&context, &awaited, peer, stream).await;
+                drop(slot);
+                match established {
+                    Ok(established) => links::run(context, established, None).await,
+                    Err(error) => report(&context, peer, &error),
+                }
+            })
+        });
+        accept(context, self.data, move |context, peer, stream| {
+            let (slot, awaited) = (slots.clone().try_acquire_owned().ok()?, awaited.clone());
+            Some(async move {
+                let _slot = slot;
+                if let Err(error) = handshake::accept_data(&awaited, peer, stream).await {
+                    report(&context, peer, &error);
+                }
+            })
+        });
+        accept(context, self.clients, |context, peer, stream| {
+            let whose = Whose::Peer(peer.to_string(), None);
+            Some(context.bundled(clients::serve(context.clone(), whose, stream.compat())))
+        });
+    }
+}
+
+/// Spawns the task that `serve` returns for each incoming stream. If it returns `None`, the stream is dropped.
+fn accept<F: Future<Output = ()> + Send + 'static>(
+    context: &Shared,
+    mut streams: IncomingStreams,
+    serve: impl Fn(Shared, PeerId, Stream) -> Option<F> + Send + 'static,
+) {
+    let shared = context.clone();
+    context.spawn_until_stopped(async move {
+        while let Some((peer, stream)) = streams.next().await {
+            if let Some(task) = serve(shared.clone(), peer, stream) {
+                shared.spawn(task);
+            }
+        }
+    });
+}

@@ -1,0 +1,544 @@
+//! A link: four tasks over two streams, and what happens when it ends.
+
+pub(crate) mod acceptors;
+pub(crate) mod connection_limit;
+mod control_queue;
+pub(crate) mod event_queue;
+pub(crate) mod frames;
+pub(crate) mod handshake;
+pub(crate) mod swarm;
+pub(crate) mod transport;
+
+use crate::context::{Shared, called};
+use crate::event_loop::backlog::Queued;
+use crate::event_loop::batches::{BATCHES, BatchLength, batch_for};
+use crate::event_loop::{ControlInput, Traffic};
+use crate::links::control_queue::ControlQueue;
+use crate::links::event_queue::EventQueue;
+use crate::links::frames::{Frames, FramesError, write};
+use crate::links::handshake::{Established, StreamFrames};
+use crate::links::swarm::{SwarmCommand, Target};
+use crate::neighbours::peers::Loss;
+use crate::security::access::Gate;
+use crate::security::signatures::Verdict;
+use bytes::BytesMut;
+use enroute_broker::{BrokerId, CloseReason, EventFrame, Letters, LinkId, Message, Neighbour, Role};
+use enroute_session::{LinkQueueStatus, LinkReason};
+use enroute_wire::{ControlFrame, DataFrame, Goodbye, ShortText, WireError};
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
+use tokio::sync::Semaphore;
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+use tracing::Instrument;
+
+/// How long a link that is being closed in good order may take to drain.
+const DRAIN: Duration = Duration::from_secs(2);
+/// A link that is gone before this has not proven itself: the neighbour may have refused it.
+const PROVEN: Duration = Duration::from_secs(5);
+/// Signs of life that may fail to come.
+const MISSED: u32 = 3;
+/// Control that may take long.
+const MUCH_CONTROL: usize = 8 << 10;
+
+/// What the event loop holds of a link.
+pub(crate) struct Link {
+    pub(crate) id: LinkId,
+    pub(crate) neighbour: Neighbour,
+    software: String,
+    dialled: bool,
+    /// Time between signs of life to the neighbour.
+    signs: Duration,
+    control: ControlQueue,
+    pub(crate) events: EventQueue,
+    pub(crate) batch_length: BatchLength,
+    /// Of a link to a leaf broker: what may pass.
+    gate: Option<Gate>,
+    counts: Counts,
+    /// Grow with every read on either stream.
+    heard: [Arc<AtomicU64>; 2],
+    /// The first goodbye of either side.
+    goodbye: OnceLock<Goodbye>,
+}
+
+/// What the software of neighbours is called, also of those that have gone.
+#[derive(Default)]
+pub(crate) struct PastNeighbours(BTreeMap<BrokerId, String>);
+
+impl PastNeighbours {
+    /// So many are remembered.
+    const MOST: usize = 256;
+
+    pub(crate) fn note(&mut self, link: &Link) {
+        if self.0.len() >= Self::MOST {
+            self.0.pop_first();
+        }
+        self.0.insert(link.neighbour.broker, link.software.clone());
+    }
+
+    pub(crate) fn status(&self) -> BTreeMap<String, String> {
+        self.0.iter().map(|(broker, software)| (broker.to_string(), software.clone())).collect()
+    }
+}
+
+#[derive(Default)]
+struct Counts {
+    control_sent: AtomicU64,
+    control_bytes_sent: AtomicU64,
+    control_received: AtomicU64,
+    control_bytes_received: AtomicU64,
+    events_sent: AtomicU64,
+    event_bytes_sent: AtomicU64,
+    events_received: AtomicU64,
+    event_bytes_received: AtomicU64,
+}
+
+/// Why a task of a link has ended.
+enum End {
+    /// This side has closed the link, and all has been written.
+    Drained,
+    /// The other side sends no more events.
+    EventsEnded,
+    /// The other side has closed the link in good order.
+    Goodbye(Goodbye),
+    /// It is broken.
+    Broken(String),
+    /// The neighbour has sent what cannot be read.
+    Unreadable(WireError),
+    /// The neighbour passes on what others have not said.
+    Forged(String),
+    /// Nothing has been heard for too long.
+    Silent,
+}
+
+impl Link {
+    /// For people.
+    pub(crate) fn neighbour_name(&self) -> String {
+        called(self.neighbour.broker, &self.software)
+    }
+
+    /// Queues control; false if that cannot be, and the link is being closed for it.
+    pub(crate) fn send(&self, message: &Message) -> bool {
+        match self.control.push(message) {
+            Ok(()) => {
+                add(&self.counts.control_sent, 1);
+                true
+            }
+            Err(error) => {
+                tracing::warn!(link = self.id.0, neighbour = self.neighbour_name(), %error, "closing the link");
+                self.close(Goodbye::TooSlow);
+                false
+            }
+        }
+    }
+
+    /// Queues an event; whether whoever has brought it should be held back, and whether that [wakes](EventQueue::wake).
+    pub(crate) fn forward(&self, frame: &EventFrame) -> Queued {
+        let Some(gate) = &self.gate else { return self.events.push(frame) };
+        gate.let_in(frame).map_or(Queued::NOTHING, |frame| self.events.push(&frame))
+    }
+
+    /// The read rights of the neighbour for the core, if it is a leaf broker.
+    pub(crate) fn leaf_rights(&self) -> Option<enroute_broker::InputExt> {
+        self.gate.as_ref().map(|gate| enroute_broker::InputExt::LeafRights { link: self.id, readable: gate.readable() })
+    }
+
+    /// Closes the link when what is queued has gone out.
+    pub(crate) fn close(&self, goodbye: Goodbye) {
+        self.goodbye.get_or_init(|| goodbye.clone());
+        self.send_goodbye(goodbye);
+    }
+
+    fn send_goodbye(&self, goodbye: Goodbye) {
+        let mut last_words = BytesMut::new();
+        if let Err(error) = ControlFrame::Goodbye(goodbye).encode(&mut last_words) {
+            tracing::warn!(%error, "cannot encode the goodbye frame");
+        }
+        self.control.finish(&last_words);
+        self.events.finish();
+    }
+
+    pub(crate) fn status(&self) -> LinkQueueStatus {
+        let get = |count: &AtomicU64| count.load(Ordering::Relaxed);
+        LinkQueueStatus {
+            link: self.id.0,
+            neighbour: self.neighbour.broker.to_string(),
+            peer_id: self.neighbour.peer_id.to_string(),
+            software: self.software.clone(),
+            dialled: self.dialled,
+            reason: LinkReason::default(),
+            control_sent: get(&self.counts.control_sent),
+            control_bytes_sent: get(&self.counts.control_bytes_sent),
+            control_received: get(&self.counts.control_received),
+            control_bytes_received: get(&self.counts.control_bytes_received),
+            control_bytes_waiting: self.control.waiting_bytes() as u64,
+            events_sent: get(&self.counts.events_sent),
+            event_bytes_sent: get(&self.counts.event_bytes_sent),
+            events_received: get(&self.counts.events_received),
+            event_bytes_received: get(&self.counts.event_bytes_received),
+            events_waiting: self.events.waiting() as u64,
+            events_dropped: self.events.dropped(),
+        }
+    }
+}
+
+/// Runs a link from its hellos to its end. `target` is what was dialled for it, if this side dialled.
+pub(crate) async fn run(context: Shared, established: Established, target: Option<Target>) {
+    let neighbour = established.neighbour();
+    let Established { peer, version, hello, round_trip, control, data, .. } = established;
+    let (invitation, dialled) = (hello.invitation, target.is_some());
+    context.admission.note_neighbour(peer);
+    let config = &context.config;
+    let gate = (neighbour.role == Role::Leaf)
+        .then(|| Gate::new(&context, &neighbour.peer_id, context.admission.bound(&peer, invitation.as_ref())));
+    let is_core = neighbour.role == Role::Core;
+    let bound = context.admission.new_bound(&peer, invitation.as_ref()).filter(|_| is_core);
+    let link = Arc::new(Link {
+        id: context.next_link(),
+        neighbour,
+        software: hello.software.to_string(),
+        dialled,
+        signs: config.signs_of_life(hello.keep_alive_ms),
+        control: ControlQueue::new(version, config.link_control_bytes),
+        events: EventQueue::new(version, config.full_link, config.link_queue_events, config.link_queue_bytes),
+        gate,
+        counts: Counts::default(),
+        batch_length: BatchLength::default(),
+        heard: [control.reads(), data.reads()],
+        goodbye: OnceLock::new(),
+    });
+    let _tracked = context.health.track_link(&link);
+    let span = tracing::info_span!("link", id = link.id.0, neighbour = link.neighbour_name());
+    async {
+        if let Some(bound) = bound {
+            let _ = context.control.send(ControlInput::Bound(bound)).await;
+        }
+        if context.control.send(ControlInput::LinkUp(Arc::clone(&link))).await.is_err() {
+            return;
+        }
+        let (role, neighbour) = (link.neighbour.role, link.neighbour.broker);
+        if let Some(took) = round_trip {
+            let _ = context.control.send(ControlInput::RoundTrip { neighbour, took }).await;
+        }
+        let core_links = usize::from(role == Role::Core);
+        context.core_links.fetch_add(core_links, Ordering::Relaxed);
+        if role != Role::Leaf {
+            // The swarm's task ends after this one.
+            let _ = context.swarm.send(SwarmCommand::LinkUp { peer, target }).await;
+        }
+        tracing::info!(%peer, dialled, "{} up", name_of(role));
+        let up = Instant::now();
+        let (mut loss, reason) = serve(&context, &link, control, data).await;
+        if loss == Loss::Served && up.elapsed() < PROVEN {
+            loss = Loss::Brief;
+        }
+        if loss == Loss::ShutOut {
+            context.on_identity_in_use();
+        }
+        if is_failure(link.goodbye.get(), role) {
+            context.health.record_link_failure(&link, &reason);
+        }
+        context.core_links.fetch_sub(core_links, Ordering::Relaxed);
+        tracing::info!(%peer, reason, "{} down", name_of(role));
+        let _ = context.traffic.send(Traffic::LinkEnded(link.id)).await;
+        // Nobody dials a leaf broker: it comes back by itself.
+        if role != Role::Leaf {
+            let _ = context.swarm.send(SwarmCommand::LinkDown { peer, reason, loss }).await;
+        }
+    }
+    .instrument(span)
+    .await;
+}
+
+/// Whether the end of a link counts towards flapping. Links that the brokers give up while they arrange the mesh do not.
+fn is_failure(goodbye: Option<&Goodbye>, neighbour: Role) -> bool {
+    match goodbye {
+        None | Some(Goodbye::Silent | Goodbye::TooSlow | Goodbye::Unreadable(_)) => true,
+        // A leaf may be embedded in a program that runs briefly and often.
+        Some(Goodbye::ShuttingDown) => neighbour != Role::Leaf,
+        Some(Goodbye::Closed(reason)) => matches!(reason, CloseReason::Violation(_) | CloseReason::OldIncarnation),
+        Some(Goodbye::Other(_)) => false,
+    }
+}
+
+/// What a link is called, by what the neighbour is on it.
+fn name_of(neighbour: Role) -> &'static str {
+    match neighbour {
+        Role::Core => "link",
+        Role::Leaf => "leaf link",
+        Role::Parent => "uplink",
+    }
+}
+
+/// Runs the four tasks of a link; how and why it has ended.
+async fn serve(context: &Shared, link: &Arc<Link>, control: StreamFrames, data: StreamFrames) -> (Loss, String) {
+    let (control, control_writer) = control.split();
+    let (data, data_writer) = data.split();
+    let mut readers = JoinSet::new();
+    let mut writers = JoinSet::new();
+    readers.spawn(read_control(Arc::clone(context), Arc::clone(link), control).in_current_span());
+    readers.spawn(context.bundled(read_events(Arc::clone(context), Arc::clone(link), data)));
+    writers.spawn(write_control(Arc::clone(link), control_writer).in_current_span());
+    writers.spawn(context.bundled(write_events(Arc::clone(link), data_writer)));
+    let first = tokio::select! {
+        Some(end) = readers.join_next() => end,
+        Some(end) = writers.join_next() => end,
+        end = watch_silence(link, context.config.keep_alive()) => Ok(end),
+    };
+    let first = first.unwrap_or_else(|error| End::Broken(format!("a task failed: {error}")));
+    let ended = match first {
+        End::Drained => {
+            // The other task still drains, and what the neighbour has sent is still taken in.
+            drain(&mut writers, &mut readers, link).await;
+            (Loss::Served, "closed by this broker".into())
+        }
+        End::EventsEnded => {
+            let goodbye = drain(&mut readers, &mut writers, link).await;
+            goodbye.as_ref().map_or((Loss::Served, "the neighbour closed the data stream".into()), by_neighbour)
+        }
+        End::Goodbye(goodbye) => {
+            drain(&mut readers, &mut writers, link).await;
+            by_neighbour(&goodbye)
+        }
+        End::Broken(reason) => (Loss::Served, reason),
+        End::Unreadable(error) => {
+            cut_off(context, link, Goodbye::Unreadable(ShortText::clip(error.to_string())), error.to_string());
+            drain(&mut writers, &mut readers, link).await;
+            (Loss::Served, error.to_string())
+        }
+        End::Forged(reason) => {
+            cut_off(context, link, Goodbye::Closed(CloseReason::Violation(reason.clone())), reason.clone());
+            drain(&mut writers, &mut readers, link).await;
+            (Loss::Served, reason)
+        }
+        End::Silent => {
+            link.close(Goodbye::Silent);
+            (Loss::Silent, "heartbeat timeout: no data for three keep_alive intervals".into())
+        }
+    };
+    readers.shutdown().await;
+    writers.shutdown().await;
+    ended
+}
+
+/// Closes a link over which nothing more is taken in.
+fn cut_off(context: &Shared, link: &Link, goodbye: Goodbye, reason: String) {
+    let peer_id = link.neighbour.peer_id.to_string();
+    tracing::warn!(%peer_id, reason, "closing the link: the neighbour sent an invalid message");
+    context.note_refusal(peer_id, reason);
+    link.close(goodbye);
+}
+
+/// Lets both directions come to their ends, within bounds: what this side has queued still goes out, and what the other
+/// side has sent is still taken in. Gives the other side's last words.
+async fn drain(first: &mut JoinSet<End>, second: &mut JoinSet<End>, link: &Link) -> Option<Goodbye> {
+    link.send_goodbye(Goodbye::Other(ShortText::clip("closed by the other side")));
+    let mut goodbye = None;
+    let both = async {
+        for tasks in [first, second] {
+            while let Some(end) = tasks.join_next().await {
+                if let Ok(End::Goodbye(words)) = end {
+                    goodbye = Some(words);
+                }
+            }
+        }
+    };
+    if tokio::time::timeout(DRAIN, both).await.is_err() {
+        tracing::debug!("timed out draining the link");
+    }
+    goodbye
+}
+
+fn by_neighbour(goodbye: &Goodbye) -> (Loss, String) {
+    let is_shut_out = matches!(goodbye, Goodbye::Closed(CloseReason::OldIncarnation));
+    let loss = if is_shut_out { Loss::ShutOut } else { Loss::Served };
+    (loss, format!("closed by the neighbour: {goodbye}"))
+}
+
+/// Ends when nothing has come for too long. Counts its own ticks and not the time, so that a moment in which this whole process
+/// was held up is not taken for the neighbour's silence.
+async fn watch_silence(link: &Link, keep_alive: Duration) -> End {
+    let mut ticks = tokio::time::interval(keep_alive);
+    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let (mut heard, mut missed) = (u64::MAX, 0);
+    loop {
+        ticks.tick().await;
+        let now = link.heard.iter().map(|reads| reads.load(Ordering::Relaxed)).sum();
+        missed = if now == heard { missed + 1 } else { 0 };
+        heard = now;
+        if missed >= MISSED {
+            return End::Silent;
+        }
+    }
+}
+
+/// Letters that are long together may keep the core busy for long: it takes them one by one, and events between them.
+fn one_by_one(message: Message, size: usize) -> Vec<Message> {
+    match message {
+        Message::Routed(Letters(letters)) if size > MUCH_CONTROL => {
+            letters.into_iter().map(|letter| Message::Routed(Letters(vec![letter]))).collect()
+        }
+        message => vec![message],
+    }
+}
+
+async fn read_control<R: AsyncRead + Unpin>(context: Shared, link: Arc<Link>, mut frames: Frames<R>) -> End {
+    loop {
+        let frame = match frames.next().await {
+            Ok(Some(frame)) => frame,
+            Ok(None) => return End::Broken("the neighbour closed the stream unexpectedly".into()),
+            Err(error) => return failed(error),
+        };
+        add(&link.counts.control_bytes_received, frame.size() as u64);
+        match ControlFrame::decode(&frame) {
+            Ok(ControlFrame::Message(message)) => {
+                add(&link.counts.control_received, 1);
+                tracing::trace!(?message, "control");
+                let verdict = context.judge(&message);
+                if verdict != Verdict::Believed {
+                    context.count_refused(1);
+                }
+                let inputs: Vec<ControlInput> = match verdict {
+                    Verdict::Believed => {
+                        let bound = context.new_bound(&message).map(ControlInput::Bound);
+                        let messages = one_by_one(message, frame.size()).into_iter();
+                        let messages = messages.map(|message| ControlInput::Message { link: link.id, message });
+                        bound.into_iter().chain(messages).collect()
+                    }
+                    Verdict::Outsider(broker) => vec![ControlInput::Outsider(broker)],
+                    Verdict::Doubted(reason) => {
+                        context.note_refusal(link.neighbour.peer_id.to_string(), reason.into());
+                        continue;
+                    }
+                    Verdict::Forged(reason) => return End::Forged(reason),
+                };
+                for input in inputs {
+                    if context.control.send(input).await.is_err() {
+                        return End::Drained;
+                    }
+                }
+            }
+            Ok(ControlFrame::KeepAlive) => {}
+            Ok(ControlFrame::Goodbye(goodbye)) => {
+                link.goodbye.get_or_init(|| goodbye.clone());
+                return End::Goodbye(goodbye);
+            }
+            Ok(ControlFrame::Hello(_) | ControlFrame::HelloAck(_) | ControlFrame::HelloRefused(_)) => {
+                return End::Broken("the neighbour repeated its handshake".into());
+            }
+            Err(error) => return End::Unreadable(error),
+        }
+    }
+}
+
+async fn read_events<R: AsyncRead + Unpin>(context: Shared, link: Arc<Link>, mut frames: Frames<R>) -> End {
+    let permits = Arc::new(Semaphore::new(BATCHES));
+    loop {
+        let mut next = match frames.next().await {
+            Ok(Some(frame)) => Some(frame),
+            // The control stream says why.
+            Ok(None) => return End::EventsEnded,
+            Err(error) => return failed(error),
+        };
+        let (most, most_bytes) = link.batch_length.get(&context.config);
+        let mut batch = batch_for(frames.at_hand(), most);
+        let (mut bytes, mut end) = (0, None);
+        while let Some(frame) = next.take() {
+            bytes += frame.size() as u64;
+            match DataFrame::decode(frame) {
+                Ok(DataFrame::Event(event)) => batch.push(event),
+                Ok(DataFrame::Hello(_)) => end = Some(End::Broken("the neighbour repeated its data handshake".into())),
+                Err(error) => end = Some(End::Unreadable(error)),
+            }
+            if end.is_none() {
+                let (frames, room) = (frames.at_hand(), most - batch.len());
+                let before = frames.pending();
+                batch.extend(std::iter::from_fn(|| frames.next_event()).take(room));
+                bytes += (before - frames.pending()) as u64;
+            }
+            if batch.len() < most && bytes < most_bytes as u64 && end.is_none() {
+                match frames.next_ready() {
+                    Ok(frame) => next = frame,
+                    Err(error) => end = Some(failed(error)),
+                }
+            }
+        }
+        add(&link.counts.events_received, batch.len() as u64);
+        add(&link.counts.event_bytes_received, bytes);
+        if let Some(gate) = &link.gate {
+            batch.retain(|frame| gate.lets_out(frame, link.id.0));
+        }
+        let Ok(permit) = Arc::clone(&permits).acquire_owned().await else { return End::Drained };
+        if context.traffic.send(Traffic::Events { link: link.id, frames: batch, permit }).await.is_err() {
+            return End::Drained;
+        }
+        if let Some(end) = end {
+            return end;
+        }
+    }
+}
+
+async fn write_control<W: AsyncWrite + Unpin>(link: Arc<Link>, mut writer: W) -> End {
+    let mut sign_of_life = BytesMut::new();
+    if let Err(error) = ControlFrame::KeepAlive.encode(&mut sign_of_life) {
+        return End::Broken(error.to_string());
+    }
+    loop {
+        // Any control shows that this side lives.
+        let bytes = match tokio::time::timeout(link.signs, link.control.take()).await {
+            Ok(Some(bytes)) => bytes,
+            Ok(None) => break,
+            Err(_) => sign_of_life.clone(),
+        };
+        if let Err(error) = write(&mut writer, &bytes).await {
+            return End::Broken(error.to_string());
+        }
+        add(&link.counts.control_bytes_sent, bytes.len() as u64);
+    }
+    finish(writer).await
+}
+
+async fn write_events<W: AsyncWrite + Unpin>(link: Arc<Link>, mut writer: W) -> End {
+    while let Some(bytes) = link.events.take().await {
+        let mut written = 0;
+        while written < bytes.len() {
+            match writer.write(&bytes[written..]).await {
+                Ok(0) => return End::Broken("the stream no longer accepts data".into()),
+                Ok(count) => {
+                    written += count;
+                    add(&link.counts.events_sent, link.events.written(written));
+                    add(&link.counts.event_bytes_sent, count as u64);
+                }
+                Err(error) => return End::Broken(error.to_string()),
+            }
+        }
+        // While there is more to write, the transport need not be hurried.
+        if link.events.waiting() == 0
+            && let Err(error) = writer.flush().await
+        {
+            return End::Broken(error.to_string());
+        }
+    }
+    finish(writer).await
+}
+
+async fn finish<W: AsyncWrite + Unpin>(mut writer: W) -> End {
+    match writer.shutdown().await {
+        Ok(()) => End::Drained,
+        Err(error) => End::Broken(error.to_string()),
+    }
+}
+
+fn failed(error: FramesError) -> End {
+    match error {
+        FramesError::Wire(error) => End::Unreadable(error),
+        FramesError::Io(_) | FramesError::BrokenOff => End::Broken(error.to_string()),
+    }
+}
+
+fn add(count: &AtomicU64, more: u64) {
+    count.fetch_add(more, Ordering::Relaxed);
+}

@@ -1,0 +1,61 @@
+//! The libp2p swarm: transports and behaviours.
+
+use crate::NodeError;
+use crate::links::connection_limit::Room;
+use enroute_transport::Bundle;
+use libp2p::identity::Keypair;
+use libp2p::swarm::{Config, NetworkBehaviour};
+use libp2p::{Swarm, connection_limits, identify, ping};
+use std::time::Duration;
+
+/// A connection without streams is closed after this. Links and clients keep streams open all the time, so that only
+/// connections that serve for nothing go: the second one between two brokers that dialled each other.
+const IDLE: Duration = Duration::from_secs(30);
+
+/// How long a connection may take to come about: a leaf broker whose uplink is out of reach tries the next one then.
+const CONNECT: Duration = Duration::from_secs(5);
+
+/// Connections to one peer: a bound on what a stranger can make us hold.
+const PER_PEER: u32 = 64;
+
+#[derive(NetworkBehaviour)]
+pub(crate) struct Behaviour {
+    pub(crate) streams: libp2p_stream::Behaviour,
+    pub(crate) identify: identify::Behaviour,
+    /// Finds connections that have died without a word.
+    pub(crate) ping: ping::Behaviour,
+    pub(crate) limits: connection_limits::Behaviour,
+    #[cfg(feature = "mdns")]
+    pub(crate) mdns: libp2p::mdns::tokio::Behaviour,
+}
+
+/// A swarm that listens nowhere yet, and never will unless it `MAY_LISTEN`.
+pub(crate) fn build<const MAY_LISTEN: bool>(
+    keypair: &Keypair,
+    room: Room,
+    bundle: Bundle,
+) -> Result<Swarm<Behaviour>, NodeError> {
+    let failed = |e: &dyn std::fmt::Display| NodeError::Transport(e.to_string());
+    let transport = if MAY_LISTEN { Bundle::transport } else { Bundle::dialling_transport };
+    let transport = transport(bundle, keypair, CONNECT).map_err(|e| failed(&e))?;
+    let limits = connection_limits::ConnectionLimits::default()
+        .with_max_pending_incoming(Some(room.beginning))
+        .with_max_established_incoming(Some(room.standing))
+        .with_max_established_per_peer(Some(PER_PEER));
+    let (key, peer) = (keypair.public(), keypair.public().to_peer_id());
+    let software = format!("enroute/{}", env!("CARGO_PKG_VERSION"));
+    let behaviour = Behaviour {
+        streams: libp2p_stream::Behaviour::new(),
+        identify: identify::Behaviour::new(
+            // Without its cache nobody is dialled at an address that a connection told of: opening a stream over one that is just
+            // gone would else dial by itself, around the configured address and whatever stands there.
+            identify::Config::new("/enroute/1".into(), key).with_agent_version(software).with_cache_size(0),
+        ),
+        ping: ping::Behaviour::new(ping::Config::new()),
+        limits: connection_limits::Behaviour::new(limits),
+        #[cfg(feature = "mdns")]
+        mdns: libp2p::mdns::tokio::Behaviour::new(libp2p::mdns::Config::default(), peer).map_err(|e| failed(&e))?,
+    };
+    let config = Config::with_tokio_executor().with_idle_connection_timeout(IDLE);
+    Ok(Swarm::new(transport, behaviour, peer, config))
+}

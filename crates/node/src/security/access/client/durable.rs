@@ -1,0 +1,137 @@
+//! Authorization of commands on durable subscriptions and producer ids.
+//!
+//! Only the core knows the filter of an existing durable subscription. Each request therefore carries the events that
+//! the client may read, and the core refuses it if they do not cover that filter.
+
+use super::{Authorized, Door};
+use crate::event_loop::{ClientRequest, ExtensionRequest};
+use crate::security::access::subscriptions::Kind;
+use enroute_broker::{Attachment, Command, CommandExt, DurableCommand, Refusal, ReplyExt, RequestId, Right};
+use enroute_filter::Filter;
+use enroute_wire::ServerFrameExt;
+use std::sync::Arc;
+
+/// Revocations in one reply.
+const REVOCATIONS_PER_PAGE: usize = 200;
+
+impl Door {
+    /// Authorizes an extension command, or refuses it.
+    pub(crate) fn command_ext(&mut self, request: RequestId, mut command: CommandExt) -> Option<Authorized> {
+        let judged = if self.is_guarded() { self.judge_ext(&mut command) } else { Ok(None) };
+        let readable = judged.map_err(|refusal| self.refuse(request, refusal)).ok()?;
+        if let CommandExt::ListRevocations { after } = &command {
+            let after = after.as_deref().and_then(|after| after.parse().ok());
+            let reply = ReplyExt::Revocations(self.context.admission.list_revocations(after, REVOCATIONS_PER_PAGE));
+            self.tell(ServerFrameExt::Reply { request, reply }.into());
+            return None;
+        }
+        Some(Authorized::Extension(Box::new(ExtensionRequest { request, command, readable })))
+    }
+
+    /// Converts a restricted client's command on a durable subscription to its extension, which has room for the
+    /// events that the client may read.
+    pub(super) fn with_readable(&self, request: RequestId, command: Command) -> Authorized {
+        let converted = match &command {
+            Command::SubscribeDurably { name, filter, shared } => self.readable_with_filter(name).map(|readable| {
+                let mut attachment = Attachment::default();
+                (attachment.filter, attachment.shared) = (Some(filter.clone()), shared.clone());
+                (name.clone(), DurableCommand::Attach(attachment), readable)
+            }),
+            Command::Forget { name } => {
+                self.readable_to_manage(name).map(|readable| (name.clone(), DurableCommand::Delete, readable))
+            }
+            _ => None,
+        };
+        match converted {
+            Some((name, command, readable)) => {
+                let command = CommandExt::Durable { name, command };
+                Authorized::Extension(Box::new(ExtensionRequest { request, command, readable: Some(readable) }))
+            }
+            None => Authorized::Request(ClientRequest::Command { request, command }),
+        }
+    }
+
+    /// Returns the events that the client may read, as far as the core must check them.
+    fn judge_ext(&mut self, command: &mut CommandExt) -> Result<Option<Filter>, Refusal> {
+        match command {
+            CommandExt::Durable { name, command } => return self.judge_durable(name, command),
+            CommandExt::DescribeProducer { name } => {
+                self.require_or_admin(Right::Publish)?;
+                self.check_name(name)?;
+            }
+            CommandExt::DeleteProducer { name } => {
+                self.require_owner(name)?;
+                if !self.permit.owns(name) && !self.permit.manages_everything() {
+                    let message =
+                        "a client whose invitation has filters may delete only producer ids that its rule owns";
+                    return Err(enroute_broker::RejectionKind::NotOwner.refusal(message));
+                }
+            }
+            CommandExt::AllowSequenceGaps => self.require(Right::Publish)?,
+            // Lists, and any command that is added later, need the admin right.
+            _ => self.require(Right::Operate)?,
+        }
+        Ok(None)
+    }
+
+    fn judge_durable(&mut self, name: &Arc<str>, command: &mut DurableCommand) -> Result<Option<Filter>, Refusal> {
+        match command {
+            DurableCommand::Create { filter, .. } | DurableCommand::Attach(Attachment { filter: Some(filter), .. }) => {
+                *filter = self.place(Kind::Durable, name, filter)?;
+                Ok(self.readable_with_filter(name))
+            }
+            DurableCommand::Attach(_) => {
+                self.require(Right::Subscribe)?;
+                // The stored filter is unknown here. After a reload, the outbox ends a consumer that it exceeds.
+                if !self.placed.has(name, Kind::Durable) {
+                    self.place(Kind::Durable, name, &Filter::never())?;
+                }
+                Ok(self.permit.readable())
+            }
+            DurableCommand::Show if self.permit.manages_everything() => Ok(None),
+            DurableCommand::Show | DurableCommand::Peek { .. } => {
+                self.require(Right::Subscribe)?;
+                self.check_name(name)?;
+                self.check_deliveries();
+                Ok(self.permit.readable())
+            }
+            DurableCommand::Delete => {
+                self.delete(name)?;
+                Ok(self.readable_to_manage(name))
+            }
+            DurableCommand::Update { filter: Some(filter), .. } if !self.permit.manages_everything() => {
+                self.require_owner(name)?;
+                let judged = self.permit.subscribe_whole(filter).and_then(|granted| self.permit.guard(&granted));
+                *filter = self.permitted(judged, Some(filter))?;
+                Ok(self.readable_to_manage(name))
+            }
+            _ => {
+                self.require_owner(name)?;
+                Ok(self.readable_to_manage(name))
+            }
+        }
+    }
+
+    /// Authorizes the deletion of a durable subscription, which its consumers may request too.
+    pub(super) fn delete(&mut self, name: &Arc<str>) -> Result<(), Refusal> {
+        if !self.placed.has(name, Kind::Durable) {
+            return self.require_owner(name);
+        }
+        self.placed.remove_kind(name, Kind::Durable);
+        Ok(())
+    }
+
+    fn require_owner(&self, name: &str) -> Result<(), Refusal> {
+        self.check_name(name)?;
+        if self.permit.owns(name) { Ok(()) } else { self.require(Right::Operate) }
+    }
+
+    /// An MQTT session holds only its user's events, so that user may narrow it after its rule has changed.
+    fn readable_with_filter(&self, name: &str) -> Option<Filter> {
+        self.permit.readable().filter(|_| !self.permit.is_own_session(name))
+    }
+
+    fn readable_to_manage(&self, name: &str) -> Option<Filter> {
+        self.readable_with_filter(name).filter(|_| !self.permit.manages_everything())
+    }
+}

@@ -1,0 +1,366 @@
+//! Holds a client to its rule before anything of it reaches the core.
+//!
+//! One task reads all that a client asks for, and it alone has the client's door. So other rules hold between two requests: what is no
+//! longer permitted is withdrawn by the same way on which it was placed.
+
+mod durable;
+
+use super::rate_limit::Pace;
+use super::subscriptions::{Kind, One, Placed};
+use super::{AccessRules, Permit, Whose};
+use crate::clients::ClientEntry;
+use crate::clients::outbox::UNANSWERED;
+use crate::context::Shared;
+use crate::event_loop::{ClientRequest, ExtensionRequest};
+use crate::security::revocations;
+use enroute_broker::{Bound, Command, Denial, Purpose, Refusal, RejectionKind, Reply, RequestId, Right};
+use enroute_filter::{Event, Filter};
+use enroute_session::{NodeStatus, RefusedStatus};
+use enroute_wire::{Goodbye, ServerFrame, ShortText, refusal_for, tells_judgements};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::sync::watch;
+
+/// How long subscriptions are judged anew at a time.
+const JUDGING: Duration = Duration::from_millis(1);
+
+/// A request that the client is permitted to make.
+pub(crate) enum Authorized {
+    Request(ClientRequest),
+    Extension(Box<ExtensionRequest>),
+}
+
+/// Between one client and the core.
+pub(crate) struct Door {
+    context: Shared,
+    entry: Arc<ClientEntry>,
+    /// Of the protocol that the client speaks.
+    pub(crate) version: u16,
+    whose: Whose,
+    /// The filters of the invitation that the client has presented.
+    bound: Option<Bound>,
+    rules: watch::Receiver<AccessRules>,
+    permit: Permit,
+    placed: Placed,
+    /// So many of these may still stand by earlier rules, from the number `next` on and round to the beginning.
+    unjudged: u32,
+    next: u32,
+    /// Whether the client has ever read a durable subscription, whose filter other clients can change.
+    reads_durable: bool,
+    /// The producer id that the client has asked for last.
+    producer: Option<Arc<str>>,
+    /// The refusal for numbered events, if a reload has given that id to another rule.
+    lost_producer: Option<Refusal>,
+    pub(crate) pace: Pace,
+}
+
+impl Door {
+    /// `rules` are those by which the client has been let in.
+    pub(crate) fn new(
+        context: &Shared,
+        entry: &Arc<ClientEntry>,
+        version: u16,
+        whose: Whose,
+        bound: Option<Bound>,
+        mut rules: watch::Receiver<AccessRules>,
+    ) -> Door {
+        let permit = current_permit(&mut rules, &whose, bound.as_ref());
+        let pace = Pace::new(permit.bounds().events_per_second);
+        let (context, entry) = (context.clone(), entry.clone());
+        Door {
+            context,
+            entry,
+            version,
+            whose,
+            bound,
+            rules,
+            permit,
+            placed: Placed::default(),
+            unjudged: 0,
+            next: 0,
+            reads_durable: false,
+            producer: None,
+            lost_producer: None,
+            pace,
+        }
+    }
+
+    /// Gives an event on, if the client may publish it.
+    #[inline(always)]
+    pub(crate) fn publish(&mut self, request: RequestId, purpose: Purpose, event: Event) -> Option<ClientRequest> {
+        self.may_publish(request, purpose, &event).then_some(ClientRequest::Publish { request, purpose, event })
+    }
+
+    fn may_publish(&mut self, request: RequestId, purpose: Purpose, event: &Event) -> bool {
+        if let Err(denial) = self.permit.publish(event) {
+            self.context.access.audit.denied(&denial, self.entry.id.0, Some(event), None);
+            self.refuse(request, Refusal::NotPermitted(denial.into()));
+            return false;
+        }
+        if let Some(refusal) = &self.lost_producer
+            && matches!(purpose, Purpose::Numbered(_))
+        {
+            self.refuse(request, refusal.clone());
+            return false;
+        }
+        if event.attribute_count() == 1
+            && let Err(reason) = revocations::check_published(&self.context.admission, event)
+        {
+            self.refuse(request, RejectionKind::InvalidArgument.refusal(reason));
+            return false;
+        }
+        self.pace.published += 1;
+        true
+    }
+
+    /// Gives a command on, if the client may have that done: perhaps with a narrower filter, of which it is told.
+    pub(crate) fn command(&mut self, request: RequestId, command: Command) -> Option<Authorized> {
+        if matches!(command, Command::ReloadAccess) {
+            self.answer(request, self.reload());
+            return None;
+        }
+        if !self.is_guarded() {
+            return Some(Authorized::Request(ClientRequest::Command { request, command }));
+        }
+        let judged = self.judge(command).map_err(|refusal| self.refuse(request, refusal));
+        judged.ok().map(|command| self.with_readable(request, command))
+    }
+
+    /// Whether the client is restricted, or could become so through a reload.
+    fn is_guarded(&self) -> bool {
+        self.context.access.may_have_rules() || self.bound.is_some()
+    }
+
+    /// Whether the client may see how the broker is; if not, it is told so.
+    pub(crate) fn status(&self, request: RequestId) -> bool {
+        let Err(denial) = self.permit.admin() else { return true };
+        self.context.access.audit.denied(&denial, self.entry.id.0, None, None);
+        if refusal_for(self.version, Refusal::Reserved) == Refusal::Reserved {
+            self.refuse(request, Refusal::NotPermitted(denial.into()));
+        } else {
+            // The first version knows no refusal here, but shows who was refused and why.
+            let refused = vec![RefusedStatus { peer_id: self.whose.peer_id().into(), reason: denial.to_string() }];
+            let status = NodeStatus { refused, ..NodeStatus::default() };
+            let json = serde_json::to_string(&status).unwrap_or_default();
+            self.tell(ServerFrame::Status { request, json });
+        }
+        false
+    }
+
+    /// Whether subscriptions are still to be judged by new rules. No request of the client may be taken in until they are.
+    pub(crate) fn is_judging(&self) -> bool {
+        self.unjudged > 0
+    }
+
+    /// Waits until there is something to [follow](Door::follow). Cancelling it loses nothing.
+    pub(crate) async fn changed(&mut self) {
+        if self.is_judging() {
+            return tokio::task::yield_now().await;
+        }
+        if self.rules.changed().await.is_err() {
+            std::future::pending::<()>().await;
+        }
+        self.rules.mark_changed();
+    }
+
+    /// Holds the client to the rules as they are now, some subscriptions at a time; what follows for the core.
+    pub(crate) fn follow(&mut self) -> Vec<ClientRequest> {
+        if self.rules.has_changed().unwrap_or(false) {
+            self.permit = current_permit(&mut self.rules, &self.whose, self.bound.as_ref());
+            self.pace.per_second = self.permit.bounds().events_per_second;
+            if self.reads_durable {
+                self.entry.outbox.hold_to(&self.permit);
+            }
+            self.lost_producer = self.producer.as_ref().and_then(|name| self.check_name(name).err());
+            self.unjudged = self.placed.bound();
+        }
+        let (mut commands, mut begun) = (Vec::new(), None);
+        while self.is_judging() {
+            let number = self.next % self.placed.bound().max(1);
+            (self.next, self.unjudged) = (number + 1, self.unjudged - 1);
+            if let Some(name) = self.placed.name(number) {
+                self.judge_again(&name, &mut commands);
+            }
+            if begun.get_or_insert_with(Instant::now).elapsed() >= JUDGING {
+                break;
+            }
+        }
+        commands.into_iter().map(|command| ClientRequest::Command { request: UNANSWERED, command }).collect()
+    }
+
+    /// A subscription that stands is left as it is, narrowed or widened, or ended.
+    fn judge_again(&mut self, name: &Arc<str>, commands: &mut Vec<Command>) {
+        let all = self.placed.of(name);
+        let left = match &all[..] {
+            [one] if one.kind == Kind::Plain => match self.grant(&one.wanted) {
+                Ok((_, has)) if has == one.has => return,
+                Ok((granted, has)) => {
+                    self.placed.narrow(name, &has);
+                    commands.push(Command::Subscribe { name: name.clone(), filter: has });
+                    Ok(granted)
+                }
+                Err(refusal) => Err(refusal),
+            },
+            _ => match all.iter().find_map(|one| self.check_standing(name, one).err()) {
+                Some(refusal) => Err(refusal),
+                None => return,
+            },
+        };
+        if left.is_err() {
+            // The core ends one of them at a time.
+            commands.extend(all.iter().map(|_| Command::Unsubscribe { name: name.clone() }));
+            self.placed.remove_all(name);
+        }
+        self.tell_judged(name, left, true);
+    }
+
+    /// Checks that a subscription may continue unchanged. With another filter it would lose its position.
+    fn check_standing(&self, name: &str, one: &One) -> Result<(), Refusal> {
+        if matches!(one.kind, Kind::Member | Kind::Durable) {
+            self.require(Right::Subscribe)?;
+            self.check_name(name)?;
+        }
+        if self.grant(&one.wanted)?.1 == one.has {
+            return Ok(());
+        }
+        let guarded = self.permit.subscribe_whole(&one.has).and_then(|has| self.permit.guard(&has));
+        let judged = guarded.and_then(|guarded| match guarded == one.has {
+            true => Ok(()),
+            false => Err(self.permit.denial(Right::Subscribe).but(guarded, None)),
+        });
+        self.permitted(judged, Some(&one.wanted))
+    }
+
+    fn judge(&mut self, mut command: Command) -> Result<Command, Refusal> {
+        match &mut command {
+            Command::Subscribe { name, filter } => *filter = self.place(Kind::Plain, name, filter)?,
+            Command::Replay { name, filter, .. } => *filter = self.place(Kind::Replay, name, filter)?,
+            Command::Join { name, filter, .. } => *filter = self.place(Kind::Member, name, filter)?,
+            Command::SubscribeDurably { name, filter, .. } => *filter = self.place(Kind::Durable, name, filter)?,
+            Command::Advertise { filter, .. } => _ = self.permitted(self.permit.advertise(filter), Some(filter))?,
+            Command::Publisher { name } => {
+                self.require(Right::Publish)?;
+                self.check_name(name)?;
+                (self.producer, self.lost_producer) = (Some(name.clone()), None);
+            }
+            Command::FindDurable { .. } => self.require_or_admin(Right::Subscribe)?,
+            Command::Forget { name } => self.delete(name)?,
+            Command::Unsubscribe { name } => self.placed.remove(name),
+            Command::Unadvertise { .. }
+            | Command::Acknowledge { .. }
+            | Command::Refuse { .. }
+            | Command::ReloadAccess => {}
+        }
+        Ok(command)
+    }
+
+    /// Authorizes and records a subscription, and returns the filter for the core.
+    fn place(&mut self, kind: Kind, name: &Arc<str>, wanted: &Filter) -> Result<Filter, Refusal> {
+        let (granted, has) = self.grant(wanted)?;
+        if matches!(kind, Kind::Member | Kind::Durable) {
+            self.check_name(name)?;
+        }
+        if let Some(limit) = self.permit.bounds().subscriptions
+            && !self.placed.has(name, kind)
+            && self.placed.count() >= limit
+        {
+            let what =
+                format!("subscriptions per client of the access rule '{}'", self.permit.rule().unwrap_or_default());
+            return Err(Refusal::Limit { what, limit: limit as u64 });
+        }
+        if kind == Kind::Durable {
+            self.check_deliveries();
+        }
+        if granted != *wanted {
+            self.tell_judged(name, Ok(granted), false);
+        }
+        self.placed.put(name, kind, wanted.clone(), has.clone());
+        Ok(has)
+    }
+
+    /// Makes the outbox check each stored event against the client's permissions.
+    fn check_deliveries(&mut self) {
+        if !std::mem::replace(&mut self.reads_durable, true) {
+            self.entry.outbox.hold_to(&self.permit);
+        }
+    }
+
+    /// The filter that the rule grants, and the same without forbidden dead letters. Only the first counts as
+    /// narrowing, since the client's rule is not about dead letters.
+    fn grant(&self, wanted: &Filter) -> Result<(Filter, Filter), Refusal> {
+        let granted = self.permitted(self.filter_for(wanted), Some(wanted))?;
+        let has = self.permitted(self.permit.guard(&granted), Some(wanted))?;
+        Ok((granted, has))
+    }
+
+    fn require(&self, right: Right) -> Result<(), Refusal> {
+        self.permitted(self.permit.has(right), None)
+    }
+
+    fn require_or_admin(&self, right: Right) -> Result<(), Refusal> {
+        self.permit.admin().or_else(|_| self.require(right))
+    }
+
+    /// Refuses a name that belongs to another rule or user.
+    fn check_name(&self, name: &str) -> Result<(), Refusal> {
+        self.permit.use_name(name).map_err(|message| {
+            self.context.access.audit.denied_name(&self.permit.denial(Right::Operate), self.entry.id.0, name);
+            RejectionKind::NotOwner.refusal(message)
+        })
+    }
+
+    /// What the client gets of a filter. One that could not be told of a narrower one gets all or nothing.
+    fn filter_for(&self, filter: &Filter) -> Result<Filter, Denial> {
+        if tells_judgements(self.version) { self.permit.subscribe(filter) } else { self.permit.subscribe_whole(filter) }
+    }
+
+    fn permitted<T>(&self, judged: Result<T, Denial>, filter: Option<&Filter>) -> Result<T, Refusal> {
+        judged.map_err(|denial| {
+            self.context.access.audit.denied(&denial, self.entry.id.0, None, filter);
+            Refusal::NotPermitted(denial.into())
+        })
+    }
+
+    fn reload(&self) -> Reply {
+        if let Err(refusal) = self.permitted(self.permit.admin(), None) {
+            return Reply::Refused(refusal);
+        }
+        match self.context.access.reload() {
+            Ok(rules) => Reply::Reloaded { rules: u32::try_from(rules).unwrap_or(u32::MAX) },
+            Err(reason) => Reply::Refused(Refusal::WrongRules { reason }),
+        }
+    }
+
+    pub(crate) fn refuse(&self, request: RequestId, refusal: Refusal) {
+        self.answer(request, Reply::Refused(refusal));
+    }
+
+    fn answer(&self, request: RequestId, reply: Reply) {
+        if self.entry.outbox.reply(request, reply) {
+            self.entry.outbox.wake();
+        }
+    }
+
+    /// A client that would not understand it is cut off: when it comes back and asks again, it is told why not.
+    fn tell_judged(&self, name: &Arc<str>, left: Result<Filter, Refusal>, again: bool) {
+        if tells_judgements(self.version) {
+            self.tell(ServerFrame::Judged { name: name.clone(), left, again });
+        } else if let Err(refusal) = left {
+            self.entry.outbox.finish(Goodbye::Other(ShortText::clip(refusal.to_string())));
+        }
+    }
+
+    fn tell(&self, frame: ServerFrame) {
+        if self.entry.outbox.send(frame) {
+            self.entry.outbox.wake();
+        }
+    }
+}
+
+fn current_permit(rules: &mut watch::Receiver<AccessRules>, whose: &Whose, bound: Option<&Bound>) -> Permit {
+    let permit = rules.borrow_and_update().permit_of(whose);
+    match bound {
+        Some(bound) => permit.within(bound),
+        None => permit,
+    }
+}

@@ -1,0 +1,245 @@
+//! Access rules as the configuration states them.
+
+use super::Permit;
+use super::names::{self, NamePattern};
+use crate::NodeError;
+use crate::config::units;
+use enroute_broker::{Bound, guard_dead_letters};
+use enroute_filter::{Filter, LimitExceeded, Limits};
+use enroute_transport::parse_peer_id;
+use serde::{Deserialize, Deserializer, de::Error};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// The name of the rule that a broker has by its invitation.
+pub(super) const INVITATION: &str = "invitation";
+/// Stands for every client.
+const EVERYBODY: &str = "*";
+/// What stands before names of teams, and of users of the gateway.
+const TEAM: &str = "team:";
+const USER: &str = "user:";
+
+/// An access control list (ACL): rules in their order. Without any rule, all clients may do everything. Cloning is
+/// cheap.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct AccessRules {
+    rules: Arc<[Arc<Rule>]>,
+}
+
+/// The permissions of the clients that `who` lists.
+#[derive(Clone, Debug, PartialEq, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Rule {
+    pub(super) name: Arc<str>,
+    #[serde(deserialize_with = "names")]
+    who: Vec<String>,
+    #[serde(default = "Filter::never")]
+    pub(super) publish: Filter,
+    #[serde(default = "Filter::never")]
+    pub(super) subscribe: Filter,
+    /// `subscribe` without the dead letters of events that it excludes, if that makes a difference.
+    #[serde(skip)]
+    pub(super) guarded: Option<Filter>,
+    #[serde(default, alias = "operate")]
+    pub(super) admin: bool,
+    #[serde(default)]
+    pub(super) narrow: bool,
+    #[serde(default)]
+    pub(super) owns: Vec<NamePattern>,
+    #[serde(default)]
+    pub(super) limits: Bounds,
+}
+
+/// The limits of each client of a rule. An absent limit is the broker's default.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct Bounds {
+    pub(crate) subscriptions: Option<usize>,
+    /// The size of the client's queue.
+    #[serde(deserialize_with = "units::optional_size")]
+    pub(crate) bytes: Option<usize>,
+    pub(crate) events_per_second: Option<u32>,
+    #[serde(alias = "block")]
+    pub(crate) push_back: Option<bool>,
+}
+
+impl Rule {
+    /// The rule that applies when an invitation has filters and the broker has no rules.
+    pub(super) fn of_invitation(bound: &Bound) -> Rule {
+        let Bound { publish, subscribe } = bound.clone();
+        let (name, who) = (INVITATION.into(), vec![EVERYBODY.to_owned()]);
+        let (owns, limits) = Default::default();
+        Rule { name, who, publish, subscribe, guarded: None, admin: true, narrow: false, owns, limits }.with_guard()
+    }
+
+    /// The rule, restricted to the filters of an invitation.
+    pub(super) fn within(&self, bound: &Bound) -> Result<Rule, LimitExceeded> {
+        let publish = self.publish.and(&bound.publish, &Limits::default())?;
+        let subscribe = self.subscribe.and(&bound.subscribe, &Limits::default())?;
+        Ok(Rule { publish, subscribe, ..self.clone() }.with_guard())
+    }
+
+    pub(super) fn without_events(&self) -> Rule {
+        Rule { publish: Filter::never(), subscribe: Filter::never(), guarded: None, ..self.clone() }
+    }
+
+    pub(super) fn claims(&self, name: &str) -> bool {
+        self.owns.iter().any(|pattern| pattern.matches(name))
+    }
+
+    fn with_guard(self) -> Rule {
+        let guarded = Some(guard_dead_letters(&self.subscribe)).filter(|guarded| *guarded != self.subscribe);
+        Rule { guarded, ..self }
+    }
+}
+
+/// Whose client it is.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Whose {
+    /// This process's own, for which no rule holds.
+    Own,
+    /// That of a peer, which may belong to a team.
+    Peer(String, Option<String>),
+    /// That of a user of the gateway, or of somebody there without a token.
+    User(Option<String>),
+}
+
+impl Whose {
+    /// The peer id; nothing for a client in this process.
+    pub(crate) fn peer_id(&self) -> &str {
+        if let Whose::Peer(peer_id, _) = self { peer_id } else { "" }
+    }
+
+    fn names(&self) -> Vec<String> {
+        match self {
+            Whose::Own => Vec::new(),
+            Whose::Peer(peer_id, team) => {
+                [peer_id.clone()].into_iter().chain(team.iter().map(|team| format!("{TEAM}{team}"))).collect()
+            }
+            Whose::User(user) => user.iter().map(|user| format!("{USER}{user}")).collect(),
+        }
+    }
+}
+
+impl AccessRules {
+    /// Parses a TOML text that contains only `[[access.rule]]` tables.
+    ///
+    /// # Errors
+    /// [`NodeError::Config`] with the location of the error and a hint.
+    pub fn from_toml(text: &str) -> Result<AccessRules, NodeError> {
+        #[derive(Default, Deserialize)]
+        #[serde(default, deny_unknown_fields)]
+        struct File {
+            access: Table,
+        }
+        #[derive(Default, Deserialize)]
+        #[serde(default, deny_unknown_fields)]
+        struct Table {
+            rule: Vec<Rule>,
+        }
+        let file: File = toml::from_str(text).map_err(|error| NodeError::Config(error.to_string()))?;
+        let rules: Vec<_> = file.access.rule.into_iter().map(|rule| Arc::new(rule.with_guard())).collect();
+        check(&rules).map_err(NodeError::Config)?;
+        Ok(AccessRules { rules: rules.into() })
+    }
+
+    /// Restricts all clients to the filters of the broker's own invitation.
+    pub(crate) fn within(&self, bound: &Bound) -> Result<AccessRules, String> {
+        let narrowed = |rule: &Arc<Rule>| {
+            let failed = |error| format!("the access rule '{}', combined with the invitation: {error}", rule.name);
+            rule.within(bound).map(Arc::new).map_err(failed)
+        };
+        let rules = match self.rules.is_empty() {
+            true => [Arc::new(Rule::of_invitation(bound))].into(),
+            false => self.rules.iter().map(narrowed).collect::<Result<_, String>>()?,
+        };
+        Ok(AccessRules { rules })
+    }
+
+    /// The number of rules.
+    pub fn count(&self) -> usize {
+        self.rules.len()
+    }
+
+    /// The permissions of a client with these names: its peer id, `team:NAME` or `user:NAME`.
+    pub fn permit(&self, names: &[String]) -> Permit {
+        let is_named = |rule: &&Arc<Rule>| rule.who.iter().any(|who| who == EVERYBODY || names.contains(who));
+        Permit {
+            is_free: self.rules.is_empty(),
+            client: names.first().map_or("anonymous clients", String::as_str).into(),
+            rule: self.rules.iter().find(is_named).cloned(),
+            rules: self.clone(),
+            sessions: None,
+            is_bounded: false,
+        }
+    }
+
+    pub(crate) fn permit_of(&self, whose: &Whose) -> Permit {
+        let mut permit = self.permit(&whose.names());
+        match whose {
+            Whose::Own => permit.is_free = true,
+            Whose::User(user) => permit.sessions = Some(names::session_prefix(user.as_deref()).into()),
+            Whose::Peer(..) => {}
+        }
+        permit
+    }
+
+    /// The first rule that claims a name.
+    pub(super) fn owner(&self, name: &str) -> Option<&str> {
+        self.rules.iter().find(|rule| rule.claims(name)).map(|rule| &*rule.name)
+    }
+}
+
+/// Checks the rules as a whole.
+fn check(rules: &[Arc<Rule>]) -> Result<(), String> {
+    let mut names = BTreeSet::new();
+    let mut last = None;
+    for rule in rules {
+        let name = &rule.name;
+        if let Some(last) = last {
+            return Err(format!(
+                "the access rule '{name}' never applies, because the earlier rule '{last}' matches all clients"
+            ));
+        }
+        if name.trim().is_empty() || name.contains(char::is_control) {
+            return Err(format!("{name:?} is not a valid rule name: it is blank or has control characters"));
+        }
+        if !names.insert(name) {
+            return Err(format!("two access rules have the name '{name}'"));
+        }
+        if rule.who.is_empty() {
+            return Err(format!("the access rule '{name}' lists no clients: write who = [\"*\"] for all clients"));
+        }
+        if rule.limits.events_per_second == Some(0) {
+            return Err(format!("the access rule '{name}' has events_per_second = 0: leave out `publish` instead"));
+        }
+        last = rule.who.iter().any(|who| who == EVERYBODY).then_some(name);
+    }
+    Ok(())
+}
+
+/// Names of clients, checked one by one so that an error shows the place.
+fn names<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<String>, D::Error> {
+    struct Name(String);
+    impl<'de> Deserialize<'de> for Name {
+        fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Name, D::Error> {
+            parse_who(&String::deserialize(from)?).map(Name).map_err(D::Error::custom)
+        }
+    }
+    Ok(Vec::<Name>::deserialize(from)?.into_iter().map(|name| name.0).collect())
+}
+
+/// Parses an entry of a rule's `who` list: `*`, `team:NAME`, `user:NAME` or a peer id.
+///
+/// # Errors
+/// The text has none of these forms.
+pub fn parse_who(text: &str) -> Result<String, String> {
+    let text = text.trim();
+    let is_name = |prefix| text.strip_prefix(prefix).is_some_and(|name: &str| !name.trim().is_empty());
+    if text == EVERYBODY || is_name(TEAM) || is_name(USER) {
+        return Ok(text.to_owned());
+    }
+    parse_peer_id(text)
+        .map(|peer| peer.to_string())
+        .map_err(|error| format!("{error}; or write \"*\", \"team:NAME\" or \"user:NAME\""))
+}

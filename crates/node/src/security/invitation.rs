@@ -1,0 +1,166 @@
+//! Invitations and revocations: statements that the key of a closed network signs.
+//!
+//! Each is a JSON object followed by a signature, in URL-safe base64. A network is named by its public key, written as
+//! a peer id.
+
+use crate::security::expiry;
+use bytes::Bytes;
+use data_encoding::BASE64URL_NOPAD;
+use enroute_broker::{Bound, guard_dead_letters};
+use enroute_filter::Filter;
+use libp2p::PeerId;
+use libp2p::identity::{Keypair, PublicKey};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use std::sync::Arc;
+
+/// The signed bytes begin with the kind of statement, so that one kind cannot pass for the other.
+const INVITATION: &[u8] = b"enroute-invitation-1\n";
+const REVOCATION: &[u8] = b"enroute-revocation-1\n";
+const SIGNATURE_BYTES: usize = 64;
+/// The size of the largest invitation that fits a handshake.
+const MAX_INVITATION: usize = 2 << 10;
+pub(crate) const DAY: u64 = 86_400;
+
+/// The role that an invitation grants.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Invited {
+    /// A core broker or a leaf broker.
+    #[default]
+    Core,
+    /// A leaf broker only.
+    Leaf,
+    /// A client, which cannot link to brokers.
+    Client,
+}
+
+/// A membership certificate for a closed network. Times are seconds since 1970.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Invitation {
+    /// The network's public key.
+    pub network: PeerId,
+    /// The invited broker or client.
+    pub peer: PeerId,
+    /// Its role.
+    pub role: Invited,
+    /// A client's team, which access rules match as `team:NAME`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub team: Option<String>,
+    /// The time of issue.
+    pub since: u64,
+    /// The last second in which the invitation is valid.
+    pub until: u64,
+    /// The events that the holder may publish, or `None` for all. For a broker, this includes its clients and leaf
+    /// brokers, and the other brokers enforce it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub publish: Option<Filter>,
+    /// The events that the holder may receive, or `None` for all. It is enforced in the same way as `publish`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub subscribe: Option<Filter>,
+}
+
+/// Invalidates a peer's invitations that were issued up to and including `at`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Revocation {
+    pub(crate) network: PeerId,
+    pub(crate) peer: PeerId,
+    pub(crate) at: u64,
+}
+
+impl Invitation {
+    /// Creates an invitation that is valid for `days` from `now`. `key` is the network's key.
+    pub fn new(key: &Keypair, peer: PeerId, role: Invited, now: u64, days: u32) -> Invitation {
+        let network = key.public().to_peer_id();
+        let until = now.saturating_add(u64::from(days) * DAY);
+        Invitation { network, peer, role, team: None, since: now, until, publish: None, subscribe: None }
+    }
+
+    /// Signs the invitation, and returns it as one line of text for its holder.
+    ///
+    /// # Errors
+    /// The key cannot sign, or the invitation exceeds 2 KiB.
+    pub fn sign(&self, key: &Keypair) -> Result<String, String> {
+        let signed = seal(key, INVITATION, self)?;
+        match signed.len() {
+            length if length > MAX_INVITATION => {
+                Err(format!("the invitation has {length} bytes, more than {MAX_INVITATION}: use shorter filters"))
+            }
+            _ => Ok(BASE64URL_NOPAD.encode(&signed)),
+        }
+    }
+
+    /// A warning if the invitation has expired at the time `now`, or will expire within 14 days.
+    pub fn expiry_warning(&self, now: u64) -> Option<String> {
+        expiry::warning(self.until, now)
+    }
+
+    /// The filters as they were written, or `None` if the invitation permits everything.
+    pub(crate) fn filters(&self) -> Option<Bound> {
+        let [publish, subscribe] =
+            [&self.publish, &self.subscribe].map(|filter| filter.clone().unwrap_or_else(Filter::always));
+        (self.publish.is_some() || self.subscribe.is_some()).then_some(Bound { publish, subscribe })
+    }
+
+    /// The filters that other brokers enforce, which also exclude the dead letters of excluded events.
+    pub(crate) fn bound(&self) -> Option<Arc<Bound>> {
+        let Bound { publish, subscribe } = self.filters()?;
+        Some(Arc::new(Bound { publish, subscribe: guard_dead_letters(&subscribe) }))
+    }
+
+    /// Decodes an invitation if the network that it names has signed it.
+    pub(crate) fn verify(bytes: &[u8]) -> Option<Invitation> {
+        open(INVITATION, bytes, |it: &Invitation| it.network)
+    }
+}
+
+impl Revocation {
+    /// Decodes a line of text if the network that it names has signed it.
+    pub(crate) fn verify(line: &str) -> Option<Revocation> {
+        let bytes = BASE64URL_NOPAD.decode(line.trim().as_bytes()).ok()?;
+        open(REVOCATION, &bytes, |it: &Revocation| it.network)
+    }
+}
+
+/// Revokes all invitations of a peer that were issued up to and including the second `now`.
+///
+/// Publish the returned line at any broker of the network, as the only attribute of an event. The attribute's name is
+/// [`REVOCATION`](crate::REVOCATION). To invite the peer again, issue an invitation with a later time.
+///
+/// # Errors
+/// The key cannot sign.
+pub fn revoke(key: &Keypair, peer: PeerId, now: u64) -> Result<String, String> {
+    let revocation = Revocation { network: key.public().to_peer_id(), peer, at: now };
+    seal(key, REVOCATION, &revocation).map(|signed| BASE64URL_NOPAD.encode(&signed))
+}
+
+/// Parses the text form of an invitation and verifies its signature. Also returns its binary form.
+///
+/// # Errors
+/// The text is not a complete, correctly signed invitation.
+pub fn read_invitation(text: &str) -> Result<(Invitation, Bytes), String> {
+    let bytes = BASE64URL_NOPAD.decode(text.trim().as_bytes()).ok().filter(|bytes| bytes.len() <= MAX_INVITATION);
+    let invitation = bytes.as_deref().and_then(Invitation::verify);
+    match invitation.zip(bytes) {
+        Some((invitation, bytes)) => Ok((invitation, bytes.into())),
+        None => Err("the invitation is invalid or incomplete: copy the whole line that `enroute invite` prints".into()),
+    }
+}
+
+fn seal(key: &Keypair, purpose: &[u8], statement: &impl Serialize) -> Result<Vec<u8>, String> {
+    let mut bytes = serde_json::to_vec(statement).map_err(|error| error.to_string())?;
+    let signature = key.sign(&[purpose, &bytes].concat()).map_err(|error| error.to_string())?;
+    bytes.extend(signature);
+    Ok(bytes)
+}
+
+fn open<T: DeserializeOwned>(purpose: &[u8], bytes: &[u8], network: impl Fn(&T) -> PeerId) -> Option<T> {
+    let (json, signature) = bytes.split_at_checked(bytes.len().checked_sub(SIGNATURE_BYTES)?)?;
+    let statement: T = serde_json::from_slice(json).ok()?;
+    let network = network(&statement);
+    // Only the canonical form of a peer id that contains its key is accepted.
+    let key =
+        PublicKey::try_decode_protobuf(network.as_ref().digest()).ok().filter(|key| key.to_peer_id() == network)?;
+    key.verify(&[purpose, json].concat(), signature).then_some(statement)
+}

@@ -1,0 +1,96 @@
+//! Letters with their codes: made as own letters leave, and judged before the core hears those of others. The core's task does both, as a
+//! code costs about a microsecond; the first letter from or to a broker in each of its lives costs some 50.
+
+use crate::context::Shared;
+use crate::security::signatures::Signatures;
+use enroute_broker::{Broker, InterestPart, Letters, Routed};
+use enroute_wire::{hash_of_part, is_letter_believed, letter_words};
+use hmac::{Hmac, KeyInit, Mac};
+use sha2::Sha256;
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Arc, Weak};
+use x25519_dalek::{X25519_BASEPOINT_BYTES, x25519};
+
+/// Secrets that are kept; beyond, all are made anew when they are needed.
+const SECRETS: usize = 1 << 16;
+/// Hashes that are kept: an interest is mostly told to many, in as many parts at most.
+const HASHES: usize = 16;
+
+/// The public key that belongs to a secret one.
+pub(crate) fn public_key(secret: &[u8; 32]) -> [u8; 32] {
+    x25519(*secret, X25519_BASEPOINT_BYTES)
+}
+
+/// See the module's page.
+pub(crate) struct Codes {
+    context: Shared,
+    /// What this broker and others know alone, by their public keys.
+    secrets: BTreeMap<[u8; 32], [u8; 32]>,
+    hashes: VecDeque<(Weak<InterestPart>, [u8; 32])>,
+}
+
+impl Codes {
+    pub(crate) fn new(context: Shared) -> Codes {
+        Codes { context, secrets: BTreeMap::new(), hashes: VecDeque::new() }
+    }
+
+    /// Gives own letters their codes, for destinations that have a key.
+    pub(crate) fn put(&mut self, letters: &mut Letters, broker: &Broker) {
+        for letter in &mut letters.0 {
+            if letter.is_written_by(self.context.broker) {
+                let key = broker.link_state(letter.destination.broker).and_then(|record| record.letter_key);
+                letter.mac = key
+                    .map(|key| self.code(letter, &key).finalize().into_bytes()[..16].try_into().expect("it is longer"));
+            }
+        }
+    }
+
+    /// Takes out letters for this broker that are not to be believed; how many.
+    pub(crate) fn judge(&mut self, letters: &mut Letters, broker: &Broker) -> usize {
+        let (me, all_signed) = (self.context.broker, self.context.settings.signatures == Signatures::Require);
+        let count = letters.0.len();
+        letters.0.retain(|letter| {
+            if letter.destination.broker != me {
+                return true;
+            }
+            let source = broker.link_state(letter.source.broker).map(|record| &**record);
+            let is_right = |key: &[u8; 32], mac: &[u8; 16]| self.code(letter, key).verify_truncated_left(mac).is_ok();
+            is_letter_believed(letter, source, all_signed, is_right)
+        });
+        count - letters.0.len()
+    }
+
+    fn code(&mut self, letter: &Routed, key: &[u8; 32]) -> Hmac<Sha256> {
+        if self.secrets.len() >= SECRETS {
+            self.secrets.clear();
+        }
+        let own = &self.context.letter_secret;
+        let secret = *self.secrets.entry(*key).or_insert_with(|| x25519(*own, *key));
+        let mut code = Hmac::<Sha256>::new_from_slice(&secret).expect("a key may have any length");
+        code.update(&letter_words(letter, |part| self.hash(part)));
+        code
+    }
+
+    fn hash(&mut self, part: &Arc<InterestPart>) -> [u8; 32] {
+        let known = self.hashes.iter().find(|(known, _)| std::ptr::eq(known.as_ptr(), Arc::as_ptr(part)));
+        if let Some((_, hash)) = known {
+            return *hash;
+        }
+        let hash = hash_of_part(part);
+        self.hashes.truncate(HASHES - 1);
+        self.hashes.push_front((Arc::downgrade(part), hash));
+        hash
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn two_brokers_have_one_secret_and_a_third_has_another() {
+        let [one, other, third] = [[1; 32], [2; 32], [3; 32]];
+        assert_eq!(x25519(one, public_key(&other)), x25519(other, public_key(&one)));
+        assert_ne!(x25519(one, public_key(&other)), x25519(third, public_key(&other)));
+    }
+}

@@ -1,0 +1,279 @@
+//! Distribution of revocations in a closed network.
+//!
+//! A revocation is an event, which each broker receives through an internal client. A broker can miss that event, so
+//! two mechanisms repair its list:
+//!
+//! 1. On every new link, each side compares digests with its neighbour, and sends its list if they differ.
+//! 2. After joining, and then hourly, a broker asks one member of a group for its list. Brokers without the first
+//!    mechanism take part in this one.
+//!
+//! A broker that learns of a revocation in either way publishes it, for the brokers that were cut off with it.
+
+use crate::context::Shared;
+use crate::event_loop::ControlInput;
+use crate::security::access::Whose;
+use crate::security::admission::Admission;
+use crate::security::invitation::Revocation;
+use crate::storage::data_dir::read_if_exists;
+use crate::storage::file_writer::Disk;
+use crate::{NodeError, clients};
+use data_encoding::HEXLOWER;
+use enroute_filter::{Comparison, Conjunction, Constraint, Event, EventBuilder, Filter, Limits, Test};
+use enroute_session::{Client, ClientError, Delivery, Options, Sharing};
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use libp2p::PeerId;
+use sha2::{Digest, Sha256};
+use std::path::Path;
+use std::time::Duration;
+use tokio::sync::OnceCell;
+use tokio::time::{Instant, sleep, sleep_until};
+
+/// The attribute that carries a revocation from [`revoke`](crate::revoke).
+pub const REVOCATION: &str = "enroute.revocation";
+// All of these names begin with `REVOCATION`, which lets the events pass the filters of invitations.
+/// Marks a request for the whole list, and every reply.
+const QUESTION: &str = "enroute.revocations";
+/// The peer id of the neighbour that a request is for.
+const RECIPIENT: &str = "enroute.revocations_for";
+/// The digest of the list of the broker that replies.
+const DIGEST: &str = "enroute.revocations_digest";
+
+/// The file in the data directory, with one revocation per line.
+const FILE: &str = "revocations";
+const REMEDY: &str = "Restore the file, or delete it so that the broker fetches the revocations from its neighbours";
+/// The buffer size of the pipe to the broker.
+const PIPE: usize = 4 << 10;
+/// The timeout of the hourly request, and the delay before the internal client is restarted.
+const TIMEOUT: Duration = Duration::from_secs(10);
+const ASK_INTERVAL: Duration = Duration::from_secs(3_600);
+/// The timeouts, in milliseconds, of the attempts to reach a new neighbour, whose subscription takes time to arrive.
+const EXCHANGE_TIMEOUTS: [u64; 8] = [250, 500, 1_000, 2_000, 4_000, 8_000, 16_000, 32_000];
+/// Revocations in one event. A line has about 280 bytes, and a slow link should carry an event within the timeouts.
+const LINES_PER_EVENT: usize = 100;
+/// Revocations in the reply to the hourly request, which is a single event of at most 1 MiB.
+const LINES_PER_REPLY: usize = 3_000;
+
+/// Loads the stored revocations. An unreadable file is an error, because ignoring it would admit revoked peers.
+pub(crate) fn load(dir: &Path, admission: &Admission) -> Result<(), NodeError> {
+    let path = dir.join(FILE);
+    let Some(bytes) = read_if_exists(&path)? else { return Ok(()) };
+    // The file is only ever written with a revocation in it.
+    if bytes.is_empty() {
+        return Err(NodeError::Damaged { path, reason: format!("it is empty. {REMEDY}") });
+    }
+    for (index, line) in String::from_utf8_lossy(&bytes).lines().enumerate() {
+        if admission.revoke(line).is_none() && !line.trim().is_empty() && Revocation::verify(line).is_none() {
+            let reason = format!("line {} is not a valid revocation. {REMEDY}", index + 1);
+            return Err(NodeError::Damaged { path, reason });
+        }
+    }
+    Ok(())
+}
+
+/// Refuses a client's event that looks like a revocation but would have no effect at this broker.
+#[inline(never)]
+pub(crate) fn check_published(admission: &Admission, event: &Event) -> Result<(), String> {
+    let Some(value) = event.get(REVOCATION) else { return Ok(()) };
+    let line = value.as_str().unwrap_or_default();
+    // Brokers pass revocations on in the payload.
+    if line.is_empty() && !event.payload().is_empty() {
+        return Ok(());
+    }
+    let Some(Revocation { network, .. }) = Revocation::verify(line) else {
+        return Err("the revocation is invalid or incomplete: publish the output of `enroute network revoke`".into());
+    };
+    match admission.network() {
+        _ if admission.trusts(network) => Ok(()),
+        Some(own) => Err(format!(
+            "the revocation is signed by network {network}, but this broker belongs to network {own}: check \
+             --network-key and --broker"
+        )),
+        None => Err(format!(
+            "this broker is not in a closed network, so it cannot enforce a revocation: publish it at a broker of \
+             network {network}, or remove the peer from `allow`"
+        )),
+    }
+}
+
+/// Receives and exchanges revocations until the node stops.
+pub(crate) async fn follow(context: Shared, disk: Option<Disk>) {
+    while let Err(error) = Follower::run(&context, disk.as_ref()).await {
+        tracing::warn!(%error, "cannot receive revocations; retrying");
+        sleep(TIMEOUT).await; // sleep: before trying again
+    }
+}
+
+/// The internal client.
+struct Follower<'a> {
+    context: &'a Shared,
+    disk: Option<&'a Disk>,
+    client: Client,
+    advertised: OnceCell<()>,
+}
+
+impl Follower<'_> {
+    async fn run(context: &Shared, disk: Option<&Disk>) -> Result<(), ClientError> {
+        let serving = context.clone();
+        let connect = move || {
+            let (near, far) = tokio::io::duplex(PIPE);
+            serving.spawn(clients::serve(serving.clone(), Whose::Own, far));
+            std::future::ready(Ok(near))
+        };
+        let options = Options { software: "follows revocations".into(), ..Options::default() };
+        let client = Client::start(connect, options).await?;
+        let follower = Follower { context, disk, client, advertised: OnceCell::new() };
+        tokio::try_join!(follower.subscribe(), follower.receive(), follower.ask_hourly(), follower.serve_links())?;
+        Ok(())
+    }
+
+    async fn subscribe(&self) -> Result<(), ClientError> {
+        let for_me = Constraint::compare(RECIPIENT, Comparison::Eq, self.context.peer.to_string().as_str());
+        self.client.subscribe("revocations", any_of([present(REVOCATION), for_me])).await.map(drop)
+    }
+
+    /// Without an advertisement, other brokers would send this one all of their filters.
+    async fn advertise(&self) -> Result<(), ClientError> {
+        let filter = || any_of([REVOCATION, QUESTION, RECIPIENT].map(present));
+        let advertise = || async { self.client.advertise("revocations", filter()).await.map(drop) };
+        self.advertised.get_or_try_init(advertise).await.copied()
+    }
+
+    async fn receive(&self) -> Result<(), ClientError> {
+        while let Some(delivery) = self.client.next().await {
+            let is_exchange = delivery.event.get(RECIPIENT).is_some();
+            self.apply(&delivery.event, is_exchange).await;
+            if is_exchange {
+                self.reply(&delivery, Event::builder().attribute(DIGEST, self.digest())).await;
+            }
+        }
+        let error = self.client.connection().borrow().last_error().cloned();
+        Err(error.unwrap_or_else(|| failed(&"the session has ended")))
+    }
+
+    async fn ask_hourly(&self) -> Result<(), ClientError> {
+        // A broker that is alone has no one to ask.
+        self.context.query(|joined| ControlInput::Joined { others: 1, joined }).await;
+        self.advertise().await?;
+        loop {
+            let question = Event::builder().attribute(QUESTION, true).build().map_err(|error| failed(&error))?;
+            if let Ok(reply) = self.client.request(question, TIMEOUT).await {
+                self.apply(&reply, true).await;
+            }
+            // The broker is in the group only between its own requests, so that it never answers itself.
+            let mut member = self.client.group(QUESTION, any_of([present(QUESTION)]), Sharing::default()).await?;
+            let next_request = Instant::now() + ASK_INTERVAL;
+            while let Ok(question) = tokio::time::timeout_at(next_request, member.next()).await {
+                let question = question.ok_or_else(|| failed(&"the group has ended"))?;
+                let lines = self.context.admission.revocations();
+                let list = to_text(&lines[..lines.len().min(LINES_PER_REPLY)]);
+                self.reply(&question, Event::builder().payload(list.into_bytes())).await;
+            }
+        }
+    }
+
+    async fn serve_links(&self) -> Result<(), ClientError> {
+        let mut exchanges = FuturesUnordered::new();
+        loop {
+            tokio::select! {
+                neighbours = self.context.admission.new_neighbours() => {
+                    exchanges.extend(neighbours.into_iter().map(|neighbour| self.exchange(neighbour)));
+                }
+                Some(result) = exchanges.next() => result?,
+            }
+        }
+    }
+
+    /// Sends the list to a new neighbour, unless that has the same one. The neighbour does the same.
+    async fn exchange(&self, neighbour: PeerId) -> Result<(), ClientError> {
+        let lines = self.context.admission.revocations();
+        if lines.is_empty() {
+            return Ok(());
+        }
+        self.advertise().await?;
+        if self.send(neighbour, &[]).await?.is_none_or(|digest| digest == self.digest()) {
+            return Ok(());
+        }
+        for chunk in lines.chunks(LINES_PER_EVENT) {
+            if self.send(neighbour, chunk).await?.is_none() {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Sends revocations to a neighbour, and returns the digest of its list. `None` if it never replies, because the
+    /// link is down again or its release has no exchange.
+    async fn send(&self, neighbour: PeerId, lines: &[String]) -> Result<Option<String>, ClientError> {
+        let request = Event::builder().attribute(RECIPIENT, neighbour.to_string()).payload(to_text(lines).into_bytes());
+        let request = request.build().map_err(|error| failed(&error))?;
+        for timeout in EXCHANGE_TIMEOUTS.map(Duration::from_millis) {
+            let next_attempt = Instant::now() + timeout;
+            if let Ok(reply) = self.client.request(request.clone(), timeout).await
+                && let Some(digest) = reply.get(DIGEST).and_then(|digest| digest.as_str())
+            {
+                return Ok(Some(digest.to_owned()));
+            }
+            sleep_until(next_attempt).await; // sleep: before trying again
+        }
+        tracing::debug!(%neighbour, "a neighbour did not compare revocations");
+        Ok(None)
+    }
+
+    async fn reply(&self, request: &Delivery, reply: EventBuilder) {
+        if let Ok(reply) = reply.attribute(QUESTION, true).build() {
+            // A requester that has stopped waiting asks again.
+            let _ = self.client.reply(request, reply).await;
+        }
+    }
+
+    fn digest(&self) -> String {
+        HEXLOWER.encode(&Sha256::digest(to_text(&self.context.admission.revocations())))
+    }
+
+    /// Stores and enforces the new revocations in an event. `pass_on` also publishes them to the whole network.
+    async fn apply(&self, event: &Event, pass_on: bool) {
+        let admission = &self.context.admission;
+        let payload = event.payload();
+        let own = event.get(REVOCATION).and_then(|value| value.as_str());
+        let lines = own.into_iter().chain(std::str::from_utf8(&payload).unwrap_or_default().lines());
+        let (peers, lines): (Vec<PeerId>, Vec<String>) =
+            lines.filter_map(|line| Some((admission.revoke(line)?, line.trim().to_owned()))).unzip();
+        if let Some(disk) = self.disk.filter(|_| !peers.is_empty()) {
+            disk.write((FILE, to_text(&admission.revocations())));
+        }
+        for peer in peers {
+            if peer == self.context.peer {
+                tracing::warn!("the network has revoked this broker's earlier invitations");
+            } else if admission.must_disconnect(&peer) {
+                tracing::warn!(%peer, "the network has revoked the invitation of a peer");
+                let _ = self.context.control.send(ControlInput::PutOut(peer)).await;
+            } else {
+                tracing::warn!(%peer, "a revoked peer stays connected, because it has a newer invitation");
+            }
+        }
+        for chunk in lines.chunks(LINES_PER_EVENT).filter(|_| pass_on) {
+            if let Ok(event) = Event::builder().attribute(REVOCATION, "").payload(to_text(chunk).into_bytes()).build() {
+                // If this fails, the next exchange or hourly request repairs it.
+                let _ = self.client.publish(event).await;
+            }
+        }
+    }
+}
+
+fn to_text(lines: &[String]) -> String {
+    lines.iter().flat_map(|line| [line, "\n"]).collect()
+}
+
+fn present(attribute: &str) -> Constraint {
+    Constraint::new(attribute, Test::Present)
+}
+
+fn any_of(constraints: impl IntoIterator<Item = Constraint>) -> Filter {
+    let conjunctions = constraints.into_iter().filter_map(|constraint| Conjunction::new([constraint]));
+    Filter::any_of(conjunctions, &Limits::default()).expect("a few short constraints are within all limits")
+}
+
+fn failed(reason: &impl ToString) -> ClientError {
+    ClientError::Disconnected { reason: reason.to_string() }
+}

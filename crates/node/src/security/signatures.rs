@@ -1,0 +1,219 @@
+//! Who has said what: own records are signed as they leave, and those of others are judged before the core hears of them.
+
+use crate::context::{Context, Shared};
+use crate::security::admission::NewBound;
+use bytes::Bytes;
+use enroute_broker::{BrokerId, LinkState, Message, Role, ScopeRecord};
+use enroute_wire::{Claim, Doubt, SIGNATURE, WireError, check_record, seal_link_state, seal_scope};
+use libp2p::PeerId;
+use libp2p::identity::PublicKey;
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// Records that are known to be right; beyond, all are forgotten, and checked again when they come again.
+const VOUCHED: usize = 1 << 17;
+
+/// The policy for signatures on the routing records that other brokers forward.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Signatures {
+    /// Reject invalid signatures, but accept unsigned records, which brokers of release 0.1.0 send.
+    #[default]
+    Check,
+    /// Reject unsigned records too.
+    Require,
+}
+
+/// Signs the own records.
+pub(crate) struct Signer {
+    context: Shared,
+    peer_id: Arc<str>,
+    /// The last ones, as many links carry the same.
+    link_state: Option<Arc<LinkState>>,
+    scope: Option<Arc<ScopeRecord>>,
+}
+
+impl Signer {
+    pub(crate) fn new(context: Shared) -> Signer {
+        let peer_id = context.peer.to_string().into();
+        Signer { context, peer_id, link_state: None, scope: None }
+    }
+
+    /// A message as it leaves: an own record is signed, once for each version.
+    pub(crate) fn sealed(&mut self, message: Message) -> Message {
+        let Signer { context, peer_id, link_state, scope } = self;
+        match message {
+            Message::LinkState(record) if record.origin == context.broker => {
+                if link_state.as_ref().is_none_or(|last| last.version != record.version) {
+                    *link_state = unless_failed(seal_link_state(&record, |words| context.sign(words)));
+                }
+                Message::LinkState(link_state.clone().unwrap_or(record))
+            }
+            Message::Scope(record) if record.origin == context.broker => {
+                if scope.as_ref().is_none_or(|last| last.version != record.version) {
+                    *scope = unless_failed(seal_scope(&record, peer_id, |words| context.sign(words)));
+                }
+                Message::Scope(scope.clone().unwrap_or(record))
+            }
+            other => other,
+        }
+    }
+}
+
+fn unless_failed<T>(sealed: Result<T, WireError>) -> Option<Arc<T>> {
+    sealed.inspect_err(|error| tracing::error!(%error, "cannot sign a routing record")).ok().map(Arc::new)
+}
+
+/// What is to be done with a message that a neighbour passes on.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Verdict {
+    /// The core may hear it.
+    Believed,
+    /// Nobody vouches for it, and the neighbour need not know that.
+    Doubted(&'static str),
+    /// The broker that speaks is no member of this network.
+    Outsider(BrokerId),
+    /// The neighbour should have known that it is wrong.
+    Forged(String),
+}
+
+/// The seals that were right last, by who speaks of what: most records come over several links.
+#[derive(Default)]
+pub(crate) struct Vouched(Mutex<BTreeMap<(BrokerId, bool), Bytes>>);
+
+impl Vouched {
+    fn holds(&self, about: (BrokerId, bool), seal: &Bytes) -> bool {
+        self.0.lock().get(&about) == Some(seal)
+    }
+
+    fn note(&self, about: (BrokerId, bool), seal: Bytes) {
+        let mut seals = self.0.lock();
+        if seals.len() >= VOUCHED {
+            seals.clear();
+        }
+        seals.insert(about, seal);
+    }
+}
+
+impl Context {
+    /// Judges what a neighbour passes on. A signature costs some 50 microseconds: no task but the neighbour's own may wait for that.
+    pub(crate) fn judge(&self, message: &Message) -> Verdict {
+        let (about, seal) = match message {
+            Message::LinkState(record) => ((record.origin, false), &record.seal),
+            Message::Scope(record) => ((record.origin, true), &record.seal),
+            Message::Offer { .. } | Message::Synced | Message::SyncedAck | Message::Routed(_) | Message::Leaf(_) => {
+                return Verdict::Believed;
+            }
+        };
+        let all_signed = self.settings.signatures == Signatures::Require;
+        let is_known = seal.as_ref().is_some_and(|seal| self.vouched.holds(about, seal));
+        match check_record(message, all_signed, |claim| is_known || is_signed(claim)) {
+            Ok(()) => {}
+            Err(Doubt::Unsigned) => return Verdict::Doubted("forwards unsigned records"),
+            Err(Doubt::Forged) => {
+                return Verdict::Forged(format!("a record of broker {} with an invalid signature", about.0));
+            }
+        }
+        if let Some(seal) = seal.as_ref().filter(|_| !is_known) {
+            self.vouched.note(about, seal.clone());
+        }
+        match message {
+            Message::LinkState(record) => self.judge_origin(record),
+            _ => Verdict::Believed,
+        }
+    }
+
+    fn judge_origin(&self, record: &LinkState) -> Verdict {
+        let Ok(peer) = record.peer_id.parse::<PeerId>() else {
+            return Verdict::Doubted("forwards records of brokers without a valid peer id");
+        };
+        if peer == self.peer || self.admit(&peer, record.invitation.as_ref(), Role::Core).is_ok() {
+            return Verdict::Believed;
+        }
+        self.note_refusal(peer.to_string(), "the broker is not admitted to this network".into());
+        Verdict::Outsider(BrokerId::of_peer(&record.peer_id))
+    }
+
+    /// What follows from a message that is believed for what its origin may publish and get. Without a signature somebody else may have shown
+    /// an old invitation of that broker: it gives nobody more than before.
+    pub(crate) fn new_bound(&self, message: &Message) -> Option<NewBound> {
+        let Message::LinkState(record) = message else { return None };
+        let shown = record.invitation.as_ref().filter(|_| record.origin != self.broker)?;
+        let (broker, bound) = self.admission.new_bound(&record.peer_id.parse().ok()?, Some(shown))?;
+        (bound.is_some() || record.seal.is_some()).then_some((broker, bound))
+    }
+
+    fn sign(&self, words: &[u8]) -> [u8; SIGNATURE] {
+        let signature = self.keypair.sign(words).ok().and_then(|signature| signature.try_into().ok());
+        signature.expect("a broker's key is an ed25519 key, which can sign anything")
+    }
+}
+
+/// Whether a record is signed with the key in its origin's peer id. Of the peer ids that have a key in them only the usual form counts:
+/// with others, one key could have any id.
+fn is_signed(claim: &Claim) -> bool {
+    let Ok(peer) = claim.peer_id.parse::<PeerId>() else { return false };
+    PublicKey::try_decode_protobuf(peer.as_ref().digest())
+        .is_ok_and(|key| key.to_peer_id().to_string() == *claim.peer_id && key.verify(&claim.signed, &claim.signature))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use enroute_broker::{Scope, Version};
+    use libp2p::identity::Keypair;
+
+    /// A link state and a scope as a peer signs them.
+    fn records(keypair: &Keypair) -> [Message; 2] {
+        let peer_id: Arc<str> = keypair.public().to_peer_id().to_string().into();
+        let (origin, version) = (BrokerId::of_peer(&peer_id), Version { incarnation: 1, sequence: 1 });
+        let links = LinkState {
+            origin,
+            peer_id: peer_id.clone(),
+            start_nonce: 1,
+            version,
+            starting: false,
+            addresses: vec![],
+            links: vec![],
+            invitation: None,
+            letter_key: None,
+            seal: None,
+        };
+        let scope = ScopeRecord { origin, version, scope: Scope::Anything, seal: None };
+        let sign = |words: &[u8]| keypair.sign(words).unwrap().try_into().unwrap();
+        [
+            Message::LinkState(seal_link_state(&links, sign).unwrap().into()),
+            Message::Scope(seal_scope(&scope, &peer_id, sign).unwrap().into()),
+        ]
+    }
+
+    #[test]
+    fn a_record_is_its_signers_alone() {
+        for message in records(&Keypair::generate_ed25519()) {
+            let claim = Claim::of(&message).expect("it is signed");
+            assert!(is_signed(&claim));
+            let other = Keypair::generate_ed25519().public().to_peer_id().to_string().into();
+            assert!(!is_signed(&Claim { peer_id: other, ..claim.clone() }));
+            assert!(!is_signed(&Claim { peer_id: "invalid".into(), ..claim.clone() }));
+            for place in [0, claim.signed.len() - 1] {
+                let mut signed = claim.signed.clone();
+                signed[place] ^= 1;
+                assert!(!is_signed(&Claim { signed, ..claim.clone() }));
+            }
+        }
+    }
+
+    #[test]
+    fn one_key_has_one_id() {
+        let keypair = Keypair::generate_ed25519();
+        let [message, _] = records(&keypair);
+        let claim = Claim::of(&message).expect("it is signed");
+        // The key with a field behind it that nobody knows: libp2p reads the same key.
+        let key = [&keypair.public().encode_protobuf()[..], &[0x18, 1]].concat();
+        let padded = PeerId::from_bytes(&[&[0, key.len() as u8][..], &key].concat()).expect("a peer id");
+        assert!(PublicKey::try_decode_protobuf(padded.as_ref().digest()).is_ok());
+        assert!(!is_signed(&Claim { peer_id: padded.to_string().into(), ..claim }));
+    }
+}

@@ -1,0 +1,101 @@
+//! Files of the data directory while the node runs: written away from all other tasks, and again until the disk takes them.
+
+use crate::context::Context;
+use crate::storage::data_dir::{DataDir, replace};
+use std::collections::BTreeMap;
+use std::time::Duration;
+use tokio::sync::mpsc;
+use tokio::time::timeout;
+
+/// Between two tries.
+const AGAIN: Duration = Duration::from_secs(10);
+
+/// A name, and what the file is to hold.
+type Wanted = (&'static str, String);
+
+/// Takes files to be written.
+#[derive(Clone)]
+pub(crate) struct Disk(mpsc::UnboundedSender<Wanted>);
+
+impl Disk {
+    /// The first file is written when this returns, if the disk takes it. Others are until nobody is left who could want any, and until then
+    /// the directory is locked.
+    pub(crate) fn start(context: &Context, data_dir: DataDir, first: Wanted) -> Disk {
+        let (sender, wanted) = mpsc::unbounded_channel();
+        let files = Files { data_dir, unwritten: BTreeMap::from([first]), is_failing: false };
+        context.spawn(write(files.write(), wanted));
+        Disk(sender)
+    }
+
+    /// Has a file replaced as a whole, soon.
+    pub(crate) fn write(&self, file: Wanted) {
+        // After the task has been cut short nothing is stored any more.
+        let _ = self.0.send(file);
+    }
+}
+
+/// What is yet to be written.
+#[derive(Debug)]
+struct Files {
+    data_dir: DataDir,
+    unwritten: BTreeMap<&'static str, String>,
+    is_failing: bool,
+}
+
+impl Files {
+    /// Tries all; those that fail are left.
+    fn write(mut self) -> Files {
+        let mut failure = None;
+        self.unwritten.retain(|name, content| {
+            let error = replace(self.data_dir.path(), name, content.as_bytes()).err();
+            let is_left = error.is_some();
+            failure = error.or(failure.take());
+            is_left
+        });
+        match &failure {
+            Some(error) if !self.is_failing => {
+                tracing::warn!(%error, "cannot write to the data directory; the broker keeps trying");
+            }
+            None if self.is_failing => tracing::info!("the data directory is writable again"),
+            Some(_) | None => {}
+        }
+        self.is_failing = failure.is_some();
+        self
+    }
+}
+
+async fn write(mut files: Files, mut wanted: mpsc::UnboundedReceiver<Wanted>) {
+    loop {
+        let next = if files.is_failing { timeout(AGAIN, wanted.recv()).await } else { Ok(wanted.recv().await) };
+        match next {
+            Ok(Some((name, content))) => drop(files.unwritten.insert(name, content)),
+            Ok(None) => return,
+            Err(_) => {}
+        }
+        match tokio::task::spawn_blocking(|| files.write()).await {
+            Ok(left) => files = left,
+            Err(_) => return,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::fs;
+
+    #[test]
+    fn what_could_not_be_written_is_left_for_the_next_time() {
+        let path = std::env::temp_dir().join(format!("enroute-disk-{}", std::process::id()));
+        fs::create_dir_all(path.join("members/in the way")).unwrap();
+        let unwritten = BTreeMap::from([("incarnation", "7".to_owned()), ("members", "many".to_owned())]);
+        let files = Files { data_dir: DataDir::open(&path).unwrap(), unwritten, is_failing: false }.write();
+        assert_eq!((files.unwritten.keys().collect::<Vec<_>>(), files.is_failing), (vec![&"members"], true));
+        fs::remove_dir_all(path.join("members")).unwrap();
+        let files = files.write();
+        assert!(files.unwritten.is_empty() && !files.is_failing);
+        let read = ["incarnation", "members"].map(|name| fs::read_to_string(path.join(name)).unwrap());
+        assert_eq!(read, ["7", "many"]);
+        fs::remove_dir_all(path).unwrap();
+    }
+}
