@@ -1,6 +1,6 @@
-//! How fast the log stores, reads and recovers, and how much memory that takes: `cargo bench -p enroute-log`.
+//! How fast the log stores, reads and recovers, and how much memory that takes: `cargo fixture -p enroute-log`.
 //!
-//! It writes 5 GiB below the target directory, or below the directory that is given: `cargo bench -p enroute-log -- /mnt/disk`.
+//! It writes 5 GiB below the target directory, or below the directory that is given: `cargo fixture -p enroute-log -- /mnt/disk`.
 
 use enroute_log::{After, Error, Log, Position, Settings};
 use std::path::{Path, PathBuf};
@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 const RECORD_BYTES: usize = 300;
 /// For each size of batches.
-const TIME: Duration = Duration::from_secs(3);
+const MEASURE_TIME: Duration = Duration::from_secs(3);
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let given = std::env::args().skip(1).find(|argument| !argument.starts_with('-'));
@@ -27,7 +27,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     println!("a log that forgets as much as it stores:");
     let mut writer = Writer::new(&dir)?;
     for batch in [1, 10, 100, 1_000, 10_000] {
-        writer.measure(batch, true, |_, time| time < TIME)?;
+        writer.measure(batch, true, |_, time| time < MEASURE_TIME)?;
     }
     drop(writer);
     std::fs::remove_dir_all(&dir)?;
@@ -58,17 +58,22 @@ impl Writer {
         Ok(())
     }
 
-    /// Stores as long as `goes_on` says.
-    fn measure(&mut self, batch: u64, forgets: bool, goes_on: impl Fn(&Log, Duration) -> bool) -> Result<(), Error> {
+    /// Stores as long as `should_continue` says.
+    fn measure(
+        &mut self,
+        batch: u64,
+        deletes: bool,
+        should_continue: impl Fn(&Log, Duration) -> bool,
+    ) -> Result<(), Error> {
         let (first, mut times, start) = (self.number, Vec::new(), Instant::now());
-        while goes_on(&self.log, start.elapsed()) {
+        while should_continue(&self.log, start.elapsed()) {
             let before = Instant::now();
             self.store(batch, start.elapsed())?;
             times.push(before.elapsed());
             if self.log.wants_checkpoint() {
                 self.log.begin_segment(&[0; 10_000])?;
-                if forgets {
-                    self.log.forget(self.log.newest())?;
+                if deletes {
+                    self.log.delete_before(self.log.newest())?;
                 }
             }
         }

@@ -1,6 +1,8 @@
 //! Reads a whole log, and finds its damage and every write that is still readable.
 
-use crate::format::{HEAD_BYTES, HEADER_BYTES, Head, Header, MARKER, NoHeader, Stamp, VERSION};
+use crate::format::{
+    HeaderError, MARKER, SEGMENT_HEADER_BYTES, SegmentHeader, Stamp, VERSION, WRITE_HEADER_BYTES, WriteHeader,
+};
 use crate::format::{count_entries, first_position};
 use crate::segment::{self, MISSING, TRUNCATED, looks_truncated};
 use crate::state::State;
@@ -119,7 +121,7 @@ impl Survey<'_> {
             survey.note_damage(state.first_segment.max(last + 1), 0, MISSING);
             survey.lose_end();
         }
-        survey.judge_recovery(is_end_missing);
+        survey.assess_recovery(is_end_missing);
         Ok(survey)
     }
 
@@ -130,7 +132,7 @@ impl Survey<'_> {
         self.segments.iter().rposition(has_checkpoint).unwrap_or(0)
     }
 
-    fn judge_recovery(&mut self, is_end_missing: bool) {
+    fn assess_recovery(&mut self, is_end_missing: bool) {
         if self.report.damage.is_empty() {
             return;
         }
@@ -159,8 +161,8 @@ impl Survey<'_> {
     fn scan(&mut self, number: u64, is_start: bool, is_last: bool) -> Result<(), Error> {
         let path = segment::path(&self.files.dir, number);
         let bytes = fs::read(&path).map_err(Error::io("read", &path))?;
-        let first_write = match bytes.first_chunk().map_or(Err(NoHeader::Damaged), Header::decode) {
-            Err(NoHeader::Newer(version)) => return Err(Error::NewerFormat { file: path, version, known: VERSION }),
+        let first_write = match bytes.first_chunk().map_or(Err(HeaderError::Damaged), SegmentHeader::decode) {
+            Err(HeaderError::Newer(version)) => return Err(Error::NewerFormat { file: path, version, known: VERSION }),
             Ok((header, seed)) if header.stamp.stored >= self.reached.stored => {
                 if !is_start {
                     self.end_previous_segment(header.stamp.stored);
@@ -169,7 +171,7 @@ impl Survey<'_> {
                 self.push(number).seed = seed;
                 Some(self.check_checkpoint(&header, &bytes))
             }
-            Ok(_) | Err(NoHeader::Damaged) => {
+            Ok(_) | Err(HeaderError::Damaged) => {
                 self.push(number).seed = guess_seed(&bytes);
                 self.note_damage(number, 0, "the header is unreadable");
                 None
@@ -191,7 +193,7 @@ impl Survey<'_> {
     fn end_previous_segment(&mut self, stored: Position) {
         if stored > self.reached.stored {
             if let Some(previous) = self.segments.last().filter(|previous| !previous.is_damaged) {
-                let (number, end) = (previous.number, previous.runs.last().map_or(HEADER_BYTES, |run| run.end));
+                let (number, end) = (previous.number, previous.runs.last().map_or(SEGMENT_HEADER_BYTES, |run| run.end));
                 self.note_damage(number, end, TRUNCATED);
             }
             self.lose_until(stored);
@@ -199,14 +201,14 @@ impl Survey<'_> {
     }
 
     /// Returns the offset of the first write.
-    fn check_checkpoint(&mut self, header: &Header, bytes: &[u8]) -> usize {
-        let (number, end) = (self.current().number, HEADER_BYTES + header.checkpoint_bytes as usize);
+    fn check_checkpoint(&mut self, header: &SegmentHeader, bytes: &[u8]) -> usize {
+        let (number, end) = (self.current().number, SEGMENT_HEADER_BYTES + header.checkpoint_bytes as usize);
         if header.number != number {
             self.note_damage(number, 0, "the file has the name of another segment");
         }
-        match bytes.get(HEADER_BYTES..end).map(crc32c) == Some(header.checkpoint_checksum) {
-            true => self.current().checkpoint = Some(HEADER_BYTES..end),
-            false => self.note_damage(number, HEADER_BYTES, "the checkpoint is unreadable"),
+        match bytes.get(SEGMENT_HEADER_BYTES..end).map(crc32c) == Some(header.checkpoint_checksum) {
+            true => self.current().checkpoint = Some(SEGMENT_HEADER_BYTES..end),
+            false => self.note_damage(number, SEGMENT_HEADER_BYTES, "the checkpoint is unreadable"),
         }
         end
     }
@@ -233,7 +235,8 @@ impl Survey<'_> {
                 self.report.is_torn = true;
                 return offset;
             }
-            let first_of = |(at, head): &(usize, Head)| Some((*at, first_position(intact_entries(bytes, *at, head)?)?));
+            let first_of =
+                |(at, head): &(usize, WriteHeader)| Some((*at, first_position(intact_entries(bytes, *at, head)?)?));
             let Some((next, first)) = later.iter().filter_map(first_of).find(|(_, first)| *first > reached) else {
                 if is_last && self.state.is_none_or(|state| state.stamp.stored <= reached) {
                     self.note_damage(number, offset, TRUNCATED);
@@ -300,14 +303,14 @@ pub(crate) fn read_run(bytes: &[u8], seed: u32, offset: usize, before: Stamp) ->
         && let Some(entries) = intact_entries(bytes, run.end, &head)
     {
         run.entries += count_entries(entries);
-        run.end += HEAD_BYTES + entries.len();
+        run.end += WRITE_HEADER_BYTES + entries.len();
         run.stamp = Stamp { stored: head.last, ..head.stamp };
     }
     run
 }
 
 /// All valid heads from `offset` on, wherever they are.
-pub(crate) fn heads(bytes: &[u8], seed: u32, offset: usize) -> impl Iterator<Item = (usize, Head)> {
+pub(crate) fn heads(bytes: &[u8], seed: u32, offset: usize) -> impl Iterator<Item = (usize, WriteHeader)> {
     // Most of a reserved segment is zeros, which `contains` skips quickly.
     const BLOCK: usize = 4_096;
     let blocks = (offset..bytes.len()).step_by(BLOCK).map(|start| start..bytes.len().min(start + BLOCK));
@@ -315,18 +318,18 @@ pub(crate) fn heads(bytes: &[u8], seed: u32, offset: usize) -> impl Iterator<Ite
     places.filter_map(move |at| Some((at, head_at(bytes, seed, at)?)))
 }
 
-pub(crate) fn head_at(bytes: &[u8], seed: u32, offset: usize) -> Option<Head> {
-    Head::decode(bytes.get(offset..)?.first_chunk()?, seed, offset as u64)
+pub(crate) fn head_at(bytes: &[u8], seed: u32, offset: usize) -> Option<WriteHeader> {
+    WriteHeader::decode(bytes.get(offset..)?.first_chunk()?, seed, offset as u64)
 }
 
-pub(crate) fn intact_entries<'a>(bytes: &'a [u8], offset: usize, head: &Head) -> Option<&'a [u8]> {
-    let entries = bytes.get(offset + HEAD_BYTES..)?.get(..head.length as usize)?;
+pub(crate) fn intact_entries<'a>(bytes: &'a [u8], offset: usize, head: &WriteHeader) -> Option<&'a [u8]> {
+    let entries = bytes.get(offset + WRITE_HEADER_BYTES..)?.get(..head.length as usize)?;
     (crc32c(entries) == head.checksum).then_some(entries)
 }
 
 /// The seed of a segment with a damaged header. Either the stored checksum or the fields are usually still intact.
 fn guess_seed(bytes: &[u8]) -> u32 {
-    let Some((fields, rest)) = bytes.split_at_checked(HEADER_BYTES - 4) else { return 0 };
+    let Some((fields, rest)) = bytes.split_at_checked(SEGMENT_HEADER_BYTES - 4) else { return 0 };
     let stored = rest.first_chunk().map_or(0, |checksum| u32::from_le_bytes(*checksum));
     if heads(bytes, stored, 0).next().is_some() { stored } else { crc32c(fields) }
 }

@@ -5,7 +5,7 @@
 
 use crate::check::{Report, heads, read_run};
 use crate::disk::sync_directory;
-use crate::format::{HEADER_BYTES, Header};
+use crate::format::{SEGMENT_HEADER_BYTES, SegmentHeader};
 use crate::recovery::create_directory;
 use crate::segment::{self, looks_truncated};
 use crate::state::{State, StateFile};
@@ -77,8 +77,8 @@ fn read_active(path: &Path) -> io::Result<Vec<u8>> {
     let mut previous_end = None;
     loop {
         let mut bytes = fs::read(path)?;
-        let Some(Ok((header, seed))) = bytes.first_chunk().map(Header::decode) else { return Ok(bytes) };
-        let run = read_run(&bytes, seed, HEADER_BYTES + header.checkpoint_bytes as usize, header.stamp);
+        let Some(Ok((header, seed))) = bytes.first_chunk().map(SegmentHeader::decode) else { return Ok(bytes) };
+        let run = read_run(&bytes, seed, SEGMENT_HEADER_BYTES + header.checkpoint_bytes as usize, header.stamp);
         // A later commit means either that the writer overtook this read, or damage. Only damage is still there on the
         // next read.
         let has_later_commit = heads(&bytes, seed, run.end).any(|(_, head)| head.stamp.stored > run.stamp.stored);

@@ -74,7 +74,7 @@ pub enum Error {
         last: Position,
     },
     /// An entry or a checkpoint is too long.
-    #[error("an entry or checkpoint of {bytes} bytes exceeds the limit of {} bytes", crate::format::MAX_BYTES)]
+    #[error("an entry or checkpoint of {bytes} bytes exceeds the limit of {} bytes", crate::format::MAX_ENTRY_BYTES)]
     TooLong {
         /// How long it is.
         bytes: usize,

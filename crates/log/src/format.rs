@@ -8,14 +8,14 @@ use std::time::Duration;
 /// The format of new segments.
 pub(crate) const VERSION: u32 = 1;
 /// The most bytes of an entry or a checkpoint.
-pub(crate) const MAX_BYTES: usize = 1 << 30;
-pub(crate) const HEADER_BYTES: usize = 68;
-pub(crate) const HEAD_BYTES: usize = 68;
+pub(crate) const MAX_ENTRY_BYTES: usize = 1 << 30;
+pub(crate) const SEGMENT_HEADER_BYTES: usize = 68;
+pub(crate) const WRITE_HEADER_BYTES: usize = 68;
 /// What begins each write.
 pub(crate) const MARKER: [u8; 4] = *b"\xE5log";
 const MAGIC: [u8; 8] = *b"ENRT-LOG";
 /// Of each entry, before its bytes.
-const ENTRY_HEAD_BYTES: usize = 20;
+const ENTRY_HEADER_BYTES: usize = 20;
 
 /// How far a log was, and when.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -30,7 +30,7 @@ pub(crate) struct Stamp {
 
 /// What a segment begins with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Header {
+pub(crate) struct SegmentHeader {
     pub(crate) number: u64,
     /// Of its beginning.
     pub(crate) stamp: Stamp,
@@ -40,7 +40,7 @@ pub(crate) struct Header {
 
 /// What a write begins with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Head {
+pub(crate) struct WriteHeader {
     pub(crate) stamp: Stamp,
     /// The position of its last entry.
     pub(crate) last: Position,
@@ -49,15 +49,15 @@ pub(crate) struct Head {
 }
 
 /// Why bytes are no header.
-pub(crate) enum NoHeader {
+pub(crate) enum HeaderError {
     Newer(u32),
     Damaged,
 }
 
-impl Header {
+impl SegmentHeader {
     /// The bytes, and the checksum with which those of the segment's writes begin.
     pub(crate) fn encode(&self) -> (Vec<u8>, u32) {
-        let mut bytes = Vec::with_capacity(HEADER_BYTES);
+        let mut bytes = Vec::with_capacity(SEGMENT_HEADER_BYTES);
         bytes.put_slice(&MAGIC);
         bytes.put_u32_le(VERSION);
         bytes.put_u32_le(crc32c(&bytes));
@@ -71,20 +71,20 @@ impl Header {
     }
 
     /// The header and its checksum.
-    pub(crate) fn decode(bytes: &[u8; HEADER_BYTES]) -> Result<(Header, u32), NoHeader> {
-        let (checked, mut rest) = bytes.split_at(HEADER_BYTES - 4);
+    pub(crate) fn decode(bytes: &[u8; SEGMENT_HEADER_BYTES]) -> Result<(SegmentHeader, u32), HeaderError> {
+        let (checked, mut rest) = bytes.split_at(SEGMENT_HEADER_BYTES - 4);
         let (mut fields, checksum) = (&checked[8..], rest.get_u32_le());
         let version = fields.get_u32_le();
         if checked[..8] != MAGIC || fields.get_u32_le() != crc32c(&checked[..12]) {
-            return Err(NoHeader::Damaged);
+            return Err(HeaderError::Damaged);
         }
         if version > VERSION {
-            return Err(NoHeader::Newer(version));
+            return Err(HeaderError::Newer(version));
         }
         if checksum != crc32c(checked) {
-            return Err(NoHeader::Damaged);
+            return Err(HeaderError::Damaged);
         }
-        let header = Header {
+        let header = SegmentHeader {
             number: fields.get_u64_le(),
             stamp: take_stamp(&mut fields),
             checkpoint_bytes: fields.get_u32_le(),
@@ -94,10 +94,10 @@ impl Header {
     }
 }
 
-impl Head {
+impl WriteHeader {
     /// `seed` is the header's checksum and `offset` the write's place in the file.
-    pub(crate) fn encode(&self, seed: u32, offset: u64) -> [u8; HEAD_BYTES] {
-        let mut bytes = Vec::with_capacity(HEAD_BYTES);
+    pub(crate) fn encode(&self, seed: u32, offset: u64) -> [u8; WRITE_HEADER_BYTES] {
+        let mut bytes = Vec::with_capacity(WRITE_HEADER_BYTES);
         bytes.put_slice(&MARKER);
         bytes.put_u32_le(0);
         put_stamp(&mut bytes, &self.stamp);
@@ -110,19 +110,19 @@ impl Head {
     }
 
     /// None if these bytes begin no write of this segment at this place.
-    pub(crate) fn decode(bytes: &[u8; HEAD_BYTES], seed: u32, offset: u64) -> Option<Head> {
+    pub(crate) fn decode(bytes: &[u8; WRITE_HEADER_BYTES], seed: u32, offset: u64) -> Option<WriteHeader> {
         let mut fields = bytes.strip_prefix(&MARKER)?;
         if fields.get_u32_le() != checksum_at(seed, offset, fields) {
             return None;
         }
-        let head = Head {
+        let head = WriteHeader {
             stamp: take_stamp(&mut fields),
             last: take_position(&mut fields),
             length: fields.get_u64_le(),
             checksum: fields.get_u32_le(),
         };
         // Longer ones are never written, and would take all memory.
-        (head.length <= 2 * MAX_BYTES as u64).then_some(head)
+        (head.length <= 2 * MAX_ENTRY_BYTES as u64).then_some(head)
     }
 }
 
@@ -131,7 +131,7 @@ fn checksum_at(seed: u32, offset: u64, bytes: &[u8]) -> u32 {
 }
 
 pub(crate) fn put_entry(bytes: &mut Vec<u8>, position: Position, entry: &[u8]) {
-    bytes.reserve(ENTRY_HEAD_BYTES + entry.len());
+    bytes.reserve(ENTRY_HEADER_BYTES + entry.len());
     put_position(bytes, position);
     bytes.put_u32_le(entry.len() as u32);
     bytes.put_slice(entry);
@@ -139,7 +139,7 @@ pub(crate) fn put_entry(bytes: &mut Vec<u8>, position: Position, entry: &[u8]) {
 
 /// The next of a write's entries; None if there is no whole one.
 pub(crate) fn take_entry(entries: &mut Bytes, stamp: &Stamp) -> Option<Entry> {
-    if entries.len() < ENTRY_HEAD_BYTES {
+    if entries.len() < ENTRY_HEADER_BYTES {
         return None;
     }
     let position = take_position(entries);
@@ -150,14 +150,14 @@ pub(crate) fn take_entry(entries: &mut Bytes, stamp: &Stamp) -> Option<Entry> {
 
 /// The position of the first of a write's entries.
 pub(crate) fn first_position(mut entries: &[u8]) -> Option<Position> {
-    (entries.len() >= ENTRY_HEAD_BYTES).then(|| take_position(&mut entries))
+    (entries.len() >= ENTRY_HEADER_BYTES).then(|| take_position(&mut entries))
 }
 
 /// The number of a write's entries.
 pub(crate) fn count_entries(mut entries: &[u8]) -> u64 {
     let mut count = 0;
-    while let Some((head, rest)) = entries.split_at_checked(ENTRY_HEAD_BYTES) {
-        let length = (&head[ENTRY_HEAD_BYTES - 4..]).get_u32_le() as usize;
+    while let Some((head, rest)) = entries.split_at_checked(ENTRY_HEADER_BYTES) {
+        let length = (&head[ENTRY_HEADER_BYTES - 4..]).get_u32_le() as usize;
         entries = rest.get(length..).unwrap_or_default();
         count += 1;
     }

@@ -101,9 +101,14 @@ mod write_buffer;
 pub use check::{Damage, Loss, Report};
 pub use error::Error;
 pub use files::{LogFiles, Opening};
-pub use log::{Log, Part, Settings};
-pub use reader::{After, Entries, Entry, Found, Reader};
+pub use log::{Log, SegmentInfo, Settings};
+pub use reader::{After, Entries, Entry, ReadResult, Reader};
 pub use recovery::Recovered;
+
+/// Old name of [`SegmentInfo`].
+pub use log::SegmentInfo as Part;
+/// Old name of [`ReadResult`].
+pub use reader::ReadResult as Found;
 
 /// A place in a log: in which life of the broker, and the how many-th of that life. Lives are ordered, and numbers within each.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]

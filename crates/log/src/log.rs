@@ -1,13 +1,13 @@
 //! The owner of a log: appends, commits, begins segments, and forgets them.
 
 use crate::disk::{Disk, RealDisk, is_full, sync_directory};
-use crate::format::{MAX_BYTES, Stamp};
+use crate::format::{MAX_ENTRY_BYTES, Stamp};
 use crate::lock::Lock;
-use crate::reader::{After, Found, Reader};
+use crate::reader::{After, ReadResult, Reader};
 use crate::recovery::{self, Recovered};
-use crate::segment::{self, Mark, SPARE, mark_place};
+use crate::segment::{self, IndexEntry, SPARE_FILE, add_to_index};
 use crate::state::{State, StateFile};
-use crate::write_buffer::Gathered;
+use crate::write_buffer::WriteBuffer;
 use crate::{Error, Position};
 use std::fs::{self, File};
 use std::io;
@@ -30,8 +30,8 @@ impl Default for Settings {
 
 /// The oldest segment, which is forgotten as a whole.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Part {
-    /// The first position behind it: [`Log::forget`] with this position forgets it.
+pub struct SegmentInfo {
+    /// The first position behind it: [`Log::delete_before`] with this position forgets it.
     pub before: Position,
     /// How much room it takes on the disk.
     pub bytes: u64,
@@ -59,7 +59,7 @@ pub struct Log {
     pub(crate) time: Stamp,
     /// See [`Log::set_downtime`]. In milliseconds.
     pub(crate) downtime: u64,
-    pub(crate) gathered: Gathered,
+    pub(crate) buffer: WriteBuffer,
     /// Why nothing more is taken.
     pub(crate) failed: Option<String>,
     pub(crate) reader: Reader,
@@ -81,17 +81,17 @@ impl Log {
     /// [`Error::NotAscending`], [`Error::TooLong`], [`Error::Failed`].
     pub fn append(&mut self, position: Position, entry: &[u8]) -> Result<(), Error> {
         self.check(entry)?;
-        let last = self.gathered.last().unwrap_or(self.stamp.stored);
+        let last = self.buffer.last().unwrap_or(self.stamp.stored);
         if position <= last {
             return Err(Error::NotAscending { position, last });
         }
-        self.gathered.append(position, entry);
+        self.buffer.append(position, entry);
         Ok(())
     }
 
     /// How many bytes are gathered. They have no bound but the caller's.
-    pub fn gathered_bytes(&self) -> usize {
-        self.gathered.len()
+    pub fn uncommitted_bytes(&self) -> usize {
+        self.buffer.len()
     }
 
     /// Stores all that was gathered: one write and one sync. Returns the position up to which all is stored.
@@ -102,28 +102,28 @@ impl Log {
     /// [`Error::Full`]: nothing is lost, and a later commit stores it. [`Error::Failed`].
     pub fn commit(&mut self, clock: u64, running: Duration) -> Result<Position, Error> {
         self.check(&[])?;
-        let Some(last) = self.gathered.last() else { return Ok(self.stamp.stored) };
+        let Some(last) = self.buffer.last() else { return Ok(self.stamp.stored) };
         let running = running.as_millis() as u64;
         let stamp = Stamp { stored: self.stamp.stored, clock, running };
-        let bytes = self.gathered.seal(self.seed(), self.end, stamp);
+        let bytes = self.buffer.seal(self.seed(), self.end, stamp);
         let mut written = self.disk.write(&self.file, self.end, bytes);
         // The room that is kept for the next segment is needed at once.
-        if written.as_ref().is_err_and(is_full) && fs::remove_file(self.dir.join(SPARE)).is_ok() {
+        if written.as_ref().is_err_and(is_full) && fs::remove_file(self.dir.join(SPARE_FILE)).is_ok() {
             written = self.disk.write(&self.file, self.end, bytes);
         }
-        written.map_err(|e| self.refused(e))?;
+        written.map_err(|e| self.on_write_error(e))?;
         self.disk.sync(&self.file).map_err(|e| self.fail(e))?;
-        let mark = Mark { offset: self.end, stamp };
-        self.end += self.gathered.len() as u64;
+        let index_entry = IndexEntry { offset: self.end, stamp };
+        self.end += self.buffer.len() as u64;
         self.stamp = Stamp { stored: last, ..stamp };
-        self.gathered.clear();
+        self.buffer.clear();
         self.first_commit.get_or_insert(Duration::from_millis(running));
         (self.time, self.downtime) = (stamp, 0);
         self.update_state();
         let mut table = self.reader.table();
         table.newest = last;
         let segment = table.last();
-        mark_place(&mut segment.marks, mark);
+        add_to_index(&mut segment.index, index_entry);
         segment.bytes = segment.bytes.max(self.end);
         Ok(last)
     }
@@ -131,7 +131,7 @@ impl Log {
     /// Whether the segment is full. Commits succeed even so, and make it longer.
     pub fn wants_checkpoint(&self) -> bool {
         // A checkpoint that fills a segment by itself must not be repeated after every commit.
-        self.end >= self.settings.segment_bytes.max(2 * self.reader.table().last().marks[0].offset)
+        self.end >= self.settings.segment_bytes.max(2 * self.reader.table().last().index[0].offset)
     }
 
     /// Begins a segment with a checkpoint, which sums up all that was committed. Two syncs.
@@ -152,28 +152,28 @@ impl Log {
             Err(Error::Full { .. }) => {}
             begun => return begun,
         }
-        self.file.set_len(self.end).map_err(|e| self.refused(e))?;
+        self.file.set_len(self.end).map_err(|e| self.on_write_error(e))?;
         self.begin_reserved(checkpoint, 0).inspect_err(|_| {
             // The log stays in the old segment, which works without a reservation too.
             let _ = self.disk.reserve(&self.file, self.settings.segment_bytes);
         })
     }
 
-    fn begin_reserved(&mut self, checkpoint: &[u8], room: u64) -> Result<(), Error> {
+    fn begin_reserved(&mut self, checkpoint: &[u8], reserve_bytes: u64) -> Result<(), Error> {
         self.check(checkpoint)?;
-        if self.gathered.last().is_some() {
+        if self.buffer.last().is_some() {
             return Err(Error::NotCommitted);
         }
         let number = self.reader.table().last().number + 1;
-        let created = segment::create(&mut *self.disk, &self.dir, number, self.stamp, checkpoint, room);
-        let (segment, file) = created.map_err(|e| self.refused(e))?;
+        let created = segment::create(&mut *self.disk, &self.dir, number, self.stamp, checkpoint, reserve_bytes);
+        let (segment, file) = created.map_err(|e| self.on_write_error(e))?;
         sync_directory(&self.dir).map_err(|e| self.fail(e))?;
         // The room that the old one did not need.
         self.file.set_len(self.end).map_err(|e| self.fail(e))?;
         self.file = file;
         let mut table = self.reader.table();
         table.last().bytes = self.end;
-        self.end = segment.marks[0].offset;
+        self.end = segment.index[0].offset;
         table.segments.push_back(segment);
         drop(table);
         (self.first_commit, self.downtime) = (None, 0);
@@ -185,14 +185,14 @@ impl Log {
     ///
     /// # Errors
     /// [`Error::Io`]
-    pub fn forget(&mut self, before: Position) -> Result<(), Error> {
-        while self.oldest_part().is_some_and(|part| part.before <= before) {
-            let forgotten = self.reader.table().segments.pop_front().expect("a log has a segment");
-            let path = segment::path(&self.dir, forgotten.number);
+    pub fn delete_before(&mut self, before: Position) -> Result<(), Error> {
+        while self.oldest_segment().is_some_and(|part| part.before <= before) {
+            let deleted = self.reader.table().segments.pop_front().expect("a log has a segment");
+            let path = segment::path(&self.dir, deleted.number);
             // The record goes first, or a crash would make the segment look lost. If a full disk refuses the record,
             // deleting is the only way to make room for it.
             let recorded = self.write_state(false, StateFile::write_synced);
-            match fs::rename(&path, self.dir.join(SPARE)) {
+            match fs::rename(&path, self.dir.join(SPARE_FILE)) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 Err(error) if is_full(&error) => fs::remove_file(&path).map_err(Error::io("remove", &path))?,
                 renamed => renamed.map_err(Error::io("rename", &path))?,
@@ -207,10 +207,10 @@ impl Log {
         Ok(())
     }
 
-    /// Deletes the file that [`Log::forget`] keeps for reuse, which frees its space and removes its entries from disk.
+    /// Deletes the file that [`Log::delete_before`] keeps for reuse, which frees its space and removes its entries from disk.
     pub fn remove_spare(&mut self) {
         // There need not be one.
-        let _ = fs::remove_file(self.dir.join(SPARE));
+        let _ = fs::remove_file(self.dir.join(SPARE_FILE));
     }
 
     /// The running time of the first commit in the last segment, or `None` if that segment has no entries.
@@ -271,10 +271,10 @@ impl Log {
     }
 
     /// What can be forgotten next; None if there is only one segment.
-    pub fn oldest_part(&self) -> Option<Part> {
+    pub fn oldest_segment(&self) -> Option<SegmentInfo> {
         let table = self.reader.table();
         let end = table.segments.get(1)?.beginning();
-        Some(Part {
+        Some(SegmentInfo {
             before: Position { number: end.stored.number.saturating_add(1), ..end.stored },
             bytes: table.segments[0].bytes,
             clock: end.clock,
@@ -306,8 +306,26 @@ impl Log {
     ///
     /// # Errors
     /// As there.
-    pub fn read(&self, after: After, max_bytes: usize) -> Result<Found, Error> {
+    pub fn read(&self, after: After, max_bytes: usize) -> Result<ReadResult, Error> {
         self.reader.read(after, max_bytes)
+    }
+
+    /// Old name of [`Log::uncommitted_bytes`].
+    pub fn gathered_bytes(&self) -> usize {
+        self.uncommitted_bytes()
+    }
+
+    /// Old name of [`Log::delete_before`].
+    ///
+    /// # Errors
+    /// As [`Log::delete_before`].
+    pub fn forget(&mut self, before: Position) -> Result<(), Error> {
+        self.delete_before(before)
+    }
+
+    /// Old name of [`Log::oldest_segment`].
+    pub fn oldest_part(&self) -> Option<SegmentInfo> {
+        self.oldest_segment()
     }
 
     fn seed(&self) -> u32 {
@@ -317,13 +335,13 @@ impl Log {
     fn check(&self, bytes: &[u8]) -> Result<(), Error> {
         match &self.failed {
             Some(reason) => Err(Error::Failed { reason: reason.clone() }),
-            None if bytes.len() > MAX_BYTES => Err(Error::TooLong { bytes: bytes.len() }),
+            None if bytes.len() > MAX_ENTRY_BYTES => Err(Error::TooLong { bytes: bytes.len() }),
             None => Ok(()),
         }
     }
 
     /// The disk refused something. For lack of room, that can be tried again.
-    fn refused(&mut self, error: io::Error) -> Error {
+    fn on_write_error(&mut self, error: io::Error) -> Error {
         if is_full(&error) { Error::Full { dir: self.dir.clone() } } else { self.fail(error) }
     }
 

@@ -1,7 +1,7 @@
 //! Reading, while the log's owner writes.
 
-use crate::format::{Head, Stamp};
-use crate::segment::{Mark, Segment, Walk, mark_place, path};
+use crate::format::{Stamp, WriteHeader};
+use crate::segment::{IndexEntry, Segment, WriteScanner, add_to_index, path};
 use crate::{Error, Position};
 use bytes::Bytes;
 use std::collections::VecDeque;
@@ -36,7 +36,7 @@ pub struct Entry {
 
 /// What one reading found.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Found {
+pub struct ReadResult {
     /// In order. Empty only at the end.
     pub entries: Vec<Entry>,
     /// Whether these are all. If not, read on behind the last.
@@ -49,12 +49,12 @@ pub struct Found {
 #[derive(Clone, Debug)]
 pub struct Reader {
     dir: PathBuf,
-    table: Arc<Mutex<Table>>,
+    table: Arc<Mutex<SegmentTable>>,
 }
 
 /// What writer and readers know of the log.
 #[derive(Debug)]
-pub(crate) struct Table {
+pub(crate) struct SegmentTable {
     /// At least one.
     pub(crate) segments: VecDeque<Segment>,
     /// The position up to which all is stored.
@@ -62,21 +62,21 @@ pub(crate) struct Table {
 }
 
 /// Where to begin in which segment, and how far to read there.
-struct Place {
+struct ReadPlan {
     number: u64,
     seed: u32,
-    mark: Mark,
+    index_entry: IndexEntry,
     upto: Position,
     is_last: bool,
     lost: Option<Position>,
 }
 
 impl Reader {
-    pub(crate) fn new(dir: PathBuf, table: Table) -> Reader {
+    pub(crate) fn new(dir: PathBuf, table: SegmentTable) -> Reader {
         Reader { dir, table: Arc::new(Mutex::new(table)) }
     }
 
-    pub(crate) fn table(&self) -> MutexGuard<'_, Table> {
+    pub(crate) fn table(&self) -> MutexGuard<'_, SegmentTable> {
         self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -84,21 +84,21 @@ impl Reader {
     ///
     /// # Errors
     /// [`Error::Unreadable`] where the disk has lost entries; [`Error::Io`].
-    pub fn read(&self, mut after: After, max_bytes: usize) -> Result<Found, Error> {
+    pub fn read(&self, mut after: After, max_bytes: usize) -> Result<ReadResult, Error> {
         let mut lost = None;
         loop {
-            let place = self.table().place(&after);
+            let plan = self.table().plan_read(&after);
             // More may have been forgotten since the last look.
-            lost = place.lost.or(lost);
-            let found = match self.read_segment(&place, &after, max_bytes) {
+            lost = plan.lost.or(lost);
+            let found = match self.read_segment(&plan, &after, max_bytes) {
                 // It has been forgotten in between, and perhaps written over.
-                Err(_) if self.table().segments[0].number > place.number => continue,
+                Err(_) if self.table().segments[0].number > plan.number => continue,
                 found => found?,
             };
             if found.end || !found.entries.is_empty() {
-                return Ok(Found { lost, ..found });
+                return Ok(ReadResult { lost, ..found });
             }
-            after = After::Position(place.upto);
+            after = After::Position(plan.upto);
         }
     }
 
@@ -108,14 +108,14 @@ impl Reader {
         Entries { reader: self.clone(), after, found: Vec::new().into_iter(), end: false }
     }
 
-    fn read_segment(&self, place: &Place, after: &After, max_bytes: usize) -> Result<Found, Error> {
-        let mut walk = Walk::new(path(&self.dir, place.number), place.seed, &place.mark, place.upto)?;
-        let (mut found, mut marks, mut bytes) = (Found::default(), vec![place.mark], 0);
-        while walk.reached < place.upto && (bytes < max_bytes || found.entries.is_empty()) {
-            match walk.next(|head| !found.entries.is_empty() || after.wants(head)) {
+    fn read_segment(&self, plan: &ReadPlan, after: &After, max_bytes: usize) -> Result<ReadResult, Error> {
+        let mut scanner = WriteScanner::new(path(&self.dir, plan.number), plan.seed, &plan.index_entry, plan.upto)?;
+        let (mut found, mut index, mut bytes) = (ReadResult::default(), vec![plan.index_entry], 0);
+        while scanner.reached < plan.upto && (bytes < max_bytes || found.entries.is_empty()) {
+            match scanner.next(|head| !found.entries.is_empty() || after.overlaps(head)) {
                 Ok(write) => {
-                    mark_place(&mut marks, write.mark);
-                    let wanted = write.entries.into_iter().filter(|entry| after.is_before(entry));
+                    add_to_index(&mut index, write.index_entry);
+                    let wanted = write.entries.into_iter().filter(|entry| after.includes(entry));
                     found.entries.extend(wanted.inspect(|entry| bytes += size_of::<Entry>() + entry.bytes.len()));
                 }
                 Err(error) if found.entries.is_empty() => return Err(error),
@@ -123,27 +123,28 @@ impl Reader {
                 Err(_) => break,
             }
         }
-        found.end = place.is_last && walk.reached >= place.upto;
-        self.table().remember(place.number, marks);
+        found.end = plan.is_last && scanner.reached >= plan.upto;
+        self.table().extend_index(plan.number, index);
         Ok(found)
     }
 }
 
-impl Table {
+impl SegmentTable {
     pub(crate) fn last(&mut self) -> &mut Segment {
         self.segments.back_mut().expect("a log has a segment")
     }
 
-    fn place(&self, after: &After) -> Place {
+    fn plan_read(&self, after: &After) -> ReadPlan {
         let first = &self.segments[0];
-        let lost = (first.number > 1 && !after.is_behind(first.beginning())).then_some(first.beginning().stored);
-        let index = self.segments.partition_point(|segment| after.is_behind(segment.beginning())).saturating_sub(1);
-        let (segment, next) = (&self.segments[index], self.segments.get(index + 1));
-        let mark = segment.marks.partition_point(|mark| after.is_behind(&mark.stamp)).saturating_sub(1);
-        Place {
+        let lost = (first.number > 1 && !after.starts_after(first.beginning())).then_some(first.beginning().stored);
+        let at = self.segments.partition_point(|segment| after.starts_after(segment.beginning())).saturating_sub(1);
+        let (segment, next) = (&self.segments[at], self.segments.get(at + 1));
+        let index_entry =
+            segment.index.partition_point(|index_entry| after.starts_after(&index_entry.stamp)).saturating_sub(1);
+        ReadPlan {
             number: segment.number,
             seed: segment.seed,
-            mark: segment.marks[mark],
+            index_entry: segment.index[index_entry],
             upto: next.map_or(self.newest, |next| next.beginning().stored),
             is_last: next.is_none(),
             lost,
@@ -151,12 +152,12 @@ impl Table {
     }
 
     /// Keeps some of the places that a reading came by, so that others find theirs sooner.
-    fn remember(&mut self, number: u64, marks: Vec<Mark>) {
+    fn extend_index(&mut self, number: u64, index: Vec<IndexEntry>) {
         let first = self.segments[0].number;
-        let segment = number.checked_sub(first).and_then(|index| self.segments.get_mut(index as usize));
+        let segment = number.checked_sub(first).and_then(|at| self.segments.get_mut(at as usize));
         if let Some(segment) = segment {
-            for mark in marks {
-                mark_place(&mut segment.marks, mark);
+            for index_entry in index {
+                add_to_index(&mut segment.index, index_entry);
             }
         }
     }
@@ -164,16 +165,16 @@ impl Table {
 
 impl After {
     /// Whether nothing that stands before such a place is asked for.
-    fn is_behind(&self, place: &Stamp) -> bool {
+    fn starts_after(&self, plan: &Stamp) -> bool {
         match self {
-            After::Position(position) => place.stored <= *position,
-            After::Ran(running) => u128::from(place.running) < running.as_millis(),
-            After::Moment(clock) => place.clock < *clock,
+            After::Position(position) => plan.stored <= *position,
+            After::Ran(running) => u128::from(plan.running) < running.as_millis(),
+            After::Moment(clock) => plan.clock < *clock,
         }
     }
 
     /// Whether some of a write is asked for.
-    fn wants(&self, head: &Head) -> bool {
+    fn overlaps(&self, head: &WriteHeader) -> bool {
         match self {
             After::Position(position) => *position < head.last,
             After::Ran(running) => running.as_millis() <= u128::from(head.stamp.running),
@@ -182,7 +183,7 @@ impl After {
     }
 
     /// Whether an entry of such a write is asked for.
-    fn is_before(&self, entry: &Entry) -> bool {
+    fn includes(&self, entry: &Entry) -> bool {
         !matches!(self, After::Position(position) if entry.position <= *position)
     }
 }

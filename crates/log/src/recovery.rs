@@ -1,14 +1,14 @@
 //! Opening a log: what is there, what a crash left unfinished, and whether the disk kept what it had stored.
 
 use crate::disk::{Disk, is_full, sync_directory};
-use crate::format::{HEADER_BYTES, Stamp};
+use crate::format::{SEGMENT_HEADER_BYTES, Stamp};
 use crate::lock::Lock;
 use crate::log::{Log, Settings};
-use crate::reader::{After, Entries, Reader, Table};
-use crate::segment::{self, MISSING, NEW, Segment, TRUNCATED, Walk};
-use crate::segment::{ends_at, look_behind, looks_truncated, mark_place, path, read_header};
+use crate::reader::{After, Entries, Reader, SegmentTable};
+use crate::segment::{self, MISSING, NEW_FILE, Segment, TRUNCATED, WriteScanner};
+use crate::segment::{add_to_index, ends_at, looks_truncated, path, read_header, scan_trailer};
 use crate::state::{State, StateFile};
-use crate::write_buffer::Gathered;
+use crate::write_buffer::WriteBuffer;
 use crate::{Error, LogFiles, Opening};
 use crc32c::crc32c;
 use std::collections::VecDeque;
@@ -44,7 +44,7 @@ pub(crate) fn open_verified(
     create_directory(dir).map_err(Error::io("create", dir))?;
     let lock = Lock::take(dir)?;
     // A crash may have left a segment that was not whole.
-    let _ = fs::remove_file(dir.join(NEW));
+    let _ = fs::remove_file(dir.join(NEW_FILE));
     let state = files.map(LogFiles::read_state).transpose()?.flatten();
     let is_state_damaged = state.is_none() && files.is_some_and(|files| files.state.exists());
     let mut segments = segments(dir)?;
@@ -73,7 +73,7 @@ pub(crate) fn open_verified(
         }
         return Err(Error::Damaged { file: path, offset: tail.end, cure });
     }
-    tail.secure(&mut *disk, &file).map_err(|e| not_written(dir, e))?;
+    tail.rewrite_and_sync(&mut *disk, &file).map_err(|e| not_written(dir, e))?;
     // The previous run may have ended between renaming a segment and syncing the directory.
     sync_directory(dir).map_err(Error::io("sync", dir))?;
 
@@ -82,7 +82,7 @@ pub(crate) fn open_verified(
     let time = state.map_or(tail.stamp, |state| state.stamp);
     let downtime = state.filter(|state| state.last_segment == last.number).map_or(0, |state| state.downtime);
     let checkpoint_at = last.beginning().stored;
-    let reader = Reader::new(dir.to_owned(), Table { segments, newest: tail.stamp.stored });
+    let reader = Reader::new(dir.to_owned(), SegmentTable { segments, newest: tail.stamp.stored });
     let after_checkpoint = reader.entries(After::Position(checkpoint_at));
     let recovered =
         Recovered { checkpoint, after_checkpoint, running: Duration::from_millis(time.running), clock: time.clock };
@@ -97,7 +97,7 @@ pub(crate) fn open_verified(
         state_file: files.map(|files| StateFile::new(&files.state)),
         time,
         downtime,
-        gathered: Gathered::default(),
+        buffer: WriteBuffer::default(),
         failed: None,
         reader,
         _lock: lock,
@@ -183,7 +183,7 @@ fn read_checkpoint(path: &Path, file: &mut File) -> Result<Vec<u8>, Error> {
         return Ok(checkpoint);
     }
     let cure = "the checkpoint is unreadable";
-    Err(Error::Damaged { file: path.to_owned(), offset: HEADER_BYTES as u64, cure: cure.into() })
+    Err(Error::Damaged { file: path.to_owned(), offset: SEGMENT_HEADER_BYTES as u64, cure: cure.into() })
 }
 
 /// The end of the last segment.
@@ -205,34 +205,34 @@ struct Tail {
 
 impl Tail {
     fn read(path: &Path, file: &File, segment: &mut Segment) -> Result<Tail, Error> {
-        let first = segment.marks[0];
+        let first = segment.index[0];
         let mut tail = Tail { stamp: first.stamp, start: first.offset, end: first.offset, ..Tail::default() };
-        let mut walk = Walk::new(path.to_owned(), segment.seed, &first, first.stamp.stored)?;
+        let mut scanner = WriteScanner::new(path.to_owned(), segment.seed, &first, first.stamp.stored)?;
         let mut stored_before = None;
         loop {
-            let write = match walk.next(|_| true) {
+            let write = match scanner.next(|_| true) {
                 Ok(write) => write,
                 Err(Error::Unreadable { .. }) => break,
                 Err(error) => return Err(error),
             };
             // The writes of one commit say the same of what was stored before it.
             if stored_before.replace(write.head.stamp.stored) != Some(write.head.stamp.stored) {
-                tail.start = write.mark.offset;
+                tail.start = write.index_entry.offset;
             }
             tail.stamp = Stamp { stored: write.head.last, ..write.head.stamp };
-            tail.end = walk.offset;
+            tail.end = scanner.offset;
             tail.first_commit.get_or_insert(Duration::from_millis(write.head.stamp.running));
-            mark_place(&mut segment.marks, write.mark);
+            add_to_index(&mut segment.index, write.index_entry);
         }
-        let rest = look_behind(file, segment.seed, tail.end, tail.stamp.stored).map_err(Error::io("read", path))?;
-        Ok(Tail { torn_end: rest.end, precedes_commit: rest.is_missed, ..tail })
+        let rest = scan_trailer(file, segment.seed, tail.end, tail.stamp.stored).map_err(Error::io("read", path))?;
+        Ok(Tail { torn_end: rest.end, precedes_commit: rest.has_later_commit, ..tail })
     }
 
     /// Makes sure that the last commit is on the disk, and nothing behind it.
     ///
     /// After a failed sync the commit may be in the system's memory alone, which takes it for stored. Written again, it is stored, or the
     /// failure shows.
-    fn secure(&self, disk: &mut dyn Disk, mut file: &File) -> io::Result<()> {
+    fn rewrite_and_sync(&self, disk: &mut dyn Disk, mut file: &File) -> io::Result<()> {
         let mut bytes = Vec::new();
         file.seek(SeekFrom::Start(self.start))?;
         file.take(self.end - self.start).read_to_end(&mut bytes)?;

@@ -4,10 +4,10 @@
 
 use crate::check::{Report, Salvage, Survey, head_at, intact_entries};
 use crate::disk::sync_directory;
-use crate::format::{HEAD_BYTES, Head, Header, Stamp};
+use crate::format::{SegmentHeader, Stamp, WRITE_HEADER_BYTES, WriteHeader};
 use crate::lock::Lock;
 use crate::recovery::create_directory;
-use crate::segment::{self, NEW};
+use crate::segment::{self, NEW_FILE};
 use crate::state::{State, StateFile};
 use crate::write_buffer::PAGE_BYTES;
 use crate::{Error, LogFiles, Position};
@@ -64,12 +64,12 @@ impl LogFiles {
             Some(range) => fs::read(path(first))?.get(range).ok_or_else(changed)?.to_vec(),
             None => Vec::new(),
         };
-        let mut output = SegmentWriter::create(&self.dir.join(NEW), first, &checkpoint)?;
+        let mut output = SegmentWriter::create(&self.dir.join(NEW_FILE), first, &checkpoint)?;
         for source in sources.iter().filter(|source| !source.runs.is_empty()) {
             output.copy_writes(&fs::read(path(source))?, source)?;
         }
         output.finish(next)?;
-        fs::rename(self.dir.join(NEW), path(first))?;
+        fs::rename(self.dir.join(NEW_FILE), path(first))?;
         sync_directory(&self.dir)?;
         for merged in sources[1..].iter().rev().filter(|source| path(source).exists()) {
             fs::remove_file(path(merged))?;
@@ -116,7 +116,8 @@ struct SegmentWriter {
 impl SegmentWriter {
     fn create(path: &Path, first: &Salvage, checkpoint: &[u8]) -> io::Result<SegmentWriter> {
         let (checkpoint_bytes, checkpoint_checksum) = (checkpoint.len() as u32, crc32c(checkpoint));
-        let header = Header { number: first.number, stamp: first.beginning, checkpoint_bytes, checkpoint_checksum };
+        let header =
+            SegmentHeader { number: first.number, stamp: first.beginning, checkpoint_bytes, checkpoint_checksum };
         let (mut bytes, seed) = header.encode();
         bytes.extend(checkpoint);
         let mut file = BufWriter::new(File::create(path)?);
@@ -131,16 +132,16 @@ impl SegmentWriter {
                 let head = head_at(bytes, source.seed, offset).ok_or_else(changed)?;
                 let entries = intact_entries(bytes, offset, &head).ok_or_else(changed)?;
                 self.write(&head, entries)?;
-                offset += HEAD_BYTES + entries.len();
+                offset += WRITE_HEADER_BYTES + entries.len();
             }
         }
         Ok(())
     }
 
-    fn write(&mut self, head: &Head, entries: &[u8]) -> io::Result<()> {
+    fn write(&mut self, head: &WriteHeader, entries: &[u8]) -> io::Result<()> {
         self.file.write_all(&head.encode(self.seed, self.offset))?;
         self.file.write_all(entries)?;
-        self.offset += (HEAD_BYTES + entries.len()) as u64;
+        self.offset += (WRITE_HEADER_BYTES + entries.len()) as u64;
         self.reached = head.last;
         Ok(())
     }
@@ -149,7 +150,7 @@ impl SegmentWriter {
         // Readers expect a segment to reach the start of the next one. A write without entries bridges the loss.
         if let Some(next) = next.filter(|next| next.stored > self.reached) {
             let stamp = Stamp { stored: self.reached, ..next };
-            self.write(&Head { stamp, last: next.stored, length: 0, checksum: crc32c(&[]) }, &[])?;
+            self.write(&WriteHeader { stamp, last: next.stored, length: 0, checksum: crc32c(&[]) }, &[])?;
         }
         let file = self.file.into_inner()?;
         file.set_len(self.offset.next_multiple_of(PAGE_BYTES))?;

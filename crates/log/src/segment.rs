@@ -1,7 +1,10 @@
 //! One file of the log: where it is, what it begins with, and a walk through its writes.
 
 use crate::disk::Disk;
-use crate::format::{HEAD_BYTES, HEADER_BYTES, Head, Header, MARKER, NoHeader, Stamp, VERSION, take_entry};
+use crate::format::{
+    HeaderError, MARKER, SEGMENT_HEADER_BYTES, SegmentHeader, Stamp, VERSION, WRITE_HEADER_BYTES, WriteHeader,
+    take_entry,
+};
 use crate::write_buffer::PAGE_BYTES;
 use crate::{Entry, Error, Position, Settings};
 use bytes::Bytes;
@@ -11,11 +14,11 @@ use std::io::{self, BufReader, ErrorKind, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 
 /// How far marks are apart at least, and so how much is read in vain at most.
-const MARK_BYTES: u64 = 256 << 10;
+const INDEX_INTERVAL_BYTES: u64 = 256 << 10;
 /// The name of a segment that is not whole yet.
-pub(crate) const NEW: &str = "new";
+pub(crate) const NEW_FILE: &str = "new";
 /// The name of a forgotten segment, whose room the next one takes. To write over a file takes the disk half as long as to write anew.
-pub(crate) const SPARE: &str = "spare";
+pub(crate) const SPARE_FILE: &str = "spare";
 /// How much of a file is read at once.
 const READ_BYTES: usize = 64 << 10;
 
@@ -32,32 +35,32 @@ pub(crate) struct Segment {
     /// How long the file is.
     pub(crate) bytes: u64,
     /// Some places where writes begin, in order; the first is that of the first write.
-    pub(crate) marks: Vec<Mark>,
+    pub(crate) index: Vec<IndexEntry>,
 }
 
 /// A place where a write begins, and how far the log was there.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Mark {
+pub(crate) struct IndexEntry {
     pub(crate) offset: u64,
     pub(crate) stamp: Stamp,
 }
 
 impl Segment {
-    pub(crate) fn new(header: &Header, seed: u32, bytes: u64) -> Segment {
-        let offset = HEADER_BYTES as u64 + u64::from(header.checkpoint_bytes);
-        Segment { number: header.number, seed, bytes, marks: vec![Mark { offset, stamp: header.stamp }] }
+    pub(crate) fn new(header: &SegmentHeader, seed: u32, bytes: u64) -> Segment {
+        let offset = SEGMENT_HEADER_BYTES as u64 + u64::from(header.checkpoint_bytes);
+        Segment { number: header.number, seed, bytes, index: vec![IndexEntry { offset, stamp: header.stamp }] }
     }
 
     /// How far the log was when the segment began.
     pub(crate) fn beginning(&self) -> &Stamp {
-        &self.marks[0].stamp
+        &self.index[0].stamp
     }
 }
 
 /// Remembers a place if it is far enough behind the others.
-pub(crate) fn mark_place(marks: &mut Vec<Mark>, mark: Mark) {
-    if marks.last().is_some_and(|last| last.offset + MARK_BYTES <= mark.offset) {
-        marks.push(mark);
+pub(crate) fn add_to_index(index: &mut Vec<IndexEntry>, index_entry: IndexEntry) {
+    if index.last().is_some_and(|last| last.offset + INDEX_INTERVAL_BYTES <= index_entry.offset) {
+        index.push(index_entry);
     }
 }
 
@@ -97,21 +100,22 @@ pub(crate) fn looks_truncated(length: u64, next: Option<u8>) -> bool {
 
 /// Whether the last write of a sealed segment is complete and ends at `last`. It reads only the end of the file.
 pub(crate) fn ends_at(path: &Path, segment: &Segment, last: Position) -> io::Result<bool> {
-    let (mut file, first) = (File::open(path)?, segment.marks[0].offset);
+    let (mut file, first) = (File::open(path)?, segment.index[0].offset);
     let (mut end, mut bytes) = (segment.bytes, Vec::new());
-    while end >= first + HEAD_BYTES as u64 {
+    while end >= first + WRITE_HEADER_BYTES as u64 {
         let start = end.saturating_sub(READ_BYTES as u64).max(first);
         bytes.resize((end - start) as usize, 0);
         file.seek(SeekFrom::Start(start))?;
         file.read_exact(&mut bytes)?;
-        for (index, window) in bytes.windows(HEAD_BYTES).enumerate().rev() {
+        for (index, window) in bytes.windows(WRITE_HEADER_BYTES).enumerate().rev() {
             let offset = start + index as u64;
-            if let Some(head) = Head::decode(window.try_into().expect("as long as a head"), segment.seed, offset) {
-                return Ok(head.last == last && offset + HEAD_BYTES as u64 + head.length <= segment.bytes);
+            if let Some(head) = WriteHeader::decode(window.try_into().expect("as long as a head"), segment.seed, offset)
+            {
+                return Ok(head.last == last && offset + WRITE_HEADER_BYTES as u64 + head.length <= segment.bytes);
             }
         }
         // A head may span two pieces.
-        end = start + HEAD_BYTES as u64 - 1;
+        end = start + WRITE_HEADER_BYTES as u64 - 1;
     }
     Ok(segment.beginning().stored == last)
 }
@@ -123,35 +127,40 @@ pub(crate) fn create(
     number: u64,
     stamp: Stamp,
     checkpoint: &[u8],
-    room: u64,
+    reserve_bytes: u64,
 ) -> io::Result<(Segment, File)> {
-    let header =
-        Header { number, stamp, checkpoint_bytes: checkpoint.len() as u32, checkpoint_checksum: crc32c(checkpoint) };
+    let header = SegmentHeader {
+        number,
+        stamp,
+        checkpoint_bytes: checkpoint.len() as u32,
+        checkpoint_checksum: crc32c(checkpoint),
+    };
     let (mut bytes, seed) = header.encode();
     bytes.extend(checkpoint);
-    let room = room.max(bytes.len() as u64);
-    let new = dir.join(NEW);
+    let reserve_bytes = reserve_bytes.max(bytes.len() as u64);
+    let new = dir.join(NEW_FILE);
     // There need not be a spare one.
-    let _ = fs::rename(dir.join(SPARE), &new);
+    let _ = fs::rename(dir.join(SPARE_FILE), &new);
     let file = File::options().read(true).write(true).create(true).truncate(false).open(&new)?;
-    let trimmed = if file.metadata()?.len() > room { file.set_len(room) } else { Ok(()) };
-    let reserved = trimmed.and_then(|()| disk.reserve(&file, room));
+    let trimmed = if file.metadata()?.len() > reserve_bytes { file.set_len(reserve_bytes) } else { Ok(()) };
+    let reserved = trimmed.and_then(|()| disk.reserve(&file, reserve_bytes));
     let created = reserved.and_then(|()| disk.write(&file, 0, &bytes)).and_then(|()| disk.sync(&file));
     if let Err(error) = created.and_then(|()| fs::rename(&new, path(dir, number))) {
         // It must not keep the room that it took.
         let _ = fs::remove_file(&new);
         return Err(error);
     }
-    Ok((Segment::new(&header, seed, room), file))
+    Ok((Segment::new(&header, seed, reserve_bytes), file))
 }
 
 /// Reads what a segment begins with.
-pub(crate) fn read_header(path: &Path, file: &mut File) -> Result<(Header, u32), Error> {
-    let mut bytes = [0; HEADER_BYTES];
-    let decoded = if read_exact(path, file, &mut bytes)? { Header::decode(&bytes) } else { Err(NoHeader::Damaged) };
+pub(crate) fn read_header(path: &Path, file: &mut File) -> Result<(SegmentHeader, u32), Error> {
+    let mut bytes = [0; SEGMENT_HEADER_BYTES];
+    let decoded =
+        if read_exact(path, file, &mut bytes)? { SegmentHeader::decode(&bytes) } else { Err(HeaderError::Damaged) };
     decoded.map_err(|error| match error {
-        NoHeader::Newer(version) => Error::NewerFormat { file: path.to_owned(), version, known: VERSION },
-        NoHeader::Damaged => {
+        HeaderError::Newer(version) => Error::NewerFormat { file: path.to_owned(), version, known: VERSION },
+        HeaderError::Damaged => {
             Error::Damaged { file: path.to_owned(), offset: 0, cure: "the header is unreadable".into() }
         }
     })
@@ -167,7 +176,7 @@ fn read_exact(path: &Path, file: &mut impl Read, bytes: &mut [u8]) -> Result<boo
 }
 
 /// Goes from write to write.
-pub(crate) struct Walk {
+pub(crate) struct WriteScanner {
     path: PathBuf,
     file: BufReader<File>,
     seed: u32,
@@ -182,28 +191,28 @@ pub(crate) struct Walk {
 /// One write that is whole.
 pub(crate) struct Write {
     /// Where it begins.
-    pub(crate) mark: Mark,
-    pub(crate) head: Head,
+    pub(crate) index_entry: IndexEntry,
+    pub(crate) head: WriteHeader,
     /// Empty if they were not wanted, and so not checked.
     pub(crate) entries: Vec<Entry>,
 }
 
-impl Walk {
-    pub(crate) fn new(path: PathBuf, seed: u32, from: &Mark, upto: Position) -> Result<Walk, Error> {
+impl WriteScanner {
+    pub(crate) fn new(path: PathBuf, seed: u32, from: &IndexEntry, upto: Position) -> Result<WriteScanner, Error> {
         let file = File::open(&path).map_err(|error| match error.kind() {
             ErrorKind::NotFound => Error::Unreadable { file: path.clone(), offset: 0, upto },
             _ => Error::io("open", &path)(error),
         })?;
         let mut file = BufReader::with_capacity(READ_BYTES, file);
         file.seek(SeekFrom::Start(from.offset)).map_err(Error::io("read", &path))?;
-        Ok(Walk { path, file, seed, offset: from.offset, reached: from.stamp.stored, upto })
+        Ok(WriteScanner { path, file, seed, offset: from.offset, reached: from.stamp.stored, upto })
     }
 
     /// The next write. [`Error::Unreadable`] if there is no whole one.
-    pub(crate) fn next(&mut self, is_wanted: impl FnOnce(&Head) -> bool) -> Result<Write, Error> {
-        let mut bytes = [0; HEAD_BYTES];
+    pub(crate) fn next(&mut self, is_wanted: impl FnOnce(&WriteHeader) -> bool) -> Result<Write, Error> {
+        let mut bytes = [0; WRITE_HEADER_BYTES];
         let is_read = read_exact(&self.path, &mut self.file, &mut bytes)?;
-        let head = Head::decode(&bytes, self.seed, self.offset).filter(|_| is_read);
+        let head = WriteHeader::decode(&bytes, self.seed, self.offset).filter(|_| is_read);
         let head = head.ok_or_else(|| self.unreadable(self.upto))?;
         let entries = if is_wanted(&head) {
             self.entries(&head)?.ok_or_else(|| self.unreadable(head.last))?
@@ -211,14 +220,14 @@ impl Walk {
             self.file.seek_relative(head.length as i64).map_err(Error::io("read", &self.path))?;
             Vec::new()
         };
-        let mark = Mark { offset: self.offset, stamp: Stamp { stored: self.reached, ..head.stamp } };
-        self.offset += HEAD_BYTES as u64 + head.length;
+        let index_entry = IndexEntry { offset: self.offset, stamp: Stamp { stored: self.reached, ..head.stamp } };
+        self.offset += WRITE_HEADER_BYTES as u64 + head.length;
         self.reached = head.last;
-        Ok(Write { mark, head, entries })
+        Ok(Write { index_entry, head, entries })
     }
 
     /// None if they are not what was written.
-    fn entries(&mut self, head: &Head) -> Result<Option<Vec<Entry>>, Error> {
+    fn entries(&mut self, head: &WriteHeader) -> Result<Option<Vec<Entry>>, Error> {
         let mut bytes = vec![0; head.length as usize];
         if !read_exact(&self.path, &mut self.file, &mut bytes)? || crc32c(&bytes) != head.checksum {
             return Ok(None);
@@ -237,29 +246,30 @@ impl Walk {
 }
 
 /// What stands behind the last whole write.
-pub(crate) struct Rest {
+pub(crate) struct Trailer {
     /// Behind this place no write begins.
     pub(crate) end: u64,
     /// Whether some later write began when more was stored than what was found.
-    pub(crate) is_missed: bool,
+    pub(crate) has_later_commit: bool,
 }
 
 /// Looks for writes at any place from `offset` on, which need not be one where a write was expected.
-pub(crate) fn look_behind(mut file: &File, seed: u32, mut offset: u64, found: Position) -> io::Result<Rest> {
-    let (mut rest, mut bytes) = (Rest { end: offset, is_missed: false }, Vec::new());
+pub(crate) fn scan_trailer(mut file: &File, seed: u32, mut offset: u64, found: Position) -> io::Result<Trailer> {
+    let (mut rest, mut bytes) = (Trailer { end: offset, has_later_commit: false }, Vec::new());
     file.seek(SeekFrom::Start(offset))?;
     while file.take(1 << 20).read_to_end(&mut bytes)? > 0 {
         // Most of what a segment has reserved are zeros, and to try each place of them takes half a second.
-        let places = if bytes.contains(&MARKER[0]) { bytes.windows(HEAD_BYTES) } else { [].windows(HEAD_BYTES) };
+        let places =
+            if bytes.contains(&MARKER[0]) { bytes.windows(WRITE_HEADER_BYTES) } else { [].windows(WRITE_HEADER_BYTES) };
         for (offset, window) in (offset..).zip(places) {
             let window = window.try_into().expect("as long as a head");
-            if let Some(head) = Head::decode(window, seed, offset) {
-                rest.end = offset + HEAD_BYTES as u64;
-                rest.is_missed |= head.stamp.stored > found;
+            if let Some(head) = WriteHeader::decode(window, seed, offset) {
+                rest.end = offset + WRITE_HEADER_BYTES as u64;
+                rest.has_later_commit |= head.stamp.stored > found;
             }
         }
         // A head may stand across two pieces.
-        let done = bytes.len().saturating_sub(HEAD_BYTES - 1);
+        let done = bytes.len().saturating_sub(WRITE_HEADER_BYTES - 1);
         bytes.drain(..done);
         offset += done as u64;
     }

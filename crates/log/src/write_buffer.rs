@@ -1,18 +1,18 @@
 //! What was appended and not yet committed, laid out as it will be written.
 
 use crate::Position;
-use crate::format::{HEAD_BYTES, Head, Stamp, put_entry};
+use crate::format::{Stamp, WRITE_HEADER_BYTES, WriteHeader, put_entry};
 use crc32c::crc32c;
 
 /// A write takes no more entries when it has so many bytes: a reader always takes whole writes.
 pub(crate) const WRITE_BYTES: usize = 1 << 20;
 /// What is kept of the memory behind a commit.
-const KEPT_BYTES: usize = 4 << 20;
+const RETAINED_CAPACITY: usize = 4 << 20;
 /// As large as pages of memory mostly are.
 pub(crate) const PAGE_BYTES: u64 = 4_096;
 
 #[derive(Default)]
-pub(crate) struct Gathered {
+pub(crate) struct WriteBuffer {
     /// Writes one behind the other, and perhaps zeros. Their heads are filled in at the commit.
     bytes: Vec<u8>,
     /// How many bytes the writes have.
@@ -26,7 +26,7 @@ struct Write {
     last: Position,
 }
 
-impl Gathered {
+impl WriteBuffer {
     pub(crate) fn len(&self) -> usize {
         self.length
     }
@@ -42,7 +42,7 @@ impl Gathered {
             Some(write) if self.bytes.len() - write.start < WRITE_BYTES => write.last = position,
             _ => {
                 self.writes.push(Write { start: self.bytes.len(), last: position });
-                self.bytes.resize(self.bytes.len() + HEAD_BYTES, 0);
+                self.bytes.resize(self.bytes.len() + WRITE_HEADER_BYTES, 0);
             }
         }
         put_entry(&mut self.bytes, position, entry);
@@ -54,8 +54,9 @@ impl Gathered {
     pub(crate) fn seal(&mut self, seed: u32, offset: u64, stamp: Stamp) -> &[u8] {
         let mut end = self.length;
         for write in self.writes.iter().rev() {
-            let (head, entries) = self.bytes[write.start..end].split_at_mut(HEAD_BYTES);
-            let sealed = Head { stamp, last: write.last, length: entries.len() as u64, checksum: crc32c(entries) };
+            let (head, entries) = self.bytes[write.start..end].split_at_mut(WRITE_HEADER_BYTES);
+            let sealed =
+                WriteHeader { stamp, last: write.last, length: entries.len() as u64, checksum: crc32c(entries) };
             head.copy_from_slice(&sealed.encode(seed, offset + write.start as u64));
             end = write.start;
         }
@@ -66,7 +67,7 @@ impl Gathered {
 
     pub(crate) fn clear(&mut self) {
         self.bytes.clear();
-        self.bytes.shrink_to(KEPT_BYTES);
+        self.bytes.shrink_to(RETAINED_CAPACITY);
         self.writes.clear();
         self.length = 0;
     }

@@ -4,18 +4,18 @@ use crate::clock::unix_milliseconds;
 use crate::context::{Context, ContextParts, Shared};
 use crate::event_loop::{self, EventLoop};
 use crate::links::acceptors::Acceptors;
-use crate::links::connection_limit::Room;
+use crate::links::connection_limit::ConnectionLimit;
 use crate::links::swarm::{SwarmTask, add_address};
 use crate::links::transport::{self, Behaviour};
 use crate::neighbours::peers;
 use crate::node::StopReason;
-use crate::security::access::{Access, Source};
+use crate::security::access::{Access, RuleSource};
 use crate::security::admission::Admission;
 use crate::security::macs::public_key;
 use crate::security::membership::Membership;
 use crate::security::{expiry, revocations};
 use crate::storage::data_dir::{self, DataDir, stored_incarnation};
-use crate::storage::file_writer::Disk;
+use crate::storage::file_writer::FileWriter;
 use crate::{AccessRules, Node, NodeConfig, NodeError, Settings, neighbours, storage};
 use bytes::Bytes;
 use enroute_broker::{Broker, Config, Identity, Time};
@@ -38,9 +38,9 @@ use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
 /// How long a node that shuts down waits for its links and clients.
-const SHUTDOWN: Duration = Duration::from_secs(5);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 /// Commands to the swarm's task that may wait.
-const COMMANDS: usize = 256;
+const SWARM_COMMAND_CAPACITY: usize = 256;
 
 /// Configures and starts a node; see [`Node::builder`].
 #[derive(Clone, Debug, Default)]
@@ -49,7 +49,7 @@ pub struct NodeBuilder {
     settings: Settings,
     core: Config,
     keypair: Option<Keypair>,
-    access: Source,
+    access: RuleSource,
 }
 
 impl NodeBuilder {
@@ -147,7 +147,7 @@ impl NodeBuilder {
     /// ```
     #[must_use]
     pub fn access(mut self, read: impl Fn() -> Result<AccessRules, String> + Send + Sync + 'static) -> NodeBuilder {
-        self.access = Source(Some(Arc::new(read)));
+        self.access = RuleSource(Some(Arc::new(read)));
         self
     }
 
@@ -178,37 +178,37 @@ impl NodeBuilder {
 
     /// In a box, so that all that runs in a node is compiled with this crate, and not anew with each program that starts one.
     fn start_boxed(self) -> BoxFuture<'static, Result<Node, NodeError>> {
-        Box::pin(self.start_here::<true>())
+        Box::pin(self.start_node::<true>())
     }
 
     fn start_small_boxed(self) -> BoxFuture<'static, Result<Node, NodeError>> {
-        Box::pin(self.start_here::<false>())
+        Box::pin(self.start_node::<false>())
     }
 
-    /// `WHOLE` is a constant, so that the linker leaves out what a small node never calls.
-    async fn start_here<const WHOLE: bool>(self) -> Result<Node, NodeError> {
+    /// `FULL_FEATURED` is a constant, so that the linker leaves out what a small node never calls.
+    async fn start_node<const FULL_FEATURED: bool>(self) -> Result<Node, NodeError> {
         let NodeBuilder { mut config, mut settings, mut core, keypair, access } = self;
         config.check()?;
         core.leaf = !config.leaf.is_empty();
         core.merging = config.merging();
         (core.kept_events, core.kept_bytes) = (config.kept_events, config.kept_bytes);
-        let data_dir = if WHOLE { config.data_dir.as_ref().map(DataDir::open).transpose()? } else { None };
+        let data_dir = if FULL_FEATURED { config.data_dir.as_ref().map(DataDir::open).transpose()? } else { None };
         let keypair = choose_keypair(data_dir.as_ref(), keypair)?;
-        restore_membership::<WHOLE>(&mut config, &mut settings, keypair.public().to_peer_id())?;
+        restore_membership::<FULL_FEATURED>(&mut config, &mut settings, keypair.public().to_peer_id())?;
         let bound = settings.membership()?.1.and_then(|(invitation, _)| invitation.filters()).map(Arc::new);
-        let access = Access::begin(access, bound).map_err(NodeError::Config)?;
+        let access = Access::load(access, bound).map_err(NodeError::Config)?;
         let storage = data_dir.as_ref().map(|dir| storage::Storage::open(dir, &settings)).transpose()?;
         let incarnation = storage.as_ref().map_or_else(unix_milliseconds, storage::Storage::incarnation);
         let (admission, invitation) = admission_of(&config, &settings, keypair.public().to_peer_id())?;
         let membership = Membership::of(&config, &settings)?;
-        let (room, bundle) = (Room::make(), Bundle::new());
-        let mut swarm = transport::build::<WHOLE>(&keypair, room, bundle.clone())?;
+        let (connection_limit, bundle) = (ConnectionLimit::from_system(), Bundle::new());
+        let mut swarm = transport::build::<FULL_FEATURED>(&keypair, connection_limit, bundle.clone())?;
         let mut streams = swarm.behaviour().streams.new_control();
         let acceptors = Acceptors::register(&mut streams).map_err(|error| NodeError::Transport(error.to_string()))?;
 
-        let (control, control_inputs) = mpsc::channel(event_loop::CONTROL);
-        let (traffic, traffic_items) = mpsc::channel(event_loop::TRAFFIC);
-        let (commands, swarm_commands) = mpsc::channel(COMMANDS);
+        let (control, control_inputs) = mpsc::channel(event_loop::CONTROL_CAPACITY);
+        let (traffic, traffic_items) = mpsc::channel(event_loop::TRAFFIC_CAPACITY);
+        let (commands, swarm_commands) = mpsc::channel(SWARM_COMMAND_CAPACITY);
         let context = Arc::new(Context::new(ContextParts {
             config,
             settings,
@@ -220,13 +220,13 @@ impl NodeBuilder {
             incarnation,
             limits: core.limits.clone(),
             max_clients: core.clients,
-            room,
+            connection_limit,
             bundle,
             control,
             traffic,
             swarm: commands,
         }));
-        if WHOLE {
+        if FULL_FEATURED {
             if let Some(data_dir) = data_dir.as_ref().filter(|_| context.admission.network().is_some()) {
                 revocations::load(data_dir.path(), &context.admission)?;
             }
@@ -235,48 +235,48 @@ impl NodeBuilder {
 
         let started = Instant::now();
         let broker = Broker::new(identity_of(&context, incarnation), core, Time(0));
-        let (mut log, mut disk) = (None, None);
-        if WHOLE && let Some(data_dir) = data_dir {
+        let (mut log, mut file_writer) = (None, None);
+        if FULL_FEATURED && let Some(data_dir) = data_dir {
             log = storage.map(|storage| storage.start(&context, started));
-            disk = Some(Disk::start(&context, data_dir, stored_incarnation(incarnation)));
+            file_writer = Some(FileWriter::start(&context, data_dir, stored_incarnation(incarnation)));
         }
-        if WHOLE && let (Some(dir), Some(disk)) = (&context.config.data_dir, &disk) {
-            membership.store(dir, disk);
+        if FULL_FEATURED && let (Some(dir), Some(file_writer)) = (&context.config.data_dir, &file_writer) {
+            membership.store(dir, file_writer);
         }
-        let event_loop = EventLoop::new(context.clone(), broker, started, disk.clone(), log);
-        context.spawn_vital("the core's task", context.bundled(event_loop.run(control_inputs, traffic_items)));
-        if WHOLE {
+        let event_loop = EventLoop::new(context.clone(), broker, started, file_writer.clone(), log);
+        context.spawn_critical("the core's task", context.bundled(event_loop.run(control_inputs, traffic_items)));
+        if FULL_FEATURED {
             acceptors.spawn(&context);
         }
-        let over = CancellationToken::new();
-        let swarm_task = SwarmTask::<WHOLE>::new(context.clone(), swarm, streams);
+        let swarm_stop = CancellationToken::new();
+        let swarm_task = SwarmTask::<FULL_FEATURED>::new(context.clone(), swarm, streams);
         if context.admission.network().is_some() {
-            context.spawn_until_stopped(revocations::follow(context.clone(), disk.clone()));
+            context.spawn_until_stopped(revocations::follow(context.clone(), file_writer.clone()));
             expiry::watch(&context);
-        } else if WHOLE
+        } else if FULL_FEATURED
             && !context.access.is_open()
             && let Some(warning) = context.settings.bypass_warning(&context.config)
         {
             tracing::warn!("{warning}");
         }
-        if WHOLE && context.mesh().is_some() {
-            context.spawn_vital("the task that chooses neighbours", neighbours::watch(context.clone(), disk));
+        if FULL_FEATURED && context.mesh().is_some() {
+            context.spawn_critical("the task that chooses neighbours", neighbours::watch(context.clone(), file_writer));
         }
-        let swarm_task = tokio::spawn(swarm_task.run(swarm_commands, over.clone()).in_current_span());
+        let swarm_task = tokio::spawn(swarm_task.run(swarm_commands, swarm_stop.clone()).in_current_span());
         let (finished_sender, finished) = watch::channel(None);
-        tokio::spawn(finish(context.clone(), swarm_task, over, finished_sender).in_current_span());
-        tracing::info!(id = %context.broker, name = context.settings.told_name(), peer = %context.peer, incarnation, "broker node started");
+        tokio::spawn(supervise(context.clone(), swarm_task, swarm_stop, finished_sender).in_current_span());
+        tracing::info!(id = %context.broker, name = context.settings.display_name(), peer = %context.peer, incarnation, "broker node started");
         Ok(Node { context, finished, handed_over: Default::default() })
     }
 }
 
 /// Completes the settings from the data directory, which a small node does not have.
-fn restore_membership<const WHOLE: bool>(
+fn restore_membership<const FULL_FEATURED: bool>(
     config: &mut NodeConfig,
     settings: &mut Settings,
     own: PeerId,
 ) -> Result<(), NodeError> {
-    if !WHOLE {
+    if !FULL_FEATURED {
         return settings.check_membership(config);
     }
     let restored = settings.restore_membership(config, Some(own))?.join(", ");
@@ -306,7 +306,7 @@ fn admission_of(
     allowed.extend(&config.allow);
     if !allowed.is_empty() || network.is_some() {
         // Whoever is named as a peer or uplink is meant to be one.
-        allowed.extend(config.peers.iter().chain(&config.leaf).filter_map(peers::peer_of));
+        allowed.extend(config.peers.iter().chain(&config.leaf).filter_map(peers::peer_id_in));
     }
     if let Some((invitation, _)) = invitation.as_ref().filter(|(invitation, _)| invitation.peer != own) {
         let invited = invitation.peer;
@@ -315,7 +315,7 @@ fn admission_of(
         )));
     }
     let admission = Admission::new(network, allowed).trusting(settings.trusted_networks.clone());
-    Ok((admission, invitation.map(|(_, shown)| shown)))
+    Ok((admission, invitation.map(|(_, presented)| presented)))
 }
 
 fn choose_keypair(data_dir: Option<&DataDir>, given: Option<Keypair>) -> Result<Keypair, NodeError> {
@@ -343,15 +343,15 @@ fn identity_of(context: &Context, incarnation: u64) -> Identity {
         peer_id: context.peer.to_string().into(),
         incarnation,
         start_nonce: context.start_nonce,
-        addresses: context.told_addresses(),
+        addresses: context.announced_addresses(),
         invitation: context.invitation.clone(),
-        letter_key: Some(public_key(&context.letter_secret)),
+        letter_key: Some(public_key(&context.mac_secret)),
     }
 }
 
 /// libp2p shares a TCP port with whoever else does so too, and two brokers at one address would take each other's connections:
 /// binding it without sharing tells whether it is free.
-fn probe(address: &Multiaddr) -> std::io::Result<()> {
+fn check_port_is_free(address: &Multiaddr) -> std::io::Result<()> {
     let mut parts = address.iter();
     let ip = match parts.next() {
         Some(Protocol::Ip4(ip)) => ip.into(),
@@ -369,7 +369,7 @@ async fn listen(swarm: &mut Swarm<Behaviour>, context: &Shared) -> Result<(), No
     let failed = |address: &Multiaddr, reason: String| NodeError::Listen { address: address.clone(), reason };
     let mut pending: Vec<(ListenerId, Multiaddr)> = Vec::new();
     for address in &context.config.listen {
-        probe(address).map_err(|error| failed(address, error.to_string()))?;
+        check_port_is_free(address).map_err(|error| failed(address, error.to_string()))?;
         let listener = swarm.listen_on(address.clone()).map_err(|error| failed(address, error.to_string()))?;
         pending.push((listener, address.clone()));
     }
@@ -396,30 +396,30 @@ async fn listen(swarm: &mut Swarm<Behaviour>, context: &Shared) -> Result<(), No
 }
 
 /// Waits for the node to be stopped and sees all tasks to their end, the swarm's last.
-async fn finish(
+async fn supervise(
     context: Shared,
     mut swarm_task: tokio::task::JoinHandle<()>,
-    over: CancellationToken,
+    swarm_stop: CancellationToken,
     finished: watch::Sender<Option<StopReason>>,
 ) {
     const SWARM: &str = "the swarm's task";
     let swarm_ended = tokio::select! {
         () = context.stopping.cancelled() => false,
         ended = &mut swarm_task => {
-            context.on_end(SWARM, ended);
+            context.on_critical_task_ended(SWARM, ended);
             true
         }
     };
     tracing::info!("broker node stopping");
     context.tasks.close();
-    if tokio::time::timeout(SHUTDOWN, context.tasks.wait()).await.is_err() {
+    if tokio::time::timeout(SHUTDOWN_TIMEOUT, context.tasks.wait()).await.is_err() {
         tracing::warn!("some links or clients could not be drained before the shutdown timeout");
         context.halt.cancel();
         context.tasks.wait().await;
     }
-    over.cancel();
+    swarm_stop.cancel();
     if !swarm_ended {
-        context.on_end(SWARM, swarm_task.await);
+        context.on_critical_task_ended(SWARM, swarm_task.await);
     }
     let reason = StopReason::Shutdown;
     match context.failure.get() {

@@ -5,7 +5,7 @@ use enroute_transport::is_clock_set;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// How far the clocks of two brokers may differ.
-const CLOCKS_DIFFER: Duration = Duration::from_secs(24 * 60 * 60);
+const MAX_CLOCK_SKEW: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// Milliseconds since 1970; what a life without a data directory takes as its incarnation.
 pub(crate) fn unix_milliseconds() -> u64 {
@@ -19,7 +19,7 @@ pub(crate) fn unix_seconds() -> u64 {
 /// The latest incarnation that any broker can have at this moment, by this machine's clock; `None` if that has not been set.
 pub(crate) fn latest_incarnation() -> Option<u64> {
     let now = SystemTime::now();
-    is_clock_set(now).then(|| milliseconds(now + CLOCKS_DIFFER))
+    is_clock_set(now).then(|| milliseconds(now + MAX_CLOCK_SKEW))
 }
 
 /// The broker's downtime: `earlier` up to the moment `stopped`, in milliseconds since 1970, and the time since then.

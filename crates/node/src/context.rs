@@ -4,14 +4,14 @@ use crate::clients::long_filters::LongFilters;
 use crate::clock::unix_seconds;
 use crate::event_loop::{ControlInput, Traffic};
 use crate::health::{HealthTracker, Problems};
-use crate::links::connection_limit::Room;
-use crate::neighbours::Bounds;
+use crate::links::connection_limit::ConnectionLimit;
+use crate::neighbours::LinkLimits;
 use crate::security::access::Access;
 use crate::security::admission::Admission;
 
 use crate::clients::remote_addresses::RemoteAddresses;
 use crate::links::swarm::{DialStatus, SwarmCommand};
-use crate::security::signatures::Vouched;
+use crate::security::signatures::VerifiedRecords;
 use crate::{NodeConfig, Settings};
 use bytes::Bytes;
 use enroute_broker::{BrokerId, ClientId, LinkId, Role, StatusExt, WatchId};
@@ -37,15 +37,15 @@ use tracing::Instrument;
 /// Name and version of this software.
 const SOFTWARE: &str = concat!("enroute-node ", env!("CARGO_PKG_VERSION"));
 /// Between the software and the broker's name, in the text that neighbours and clients are told.
-const ON: &str = " on ";
+const NAME_SEPARATOR: &str = " on ";
 
 /// Refusals that are remembered.
-const REFUSALS: usize = 32;
+const MAX_REFUSALS: usize = 32;
 
 /// Clients whose status is made at a time, before others have their turn.
-const TOGETHER: usize = 256;
+const CLIENTS_PER_STATUS_PAGE: usize = 256;
 /// Between two lines of the log on the same matter.
-const SELDOM: Duration = Duration::from_secs(60);
+const LOG_THROTTLE_INTERVAL: Duration = Duration::from_secs(60);
 
 /// One for each node, shared by all its tasks.
 pub(crate) struct Context {
@@ -70,8 +70,8 @@ pub(crate) struct Context {
     /// What this broker shows others to be let in.
     pub(crate) invitation: Option<Bytes>,
     /// The secret key of this life for letters.
-    pub(crate) letter_secret: [u8; 32],
-    pub(crate) vouched: Vouched,
+    pub(crate) mac_secret: [u8; 32],
+    pub(crate) verified_records: VerifiedRecords,
     /// Records and letters of other brokers that were refused.
     refused_records: AtomicU64,
     /// What clients may do.
@@ -80,14 +80,14 @@ pub(crate) struct Context {
     pub(crate) limits: enroute_filter::Limits,
     /// Clients at a time.
     pub(crate) max_clients: usize,
-    pub(crate) room: Room,
+    pub(crate) connection_limit: ConnectionLimit,
     pub(crate) bundle: Bundle,
     /// Connections from outside at present.
     pub(crate) connections: AtomicU32,
     /// That somebody has found no room.
-    pub(crate) crowding: Seldom,
+    pub(crate) overload_log: LogThrottle,
     /// That somebody else speaks as this broker.
-    impostor: Seldom,
+    identity_conflict_log: LogThrottle,
     /// To the event loop: whatever must not wait behind events.
     pub(crate) control: mpsc::Sender<ControlInput>,
     /// To the event loop: events, publications and commands; what ends a source comes after all it has brought.
@@ -97,10 +97,10 @@ pub(crate) struct Context {
     pub(crate) addresses: Mutex<Vec<Multiaddr>>,
     pub(crate) clients: AtomicUsize,
     /// Held by the client whose question about the status is being answered.
-    pub(crate) asking: tokio::sync::Mutex<()>,
+    pub(crate) diagnostics_lock: tokio::sync::Mutex<()>,
     pub(crate) long_filters: LongFilters,
     /// Bytes that wait for all clients, about.
-    pub(crate) waiting: Arc<AtomicUsize>,
+    pub(crate) queued_bytes: Arc<AtomicUsize>,
     /// Links to core brokers at present.
     pub(crate) core_links: AtomicUsize,
     refused: Refusals,
@@ -119,13 +119,13 @@ pub(crate) struct Context {
 
 /// A matter of which the log speaks now and then, however often it comes up.
 #[derive(Default)]
-pub(crate) struct Seldom(Mutex<Option<Instant>>);
+pub(crate) struct LogThrottle(Mutex<Option<Instant>>);
 
-impl Seldom {
+impl LogThrottle {
     /// Whether it is to be spoken of now.
     pub(crate) fn is_due(&self) -> bool {
         let mut last = self.0.lock();
-        let due = last.is_none_or(|last| last.elapsed() >= SELDOM);
+        let due = last.is_none_or(|last| last.elapsed() >= LOG_THROTTLE_INTERVAL);
         if due {
             *last = Some(Instant::now());
         }
@@ -143,7 +143,7 @@ impl Refusals {
         let mut all = self.0.lock();
         let known = all.iter().position(|other| *other == refusal);
         known.map(|place| all.remove(place));
-        if all.len() == REFUSALS {
+        if all.len() == MAX_REFUSALS {
             all.pop_front();
         }
         all.push_back(refusal);
@@ -167,7 +167,7 @@ pub(crate) struct ContextParts {
     pub(crate) incarnation: u64,
     pub(crate) limits: enroute_filter::Limits,
     pub(crate) max_clients: usize,
-    pub(crate) room: Room,
+    pub(crate) connection_limit: ConnectionLimit,
     pub(crate) bundle: Bundle,
     pub(crate) control: mpsc::Sender<ControlInput>,
     pub(crate) traffic: mpsc::Sender<Traffic>,
@@ -178,7 +178,7 @@ impl Context {
     pub(crate) fn new(parts: ContextParts) -> Context {
         let peer = parts.keypair.public().to_peer_id();
         Context {
-            software: ShortText::clip(format!("{SOFTWARE}{ON}{}", parts.settings.told_name())),
+            software: ShortText::clip(format!("{SOFTWARE}{NAME_SEPARATOR}{}", parts.settings.display_name())),
             settings: parts.settings,
             broker: BrokerId::of_peer(&peer.to_string()),
             peer,
@@ -191,25 +191,25 @@ impl Context {
             remote_addresses: RemoteAddresses::default(),
             admission: parts.admission,
             invitation: parts.invitation,
-            letter_secret: rand::random(),
-            vouched: Vouched::default(),
+            mac_secret: rand::random(),
+            verified_records: VerifiedRecords::default(),
             refused_records: AtomicU64::new(0),
             access: parts.access,
             limits: parts.limits,
             max_clients: parts.max_clients,
-            room: parts.room,
+            connection_limit: parts.connection_limit,
             bundle: parts.bundle,
             connections: AtomicU32::new(0),
-            crowding: Seldom::default(),
-            impostor: Seldom::default(),
+            overload_log: LogThrottle::default(),
+            identity_conflict_log: LogThrottle::default(),
             control: parts.control,
             traffic: parts.traffic,
             swarm: parts.swarm,
             addresses: Mutex::default(),
             clients: AtomicUsize::new(0),
-            asking: tokio::sync::Mutex::default(),
+            diagnostics_lock: tokio::sync::Mutex::default(),
             long_filters: LongFilters::default(),
-            waiting: Arc::default(),
+            queued_bytes: Arc::default(),
             core_links: AtomicUsize::new(0),
             refused: Refusals::default(),
             refused_by: Refusals::default(),
@@ -256,13 +256,17 @@ impl Context {
     }
 
     /// Spawns a task without which the node is of no use to anybody: if it ends before the node is stopped, the node ends.
-    pub(crate) fn spawn_vital(self: &Arc<Self>, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
+    pub(crate) fn spawn_critical(
+        self: &Arc<Self>,
+        name: &'static str,
+        task: impl Future<Output = ()> + Send + 'static,
+    ) {
         let (context, halt) = (Arc::clone(self), self.halt.clone());
         let task = tokio::spawn(task.in_current_span());
         let watch = async move {
             let stop = task.abort_handle();
             tokio::select! {
-                ended = task => context.on_end(name, ended),
+                ended = task => context.on_critical_task_ended(name, ended),
                 () = halt.cancelled() => stop.abort(),
             }
         };
@@ -270,7 +274,7 @@ impl Context {
     }
 
     /// A vital task has ended: in good order only if the node was stopped before.
-    pub(crate) fn on_end(&self, name: &str, ended: Result<(), JoinError>) {
+    pub(crate) fn on_critical_task_ended(&self, name: &str, ended: Result<(), JoinError>) {
         let reason = match ended {
             Ok(()) if self.stopping.is_cancelled() => return,
             // The program ends, and the runtime with it.
@@ -290,7 +294,7 @@ impl Context {
     /// liar, and nobody's word ends a broker.
     pub(crate) fn on_identity_in_use(&self) {
         self.health.record_identity_conflict();
-        if self.impostor.is_due() {
+        if self.identity_conflict_log.is_due() {
             tracing::error!(
                 "this broker's identity is in use elsewhere, so other brokers may reject this one. If its data \
                  directory was copied, restart one of the two brokers with an empty one"
@@ -342,19 +346,19 @@ impl Context {
     }
 
     /// Between how many links this broker keeps by itself; none if it has only those that it is told of.
-    pub(crate) fn mesh(&self) -> Option<Bounds> {
+    pub(crate) fn mesh(&self) -> Option<LinkLimits> {
         let chooses = self.config.mesh && !self.is_leaf();
-        chooses.then_some(Bounds { min: self.config.min_links, max: self.config.max_links })
+        chooses.then_some(LinkLimits { min: self.config.min_links, max: self.config.max_links })
     }
 
     /// Whether there are as many links as this broker wants at most.
     pub(crate) fn is_full(&self) -> bool {
-        self.mesh().is_some_and(|bounds| self.core_links.load(Ordering::Relaxed) >= bounds.max)
+        self.mesh().is_some_and(|limits| self.core_links.load(Ordering::Relaxed) >= limits.max)
     }
 
     /// Whether what is left of the connections that there may be is for links.
-    pub(crate) fn is_crowded(&self) -> bool {
-        self.connections.load(Ordering::Relaxed) > self.room.with_clients
+    pub(crate) fn is_client_limit_reached(&self) -> bool {
+        self.connections.load(Ordering::Relaxed) > self.connection_limit.max_for_clients
     }
 
     /// The same, for this role on a link. The error says why not.
@@ -370,12 +374,12 @@ impl Context {
 
     /// Remembers for the status that somebody was not let in, or was cut off. Says whether that is news: who tries again and again is
     /// remembered once.
-    pub(crate) fn note_refusal(&self, peer_id: String, reason: String) -> bool {
+    pub(crate) fn record_refusal(&self, peer_id: String, reason: String) -> bool {
         self.refused.note(RefusedStatus { peer_id, reason })
     }
 
     /// Remembers that somebody does not let this broker in. Says whether that is news.
-    pub(crate) fn note_refusal_by(&self, peer_id: String, reason: String) -> bool {
+    pub(crate) fn record_remote_refusal(&self, peer_id: String, reason: String) -> bool {
         self.refused_by.note(RefusedStatus { peer_id, reason })
     }
 
@@ -390,9 +394,9 @@ impl Context {
     }
 
     /// The addresses to tell others, with the peer id.
-    pub(crate) fn told_addresses(&self) -> Vec<String> {
+    pub(crate) fn announced_addresses(&self) -> Vec<String> {
         let announced = self.config.announce.iter().map(|address| self.with_own_id(address.clone())).collect();
-        worth_telling(announced, self.addresses()).iter().map(ToString::to_string).collect()
+        announceable(announced, self.addresses()).iter().map(ToString::to_string).collect()
     }
 
     /// Sends a query to the event loop and waits for the reply. Returns `None` once the node has stopped.
@@ -429,14 +433,15 @@ impl Context {
     async fn status_and_full_peers(&self) -> Option<(NodeStatus, Vec<String>)> {
         let mut status = self.query(ControlInput::Status).await?;
         // Whoever comes later is left out, so that this ends.
-        let (mut behind, newest) = (ClientId(0), ClientId(self.numbers.load(Ordering::Relaxed)));
-        while behind < newest {
-            let clients = self.query(|answer| ControlInput::Clients { behind, most: TOGETHER, answer }).await?;
+        let (mut after, newest) = (ClientId(0), ClientId(self.numbers.load(Ordering::Relaxed)));
+        while after < newest {
+            let clients =
+                self.query(|answer| ControlInput::Clients { after, limit: CLIENTS_PER_STATUS_PAGE, answer }).await?;
             let old = clients.iter().take_while(|entry| entry.id <= newest);
             status.clients.extend(old.map(|entry| entry.status()));
-            behind = clients.get(TOGETHER - 1).map_or(newest, |last| last.id);
+            after = clients.get(CLIENTS_PER_STATUS_PAGE - 1).map_or(newest, |last| last.id);
             // This task and the core wake each other, and would keep their thread from looking at sockets.
-            if behind < newest {
+            if after < newest {
                 tokio::time::sleep(Duration::from_millis(1)).await; // sleep: leaves the thread to events
             }
         }
@@ -457,8 +462,8 @@ impl Context {
 }
 
 /// What people call a broker: its name and its id, or its id alone if it has told no name.
-pub(crate) fn called(broker: BrokerId, software: &str) -> String {
-    match software.split_once(ON) {
+pub(crate) fn broker_label(broker: BrokerId, software: &str) -> String {
+    match software.split_once(NAME_SEPARATOR) {
         Some((_, name)) if !name.is_empty() => format!("{name} ({broker})"),
         _ => broker.to_string(),
     }
@@ -466,7 +471,7 @@ pub(crate) fn called(broker: BrokerId, software: &str) -> String {
 
 /// Of the addresses at which a node listens, those that others can use, behind the announced ones. Loopback is of use only if
 /// there is nothing else, for brokers on one machine.
-fn worth_telling(announced: Vec<Multiaddr>, listening: Vec<Multiaddr>) -> Vec<Multiaddr> {
+fn announceable(announced: Vec<Multiaddr>, listening: Vec<Multiaddr>) -> Vec<Multiaddr> {
     let (on_this_machine, elsewhere): (Vec<_>, Vec<_>) = listening.into_iter().partition(is_loopback);
     let usable = elsewhere.into_iter().filter(|address| !is_link_local(address));
     let told: Vec<Multiaddr> = announced.into_iter().chain(usable).collect();
@@ -494,26 +499,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_is_refused_again_and_again_is_noted_once() {
+    fn a_repeated_refusal_is_recorded_once() {
         let refusals = Refusals::default();
         let refusal = |number: usize| RefusedStatus { peer_id: number.to_string(), reason: "a reason".into() };
         assert!(refusals.note(refusal(0)) && refusals.note(refusal(1)) && !refusals.note(refusal(0)));
         assert_eq!(refusals.all(), [refusal(1), refusal(0)]);
-        assert!((2..=REFUSALS).all(|number| refusals.note(refusal(number))));
-        assert_eq!((refusals.all().len(), &refusals.all()[0]), (REFUSALS, &refusal(0)));
+        assert!((2..=MAX_REFUSALS).all(|number| refusals.note(refusal(number))));
+        assert_eq!((refusals.all().len(), &refusals.all()[0]), (MAX_REFUSALS, &refusal(0)));
     }
 
     #[test]
-    fn a_broker_is_called_by_its_name_if_it_has_told_one() {
-        let called = |software| called(BrokerId(0xab), software);
-        assert_eq!(called("enroute-node 0.1.0 on hub on the hill"), "hub on the hill (00000000000000ab)");
+    fn a_brokers_label_includes_its_name() {
+        let broker_label = |software| broker_label(BrokerId(0xab), software);
+        assert_eq!(broker_label("enroute-node 0.1.0 on hub on the hill"), "hub on the hill (00000000000000ab)");
         for unnamed in ["enroute-node 0.1.0", "enroute-node 0.1.0 on ", ""] {
-            assert_eq!(called(unnamed), "00000000000000ab");
+            assert_eq!(broker_label(unnamed), "00000000000000ab");
         }
     }
 
     #[test]
-    fn loopback_is_told_only_if_there_is_nothing_else() {
+    fn loopback_is_announced_only_as_a_last_resort() {
         let [loopback, loopback6] = ["/ip4/127.0.0.1/tcp/1", "/ip6/::1/tcp/1"];
         let [network, link_local, name] = ["/ip4/192.0.2.1/tcp/1", "/ip6/fe80::1/tcp/1", "/dns4/example.org/tcp/1"];
         let parse = |texts: &[&str]| texts.iter().map(|text| text.parse().unwrap()).collect::<Vec<Multiaddr>>();
@@ -525,11 +530,7 @@ mod tests {
             (vec![], vec![loopback, link_local], vec![loopback]),
             (vec![], vec![], vec![]),
         ] {
-            assert_eq!(
-                worth_telling(parse(&announced), parse(&listening)),
-                parse(&told),
-                "{announced:?} {listening:?}"
-            );
+            assert_eq!(announceable(parse(&announced), parse(&listening)), parse(&told), "{announced:?} {listening:?}");
         }
     }
 }

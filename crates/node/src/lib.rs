@@ -32,7 +32,7 @@
 //! | --- | --- |
 //! | swarm (`swarm.rs`) | listens, and dials with backoff |
 //! | mesh (`mesh/mod.rs`) | periodically decides which links to open and to close |
-//! | disk (`disk.rs`) | writes the small files of the data directory |
+//! | disk (`file_writer.rs`) | writes the small files of the data directory |
 //! | three acceptors (`acceptors.rs`) | spawn a task per incoming stream, and nothing else, or streams would be lost |
 //! | one per link (`handshake.rs`, `link.rs`) | the handshake, then a reader and a writer each for control and events |
 //! | one per client (`clients.rs`) | the handshake, [authorization](AccessRules) of requests, replies and deliveries |

@@ -3,7 +3,7 @@
 use crate::context::Shared;
 use crate::event_loop::ControlInput;
 use crate::links::swarm::SwarmCommand;
-use crate::security::access::Whose;
+use crate::security::access::Principal;
 use crate::{NodeBuilder, NodeError, clients};
 use enroute_broker::{BrokerId, Problem, RevocationInfo, StatusExt};
 use enroute_session::{Client, ClientError, HandedOver, NodeStatus, Options, StatusReport};
@@ -17,9 +17,9 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 /// Bytes of each direction of the pipe between a client in the same process and the broker.
-const PIPE: usize = 64 << 10;
+const PIPE_BYTES: usize = 64 << 10;
 /// How long a node that is to shut down waits for what clients in the same process have handed over.
-const HANDED_OVER: Duration = Duration::from_secs(5);
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A running broker. Dropping it starts a shutdown; [`Node::shutdown`] also waits for the shutdown to finish.
 pub struct Node {
@@ -126,7 +126,7 @@ impl Node {
     /// # Errors
     /// [`ClientError::HelloRefused`] if there are too many clients, [`ClientError::Disconnected`] if the node has stopped.
     pub async fn client_with(&self, options: Options) -> Result<Client, ClientError> {
-        self.client_of(Whose::Own, options).await
+        self.connect_boxed(Principal::Own, options).await
     }
 
     /// Connects an in-process client on behalf of a user, subject to the [access rules](NodeBuilder::access). Rules
@@ -135,7 +135,7 @@ impl Node {
     /// # Errors
     /// As [`Node::client_with`].
     pub async fn client_for(&self, user: Option<&str>, options: Options) -> Result<Client, ClientError> {
-        self.client_of(Whose::User(user.map(str::to_owned)), options).await
+        self.connect_boxed(Principal::User(user.map(str::to_owned)), options).await
     }
 
     /// Reloads the access rules atomically, and returns their number. Subscriptions that are no longer permitted end or
@@ -153,15 +153,15 @@ impl Node {
     }
 
     /// In a box as a [node's start](NodeBuilder::start).
-    fn client_of(&self, whose: Whose, options: Options) -> BoxFuture<'_, Result<Client, ClientError>> {
-        Box::pin(self.begin_client(whose, options))
+    fn connect_boxed(&self, principal: Principal, options: Options) -> BoxFuture<'_, Result<Client, ClientError>> {
+        Box::pin(self.connect_in_process(principal, options))
     }
 
-    async fn begin_client(&self, whose: Whose, options: Options) -> Result<Client, ClientError> {
+    async fn connect_in_process(&self, principal: Principal, options: Options) -> Result<Client, ClientError> {
         let context = self.context.clone();
         let connect = move || {
-            let (near, far) = tokio::io::duplex(PIPE);
-            context.spawn(context.bundled(clients::serve(context.clone(), whose.clone(), far)));
+            let (near, far) = tokio::io::duplex(PIPE_BYTES);
+            context.spawn(context.bundled(clients::serve(context.clone(), principal.clone(), far)));
             std::future::ready(Ok(near))
         };
         let client = Client::start(connect, options).await?;
@@ -209,7 +209,7 @@ impl Node {
     pub async fn shutdown(&self) {
         let handed_over = std::mem::take(&mut *self.handed_over.lock());
         // Whoever goes on publishing is cut off then.
-        let _ = tokio::time::timeout(HANDED_OVER, join_all(handed_over.iter().map(HandedOver::answered))).await;
+        let _ = tokio::time::timeout(FLUSH_TIMEOUT, join_all(handed_over.iter().map(HandedOver::answered))).await;
         self.context.stopping.cancel();
         self.stopped().await;
     }

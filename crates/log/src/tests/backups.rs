@@ -1,6 +1,6 @@
 //! Copies of a log that changes while it is read.
 
-use super::{Bench, append, commit, numbers};
+use super::{Fixture, append, commit, numbers};
 use crate::{Log, LogFiles, Settings};
 
 const SETTINGS: Settings = Settings { segment_bytes: 4_096 };
@@ -12,15 +12,15 @@ fn turn(log: &mut Log) {
     commit(log).unwrap();
     log.begin_segment(b"checkpoint").unwrap();
     while log.newest().number - log.oldest().number > 3 {
-        log.forget(log.oldest_part().unwrap().before).unwrap();
+        log.delete_before(log.oldest_segment().unwrap().before).unwrap();
     }
 }
 
 #[test]
 fn a_copy_is_consistent_whenever_segments_are_deleted_and_reused() {
     for (moment, turns) in (0..4).flat_map(|moment| (0..6).map(move |turns| (moment, turns))) {
-        let bench = Bench::new(&format!("copy-{moment}-{turns}"));
-        let dir = &bench.faults.dir;
+        let fixture = Fixture::new(&format!("copy-{moment}-{turns}"));
+        let dir = &fixture.faults.dir;
         let [original, copy] = ["a", "b"].map(|name| LogFiles::new(dir.join(name), dir.join(format!("{name}.state"))));
         let (mut log, ..) = original.open(SETTINGS).unwrap();
         for _ in 0..5 {

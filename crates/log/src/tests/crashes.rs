@@ -25,12 +25,12 @@ struct Images {
     random: u64,
 }
 
-struct Crashing {
+struct CrashingDisk {
     dir: PathBuf,
     images: Arc<Mutex<Images>>,
 }
 
-impl Crashing {
+impl CrashingDisk {
     fn crash(&self) {
         let files = fs::read_dir(&self.dir).unwrap().map(|file| file.unwrap().path());
         let files = files.map(|path| (path.clone(), fs::read(path).unwrap())).collect();
@@ -62,7 +62,7 @@ impl Crashing {
     }
 }
 
-impl Disk for Crashing {
+impl Disk for CrashingDisk {
     fn write(&mut self, file: &File, offset: u64, bytes: &[u8]) -> io::Result<()> {
         RealDisk.write(file, offset, &self.tear(file, offset, bytes))?;
         self.crash();
@@ -80,7 +80,7 @@ fn a_crash_at_any_step_loses_nothing_that_was_stored() {
     let dir = std::env::temp_dir().join(format!("enroute-log-crashes-{}", std::process::id()));
     let images = Arc::new(Mutex::new(Images::default()));
     fs::create_dir_all(&dir).unwrap();
-    let crashing = Crashing { dir: dir.clone(), images: images.clone() };
+    let crashing = CrashingDisk { dir: dir.clone(), images: images.clone() };
     let (mut log, _) = recovery::open(&dir, SETTINGS, Box::new(crashing)).unwrap();
     let mut number = 0;
     while number < 300 {
@@ -92,8 +92,8 @@ fn a_crash_at_any_step_loses_nothing_that_was_stored() {
         if log.wants_checkpoint() {
             log.begin_segment(number.to_string().as_bytes()).unwrap();
         }
-        if let Some(part) = log.oldest_part().filter(|_| log.bytes() > 3 * SETTINGS.segment_bytes) {
-            log.forget(part.before).unwrap();
+        if let Some(part) = log.oldest_segment().filter(|_| log.bytes() > 3 * SETTINGS.segment_bytes) {
+            log.delete_before(part.before).unwrap();
         }
     }
     drop(log);

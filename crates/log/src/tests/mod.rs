@@ -15,7 +15,7 @@ use std::time::Duration;
 
 /// A disk with faults that a test sets.
 #[derive(Clone)]
-struct Faults {
+struct FaultyDisk {
     dir: PathBuf,
     /// How long all files may be together.
     room: Arc<AtomicU64>,
@@ -25,7 +25,7 @@ struct Faults {
     written: Arc<AtomicU64>,
 }
 
-impl Faults {
+impl FaultyDisk {
     /// How many of the bytes that a file would grow by find no room.
     fn missing(&self, file: &File, end: u64) -> u64 {
         let files = fs::read_dir(&self.dir).unwrap().map(|file| file.unwrap().metadata().unwrap().len());
@@ -34,7 +34,7 @@ impl Faults {
     }
 }
 
-impl Disk for Faults {
+impl Disk for FaultyDisk {
     fn write(&mut self, file: &File, offset: u64, bytes: &[u8]) -> io::Result<()> {
         let missing = self.missing(file, offset + bytes.len() as u64) as usize;
         self.written.fetch_add(bytes.len() as u64, Relaxed);
@@ -53,15 +53,15 @@ impl Disk for Faults {
 
 const SEGMENT_BYTES: u64 = 8_192;
 
-struct Bench {
-    faults: Faults,
+struct Fixture {
+    faults: FaultyDisk,
 }
 
-impl Bench {
-    fn new(name: &str) -> Bench {
+impl Fixture {
+    fn new(name: &str) -> Fixture {
         let dir = std::env::temp_dir().join(format!("enroute-log-faults-{}-{name}", std::process::id()));
         let room = Arc::new(u64::MAX.into());
-        Bench { faults: Faults { dir, room, is_failing: Arc::default(), written: Arc::default() } }
+        Fixture { faults: FaultyDisk { dir, room, is_failing: Arc::default(), written: Arc::default() } }
     }
 
     fn open(&self) -> Result<(Log, Recovered), Error> {
@@ -73,7 +73,7 @@ impl Bench {
     }
 }
 
-impl Drop for Bench {
+impl Drop for Fixture {
     fn drop(&mut self) {
         let _ = fs::remove_dir_all(&self.faults.dir);
     }
@@ -92,10 +92,10 @@ fn numbers(log: &Log) -> Vec<u64> {
 }
 
 #[test]
-fn a_full_disk_is_named_and_the_log_goes_on_when_there_is_room() {
-    let bench = Bench::new("full");
-    let (mut log, _) = bench.open().unwrap();
-    bench.make_room(SEGMENT_BYTES + 1_000);
+fn a_full_disk_is_reported_and_a_retry_succeeds() {
+    let fixture = Fixture::new("full");
+    let (mut log, _) = fixture.open().unwrap();
+    fixture.make_room(SEGMENT_BYTES + 1_000);
     let full = (1..).find(|number| {
         append(&mut log, *number).unwrap();
         commit(&mut log).is_err()
@@ -104,30 +104,30 @@ fn a_full_disk_is_named_and_the_log_goes_on_when_there_is_room() {
     append(&mut log, full + 1).unwrap();
     assert!(matches!(commit(&mut log), Err(Error::Full { .. })));
     assert_eq!(numbers(&log), (1..full).collect::<Vec<_>>(), "what was stored is there");
-    bench.make_room(u64::MAX);
+    fixture.make_room(u64::MAX);
     assert_eq!(commit(&mut log).unwrap(), full + 1);
     drop(log);
-    assert_eq!(numbers(&bench.open().unwrap().0), (1..=full + 1).collect::<Vec<_>>());
+    assert_eq!(numbers(&fixture.open().unwrap().0), (1..=full + 1).collect::<Vec<_>>());
 }
 
 /// Segments get some 11 KB here, more than they ask for. So it is a commit that finds no room, or the third segment.
 #[test]
-fn on_a_full_disk_a_log_goes_on_by_forgetting() {
+fn deleting_segments_frees_a_full_disk() {
     for (room, expected) in [(22_000, "commit"), (25_500, "segment")] {
-        let bench = Bench::new(expected);
-        let (mut log, _) = bench.open().unwrap();
-        bench.make_room(room);
+        let fixture = Fixture::new(expected);
+        let (mut log, _) = fixture.open().unwrap();
+        fixture.make_room(room);
         let mut refused = Vec::new();
         for number in 1..300 {
             append(&mut log, number).unwrap();
             if commit(&mut log).is_err() {
                 refused.push("commit");
-                log.forget(log.oldest_part().unwrap().before).unwrap();
+                log.delete_before(log.oldest_segment().unwrap().before).unwrap();
                 assert_eq!(commit(&mut log).unwrap(), number);
             }
             if number % 60 == 0 && log.begin_segment(b"").is_err() {
                 refused.push("segment");
-                log.forget(log.oldest_part().unwrap().before).unwrap();
+                log.delete_before(log.oldest_segment().unwrap().before).unwrap();
                 log.begin_segment(b"").unwrap();
             }
         }
@@ -136,34 +136,34 @@ fn on_a_full_disk_a_log_goes_on_by_forgetting() {
 }
 
 #[test]
-fn without_room_for_a_segment_the_log_goes_on_in_the_old_one() {
-    let bench = Bench::new("old-segment");
-    let (mut log, _) = bench.open().unwrap();
-    bench.make_room(SEGMENT_BYTES + 1_000);
+fn without_space_for_a_segment_the_old_one_is_extended() {
+    let fixture = Fixture::new("old-segment");
+    let (mut log, _) = fixture.open().unwrap();
+    fixture.make_room(SEGMENT_BYTES + 1_000);
     assert!(matches!(log.begin_segment(b"one"), Err(Error::Full { .. })));
-    assert_eq!(fs::read_dir(&bench.faults.dir).unwrap().count(), 2, "the lock and the old segment");
+    assert_eq!(fs::read_dir(&fixture.faults.dir).unwrap().count(), 2, "the lock and the old segment");
     append(&mut log, 1).unwrap();
     assert_eq!(commit(&mut log).unwrap(), 1);
     drop(log);
     // A full disk keeps no log from opening.
-    let (mut log, _) = bench.open().unwrap();
-    bench.make_room(u64::MAX);
+    let (mut log, _) = fixture.open().unwrap();
+    fixture.make_room(u64::MAX);
     log.begin_segment(b"two").unwrap();
     drop(log);
-    let (log, recovered) = bench.open().unwrap();
+    let (log, recovered) = fixture.open().unwrap();
     assert_eq!((recovered.checkpoint, numbers(&log)), (b"two".to_vec(), vec![1]));
 }
 
 #[test]
 fn a_small_segment_lets_retention_free_a_full_disk() {
-    let bench = Bench::new("small-segment");
-    let (mut log, _) = bench.open().unwrap();
+    let fixture = Fixture::new("small-segment");
+    let (mut log, _) = fixture.open().unwrap();
     append(&mut log, 1).unwrap();
     commit(&mut log).unwrap();
-    bench.make_room(SEGMENT_BYTES);
+    fixture.make_room(SEGMENT_BYTES);
     assert!(matches!(log.begin_segment(b"one"), Err(Error::Full { .. })));
     log.begin_small_segment(b"one").unwrap();
-    log.forget(log.oldest_part().unwrap().before).unwrap();
+    log.delete_before(log.oldest_segment().unwrap().before).unwrap();
     append(&mut log, 2).unwrap();
     commit(&mut log).unwrap();
     assert_eq!(numbers(&log), [2]);
@@ -171,33 +171,33 @@ fn a_small_segment_lets_retention_free_a_full_disk() {
 
 #[test]
 fn a_log_cannot_begin_on_a_full_disk() {
-    let bench = Bench::new("begin");
-    bench.make_room(1_000);
-    assert!(matches!(bench.open(), Err(Error::Full { .. })));
-    bench.make_room(u64::MAX);
-    bench.open().unwrap();
+    let fixture = Fixture::new("begin");
+    fixture.make_room(1_000);
+    assert!(matches!(fixture.open(), Err(Error::Full { .. })));
+    fixture.make_room(u64::MAX);
+    fixture.open().unwrap();
 }
 
 #[test]
-fn after_a_failed_sync_nothing_is_taken_until_the_log_is_opened_anew() {
-    let bench = Bench::new("sync");
-    let (mut log, _) = bench.open().unwrap();
+fn a_failed_sync_rejects_writes_until_the_log_is_reopened() {
+    let fixture = Fixture::new("sync");
+    let (mut log, _) = fixture.open().unwrap();
     append(&mut log, 1).unwrap();
     commit(&mut log).unwrap();
     append(&mut log, 2).unwrap();
-    bench.faults.is_failing.store(true, Relaxed);
+    fixture.faults.is_failing.store(true, Relaxed);
     assert!(commit(&mut log).unwrap_err().to_string().contains("the disk is broken"));
-    bench.faults.is_failing.store(false, Relaxed);
+    fixture.faults.is_failing.store(false, Relaxed);
     for refused in [append(&mut log, 3), commit(&mut log).map(drop), log.begin_segment(b"")] {
         assert!(refused.unwrap_err().to_string().contains("the disk is broken"));
     }
     assert_eq!(numbers(&log), [1], "reading goes on");
     drop(log);
     // What the last commit wrote is in the system's memory, which may take it for stored. So it is written again, and synced.
-    bench.faults.is_failing.store(true, Relaxed);
-    assert!(matches!(bench.open(), Err(Error::Io { .. })));
-    bench.faults.is_failing.store(false, Relaxed);
-    let before = bench.faults.written.load(Relaxed);
-    assert_eq!(numbers(&bench.open().unwrap().0), [1, 2]);
-    assert!(bench.faults.written.load(Relaxed) - before > 100);
+    fixture.faults.is_failing.store(true, Relaxed);
+    assert!(matches!(fixture.open(), Err(Error::Io { .. })));
+    fixture.faults.is_failing.store(false, Relaxed);
+    let before = fixture.faults.written.load(Relaxed);
+    assert_eq!(numbers(&fixture.open().unwrap().0), [1, 2]);
+    assert!(fixture.faults.written.load(Relaxed) - before > 100);
 }

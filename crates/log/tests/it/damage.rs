@@ -13,7 +13,7 @@ fn up_to(number: u64) -> Vec<Position> {
 }
 
 #[test]
-fn a_write_that_is_torn_at_any_byte_is_cut_and_the_log_goes_on() {
+fn a_write_torn_at_any_byte_is_removed() {
     let dir = Directory::new();
     let mut log = open(&dir, SEGMENT_BYTES).unwrap();
     store(&mut log, 1, 1..4);
@@ -41,7 +41,7 @@ fn a_write_that_is_torn_at_any_byte_is_cut_and_the_log_goes_on() {
 /// A commit of several writes, of which a crash leaves any sectors. Writes end with pages here, so that what is written later leaves
 /// all heads behind it as they are.
 #[test]
-fn of_a_torn_commit_only_a_beginning_remains() {
+fn only_a_prefix_of_a_torn_commit_remains() {
     let dir = Directory::new();
     let write = |log: &mut Log, numbers: RangeInclusive<u64>, length: usize| {
         for number in numbers {
@@ -77,7 +77,7 @@ fn of_a_torn_commit_only_a_beginning_remains() {
 }
 
 #[test]
-fn a_turned_bit_is_named_or_cuts_the_last_commit_and_nothing_before_it_is_lost() {
+fn a_flipped_bit_is_reported_or_costs_only_the_last_commit() {
     let dir = Directory::new();
     let mut log = open(&dir, SEGMENT_BYTES).unwrap();
     let mut commits = Vec::new();
@@ -135,7 +135,7 @@ fn a_turned_bit_is_named_or_cuts_the_last_commit_and_nothing_before_it_is_lost()
 }
 
 #[test]
-fn the_cure_for_a_damaged_segment_works() {
+fn the_hint_for_a_damaged_segment_works() {
     let dir = Directory::new();
     let mut log = open(&dir, SEGMENT_BYTES).unwrap();
     for commit in 0..5 {
@@ -170,7 +170,7 @@ fn a_segment_that_a_crash_left_unfinished_does_not_count() {
 }
 
 #[test]
-fn a_missing_segment_is_named() {
+fn a_missing_segment_is_reported() {
     let dir = Directory::new();
     let mut log = open(&dir, SEGMENT_BYTES).unwrap();
     for number in 1..4 {

@@ -38,7 +38,7 @@ fn format_1_opens() {
 
 /// `UPDATE_EXPECT=1` writes them where there are none.
 #[test]
-fn format_1_is_written_as_ever() {
+fn format_1_is_written_unchanged() {
     let dir = Directory::new();
     write_example(&dir);
     for name in ["00000001.log", "00000002.log"] {

@@ -29,14 +29,14 @@ fn writer() {
         if log.wants_checkpoint() {
             log.begin_segment(format!("{life} {number}").as_bytes()).unwrap();
         }
-        if let Some(part) = log.oldest_part().filter(|_| log.bytes() > 6 * SEGMENT_BYTES) {
-            log.forget(part.before).unwrap();
+        if let Some(part) = log.oldest_segment().filter(|_| log.bytes() > 6 * SEGMENT_BYTES) {
+            log.delete_before(part.before).unwrap();
         }
     }
 }
 
 #[test]
-fn what_was_stored_outlives_a_kill() {
+fn committed_entries_survive_a_kill() {
     let dir = Directory::new();
     for life in 1..=20 {
         let mut writer = Command::new(std::env::current_exe().unwrap())

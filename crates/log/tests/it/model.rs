@@ -10,7 +10,7 @@ enum Step {
     Append(u64),
     Commit(u64),
     BeginSegment,
-    Forget(u64),
+    DeleteBefore(u64),
     /// Whether the broker begins a later life.
     Reopen(bool),
     Read(u64, usize),
@@ -21,7 +21,7 @@ fn step() -> impl Strategy<Value = Step> {
         4 => (1..8u64).prop_map(Step::Append),
         4 => (0..3u64).prop_map(Step::Commit),
         1 => Just(Step::BeginSegment),
-        1 => (0..100u64).prop_map(Step::Forget),
+        1 => (0..100u64).prop_map(Step::DeleteBefore),
         1 => any::<bool>().prop_map(Step::Reopen),
         3 => ((0..100u64), (0..500usize)).prop_map(|(place, bytes)| Step::Read(place, bytes)),
     ]
@@ -31,7 +31,7 @@ fn step() -> impl Strategy<Value = Step> {
 #[derive(Default)]
 struct Model {
     stored: Vec<Entry>,
-    gathered: Vec<Position>,
+    uncommitted: Vec<Position>,
     /// Seconds, of clock and running time alike.
     time: u64,
 }
@@ -81,26 +81,26 @@ proptest! {
             match step {
                 Step::Append(count) => for _ in 0..count {
                     log.append(next, &entry(next)).unwrap();
-                    model.gathered.push(next);
+                    model.uncommitted.push(next);
                     next.number += 1;
                 },
                 Step::Commit(passed) => {
                     model.time += passed;
                     let (clock, running) = (model.time * 1_000, Duration::from_secs(model.time));
                     log.commit(clock, running).unwrap();
-                    let stored = model.gathered.drain(..);
+                    let stored = model.uncommitted.drain(..);
                     model.stored.extend(stored.map(|position| Entry { position, clock, running, bytes: entry(position).into() }));
                 }
-                Step::BeginSegment => assert_eq!(log.begin_segment(&[3; 50]).is_ok(), model.gathered.is_empty()),
-                Step::Forget(place) => if let Some(entry) = model.stored.get(place as usize) {
+                Step::BeginSegment => assert_eq!(log.begin_segment(&[3; 50]).is_ok(), model.uncommitted.is_empty()),
+                Step::DeleteBefore(place) => if let Some(entry) = model.stored.get(place as usize) {
                     let oldest = log.oldest();
-                    log.forget(entry.position).unwrap();
+                    log.delete_before(entry.position).unwrap();
                     assert!(log.oldest() < entry.position || log.oldest() == oldest);
                 },
                 Step::Reopen(is_new_life) => {
                     drop(log);
                     log = open(&dir, 1_000).unwrap();
-                    model.gathered.clear();
+                    model.uncommitted.clear();
                     if is_new_life {
                         next = at(next.life + 1, 1);
                     }

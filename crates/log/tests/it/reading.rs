@@ -1,7 +1,7 @@
 //! Where reading begins, what it gives, and what it does while the log grows and shrinks.
 
 use crate::support::{Directory, at, entry, open, positions, store};
-use enroute_log::{After, Error, Found, Log, Position, Reader, Settings};
+use enroute_log::{After, Error, Log, Position, ReadResult, Reader, Settings};
 use std::sync::{Arc, Weak, mpsc};
 use std::thread;
 use std::time::Duration;
@@ -26,7 +26,7 @@ fn numbers(log: &Log, after: After) -> Vec<u64> {
 }
 
 #[test]
-fn reading_begins_where_it_is_asked_to() {
+fn a_read_starts_at_the_requested_point() {
     let dir = Directory::new();
     let log = ten_seconds(&dir);
     for number in 0..=21 {
@@ -44,26 +44,26 @@ fn reading_begins_where_it_is_asked_to() {
 }
 
 #[test]
-fn a_reading_ends_when_it_has_enough() {
+fn a_read_stops_at_its_size_limit() {
     let dir = Directory::new();
     let log = ten_seconds(&dir);
     let first = log.read(After::Position(at(0, 0)), 1).unwrap();
     assert!(!first.end && first.entries.len() == 2, "{first:?}");
     let last = log.read(After::Position(at(1, 18)), 1).unwrap();
     assert!(last.end && last.entries.len() == 2, "{last:?}");
-    assert_eq!(log.read(After::Position(at(1, 20)), 1).unwrap(), Found { end: true, ..Found::default() });
+    assert_eq!(log.read(After::Position(at(1, 20)), 1).unwrap(), ReadResult { end: true, ..ReadResult::default() });
 }
 
 #[test]
-fn whole_segments_are_forgotten_and_readers_told() {
+fn whole_segments_are_deleted_and_reads_report_it() {
     let dir = Directory::new();
     let mut log = ten_seconds(&dir);
     let bytes = log.bytes();
-    log.forget(at(1, 4)).unwrap();
+    log.delete_before(at(1, 4)).unwrap();
     assert_eq!((log.bytes(), log.oldest()), (bytes, at(0, 0)), "entry 4 stays, and its segment with it");
-    let part = log.oldest_part().unwrap();
+    let part = log.oldest_segment().unwrap();
     assert_eq!((part.before, part.clock, part.running), (at(1, 5), 1_002_000, Duration::from_secs(2)));
-    log.forget(part.before).unwrap();
+    log.delete_before(part.before).unwrap();
     assert_eq!((log.bytes(), log.oldest()), (bytes - part.bytes, at(1, 4)));
     for (after, lost) in [
         (After::Position(at(1, 3)), true),
@@ -77,14 +77,14 @@ fn whole_segments_are_forgotten_and_readers_told() {
         assert_eq!(found.lost, lost.then_some(at(1, 4)), "{after:?}");
         assert_eq!(found.entries[0].position, at(1, 5), "{after:?}");
     }
-    log.forget(at(9, 9)).unwrap();
+    log.delete_before(at(9, 9)).unwrap();
     assert_eq!(positions(&log).0, [17, 18, 19, 20].map(|number| at(1, number)), "the last segment always stays");
     drop(log);
     assert_eq!(open(&dir, 1_000_000).unwrap().oldest(), at(1, 16));
 }
 
 /// What was found must go on where the last reading ended, or where it says that the log begins.
-fn check_next(reached: &mut Position, found: &Found) {
+fn check_next(reached: &mut Position, found: &ReadResult) {
     let first = found.lost.unwrap_or(*reached).number + 1;
     for (number, found) in (first..).zip(&found.entries) {
         assert_eq!((found.position, &found.bytes[..]), (at(1, number), &entry(at(1, number))[..]));
@@ -93,7 +93,7 @@ fn check_next(reached: &mut Position, found: &Found) {
 }
 
 #[test]
-fn readers_follow_a_writer_that_begins_and_forgets_segments() {
+fn readers_follow_a_writer_that_adds_and_deletes_segments() {
     let dir = Directory::new();
     let mut log = open(&dir, 4_096).unwrap();
     let (tell, told) = mpsc::channel();
@@ -114,8 +114,8 @@ fn readers_follow_a_writer_that_begins_and_forgets_segments() {
         if log.wants_checkpoint() {
             log.begin_segment(&[1; 100]).unwrap();
         }
-        if let Some(part) = log.oldest_part().filter(|_| log.bytes() > 20_000) {
-            log.forget(part.before).unwrap();
+        if let Some(part) = log.oldest_segment().filter(|_| log.bytes() > 20_000) {
+            log.delete_before(part.before).unwrap();
         }
     }
     drop(tell);
@@ -147,13 +147,13 @@ fn readers_at_the_front_never_see_damage() {
         for commit in 0..300 {
             store(&mut log, 1, commit * 100 + 1..commit * 100 + 101);
             log.begin_segment(&[]).unwrap();
-            log.forget(log.newest()).unwrap();
+            log.delete_before(log.newest()).unwrap();
         }
     });
 }
 
 #[test]
-fn the_face_refuses_what_makes_no_sense() {
+fn invalid_calls_are_refused() {
     let dir = Directory::new();
     let (mut log, _) = Log::open(&dir, Settings::default()).unwrap();
     assert!(matches!(log.append(at(0, 0), b""), Err(Error::NotAscending { .. })));

@@ -142,12 +142,12 @@ fn a_write_torn_before_it_was_acknowledged_is_reported_but_is_not_damage() {
 #[test]
 fn retention_is_not_damage_even_if_a_release_without_state_files_applied_it() {
     let example = Example::new();
-    example.open().forget(at(1, 21)).unwrap();
+    example.open().delete_before(at(1, 21)).unwrap();
     assert_eq!(example.open().oldest(), at(1, 20));
     let mut log = open(&example.dir.join("log"), 4_096).unwrap();
     store(&mut log, 2, 1..2);
     log.begin_segment(b"81").unwrap();
-    log.forget(at(1, 61)).unwrap();
+    log.delete_before(at(1, 61)).unwrap();
     drop(log);
     assert_eq!(example.files.check().unwrap().damage, []);
     assert_eq!(example.open().oldest(), at(1, 60));

@@ -13,24 +13,24 @@ use std::time::{Duration, Instant};
 use tokio::sync::OwnedSemaphorePermit;
 
 /// Bytes of a status that a frame has room for, its number besides.
-const STATUS_BYTES: usize = MAX_STATUS - 64;
+const MAX_STATUS_BYTES: usize = MAX_STATUS - 64;
 /// After an answer nobody is given another for so many times as long as it took: it takes the event loop, too.
-const STATUS_PAUSE: u32 = 19;
+const PAUSE_FACTOR: u32 = 19;
 /// But never for longer: an answer takes long, too, where the event loop has other work.
-const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+const MAX_PAUSE: Duration = Duration::from_secs(1);
 /// Bytes of a status that are written without a pause, and about how many a client takes of them.
-const PIECE: usize = 32 << 10;
-const OF_CLIENT: usize = 256;
+const BYTES_BETWEEN_PAUSES: usize = 32 << 10;
+const BYTES_PER_CLIENT: usize = 256;
 
-/// Says how the broker is; or where an event would go, if there is one. `one` is given back when the answer has left.
+/// Says how the broker is; or where an event would go, if there is one. `permit` is given back when the answer has left.
 pub(crate) async fn answer(
     context: Shared,
     entry: Arc<ClientEntry>,
     request: RequestId,
     event: Option<Event>,
-    one: OwnedSemaphorePermit,
+    permit: OwnedSemaphorePermit,
 ) {
-    let _turn = context.asking.lock().await;
+    let _turn = context.diagnostics_lock.lock().await;
     let begun = Instant::now();
     let json = match event {
         Some(event) => {
@@ -40,20 +40,20 @@ pub(crate) async fn answer(
         None => {
             let status = context.status_report().await.unwrap_or_default();
             // With thousands of clients this takes some 10 ms, for which nobody else should have to wait.
-            let writing = tokio::task::spawn_blocking(move || status_json(status, STATUS_BYTES));
+            let writing = tokio::task::spawn_blocking(move || status_json(status, MAX_STATUS_BYTES));
             writing.await.unwrap_or_default()
         }
     };
-    entry.outbox.answer_holding(ServerFrame::Status { request, json }, one);
-    tokio::time::sleep((begun.elapsed() * STATUS_PAUSE).min(LONGEST_PAUSE)).await; // sleep: so that questions take a twentieth of the time at most
+    entry.outbox.push_with_permit(ServerFrame::Status { request, json }, permit);
+    tokio::time::sleep((begun.elapsed() * PAUSE_FACTOR).min(MAX_PAUSE)).await; // sleep: so that questions take a twentieth of the time at most
 }
 
 /// The status in at most so many bytes: of what a large network or a crowd of clients makes too long, the latter halves are
 /// left out until it fits, and `left_out` says how many entries that were.
-fn status_json(mut report: StatusReport, most: usize) -> String {
+fn status_json(mut report: StatusReport, limit: usize) -> String {
     loop {
-        let json = write_gently(&report).unwrap_or_else(|error| format!("{{\"error\":\"{error}\"}}"));
-        if json.len() <= most {
+        let json = serialize_with_pauses(&report).unwrap_or_else(|error| format!("{{\"error\":\"{error}\"}}"));
+        if json.len() <= limit {
             return json;
         }
         let status = &mut report.status;
@@ -79,17 +79,18 @@ fn halve<T>(list: &mut Vec<T>) -> u64 {
 }
 
 /// In pieces: a thread that computes for 10 ms keeps a processor from those that forward events.
-fn write_gently(report: &StatusReport) -> io::Result<String> {
-    let mut text = Gentle(Vec::with_capacity(PIECE + OF_CLIENT * report.status.clients.len()));
+fn serialize_with_pauses(report: &StatusReport) -> io::Result<String> {
+    let mut text =
+        PausingWriter(Vec::with_capacity(BYTES_BETWEEN_PAUSES + BYTES_PER_CLIENT * report.status.clients.len()));
     serde_json::to_writer(&mut text, report)?;
     String::from_utf8(text.0).map_err(io::Error::other)
 }
 
-struct Gentle(Vec<u8>);
+struct PausingWriter(Vec<u8>);
 
-impl io::Write for Gentle {
+impl io::Write for PausingWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        if self.0.len() % PIECE + bytes.len() >= PIECE {
+        if self.0.len() % BYTES_BETWEEN_PAUSES + bytes.len() >= BYTES_BETWEEN_PAUSES {
             std::thread::sleep(Duration::from_micros(500)); // sleep: leaves the processor to events
         }
         self.0.write(bytes)
@@ -106,7 +107,7 @@ mod tests {
     use enroute_session::{ClientStatus, NodeStatus};
 
     #[test]
-    fn a_status_that_is_too_long_says_what_is_left_out() {
+    fn an_oversized_status_counts_the_omitted_entries() {
         let mut status = NodeStatus::default();
         status.broker.brokers.resize_with(1_000, Default::default);
         status.broker.brokers[999].reachable = true;

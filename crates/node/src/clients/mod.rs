@@ -6,14 +6,14 @@ pub(crate) mod outbox;
 pub(crate) mod remote_addresses;
 mod requests;
 
-use crate::clients::outbox::{Batch, Outbox};
+use crate::clients::outbox::{Outbox, WriteBatch};
 use crate::clock::unix_seconds;
 use crate::context::Shared;
-use crate::event_loop::batches::{BATCHES, BatchLength};
+use crate::event_loop::batches::{BatchSizer, MAX_PENDING_BATCHES};
 use crate::event_loop::{ControlInput, Traffic};
-use crate::links::frames::{Frames, FramesError, write};
-use crate::links::handshake::send_last;
-use crate::security::access::{Door, Whose};
+use crate::links::frames::{FramedReader, ReadError, write};
+use crate::links::handshake::send_and_close;
+use crate::security::access::{ClientAuthorizer, Principal};
 use crate::security::expiry;
 use crate::security::invitation::Invitation;
 use bytes::BytesMut;
@@ -23,7 +23,7 @@ use enroute_wire::{
     CLIENT_VERSIONS, ClientFrame, ClientHello, Goodbye, HelloRefused, RefusalCode, ServerFrame, ServerHello, ShortText,
     keeps_alive,
 };
-use requests::{End, RequestReader};
+use requests::{RequestReader, SessionEnd};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -32,7 +32,7 @@ use tokio::sync::Semaphore;
 use tracing::Instrument;
 
 /// How long a client may take to say hello, and to take its last words.
-const STEP: Duration = Duration::from_secs(5);
+const STEP_TIMEOUT: Duration = Duration::from_secs(5);
 /// Requests of one client that may be unanswered.
 const MAX_REQUESTS: usize = 8_192;
 
@@ -41,7 +41,7 @@ pub(crate) struct ClientEntry {
     pub(crate) id: ClientId,
     pub(crate) outbox: Outbox,
     pub(crate) peer_id: String,
-    pub(crate) batch_length: BatchLength,
+    pub(crate) batch_sizer: BatchSizer,
     software: String,
     /// One permit: a status is far longer than the request for it.
     status: Arc<Semaphore>,
@@ -50,7 +50,7 @@ pub(crate) struct ClientEntry {
 impl ClientEntry {
     pub(crate) fn new(id: ClientId, outbox: Outbox, peer_id: String, software: String) -> ClientEntry {
         let status = Arc::new(Semaphore::new(1));
-        ClientEntry { id, outbox, peer_id, batch_length: BatchLength::default(), software, status }
+        ClientEntry { id, outbox, peer_id, batch_sizer: BatchSizer::default(), software, status }
     }
 
     pub(crate) fn status(&self) -> ClientStatus {
@@ -75,61 +75,62 @@ impl ClientEntry {
 }
 
 /// Serves a client over a stream, from its hello to its end.
-pub(crate) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(context: Shared, mut whose: Whose, stream: S) {
-    let peer_id = whose.peer_id().to_owned();
-    let mut frames = Frames::new(stream, enroute_wire::Traffic::FromClient);
-    let (hello, invitation) = match tokio::time::timeout(STEP, read_hello(&context, &mut whose, &mut frames)).await {
-        Ok(Ok(hello)) => hello,
-        Ok(Err(Some(refused))) => {
-            // Where there is no room for one there is none for a crowd.
-            if refused.code != RefusalCode::Busy || context.crowding.is_due() {
-                tracing::warn!(%peer_id, reason = %refused.text, "client refused");
+pub(crate) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(context: Shared, mut principal: Principal, stream: S) {
+    let peer_id = principal.peer_id().to_owned();
+    let mut frames = FramedReader::new(stream, enroute_wire::Traffic::FromClient);
+    let (hello, invitation) =
+        match tokio::time::timeout(STEP_TIMEOUT, read_hello(&context, &mut principal, &mut frames)).await {
+            Ok(Ok(hello)) => hello,
+            Ok(Err(Some(refused))) => {
+                // Where there is no room for one there is none for a crowd.
+                if refused.code != RefusalCode::Busy || context.overload_log.is_due() {
+                    tracing::warn!(%peer_id, reason = %refused.text, "client refused");
+                }
+                context.record_refusal(peer_id, refused.text.to_string());
+                let mut bytes = BytesMut::new();
+                if ServerFrame::HelloRefused(refused).encode(&mut bytes).is_ok() {
+                    send_and_close(frames.get_mut(), &bytes).await;
+                }
+                return;
             }
-            context.note_refusal(peer_id, refused.text.to_string());
-            let mut bytes = BytesMut::new();
-            if ServerFrame::HelloRefused(refused).encode(&mut bytes).is_ok() {
-                send_last(frames.get_mut(), &bytes).await;
-            }
-            return;
-        }
-        Ok(Err(None)) => return tracing::debug!(%peer_id, "a client disconnected before the handshake"),
-        Err(_) => return tracing::debug!(%peer_id, "the handshake of a client timed out"),
-    };
+            Ok(Err(None)) => return tracing::debug!(%peer_id, "a client disconnected before the handshake"),
+            Err(_) => return tracing::debug!(%peer_id, "the handshake of a client timed out"),
+        };
     // It has been compared when the hello was read.
     let version = CLIENT_VERSIONS.highest_common(hello.versions).unwrap_or(CLIENT_VERSIONS.min);
     // The place was taken by `read_hello`.
     let config = &context.config;
-    let rules = context.access.follow();
-    let bounds = rules.borrow().permit_of(&whose).bounds();
+    let rules = context.access.subscribe();
+    let limits = rules.borrow().permit_for(&principal).limits();
     let policy = match hello.slow_subscriber.unwrap_or(config.slow_subscriber) {
-        SlowSubscriber::PushBack if !bounds.push_back.unwrap_or(context.settings.allow_push_back) => {
+        SlowSubscriber::PushBack if !limits.push_back.unwrap_or(context.settings.allow_push_back) => {
             SlowSubscriber::DropOldest
         }
         policy => policy,
     };
-    let bytes = bounds.bytes.unwrap_or(config.client_queue_bytes);
+    let bytes = limits.bytes.unwrap_or(config.client_queue_bytes);
     let outbox = Outbox::new(version, policy, config.client_queue_events, bytes);
-    let outbox = outbox.among(&context.waiting);
+    let outbox = outbox.with_shared_total(&context.queued_bytes);
     let entry = Arc::new(ClientEntry::new(context.next_client(), outbox, peer_id, hello.software.to_string()));
     let _tracked = context.health.track_client(&entry);
     let span = tracing::info_span!("client", id = entry.id.0);
     let (bound, expires) = invitation.map(|invitation| (invitation.filters(), invitation.until)).unzip();
-    let door = Door::new(&context, &entry, version, whose, bound.flatten(), rules);
+    let authorizer = ClientAuthorizer::new(&context, &entry, version, principal, bound.flatten(), rules);
     // In a box, as these futures stand in the task several times otherwise, and there may be ten thousand.
-    Box::pin(run(&context, &entry, door, frames, expires)).instrument(span).await;
+    Box::pin(run(&context, &entry, authorizer, frames, expires)).instrument(span).await;
     context.clients.fetch_sub(1, Ordering::AcqRel);
 }
 
 /// Reads and judges the hello; a client that is let in has taken a place. No refusal if there is nobody to tell.
 async fn read_hello<S: AsyncRead + Unpin>(
     context: &Shared,
-    whose: &mut Whose,
-    frames: &mut Frames<S>,
+    principal: &mut Principal,
+    frames: &mut FramedReader<S>,
 ) -> Result<(ClientHello, Option<Invitation>), Option<HelloRefused>> {
     let frame = match frames.hello().await {
         Ok(Some(frame)) => frame,
-        Err(FramesError::Wire(error)) => return Err(Some((&error).into())),
-        Ok(None) | Err(FramesError::Io(_) | FramesError::BrokenOff) => return Err(None),
+        Err(ReadError::Wire(error)) => return Err(Some((&error).into())),
+        Ok(None) | Err(ReadError::Io(_) | ReadError::Truncated) => return Err(None),
     };
     let kind = frame.kind;
     let hello = match ClientFrame::decode(frame) {
@@ -144,7 +145,7 @@ async fn read_hello<S: AsyncRead + Unpin>(
         return Err(Some(HelloRefused::new(RefusalCode::ShuttingDown, "the broker is shutting down")));
     }
     let mut invitation = None;
-    if let Whose::Peer(peer_id, team) = &mut *whose {
+    if let Principal::Peer(peer_id, team) = &mut *principal {
         let is_required = context.settings.require_client_invitation == Some(true);
         invitation = context
             .admission
@@ -152,7 +153,7 @@ async fn read_hello<S: AsyncRead + Unpin>(
             .map_err(|error| Some(HelloRefused::new(RefusalCode::NotAllowed, error)))?;
         *team = invitation.as_ref().and_then(|invitation| invitation.team.clone());
     }
-    if !whose.peer_id().is_empty() && context.is_crowded() {
+    if !principal.peer_id().is_empty() && context.is_client_limit_reached() {
         let text = "this broker accepts no more clients, because it has reached its limit of open files";
         return Err(Some(HelloRefused::new(RefusalCode::Busy, text)));
     }
@@ -169,11 +170,11 @@ async fn read_hello<S: AsyncRead + Unpin>(
 async fn run<S: AsyncRead + AsyncWrite + Unpin>(
     context: &Shared,
     entry: &Arc<ClientEntry>,
-    door: Door,
-    frames: Frames<S>,
+    authorizer: ClientAuthorizer,
+    frames: FramedReader<S>,
     expires: Option<u64>,
 ) {
-    let version = door.version;
+    let version = authorizer.version;
     let (frames, mut writer) = frames.split();
     let hello = ServerFrame::Hello(ServerHello {
         version,
@@ -195,35 +196,35 @@ async fn run<S: AsyncRead + AsyncWrite + Unpin>(
     // In this process nobody goes without a word, and the application may hold up whoever says something.
     let silence = Silence::new(keeps_alive && !entry.peer_id.is_empty());
     let mut output = Box::pin(write_all(entry, writer, SignsOfLife::new(keeps_alive), &window));
-    let permits = Arc::new(Semaphore::new(BATCHES));
-    let mut input = Box::pin(RequestReader::new(context, entry, door, &window, &permits).run(frames, silence));
+    let permits = Arc::new(Semaphore::new(MAX_PENDING_BATCHES));
+    let mut input = Box::pin(RequestReader::new(context, entry, authorizer, &window, &permits).run(frames, silence));
     let end = tokio::select! {
         Err(end) = &mut input => end,
         never = end_at_expiry(entry, expires) => match never {},
-        told = &mut output => match told {
+        written = &mut output => match written {
             Ok(()) => {
                 // Its last words are lost if the connection goes before the client has them, and then it closes the stream.
-                let _ = tokio::time::timeout(STEP, &mut input).await;
-                End::Gone("the broker closed the connection".into())
+                let _ = tokio::time::timeout(STEP_TIMEOUT, &mut input).await;
+                SessionEnd::Gone("the broker closed the connection".into())
             }
-            Err(reason) => End::Gone(reason),
+            Err(reason) => SessionEnd::Gone(reason),
         },
     };
     drop(input);
     match end {
-        End::Gone(reason) => tracing::info!(reason, "client disconnected"),
-        End::Unreadable(reason) => {
+        SessionEnd::Gone(reason) => tracing::info!(reason, "client disconnected"),
+        SessionEnd::Unreadable(reason) => {
             tracing::warn!(reason, "the client sent an invalid frame");
-            context.note_refusal(entry.peer_id.clone(), reason.clone());
+            context.record_refusal(entry.peer_id.clone(), reason.clone());
             entry.outbox.finish(Goodbye::Unreadable(ShortText::clip(reason)));
             // Whether the client still listens makes no difference any more.
-            let _ = tokio::time::timeout(STEP, output).await;
+            let _ = tokio::time::timeout(STEP_TIMEOUT, output).await;
         }
     }
     entry.outbox.close();
     let _ = context.traffic.send(Traffic::ClientEnded(entry.id)).await;
     // It keeps its place until the core is through with its requests.
-    let _ = permits.acquire_many(BATCHES as u32).await;
+    let _ = permits.acquire_many(MAX_PENDING_BATCHES as u32).await;
 }
 
 /// Says goodbye to the client when its invitation expires, which ends the writer and with it the connection.
@@ -240,16 +241,16 @@ async fn end_at_expiry(entry: &ClientEntry, expires: Option<u64>) -> std::conver
 async fn write_all<S: AsyncWrite>(
     entry: &ClientEntry,
     mut writer: WriteHalf<S>,
-    mut signs: SignsOfLife,
+    mut keepalive: SignsOfLife,
     window: &Semaphore,
 ) -> Result<(), String> {
-    let mut sign = BytesMut::new();
-    ServerFrame::KeepAlive.encode(&mut sign).map_err(|error| error.to_string())?;
+    let mut heartbeat = BytesMut::new();
+    ServerFrame::KeepAlive.encode(&mut heartbeat).map_err(|error| error.to_string())?;
     loop {
         let taken = tokio::select! {
             biased;
             taken = entry.outbox.take() => taken,
-            () = signs.due() => Ok(Some(Batch { answers: sign.clone(), ..Batch::default() })),
+            () = keepalive.due() => Ok(Some(WriteBatch { replies: heartbeat.clone(), ..WriteBatch::default() })),
         };
         let batch = match taken {
             Ok(Some(batch)) => batch,
@@ -263,13 +264,13 @@ async fn write_all<S: AsyncWrite>(
         window.add_permits(batch.answered);
     }
     // It is over either way.
-    let _ = tokio::time::timeout(STEP, writer.shutdown()).await;
+    let _ = tokio::time::timeout(STEP_TIMEOUT, writer.shutdown()).await;
     Ok(())
 }
 
-async fn write_batch<S: AsyncWrite>(writer: &mut WriteHalf<S>, batch: &Batch) -> std::io::Result<()> {
-    if !batch.answers.is_empty() {
-        writer.write_all(&batch.answers).await?;
+async fn write_batch<S: AsyncWrite>(writer: &mut WriteHalf<S>, batch: &WriteBatch) -> std::io::Result<()> {
+    if !batch.replies.is_empty() {
+        writer.write_all(&batch.replies).await?;
     }
     write(writer, &batch.deliveries).await
 }

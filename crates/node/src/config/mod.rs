@@ -242,7 +242,7 @@ impl NodeConfig {
     }
 
     /// Time between signs of life to a neighbour that wants one so often: 0 if it does not say.
-    pub(crate) fn signs_of_life(&self, wanted_ms: u32) -> Duration {
+    pub(crate) fn heartbeat_interval(&self, wanted_ms: u32) -> Duration {
         let wanted = if wanted_ms == 0 { self.keep_alive_ms } else { u64::from(wanted_ms).max(*KEEP_ALIVE_MS.start()) };
         Duration::from_millis(wanted.min(self.keep_alive_ms))
     }
@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_reads_back() {
+    fn the_file_round_trips() {
         let config = NodeConfig {
             listen: vec!["/ip4/127.0.0.1/tcp/7440".parse().unwrap()],
             allow: vec![PeerId::random()],
@@ -308,7 +308,7 @@ mod tests {
     }
 
     #[test]
-    fn localhost_is_listened_at() {
+    fn localhost_is_a_valid_listen_address() {
         assert_eq!(
             NodeConfig::from_toml("listen = ['localhost:1', 'LocalHost:2', '/dns6/localhost/tcp/3']").unwrap(),
             NodeConfig::from_toml("listen = ['127.0.0.1:1', '127.0.0.1:2', '[::1]:3']").unwrap()
@@ -316,12 +316,12 @@ mod tests {
     }
 
     #[test]
-    fn a_neighbour_hears_something_as_often_as_it_wants() {
+    fn heartbeats_use_the_shorter_interval() {
         for (own, wanted, signs) in
             [(1_000, 30_000, 1_000), (30_000, 1_000, 1_000), (30_000, 0, 30_000), (1_000, 1, 50)]
         {
             let config = NodeConfig { keep_alive_ms: own, ..NodeConfig::default() };
-            assert_eq!(config.signs_of_life(wanted), Duration::from_millis(signs), "{own} and {wanted}");
+            assert_eq!(config.heartbeat_interval(wanted), Duration::from_millis(signs), "{own} and {wanted}");
         }
     }
 

@@ -7,7 +7,7 @@ use libp2p::{Multiaddr, PeerId};
 use serde::{Deserialize, Deserializer, de::Error};
 
 pub(crate) fn addresses<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<Multiaddr>, D::Error> {
-    Ok(Vec::<Typed<Multiaddr>>::deserialize(from)?.into_iter().map(|typed| typed.0).collect())
+    Ok(Vec::<Parsed<Multiaddr>>::deserialize(from)?.into_iter().map(|parsed| parsed.0).collect())
 }
 
 pub(crate) fn listen<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<Multiaddr>, D::Error> {
@@ -15,7 +15,7 @@ pub(crate) fn listen<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<Multiaddr
 }
 
 pub(crate) fn peer_ids<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<PeerId>, D::Error> {
-    Ok(Vec::<Typed<PeerId>>::deserialize(from)?.into_iter().map(|typed| typed.0).collect())
+    Ok(Vec::<Parsed<PeerId>>::deserialize(from)?.into_iter().map(|parsed| parsed.0).collect())
 }
 
 /// Reads the policy for slow subscribers, under the old and the new name of backpressure.
@@ -38,15 +38,15 @@ pub(crate) fn slow_subscriber<'de, D: Deserializer<'de>>(from: D) -> Result<Slow
 }
 
 /// One of a list, so that an error is shown at its place.
-struct Typed<T>(T);
+struct Parsed<T>(T);
 
-impl<'de> Deserialize<'de> for Typed<Multiaddr> {
+impl<'de> Deserialize<'de> for Parsed<Multiaddr> {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
         read(from, parse_address)
     }
 }
 
-impl<'de> Deserialize<'de> for Typed<PeerId> {
+impl<'de> Deserialize<'de> for Parsed<PeerId> {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
         read(from, parse_peer_id)
     }
@@ -57,13 +57,13 @@ struct Listen(Multiaddr);
 
 impl<'de> Deserialize<'de> for Listen {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        read(from, NodeConfig::parse_listen).map(|typed| Listen(typed.0))
+        read(from, NodeConfig::parse_listen).map(|parsed| Listen(parsed.0))
     }
 }
 
 fn read<'de, D: Deserializer<'de>, T>(
     from: D,
     parse: fn(&str) -> Result<T, AddressError>,
-) -> Result<Typed<T>, D::Error> {
-    parse(&String::deserialize(from)?).map(Typed).map_err(D::Error::custom)
+) -> Result<Parsed<T>, D::Error> {
+    parse(&String::deserialize(from)?).map(Parsed).map_err(D::Error::custom)
 }

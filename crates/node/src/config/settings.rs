@@ -12,9 +12,9 @@ use std::time::Duration;
 use toml::de::DeTable;
 
 /// Two segments of the log.
-const LEAST_LOG: u64 = 128 << 20;
+const MIN_LOG_BYTES: u64 = 128 << 20;
 /// Characters that a broker's name may have.
-const NAME: usize = 64;
+const MAX_NAME_CHARS: usize = 64;
 
 /// The settings of a node that [`NodeConfig`] has no field for. Both are read from the same file.
 ///
@@ -140,7 +140,7 @@ impl Settings {
     }
 
     fn check(&self) -> Result<(), NodeError> {
-        if self.log_bytes < LEAST_LOG {
+        if self.log_bytes < MIN_LOG_BYTES {
             let size = self.log_bytes;
             let text = format!("retention_size (log_bytes) is {size} bytes, but must be at least 128 MiB");
             return Err(NodeError::Config(text));
@@ -168,9 +168,9 @@ impl Settings {
     }
 
     /// The name, as others are told it.
-    pub(crate) fn told_name(&self) -> String {
+    pub(crate) fn display_name(&self) -> String {
         let name = self.name.clone().filter(|name| !name.trim().is_empty()).unwrap_or_else(host_name);
-        name.trim().chars().map(|c| if c.is_control() { '\u{fffd}' } else { c }).take(NAME).collect()
+        name.trim().chars().map(|c| if c.is_control() { '\u{fffd}' } else { c }).take(MAX_NAME_CHARS).collect()
     }
 }
 
@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_say_what_may_stand_there() {
+    fn errors_list_the_valid_values() {
         let error = |text| Settings::from_toml(text).unwrap_err().to_string();
         assert!(error("mes = true").contains("expected one of `name`, "));
         assert!(error("slow_subscriber = 'drop-oldest'").contains("expected one of `drop_oldest`, "));
@@ -261,10 +261,10 @@ mod tests {
 
     #[test]
     fn names_are_short_and_print_as_one_line() {
-        let told = |name: &str| Settings { name: Some(name.into()), ..Settings::default() }.told_name();
+        let told = |name: &str| Settings { name: Some(name.into()), ..Settings::default() }.display_name();
         assert_eq!(told(" hub\n"), "hub");
         assert_eq!(told("a\u{1b}[2Jb\nc"), "a\u{fffd}[2Jb\u{fffd}c");
-        assert_eq!(told(&"é".repeat(100)), "é".repeat(NAME));
-        assert_eq!(told(" "), Settings::default().told_name(), "the host's");
+        assert_eq!(told(&"é".repeat(100)), "é".repeat(MAX_NAME_CHARS));
+        assert_eq!(told(" "), Settings::default().display_name(), "the host's");
     }
 }

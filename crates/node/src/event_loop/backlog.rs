@@ -1,6 +1,6 @@
 //! Events that wait for a receiver, be it a client or a neighbour: bounded, and what becomes of those for which there is no room.
 
-use crate::event_loop::frame_queue::{Encoded, Piece};
+use crate::event_loop::frame_queue::{Chunk, FrameQueue};
 use bytes::BytesMut;
 use enroute_session::SlowSubscriber;
 use enroute_wire::WireError;
@@ -10,11 +10,11 @@ use tokio::time::Instant;
 /// Events for one receiver. Whoever shares it with a writer locks it.
 pub(crate) struct Backlog {
     /// Those that wait.
-    pub(crate) events: Encoded,
+    pub(crate) events: FrameQueue,
     pub(crate) policy: SlowSubscriber,
-    bound_events: usize,
+    max_events: usize,
     /// May change at any time.
-    pub(crate) bound_bytes: usize,
+    pub(crate) max_bytes: usize,
     /// Events dropped because too much waited, or because the receiver could not have taken them.
     pub(crate) dropped: u64,
     /// Held back from those who brought what is too much, and until when at most.
@@ -27,47 +27,47 @@ pub(crate) struct Backlog {
 #[must_use]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Queued {
-    pub(crate) put: Put,
-    pub(crate) wakes: Wakes,
+    pub(crate) outcome: PushOutcome,
+    pub(crate) wake_up: WakeUp,
 }
 
 impl Queued {
     /// Of an event that does not wait, which concerns nobody.
-    pub(crate) const NOTHING: Queued = Queued { put: Put::Done, wakes: Wakes::Nobody };
+    pub(crate) const NOTHING: Queued = Queued { outcome: PushOutcome::Done, wake_up: WakeUp::NotNeeded };
 }
 
 /// What has become of an event that was put into a backlog.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Put {
+pub(crate) enum PushOutcome {
     /// It waits, or it or another has been dropped and counted.
     Done,
     /// Whoever brought it should be held back. It waits, unless far too much does.
     PushBack,
     /// As `PushBack`, and far too much is about to wait: the rest of its batch should be held back too.
-    Brim,
+    NearlyFull,
     /// Too much was waiting for a receiver, which is to be cut off.
-    CutOff,
+    Disconnect,
 }
 
 /// When whoever empties a backlog is to be woken. That is left to whoever has filled it, so that a batch of events is written as
 /// one and not by its first event and the rest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Wakes {
+pub(crate) enum WakeUp {
     /// It has been already, or there is nothing for it to do.
-    Nobody,
+    NotNeeded,
     /// When all is queued that has come together.
-    WithBatch,
+    AfterBatch,
     /// Now: more than half of what may wait does, and the rest of a batch could be too much while it sleeps.
-    AtOnce,
+    Immediately,
 }
 
 impl Backlog {
-    pub(crate) fn new(policy: SlowSubscriber, bound_events: usize, bound_bytes: usize) -> Backlog {
+    pub(crate) fn new(policy: SlowSubscriber, max_events: usize, max_bytes: usize) -> Backlog {
         Backlog {
-            events: Encoded::default(),
+            events: FrameQueue::default(),
             policy,
-            bound_events,
-            bound_bytes,
+            max_events,
+            max_bytes,
             dropped: 0,
             permits: Vec::new(),
             finished: false,
@@ -76,37 +76,37 @@ impl Backlog {
 
     /// Appends the event that `encode` appends, which has about `size` bytes, by the policy.
     pub(crate) fn put(&mut self, size: usize, encode: impl FnOnce(&mut BytesMut) -> Result<(), WireError>) -> Queued {
-        let put = match self.policy {
+        let outcome = match self.policy {
             _ if self.finished => return self.drop_new(),
-            _ if !self.exceeds(size, 2) => Put::Done,
+            _ if !self.exceeds(size, 2) => PushOutcome::Done,
             SlowSubscriber::DropOldest => {
                 self.make_room(size);
-                Put::Done
+                PushOutcome::Done
             }
             SlowSubscriber::DropNewest => return self.drop_new(),
             SlowSubscriber::Disconnect => {
                 self.dropped += 1 + self.events.frames() as u64;
                 self.close();
-                return Queued { put: Put::CutOff, wakes: Wakes::WithBatch };
+                return Queued { outcome: PushOutcome::Disconnect, wake_up: WakeUp::AfterBatch };
             }
             // What was under way when its sources were held back is still taken, as much again as may wait.
             SlowSubscriber::PushBack if self.exceeds(size, 4) => {
-                return Queued { put: Put::PushBack, ..self.drop_new() };
+                return Queued { outcome: PushOutcome::PushBack, ..self.drop_new() };
             }
-            SlowSubscriber::PushBack if self.exceeds(size, 3) => Put::Brim,
-            SlowSubscriber::PushBack => Put::PushBack,
+            SlowSubscriber::PushBack if self.exceeds(size, 3) => PushOutcome::NearlyFull,
+            SlowSubscriber::PushBack => PushOutcome::PushBack,
         };
         let (first, half_empty) = (self.events.frames() == 0, self.is_half_empty());
         if let Err(error) = self.events.push(size, encode) {
             tracing::error!(%error, "an event that cannot be encoded is dropped");
             return self.drop_new();
         }
-        let wakes = match (half_empty && !self.is_half_empty(), first) {
-            (true, _) => Wakes::AtOnce,
-            (false, true) => Wakes::WithBatch,
-            (false, false) => Wakes::Nobody,
+        let wake_up = match (half_empty && !self.is_half_empty(), first) {
+            (true, _) => WakeUp::Immediately,
+            (false, true) => WakeUp::AfterBatch,
+            (false, false) => WakeUp::NotNeeded,
         };
-        Queued { put, wakes }
+        Queued { outcome, wake_up }
     }
 
     /// Counts an event that is not to wait.
@@ -124,7 +124,7 @@ impl Backlog {
     }
 
     /// Whether an event of `size` bytes would hold back whoever brings it.
-    pub(crate) fn pushes_back(&self, size: usize) -> bool {
+    pub(crate) fn would_block(&self, size: usize) -> bool {
         self.policy == SlowSubscriber::PushBack && self.exceeds(size, 2)
     }
 
@@ -132,23 +132,23 @@ impl Backlog {
     fn exceeds(&self, size: usize, halves: usize) -> bool {
         let (events, bytes) = (self.events.frames(), self.events.bytes());
         events > 0
-            && (2 * events >= self.bound_events.saturating_mul(halves)
-                || bytes.saturating_add(size) > self.bound_bytes.saturating_mul(halves) / 2)
+            && (2 * events >= self.max_events.saturating_mul(halves)
+                || bytes.saturating_add(size) > self.max_bytes.saturating_mul(halves) / 2)
     }
 
     /// Whether at most half waits of what may.
     pub(crate) fn is_half_empty(&self) -> bool {
-        self.events.frames() * 2 <= self.bound_events && self.events.bytes() * 2 <= self.bound_bytes
+        self.events.frames() * 2 <= self.max_events && self.events.bytes() * 2 <= self.max_bytes
     }
 
     /// Takes a write's worth of the oldest events, at most `limit`. Whoever is held back goes on when at most half is left of what
     /// may wait.
-    pub(crate) fn take(&mut self, limit: usize) -> Option<Piece> {
-        let piece = self.events.take(limit);
+    pub(crate) fn take(&mut self, limit: usize) -> Option<Chunk> {
+        let chunk = self.events.take(limit);
         if self.is_half_empty() {
             self.permits.clear();
         }
-        piece
+        chunk
     }
 
     /// Keeps a source from going on until less waits, or until it is [released](Backlog::release). It goes on at once if the writer
@@ -192,11 +192,11 @@ mod tests {
     }
 
     #[test]
-    fn both_bounds_hold_but_a_single_event_always_passes() {
-        let waiting = |bound_events, bound_bytes, sizes: [usize; 3]| {
-            let mut backlog = Backlog::new(SlowSubscriber::DropNewest, bound_events, bound_bytes);
+    fn both_limits_apply_but_an_empty_queue_accepts_any_event() {
+        let waiting = |max_events, max_bytes, sizes: [usize; 3]| {
+            let mut backlog = Backlog::new(SlowSubscriber::DropNewest, max_events, max_bytes);
             sizes.map(|size| {
-                assert_eq!(put(&mut backlog, size).put, Put::Done);
+                assert_eq!(put(&mut backlog, size).outcome, PushOutcome::Done);
                 backlog.events.frames()
             })
         };
@@ -206,10 +206,19 @@ mod tests {
     }
 
     #[test]
-    fn who_pushes_back_takes_what_was_under_way_and_lets_go_when_less_waits() {
+    fn backpressure_accepts_events_in_flight_and_ends_at_half_the_limit() {
         let mut backlog = Backlog::new(SlowSubscriber::PushBack, 2, usize::MAX);
-        let puts = [1, 2, 3, 4, 5].map(|_| put(&mut backlog, 100).put);
-        assert_eq!(puts, [Put::Done, Put::Done, Put::PushBack, Put::Brim, Put::PushBack]);
+        let outcomes = [1, 2, 3, 4, 5].map(|_| put(&mut backlog, 100).outcome);
+        assert_eq!(
+            outcomes,
+            [
+                PushOutcome::Done,
+                PushOutcome::Done,
+                PushOutcome::PushBack,
+                PushOutcome::NearlyFull,
+                PushOutcome::PushBack
+            ]
+        );
         assert_eq!((backlog.events.frames(), backlog.dropped), (4, 1));
         let sources = Arc::new(Semaphore::new(1));
         let (now, later) = (Instant::now(), Instant::now() + Duration::from_secs(1));
@@ -231,14 +240,14 @@ mod tests {
     }
 
     #[test]
-    fn nobody_is_held_back_for_a_receiver_that_is_going() {
+    fn a_finished_queue_blocks_no_source() {
         let mut backlog = Backlog::new(SlowSubscriber::PushBack, 1, usize::MAX);
         let sources = Arc::new(Semaphore::new(1));
         let hold = |backlog: &mut Backlog| {
             backlog.hold(sources.clone().try_acquire_owned().unwrap(), Instant::now() + Duration::from_secs(1));
             sources.available_permits()
         };
-        assert_eq!([1, 2].map(|_| put(&mut backlog, 1).put), [Put::Done, Put::PushBack]);
+        assert_eq!([1, 2].map(|_| put(&mut backlog, 1).outcome), [PushOutcome::Done, PushOutcome::PushBack]);
         assert_eq!(hold(&mut backlog), 0);
         backlog.finish();
         assert_eq!((sources.available_permits(), hold(&mut backlog)), (1, 1));
@@ -246,19 +255,23 @@ mod tests {
     }
 
     #[test]
-    fn a_writer_is_woken_once_and_at_once_when_more_than_half_waits() {
-        let waking = |bound_events, bound_bytes| {
-            let mut backlog = Backlog::new(SlowSubscriber::DropNewest, bound_events, bound_bytes);
-            [1, 2, 3, 4, 5].map(|_| put(&mut backlog, 100).wakes)
+    fn a_writer_is_woken_once_per_batch_and_when_half_full() {
+        let waking = |max_events, max_bytes| {
+            let mut backlog = Backlog::new(SlowSubscriber::DropNewest, max_events, max_bytes);
+            [1, 2, 3, 4, 5].map(|_| put(&mut backlog, 100).wake_up)
         };
-        use Wakes::{AtOnce, Nobody, WithBatch};
-        assert_eq!(waking(4, usize::MAX), [WithBatch, Nobody, AtOnce, Nobody, Nobody]);
-        assert_eq!(waking(100, 400), [WithBatch, AtOnce, Nobody, Nobody, Nobody], "of over 100 bytes each");
-        assert_eq!(waking(1, usize::MAX), [AtOnce, Nobody, Nobody, Nobody, Nobody]);
+        use WakeUp::{AfterBatch, Immediately, NotNeeded};
+        assert_eq!(waking(4, usize::MAX), [AfterBatch, NotNeeded, Immediately, NotNeeded, NotNeeded]);
+        assert_eq!(
+            waking(100, 400),
+            [AfterBatch, Immediately, NotNeeded, NotNeeded, NotNeeded],
+            "of over 100 bytes each"
+        );
+        assert_eq!(waking(1, usize::MAX), [Immediately, NotNeeded, NotNeeded, NotNeeded, NotNeeded]);
     }
 
     #[test]
-    fn what_cannot_be_encoded_is_dropped_and_wakes_nobody() {
+    fn an_encoding_error_drops_the_event_without_a_wake_up() {
         let mut backlog = Backlog::new(SlowSubscriber::DropOldest, 2, usize::MAX);
         assert_eq!(backlog.put(1, |_| Err(WireError::EmptyFrame)), Queued::NOTHING);
         assert_eq!((backlog.events.frames(), backlog.dropped), (0, 1));

@@ -8,33 +8,33 @@ use std::collections::VecDeque;
 
 /// A piece with more than so many bytes is a single frame. With its head it is still one frame of the multiplexer; and when it lacks
 /// but a small frame, it is so much that the transport does not wait for more before it writes.
-const PIECE: usize = 62 << 10;
+const CHUNK_BYTES: usize = 62 << 10;
 /// Bytes that a piece begins with at least.
-const SMALLEST: usize = 512;
+const MIN_CHUNK_CAPACITY: usize = 512;
 /// One that has become so long gets room for all that a piece may have: growing by and by would copy it again and again, and
 /// blocks of many sizes come and go at a price.
-const LONG: usize = PIECE / 4;
+const FULL_CAPACITY_THRESHOLD: usize = CHUNK_BYTES / 4;
 /// The processor is asked for the memory of a piece so many bytes before it is written.
-const AHEAD: usize = 512;
+const PREFETCH_DISTANCE: usize = 512;
 
 /// A queue of frames, in pieces.
 #[derive(Default)]
-pub(crate) struct Encoded {
+pub(crate) struct FrameQueue {
     /// None is empty.
-    pieces: VecDeque<Piece>,
+    chunks: VecDeque<Chunk>,
     frames: usize,
     bytes: usize,
     /// Bytes of the piece that was taken last: the next one is likely to become as long.
-    usual: usize,
+    last_chunk_bytes: usize,
 }
 
 /// Whole frames, one behind the other.
-pub(crate) struct Piece {
+pub(crate) struct Chunk {
     pub(crate) bytes: BytesMut,
     pub(crate) frames: usize,
 }
 
-impl Encoded {
+impl FrameQueue {
     /// Frames that wait.
     pub(crate) fn frames(&self) -> usize {
         self.frames
@@ -54,26 +54,32 @@ impl Encoded {
         size: usize,
         encode: impl FnOnce(&mut BytesMut) -> Result<(), WireError>,
     ) -> Result<(), WireError> {
-        match self.pieces.back_mut().filter(|piece| piece.bytes.len() + size <= PIECE) {
-            Some(piece) => {
-                let before = piece.bytes.len();
-                if before + size >= LONG && piece.bytes.capacity() - before < size {
-                    piece.bytes.reserve(PIECE - before);
+        match self.chunks.back_mut().filter(|chunk| chunk.bytes.len() + size <= CHUNK_BYTES) {
+            Some(chunk) => {
+                let before = chunk.bytes.len();
+                if before + size >= FULL_CAPACITY_THRESHOLD && chunk.bytes.capacity() - before < size {
+                    chunk.bytes.reserve(CHUNK_BYTES - before);
                 }
-                encode(&mut piece.bytes)?;
+                encode(&mut chunk.bytes)?;
                 // The memory of a piece has mostly been in another processor's cache. The lock behind this would wait for it.
-                let coming = piece.bytes.spare_capacity_mut();
-                prefetch_all(coming.get(AHEAD..AHEAD + size.min(AHEAD)).unwrap_or_default());
-                piece.frames += 1;
-                self.bytes += piece.bytes.len() - before;
+                let coming = chunk.bytes.spare_capacity_mut();
+                prefetch_all(
+                    coming.get(PREFETCH_DISTANCE..PREFETCH_DISTANCE + size.min(PREFETCH_DISTANCE)).unwrap_or_default(),
+                );
+                chunk.frames += 1;
+                self.bytes += chunk.bytes.len() - before;
             }
             None => {
-                let usual = self.usual.max(size);
-                let room = if usual >= LONG { size.max(PIECE) } else { usual.max(SMALLEST) };
+                let last_chunk_bytes = self.last_chunk_bytes.max(size);
+                let room = if last_chunk_bytes >= FULL_CAPACITY_THRESHOLD {
+                    size.max(CHUNK_BYTES)
+                } else {
+                    last_chunk_bytes.max(MIN_CHUNK_CAPACITY)
+                };
                 let mut bytes = BytesMut::with_capacity(room);
                 encode(&mut bytes)?;
                 self.bytes += bytes.len();
-                self.pieces.push_back(Piece { bytes, frames: 1 });
+                self.chunks.push_back(Chunk { bytes, frames: 1 });
             }
         }
         self.frames += 1;
@@ -81,16 +87,16 @@ impl Encoded {
     }
 
     /// Takes the oldest frames: a piece, or as much of it as has at most `limit` frames.
-    pub(crate) fn take(&mut self, limit: usize) -> Option<Piece> {
-        let first = self.pieces.front_mut().filter(|_| limit > 0)?;
+    pub(crate) fn take(&mut self, limit: usize) -> Option<Chunk> {
+        let first = self.chunks.front_mut().filter(|_| limit > 0)?;
         let taken = if first.frames <= limit {
-            self.pieces.pop_front()?
+            self.chunks.pop_front()?
         } else {
             let size = (0..limit).fold(0, |size, _| size + first_frame_size(&first.bytes[size..]));
             first.frames -= limit;
-            Piece { bytes: first.bytes.split_to(size), frames: limit }
+            Chunk { bytes: first.bytes.split_to(size), frames: limit }
         };
-        self.usual = taken.bytes.len();
+        self.last_chunk_bytes = taken.bytes.len();
         self.frames -= taken.frames;
         self.bytes -= taken.bytes.len();
         Some(taken)
@@ -98,13 +104,13 @@ impl Encoded {
 
     /// Drops the oldest frame; false if there is none.
     pub(crate) fn drop_oldest(&mut self) -> bool {
-        let Some(first) = self.pieces.front_mut() else { return false };
+        let Some(first) = self.chunks.front_mut() else { return false };
         let size = first_frame_size(&first.bytes);
         self.frames -= 1;
         self.bytes -= size;
         first.frames -= 1;
         if first.frames == 0 {
-            self.pieces.pop_front();
+            self.chunks.pop_front();
         } else {
             first.bytes.advance(size);
         }
@@ -113,7 +119,7 @@ impl Encoded {
 
     /// Drops everything.
     pub(crate) fn clear(&mut self) {
-        *self = Encoded::default();
+        *self = FrameQueue::default();
     }
 }
 
@@ -123,7 +129,7 @@ mod tests {
     use enroute_wire::ClientFrame;
 
     /// A frame of a hundred and some bytes that begins with a number.
-    fn push(encoded: &mut Encoded, number: u64) {
+    fn push(encoded: &mut FrameQueue, number: u64) {
         let request = enroute_broker::RequestId(number);
         let frame = ClientFrame::Publish { request, event: vec![0; 100].into() };
         encoded.push(113, |out| frame.encode(out)).unwrap();
@@ -139,8 +145,8 @@ mod tests {
     }
 
     #[test]
-    fn frames_leave_in_order_by_pieces_by_count_and_one_by_one() {
-        let mut encoded = Encoded::default();
+    fn frames_leave_in_order() {
+        let mut encoded = FrameQueue::default();
         for number in 0..2_000 {
             push(&mut encoded, number);
         }
@@ -150,10 +156,10 @@ mod tests {
         assert_eq!((numbers(&some.bytes), some.frames), (vec![0, 1, 2], 3));
         assert!(encoded.drop_oldest());
         let mut next = 4;
-        while let Some(piece) = encoded.take(usize::MAX) {
-            assert!(piece.bytes.len() < PIECE + size, "a piece is a write");
-            assert_eq!(numbers(&piece.bytes), (next..next + piece.frames as u64).collect::<Vec<_>>());
-            next += piece.frames as u64;
+        while let Some(chunk) = encoded.take(usize::MAX) {
+            assert!(chunk.bytes.len() < CHUNK_BYTES + size, "a piece is a write");
+            assert_eq!(numbers(&chunk.bytes), (next..next + chunk.frames as u64).collect::<Vec<_>>());
+            next += chunk.frames as u64;
             assert_eq!((encoded.frames(), encoded.bytes()), (2_000 - next as usize, (2_000 - next as usize) * size));
         }
         assert_eq!(next, 2_000);
@@ -161,12 +167,12 @@ mod tests {
     }
 
     #[test]
-    fn no_piece_is_moved_to_a_larger_place() {
+    fn chunks_are_not_reallocated() {
         for size in [100, 16_000, 70_000] {
-            let mut encoded = Encoded::default();
+            let mut encoded = FrameQueue::default();
             let frame = ClientFrame::Publish { request: enroute_broker::RequestId(1), event: vec![0; size].into() };
-            let push = |encoded: &mut Encoded| encoded.push(size + 13, |out| frame.encode(out)).unwrap();
-            while encoded.pieces.len() < 2 {
+            let push = |encoded: &mut FrameQueue| encoded.push(size + 13, |out| frame.encode(out)).unwrap();
+            while encoded.chunks.len() < 2 {
                 push(&mut encoded);
             }
             encoded.take(usize::MAX);
@@ -174,16 +180,16 @@ mod tests {
                 push(&mut encoded);
             }
             // It is known by now that pieces become long.
-            assert!(encoded.pieces.len() > 2);
-            for piece in encoded.pieces.iter().skip(1) {
-                assert_eq!(piece.bytes.capacity(), PIECE.max(size + 13));
+            assert!(encoded.chunks.len() > 2);
+            for chunk in encoded.chunks.iter().skip(1) {
+                assert_eq!(chunk.bytes.capacity(), CHUNK_BYTES.max(size + 13));
             }
         }
     }
 
     #[test]
-    fn what_cannot_be_encoded_leaves_no_trace() {
-        let mut encoded = Encoded::default();
+    fn an_encoding_error_leaves_the_queue_unchanged() {
+        let mut encoded = FrameQueue::default();
         let failure = |_: &mut BytesMut| Err(WireError::EmptyFrame);
         assert!(encoded.push(1, failure).is_err());
         assert!(encoded.take(1).is_none());

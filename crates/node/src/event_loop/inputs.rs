@@ -2,8 +2,8 @@
 
 use crate::clients::ClientEntry;
 use crate::links::Link;
-use crate::neighbours::Known;
-use crate::security::admission::NewBound;
+use crate::neighbours::KnownBroker;
+use crate::security::admission::BoundUpdate;
 use enroute_broker::{
     BrokerId, ClientId, Command, CommandExt, EventFrame, Input, InputExt, Interested, LinkId, Message, Purpose,
     RequestId, StatusExt, Trace,
@@ -25,7 +25,7 @@ pub(crate) enum ControlInput {
     /// Somebody speaks of a broker that is no member.
     Outsider(BrokerId),
     /// What a broker may publish and get. Comes before what that says.
-    Bound(NewBound),
+    Bound(BoundUpdate),
     /// The access rules have been reloaded.
     RulesChanged,
     /// Something has gone to a neighbour and come back.
@@ -36,11 +36,11 @@ pub(crate) enum ControlInput {
     /// The addresses to tell others are other ones now.
     Addresses(Vec<String>),
     /// What is known of all brokers.
-    Known(oneshot::Sender<Vec<Known>>),
+    KnownBrokers(oneshot::Sender<Vec<KnownBroker>>),
     /// There are links enough without the one to this neighbour.
-    Drop(BrokerId),
+    DropLink(BrokerId),
     /// The network has put out a peer, be it a broker or a client.
-    PutOut(PeerId),
+    Evict(PeerId),
     ClientConnected(Arc<ClientEntry>),
     PeersTried,
     /// The status but for the clients' part, which takes long where there are many.
@@ -50,8 +50,8 @@ pub(crate) enum ControlInput {
     FilterCount(oneshot::Sender<u64>),
     /// The next clients, so many at most, behind one.
     Clients {
-        behind: ClientId,
-        most: usize,
+        after: ClientId,
+        limit: usize,
         answer: oneshot::Sender<Vec<Arc<ClientEntry>>>,
     },
     Trace {

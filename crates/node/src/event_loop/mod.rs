@@ -15,12 +15,12 @@ use crate::clock::latest_incarnation;
 use crate::context::Shared;
 use crate::event_loop::backlog::Backlog;
 use crate::links::{Link, PastNeighbours};
-use crate::neighbours::Known;
-use crate::security::macs::Codes;
+use crate::neighbours::KnownBroker;
+use crate::security::macs::MacKeys;
 use crate::security::signatures::Signer;
-use crate::storage::Work;
+use crate::storage::LogRequest;
 use crate::storage::data_dir::stored_incarnation;
-use crate::storage::file_writer::Disk;
+use crate::storage::file_writer::FileWriter;
 use enroute_broker::{
     Broker, BrokerId, ClientId, CloseReason, ConfigExt, Input, InputExt, Interested, LeafMessage, LinkId, LinkState,
     Message, Output, Recovered, Time, WatchId,
@@ -41,29 +41,29 @@ use std::time::Duration;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
 use tokio::time::Instant;
-use traffic::{Unfinished, poll_turn};
+use traffic::{InterruptedSource, poll_turn};
 
 /// Control inputs that may wait; as many are handled between two batches of traffic.
-pub(crate) const CONTROL: usize = 256;
+pub(crate) const CONTROL_CAPACITY: usize = 256;
 /// Batches of traffic that may wait.
-pub(crate) const TRAFFIC: usize = 32;
+pub(crate) const TRAFFIC_CAPACITY: usize = 32;
 /// Writers are woken for what has been queued for them when a batch is through, or when it has taken so long; a writer that too much
-/// could wait for before that, [at once](crate::event_loop::backlog::Wakes::AtOnce).
-const BATCH_TIME: Duration = Duration::from_millis(1);
+/// could wait for before that, [at once](crate::event_loop::backlog::WakeUp::Immediately).
+const WAKE_INTERVAL: Duration = Duration::from_millis(1);
 /// Events count as flowing for so long behind the last one.
-const FLOWING: Duration = Duration::from_secs(60);
+const RECENT_EVENT_WINDOW: Duration = Duration::from_secs(60);
 /// Why a link that can be spared is dropped, and why somebody is put out.
-const SPARED: &str = "the broker has enough links, and there are other paths";
-const REVOKED: &str = "the invitation is revoked or has expired";
+const SURPLUS_LINK_REASON: &str = "the broker has enough links, and there are other paths";
+const EVICTION_REASON: &str = "the invitation is revoked or has expired";
 /// How long a subscriber or a link that pushes back can hold up those who publish.
-const PUSH_BACK: Duration = Duration::from_secs(1);
+const BACKPRESSURE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The core and where its outputs go.
 pub(crate) struct EventLoop {
     context: Shared,
     broker: Broker,
-    disk: Option<Disk>,
-    log: Option<UnboundedSender<Work>>,
+    file_writer: Option<FileWriter>,
+    log: Option<UnboundedSender<LogRequest>>,
     started: Instant,
     links: BTreeMap<LinkId, Arc<Link>>,
     past_neighbours: PastNeighbours,
@@ -78,27 +78,27 @@ pub(crate) struct EventLoop {
     threads: usize,
     inserter: Inserter,
     signer: Signer,
-    codes: Codes,
+    mac_keys: MacKeys,
     /// Links that cannot take what they must, to be reported when the outputs at hand are dispatched.
     overflowed: Vec<LinkId>,
     /// Who asks for those who publish to be held up.
-    pushing_back: Option<Party>,
+    backpressure: Option<Endpoint>,
     /// Whose queue is about to lose events in this turn.
-    brimming: Option<Party>,
+    nearly_full: Option<Endpoint>,
     /// Until when, at most, somebody is held up for whom.
-    held: VecDeque<(Instant, Party)>,
+    held: VecDeque<(Instant, Endpoint)>,
     /// Whose writers are to be woken when the batch is through.
-    to_wake: Vec<Party>,
+    to_wake: Vec<Endpoint>,
     /// Whose writers wait with the receipt of a single event until that has left.
-    with_receipts: Vec<ClientId>,
+    deferred_receipts: Vec<ClientId>,
     last_event: Option<Instant>,
     /// In turn. There is at most one for each client and link.
-    unfinished: VecDeque<Unfinished>,
+    interrupted: VecDeque<InterruptedSource>,
 }
 
 /// A client or a neighbour, for whom or from whom something is queued.
 #[derive(Clone, Copy, PartialEq)]
-enum Party {
+enum Endpoint {
     Client(ClientId),
     Link(LinkId),
 }
@@ -109,8 +109,8 @@ impl EventLoop {
         context: Shared,
         mut broker: Broker,
         started: Instant,
-        disk: Option<Disk>,
-        log: Option<(UnboundedSender<Work>, Recovered)>,
+        file_writer: Option<FileWriter>,
+        log: Option<(UnboundedSender<LogRequest>, Recovered)>,
     ) -> EventLoop {
         let (log, recovered) = log.unzip();
         let mut config = ConfigExt::default();
@@ -118,10 +118,10 @@ impl EventLoop {
         broker.configure(config);
         let mut event_loop = EventLoop {
             signer: Signer::new(context.clone()),
-            codes: Codes::new(context.clone()),
+            mac_keys: MacKeys::new(context.clone()),
             context,
             broker,
-            disk,
+            file_writer,
             log,
             started,
             links: BTreeMap::new(),
@@ -134,13 +134,13 @@ impl EventLoop {
             threads: std::thread::available_parallelism().map_or(1, NonZero::get),
             inserter: Inserter::default(),
             overflowed: Vec::new(),
-            pushing_back: None,
-            brimming: None,
+            backpressure: None,
+            nearly_full: None,
             held: VecDeque::new(),
             to_wake: Vec::new(),
-            with_receipts: Vec::new(),
+            deferred_receipts: Vec::new(),
             last_event: None,
-            unfinished: VecDeque::new(),
+            interrupted: VecDeque::new(),
         };
         if let Some(recovered) = recovered {
             event_loop.handle(Input::Recovered(recovered));
@@ -151,8 +151,8 @@ impl EventLoop {
     /// Runs until the node is stopped and all links and clients have ended.
     pub(crate) async fn run(mut self, mut control: mpsc::Receiver<ControlInput>, mut traffic: mpsc::Receiver<Traffic>) {
         let stopping = self.context.stopping.clone();
-        crate::security::access::Gate::follow_rules(&self.context);
-        let mut gave_way = Instant::now();
+        crate::security::access::LeafAuthorizer::watch_rules(&self.context);
+        let mut last_yield = Instant::now();
         loop {
             let wake = self.wake_at();
             tokio::select! {
@@ -168,43 +168,43 @@ impl EventLoop {
                 () = tokio::time::sleep_until(wake.unwrap_or_else(Instant::now)), if wake.is_some() => {
                     self.handle(Input::Timer);
                 }
-                _ = poll_fn(|context| poll_turn(&mut self.unfinished, context)) => {}
+                _ = poll_fn(|context| poll_turn(&mut self.interrupted, context)) => {}
             }
-            self.go_on();
+            self.resume_next();
             self.release_held();
-            let is_idle = control.is_empty() && traffic.is_empty() && self.unfinished.is_empty();
+            let is_idle = control.is_empty() && traffic.is_empty() && self.interrupted.is_empty();
             self.wake_for_receipts(is_idle).await;
             // The writers that were woken may wait for this thread, and so may the look at sockets.
             if is_idle {
-                gave_way = Instant::now();
-            } else if gave_way.elapsed() >= BATCH_TIME {
-                give_way(&self.context.bundle, self.do_events_flow()).await;
-                gave_way = Instant::now();
+                last_yield = Instant::now();
+            } else if last_yield.elapsed() >= WAKE_INTERVAL {
+                yield_now(&self.context.bundle, self.has_recent_events()).await;
+                last_yield = Instant::now();
             }
         }
         while let Ok(item) = traffic.try_recv() {
             self.on_traffic_after_control(item, &mut control);
         }
         self.finish_all();
-        self.say_goodbye();
+        self.close_all();
         while !(self.links.is_empty() && self.closing.is_empty() && self.clients.is_empty()) {
             tokio::select! {
-                Some(input) = control.recv() => self.on_last_control(input),
-                Some(item) = traffic.recv() => self.on_last_traffic(item),
+                Some(input) = control.recv() => self.on_control_while_stopping(input),
+                Some(item) = traffic.recv() => self.on_traffic_while_stopping(item),
             }
         }
     }
 
-    fn do_events_flow(&self) -> bool {
-        self.last_event.is_some_and(|at| at.elapsed() < FLOWING)
+    fn has_recent_events(&self) -> bool {
+        self.last_event.is_some_and(|at| at.elapsed() < RECENT_EVENT_WINDOW)
     }
 
     /// What a source has said by way of control before it sent this comes first: without a link, for one, its events make no
     /// sense. Where they do, they wait for a moment's work at most.
     fn on_traffic_after_control(&mut self, item: Traffic, control: &mut mpsc::Receiver<ControlInput>) {
-        let begun = Instant::now();
-        for handled in 0..CONTROL {
-            if handled > 0 && begun.elapsed() >= BATCH_TIME && self.knows_source(&item) {
+        let started_at = Instant::now();
+        for handled in 0..CONTROL_CAPACITY {
+            if handled > 0 && started_at.elapsed() >= WAKE_INTERVAL && self.knows_source(&item) {
                 break;
             }
             match control.try_recv() {
@@ -252,13 +252,14 @@ impl EventLoop {
                 }
             }
             ControlInput::Addresses(addresses) => self.handle(Input::Addresses(addresses)),
-            ControlInput::Known(answer) => {
-                let known = |(record, reachable): (&Arc<LinkState>, bool)| Known { record: record.clone(), reachable };
+            ControlInput::KnownBrokers(answer) => {
+                let known =
+                    |(record, reachable): (&Arc<LinkState>, bool)| KnownBroker { record: record.clone(), reachable };
                 // Whoever has stopped waiting does not mind.
                 let _ = answer.send(self.broker.members().map(known).collect());
             }
-            ControlInput::Drop(neighbour) => self.drop_link(neighbour, SPARED),
-            ControlInput::PutOut(peer) => self.put_out(&peer.to_string()),
+            ControlInput::DropLink(neighbour) => self.drop_link(neighbour, SURPLUS_LINK_REASON),
+            ControlInput::Evict(peer) => self.evict(&peer.to_string()),
             ControlInput::Message { link, message } => self.on_message(link, message),
             ControlInput::Outsider(broker) => self.handle(Input::Outsider(broker)),
             ControlInput::Bound((broker, bound)) => self.handle(Input::Bound { broker, bound }),
@@ -275,8 +276,8 @@ impl EventLoop {
                 drop(answer.send(self.broker.status_ext()));
             }
             ControlInput::FilterCount(answer) => _ = answer.send(self.broker.filter_count()),
-            ControlInput::Clients { behind, most, answer } => {
-                let next = self.clients.range((Bound::Excluded(behind), Bound::Unbounded)).take(most);
+            ControlInput::Clients { after, limit, answer } => {
+                let next = self.clients.range((Bound::Excluded(after), Bound::Unbounded)).take(limit);
                 let _ = answer.send(next.map(|(_, entry)| Arc::clone(entry)).collect());
             }
             ControlInput::Trace { event, answer } => _ = answer.send(self.broker.trace(&event, self.now())),
@@ -286,14 +287,14 @@ impl EventLoop {
             ControlInput::StorageExt(input) => self.handle_ext(input),
             ControlInput::Joined { others, joined } => {
                 self.joining.push((others, joined));
-                self.tell_joined();
+                self.notify_joined();
             }
         }
     }
 
     fn on_message(&mut self, link: LinkId, mut message: Message) {
         if let Message::Routed(letters) = &mut message {
-            self.context.count_refused(self.codes.judge(letters, &self.broker));
+            self.context.count_refused(self.mac_keys.remove_forged(letters, &self.broker));
         }
         let path = match &message {
             Message::Leaf(LeafMessage::Path(path)) => Some(path.clone()),
@@ -327,24 +328,24 @@ impl EventLoop {
     }
 
     /// Lets a source go on, at once or when whoever pushes back has taken what waits.
-    fn give_back(&mut self, permit: OwnedSemaphorePermit) {
-        if let Some(slow) = self.pushing_back.take() {
+    fn release_source(&mut self, permit: OwnedSemaphorePermit) {
+        if let Some(slow) = self.backpressure.take() {
             self.hold(slow, permit);
         }
     }
 
-    fn hold(&mut self, slow: Party, permit: OwnedSemaphorePermit) {
-        let until = Instant::now() + PUSH_BACK;
+    fn hold(&mut self, slow: Endpoint, permit: OwnedSemaphorePermit) {
+        let until = Instant::now() + BACKPRESSURE_TIMEOUT;
         if self.backlog(slow).map(|mut backlog| backlog.hold(permit, until)).is_some() {
             self.held.push_back((until, slow));
         }
     }
 
     /// Locks the event queue of a client or link, unless it is gone.
-    fn backlog(&self, party: Party) -> Option<MappedMutexGuard<'_, Backlog>> {
-        match party {
-            Party::Client(client) => Some(self.clients.get(&client)?.outbox.backlog()),
-            Party::Link(link) => Some(self.links.get(&link)?.events.backlog()),
+    fn backlog(&self, endpoint: Endpoint) -> Option<MappedMutexGuard<'_, Backlog>> {
+        match endpoint {
+            Endpoint::Client(client) => Some(self.clients.get(&client)?.outbox.backlog()),
+            Endpoint::Link(link) => Some(self.links.get(&link)?.events.backlog()),
         }
     }
 
@@ -373,43 +374,43 @@ impl EventLoop {
     fn handle(&mut self, input: Input) {
         let now = self.now();
         self.broker.handle(input, now, &mut self.outputs);
-        self.follow_up(now);
-        self.tell_news();
+        self.dispatch_outputs(now);
+        self.flush_notifications();
     }
 
     fn handle_ext(&mut self, input: InputExt) {
         let now = self.now();
         self.broker.handle_ext(input, now, &mut self.outputs);
-        self.follow_up(now);
-        self.tell_news();
+        self.dispatch_outputs(now);
+        self.flush_notifications();
     }
 
     /// Says what has followed from one input or several.
-    fn tell_news(&mut self) {
+    fn flush_notifications(&mut self) {
         self.wake_writers();
-        self.tell_watched();
-        self.tell_joined();
+        self.notify_watchers();
+        self.notify_joined();
     }
 
     /// The event's writer goes first if there is nothing else to do. If both writers were woken together, tokio would wake another thread.
     async fn wake_for_receipts(&mut self, is_idle: bool) {
-        if is_idle && !self.with_receipts.is_empty() {
+        if is_idle && !self.deferred_receipts.is_empty() {
             tokio::task::yield_now().await;
         }
-        for entry in self.with_receipts.drain(..).filter_map(|client| self.clients.get(&client)) {
+        for entry in self.deferred_receipts.drain(..).filter_map(|client| self.clients.get(&client)) {
             entry.outbox.wake();
         }
     }
 
     fn wake_writers(&mut self) {
-        for party in self.to_wake.drain(..) {
-            match party {
-                Party::Client(client) => {
+        for endpoint in self.to_wake.drain(..) {
+            match endpoint {
+                Endpoint::Client(client) => {
                     if let Some(entry) = self.clients.get(&client) {
                         entry.outbox.wake();
                     }
                 }
-                Party::Link(link) => {
+                Endpoint::Link(link) => {
                     if let Some(link) = self.links.get(&link) {
                         link.events.wake();
                     }
@@ -419,7 +420,7 @@ impl EventLoop {
     }
 
     /// Dispatches the outputs of the core, and all that follows from that.
-    fn follow_up(&mut self, now: Time) {
+    fn dispatch_outputs(&mut self, now: Time) {
         loop {
             self.dispatch_all();
             let Some(link) = self.overflowed.pop() else { break };
@@ -432,7 +433,7 @@ impl EventLoop {
     }
 
     /// Tells whoever waits for brokers that are in reach. Mostly nobody does.
-    fn tell_joined(&mut self) {
+    fn notify_joined(&mut self) {
         if self.joining.is_empty() {
             return;
         }
@@ -457,10 +458,10 @@ impl EventLoop {
         let watch = self.context.next_watch();
         self.broker.watch(watch, filter);
         self.watches.insert(watch, interest);
-        self.tell_watched();
+        self.notify_watchers();
     }
 
-    fn tell_watched(&mut self) {
+    fn notify_watchers(&mut self) {
         for (watch, interested) in self.broker.take_watched() {
             let interest = self.watches.get(&watch);
             if interest.is_none_or(|interest| interest.send(interested).is_err()) {
@@ -475,7 +476,7 @@ impl EventLoop {
         let neighbour = closed.neighbour_name();
         if matches!(reason, CloseReason::Duplicate) {
             tracing::debug!(link = link.0, neighbour, %reason, "closing a link");
-        } else if self.context.note_refusal(closed.neighbour.peer_id.to_string(), reason.to_string()) {
+        } else if self.context.record_refusal(closed.neighbour.peer_id.to_string(), reason.to_string()) {
             tracing::warn!(link = link.0, neighbour, %reason, "closing a link");
         }
         closed.close(Goodbye::Closed(reason));
@@ -483,12 +484,12 @@ impl EventLoop {
     }
 
     /// Ends what there is with a peer. If it comes back it is judged anew.
-    fn put_out(&mut self, peer_id: &str) {
+    fn evict(&mut self, peer_id: &str) {
         for entry in self.clients.values().filter(|entry| entry.peer_id == peer_id) {
-            entry.outbox.finish(Goodbye::Other(ShortText::clip(REVOKED)));
+            entry.outbox.finish(Goodbye::Other(ShortText::clip(EVICTION_REASON)));
         }
         let broker = BrokerId::of_peer(peer_id);
-        self.drop_link(broker, REVOKED);
+        self.drop_link(broker, EVICTION_REASON);
         self.handle(Input::Outsider(broker));
     }
 
@@ -507,8 +508,8 @@ impl EventLoop {
 
     /// Should this life end before that is stored, the next one hears of it from others and jumps above it again.
     fn store_incarnation(&self, incarnation: u64) {
-        if let Some(disk) = &self.disk {
-            disk.write(stored_incarnation(incarnation));
+        if let Some(file_writer) = &self.file_writer {
+            file_writer.write(stored_incarnation(incarnation));
         }
         self.context.incarnation.store(self.broker.incarnation().max(incarnation), Ordering::Release);
     }
@@ -522,7 +523,7 @@ impl EventLoop {
     }
 
     /// Ends all links and clients, in good order; what waits for them still goes out.
-    fn say_goodbye(&mut self) {
+    fn close_all(&mut self) {
         for entry in self.clients.values() {
             entry.outbox.finish(Goodbye::ShuttingDown);
         }
@@ -532,7 +533,7 @@ impl EventLoop {
         }
     }
 
-    fn on_last_control(&mut self, input: ControlInput) {
+    fn on_control_while_stopping(&mut self, input: ControlInput) {
         match input {
             ControlInput::LinkUp(link) => {
                 link.close(Goodbye::ShuttingDown);
@@ -547,7 +548,7 @@ impl EventLoop {
         }
     }
 
-    fn on_last_traffic(&mut self, item: Traffic) {
+    fn on_traffic_while_stopping(&mut self, item: Traffic) {
         match item {
             Traffic::LinkEnded(link) => drop(self.closing.remove(&link)),
             Traffic::ClientEnded(client) => drop(self.clients.remove(&client)),
@@ -558,8 +559,8 @@ impl EventLoop {
 
 /// Lets other tasks go on. While events flow, they get this thread, and the core goes on after a look at the sockets. Otherwise the bundle
 /// spreads: subscriptions are read and placed side by side, and the core stays with the processor whose cache has its tables.
-async fn give_way(bundle: &Bundle, do_events_flow: bool) {
-    if do_events_flow || !bundle.has_threads() {
+async fn yield_now(bundle: &Bundle, has_recent_events: bool) {
+    if has_recent_events || !bundle.has_threads() {
         return tokio::task::yield_now().await;
     }
     bundle.spread();

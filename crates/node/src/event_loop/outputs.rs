@@ -1,9 +1,9 @@
 //! Where the outputs of the core go: into the queues of clients and links, and to the log.
 
-use super::{EventLoop, Party};
+use super::{Endpoint, EventLoop};
 use crate::clients::outbox::{Outbox, Receipts};
-use crate::event_loop::backlog::{Put, Queued, Wakes};
-use crate::storage::Work;
+use crate::event_loop::backlog::{PushOutcome, Queued, WakeUp};
+use crate::storage::LogRequest;
 use enroute_broker::{ClientId, Delivery, EventFrame, LinkId, Message, Output, OutputExt, Reply};
 use enroute_wire::{ServerFrame, ServerFrameExt};
 
@@ -18,23 +18,23 @@ impl EventLoop {
                 Output::Forward { link, frame } => self.forward(*link, frame),
                 Output::Deliver { client, delivery } => {
                     // A delivery may cut its client off, who then gets only the receipts that are queued.
-                    self.give_receipts(held.take_if(|(to, _)| to == client));
+                    self.push_receipts(held.take_if(|(to, _)| to == client));
                     self.deliver(*client, delivery);
                 }
                 Output::Reply { client, request, reply: Reply::Published(receipt) } => match &mut held {
                     Some((to, receipts)) if to == client && receipts.is_followed_by(*request, receipt) => {
                         receipts.count += 1
                     }
-                    _ => self.give_receipts(held.replace((*client, Receipts::one(*request, *receipt)))),
+                    _ => self.push_receipts(held.replace((*client, Receipts::one(*request, *receipt)))),
                 },
                 output => {
-                    self.give_receipts(held.take());
+                    self.push_receipts(held.take());
                     // What is left in its place is cleared unread.
                     self.dispatch(std::mem::replace(output, Output::IdentityInUse));
                 }
             }
         }
-        self.give_receipts(held);
+        self.push_receipts(held);
         outputs.clear();
         self.outputs = outputs;
         for output in self.broker.take_outputs_ext() {
@@ -48,7 +48,7 @@ impl EventLoop {
             OutputExt::Reply { client, request, reply } => {
                 self.answer(client, ServerFrameExt::Reply { request, reply }.into());
             }
-            OutputExt::Release { upto } => self.work(Work::Release { upto }),
+            OutputExt::Release { upto } => self.send_to_log(LogRequest::Release { upto }),
             OutputExt::Dropped { client, events } => self.enqueue(client, |outbox| {
                 outbox.backlog().dropped += events;
                 true
@@ -61,26 +61,26 @@ impl EventLoop {
     #[inline(always)]
     fn forward(&mut self, link: LinkId, frame: &EventFrame) {
         let Some(queued) = self.links.get(&link).map(|link| link.forward(frame)) else { return };
-        self.note_queued(queued, Party::Link(link));
+        self.on_queued(queued, Endpoint::Link(link));
     }
 
     #[inline(always)]
     fn deliver(&mut self, client: ClientId, delivery: &Delivery) {
         let Some(queued) = self.clients.get(&client).map(|entry| entry.outbox.deliver(delivery)) else { return };
-        if queued.put == Put::CutOff {
+        if queued.outcome == PushOutcome::Disconnect {
             tracing::warn!(client = client.0, "disconnected a slow client whose queue is full");
         }
-        self.note_queued(queued, Party::Client(client));
+        self.on_queued(queued, Endpoint::Client(client));
     }
 
     #[inline]
-    fn give_receipts(&mut self, held: Option<(ClientId, Receipts)>) {
+    fn push_receipts(&mut self, held: Option<(ClientId, Receipts)>) {
         if let Some((client, receipts)) = held
-            && self.clients.get(&client).is_some_and(|entry| entry.outbox.give_receipts(receipts))
+            && self.clients.get(&client).is_some_and(|entry| entry.outbox.push_receipts(receipts))
         {
             match receipts.count == 1 && !self.to_wake.is_empty() {
-                true => self.with_receipts.push(client),
-                false => self.to_wake.push(Party::Client(client)),
+                true => self.deferred_receipts.push(client),
+                false => self.to_wake.push(Endpoint::Client(client)),
             }
         }
     }
@@ -89,9 +89,9 @@ impl EventLoop {
     fn dispatch(&mut self, output: Output) {
         match output {
             Output::Send { link, message } => {
-                let mut message = self.signer.sealed(message);
+                let mut message = self.signer.sign_if_own(message);
                 if let Message::Routed(letters) = &mut message {
-                    self.codes.put(letters, &self.broker);
+                    self.mac_keys.authenticate(letters, &self.broker);
                 }
                 if let Some(link) = self.links.get(&link)
                     && !link.send(&message)
@@ -104,13 +104,13 @@ impl EventLoop {
             Output::DeliverDurably { client, at, delivery, durable, age, tries } => {
                 self.answer(client, ServerFrame::DurableDelivery { at, delivery, durable, age, tries });
             }
-            Output::Answer { client, to, event } => self.enqueue(client, |outbox| outbox.give_answer(to, event)),
+            Output::Answer { client, to, event } => self.enqueue(client, |outbox| outbox.push_response(to, event)),
             Output::TakenOver { client, name } => self.answer(client, ServerFrame::TakenOver(name)),
             Output::CaughtUp { client, name } => self.answer(client, ServerFrame::CaughtUp(name)),
-            Output::Append { at, entry } => self.work(Work::Append { at, entry }),
-            Output::Checkpoint(checkpoint) => self.work(Work::Checkpoint(checkpoint)),
-            Output::Fetch { read, after, bytes } => self.work(Work::Fetch { read, after, bytes }),
-            Output::Gap { client, gap } => self.enqueue(client, |outbox| outbox.tell_gap(gap)),
+            Output::Append { at, entry } => self.send_to_log(LogRequest::Append { at, entry }),
+            Output::Checkpoint(checkpoint) => self.send_to_log(LogRequest::Checkpoint(checkpoint)),
+            Output::Fetch { read, after, bytes } => self.send_to_log(LogRequest::Fetch { read, after, bytes }),
+            Output::Gap { client, gap } => self.enqueue(client, |outbox| outbox.push_gap(gap)),
             Output::Reply { client, request, reply } => self.enqueue(client, |outbox| outbox.reply(request, reply)),
             Output::CloseLink { link, reason } => self.close_link(link, reason),
             Output::StoreIncarnation(incarnation) => self.store_incarnation(incarnation),
@@ -127,29 +127,29 @@ impl EventLoop {
     /// Applies `push` to a client's outbox, and schedules a wake-up of its writer if that returns true.
     fn enqueue(&mut self, client: ClientId, push: impl FnOnce(&Outbox) -> bool) {
         if self.clients.get(&client).is_some_and(|entry| push(&entry.outbox)) {
-            self.to_wake.push(Party::Client(client));
+            self.to_wake.push(Endpoint::Client(client));
         }
     }
 
-    fn work(&self, work: Work) {
+    fn send_to_log(&self, work: LogRequest) {
         if let Some(log) = &self.log {
             // After its thread has been cut short nothing is stored any more.
             let _ = log.send(work);
         }
     }
 
-    fn note_queued(&mut self, queued: Queued, party: Party) {
-        let Queued { put, wakes } = queued;
-        match put {
-            Put::Brim => (self.pushing_back, self.brimming) = (Some(party), Some(party)),
-            Put::PushBack => self.pushing_back = Some(party),
-            Put::Done | Put::CutOff => {}
+    fn on_queued(&mut self, queued: Queued, endpoint: Endpoint) {
+        let Queued { outcome, wake_up } = queued;
+        match outcome {
+            PushOutcome::NearlyFull => (self.backpressure, self.nearly_full) = (Some(endpoint), Some(endpoint)),
+            PushOutcome::PushBack => self.backpressure = Some(endpoint),
+            PushOutcome::Done | PushOutcome::Disconnect => {}
         }
-        match wakes {
-            Wakes::Nobody => {}
-            Wakes::WithBatch => self.to_wake.push(party),
-            Wakes::AtOnce => {
-                self.to_wake.push(party);
+        match wake_up {
+            WakeUp::NotNeeded => {}
+            WakeUp::AfterBatch => self.to_wake.push(endpoint),
+            WakeUp::Immediately => {
+                self.to_wake.push(endpoint);
                 self.wake_writers();
             }
         }

@@ -1,10 +1,10 @@
-use super::traffic::CLOCKED;
+use super::traffic::EVENTS_PER_CLOCK_CHECK;
 use super::*;
 use crate::Settings;
 use crate::clients::outbox::Outbox;
 use crate::config::NodeConfig;
 use crate::context::{Context, ContextParts};
-use crate::links::connection_limit::Room;
+use crate::links::connection_limit::ConnectionLimit;
 use enroute_broker::{Command, Config, Identity, RequestId};
 use enroute_filter::Event;
 use enroute_session::SlowSubscriber;
@@ -44,7 +44,7 @@ fn event_loop_with(bound: usize, policy: SlowSubscriber, filter: &str) -> (Event
         incarnation: 1,
         limits: core.limits.clone(),
         max_clients: core.clients,
-        room: Room::of(1_024),
+        connection_limit: ConnectionLimit::of(1_024),
         bundle: Bundle::new(),
         control: mpsc::channel(1).0,
         traffic: mpsc::channel(1).0,
@@ -79,7 +79,7 @@ fn publish_request(number: u32) -> ClientRequest {
 
 fn take_turns(event_loop: &mut EventLoop, count: usize) {
     for _ in 0..count {
-        event_loop.go_on();
+        event_loop.resume_next();
     }
 }
 
@@ -104,12 +104,12 @@ fn publish(event_loop: &mut EventLoop, subscriber: &ClientEntry, count: u64, mea
         }
         publication(PUBLISHER, number)
     };
-    event_loop.handle_until::<CLOCKED>((1..count as u32 + 1).map(next), None);
+    event_loop.handle_until::<EVENTS_PER_CLOCK_CHECK>((1..count as u32 + 1).map(next), None);
     turns
 }
 
 #[test]
-fn a_batch_larger_than_a_queue_cuts_off_nobody_who_keeps_up() {
+fn a_large_batch_does_not_disconnect_a_fast_subscriber() {
     let (mut event_loop, subscriber) = event_loop(8);
     publish(&mut event_loop, &subscriber, 256, || {});
     let counts = subscriber.outbox.counts();
@@ -120,14 +120,14 @@ fn a_batch_larger_than_a_queue_cuts_off_nobody_who_keeps_up() {
 async fn a_slow_batch_keeps_no_writer_waiting() {
     let (mut event_loop, subscriber) = event_loop(1_000);
     // The first poll moves the clock. The rest of the future only yields.
-    let slowly = || _ = tokio::time::advance(BATCH_TIME).now_or_never();
-    let clocked = u64::from(CLOCKED);
+    let slowly = || _ = tokio::time::advance(WAKE_INTERVAL).now_or_never();
+    let clocked = u64::from(EVENTS_PER_CLOCK_CHECK);
     let turns = publish(&mut event_loop, &subscriber, 4 * clocked, slowly);
     assert_eq!(turns, [1, 2, 3].map(|looks| looks * clocked + 1));
 }
 
 #[test]
-fn others_have_their_turn_within_a_long_batch_and_its_source_keeps_its_order() {
+fn a_long_batch_is_interleaved_and_keeps_its_order() {
     const OTHER: ClientId = ClientId(3);
     let (mut event_loop, subscriber) = event_loop(1_000);
     let permits = Arc::new(tokio::sync::Semaphore::new(3));
@@ -143,31 +143,33 @@ fn others_have_their_turn_within_a_long_batch_and_its_source_keeps_its_order() {
 
     event_loop.on_traffic(batch(OTHER, (0..40).map(subscribe).collect()));
     event_loop.on_traffic(batch(OTHER, vec![command(Command::Unsubscribe { name: "39".into() })]));
-    event_loop.on_traffic(batch(PUBLISHER, (0..CLOCKED + 3).map(publish_request).collect()));
-    assert_eq!(state(&mut event_loop), (2, CLOCKED as usize, 0));
+    event_loop.on_traffic(batch(PUBLISHER, (0..EVENTS_PER_CLOCK_CHECK + 3).map(publish_request).collect()));
+    assert_eq!(state(&mut event_loop), (2, EVENTS_PER_CLOCK_CHECK as usize, 0));
     take_turns(&mut event_loop, 2);
-    assert_eq!(state(&mut event_loop), (3, CLOCKED as usize + 3, 1));
-    while !event_loop.unfinished.is_empty() {
-        event_loop.go_on();
+    assert_eq!(state(&mut event_loop), (3, EVENTS_PER_CLOCK_CHECK as usize + 3, 1));
+    while !event_loop.interrupted.is_empty() {
+        event_loop.resume_next();
     }
-    assert_eq!(state(&mut event_loop), (40, CLOCKED as usize + 3, 3));
+    assert_eq!(state(&mut event_loop), (40, EVENTS_PER_CLOCK_CHECK as usize + 3, 3));
 }
 
 #[test]
-fn a_publisher_is_held_up_for_what_an_earlier_turn_of_its_batch_has_filled() {
+fn backpressure_from_an_earlier_turn_blocks_the_publisher() {
     let (mut event_loop, _subscriber) = event_loop_with(2, SlowSubscriber::PushBack, "n < 3");
     let permits = Arc::new(tokio::sync::Semaphore::new(1));
 
-    let (requests, permit) =
-        ((0..2 * CLOCKED + 1).map(publish_request).collect(), permits.clone().try_acquire_owned().unwrap());
+    let (requests, permit) = (
+        (0..2 * EVENTS_PER_CLOCK_CHECK + 1).map(publish_request).collect(),
+        permits.clone().try_acquire_owned().unwrap(),
+    );
     event_loop.on_traffic(Traffic::Requests { client: PUBLISHER, requests, permit });
     take_turns(&mut event_loop, 2);
-    assert!(event_loop.unfinished.is_empty());
+    assert!(event_loop.interrupted.is_empty());
     assert_eq!(permits.available_permits(), 0);
 }
 
 #[test]
-fn batches_pause_before_a_queue_that_pushes_back_loses_their_events() {
+fn batches_pause_before_a_blocking_queue_drops_events() {
     let (mut event_loop, subscriber) = event_loop_with(100, SlowSubscriber::PushBack, "TRUE");
     let permits = Arc::new(tokio::sync::Semaphore::new(4));
 
@@ -178,9 +180,9 @@ fn batches_pause_before_a_queue_that_pushes_back_loses_their_events() {
     let woken = Arc::new(Woken::default());
     let waker = Waker::from(woken.clone());
     let mut pauses = 0;
-    while !event_loop.unfinished.is_empty() {
-        event_loop.go_on();
-        if poll_turn(&mut event_loop.unfinished, &mut std::task::Context::from_waker(&waker)).is_pending() {
+    while !event_loop.interrupted.is_empty() {
+        event_loop.resume_next();
+        if poll_turn(&mut event_loop.interrupted, &mut std::task::Context::from_waker(&waker)).is_pending() {
             subscriber.outbox.take().now_or_never().unwrap().unwrap();
             pauses += usize::from(woken.0.swap(false, Ordering::Relaxed));
         }
@@ -216,9 +218,12 @@ fn publication(client: ClientId, number: u32) -> Input {
 }
 
 #[test]
-fn a_client_that_its_own_events_cut_off_gets_the_receipts_of_those_that_were_queued() {
+fn a_client_disconnected_by_its_own_events_gets_the_queued_receipts() {
     let (mut event_loop, subscriber) = event_loop_with(5, SlowSubscriber::Disconnect, "n >= 0");
-    event_loop.handle_until::<CLOCKED>((0..CLOCKED).map(|number| publication(SUBSCRIBER, number)), None);
+    event_loop.handle_until::<EVENTS_PER_CLOCK_CHECK>(
+        (0..EVENTS_PER_CLOCK_CHECK).map(|number| publication(SUBSCRIBER, number)),
+        None,
+    );
     let batch = subscriber.outbox.take().now_or_never().unwrap().unwrap().unwrap();
     assert_eq!(batch.answered, 1 + 5, "its subscription, and five events");
 }
@@ -246,9 +251,9 @@ async fn a_single_event_is_written_before_its_receipt() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn insertions_go_to_another_thread_unless_events_flow() {
-    for do_events_flow in [false, true] {
+    for has_recent_events in [false, true] {
         let (mut event_loop, _subscriber) = event_loop(1_000);
-        event_loop.last_event = do_events_flow.then(Instant::now);
+        event_loop.last_event = has_recent_events.then(Instant::now);
         let subscribe = |number: usize| ClientRequest::Command {
             request: RequestId(1),
             command: Command::Subscribe { name: number.to_string().into(), filter: Filter::always() },
@@ -256,12 +261,12 @@ async fn insertions_go_to_another_thread_unless_events_flow() {
         let permit = Arc::new(tokio::sync::Semaphore::new(1)).try_acquire_owned().unwrap();
         let requests = (0..Broker::EXPECTED).map(subscribe).collect();
         event_loop.on_traffic(Traffic::Requests { client: SUBSCRIBER, requests, permit });
-        assert_eq!(event_loop.inserter.0.is_some(), !do_events_flow);
+        assert_eq!(event_loop.inserter.0.is_some(), !has_recent_events);
     }
 }
 
 #[test]
-fn events_that_are_expected_all_arrive_or_are_left_to_their_source() {
+fn prefetched_events_are_handled_or_left_in_the_batch() {
     let (mut event_loop, subscriber) = event_loop(1_000);
     let mut inputs = (0..100).map(|number| publication(PUBLISHER, number));
     event_loop.handle_expected(inputs.by_ref(), Instant::now());

@@ -1,9 +1,9 @@
 //! Streams that others open: each gets a task of its own.
 
 use crate::context::Shared;
-use crate::links::handshake::{self, AwaitedStreams};
-use crate::links::swarm::report;
-use crate::security::access::Whose;
+use crate::links::handshake::{self, PendingDataStreams};
+use crate::links::swarm::report_handshake_error;
+use crate::security::access::Principal;
 use crate::{clients, links};
 use enroute_wire::{BROKER_PROTOCOL, CLIENT_PROTOCOL, EVENT_PROTOCOL};
 use futures::StreamExt;
@@ -14,7 +14,7 @@ use tokio::sync::Semaphore;
 use tokio_util::compat::FuturesAsyncReadCompatExt;
 
 /// Streams from outside that may be at their hellos at a time; further ones are dropped, and opened again by who lost them.
-const HANDSHAKES: usize = 512;
+const MAX_PENDING_HANDSHAKES: usize = 512;
 
 /// The protocols of brokers and clients, before anybody can open a stream.
 pub(crate) struct Acceptors {
@@ -34,8 +34,8 @@ impl Acceptors {
 
     /// One task for each protocol, which does nothing but accept: streams that come while it does something else are lost.
     pub(crate) fn spawn(self, context: &Shared) {
-        let awaited = Arc::new(AwaitedStreams::default());
-        let slots = Arc::new(Semaphore::new(HANDSHAKES));
+        let awaited = Arc::new(PendingDataStreams::default());
+        let slots = Arc::new(Semaphore::new(MAX_PENDING_HANDSHAKES));
         let (control_awaited, control_slots) = (awaited.clone(), slots.clone());
         accept(context, self.control, move |context, peer, stream| {
             let (slot, awaited) = (control_slots.clone().try_acquire_owned().ok()?, control_awaited.clone());
@@ -44,7 +44,7 @@ impl Acceptors {
                 drop(slot);
                 match established {
                     Ok(established) => links::run(context, established, None).await,
-                    Err(error) => report(&context, peer, &error),
+                    Err(error) => report_handshake_error(&context, peer, &error),
                 }
             })
         });
@@ -53,13 +53,13 @@ impl Acceptors {
             Some(async move {
                 let _slot = slot;
                 if let Err(error) = handshake::accept_data(&awaited, peer, stream).await {
-                    report(&context, peer, &error);
+                    report_handshake_error(&context, peer, &error);
                 }
             })
         });
         accept(context, self.clients, |context, peer, stream| {
-            let whose = Whose::Peer(peer.to_string(), None);
-            Some(context.bundled(clients::serve(context.clone(), whose, stream.compat())))
+            let principal = Principal::Peer(peer.to_string(), None);
+            Some(context.bundled(clients::serve(context.clone(), principal, stream.compat())))
         });
     }
 }

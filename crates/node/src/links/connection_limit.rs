@@ -1,37 +1,37 @@
 //! Open files: each connection is one, and the system lets a process have only so many.
 
 /// What a node has open besides its connections: listeners, the data directory, look-ups of names, the runtime's own.
-const OWN: u32 = 32;
+const RESERVED_FILES: u32 = 32;
 /// The most connections that are kept free for links, be it dialled ones or others' to this broker.
-const LINKS: u32 = 256;
+const MAX_RESERVED_FOR_LINKS: u32 = 256;
 /// Connections from outside that may be at their beginnings.
-const BEGINNING: u32 = 1_024;
+const MAX_PENDING: u32 = 1_024;
 
 /// How many connections there may be from outside.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Room {
+pub(crate) struct ConnectionLimit {
     /// At their beginnings.
-    pub(crate) beginning: u32,
+    pub(crate) max_pending: u32,
     /// That stand.
-    pub(crate) standing: u32,
+    pub(crate) max_established: u32,
     /// That stand when no further clients are taken in: what is left is for links.
-    pub(crate) with_clients: u32,
+    pub(crate) max_for_clients: u32,
 }
 
-impl Room {
+impl ConnectionLimit {
     /// Raises the limit of open files as far as the system lets anybody, and shares out what there is.
-    pub(crate) fn make() -> Room {
+    pub(crate) fn from_system() -> ConnectionLimit {
         let files = raise_limit();
-        let room = Room::of(files);
-        tracing::info!(files, clients = room.with_clients, "client limit derived from the open-file limit");
+        let room = ConnectionLimit::of(files);
+        tracing::info!(files, clients = room.max_for_clients, "client limit derived from the open-file limit");
         room
     }
 
-    pub(crate) fn of(files: u32) -> Room {
-        let connections = files.saturating_sub(OWN).max(OWN);
-        let (beginning, links) = (BEGINNING.min(connections / 8), LINKS.min(connections / 16));
-        let standing = connections - beginning - links;
-        Room { beginning, standing, with_clients: standing - links }
+    pub(crate) fn of(files: u32) -> ConnectionLimit {
+        let connections = files.saturating_sub(RESERVED_FILES).max(RESERVED_FILES);
+        let (max_pending, links) = (MAX_PENDING.min(connections / 8), MAX_RESERVED_FOR_LINKS.min(connections / 16));
+        let max_established = connections - max_pending - links;
+        ConnectionLimit { max_pending, max_established, max_for_clients: max_established - links }
     }
 }
 
@@ -39,9 +39,9 @@ impl Room {
 fn raise_limit() -> u32 {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
     /// What macOS grants at most, whatever it says.
-    const GRANTED: u64 = 10_240;
+    const MACOS_MAX_FILES: u64 = 10_240;
     let limit = getrlimit(Resource::Nofile);
-    for wanted in [limit.maximum, Some(GRANTED)] {
+    for wanted in [limit.maximum, Some(MACOS_MAX_FILES)] {
         let more = wanted.is_none_or(|wanted| limit.current.is_some_and(|current| current < wanted));
         if more && setrlimit(Resource::Nofile, Rlimit { current: wanted, ..limit }).is_ok() {
             break;
@@ -61,13 +61,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn there_is_room_for_links_behind_the_clients_whatever_the_limit() {
+    fn connections_are_reserved_for_links_at_any_limit() {
         for files in [0, 64, 256, 1_024, 20_000, u32::MAX] {
-            let Room { beginning, standing, with_clients } = Room::of(files);
-            assert!(with_clients > 0 && beginning > 0 && standing > with_clients, "{files}");
-            let dialled = standing - with_clients;
-            assert!(files < 2 * OWN || OWN + beginning + standing + dialled <= files, "{files}");
+            let ConnectionLimit { max_pending, max_established, max_for_clients } = ConnectionLimit::of(files);
+            assert!(max_for_clients > 0 && max_pending > 0 && max_established > max_for_clients, "{files}");
+            let dialled = max_established - max_for_clients;
+            assert!(
+                files < 2 * RESERVED_FILES || RESERVED_FILES + max_pending + max_established + dialled <= files,
+                "{files}"
+            );
         }
-        assert!(Room::of(1_024).with_clients > 700 && Room::of(20_000).with_clients > 18_000);
+        assert!(
+            ConnectionLimit::of(1_024).max_for_clients > 700 && ConnectionLimit::of(20_000).max_for_clients > 18_000
+        );
     }
 }

@@ -12,7 +12,7 @@ pub(crate) struct ControlQueue {
     filled: Notify,
     /// Of the protocol that the neighbour speaks.
     version: u16,
-    bound_bytes: usize,
+    max_bytes: usize,
 }
 
 #[derive(Default)]
@@ -31,8 +31,8 @@ pub(crate) enum ControlError {
 }
 
 impl ControlQueue {
-    pub(crate) fn new(version: u16, bound_bytes: usize) -> ControlQueue {
-        ControlQueue { state: Mutex::default(), filled: Notify::new(), version, bound_bytes }
+    pub(crate) fn new(version: u16, max_bytes: usize) -> ControlQueue {
+        ControlQueue { state: Mutex::default(), filled: Notify::new(), version, max_bytes }
     }
 
     /// Appends a message.
@@ -43,8 +43,8 @@ impl ControlQueue {
         }
         enroute_wire::encode_message_in(self.version, message, &mut state.bytes)?;
         let waiting = state.bytes.len();
-        if waiting > self.bound_bytes {
-            return Err(ControlError::Overflow { waiting, bound: self.bound_bytes });
+        if waiting > self.max_bytes {
+            return Err(ControlError::Overflow { waiting, bound: self.max_bytes });
         }
         drop(state);
         self.filled.notify_one();
@@ -52,10 +52,10 @@ impl ControlQueue {
     }
 
     /// Appends last words; nothing is taken in afterwards.
-    pub(crate) fn finish(&self, last_words: &[u8]) {
+    pub(crate) fn finish(&self, goodbye_frame: &[u8]) {
         let mut state = self.state.lock();
         if !state.finished {
-            state.bytes.extend_from_slice(last_words);
+            state.bytes.extend_from_slice(goodbye_frame);
             state.finished = true;
         }
         drop(state);
@@ -90,7 +90,7 @@ mod tests {
     use futures::FutureExt;
 
     #[test]
-    fn what_is_finished_is_drained_and_then_ends() {
+    fn a_finished_queue_drains_and_ends() {
         let queue = ControlQueue::new(2, 100);
         assert!(queue.take().now_or_never().is_none(), "nothing to take yet");
         queue.push(&Message::Synced).unwrap();
@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn too_much_is_an_error() {
+    fn overflow_is_an_error() {
         let queue = ControlQueue::new(2, 1_000);
         let error = (0..=1_000).find_map(|_| queue.push(&Message::SyncedAck).err()).unwrap();
         assert!(error.to_string().contains("at most 1000 may"), "{error}");

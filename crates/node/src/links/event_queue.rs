@@ -26,12 +26,12 @@ struct State {
 }
 
 impl EventQueue {
-    pub(crate) fn new(version: u16, policy: FullLink, bound_events: usize, bound_bytes: usize) -> EventQueue {
+    pub(crate) fn new(version: u16, policy: FullLink, max_events: usize, max_bytes: usize) -> EventQueue {
         let policy = match policy {
             FullLink::Drop => SlowSubscriber::DropNewest,
             FullLink::PushBack => SlowSubscriber::PushBack,
         };
-        let waiting = Backlog::new(policy, bound_events, bound_bytes);
+        let waiting = Backlog::new(policy, max_events, max_bytes);
         let state = Mutex::new(State { waiting, writing: Bytes::new(), begun: 0 });
         EventQueue { state, filled: Notify::new(), version }
     }
@@ -129,7 +129,7 @@ impl EventQueue {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::event_loop::backlog::Put;
+    use crate::event_loop::backlog::PushOutcome;
     use enroute_broker::{BrokerId, EventId};
     use futures::FutureExt;
 
@@ -138,14 +138,14 @@ mod tests {
         EventFrame { hop_limit: 20, destinations: [BrokerId(2)].into_iter().collect(), id, event: vec![0; size].into() }
     }
 
-    fn queue(bound_events: usize, bound_bytes: usize) -> EventQueue {
-        EventQueue::new(1, FullLink::Drop, bound_events, bound_bytes)
+    fn queue(max_events: usize, max_bytes: usize) -> EventQueue {
+        EventQueue::new(1, FullLink::Drop, max_events, max_bytes)
     }
 
     /// Whether it was taken.
     fn push(queue: &EventQueue, sequence: u64, size: usize) -> bool {
         let before = queue.dropped();
-        assert_eq!(queue.push(&frame(sequence, size)).put, Put::Done);
+        assert_eq!(queue.push(&frame(sequence, size)).outcome, PushOutcome::Done);
         queue.dropped() == before
     }
 
@@ -155,19 +155,19 @@ mod tests {
 
     #[test]
     fn a_full_link_drops_the_newest_or_pushes_back() {
-        for (policy, put, fourth, kept) in [
-            (FullLink::Drop, Put::Done, Put::Done, vec![1, 2]),
-            (FullLink::PushBack, Put::PushBack, Put::Brim, vec![1, 2, 3, 4]),
+        for (policy, outcome, fourth, kept) in [
+            (FullLink::Drop, PushOutcome::Done, PushOutcome::Done, vec![1, 2]),
+            (FullLink::PushBack, PushOutcome::PushBack, PushOutcome::NearlyFull, vec![1, 2, 3, 4]),
         ] {
             let queue = EventQueue::new(1, policy, 2, usize::MAX);
-            let puts = [1, 2, 3, 4, 5].map(|sequence| queue.push(&frame(sequence, 1)).put);
-            assert_eq!(puts, [Put::Done, Put::Done, put, fourth, put]);
+            let outcomes = [1, 2, 3, 4, 5].map(|sequence| queue.push(&frame(sequence, 1)).outcome);
+            assert_eq!(outcomes, [PushOutcome::Done, PushOutcome::Done, outcome, fourth, outcome]);
             assert_eq!((queue.dropped(), sequences(&queue.take_unsent())), (5 - kept.len() as u64, kept));
         }
     }
 
     #[test]
-    fn only_events_without_a_byte_out_come_back() {
+    fn only_completely_unsent_events_are_taken_back() {
         let queue = queue(100, usize::MAX);
         for sequence in 1..=4 {
             assert!(push(&queue, sequence, 100));

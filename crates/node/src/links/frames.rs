@@ -9,35 +9,35 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadHalf, Wr
 
 /// Bytes read at a time: there may be very many streams, and only few bring much. A read that is filled is followed by a larger
 /// one, until one brings little.
-const CHUNKS: [usize; 3] = [1 << 10, 8 << 10, 64 << 10];
+const READ_SIZES: [usize; 3] = [1 << 10, 8 << 10, 64 << 10];
 /// A read that fills no more than this part of the room is followed by a smaller one.
-const LITTLE: usize = 8;
+const SHRINK_DIVISOR: usize = 8;
 
 /// More than any hello has.
-const HELLO: usize = 4 << 10;
+const MAX_HELLO_BYTES: usize = 4 << 10;
 
 /// One direction of a stream, cut into frames.
-pub(crate) struct Frames<R> {
+pub(crate) struct FramedReader<R> {
     reader: R,
     frames: FrameReader,
-    at_a_time: usize,
+    read_size: usize,
     reads: Arc<AtomicU64>,
 }
 
 /// Why there are no more frames.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum FramesError {
+pub(crate) enum ReadError {
     #[error(transparent)]
     Wire(#[from] WireError),
     #[error("{0}")]
     Io(#[from] io::Error),
     #[error("the stream broke off within a frame")]
-    BrokenOff,
+    Truncated,
 }
 
-impl<R: AsyncRead + Unpin> Frames<R> {
-    pub(crate) fn new(reader: R, traffic: Traffic) -> Frames<R> {
-        Frames { reader, frames: FrameReader::new(traffic), at_a_time: CHUNKS[0], reads: Arc::default() }
+impl<R: AsyncRead + Unpin> FramedReader<R> {
+    pub(crate) fn new(reader: R, traffic: Traffic) -> FramedReader<R> {
+        FramedReader { reader, frames: FrameReader::new(traffic), read_size: READ_SIZES[0], reads: Arc::default() }
     }
 
     /// Grows with every read that has brought something, be it only a part of a frame.
@@ -46,66 +46,66 @@ impl<R: AsyncRead + Unpin> Frames<R> {
     }
 
     /// Waits for the first frame, which is a hello and so a short one: whoever has not said who it is has no more room.
-    pub(crate) async fn hello(&mut self) -> Result<Option<Frame>, FramesError> {
-        self.next_within(HELLO).await
+    pub(crate) async fn hello(&mut self) -> Result<Option<Frame>, ReadError> {
+        self.next_within(MAX_HELLO_BYTES).await
     }
 
     /// Waits for a frame; `None` if the stream has ended after a whole frame. Cancelling the wait loses nothing.
-    pub(crate) async fn next(&mut self) -> Result<Option<Frame>, FramesError> {
+    pub(crate) async fn next(&mut self) -> Result<Option<Frame>, ReadError> {
         self.next_within(usize::MAX).await
     }
 
     /// As long as no more than so many bytes are there without being a whole frame.
-    async fn next_within(&mut self, most: usize) -> Result<Option<Frame>, FramesError> {
+    async fn next_within(&mut self, limit: usize) -> Result<Option<Frame>, ReadError> {
         loop {
             if let Some(frame) = self.frames.next_frame()? {
                 return Ok(Some(frame));
             }
-            if self.frames.pending() > most {
-                let reason = format!("it begins with more than {most} bytes, where a hello was expected");
+            if self.frames.pending() > limit {
+                let reason = format!("it begins with more than {limit} bytes, where a hello was expected");
                 return Err(io::Error::new(io::ErrorKind::InvalidData, reason).into());
             }
-            let room = self.frames.room(self.at_a_time);
+            let room = self.frames.room(self.read_size);
             let size = room.len();
             let count = self.reader.read(room).await?;
             if count == 0 {
-                return if self.frames.pending() == 0 { Ok(None) } else { Err(FramesError::BrokenOff) };
+                return if self.frames.pending() == 0 { Ok(None) } else { Err(ReadError::Truncated) };
             }
-            self.take_in(count, size);
+            self.record_read(count, size);
         }
     }
 
     /// So many bytes have been read, of a room of so many.
-    fn take_in(&mut self, count: usize, size: usize) {
+    fn record_read(&mut self, count: usize, size: usize) {
         self.reads.fetch_add(1, Ordering::Relaxed);
         self.frames.filled(count);
-        let place = CHUNKS.partition_point(|chunk| *chunk < self.at_a_time);
+        let place = READ_SIZES.partition_point(|chunk| *chunk < self.read_size);
         if count == size {
-            self.at_a_time = CHUNKS[(place + 1).min(CHUNKS.len() - 1)];
-        } else if count <= self.at_a_time / LITTLE {
-            self.at_a_time = CHUNKS[place.saturating_sub(1)];
+            self.read_size = READ_SIZES[(place + 1).min(READ_SIZES.len() - 1)];
+        } else if count <= self.read_size / SHRINK_DIVISOR {
+            self.read_size = READ_SIZES[place.saturating_sub(1)];
         }
     }
 
     /// A further frame if it is here already, or can be read without waiting. The end of the stream is told by
-    /// [`Frames::next`], which must be called next when there is none here.
-    pub(crate) fn next_ready(&mut self) -> Result<Option<Frame>, FramesError> {
+    /// [`FramedReader::next`], which must be called next when there is none here.
+    pub(crate) fn next_ready(&mut self) -> Result<Option<Frame>, ReadError> {
         loop {
             if let Some(frame) = self.frames.next_frame()? {
                 return Ok(Some(frame));
             }
-            let room = self.frames.room(self.at_a_time);
+            let room = self.frames.room(self.read_size);
             let size = room.len();
             match self.reader.read(room).now_or_never() {
                 None | Some(Ok(0)) => return Ok(None),
-                Some(Ok(count)) => self.take_in(count, size),
+                Some(Ok(count)) => self.record_read(count, size),
                 Some(Err(error)) => return Err(error.into()),
             }
         }
     }
 
     /// What has been read already.
-    pub(crate) fn at_hand(&mut self) -> &mut FrameReader {
+    pub(crate) fn buffered(&mut self) -> &mut FrameReader {
         &mut self.frames
     }
 
@@ -114,11 +114,11 @@ impl<R: AsyncRead + Unpin> Frames<R> {
     }
 }
 
-impl<S: AsyncRead + AsyncWrite> Frames<S> {
+impl<S: AsyncRead + AsyncWrite> FramedReader<S> {
     /// After the hellos: the same frames over the reading half of the stream, and the half to write to.
-    pub(crate) fn split(self) -> (Frames<ReadHalf<S>>, WriteHalf<S>) {
+    pub(crate) fn split(self) -> (FramedReader<ReadHalf<S>>, WriteHalf<S>) {
         let (reader, writer) = tokio::io::split(self.reader);
-        (Frames { reader, frames: self.frames, at_a_time: self.at_a_time, reads: self.reads }, writer)
+        (FramedReader { reader, frames: self.frames, read_size: self.read_size, reads: self.reads }, writer)
     }
 }
 

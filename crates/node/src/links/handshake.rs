@@ -6,7 +6,7 @@
 //! missing answer tells.
 
 use crate::context::Shared;
-use crate::links::frames::{Frames, FramesError, write};
+use crate::links::frames::{FramedReader, ReadError, write};
 use crate::security::signatures::Signatures;
 use bytes::BytesMut;
 use enroute_broker::{BrokerId, Neighbour, Role};
@@ -24,17 +24,17 @@ use tokio::sync::oneshot;
 use tokio_util::compat::{Compat, FuturesAsyncReadCompatExt};
 
 /// How long one step may take.
-const STEP: Duration = Duration::from_secs(5);
+const STEP_TIMEOUT: Duration = Duration::from_secs(5);
 /// Streams are opened again if they are lost unanswered, this often in all.
-const TRIES: u32 = 9;
+const MAX_ATTEMPTS: u32 = 9;
 /// The longest wait before the second try; it doubles with each. Chance decides how much of it is waited, which spreads those
 /// that have lost theirs to each other.
-const RETRY: Duration = Duration::from_millis(10);
+const INITIAL_RETRY_DELAY: Duration = Duration::from_millis(10);
 /// What a link costs until the way has been measured.
-const COST: u32 = 1;
+const INITIAL_COST: u32 = 1;
 
 /// Frames over a whole stream.
-pub(crate) type StreamFrames = Frames<Compat<Stream>>;
+pub(crate) type FramedStream = FramedReader<Compat<Stream>>;
 
 /// Both streams of a link, after the hellos.
 pub(crate) struct Established {
@@ -47,8 +47,8 @@ pub(crate) struct Established {
     own_incarnation: u64,
     /// How long a hello took to be answered, the faster of the two, if this side has dialled.
     pub(crate) round_trip: Option<Duration>,
-    pub(crate) control: StreamFrames,
-    pub(crate) data: StreamFrames,
+    pub(crate) control: FramedStream,
+    pub(crate) data: FramedStream,
 }
 
 impl Established {
@@ -56,7 +56,17 @@ impl Established {
     pub(crate) fn neighbour(&self) -> Neighbour {
         let Hello { broker, role, incarnation, start_nonce, dialled_by, dial, .. } = self.hello;
         let (peer_id, told_incarnation) = (self.peer.to_string().into(), self.own_incarnation);
-        Neighbour { broker, role, peer_id, incarnation, start_nonce, dialled_by, dial, cost: COST, told_incarnation }
+        Neighbour {
+            broker,
+            role,
+            peer_id,
+            incarnation,
+            start_nonce,
+            dialled_by,
+            dial,
+            cost: INITIAL_COST,
+            told_incarnation,
+        }
     }
 }
 
@@ -65,22 +75,22 @@ impl Established {
 pub(crate) enum HandshakeError {
     /// The other side does not want this broker.
     #[error("refused by the other side: {0}")]
-    RefusedUs(String),
+    RefusedByPeer(String),
     /// The other side has enough links, and this broker can do without one to it.
     #[error("refused by the other side: {0}")]
     Full(String),
     /// This side does not want the other.
     #[error("{}", .0.text)]
-    RefusedThem(HelloRefused),
+    RefusedLocally(HelloRefused),
     /// The other side is no broker.
     #[error("the remote peer is not an Enroute broker: it does not support {0}")]
-    NoBroker(String),
+    NotABroker(String),
     #[error("{0}")]
     Open(String),
     #[error("protocol violation by the remote peer: {0}")]
     Protocol(String),
     #[error("{0}")]
-    Frames(#[from] FramesError),
+    FramedReader(#[from] ReadError),
     #[error("the connection closed during the handshake")]
     Ended,
     #[error("the handshake timed out")]
@@ -89,12 +99,12 @@ pub(crate) enum HandshakeError {
 
 /// Streams of links whose control stream is acknowledged and whose data stream is yet to come.
 #[derive(Default)]
-pub(crate) struct AwaitedStreams {
-    waiting: Mutex<BTreeMap<(PeerId, BrokerId, u64), oneshot::Sender<StreamFrames>>>,
+pub(crate) struct PendingDataStreams {
+    waiting: Mutex<BTreeMap<(PeerId, BrokerId, u64), oneshot::Sender<FramedStream>>>,
 }
 
-impl AwaitedStreams {
-    fn expect(&self, peer: PeerId, hello: &Hello) -> oneshot::Receiver<StreamFrames> {
+impl PendingDataStreams {
+    fn expect(&self, peer: PeerId, hello: &Hello) -> oneshot::Receiver<FramedStream> {
         let (sender, receiver) = oneshot::channel();
         let mut waiting = self.waiting.lock();
         waiting.retain(|_, sender| !sender.is_closed());
@@ -102,7 +112,7 @@ impl AwaitedStreams {
         receiver
     }
 
-    fn take(&self, peer: PeerId, hello: DataHello) -> Option<oneshot::Sender<StreamFrames>> {
+    fn take(&self, peer: PeerId, hello: DataHello) -> Option<oneshot::Sender<FramedStream>> {
         self.waiting.lock().remove(&(peer, hello.dialled_by, hello.dial))
     }
 }
@@ -119,13 +129,13 @@ pub(crate) async fn dial(
     let (dialled_by, dial, own_incarnation) = (hello.dialled_by, hello.dial, hello.incarnation);
     let first = encode(&ControlFrame::Hello(hello))?;
     let (control, frame, round_trip) = open(streams, peer, BROKER_PROTOCOL, Traffic::Control, &first).await?;
-    let (version, answer) = match in_protocol(ControlFrame::decode(&frame))? {
+    let (version, answer) = match or_protocol_error(ControlFrame::decode(&frame))? {
         ControlFrame::HelloAck(HelloAck { version, hello }) => (version, hello),
         ControlFrame::HelloRefused(HelloRefused { code: RefusalCode::Busy, text }) => {
             return Err(HandshakeError::Full(text.to_string()));
         }
-        ControlFrame::HelloRefused(refused) => return Err(HandshakeError::RefusedUs(refused.text.to_string())),
-        ControlFrame::Goodbye(goodbye) => return Err(HandshakeError::RefusedUs(goodbye.to_string())),
+        ControlFrame::HelloRefused(refused) => return Err(HandshakeError::RefusedByPeer(refused.text.to_string())),
+        ControlFrame::Goodbye(goodbye) => return Err(HandshakeError::RefusedByPeer(goodbye.to_string())),
         ControlFrame::Hello(_) | ControlFrame::Message(_) | ControlFrame::KeepAlive => {
             return Err(HandshakeError::Protocol(format!("a {} frame before the hello", frame.kind)));
         }
@@ -134,8 +144,8 @@ pub(crate) async fn dial(
         return Err(HandshakeError::Protocol("its reply belongs to another handshake".into()));
     }
     check_id(peer, &answer)?;
-    context.admit(&peer, answer.invitation.as_ref(), answer.role).map_err(HandshakeError::RefusedThem)?;
-    check_signs(context, &answer)?;
+    context.admit(&peer, answer.invitation.as_ref(), answer.role).map_err(HandshakeError::RefusedLocally)?;
+    check_signature_support(context, &answer)?;
     if answer.role != expected {
         return Err(HandshakeError::Protocol(format!(
             "expected a reply to the role {role:?}, but it has the role {:?}",
@@ -145,7 +155,7 @@ pub(crate) async fn dial(
     let hello = DataHello { dialled_by, dial };
     let first = encode_data_hello(hello)?;
     let (data, frame, second) = open(streams, peer, EVENT_PROTOCOL, Traffic::Data, &first).await?;
-    if in_protocol(DataFrame::decode(frame))? != DataFrame::Hello(hello) {
+    if or_protocol_error(DataFrame::decode(frame))? != DataFrame::Hello(hello) {
         return Err(HandshakeError::Protocol("its data stream does not begin with this link's id".into()));
     }
     let round_trip = Some(round_trip.min(second));
@@ -160,19 +170,19 @@ async fn open(
     protocol: &'static str,
     traffic: Traffic,
     first: &[u8],
-) -> Result<(StreamFrames, enroute_wire::Frame, Duration), HandshakeError> {
+) -> Result<(FramedStream, enroute_wire::Frame, Duration), HandshakeError> {
     let mut last = HandshakeError::Timeout;
-    for attempt in 0..TRIES {
+    for attempt in 0..MAX_ATTEMPTS {
         if attempt > 0 {
-            let wait = RETRY * (1 << (attempt - 1));
+            let wait = INITIAL_RETRY_DELAY * (1 << (attempt - 1));
             tokio::time::sleep(wait.mul_f64(rand::random::<f64>())).await; // sleep: before trying again
         }
-        let tried = tokio::time::timeout(STEP, async {
+        let tried = tokio::time::timeout(STEP_TIMEOUT, async {
             let stream = streams.open_stream(peer, StreamProtocol::new(protocol)).await.map_err(|e| match e {
-                OpenStreamError::UnsupportedProtocol(protocol) => HandshakeError::NoBroker(protocol.to_string()),
+                OpenStreamError::UnsupportedProtocol(protocol) => HandshakeError::NotABroker(protocol.to_string()),
                 error => HandshakeError::Open(error.to_string()),
             })?;
-            let mut frames = Frames::new(stream.compat(), traffic);
+            let mut frames = FramedReader::new(stream.compat(), traffic);
             let sent = Instant::now();
             send(frames.get_mut(), first).await?;
             let frame = frames.next().await?.ok_or(HandshakeError::Ended)?;
@@ -180,7 +190,7 @@ async fn open(
         });
         match tried.await {
             Err(_) => return Err(HandshakeError::Timeout),
-            Ok(Err(error @ (HandshakeError::Ended | HandshakeError::Frames(FramesError::Io(_))))) => last = error,
+            Ok(Err(error @ (HandshakeError::Ended | HandshakeError::FramedReader(ReadError::Io(_))))) => last = error,
             Ok(result) => return result,
         }
     }
@@ -190,17 +200,17 @@ async fn open(
 /// The side that was dialled: the control stream comes first, then the data stream by way of `awaited`.
 pub(crate) async fn accept(
     context: &Shared,
-    awaited: &AwaitedStreams,
+    awaited: &PendingDataStreams,
     peer: PeerId,
     stream: Stream,
 ) -> Result<Established, HandshakeError> {
-    let mut control = Frames::new(stream.compat(), Traffic::Control);
+    let mut control = FramedReader::new(stream.compat(), Traffic::Control);
     let hello = match read_hello(context, peer, &mut control).await {
         Ok(hello) => hello,
         Err(error) => {
-            if let HandshakeError::RefusedThem(refused) = &error {
+            if let HandshakeError::RefusedLocally(refused) = &error {
                 let bytes = encode(&ControlFrame::HelloRefused(refused.clone()))?;
-                send_last(control.get_mut(), &bytes).await;
+                send_and_close(control.get_mut(), &bytes).await;
             }
             return Err(error);
         }
@@ -208,20 +218,24 @@ pub(crate) async fn accept(
     let role = if hello.role == Role::Leaf { Role::Parent } else { Role::Core };
     let own = context.hello(hello.dialled_by, hello.dial, role, false);
     let own_incarnation = own.incarnation;
-    let version = in_protocol(BROKER_VERSIONS.highest_common(hello.versions))?;
+    let version = or_protocol_error(BROKER_VERSIONS.highest_common(hello.versions))?;
     let data = awaited.expect(peer, &hello);
     send(control.get_mut(), &encode(&ControlFrame::HelloAck(HelloAck { version, hello: own }))?).await?;
-    let data = tokio::time::timeout(STEP * 2, data).await.map_err(|_| HandshakeError::Timeout)?;
+    let data = tokio::time::timeout(STEP_TIMEOUT * 2, data).await.map_err(|_| HandshakeError::Timeout)?;
     let data = data.map_err(|_| HandshakeError::Ended)?;
     Ok(Established { peer, version, hello, own_incarnation, round_trip: None, control, data })
 }
 
 /// Hands a data stream that has come to the link it belongs to.
-pub(crate) async fn accept_data(awaited: &AwaitedStreams, peer: PeerId, stream: Stream) -> Result<(), HandshakeError> {
-    let mut data = Frames::new(stream.compat(), Traffic::Data);
-    let frame = tokio::time::timeout(STEP, data.hello()).await.map_err(|_| HandshakeError::Timeout)??;
+pub(crate) async fn accept_data(
+    awaited: &PendingDataStreams,
+    peer: PeerId,
+    stream: Stream,
+) -> Result<(), HandshakeError> {
+    let mut data = FramedReader::new(stream.compat(), Traffic::Data);
+    let frame = tokio::time::timeout(STEP_TIMEOUT, data.hello()).await.map_err(|_| HandshakeError::Timeout)??;
     let frame = frame.ok_or(HandshakeError::Ended)?;
-    let hello = match in_protocol(DataFrame::decode(frame))? {
+    let hello = match or_protocol_error(DataFrame::decode(frame))? {
         DataFrame::Hello(hello) => hello,
         DataFrame::Event(_) => return Err(HandshakeError::Protocol("an event before the hello".into())),
     };
@@ -232,30 +246,30 @@ pub(crate) async fn accept_data(awaited: &AwaitedStreams, peer: PeerId, stream: 
 }
 
 /// Reads the hello and judges it.
-async fn read_hello(context: &Shared, peer: PeerId, control: &mut StreamFrames) -> Result<Hello, HandshakeError> {
-    let refuse = |code, text: String| Err(HandshakeError::RefusedThem(HelloRefused::new(code, text)));
-    let frame = tokio::time::timeout(STEP, control.hello()).await.map_err(|_| HandshakeError::Timeout)?;
+async fn read_hello(context: &Shared, peer: PeerId, control: &mut FramedStream) -> Result<Hello, HandshakeError> {
+    let refuse = |code, text: String| Err(HandshakeError::RefusedLocally(HelloRefused::new(code, text)));
+    let frame = tokio::time::timeout(STEP_TIMEOUT, control.hello()).await.map_err(|_| HandshakeError::Timeout)?;
     let frame = match frame {
         Ok(frame) => frame.ok_or(HandshakeError::Ended)?,
-        Err(FramesError::Wire(error)) => return Err(HandshakeError::RefusedThem((&error).into())),
+        Err(ReadError::Wire(error)) => return Err(HandshakeError::RefusedLocally((&error).into())),
         Err(error) => return Err(error.into()),
     };
     let hello = match ControlFrame::decode(&frame) {
         Ok(ControlFrame::Hello(hello)) => hello,
         Ok(_) => return refuse(RefusalCode::Unreadable, format!("a {} frame before the hello", frame.kind)),
-        Err(error) => return Err(HandshakeError::RefusedThem((&error).into())),
+        Err(error) => return Err(HandshakeError::RefusedLocally((&error).into())),
     };
     if hello.broker == context.broker && peer == context.peer {
         return refuse(RefusalCode::Oneself, "the broker has dialled itself".into());
     }
-    context.admit(&peer, hello.invitation.as_ref(), hello.role).map_err(HandshakeError::RefusedThem)?;
+    context.admit(&peer, hello.invitation.as_ref(), hello.role).map_err(HandshakeError::RefusedLocally)?;
     if hello.dialled_by != hello.broker {
         return refuse(RefusalCode::Unreadable, "the handshake names another broker as the dialler".into());
     }
     if let Err(error) = check_id(peer, &hello) {
         return refuse(RefusalCode::Unreadable, error.to_string());
     }
-    check_signs(context, &hello)?;
+    check_signature_support(context, &hello)?;
     match hello.role {
         Role::Core if context.is_leaf() => {
             let text = "a leaf broker accepts only other leaf brokers: use --leaf instead of --peer, or `leaf` \
@@ -291,40 +305,40 @@ fn check_id(peer: PeerId, hello: &Hello) -> Result<(), HandshakeError> {
 }
 
 /// Whoever passes on no signatures is of no use as a neighbour where everything must be signed.
-fn check_signs(context: &Shared, hello: &Hello) -> Result<(), HandshakeError> {
+fn check_signature_support(context: &Shared, hello: &Hello) -> Result<(), HandshakeError> {
     let signs = BROKER_VERSIONS.highest_common(hello.versions).is_ok_and(enroute_wire::signs);
     if signs || hello.role != Role::Core || context.settings.signatures == Signatures::Check {
         return Ok(());
     }
     let text = "this network requires signatures, but the broker's release signs nothing: upgrade it";
-    Err(HandshakeError::RefusedThem(HelloRefused::new(RefusalCode::Version, text)))
+    Err(HandshakeError::RefusedLocally(HelloRefused::new(RefusalCode::Version, text)))
 }
 
 fn encode(frame: &ControlFrame) -> Result<BytesMut, HandshakeError> {
     let mut bytes = BytesMut::new();
-    in_protocol(frame.encode(&mut bytes)).map(|()| bytes)
+    or_protocol_error(frame.encode(&mut bytes)).map(|()| bytes)
 }
 
 fn encode_data_hello(hello: DataHello) -> Result<BytesMut, HandshakeError> {
     let mut bytes = BytesMut::new();
-    in_protocol(DataFrame::Hello(hello).encode(&mut bytes)).map(|()| bytes)
+    or_protocol_error(DataFrame::Hello(hello).encode(&mut bytes)).map(|()| bytes)
 }
 
 /// An error of the wire as one of the handshake.
-fn in_protocol<T>(result: Result<T, WireError>) -> Result<T, HandshakeError> {
+fn or_protocol_error<T>(result: Result<T, WireError>) -> Result<T, HandshakeError> {
     result.map_err(|error| HandshakeError::Protocol(error.to_string()))
 }
 
 async fn send(stream: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) -> Result<(), HandshakeError> {
-    match tokio::time::timeout(STEP, write(stream, bytes)).await {
-        Ok(result) => result.map_err(|error| HandshakeError::Frames(error.into())),
+    match tokio::time::timeout(STEP_TIMEOUT, write(stream, bytes)).await {
+        Ok(result) => result.map_err(|error| HandshakeError::FramedReader(error.into())),
         Err(_) => Err(HandshakeError::Timeout),
     }
 }
 
 /// Last words; whether they arrive makes no difference any more.
-pub(crate) async fn send_last(stream: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) {
+pub(crate) async fn send_and_close(stream: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) {
     if send(stream, bytes).await.is_ok() {
-        let _ = tokio::time::timeout(STEP, stream.shutdown()).await;
+        let _ = tokio::time::timeout(STEP_TIMEOUT, stream.shutdown()).await;
     }
 }

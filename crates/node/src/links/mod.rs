@@ -9,18 +9,18 @@ pub(crate) mod handshake;
 pub(crate) mod swarm;
 pub(crate) mod transport;
 
-use crate::context::{Shared, called};
+use crate::context::{Shared, broker_label};
 use crate::event_loop::backlog::Queued;
-use crate::event_loop::batches::{BATCHES, BatchLength, batch_for};
+use crate::event_loop::batches::{BatchSizer, MAX_PENDING_BATCHES, new_batch};
 use crate::event_loop::{ControlInput, Traffic};
 use crate::links::control_queue::ControlQueue;
 use crate::links::event_queue::EventQueue;
-use crate::links::frames::{Frames, FramesError, write};
-use crate::links::handshake::{Established, StreamFrames};
-use crate::links::swarm::{SwarmCommand, Target};
-use crate::neighbours::peers::Loss;
-use crate::security::access::Gate;
-use crate::security::signatures::Verdict;
+use crate::links::frames::{FramedReader, ReadError, write};
+use crate::links::handshake::{Established, FramedStream};
+use crate::links::swarm::{DialTarget, SwarmCommand};
+use crate::neighbours::peers::LinkLoss;
+use crate::security::access::LeafAuthorizer;
+use crate::security::signatures::RecordCheck;
 use bytes::BytesMut;
 use enroute_broker::{BrokerId, CloseReason, EventFrame, Letters, LinkId, Message, Neighbour, Role};
 use enroute_session::{LinkQueueStatus, LinkReason};
@@ -36,13 +36,13 @@ use tokio::time::Instant;
 use tracing::Instrument;
 
 /// How long a link that is being closed in good order may take to drain.
-const DRAIN: Duration = Duration::from_secs(2);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 /// A link that is gone before this has not proven itself: the neighbour may have refused it.
-const PROVEN: Duration = Duration::from_secs(5);
+const MIN_STABLE_TIME: Duration = Duration::from_secs(5);
 /// Signs of life that may fail to come.
-const MISSED: u32 = 3;
+const MAX_MISSED_HEARTBEATS: u32 = 3;
 /// Control that may take long.
-const MUCH_CONTROL: usize = 8 << 10;
+const SPLIT_THRESHOLD_BYTES: usize = 8 << 10;
 
 /// What the event loop holds of a link.
 pub(crate) struct Link {
@@ -51,15 +51,15 @@ pub(crate) struct Link {
     software: String,
     dialled: bool,
     /// Time between signs of life to the neighbour.
-    signs: Duration,
+    heartbeat_interval: Duration,
     control: ControlQueue,
     pub(crate) events: EventQueue,
-    pub(crate) batch_length: BatchLength,
+    pub(crate) batch_sizer: BatchSizer,
     /// Of a link to a leaf broker: what may pass.
-    gate: Option<Gate>,
+    authorizer: Option<LeafAuthorizer>,
     counts: Counts,
     /// Grow with every read on either stream.
-    heard: [Arc<AtomicU64>; 2],
+    reads: [Arc<AtomicU64>; 2],
     /// The first goodbye of either side.
     goodbye: OnceLock<Goodbye>,
 }
@@ -70,10 +70,10 @@ pub(crate) struct PastNeighbours(BTreeMap<BrokerId, String>);
 
 impl PastNeighbours {
     /// So many are remembered.
-    const MOST: usize = 256;
+    const MAX_ENTRIES: usize = 256;
 
     pub(crate) fn note(&mut self, link: &Link) {
-        if self.0.len() >= Self::MOST {
+        if self.0.len() >= Self::MAX_ENTRIES {
             self.0.pop_first();
         }
         self.0.insert(link.neighbour.broker, link.software.clone());
@@ -97,7 +97,7 @@ struct Counts {
 }
 
 /// Why a task of a link has ended.
-enum End {
+enum TaskEnd {
     /// This side has closed the link, and all has been written.
     Drained,
     /// The other side sends no more events.
@@ -117,7 +117,7 @@ enum End {
 impl Link {
     /// For people.
     pub(crate) fn neighbour_name(&self) -> String {
-        called(self.neighbour.broker, &self.software)
+        broker_label(self.neighbour.broker, &self.software)
     }
 
     /// Queues control; false if that cannot be, and the link is being closed for it.
@@ -137,13 +137,15 @@ impl Link {
 
     /// Queues an event; whether whoever has brought it should be held back, and whether that [wakes](EventQueue::wake).
     pub(crate) fn forward(&self, frame: &EventFrame) -> Queued {
-        let Some(gate) = &self.gate else { return self.events.push(frame) };
-        gate.let_in(frame).map_or(Queued::NOTHING, |frame| self.events.push(&frame))
+        let Some(authorizer) = &self.authorizer else { return self.events.push(frame) };
+        authorizer.filter_outbound(frame).map_or(Queued::NOTHING, |frame| self.events.push(&frame))
     }
 
     /// The read rights of the neighbour for the core, if it is a leaf broker.
     pub(crate) fn leaf_rights(&self) -> Option<enroute_broker::InputExt> {
-        self.gate.as_ref().map(|gate| enroute_broker::InputExt::LeafRights { link: self.id, readable: gate.readable() })
+        self.authorizer
+            .as_ref()
+            .map(|authorizer| enroute_broker::InputExt::LeafRights { link: self.id, readable: authorizer.readable() })
     }
 
     /// Closes the link when what is queued has gone out.
@@ -153,11 +155,11 @@ impl Link {
     }
 
     fn send_goodbye(&self, goodbye: Goodbye) {
-        let mut last_words = BytesMut::new();
-        if let Err(error) = ControlFrame::Goodbye(goodbye).encode(&mut last_words) {
+        let mut goodbye_frame = BytesMut::new();
+        if let Err(error) = ControlFrame::Goodbye(goodbye).encode(&mut goodbye_frame) {
             tracing::warn!(%error, "cannot encode the goodbye frame");
         }
-        self.control.finish(&last_words);
+        self.control.finish(&goodbye_frame);
         self.events.finish();
     }
 
@@ -186,28 +188,29 @@ impl Link {
 }
 
 /// Runs a link from its hellos to its end. `target` is what was dialled for it, if this side dialled.
-pub(crate) async fn run(context: Shared, established: Established, target: Option<Target>) {
+pub(crate) async fn run(context: Shared, established: Established, target: Option<DialTarget>) {
     let neighbour = established.neighbour();
     let Established { peer, version, hello, round_trip, control, data, .. } = established;
     let (invitation, dialled) = (hello.invitation, target.is_some());
-    context.admission.note_neighbour(peer);
+    context.admission.queue_revocation_exchange(peer);
     let config = &context.config;
-    let gate = (neighbour.role == Role::Leaf)
-        .then(|| Gate::new(&context, &neighbour.peer_id, context.admission.bound(&peer, invitation.as_ref())));
+    let authorizer = (neighbour.role == Role::Leaf).then(|| {
+        LeafAuthorizer::new(&context, &neighbour.peer_id, context.admission.bound(&peer, invitation.as_ref()))
+    });
     let is_core = neighbour.role == Role::Core;
-    let bound = context.admission.new_bound(&peer, invitation.as_ref()).filter(|_| is_core);
+    let bound = context.admission.bound_update(&peer, invitation.as_ref()).filter(|_| is_core);
     let link = Arc::new(Link {
         id: context.next_link(),
         neighbour,
         software: hello.software.to_string(),
         dialled,
-        signs: config.signs_of_life(hello.keep_alive_ms),
+        heartbeat_interval: config.heartbeat_interval(hello.keep_alive_ms),
         control: ControlQueue::new(version, config.link_control_bytes),
         events: EventQueue::new(version, config.full_link, config.link_queue_events, config.link_queue_bytes),
-        gate,
+        authorizer,
         counts: Counts::default(),
-        batch_length: BatchLength::default(),
-        heard: [control.reads(), data.reads()],
+        batch_sizer: BatchSizer::default(),
+        reads: [control.reads(), data.reads()],
         goodbye: OnceLock::new(),
     });
     let _tracked = context.health.track_link(&link);
@@ -229,20 +232,20 @@ pub(crate) async fn run(context: Shared, established: Established, target: Optio
             // The swarm's task ends after this one.
             let _ = context.swarm.send(SwarmCommand::LinkUp { peer, target }).await;
         }
-        tracing::info!(%peer, dialled, "{} up", name_of(role));
+        tracing::info!(%peer, dialled, "{} up", link_kind(role));
         let up = Instant::now();
         let (mut loss, reason) = serve(&context, &link, control, data).await;
-        if loss == Loss::Served && up.elapsed() < PROVEN {
-            loss = Loss::Brief;
+        if loss == LinkLoss::Stable && up.elapsed() < MIN_STABLE_TIME {
+            loss = LinkLoss::Brief;
         }
-        if loss == Loss::ShutOut {
+        if loss == LinkLoss::IdentityConflict {
             context.on_identity_in_use();
         }
         if is_failure(link.goodbye.get(), role) {
             context.health.record_link_failure(&link, &reason);
         }
         context.core_links.fetch_sub(core_links, Ordering::Relaxed);
-        tracing::info!(%peer, reason, "{} down", name_of(role));
+        tracing::info!(%peer, reason, "{} down", link_kind(role));
         let _ = context.traffic.send(Traffic::LinkEnded(link.id)).await;
         // Nobody dials a leaf broker: it comes back by itself.
         if role != Role::Leaf {
@@ -265,7 +268,7 @@ fn is_failure(goodbye: Option<&Goodbye>, neighbour: Role) -> bool {
 }
 
 /// What a link is called, by what the neighbour is on it.
-fn name_of(neighbour: Role) -> &'static str {
+fn link_kind(neighbour: Role) -> &'static str {
     match neighbour {
         Role::Core => "link",
         Role::Leaf => "leaf link",
@@ -274,7 +277,7 @@ fn name_of(neighbour: Role) -> &'static str {
 }
 
 /// Runs the four tasks of a link; how and why it has ended.
-async fn serve(context: &Shared, link: &Arc<Link>, control: StreamFrames, data: StreamFrames) -> (Loss, String) {
+async fn serve(context: &Shared, link: &Arc<Link>, control: FramedStream, data: FramedStream) -> (LinkLoss, String) {
     let (control, control_writer) = control.split();
     let (data, data_writer) = data.split();
     let mut readers = JoinSet::new();
@@ -286,37 +289,44 @@ async fn serve(context: &Shared, link: &Arc<Link>, control: StreamFrames, data: 
     let first = tokio::select! {
         Some(end) = readers.join_next() => end,
         Some(end) = writers.join_next() => end,
-        end = watch_silence(link, context.config.keep_alive()) => Ok(end),
+        end = heartbeat_timeout(link, context.config.keep_alive()) => Ok(end),
     };
-    let first = first.unwrap_or_else(|error| End::Broken(format!("a task failed: {error}")));
+    let first = first.unwrap_or_else(|error| TaskEnd::Broken(format!("a task failed: {error}")));
     let ended = match first {
-        End::Drained => {
+        TaskEnd::Drained => {
             // The other task still drains, and what the neighbour has sent is still taken in.
             drain(&mut writers, &mut readers, link).await;
-            (Loss::Served, "closed by this broker".into())
+            (LinkLoss::Stable, "closed by this broker".into())
         }
-        End::EventsEnded => {
+        TaskEnd::EventsEnded => {
             let goodbye = drain(&mut readers, &mut writers, link).await;
-            goodbye.as_ref().map_or((Loss::Served, "the neighbour closed the data stream".into()), by_neighbour)
+            goodbye
+                .as_ref()
+                .map_or((LinkLoss::Stable, "the neighbour closed the data stream".into()), closed_by_neighbour)
         }
-        End::Goodbye(goodbye) => {
+        TaskEnd::Goodbye(goodbye) => {
             drain(&mut readers, &mut writers, link).await;
-            by_neighbour(&goodbye)
+            closed_by_neighbour(&goodbye)
         }
-        End::Broken(reason) => (Loss::Served, reason),
-        End::Unreadable(error) => {
-            cut_off(context, link, Goodbye::Unreadable(ShortText::clip(error.to_string())), error.to_string());
+        TaskEnd::Broken(reason) => (LinkLoss::Stable, reason),
+        TaskEnd::Unreadable(error) => {
+            close_for_violation(
+                context,
+                link,
+                Goodbye::Unreadable(ShortText::clip(error.to_string())),
+                error.to_string(),
+            );
             drain(&mut writers, &mut readers, link).await;
-            (Loss::Served, error.to_string())
+            (LinkLoss::Stable, error.to_string())
         }
-        End::Forged(reason) => {
-            cut_off(context, link, Goodbye::Closed(CloseReason::Violation(reason.clone())), reason.clone());
+        TaskEnd::Forged(reason) => {
+            close_for_violation(context, link, Goodbye::Closed(CloseReason::Violation(reason.clone())), reason.clone());
             drain(&mut writers, &mut readers, link).await;
-            (Loss::Served, reason)
+            (LinkLoss::Stable, reason)
         }
-        End::Silent => {
+        TaskEnd::Silent => {
             link.close(Goodbye::Silent);
-            (Loss::Silent, "heartbeat timeout: no data for three keep_alive intervals".into())
+            (LinkLoss::Silent, "heartbeat timeout: no data for three keep_alive intervals".into())
         }
     };
     readers.shutdown().await;
@@ -325,71 +335,71 @@ async fn serve(context: &Shared, link: &Arc<Link>, control: StreamFrames, data: 
 }
 
 /// Closes a link over which nothing more is taken in.
-fn cut_off(context: &Shared, link: &Link, goodbye: Goodbye, reason: String) {
+fn close_for_violation(context: &Shared, link: &Link, goodbye: Goodbye, reason: String) {
     let peer_id = link.neighbour.peer_id.to_string();
     tracing::warn!(%peer_id, reason, "closing the link: the neighbour sent an invalid message");
-    context.note_refusal(peer_id, reason);
+    context.record_refusal(peer_id, reason);
     link.close(goodbye);
 }
 
 /// Lets both directions come to their ends, within bounds: what this side has queued still goes out, and what the other
 /// side has sent is still taken in. Gives the other side's last words.
-async fn drain(first: &mut JoinSet<End>, second: &mut JoinSet<End>, link: &Link) -> Option<Goodbye> {
+async fn drain(first: &mut JoinSet<TaskEnd>, second: &mut JoinSet<TaskEnd>, link: &Link) -> Option<Goodbye> {
     link.send_goodbye(Goodbye::Other(ShortText::clip("closed by the other side")));
     let mut goodbye = None;
     let both = async {
         for tasks in [first, second] {
             while let Some(end) = tasks.join_next().await {
-                if let Ok(End::Goodbye(words)) = end {
+                if let Ok(TaskEnd::Goodbye(words)) = end {
                     goodbye = Some(words);
                 }
             }
         }
     };
-    if tokio::time::timeout(DRAIN, both).await.is_err() {
+    if tokio::time::timeout(DRAIN_TIMEOUT, both).await.is_err() {
         tracing::debug!("timed out draining the link");
     }
     goodbye
 }
 
-fn by_neighbour(goodbye: &Goodbye) -> (Loss, String) {
+fn closed_by_neighbour(goodbye: &Goodbye) -> (LinkLoss, String) {
     let is_shut_out = matches!(goodbye, Goodbye::Closed(CloseReason::OldIncarnation));
-    let loss = if is_shut_out { Loss::ShutOut } else { Loss::Served };
+    let loss = if is_shut_out { LinkLoss::IdentityConflict } else { LinkLoss::Stable };
     (loss, format!("closed by the neighbour: {goodbye}"))
 }
 
 /// Ends when nothing has come for too long. Counts its own ticks and not the time, so that a moment in which this whole process
 /// was held up is not taken for the neighbour's silence.
-async fn watch_silence(link: &Link, keep_alive: Duration) -> End {
+async fn heartbeat_timeout(link: &Link, keep_alive: Duration) -> TaskEnd {
     let mut ticks = tokio::time::interval(keep_alive);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    let (mut heard, mut missed) = (u64::MAX, 0);
+    let (mut reads, mut missed) = (u64::MAX, 0);
     loop {
         ticks.tick().await;
-        let now = link.heard.iter().map(|reads| reads.load(Ordering::Relaxed)).sum();
-        missed = if now == heard { missed + 1 } else { 0 };
-        heard = now;
-        if missed >= MISSED {
-            return End::Silent;
+        let now = link.reads.iter().map(|reads| reads.load(Ordering::Relaxed)).sum();
+        missed = if now == reads { missed + 1 } else { 0 };
+        reads = now;
+        if missed >= MAX_MISSED_HEARTBEATS {
+            return TaskEnd::Silent;
         }
     }
 }
 
 /// Letters that are long together may keep the core busy for long: it takes them one by one, and events between them.
-fn one_by_one(message: Message, size: usize) -> Vec<Message> {
+fn split_large_batch(message: Message, size: usize) -> Vec<Message> {
     match message {
-        Message::Routed(Letters(letters)) if size > MUCH_CONTROL => {
+        Message::Routed(Letters(letters)) if size > SPLIT_THRESHOLD_BYTES => {
             letters.into_iter().map(|letter| Message::Routed(Letters(vec![letter]))).collect()
         }
         message => vec![message],
     }
 }
 
-async fn read_control<R: AsyncRead + Unpin>(context: Shared, link: Arc<Link>, mut frames: Frames<R>) -> End {
+async fn read_control<R: AsyncRead + Unpin>(context: Shared, link: Arc<Link>, mut frames: FramedReader<R>) -> TaskEnd {
     loop {
         let frame = match frames.next().await {
             Ok(Some(frame)) => frame,
-            Ok(None) => return End::Broken("the neighbour closed the stream unexpectedly".into()),
+            Ok(None) => return TaskEnd::Broken("the neighbour closed the stream unexpectedly".into()),
             Err(error) => return failed(error),
         };
         add(&link.counts.control_bytes_received, frame.size() as u64);
@@ -397,69 +407,71 @@ async fn read_control<R: AsyncRead + Unpin>(context: Shared, link: Arc<Link>, mu
             Ok(ControlFrame::Message(message)) => {
                 add(&link.counts.control_received, 1);
                 tracing::trace!(?message, "control");
-                let verdict = context.judge(&message);
-                if verdict != Verdict::Believed {
+                let verdict = context.verify_record(&message);
+                if verdict != RecordCheck::Accepted {
                     context.count_refused(1);
                 }
                 let inputs: Vec<ControlInput> = match verdict {
-                    Verdict::Believed => {
-                        let bound = context.new_bound(&message).map(ControlInput::Bound);
-                        let messages = one_by_one(message, frame.size()).into_iter();
+                    RecordCheck::Accepted => {
+                        let bound = context.bound_update(&message).map(ControlInput::Bound);
+                        let messages = split_large_batch(message, frame.size()).into_iter();
                         let messages = messages.map(|message| ControlInput::Message { link: link.id, message });
                         bound.into_iter().chain(messages).collect()
                     }
-                    Verdict::Outsider(broker) => vec![ControlInput::Outsider(broker)],
-                    Verdict::Doubted(reason) => {
-                        context.note_refusal(link.neighbour.peer_id.to_string(), reason.into());
+                    RecordCheck::Outsider(broker) => vec![ControlInput::Outsider(broker)],
+                    RecordCheck::Unverified(reason) => {
+                        context.record_refusal(link.neighbour.peer_id.to_string(), reason.into());
                         continue;
                     }
-                    Verdict::Forged(reason) => return End::Forged(reason),
+                    RecordCheck::Forged(reason) => return TaskEnd::Forged(reason),
                 };
                 for input in inputs {
                     if context.control.send(input).await.is_err() {
-                        return End::Drained;
+                        return TaskEnd::Drained;
                     }
                 }
             }
             Ok(ControlFrame::KeepAlive) => {}
             Ok(ControlFrame::Goodbye(goodbye)) => {
                 link.goodbye.get_or_init(|| goodbye.clone());
-                return End::Goodbye(goodbye);
+                return TaskEnd::Goodbye(goodbye);
             }
             Ok(ControlFrame::Hello(_) | ControlFrame::HelloAck(_) | ControlFrame::HelloRefused(_)) => {
-                return End::Broken("the neighbour repeated its handshake".into());
+                return TaskEnd::Broken("the neighbour repeated its handshake".into());
             }
-            Err(error) => return End::Unreadable(error),
+            Err(error) => return TaskEnd::Unreadable(error),
         }
     }
 }
 
-async fn read_events<R: AsyncRead + Unpin>(context: Shared, link: Arc<Link>, mut frames: Frames<R>) -> End {
-    let permits = Arc::new(Semaphore::new(BATCHES));
+async fn read_events<R: AsyncRead + Unpin>(context: Shared, link: Arc<Link>, mut frames: FramedReader<R>) -> TaskEnd {
+    let permits = Arc::new(Semaphore::new(MAX_PENDING_BATCHES));
     loop {
         let mut next = match frames.next().await {
             Ok(Some(frame)) => Some(frame),
             // The control stream says why.
-            Ok(None) => return End::EventsEnded,
+            Ok(None) => return TaskEnd::EventsEnded,
             Err(error) => return failed(error),
         };
-        let (most, most_bytes) = link.batch_length.get(&context.config);
-        let mut batch = batch_for(frames.at_hand(), most);
+        let (limit, max_bytes) = link.batch_sizer.get(&context.config);
+        let mut batch = new_batch(frames.buffered(), limit);
         let (mut bytes, mut end) = (0, None);
         while let Some(frame) = next.take() {
             bytes += frame.size() as u64;
             match DataFrame::decode(frame) {
                 Ok(DataFrame::Event(event)) => batch.push(event),
-                Ok(DataFrame::Hello(_)) => end = Some(End::Broken("the neighbour repeated its data handshake".into())),
-                Err(error) => end = Some(End::Unreadable(error)),
+                Ok(DataFrame::Hello(_)) => {
+                    end = Some(TaskEnd::Broken("the neighbour repeated its data handshake".into()))
+                }
+                Err(error) => end = Some(TaskEnd::Unreadable(error)),
             }
             if end.is_none() {
-                let (frames, room) = (frames.at_hand(), most - batch.len());
+                let (frames, room) = (frames.buffered(), limit - batch.len());
                 let before = frames.pending();
                 batch.extend(std::iter::from_fn(|| frames.next_event()).take(room));
                 bytes += (before - frames.pending()) as u64;
             }
-            if batch.len() < most && bytes < most_bytes as u64 && end.is_none() {
+            if batch.len() < limit && bytes < max_bytes as u64 && end.is_none() {
                 match frames.next_ready() {
                     Ok(frame) => next = frame,
                     Err(error) => end = Some(failed(error)),
@@ -468,12 +480,12 @@ async fn read_events<R: AsyncRead + Unpin>(context: Shared, link: Arc<Link>, mut
         }
         add(&link.counts.events_received, batch.len() as u64);
         add(&link.counts.event_bytes_received, bytes);
-        if let Some(gate) = &link.gate {
-            batch.retain(|frame| gate.lets_out(frame, link.id.0));
+        if let Some(authorizer) = &link.authorizer {
+            batch.retain(|frame| authorizer.allows_publish(frame, link.id.0));
         }
-        let Ok(permit) = Arc::clone(&permits).acquire_owned().await else { return End::Drained };
+        let Ok(permit) = Arc::clone(&permits).acquire_owned().await else { return TaskEnd::Drained };
         if context.traffic.send(Traffic::Events { link: link.id, frames: batch, permit }).await.is_err() {
-            return End::Drained;
+            return TaskEnd::Drained;
         }
         if let Some(end) = end {
             return end;
@@ -481,61 +493,61 @@ async fn read_events<R: AsyncRead + Unpin>(context: Shared, link: Arc<Link>, mut
     }
 }
 
-async fn write_control<W: AsyncWrite + Unpin>(link: Arc<Link>, mut writer: W) -> End {
-    let mut sign_of_life = BytesMut::new();
-    if let Err(error) = ControlFrame::KeepAlive.encode(&mut sign_of_life) {
-        return End::Broken(error.to_string());
+async fn write_control<W: AsyncWrite + Unpin>(link: Arc<Link>, mut writer: W) -> TaskEnd {
+    let mut heartbeat = BytesMut::new();
+    if let Err(error) = ControlFrame::KeepAlive.encode(&mut heartbeat) {
+        return TaskEnd::Broken(error.to_string());
     }
     loop {
         // Any control shows that this side lives.
-        let bytes = match tokio::time::timeout(link.signs, link.control.take()).await {
+        let bytes = match tokio::time::timeout(link.heartbeat_interval, link.control.take()).await {
             Ok(Some(bytes)) => bytes,
             Ok(None) => break,
-            Err(_) => sign_of_life.clone(),
+            Err(_) => heartbeat.clone(),
         };
         if let Err(error) = write(&mut writer, &bytes).await {
-            return End::Broken(error.to_string());
+            return TaskEnd::Broken(error.to_string());
         }
         add(&link.counts.control_bytes_sent, bytes.len() as u64);
     }
     finish(writer).await
 }
 
-async fn write_events<W: AsyncWrite + Unpin>(link: Arc<Link>, mut writer: W) -> End {
+async fn write_events<W: AsyncWrite + Unpin>(link: Arc<Link>, mut writer: W) -> TaskEnd {
     while let Some(bytes) = link.events.take().await {
         let mut written = 0;
         while written < bytes.len() {
             match writer.write(&bytes[written..]).await {
-                Ok(0) => return End::Broken("the stream no longer accepts data".into()),
+                Ok(0) => return TaskEnd::Broken("the stream no longer accepts data".into()),
                 Ok(count) => {
                     written += count;
                     add(&link.counts.events_sent, link.events.written(written));
                     add(&link.counts.event_bytes_sent, count as u64);
                 }
-                Err(error) => return End::Broken(error.to_string()),
+                Err(error) => return TaskEnd::Broken(error.to_string()),
             }
         }
         // While there is more to write, the transport need not be hurried.
         if link.events.waiting() == 0
             && let Err(error) = writer.flush().await
         {
-            return End::Broken(error.to_string());
+            return TaskEnd::Broken(error.to_string());
         }
     }
     finish(writer).await
 }
 
-async fn finish<W: AsyncWrite + Unpin>(mut writer: W) -> End {
+async fn finish<W: AsyncWrite + Unpin>(mut writer: W) -> TaskEnd {
     match writer.shutdown().await {
-        Ok(()) => End::Drained,
-        Err(error) => End::Broken(error.to_string()),
+        Ok(()) => TaskEnd::Drained,
+        Err(error) => TaskEnd::Broken(error.to_string()),
     }
 }
 
-fn failed(error: FramesError) -> End {
+fn failed(error: ReadError) -> TaskEnd {
     match error {
-        FramesError::Wire(error) => End::Unreadable(error),
-        FramesError::Io(_) | FramesError::BrokenOff => End::Broken(error.to_string()),
+        ReadError::Wire(error) => TaskEnd::Unreadable(error),
+        ReadError::Io(_) | ReadError::Truncated => TaskEnd::Broken(error.to_string()),
     }
 }
 

@@ -4,8 +4,8 @@ use crate::context::Shared;
 use crate::event_loop::ControlInput;
 use crate::links::handshake::{self, HandshakeError};
 use crate::links::transport::{Behaviour, BehaviourEvent};
-use crate::neighbours::peers::{Loss, Peers, peer_of};
-use crate::neighbours::{Action, Known, Mesh, Purpose};
+use crate::neighbours::peers::{LinkLoss, Peers, peer_id_in};
+use crate::neighbours::{Action, KnownBroker, NeighbourSelector, Purpose};
 use crate::{health, links};
 use enroute_broker::BrokerId;
 use enroute_session::{LinkReason, MemberStatus, PeerStatus};
@@ -27,21 +27,21 @@ pub(crate) enum SwarmCommand {
     /// Keep a link to whoever is there.
     Connect(Multiaddr),
     /// A link stands; `target` is what was dialled for it, if this side dialled.
-    LinkUp { peer: PeerId, target: Option<Target> },
+    LinkUp { peer: PeerId, target: Option<DialTarget> },
     /// A link is gone.
-    LinkDown { peer: PeerId, reason: String, loss: Loss },
+    LinkDown { peer: PeerId, reason: String, loss: LinkLoss },
     /// What was dialled has not become a link; if because there is no room, there are other paths to it.
-    DialFailed { target: Target, reason: String, full: bool },
+    DialFailed { target: DialTarget, reason: String, full: bool },
     /// What is known of all brokers, to choose neighbours from; answered with the text of the file of members if that is another
     /// one now.
-    Look { known: Vec<Known>, remember: oneshot::Sender<Option<String>> },
+    Topology { known: Vec<KnownBroker>, remember: oneshot::Sender<Option<String>> },
     /// For the status.
     Status(oneshot::Sender<DialStatus>),
 }
 
 /// What a dial is for.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Target {
+pub(crate) enum DialTarget {
     /// One of the addresses to keep a link to.
     Peer(usize),
     /// A member that this broker has chosen.
@@ -59,21 +59,21 @@ pub(crate) struct DialStatus {
 }
 
 /// Logs why there is no link, and remembers it for the status if somebody refused.
-pub(crate) fn report(context: &Shared, peer: PeerId, error: &HandshakeError) {
+pub(crate) fn report_handshake_error(context: &Shared, peer: PeerId, error: &HandshakeError) {
     match error {
-        HandshakeError::RefusedThem(_) | HandshakeError::Protocol(_) => {
-            if context.note_refusal(peer.to_string(), error.to_string()) {
+        HandshakeError::RefusedLocally(_) | HandshakeError::Protocol(_) => {
+            if context.record_refusal(peer.to_string(), error.to_string()) {
                 tracing::warn!(%peer, %error, "broker refused");
             }
         }
 
-        HandshakeError::RefusedUs(_) | HandshakeError::NoBroker(_) => {
-            if context.note_refusal_by(peer.to_string(), error.to_string()) {
+        HandshakeError::RefusedByPeer(_) | HandshakeError::NotABroker(_) => {
+            if context.record_remote_refusal(peer.to_string(), error.to_string()) {
                 tracing::warn!(%peer, %error, "no link");
             }
         }
-        HandshakeError::Frames(crate::links::frames::FramesError::Wire(_)) => {
-            if context.note_refusal(peer.to_string(), error.to_string()) {
+        HandshakeError::FramedReader(crate::links::frames::ReadError::Wire(_)) => {
+            if context.record_refusal(peer.to_string(), error.to_string()) {
                 tracing::warn!(%peer, %error, "peer sent a malformed frame");
             }
         }
@@ -81,44 +81,48 @@ pub(crate) fn report(context: &Shared, peer: PeerId, error: &HandshakeError) {
     }
 }
 
-/// The task's state. Only that of a `WHOLE` node has the code for a mesh.
-pub(crate) struct SwarmTask<const WHOLE: bool> {
+/// The task's state. Only that of a `FULL_FEATURED` node has the code for a mesh.
+pub(crate) struct SwarmTask<const FULL_FEATURED: bool> {
     context: Shared,
     swarm: Swarm<Behaviour>,
     streams: Control,
     peers: Peers,
     /// None if this broker has only links that it is told of.
-    mesh: Option<Mesh>,
+    mesh: Option<NeighbourSelector>,
     /// The last round trip on any connection to a peer, as long as there is one.
     round_trips: HashMap<PeerId, Duration>,
-    told_tried: bool,
+    has_reported_tried: bool,
 }
 
-impl<const WHOLE: bool> SwarmTask<WHOLE> {
+impl<const FULL_FEATURED: bool> SwarmTask<FULL_FEATURED> {
     pub(crate) fn new(context: Shared, swarm: Swarm<Behaviour>, streams: Control) -> Self {
         let mut peers = if context.is_leaf() { Peers::uplinks() } else { Peers::default() };
         let now = Instant::now();
         for address in context.config.peers.iter().chain(&context.config.leaf) {
             peers.add(address.clone(), now);
         }
-        let mesh = if WHOLE { context.mesh().map(|bounds| Mesh::open(&context, bounds, now)) } else { None };
-        SwarmTask { context, swarm, streams, peers, mesh, round_trips: HashMap::new(), told_tried: false }
+        let mesh = if FULL_FEATURED {
+            context.mesh().map(|limits| NeighbourSelector::open(&context, limits, now))
+        } else {
+            None
+        };
+        SwarmTask { context, swarm, streams, peers, mesh, round_trips: HashMap::new(), has_reported_tried: false }
     }
 
-    /// Runs until `over`: longer than all others, whose streams live by this.
-    pub(crate) async fn run(mut self, mut commands: mpsc::Receiver<SwarmCommand>, over: CancellationToken) {
+    /// Runs until `stop`: longer than all others, whose streams live by this.
+    pub(crate) async fn run(mut self, mut commands: mpsc::Receiver<SwarmCommand>, stop: CancellationToken) {
         self.context.spawn_until_stopped(health::sample_periodically(self.context.clone()));
         loop {
             if !self.context.stopping.is_cancelled() {
                 self.dial_due();
             }
-            self.tell_when_tried();
+            self.report_when_tried();
             let due = self.peers.next_due().filter(|_| !self.context.stopping.is_cancelled());
             tokio::select! {
                 event = self.swarm.select_next_some() => self.on_event(event),
                 Some(command) = commands.recv() => self.on_command(command),
                 () = tokio::time::sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => {}
-                () = over.cancelled() => return,
+                () = stop.cancelled() => return,
             }
         }
     }
@@ -127,9 +131,9 @@ impl<const WHOLE: bool> SwarmTask<WHOLE> {
     fn dial_due(&mut self) {
         for (entry, address) in self.peers.take_due(Instant::now()) {
             tracing::debug!(%address, "dialling");
-            let peer = peer_of(&address);
+            let peer = peer_id_in(&address);
             if peer == Some(self.context.peer) {
-                self.on_oneself(entry, &address);
+                self.on_self_dial(entry, &address);
                 continue;
             }
             let options = match peer {
@@ -146,11 +150,11 @@ impl<const WHOLE: bool> SwarmTask<WHOLE> {
 
     /// Publications wait until each configured peer has been tried and there is a link, or all else that is remembered has been
     /// tried too.
-    fn tell_when_tried(&mut self) {
-        let joined = !self.peers.linked().is_empty() || self.mesh.as_ref().is_none_or(Mesh::all_tried);
-        if !self.told_tried && joined && self.peers.all_tried() {
-            self.told_tried = true;
-            self.tell(ControlInput::PeersTried);
+    fn report_when_tried(&mut self) {
+        let joined = !self.peers.linked().is_empty() || self.mesh.as_ref().is_none_or(NeighbourSelector::all_tried);
+        if !self.has_reported_tried && joined && self.peers.all_tried() {
+            self.has_reported_tried = true;
+            self.send_to_core(ControlInput::PeersTried);
         }
     }
 
@@ -179,18 +183,18 @@ impl<const WHOLE: bool> SwarmTask<WHOLE> {
             SwarmEvent::NewListenAddr { address, .. } => {
                 tracing::info!(%address, "listening");
                 add_address(&self.context, address);
-                self.tell_addresses();
+                self.announce_addresses();
             }
             SwarmEvent::ExpiredListenAddr { address, .. } => {
                 let address = self.context.with_own_id(address);
                 tracing::warn!(%address, "no longer listening");
                 self.context.addresses.lock().retain(|other| *other != address);
-                self.tell_addresses();
+                self.announce_addresses();
             }
             // Where files have run out this comes ten times a second.
-            SwarmEvent::ListenerError { error, .. } => self.on_no_connection(&error.to_string()),
+            SwarmEvent::ListenerError { error, .. } => self.on_accept_error(&error.to_string()),
             SwarmEvent::IncomingConnectionError { error: ListenError::Denied { cause }, .. } => {
-                self.on_no_connection(&cause.to_string());
+                self.on_accept_error(&cause.to_string());
             }
             SwarmEvent::IncomingConnectionError { error, .. } => tracing::debug!(%error, "incoming connection"),
             SwarmEvent::Behaviour(BehaviourEvent::Ping(ping::Event { connection, result: Ok(took), peer })) => {
@@ -219,26 +223,26 @@ impl<const WHOLE: bool> SwarmTask<WHOLE> {
     }
 
     fn count_connections(&self) {
-        let standing = self.swarm.network_info().connection_counters().num_established_incoming();
-        self.context.connections.store(standing, Ordering::Relaxed);
+        let established = self.swarm.network_info().connection_counters().num_established_incoming();
+        self.context.connections.store(established, Ordering::Relaxed);
     }
 
     /// Somebody is not let in, before anything can be said.
-    fn on_no_connection(&self, reason: &str) {
-        if self.context.crowding.is_due() {
-            let standing = self.context.connections.load(Ordering::Relaxed);
-            tracing::warn!(reason, connections = standing, "cannot accept a connection");
+    fn on_accept_error(&self, reason: &str) {
+        if self.context.overload_log.is_due() {
+            let established = self.context.connections.load(Ordering::Relaxed);
+            tracing::warn!(reason, connections = established, "cannot accept a connection");
         }
     }
 
     /// A connection that was dialled stands.
     fn on_dialled(&mut self, connection: ConnectionId, peer: PeerId) {
         if let Some(entry) = self.peers.dialled(connection) {
-            return self.say_hello(Target::Peer(entry), peer);
+            return self.start_handshake(DialTarget::Peer(entry), peer);
         }
         // What is to be measured first is: every connection is from its beginning.
         if let Some((member, false)) = self.mesh.as_ref().and_then(|mesh| mesh.dialled(connection)) {
-            self.say_hello(Target::Member(member), peer);
+            self.start_handshake(DialTarget::Member(member), peer);
         }
     }
 
@@ -246,7 +250,7 @@ impl<const WHOLE: bool> SwarmTask<WHOLE> {
     fn on_round_trip(&mut self, connection: ConnectionId, peer: PeerId, took: Duration) {
         self.round_trips.insert(peer, took);
         if self.peers.is_linked(peer) {
-            self.tell_round_trip(peer, took);
+            self.report_round_trip(peer, took);
         }
         let linked = self.peers.linked();
         let Some(mesh) = &mut self.mesh else { return };
@@ -254,7 +258,7 @@ impl<const WHOLE: bool> SwarmTask<WHOLE> {
             let wanted = mesh.measured(member, took, &linked, Instant::now());
             tracing::debug!(%peer, ?took, wanted, "measured the round trip to a broker");
             if wanted {
-                self.say_hello(Target::Member(member), peer);
+                self.start_handshake(DialTarget::Member(member), peer);
             } else {
                 self.swarm.close_connection(connection);
             }
@@ -262,13 +266,13 @@ impl<const WHOLE: bool> SwarmTask<WHOLE> {
     }
 
     /// The connection stands: the rest is between the two brokers.
-    fn say_hello(&mut self, target: Target, peer: PeerId) {
+    fn start_handshake(&mut self, target: DialTarget, peer: PeerId) {
         if self.peers.is_linked(peer) {
             // Whoever is there has linked up meanwhile.
             return match (target, &mut self.mesh) {
-                (Target::Peer(entry), _) => self.peers.reached(entry, peer, Instant::now()),
-                (Target::Member(member), Some(mesh)) => mesh.not_needed(member),
-                (Target::Member(_), None) => {}
+                (DialTarget::Peer(entry), _) => self.peers.reached(entry, peer, Instant::now()),
+                (DialTarget::Member(member), Some(mesh)) => mesh.not_needed(member),
+                (DialTarget::Member(_), None) => {}
             };
         }
         let spare = self.mesh.as_ref().is_some_and(|mesh| mesh.reaches(&peer));
@@ -281,7 +285,7 @@ impl<const WHOLE: bool> SwarmTask<WHOLE> {
             match established {
                 Ok(established) => links::run(context, established, Some(target)).await,
                 Err(error) => {
-                    report(&context, peer, &error);
+                    report_handshake_error(&context, peer, &error);
                     // The swarm's task ends after this one.
                     let (reason, full) = (error.to_string(), matches!(error, HandshakeError::Full(_)));
                     let _ = context.swarm.send(SwarmCommand::DialFailed { target, reason, full }).await;
@@ -291,38 +295,38 @@ impl<const WHOLE: bool> SwarmTask<WHOLE> {
     }
 
     /// What was dialled has become a link.
-    fn reached(&mut self, target: Target, peer: PeerId) {
+    fn reached(&mut self, target: DialTarget, peer: PeerId) {
         match (target, &mut self.mesh) {
-            (Target::Peer(entry), _) => self.peers.reached(entry, peer, Instant::now()),
-            (Target::Member(member), Some(mesh)) => mesh.reached(member),
-            (Target::Member(_), None) => {}
+            (DialTarget::Peer(entry), _) => self.peers.reached(entry, peer, Instant::now()),
+            (DialTarget::Member(member), Some(mesh)) => mesh.reached(member),
+            (DialTarget::Member(_), None) => {}
         }
     }
 
     /// To the core, by way of the event loop. Nothing is waited for here.
-    fn tell(&self, input: ControlInput) {
+    fn send_to_core(&self, input: ControlInput) {
         let context = self.context.clone();
         self.context.spawn(async move {
             let _ = context.control.send(input).await;
         });
     }
 
-    fn tell_addresses(&self) {
-        self.tell(ControlInput::Addresses(self.context.told_addresses()));
+    fn announce_addresses(&self) {
+        self.send_to_core(ControlInput::Addresses(self.context.announced_addresses()));
     }
 
-    fn tell_round_trip(&self, peer: PeerId, took: Duration) {
-        self.tell(ControlInput::RoundTrip { neighbour: BrokerId::of_peer(&peer.to_string()), took });
+    fn report_round_trip(&self, peer: PeerId, took: Duration) {
+        self.send_to_core(ControlInput::RoundTrip { neighbour: BrokerId::of_peer(&peer.to_string()), took });
     }
 
     /// Makes the links that the mesh lacks, and gives up those that it can spare.
-    fn mend_mesh(&mut self, known: Vec<Known>) -> Option<String> {
+    fn update_neighbours(&mut self, known: Vec<KnownBroker>) -> Option<String> {
         let (now, linked) = (Instant::now(), self.peers.linked());
-        let mesh = if WHOLE { self.mesh.as_mut()? } else { return None };
-        let remember = mesh.look(known, now);
+        let mesh = if FULL_FEATURED { self.mesh.as_mut()? } else { return None };
+        let remember = mesh.update_topology(known, now);
         for action in mesh.decide(&linked, now) {
             match action {
-                Action::Drop(neighbour) => self.tell(ControlInput::Drop(neighbour)),
+                Action::Drop(neighbour) => self.send_to_core(ControlInput::DropLink(neighbour)),
                 Action::Dial(to, purpose) => {
                     tracing::debug!(%to, ?purpose, "dialling a broker");
                     self.dial_member(to, purpose);
@@ -353,9 +357,9 @@ impl<const WHOLE: bool> SwarmTask<WHOLE> {
             return;
         };
         match error {
-            DialError::LocalPeerId { address } => return self.on_oneself(entry, &address.clone()),
+            DialError::LocalPeerId { address } => return self.on_self_dial(entry, &address.clone()),
             // libp2p leaves out the addresses at which it listens itself, and then has none.
-            DialError::NoAddresses => return self.on_oneself(entry, &Multiaddr::empty()),
+            DialError::NoAddresses => return self.on_self_dial(entry, &Multiaddr::empty()),
             _ => {}
         }
         let reason = describe(error);
@@ -363,9 +367,9 @@ impl<const WHOLE: bool> SwarmTask<WHOLE> {
         self.peers.failed(entry, reason, now, rand::random());
     }
 
-    fn on_oneself(&mut self, entry: usize, address: &Multiaddr) {
+    fn on_self_dial(&mut self, entry: usize, address: &Multiaddr) {
         tracing::info!(%address, "peer address leads to this broker itself and will not be dialled again");
-        self.peers.is_oneself(entry);
+        self.peers.mark_oneself(entry);
     }
 
     fn on_command(&mut self, command: SwarmCommand) {
@@ -381,7 +385,7 @@ impl<const WHOLE: bool> SwarmTask<WHOLE> {
                     mesh.link_up(&peer);
                 }
                 if let Some(&took) = self.round_trips.get(&peer) {
-                    self.tell_round_trip(peer, took);
+                    self.report_round_trip(peer, took);
                 }
             }
             SwarmCommand::LinkDown { peer, reason, loss } => {
@@ -391,19 +395,19 @@ impl<const WHOLE: bool> SwarmTask<WHOLE> {
                 if let Some(mesh) = &mut self.mesh {
                     mesh.link_down(&peer, loss, reason, now);
                 }
-                if loss == Loss::Silent {
+                if loss == LinkLoss::Silent {
                     // The connection may look alive for minutes yet, and streams opened over it would be as dead.
                     let _ = self.swarm.disconnect_peer_id(peer);
                 }
             }
             SwarmCommand::DialFailed { target, reason, full } => match (target, &mut self.mesh) {
-                (Target::Peer(entry), _) if full => self.peers.full(entry, reason, now, rand::random()),
-                (Target::Peer(entry), _) => self.peers.failed(entry, reason, now, rand::random()),
-                (Target::Member(member), Some(mesh)) => mesh.failed(member, reason, full, now),
-                (Target::Member(_), None) => {}
+                (DialTarget::Peer(entry), _) if full => self.peers.full(entry, reason, now, rand::random()),
+                (DialTarget::Peer(entry), _) => self.peers.failed(entry, reason, now, rand::random()),
+                (DialTarget::Member(member), Some(mesh)) => mesh.failed(member, reason, full, now),
+                (DialTarget::Member(_), None) => {}
             },
             // Whoever has stopped waiting for these answers does not mind.
-            SwarmCommand::Look { known, remember } => drop(remember.send(self.mend_mesh(known))),
+            SwarmCommand::Topology { known, remember } => drop(remember.send(self.update_neighbours(known))),
             SwarmCommand::Status(answer) => drop(answer.send(self.status())),
         }
     }
@@ -416,7 +420,7 @@ impl<const WHOLE: bool> SwarmTask<WHOLE> {
         DialStatus {
             peers: self.peers.status(),
             full_peers: self.peers.full_addresses(),
-            members: self.mesh.as_ref().map(Mesh::status).unwrap_or_default(),
+            members: self.mesh.as_ref().map(NeighbourSelector::status).unwrap_or_default(),
             reasons: self.peers.linked().into_iter().map(reason).collect(),
         }
     }
@@ -438,12 +442,14 @@ fn dial_options(peer: PeerId, addresses: Vec<Multiaddr>) -> DialOpts {
 /// A dial error without the layers that say nothing.
 fn describe(error: &DialError) -> String {
     match error {
-        DialError::Transport(errors) => errors.iter().map(|(_, error)| root(error)).collect::<Vec<_>>().join("; "),
+        DialError::Transport(errors) => {
+            errors.iter().map(|(_, error)| root_cause(error)).collect::<Vec<_>>().join("; ")
+        }
         error => error.to_string(),
     }
 }
 
 /// The text of the innermost cause.
-fn root(error: &(dyn std::error::Error + 'static)) -> String {
-    error.source().map_or_else(|| error.to_string(), root)
+fn root_cause(error: &(dyn std::error::Error + 'static)) -> String {
+    error.source().map_or_else(|| error.to_string(), root_cause)
 }

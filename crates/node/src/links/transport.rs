@@ -1,7 +1,7 @@
 //! The libp2p swarm: transports and behaviours.
 
 use crate::NodeError;
-use crate::links::connection_limit::Room;
+use crate::links::connection_limit::ConnectionLimit;
 use enroute_transport::Bundle;
 use libp2p::identity::Keypair;
 use libp2p::swarm::{Config, NetworkBehaviour};
@@ -10,13 +10,13 @@ use std::time::Duration;
 
 /// A connection without streams is closed after this. Links and clients keep streams open all the time, so that only
 /// connections that serve for nothing go: the second one between two brokers that dialled each other.
-const IDLE: Duration = Duration::from_secs(30);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How long a connection may take to come about: a leaf broker whose uplink is out of reach tries the next one then.
-const CONNECT: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Connections to one peer: a bound on what a stranger can make us hold.
-const PER_PEER: u32 = 64;
+const MAX_CONNECTIONS_PER_PEER: u32 = 64;
 
 #[derive(NetworkBehaviour)]
 pub(crate) struct Behaviour {
@@ -32,16 +32,16 @@ pub(crate) struct Behaviour {
 /// A swarm that listens nowhere yet, and never will unless it `MAY_LISTEN`.
 pub(crate) fn build<const MAY_LISTEN: bool>(
     keypair: &Keypair,
-    room: Room,
+    connection_limit: ConnectionLimit,
     bundle: Bundle,
 ) -> Result<Swarm<Behaviour>, NodeError> {
     let failed = |e: &dyn std::fmt::Display| NodeError::Transport(e.to_string());
     let transport = if MAY_LISTEN { Bundle::transport } else { Bundle::dialling_transport };
-    let transport = transport(bundle, keypair, CONNECT).map_err(|e| failed(&e))?;
+    let transport = transport(bundle, keypair, CONNECT_TIMEOUT).map_err(|e| failed(&e))?;
     let limits = connection_limits::ConnectionLimits::default()
-        .with_max_pending_incoming(Some(room.beginning))
-        .with_max_established_incoming(Some(room.standing))
-        .with_max_established_per_peer(Some(PER_PEER));
+        .with_max_pending_incoming(Some(connection_limit.max_pending))
+        .with_max_established_incoming(Some(connection_limit.max_established))
+        .with_max_established_per_peer(Some(MAX_CONNECTIONS_PER_PEER));
     let (key, peer) = (keypair.public(), keypair.public().to_peer_id());
     let software = format!("enroute/{}", env!("CARGO_PKG_VERSION"));
     let behaviour = Behaviour {
@@ -56,6 +56,6 @@ pub(crate) fn build<const MAY_LISTEN: bool>(
         #[cfg(feature = "mdns")]
         mdns: libp2p::mdns::tokio::Behaviour::new(libp2p::mdns::Config::default(), peer).map_err(|e| failed(&e))?,
     };
-    let config = Config::with_tokio_executor().with_idle_connection_timeout(IDLE);
+    let config = Config::with_tokio_executor().with_idle_connection_timeout(IDLE_TIMEOUT);
     Ok(Swarm::new(transport, behaviour, peer, config))
 }

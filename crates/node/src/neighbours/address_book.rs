@@ -1,7 +1,7 @@
 //! Members of the network that a broker remembers across restarts: a text file in the data directory, an address a line,
 //! each with the peer id at its end.
 
-use crate::neighbours::peers::peer_of;
+use crate::neighbours::peers::peer_id_in;
 use libp2p::multiaddr::Protocol;
 use libp2p::{Multiaddr, PeerId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,13 +17,13 @@ const MAX_MEMBERS: usize = 64;
 /// Addresses of one member that are of use.
 const MAX_ADDRESSES: usize = 8;
 /// More than the file takes.
-const MAX_FILE: u64 = 256 << 10;
+const MAX_FILE_BYTES: u64 = 256 << 10;
 
 /// Peers and their addresses, without the peer ids at the end.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Members(BTreeMap<PeerId, Vec<Multiaddr>>);
+pub(crate) struct AddressBook(BTreeMap<PeerId, Vec<Multiaddr>>);
 
-impl Members {
+impl AddressBook {
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&PeerId, &[Multiaddr])> {
         self.0.iter().map(|(peer, addresses)| (peer, addresses.as_slice()))
     }
@@ -38,7 +38,7 @@ impl Members {
 
     /// Takes in the members that are within reach, those first that are to be preferred, with the addresses they tell. One that is
     /// out of reach stays unless its place is needed. Whether that changes anything.
-    pub(crate) fn note(&mut self, reachable: Vec<(PeerId, Vec<Multiaddr>)>) -> bool {
+    pub(crate) fn update(&mut self, reachable: Vec<(PeerId, Vec<Multiaddr>)>) -> bool {
         let mut changed = false;
         let within: BTreeSet<PeerId> = reachable.iter().map(|(peer, _)| *peer).collect();
         let away: Vec<PeerId> = self.0.keys().copied().filter(|peer| !within.contains(peer)).collect();
@@ -58,15 +58,15 @@ impl Members {
 
     /// What the file of a data directory says; nothing, with a warning, if it cannot be read. Lines that are no addresses are
     /// left out.
-    pub(crate) fn load(data_dir: &Path) -> Members {
+    pub(crate) fn load(data_dir: &Path) -> AddressBook {
         let path = data_dir.join(FILE);
         let mut text = Vec::new();
-        match File::open(&path).and_then(|file| file.take(MAX_FILE).read_to_end(&mut text)) {
+        match File::open(&path).and_then(|file| file.take(MAX_FILE_BYTES).read_to_end(&mut text)) {
             Ok(_) => {}
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) => tracing::warn!(path = %path.display(), %error, "cannot read the file of known brokers"),
         }
-        let (members, bad) = Members::parse(&String::from_utf8_lossy(&text));
+        let (members, bad) = AddressBook::parse(&String::from_utf8_lossy(&text));
         if bad > 0 {
             tracing::warn!(path = %path.display(), lines = bad, "ignoring lines that are not valid broker addresses");
         }
@@ -74,11 +74,11 @@ impl Members {
     }
 
     /// The members, and how many lines are of no use.
-    fn parse(text: &str) -> (Members, usize) {
-        let (mut members, mut bad) = (Members::default(), 0);
+    fn parse(text: &str) -> (AddressBook, usize) {
+        let (mut members, mut bad) = (AddressBook::default(), 0);
         for line in text.lines().filter(|line| !line.trim().is_empty()) {
             let address = line.trim().parse::<Multiaddr>().ok();
-            let peer = address.as_ref().and_then(peer_of);
+            let peer = address.as_ref().and_then(peer_id_in);
             let (Some(peer), Some(address)) = (peer, address.and_then(|address| usable(&address, peer?))) else {
                 bad += 1;
                 continue;
@@ -102,27 +102,27 @@ impl Members {
 }
 
 /// The addresses among those that a member tells at which it can be dialled.
-pub(crate) fn usable_addresses(told: &[String], peer: PeerId) -> Vec<Multiaddr> {
-    let parsed = told.iter().filter_map(|address| usable(&address.parse().ok()?, peer));
+pub(crate) fn usable_addresses(announced: &[String], peer: PeerId) -> Vec<Multiaddr> {
+    let parsed = announced.iter().filter_map(|address| usable(&address.parse().ok()?, peer));
     parsed.take(MAX_ADDRESSES).collect()
 }
 
 /// How far an address leads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Reach {
+pub(crate) enum AddressScope {
     /// This machine, or the cable at which it hangs.
     Machine,
     /// Private networks.
     Network,
-    World,
+    Global,
 }
 
-impl Reach {
-    pub(crate) fn of(address: &Multiaddr) -> Reach {
+impl AddressScope {
+    pub(crate) fn of(address: &Multiaddr) -> AddressScope {
         let ip = match address.iter().next() {
             Some(Protocol::Ip4(ip)) => IpAddr::from(ip),
             Some(Protocol::Ip6(ip)) => IpAddr::from(ip).to_canonical(),
-            _ => return Reach::World,
+            _ => return AddressScope::Global,
         };
         let (is_near, is_private) = match ip {
             IpAddr::V4(ip) => {
@@ -133,9 +133,9 @@ impl Reach {
             IpAddr::V6(ip) => (ip.is_loopback() || ip.is_unicast_link_local(), ip.is_unique_local()),
         };
         match (is_near, is_private) {
-            (true, _) => Reach::Machine,
-            (false, true) => Reach::Network,
-            (false, false) => Reach::World,
+            (true, _) => AddressScope::Machine,
+            (false, true) => AddressScope::Network,
+            (false, false) => AddressScope::Global,
         }
     }
 }
@@ -143,7 +143,7 @@ impl Reach {
 /// An address without the peer id; none if it is another peer's, or none that anybody could dial.
 fn usable(address: &Multiaddr, peer: PeerId) -> Option<Multiaddr> {
     let mut bare = address.clone();
-    if let Some(named) = peer_of(address) {
+    if let Some(named) = peer_id_in(address) {
         bare.pop();
         if named != peer {
             return None;
@@ -166,7 +166,7 @@ fn usable(address: &Multiaddr, peer: PeerId) -> Option<Multiaddr> {
 mod tests {
     use super::*;
 
-    fn addresses<'a>(members: &'a Members, peer: &PeerId) -> Option<&'a [Multiaddr]> {
+    fn addresses<'a>(members: &'a AddressBook, peer: &PeerId) -> Option<&'a [Multiaddr]> {
         members.0.get(peer).map(Vec::as_slice)
     }
 
@@ -179,11 +179,11 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_reads_back() {
-        let mut remembered = Members::default();
-        assert!(remembered.note(members(1, 10)));
-        assert_eq!(Members::parse(&remembered.to_text()), (remembered, 0));
-        assert_eq!(Members::parse(""), (Members::default(), 0));
+    fn the_file_round_trips() {
+        let mut remembered = AddressBook::default();
+        assert!(remembered.update(members(1, 10)));
+        assert_eq!(AddressBook::parse(&remembered.to_text()), (remembered, 0));
+        assert_eq!(AddressBook::parse(""), (AddressBook::default(), 0));
     }
 
     #[test]
@@ -200,20 +200,20 @@ mod tests {
             "\u{fffd}\0",
         ] {
             let text = format!("{good}{}\n\n{good}", bad.replace("PEER", &peer.to_string()));
-            let (read, count) = Members::parse(&text);
+            let (read, count) = AddressBook::parse(&text);
             assert_eq!((addresses(&read, &peer), count), (Some(&[address(1)][..]), 1), "{bad}");
         }
     }
 
     #[test]
-    fn there_is_a_bound_and_whoever_is_out_of_reach_makes_room() {
-        let mut remembered = Members::default();
+    fn a_full_address_book_evicts_unreachable_members() {
+        let mut remembered = AddressBook::default();
         let first = members(1, MAX_MEMBERS as u16);
-        remembered.note(first.clone());
+        remembered.update(first.clone());
         let second = members(1_000, 10);
-        remembered.note([first.clone(), second.clone()].concat());
-        assert!(first.iter().all(|(peer, told)| addresses(&remembered, peer) == Some(told)));
-        remembered.note([first[5..].to_vec(), second.clone()].concat());
+        remembered.update([first.clone(), second.clone()].concat());
+        assert!(first.iter().all(|(peer, announced)| addresses(&remembered, peer) == Some(announced)));
+        remembered.update([first[5..].to_vec(), second.clone()].concat());
         assert_eq!(remembered.iter().count(), MAX_MEMBERS);
         assert!(first[5..].iter().all(|(peer, _)| addresses(&remembered, peer).is_some()), "those within reach stay");
         assert!(
@@ -221,43 +221,43 @@ mod tests {
             "the first of the new ones"
         );
         let many: String = members(1, 500).iter().map(|(peer, _)| format!("{}/p2p/{peer}\n", address(9))).collect();
-        assert_eq!(Members::parse(&many).0.iter().count(), MAX_MEMBERS);
+        assert_eq!(AddressBook::parse(&many).0.iter().count(), MAX_MEMBERS);
     }
 
     #[test]
-    fn a_member_that_moves_is_remembered_where_it_is() {
-        let mut remembered = Members::default();
+    fn a_members_new_address_replaces_the_old_one() {
+        let mut remembered = AddressBook::default();
         let mut one = members(1, 1);
-        remembered.note(one.clone());
+        remembered.update(one.clone());
         one[0].1 = vec![address(77)];
-        remembered.note(one.clone());
+        remembered.update(one.clone());
         assert_eq!(addresses(&remembered, &one[0].0), Some(&[address(77)][..]));
-        remembered.note(Vec::new());
+        remembered.update(Vec::new());
         assert_eq!(addresses(&remembered, &one[0].0), Some(&[address(77)][..]), "an absent member may return");
     }
 
     #[test]
-    fn addresses_lead_more_or_less_far() {
-        for (host, reach) in [
-            ("/ip4/127.0.0.1", Reach::Machine),
-            ("/ip4/169.254.7.7", Reach::Machine),
-            ("/ip6/::ffff:127.0.0.1", Reach::Machine),
-            ("/ip6/fe80::1", Reach::Machine),
-            ("/ip4/10.0.0.1", Reach::Network),
-            ("/ip4/100.64.0.1", Reach::Network),
-            ("/ip6/fd00::1", Reach::Network),
-            ("/ip4/100.1.0.1", Reach::World),
-            ("/ip6/2001:db8::1", Reach::World),
-            ("/dns/broker.example.org", Reach::World),
+    fn addresses_are_classified_by_scope() {
+        for (host, scope) in [
+            ("/ip4/127.0.0.1", AddressScope::Machine),
+            ("/ip4/169.254.7.7", AddressScope::Machine),
+            ("/ip6/::ffff:127.0.0.1", AddressScope::Machine),
+            ("/ip6/fe80::1", AddressScope::Machine),
+            ("/ip4/10.0.0.1", AddressScope::Network),
+            ("/ip4/100.64.0.1", AddressScope::Network),
+            ("/ip6/fd00::1", AddressScope::Network),
+            ("/ip4/100.1.0.1", AddressScope::Global),
+            ("/ip6/2001:db8::1", AddressScope::Global),
+            ("/dns/broker.example.org", AddressScope::Global),
         ] {
-            assert_eq!(Reach::of(&host.parse().unwrap()), reach, "{host}");
+            assert_eq!(AddressScope::of(&host.parse().unwrap()), scope, "{host}");
         }
     }
 
     #[test]
-    fn told_addresses_are_checked() {
+    fn announced_addresses_are_validated() {
         let peer = PeerId::random();
-        let told = [
+        let announced = [
             format!("/ip4/192.0.2.1/tcp/1/p2p/{peer}"),
             format!("/ip4/192.0.2.1/tcp/2/p2p/{}", PeerId::random()),
             "/dns4/broker.example.org/tcp/3".into(),
@@ -266,6 +266,6 @@ mod tests {
             "/ip4/192.0.2.1/udp/5/quic-v1".into(),
         ];
         let expected = ["/ip4/192.0.2.1/tcp/1", "/dns4/broker.example.org/tcp/3", "/ip4/192.0.2.1/udp/5/quic-v1"];
-        assert_eq!(usable_addresses(&told, peer), expected.map(|address| address.parse().unwrap()));
+        assert_eq!(usable_addresses(&announced, peer), expected.map(|address| address.parse().unwrap()));
     }
 }

@@ -1,7 +1,7 @@
 //! The mesh that core brokers make by themselves: what one of them remembers between two decisions, and who asks for these.
 //!
 //! A task takes a picture of the core's topology every now and then and hands it to the swarm's task, which knows of dials and
-//! connections. There [`Mesh`] makes a [`View`] of both and has [`decide`](decide()) judge it, and the swarm's task does what comes
+//! connections. There [`NeighbourSelector`] makes a [`View`] of both and has [`decide`](decide()) judge it, and the swarm's task does what comes
 //! out. `decide.rs` has the rules.
 
 mod address_book;
@@ -11,14 +11,14 @@ mod policy;
 use crate::context::Shared;
 use crate::event_loop::ControlInput;
 use crate::links::swarm::SwarmCommand;
-use crate::neighbours::peers::{Loss, retry_after};
-use crate::storage::file_writer::Disk;
-use address_book::{Members, Reach, usable_addresses};
+use crate::neighbours::peers::{LinkLoss, backoff};
+use crate::storage::file_writer::FileWriter;
+use address_book::{AddressBook, AddressScope, usable_addresses};
 use enroute_broker::{BrokerId, LinkState, cost_of};
 use enroute_session::{LinkReason, MemberStatus};
 use libp2p::swarm::ConnectionId;
 use libp2p::{Multiaddr, PeerId};
-use policy::{Member, OwnLink, Reason, Verdict, View, decide, judge};
+use policy::{Member, OwnLink, Reason, SwapDecision, View, decide, decide_swap};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -27,37 +27,37 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-pub(crate) use policy::{Action, Bounds, Purpose};
+pub(crate) use policy::{Action, LinkLimits, Purpose};
 
 /// Between two decisions, on the average.
-const LOOK: Duration = Duration::from_millis(500);
+const DECISION_INTERVAL: Duration = Duration::from_millis(500);
 /// Between two measurements of the way to somebody, on the average.
-const MEASURE: Duration = Duration::from_secs(60);
+const MEASURE_INTERVAL: Duration = Duration::from_secs(60);
 /// How long a measurement may take.
-const MEASURING: Duration = Duration::from_secs(10);
+const MEASURE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The first wait after a member was not reached; it doubles.
-const FIRST_RETRY: Duration = Duration::from_secs(1);
+const INITIAL_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The longest such wait, and the one after a member had no room.
-const LAST_RETRY: Duration = Duration::from_secs(60);
-/// So many addresses of one host are tried in vain within [`LAST_RETRY`]: whoever makes up members makes others dial.
-const IN_VAIN: usize = 32;
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(60);
+/// So many addresses of one host are tried in vain within [`MAX_RETRY_DELAY`]: whoever makes up members makes others dial.
+const MAX_FAILED_DIALS_PER_HOST: usize = 32;
 
 /// What the core knows of a broker, this one included.
-pub(crate) struct Known {
+pub(crate) struct KnownBroker {
     pub(crate) record: Arc<LinkState>,
     pub(crate) reachable: bool,
 }
 
 /// See the module's page.
-pub(crate) struct Mesh {
+pub(crate) struct NeighbourSelector {
     me: BrokerId,
-    bounds: Bounds,
+    limits: LinkLimits,
     random: StdRng,
     /// All other brokers that may be neighbours, as the last picture had them, and those that are remembered.
-    others: BTreeMap<BrokerId, Other>,
+    others: BTreeMap<BrokerId, RemoteBroker>,
     /// What the own links cost that are in sync.
     costs: BTreeMap<BrokerId, u32>,
-    remembered: Members,
+    remembered: AddressBook,
     /// Remembered from an earlier life and not tried yet.
     untried: BTreeSet<BrokerId>,
     retries: BTreeMap<BrokerId, Retry>,
@@ -69,12 +69,12 @@ pub(crate) struct Mesh {
     swap: Option<(BrokerId, BrokerId)>,
     measure_at: Instant,
     /// How far the own addresses lead at least. Whoever is told nearer ones would meet somebody else there.
-    reach: Reach,
+    scope: AddressScope,
     /// The hosts that were dialled in vain, and when.
-    in_vain: VecDeque<(Instant, Multiaddr)>,
+    failed_hosts: VecDeque<(Instant, Multiaddr)>,
 }
 
-struct Other {
+struct RemoteBroker {
     peer: PeerId,
     addresses: Vec<Multiaddr>,
     member: Member,
@@ -98,19 +98,19 @@ struct Dial {
     measuring: bool,
 }
 
-impl Mesh {
+impl NeighbourSelector {
     /// With what the data directory remembers of an earlier life.
-    pub(crate) fn open(context: &Shared, bounds: Bounds, now: Instant) -> Mesh {
-        let mut remembered = context.config.data_dir.as_deref().map(Members::load).unwrap_or_default();
+    pub(crate) fn open(context: &Shared, limits: LinkLimits, now: Instant) -> NeighbourSelector {
+        let mut remembered = context.config.data_dir.as_deref().map(AddressBook::load).unwrap_or_default();
         remembered.retain(|peer| *peer != context.peer);
-        Mesh::new(context.broker, bounds, remembered, now, rand::random())
+        NeighbourSelector::new(context.broker, limits, remembered, now, rand::random())
     }
 
-    fn new(me: BrokerId, bounds: Bounds, remembered: Members, now: Instant, seed: u64) -> Mesh {
+    fn new(me: BrokerId, limits: LinkLimits, remembered: AddressBook, now: Instant, seed: u64) -> NeighbourSelector {
         let untried = remembered.iter().map(|(peer, _)| id_of(peer)).collect();
-        let mut mesh = Mesh {
+        let mut mesh = NeighbourSelector {
             me,
-            bounds,
+            limits,
             random: StdRng::seed_from_u64(seed),
             others: BTreeMap::new(),
             costs: BTreeMap::new(),
@@ -122,8 +122,8 @@ impl Mesh {
             dropped: BTreeSet::new(),
             swap: None,
             measure_at: now,
-            reach: Reach::Machine,
-            in_vain: VecDeque::new(),
+            scope: AddressScope::Machine,
+            failed_hosts: VecDeque::new(),
         };
         mesh.measure_later(now);
         mesh
@@ -131,33 +131,34 @@ impl Mesh {
 
     /// Takes in a picture of the topology; `allowed` says who may be a neighbour. Returns the text of the file of members, if it is
     /// another one now.
-    pub(crate) fn look(&mut self, known: Vec<Known>, now: Instant) -> Option<String> {
+    pub(crate) fn update_topology(&mut self, known: Vec<KnownBroker>, now: Instant) -> Option<String> {
         let mut before = std::mem::take(&mut self.others);
         self.costs.clear();
-        for Known { record, reachable } in known {
+        for KnownBroker { record, reachable } in known {
             if record.origin == self.me {
                 self.costs.extend(record.links.iter().map(|link| (link.neighbour, link.cost)));
                 let own = record.addresses.iter().filter_map(|address| address.parse().ok());
-                self.reach = own.map(|address| Reach::of(&address)).min().unwrap_or(Reach::Machine);
+                self.scope = own.map(|address| AddressScope::of(&address)).min().unwrap_or(AddressScope::Machine);
                 continue;
             }
             let id = record.origin;
-            let read_before = |other: &Other| other.record.as_ref().is_some_and(|read| Arc::ptr_eq(read, &record));
+            let read_before =
+                |other: &RemoteBroker| other.record.as_ref().is_some_and(|read| Arc::ptr_eq(read, &record));
             let same = before.remove(&id).filter(read_before);
-            let Some(mut other) = same.or_else(|| Other::read(record)) else { continue };
+            let Some(mut other) = same.or_else(|| RemoteBroker::read(record)) else { continue };
             other.member.reachable = reachable;
             self.others.insert(id, other);
         }
         let text = self.remember();
         for (peer, addresses) in self.remembered.iter() {
-            let other = self.others.entry(id_of(peer)).or_insert_with(|| Other::remembered(*peer));
+            let other = self.others.entry(id_of(peer)).or_insert_with(|| RemoteBroker::remembered(*peer));
             if other.addresses.is_empty() {
                 other.addresses = addresses.to_vec();
             }
         }
         let others = &self.others;
-        self.retries.retain(|id, retry| others.contains_key(id) && now < retry.at + 2 * LAST_RETRY);
-        self.dials.retain(|_, dial| !dial.measuring || now < dial.since + MEASURING);
+        self.retries.retain(|id, retry| others.contains_key(id) && now < retry.at + 2 * MAX_RETRY_DELAY);
+        self.dials.retain(|_, dial| !dial.measuring || now < dial.since + MEASURE_TIMEOUT);
         text
     }
 
@@ -165,15 +166,15 @@ impl Mesh {
     /// text of the file, if it is another one now.
     fn remember(&mut self) -> Option<String> {
         let is_known =
-            |id: &BrokerId, other: &Other| self.costs.contains_key(id) || self.remembered.contains(&other.peer);
+            |id: &BrokerId, other: &RemoteBroker| self.costs.contains_key(id) || self.remembered.contains(&other.peer);
         let within = self
             .others
             .iter()
             .filter(|(id, other)| other.member.reachable && !other.addresses.is_empty() && is_known(id, other));
-        let mut within: Vec<(&BrokerId, &Other)> = within.collect();
+        let mut within: Vec<(&BrokerId, &RemoteBroker)> = within.collect();
         within.sort_by_key(|(id, _)| !self.costs.contains_key(id));
         let within = within.into_iter().map(|(_, other)| (other.peer, other.addresses.clone())).collect();
-        self.remembered.note(within).then(|| self.remembered.to_text())
+        self.remembered.update(within).then(|| self.remembered.to_text())
     }
 
     /// What to do now. `linked` are the neighbours, and whether each is a configured peer.
@@ -188,7 +189,7 @@ impl Mesh {
             let comes = view.dials.contains_key(new) || view.links.get(new).is_some_and(|link| link.cost.is_none());
             comes && view.links.contains_key(old)
         });
-        let actions = decide(self.bounds, &view, &mut self.random);
+        let actions = decide(self.limits, &view, &mut self.random);
         for action in &actions {
             if let Action::Drop(neighbour) = action {
                 self.dropped.insert(*neighbour);
@@ -198,11 +199,11 @@ impl Mesh {
     }
 
     fn measure_later(&mut self, now: Instant) {
-        self.measure_at = now + MEASURE.mul_f64(self.random.random_range(0.5..1.5));
+        self.measure_at = now + MEASURE_INTERVAL.mul_f64(self.random.random_range(0.5..1.5));
     }
 
     fn view(&self, linked: &BTreeMap<PeerId, bool>, measure: bool, now: Instant) -> View {
-        let member = |(&id, other): (&BrokerId, &Other)| {
+        let member = |(&id, other): (&BrokerId, &RemoteBroker)| {
             let waits = self.retries.get(&id).is_some_and(|retry| now < retry.at) || self.dropped.contains(&id);
             (id, Member { dialable: !other.addresses.is_empty() && !waits, ..other.member.clone() })
         };
@@ -232,11 +233,11 @@ impl Mesh {
     /// A member is about to be dialled; its peer id and addresses. None if it has no address that is worth a try.
     pub(crate) fn dial(&mut self, to: BrokerId, purpose: Purpose, now: Instant) -> Option<(PeerId, Vec<Multiaddr>)> {
         self.untried.remove(&to);
-        while self.in_vain.pop_front_if(|(at, _)| now >= *at + LAST_RETRY).is_some() {}
+        while self.failed_hosts.pop_front_if(|(at, _)| now >= *at + MAX_RETRY_DELAY).is_some() {}
         let other = self.others.get(&to)?;
         let is_worth_it = |address: &&Multiaddr| {
-            let in_vain = self.in_vain.iter().filter(|(_, host)| *host == host_of(address)).count();
-            Reach::of(address) >= self.reach && in_vain < IN_VAIN
+            let failed_hosts = self.failed_hosts.iter().filter(|(_, host)| *host == host_of(address)).count();
+            AddressScope::of(address) >= self.scope && failed_hosts < MAX_FAILED_DIALS_PER_HOST
         };
         let (peer, addresses) = (other.peer, other.addresses.iter().filter(is_worth_it).cloned().collect::<Vec<_>>());
         if addresses.is_empty() {
@@ -270,13 +271,13 @@ impl Mesh {
         now: Instant,
     ) -> bool {
         let view = self.view(linked, false, now);
-        let far = match judge(self.bounds, &view, id, cost_of(took)) {
-            Verdict::Leave => {
+        let far = match decide_swap(self.limits, &view, id, cost_of(took)) {
+            SwapDecision::Ignore => {
                 self.dials.remove(&id);
                 return false;
             }
-            Verdict::KeepAsFar => true,
-            Verdict::Replace(old) => {
+            SwapDecision::KeepAsFar => true,
+            SwapDecision::Replace(old) => {
                 self.swap = Some((id, old));
                 false
             }
@@ -308,13 +309,13 @@ impl Mesh {
     }
 
     /// The last link to a peer is gone. If it has not served, that counts as a dial that has come to nothing.
-    pub(crate) fn link_down(&mut self, peer: &PeerId, loss: Loss, reason: String, now: Instant) {
+    pub(crate) fn link_down(&mut self, peer: &PeerId, loss: LinkLoss, reason: String, now: Instant) {
         let id = id_of(peer);
         self.chosen.remove(&id);
-        if self.dropped.remove(&id) || matches!(loss, Loss::Served | Loss::Silent) {
+        if self.dropped.remove(&id) || matches!(loss, LinkLoss::Stable | LinkLoss::Silent) {
             self.retries.remove(&id);
         } else {
-            self.failed(id, reason, loss == Loss::ShutOut, now);
+            self.failed(id, reason, loss == LinkLoss::IdentityConflict, now);
         }
     }
 
@@ -322,11 +323,11 @@ impl Mesh {
     pub(crate) fn failed(&mut self, id: BrokerId, error: String, full: bool, now: Instant) {
         self.dials.remove(&id);
         if let Some(other) = self.others.get(&id).filter(|_| !full) {
-            self.in_vain.extend(other.addresses.iter().map(|address| (now, host_of(address))));
+            self.failed_hosts.extend(other.addresses.iter().map(|address| (now, host_of(address))));
         }
         let failures = self.retries.get(&id).map_or(0, |retry| retry.failures);
-        let first = if full { LAST_RETRY } else { FIRST_RETRY };
-        let at = now + retry_after(first, LAST_RETRY, failures, self.random.random());
+        let first = if full { MAX_RETRY_DELAY } else { INITIAL_RETRY_DELAY };
+        let at = now + backoff(first, MAX_RETRY_DELAY, failures, self.random.random());
         self.retries.insert(id, Retry { at, failures: failures.saturating_add(1), error });
     }
 
@@ -363,18 +364,18 @@ impl Mesh {
     }
 }
 
-impl Other {
+impl RemoteBroker {
     /// None if the record's peer id is none.
-    fn read(record: Arc<LinkState>) -> Option<Other> {
+    fn read(record: Arc<LinkState>) -> Option<RemoteBroker> {
         let peer = record.peer_id.parse::<PeerId>().ok()?;
         let addresses = usable_addresses(&record.addresses, peer);
         let neighbours = record.links.iter().map(|link| link.neighbour).collect();
         let member = Member { neighbours, ..Member::default() };
-        Some(Other { peer, addresses, member, record: Some(record) })
+        Some(RemoteBroker { peer, addresses, member, record: Some(record) })
     }
 
-    fn remembered(peer: PeerId) -> Other {
-        Other { peer, addresses: Vec::new(), member: Member::default(), record: None }
+    fn remembered(peer: PeerId) -> RemoteBroker {
+        RemoteBroker { peer, addresses: Vec::new(), member: Member::default(), record: None }
     }
 }
 
@@ -388,17 +389,17 @@ fn id_of(peer: &PeerId) -> BrokerId {
 }
 
 /// Has the swarm's task decide again and again, and stores what it wants remembered, until the node stops.
-pub(crate) async fn watch(context: Shared, disk: Option<Disk>) {
-    while let Some(known) = context.query(ControlInput::Known).await {
+pub(crate) async fn watch(context: Shared, file_writer: Option<FileWriter>) {
+    while let Some(known) = context.query(ControlInput::KnownBrokers).await {
         let (remember, text) = oneshot::channel();
-        if context.swarm.send(SwarmCommand::Look { known, remember }).await.is_err() {
+        if context.swarm.send(SwarmCommand::Topology { known, remember }).await.is_err() {
             return;
         }
-        if let (Ok(Some(text)), Some(disk)) = (text.await, &disk) {
-            disk.write((address_book::FILE, text));
+        if let (Ok(Some(text)), Some(file_writer)) = (text.await, &file_writer) {
+            file_writer.write((address_book::FILE, text));
         }
         tokio::select! {
-            () = tokio::time::sleep(LOOK.mul_f64(rand::random_range(0.5..1.5))) => {} // sleep: until the next look
+            () = tokio::time::sleep(DECISION_INTERVAL.mul_f64(rand::random_range(0.5..1.5))) => {} // sleep: until the next look
             () = context.stopping.cancelled() => return,
         }
     }

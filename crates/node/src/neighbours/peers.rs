@@ -8,24 +8,24 @@ use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 use tokio::time::Instant;
 
-const FIRST_RETRY: Duration = Duration::from_millis(100);
-const LAST_RETRY: Duration = Duration::from_secs(5);
+const INITIAL_RETRY_DELAY: Duration = Duration::from_millis(100);
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(5);
 /// How long a peer is left in peace that has enough links and can be reached over others.
-const FULL: Duration = Duration::from_secs(60);
+const FULL_PEER_RETRY_DELAY: Duration = Duration::from_secs(60);
 /// How long somebody is left in peace who takes this broker for an earlier life of itself.
-const SHUT_OUT: Duration = Duration::from_secs(60);
+const IDENTITY_CONFLICT_RETRY_DELAY: Duration = Duration::from_secs(60);
 
 /// How a link was lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Loss {
+pub(crate) enum LinkLoss {
     /// After it had served for a while.
-    Served,
+    Stable,
     /// Before it had proven itself: the neighbour may have refused it.
     Brief,
     /// Nothing came any more, though the connection may look alive.
     Silent,
     /// The neighbour knows of a later life of this broker.
-    ShutOut,
+    IdentityConflict,
 }
 
 /// The brokers to keep links to, and the links there are.
@@ -80,7 +80,7 @@ impl Peers {
             }
             return;
         }
-        let peer = peer_of(&address);
+        let peer = peer_id_in(&address);
         let state = State::Waiting(now);
         self.entries.push(Entry {
             address,
@@ -146,7 +146,7 @@ impl Peers {
         entry.tried = true;
         entry.is_full = false;
         entry.last_error = Some(error);
-        entry.state = State::Waiting(now + retry_after(FIRST_RETRY, LAST_RETRY, entry.failures, jitter));
+        entry.state = State::Waiting(now + backoff(INITIAL_RETRY_DELAY, MAX_RETRY_DELAY, entry.failures, jitter));
         entry.failures = entry.failures.saturating_add(1);
     }
 
@@ -157,7 +157,7 @@ impl Peers {
         entry.tried = true;
         entry.is_full = true;
         entry.last_error = Some(error);
-        entry.state = State::Waiting(now + retry_after(FULL, FULL, 0, jitter));
+        entry.state = State::Waiting(now + backoff(FULL_PEER_RETRY_DELAY, FULL_PEER_RETRY_DELAY, 0, jitter));
     }
 
     /// The peers that there are links to, and whether each is there because it was named.
@@ -167,7 +167,7 @@ impl Peers {
     }
 
     /// There is this node itself.
-    pub(crate) fn is_oneself(&mut self, entry: usize) {
+    pub(crate) fn mark_oneself(&mut self, entry: usize) {
         let Some(entry) = self.entries.get_mut(entry) else { return };
         entry.tried = true;
         entry.state = State::Oneself;
@@ -195,7 +195,7 @@ impl Peers {
 
     /// A link is gone: whoever it led to is dialled again soon, but less and less often if that does not last. Returns whether it was the
     /// last one to that peer.
-    pub(crate) fn link_down(&mut self, peer: PeerId, loss: Loss, reason: &str, now: Instant, jitter: f64) -> bool {
+    pub(crate) fn link_down(&mut self, peer: PeerId, loss: LinkLoss, reason: &str, now: Instant, jitter: f64) -> bool {
         if let Some(count) = self.links.get_mut(&peer)
             && *count > 1
         {
@@ -207,11 +207,14 @@ impl Peers {
             entry.is_full = false;
             entry.last_error = Some(reason.to_owned());
             let (failures, wait) = match loss {
-                Loss::Served | Loss::Silent => (0, retry_after(FIRST_RETRY, LAST_RETRY, 0, jitter)),
-                Loss::Brief => {
-                    (entry.failures.saturating_add(1), retry_after(FIRST_RETRY, LAST_RETRY, entry.failures, jitter))
+                LinkLoss::Stable | LinkLoss::Silent => (0, backoff(INITIAL_RETRY_DELAY, MAX_RETRY_DELAY, 0, jitter)),
+                LinkLoss::Brief => (
+                    entry.failures.saturating_add(1),
+                    backoff(INITIAL_RETRY_DELAY, MAX_RETRY_DELAY, entry.failures, jitter),
+                ),
+                LinkLoss::IdentityConflict => {
+                    (entry.failures, backoff(IDENTITY_CONFLICT_RETRY_DELAY, IDENTITY_CONFLICT_RETRY_DELAY, 0, jitter))
                 }
-                Loss::ShutOut => (entry.failures, retry_after(SHUT_OUT, SHUT_OUT, 0, jitter)),
             };
             entry.failures = failures;
             if let State::Waiting(at) = &mut entry.state {
@@ -251,7 +254,7 @@ impl Peers {
 }
 
 /// The peer id at the end of an address.
-pub(crate) fn peer_of(address: &Multiaddr) -> Option<PeerId> {
+pub(crate) fn peer_id_in(address: &Multiaddr) -> Option<PeerId> {
     match address.iter().last() {
         Some(Protocol::P2p(peer)) => Some(peer),
         _ => None,
@@ -259,7 +262,7 @@ pub(crate) fn peer_of(address: &Multiaddr) -> Option<PeerId> {
 }
 
 /// From the first to the last wait, doubled with each failure; half of it is left to chance, so that a crowd does not come back as a crowd.
-pub(crate) fn retry_after(first: Duration, last: Duration, failures: u32, jitter: f64) -> Duration {
+pub(crate) fn backoff(first: Duration, last: Duration, failures: u32, jitter: f64) -> Duration {
     let full = first.saturating_mul(1 << failures.min(16)).min(last);
     full.mul_f64(0.5 + 0.5 * jitter.clamp(0.0, 1.0))
 }
@@ -276,11 +279,12 @@ mod tests {
     fn retries_are_spaced_out_and_bounded() {
         let mut before = Duration::ZERO;
         for failures in 0..40 {
-            let [least, most] = [0.0, 1.0].map(|jitter| retry_after(FIRST_RETRY, LAST_RETRY, failures, jitter));
-            assert!(least * 2 == most && most <= LAST_RETRY && most >= before, "{failures}: {least:?} {most:?}");
+            let [least, most] =
+                [0.0, 1.0].map(|jitter| backoff(INITIAL_RETRY_DELAY, MAX_RETRY_DELAY, failures, jitter));
+            assert!(least * 2 == most && most <= MAX_RETRY_DELAY && most >= before, "{failures}: {least:?} {most:?}");
             before = most;
         }
-        assert_eq!(before, LAST_RETRY);
+        assert_eq!(before, MAX_RETRY_DELAY);
     }
 
     #[test]
@@ -293,26 +297,26 @@ mod tests {
         assert!(peers.take_due(now).is_empty() && !peers.all_tried() && peers.next_due().is_none());
         peers.failed(0, "refused".into(), now, 1.0);
         assert!(peers.all_tried() && peers.take_due(now).is_empty());
-        assert_eq!(peers.next_due(), Some(now + FIRST_RETRY));
-        assert_eq!(peers.take_due(now + FIRST_RETRY).len(), 1);
+        assert_eq!(peers.next_due(), Some(now + INITIAL_RETRY_DELAY));
+        assert_eq!(peers.take_due(now + INITIAL_RETRY_DELAY).len(), 1);
     }
 
     #[test]
-    fn a_peer_without_room_is_left_in_peace_for_a_while() {
+    fn a_full_peer_is_retried_late() {
         let now = Instant::now();
         let mut peers = Peers::default();
         peers.add(address(1), now);
         peers.take_due(now);
         peers.full(0, "it has its 8 links".into(), now, 1.0);
         assert!(peers.all_tried());
-        assert_eq!(peers.next_due(), Some(now + FULL));
+        assert_eq!(peers.next_due(), Some(now + FULL_PEER_RETRY_DELAY));
         assert_eq!(peers.full_addresses(), [address(1).to_string()]);
         peers.failed(0, "refused".into(), now, 1.0);
         assert!(peers.full_addresses().is_empty());
     }
 
     #[test]
-    fn nobody_dials_while_any_link_lives() {
+    fn a_linked_peer_is_not_dialled() {
         let now = Instant::now();
         let peer = PeerId::random();
         let mut peers = Peers::default();
@@ -320,10 +324,10 @@ mod tests {
         peers.link_up(peer);
         peers.link_up(peer);
         assert!(peers.take_due(now).is_empty() && peers.next_due().is_none() && peers.all_tried());
-        assert!(!peers.link_down(peer, Loss::Served, "lost", now, 1.0));
-        assert!(peers.take_due(now + LAST_RETRY).is_empty());
-        assert!(peers.link_down(peer, Loss::Served, "lost", now, 1.0));
-        assert_eq!(peers.take_due(now + FIRST_RETRY).len(), 1);
+        assert!(!peers.link_down(peer, LinkLoss::Stable, "lost", now, 1.0));
+        assert!(peers.take_due(now + MAX_RETRY_DELAY).is_empty());
+        assert!(peers.link_down(peer, LinkLoss::Stable, "lost", now, 1.0));
+        assert_eq!(peers.take_due(now + INITIAL_RETRY_DELAY).len(), 1);
     }
 
     #[test]
@@ -335,13 +339,13 @@ mod tests {
         assert_eq!(peers.take_due(now), [(0, address(1))]);
         peers.reached(0, peer, now);
         peers.link_up(peer);
-        assert!(peers.take_due(now + LAST_RETRY).is_empty());
-        peers.link_down(peer, Loss::Served, "lost", now, 0.0);
-        assert_eq!(peers.take_due(now + LAST_RETRY), [(0, address(1))], "another broker may have the address now");
+        assert!(peers.take_due(now + MAX_RETRY_DELAY).is_empty());
+        peers.link_down(peer, LinkLoss::Stable, "lost", now, 0.0);
+        assert_eq!(peers.take_due(now + MAX_RETRY_DELAY), [(0, address(1))], "another broker may have the address now");
     }
 
     #[test]
-    fn one_uplink_is_dialled_at_a_time_and_the_first_that_may_be_is_preferred() {
+    fn uplinks_are_dialled_one_at_a_time_in_order() {
         let now = Instant::now();
         let (first, second) = (PeerId::random(), PeerId::random());
         let mut uplinks = Peers::uplinks();
@@ -354,17 +358,17 @@ mod tests {
         assert_eq!(uplinks.take_due(now), [(1, address(2))]);
         uplinks.reached(1, second, now);
         uplinks.link_up(second);
-        let later = now + LAST_RETRY;
+        let later = now + MAX_RETRY_DELAY;
         assert!(uplinks.all_tried() && uplinks.take_due(later).is_empty() && uplinks.next_due().is_none());
-        uplinks.link_down(second, Loss::Served, "lost", later, 1.0);
+        uplinks.link_down(second, LinkLoss::Stable, "lost", later, 1.0);
         assert_eq!(uplinks.take_due(later), [(0, address(1))], "the other one is tried at once");
         uplinks.reached(0, first, later);
         uplinks.link_up(first);
-        assert!(uplinks.take_due(later + LAST_RETRY).is_empty());
+        assert!(uplinks.take_due(later + MAX_RETRY_DELAY).is_empty());
     }
 
     #[test]
-    fn who_does_not_keep_a_link_is_tried_less_and_less_often() {
+    fn short_lived_links_increase_the_backoff() {
         for mut peers in [Peers::default(), Peers::uplinks()] {
             let mut now = Instant::now();
             let peer = PeerId::random();
@@ -376,25 +380,25 @@ mod tests {
                 peers.link_down(peer, loss, "no path to a core broker", now, 1.0);
                 peers.next_due().unwrap() - now
             };
-            for wait in [1, 2, 4, 8].map(|times| FIRST_RETRY * times) {
-                assert_eq!(link(Loss::Brief, now), wait);
+            for wait in [1, 2, 4, 8].map(|times| INITIAL_RETRY_DELAY * times) {
+                assert_eq!(link(LinkLoss::Brief, now), wait);
                 now += wait;
             }
-            assert_eq!(link(Loss::ShutOut, now), SHUT_OUT);
-            now += SHUT_OUT;
-            assert_eq!(link(Loss::Served, now), FIRST_RETRY, "it has proven itself");
-            now += FIRST_RETRY;
-            assert_eq!(link(Loss::Brief, now), FIRST_RETRY);
+            assert_eq!(link(LinkLoss::IdentityConflict, now), IDENTITY_CONFLICT_RETRY_DELAY);
+            now += IDENTITY_CONFLICT_RETRY_DELAY;
+            assert_eq!(link(LinkLoss::Stable, now), INITIAL_RETRY_DELAY, "it has proven itself");
+            now += INITIAL_RETRY_DELAY;
+            assert_eq!(link(LinkLoss::Brief, now), INITIAL_RETRY_DELAY);
         }
     }
 
     #[test]
-    fn oneself_is_left_alone() {
+    fn the_nodes_own_address_is_not_redialled() {
         let now = Instant::now();
         let mut peers = Peers::default();
         peers.add(address(1), now);
         peers.take_due(now);
-        peers.is_oneself(0);
+        peers.mark_oneself(0);
         assert!(peers.all_tried() && peers.next_due().is_none());
         assert!(peers.status().iter().all(|peer| peer.oneself));
     }

@@ -3,21 +3,21 @@
 use super::*;
 use enroute_broker::{LinkEnd, Version};
 
-const BOUNDS: Bounds = Bounds { min: 2, max: 4 };
+const LIMITS: LinkLimits = LinkLimits { min: 2, max: 4 };
 
 /// A broker and what it is told of others.
-struct Scene {
-    mesh: Mesh,
+struct Fixture {
+    mesh: NeighbourSelector,
     now: Instant,
-    known: BTreeMap<BrokerId, Known>,
+    known: BTreeMap<BrokerId, KnownBroker>,
     linked: BTreeMap<PeerId, bool>,
 }
 
-impl Scene {
-    fn new(remembered: Members) -> Scene {
+impl Fixture {
+    fn new(remembered: AddressBook) -> Fixture {
         let now = Instant::now();
-        let mesh = Mesh::new(BrokerId(1), BOUNDS, remembered, now, 7);
-        Scene { mesh, now, known: BTreeMap::new(), linked: BTreeMap::new() }
+        let mesh = NeighbourSelector::new(BrokerId(1), LIMITS, remembered, now, 7);
+        Fixture { mesh, now, known: BTreeMap::new(), linked: BTreeMap::new() }
     }
 
     /// A broker that can be reached, with these neighbours.
@@ -45,7 +45,7 @@ impl Scene {
             letter_key: None,
             seal: None,
         };
-        self.known.insert(origin, Known { record: Arc::new(record), reachable: true });
+        self.known.insert(origin, KnownBroker { record: Arc::new(record), reachable: true });
     }
 
     /// This broker's own links, with what they cost.
@@ -55,8 +55,8 @@ impl Scene {
     }
 
     fn look(&mut self) -> (Option<String>, Vec<Action>) {
-        let picture = |known: &Known| Known { record: known.record.clone(), reachable: known.reachable };
-        let text = self.mesh.look(self.known.values().map(picture).collect(), self.now);
+        let picture = |known: &KnownBroker| KnownBroker { record: known.record.clone(), reachable: known.reachable };
+        let text = self.mesh.update_topology(self.known.values().map(picture).collect(), self.now);
         (text, self.mesh.decide(&self.linked, self.now))
     }
 
@@ -71,192 +71,196 @@ impl Scene {
     }
 }
 
-fn remembered(count: usize) -> Members {
-    let mut members = Members::default();
+fn remembered(count: usize) -> AddressBook {
+    let mut members = AddressBook::default();
     let address: Multiaddr = "/ip4/192.0.2.1/tcp/1".parse().unwrap();
-    members.note((0..count).map(|_| (PeerId::random(), vec![address.clone()])).collect());
+    members.update((0..count).map(|_| (PeerId::random(), vec![address.clone()])).collect());
     members
 }
 
 #[test]
-fn who_remembers_members_dials_them_and_has_tried_when_all_have_failed() {
-    let mut scene = Scene::new(remembered(3));
-    assert!(!scene.mesh.all_tried());
+fn every_member_of_the_address_book_is_tried() {
+    let mut fixture = Fixture::new(remembered(3));
+    assert!(!fixture.mesh.all_tried());
     let mut failed = BTreeSet::new();
     while failed.len() < 3 {
-        let (text, actions) = scene.look();
+        let (text, actions) = fixture.look();
         assert_eq!(text, None, "nothing new is known");
-        let dialled = scene.dialled(&actions);
-        assert!(!dialled.is_empty() && !scene.mesh.all_tried());
+        let dialled = fixture.dialled(&actions);
+        assert!(!dialled.is_empty() && !fixture.mesh.all_tried());
         for to in dialled {
-            scene.mesh.failed(to, "refused".into(), false, scene.now);
+            fixture.mesh.failed(to, "refused".into(), false, fixture.now);
             assert!(failed.insert(to), "tried twice at once");
         }
     }
-    assert!(scene.mesh.all_tried());
-    assert_eq!(scene.look().1, [], "all are waited with");
-    assert!(scene.mesh.status().iter().all(|member| member.last_error.as_deref() == Some("refused")));
-    scene.now += LAST_RETRY;
-    assert!(!scene.look().1.is_empty(), "and tried again");
+    assert!(fixture.mesh.all_tried());
+    assert_eq!(fixture.look().1, [], "all are waited with");
+    assert!(fixture.mesh.status().iter().all(|member| member.last_error.as_deref() == Some("refused")));
+    fixture.now += MAX_RETRY_DELAY;
+    assert!(!fixture.look().1.is_empty(), "and tried again");
 }
 
 #[test]
-fn who_is_full_is_left_in_peace_for_longer_than_who_fails() {
-    for (full, wait) in [(true, LAST_RETRY / 2), (false, FIRST_RETRY)] {
-        let mut scene = Scene::new(Members::default());
+fn a_full_member_has_a_longer_backoff_than_a_failed_one() {
+    for (full, wait) in [(true, MAX_RETRY_DELAY / 2), (false, INITIAL_RETRY_DELAY)] {
+        let mut fixture = Fixture::new(AddressBook::default());
         let peer = PeerId::random();
-        scene.tell(peer, &[]);
-        let (text, actions) = scene.look();
+        fixture.tell(peer, &[]);
+        let (text, actions) = fixture.look();
         assert_eq!(text, None, "who is only told of is not remembered");
-        assert_eq!(scene.dialled(&actions), [id_of(&peer)]);
-        assert_eq!(scene.look().1, [], "it is being dialled");
-        scene.mesh.failed(id_of(&peer), "no".into(), full, scene.now);
-        scene.now += wait - Duration::from_millis(1);
-        assert_eq!(scene.look().1.is_empty(), full);
-        scene.now += LAST_RETRY;
-        assert_eq!(scene.look().1.len(), 1);
+        assert_eq!(fixture.dialled(&actions), [id_of(&peer)]);
+        assert_eq!(fixture.look().1, [], "it is being dialled");
+        fixture.mesh.failed(id_of(&peer), "no".into(), full, fixture.now);
+        fixture.now += wait - Duration::from_millis(1);
+        assert_eq!(fixture.look().1.is_empty(), full);
+        fixture.now += MAX_RETRY_DELAY;
+        assert_eq!(fixture.look().1.len(), 1);
     }
 }
 
 #[test]
-fn who_has_been_a_neighbour_is_remembered_where_it_is() {
-    let mut scene = Scene::new(Members::default());
+fn the_address_book_follows_former_neighbours() {
+    let mut fixture = Fixture::new(AddressBook::default());
     let (neighbour, other) = (PeerId::random(), PeerId::random());
-    scene.tell(neighbour, &[id_of(&other), BrokerId(1)]);
-    scene.tell(other, &[id_of(&neighbour)]);
-    scene.link(&[(neighbour, 1)]);
-    let text = scene.look().0.unwrap();
+    fixture.tell(neighbour, &[id_of(&other), BrokerId(1)]);
+    fixture.tell(other, &[id_of(&neighbour)]);
+    fixture.link(&[(neighbour, 1)]);
+    let text = fixture.look().0.unwrap();
     assert!(text.contains(&neighbour.to_string()) && !text.contains(&other.to_string()), "{text}");
-    scene.link(&[]);
+    fixture.link(&[]);
     let moved = "/ip4/192.0.2.9/tcp/1";
-    scene.record(id_of(&neighbour), &neighbour.to_string(), vec![moved.into()], [].into_iter());
-    assert_eq!(scene.look().0, Some(format!("{moved}/p2p/{neighbour}\n")));
+    fixture.record(id_of(&neighbour), &neighbour.to_string(), vec![moved.into()], [].into_iter());
+    assert_eq!(fixture.look().0, Some(format!("{moved}/p2p/{neighbour}\n")));
 }
 
 #[test]
-fn made_up_members_do_not_make_a_broker_dial_a_host_again_and_again() {
-    let mut scene = Scene::new(Members::default());
-    for _ in 0..5 * IN_VAIN {
-        scene.tell(PeerId::random(), &[]);
+fn failed_dials_to_one_host_are_limited() {
+    let mut fixture = Fixture::new(AddressBook::default());
+    for _ in 0..5 * MAX_FAILED_DIALS_PER_HOST {
+        fixture.tell(PeerId::random(), &[]);
     }
     let mut dials = 0;
-    for _ in 0..5 * IN_VAIN {
-        for action in scene.look().1 {
+    for _ in 0..5 * MAX_FAILED_DIALS_PER_HOST {
+        for action in fixture.look().1 {
             let Action::Dial(to, purpose) = action else { panic!("{action:?}") };
-            if scene.mesh.dial(to, purpose, scene.now).is_some() {
+            if fixture.mesh.dial(to, purpose, fixture.now).is_some() {
                 dials += 1;
-                scene.mesh.failed(to, "refused".into(), false, scene.now);
+                fixture.mesh.failed(to, "refused".into(), false, fixture.now);
             }
         }
     }
-    assert_eq!(dials, IN_VAIN);
+    assert_eq!(dials, MAX_FAILED_DIALS_PER_HOST);
 }
 
 #[test]
-fn a_broker_of_the_world_dials_no_private_addresses() {
-    for (own, told, dialled) in [
+fn a_public_broker_dials_no_private_addresses() {
+    for (own, announced, dialled) in [
         ("/ip4/192.0.2.1/tcp/1", "/ip4/10.0.0.1/tcp/1", false),
         ("/ip4/10.0.0.2/tcp/1", "/ip4/10.0.0.1/tcp/1", true),
         ("/ip4/10.0.0.2/tcp/1", "/ip4/127.0.0.1/tcp/1", false),
         ("/ip4/127.0.0.1/tcp/2", "/ip4/127.0.0.1/tcp/1", true),
         ("/ip4/10.0.0.2/tcp/1", "/ip4/192.0.2.1/tcp/1", true),
     ] {
-        let mut scene = Scene::new(Members::default());
+        let mut fixture = Fixture::new(AddressBook::default());
         let peer = PeerId::random();
-        scene.record(BrokerId(1), "", vec![own.into()], [].into_iter());
-        scene.record(id_of(&peer), &peer.to_string(), vec![told.into()], [].into_iter());
-        assert!(!scene.look().1.is_empty());
-        let dial = scene.mesh.dial(id_of(&peer), Purpose::Heal, scene.now);
-        assert_eq!(dial.is_some(), dialled, "{told} from {own}");
+        fixture.record(BrokerId(1), "", vec![own.into()], [].into_iter());
+        fixture.record(id_of(&peer), &peer.to_string(), vec![announced.into()], [].into_iter());
+        assert!(!fixture.look().1.is_empty());
+        let dial = fixture.mesh.dial(id_of(&peer), Purpose::Heal, fixture.now);
+        assert_eq!(dial.is_some(), dialled, "{announced} from {own}");
     }
 }
 
 #[test]
 fn a_link_that_is_being_closed_is_dropped_once_and_not_dialled() {
-    let mut scene = Scene::new(Members::default());
+    let mut fixture = Fixture::new(AddressBook::default());
     let peers: Vec<PeerId> = (0..5).map(|_| PeerId::random()).collect();
     let ids: Vec<BrokerId> = peers.iter().map(id_of).chain([BrokerId(1)]).collect();
     for peer in &peers {
         let neighbours: Vec<BrokerId> = ids.iter().copied().filter(|id| *id != id_of(peer)).collect();
-        scene.tell(*peer, &neighbours);
+        fixture.tell(*peer, &neighbours);
     }
     let links: Vec<(PeerId, u32)> = peers.iter().copied().zip([1, 2, 16, 4, 8]).collect();
-    scene.link(&links);
-    assert_eq!(scene.look().1, [Action::Drop(id_of(&peers[2]))], "five are one too many, and it is the costliest");
-    assert_eq!(scene.look().1, []);
-    scene.linked.remove(&peers[2]);
-    scene.mesh.link_down(&peers[2], Loss::Brief, "closed by this side".into(), scene.now);
-    assert_eq!(scene.look().1, []);
+    fixture.link(&links);
+    assert_eq!(fixture.look().1, [Action::Drop(id_of(&peers[2]))], "five are one too many, and it is the costliest");
+    assert_eq!(fixture.look().1, []);
+    fixture.linked.remove(&peers[2]);
+    fixture.mesh.link_down(&peers[2], LinkLoss::Brief, "closed by this side".into(), fixture.now);
+    assert_eq!(fixture.look().1, []);
 }
 
 #[test]
-fn who_does_not_keep_a_link_is_tried_less_and_less_often() {
-    let mut scene = Scene::new(Members::default());
+fn short_lived_links_increase_the_backoff() {
+    let mut fixture = Fixture::new(AddressBook::default());
     let peer = PeerId::random();
-    scene.tell(peer, &[]);
+    fixture.tell(peer, &[]);
     let mut before = Duration::ZERO;
-    for (loss, least) in [(Loss::Brief, FIRST_RETRY / 2), (Loss::Brief, FIRST_RETRY), (Loss::ShutOut, LAST_RETRY / 2)] {
-        let actions = scene.look().1;
-        assert_eq!(scene.dialled(&actions), [id_of(&peer)]);
-        scene.mesh.reached(id_of(&peer));
-        scene.mesh.link_up(&peer);
-        scene.mesh.link_down(&peer, loss, "gone".into(), scene.now);
-        let wait = scene.mesh.retries[&id_of(&peer)].at - scene.now;
+    for (loss, least) in [
+        (LinkLoss::Brief, INITIAL_RETRY_DELAY / 2),
+        (LinkLoss::Brief, INITIAL_RETRY_DELAY),
+        (LinkLoss::IdentityConflict, MAX_RETRY_DELAY / 2),
+    ] {
+        let actions = fixture.look().1;
+        assert_eq!(fixture.dialled(&actions), [id_of(&peer)]);
+        fixture.mesh.reached(id_of(&peer));
+        fixture.mesh.link_up(&peer);
+        fixture.mesh.link_down(&peer, loss, "gone".into(), fixture.now);
+        let wait = fixture.mesh.retries[&id_of(&peer)].at - fixture.now;
         assert!(wait >= least && wait >= before, "{loss:?}: {wait:?}");
         before = wait;
-        scene.now += wait;
+        fixture.now += wait;
     }
 }
 
 #[test]
 fn a_nearer_member_takes_the_place_of_the_farthest_that_was_chosen() {
-    let mut scene = Scene::new(Members::default());
+    let mut fixture = Fixture::new(AddressBook::default());
     let peers: Vec<PeerId> = (0..4).map(|_| PeerId::random()).collect();
     let ids: Vec<BrokerId> = peers.iter().map(id_of).collect();
     for (at, peer) in peers.iter().enumerate() {
         let others = ids.iter().copied().enumerate().filter(|(other, _)| *other != at).map(|(_, id)| id);
-        scene.tell(*peer, &others.chain((at < 3).then_some(BrokerId(1))).collect::<Vec<_>>());
+        fixture.tell(*peer, &others.chain((at < 3).then_some(BrokerId(1))).collect::<Vec<_>>());
     }
-    scene.mesh.chosen = BTreeMap::from([(ids[0], true), (ids[1], false), (ids[2], false)]);
-    scene.link(&[(peers[0], 64), (peers[1], 8), (peers[2], 32)]);
-    scene.look();
-    scene.now += 2 * MEASURE;
-    let (_, actions) = scene.look();
+    fixture.mesh.chosen = BTreeMap::from([(ids[0], true), (ids[1], false), (ids[2], false)]);
+    fixture.link(&[(peers[0], 64), (peers[1], 8), (peers[2], 32)]);
+    fixture.look();
+    fixture.now += 2 * MEASURE_INTERVAL;
+    let (_, actions) = fixture.look();
     assert_eq!(actions, [Action::Dial(ids[3], Purpose::Measure)]);
-    scene.dialled(&actions);
+    fixture.dialled(&actions);
     let connection = ConnectionId::new_unchecked(9);
-    scene.mesh.dialling(ids[3], connection);
-    assert_eq!(scene.mesh.dialled(connection), Some((ids[3], true)));
-    let (linked, now) = (scene.linked.clone(), scene.now);
-    assert!(scene.mesh.measured(ids[3], Duration::from_millis(4), &linked, now));
-    assert_eq!(scene.mesh.dialled(connection), Some((ids[3], false)), "now the hello is said");
-    scene.mesh.reached(ids[3]);
-    scene.linked.insert(peers[3], false);
-    assert_eq!(scene.look().1, [], "the new one is not in sync yet");
-    scene.link(&[(peers[0], 64), (peers[1], 8), (peers[2], 32), (peers[3], 4)]);
-    scene.tell(peers[3], &[ids[0], ids[1], ids[2], BrokerId(1)]);
-    assert_eq!(scene.look().1, [Action::Drop(ids[2])], "the far one stays, though it costs more");
-    assert_eq!(scene.mesh.link_reason(&peers[3], false), LinkReason::Chosen);
+    fixture.mesh.dialling(ids[3], connection);
+    assert_eq!(fixture.mesh.dialled(connection), Some((ids[3], true)));
+    let (linked, now) = (fixture.linked.clone(), fixture.now);
+    assert!(fixture.mesh.measured(ids[3], Duration::from_millis(4), &linked, now));
+    assert_eq!(fixture.mesh.dialled(connection), Some((ids[3], false)), "now the hello is said");
+    fixture.mesh.reached(ids[3]);
+    fixture.linked.insert(peers[3], false);
+    assert_eq!(fixture.look().1, [], "the new one is not in sync yet");
+    fixture.link(&[(peers[0], 64), (peers[1], 8), (peers[2], 32), (peers[3], 4)]);
+    fixture.tell(peers[3], &[ids[0], ids[1], ids[2], BrokerId(1)]);
+    assert_eq!(fixture.look().1, [Action::Drop(ids[2])], "the far one stays, though it costs more");
+    assert_eq!(fixture.mesh.link_reason(&peers[3], false), LinkReason::Chosen);
 }
 
 #[test]
 fn a_member_that_is_no_nearer_gets_no_link() {
-    let mut scene = Scene::new(Members::default());
+    let mut fixture = Fixture::new(AddressBook::default());
     let peers: Vec<PeerId> = (0..4).map(|_| PeerId::random()).collect();
     for peer in &peers {
-        scene.tell(*peer, &[]);
+        fixture.tell(*peer, &[]);
     }
-    scene.mesh.chosen = BTreeMap::from([(id_of(&peers[0]), true), (id_of(&peers[1]), false)]);
-    scene.link(&[(peers[0], 64), (peers[1], 8)]);
-    scene.look();
+    fixture.mesh.chosen = BTreeMap::from([(id_of(&peers[0]), true), (id_of(&peers[1]), false)]);
+    fixture.link(&[(peers[0], 64), (peers[1], 8)]);
+    fixture.look();
     let member = id_of(&peers[3]);
-    scene.mesh.dial(member, Purpose::Measure, scene.now);
-    let (linked, now) = (scene.linked.clone(), scene.now);
-    assert!(!scene.mesh.measured(member, Duration::from_millis(9), &linked, now));
-    assert!(scene.mesh.dials.is_empty());
+    fixture.mesh.dial(member, Purpose::Measure, fixture.now);
+    let (linked, now) = (fixture.linked.clone(), fixture.now);
+    assert!(!fixture.mesh.measured(member, Duration::from_millis(9), &linked, now));
+    assert!(fixture.mesh.dials.is_empty());
     // An answer that never comes does not keep it from being tried again.
-    scene.mesh.dial(member, Purpose::Measure, scene.now);
-    scene.now += MEASURING;
-    scene.look();
-    assert!(scene.mesh.dials.is_empty());
+    fixture.mesh.dial(member, Purpose::Measure, fixture.now);
+    fixture.now += MEASURE_TIMEOUT;
+    fixture.look();
+    assert!(fixture.mesh.dials.is_empty());
 }

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use tokio::sync::Notify;
 
 /// The size of the cache of verified invitations, which is cleared when it is full.
-const KNOWN: usize = 1 << 17;
+const MAX_CACHED_INVITATIONS: usize = 1 << 17;
 
 /// Decides who may connect.
 #[derive(Debug, Default)]
@@ -53,7 +53,7 @@ struct Admitted {
 }
 
 /// What a broker may publish and get from now on, as the core is told.
-pub(crate) type NewBound = (BrokerId, Option<Arc<Bound>>);
+pub(crate) type BoundUpdate = (BrokerId, Option<Arc<Bound>>);
 
 fn revoked(peer: &PeerId) -> String {
     format!("the invitation of peer {peer} is revoked")
@@ -81,15 +81,15 @@ impl Admission {
     ///
     /// # Errors
     /// The reason, with a hint.
-    pub(crate) fn admit(&self, peer: &PeerId, shown: Option<&Bytes>, role: Role, now: u64) -> Result<(), String> {
+    pub(crate) fn admit(&self, peer: &PeerId, presented: Option<&Bytes>, role: Role, now: u64) -> Result<(), String> {
         if self.network.is_none() {
             let is_allowed = self.allowed.is_empty() || self.allowed.contains(peer);
             return if is_allowed { Ok(()) } else { Err(format!("peer {peer} is not on the allow-list")) };
         }
         let is_revoked = self.revoked_at(peer).is_some();
-        let invitation = self.invitation(peer, shown, now);
+        let invitation = self.invitation(peer, presented, now);
         if self.allowed.contains(peer) && !is_revoked {
-            self.note_admitted(peer, invitation.ok().flatten().map_or(0, |it| it.since), None);
+            self.record_admission(peer, invitation.ok().flatten().map_or(0, |it| it.since), None);
             return Ok(());
         }
         let invitation = invitation?.ok_or_else(|| match is_revoked {
@@ -101,7 +101,7 @@ impl Admission {
         })?;
         match (invitation.role, role) {
             (Invited::Core, _) | (Invited::Leaf, Role::Leaf | Role::Parent) => {
-                self.note_admitted(peer, invitation.since, Some(invitation.until));
+                self.record_admission(peer, invitation.since, Some(invitation.until));
                 Ok(())
             }
             (Invited::Leaf, Role::Core) => {
@@ -111,19 +111,19 @@ impl Admission {
         }
     }
 
-    /// Checks whether a client may connect, and returns its invitation. `shown` is the invitation's text form.
+    /// Checks whether a client may connect, and returns its invitation. `presented` is the invitation's text form.
     ///
     /// # Errors
     /// The invitation is invalid, or it is missing although it is required or the client's last one was revoked.
     pub(crate) fn admit_client(
         &self,
         peer_id: &str,
-        shown: Option<&Bytes>,
+        presented: Option<&Bytes>,
         is_required: bool,
         now: u64,
     ) -> Result<Option<Invitation>, String> {
         let (Some(_), Ok(peer)) = (self.network, peer_id.parse()) else { return Ok(None) };
-        let Some(shown) = shown else {
+        let Some(presented) = presented else {
             return match (self.revoked_at(&peer), is_required) {
                 (Some(_), _) => Err(revoked(&peer)),
                 (None, true) => Err("this broker requires an invitation from clients: create one with `enroute \
@@ -132,16 +132,16 @@ impl Admission {
                 (None, false) => Ok(None),
             };
         };
-        let (_, shown) = read_invitation(&String::from_utf8_lossy(shown))?;
-        let invitation = self.invitation(&peer, Some(&shown), now)?;
-        Ok(invitation.inspect(|invitation| self.note_admitted(&peer, invitation.since, None)))
+        let (_, presented) = read_invitation(&String::from_utf8_lossy(presented))?;
+        let invitation = self.invitation(&peer, Some(&presented), now)?;
+        Ok(invitation.inspect(|invitation| self.record_admission(&peer, invitation.since, None)))
     }
 
     /// Validates the invitation that a peer presents, if it presents one.
-    fn invitation(&self, peer: &PeerId, shown: Option<&Bytes>, now: u64) -> Result<Option<Invitation>, String> {
-        let (Some(network), Some(shown)) = (self.network, shown) else { return Ok(None) };
+    fn invitation(&self, peer: &PeerId, presented: Option<&Bytes>, now: u64) -> Result<Option<Invitation>, String> {
+        let (Some(network), Some(presented)) = (self.network, presented) else { return Ok(None) };
         let invitation = self
-            .read(peer, shown)
+            .read(peer, presented)
             .ok_or_else(|| format!("the invitation of peer {peer} is not signed by the network that it names"))?;
         let hint = || format!("create a new one with `enroute invite --peer {peer}`");
         if !self.trusts(invitation.network) {
@@ -163,7 +163,7 @@ impl Admission {
         Ok(Some(invitation))
     }
 
-    fn note_admitted(&self, peer: &PeerId, since: u64, until: Option<u64>) {
+    fn record_admission(&self, peer: &PeerId, since: u64, until: Option<u64>) {
         let mut all = self.admitted.lock();
         let admitted = all.entry(*peer).or_insert(Admitted { oldest: since, newest: None });
         admitted.oldest = admitted.oldest.min(since);
@@ -183,14 +183,14 @@ impl Admission {
     }
 
     /// What a broker may publish and get by the invitation that it shows, which has been judged; none if that is everything.
-    pub(crate) fn bound(&self, peer: &PeerId, shown: Option<&Bytes>) -> Option<Arc<Bound>> {
-        self.of_this_network(peer, shown)?.bound()
+    pub(crate) fn bound(&self, peer: &PeerId, presented: Option<&Bytes>) -> Option<Arc<Bound>> {
+        self.of_this_network(peer, presented)?.bound()
     }
 
     /// The same for the core, which need not hear of those that may do everything. A broker that shows nothing, or an older invitation than
     /// before, is held to the last one: what was said long ago may come again.
-    pub(crate) fn new_bound(&self, peer: &PeerId, shown: Option<&Bytes>) -> Option<NewBound> {
-        let invitation = self.of_this_network(peer, shown)?;
+    pub(crate) fn bound_update(&self, peer: &PeerId, presented: Option<&Bytes>) -> Option<BoundUpdate> {
+        let invitation = self.of_this_network(peer, presented)?;
         let (since, bound) = (invitation.since, invitation.bound());
         let mut all = self.bound.lock();
         let (latest, was_bound) = all.get(peer).copied().unwrap_or_default();
@@ -201,22 +201,22 @@ impl Admission {
         (bound.is_some() || was_bound).then(|| (BrokerId::of_peer(&peer.to_string()), bound))
     }
 
-    fn of_this_network(&self, peer: &PeerId, shown: Option<&Bytes>) -> Option<Invitation> {
-        let invitation = self.read(peer, shown?)?;
+    fn of_this_network(&self, peer: &PeerId, presented: Option<&Bytes>) -> Option<Invitation> {
+        let invitation = self.read(peer, presented?)?;
         (self.trusts(invitation.network) && invitation.peer == *peer).then_some(invitation)
     }
 
     /// Verifies an invitation's signature, or finds it in the cache.
-    fn read(&self, peer: &PeerId, shown: &Bytes) -> Option<Invitation> {
-        if let Some((_, invitation)) = self.known.lock().get(peer).filter(|(bytes, _)| bytes == shown) {
+    fn read(&self, peer: &PeerId, presented: &Bytes) -> Option<Invitation> {
+        if let Some((_, invitation)) = self.known.lock().get(peer).filter(|(bytes, _)| bytes == presented) {
             return Some(invitation.clone());
         }
-        let invitation = Invitation::verify(shown)?;
+        let invitation = Invitation::verify(presented)?;
         let mut known = self.known.lock();
-        if known.len() >= KNOWN {
+        if known.len() >= MAX_CACHED_INVITATIONS {
             known.clear();
         }
-        known.insert(*peer, (shown.clone(), invitation.clone()));
+        known.insert(*peer, (presented.clone(), invitation.clone()));
         Some(invitation)
     }
 
@@ -258,7 +258,7 @@ impl Admission {
     }
 
     /// Schedules an exchange of revocations with the neighbour on a new link.
-    pub(crate) fn note_neighbour(&self, peer: PeerId) {
+    pub(crate) fn queue_revocation_exchange(&self, peer: PeerId) {
         if self.network.is_some() {
             self.neighbours.lock().insert(peer);
             self.has_neighbours.notify_one();
@@ -294,18 +294,18 @@ mod tests {
     }
 
     #[test]
-    fn who_is_invited_is_let_in_and_others_learn_why_not() {
+    fn invited_peers_are_admitted_and_others_get_a_reason() {
         let (key, other_key) = (Keypair::generate_ed25519(), Keypair::generate_ed25519());
         let [peer, other, listed] = [(); 3].map(|()| Keypair::generate_ed25519().public().to_peer_id());
         let admission = Admission::new(Some(key.public().to_peer_id()), [listed].into());
-        let admit = |peer: &PeerId, shown: Option<&Bytes>, role| admission.admit(peer, shown, role, NOW + 10);
+        let admit = |peer: &PeerId, presented: Option<&Bytes>, role| admission.admit(peer, presented, role, NOW + 10);
         let core = invite(&key, peer, Invited::Core, 1);
         assert_eq!((admit(&peer, Some(&core), Role::Core), admit(&listed, None, Role::Core)), (Ok(()), Ok(())));
         let leaf = invite(&key, peer, Invited::Leaf, 1);
         assert_eq!(admit(&peer, Some(&leaf), Role::Leaf), Ok(()));
         let mut forged = core.to_vec();
         forged[20] ^= 1;
-        for (peer, shown, words) in [
+        for (peer, presented, words) in [
             (peer, None, "enroute invite --peer"),
             (other, Some(core.clone()), "of another peer"),
             (peer, Some(invite(&other_key, peer, Invited::Core, 1)), "another network"),
@@ -315,7 +315,7 @@ mod tests {
             (peer, Some(forged.into()), "not signed"),
             (peer, Some(Bytes::new()), "not signed"),
         ] {
-            let refused = admit(&peer, shown.as_ref(), Role::Core).unwrap_err();
+            let refused = admit(&peer, presented.as_ref(), Role::Core).unwrap_err();
             assert!(refused.contains(words), "{words}: {refused}");
         }
         assert!(read_invitation("12D3KooW").is_err_and(|error| error.contains("enroute invite")));
@@ -346,8 +346,8 @@ mod tests {
         assert_eq!(admission.admit(&peer, None, Role::Core, NOW), Ok(()));
         admission.revoke(&revoke(&key, peer, NOW).unwrap());
         assert!(admission.must_disconnect(&peer));
-        for shown in [None, Some(invite(&key, peer, Invited::Core, 1))] {
-            assert!(admission.admit(&peer, shown.as_ref(), Role::Core, NOW).unwrap_err().contains("revoked"));
+        for presented in [None, Some(invite(&key, peer, Invited::Core, 1))] {
+            assert!(admission.admit(&peer, presented.as_ref(), Role::Core, NOW).unwrap_err().contains("revoked"));
         }
     }
 
@@ -383,7 +383,7 @@ mod tests {
     }
 
     #[test]
-    fn an_invitation_may_say_what_a_broker_may_publish_and_get() {
+    fn an_invitation_can_restrict_a_brokers_events() {
         let (key, peer, admission) = closed_network();
         let whole = Invitation::new(&key, peer, Invited::Core, NOW, 1);
         let filter = |text: &str| Filter::parse(text).unwrap();
@@ -392,18 +392,18 @@ mod tests {
         let words = String::from_utf8(serde_json::to_vec(&whole).unwrap()).unwrap();
         assert!(words.ends_with(&format!("\"until\":{}}}", whole.until)), "{words}");
         let [whole, bound] = [whole, bound].map(|it| read_invitation(&it.sign(&key).unwrap()).unwrap().1);
-        assert_eq!((admission.new_bound(&peer, Some(&whole)), admission.new_bound(&peer, None)), (None, None));
+        assert_eq!((admission.bound_update(&peer, Some(&whole)), admission.bound_update(&peer, None)), (None, None));
         let expected = Arc::new(Bound { publish: Filter::always(), subscribe: filter("site = 'north'") });
         let id = BrokerId::of_peer(&peer.to_string());
         for _ in 0..2 {
-            assert_eq!(admission.new_bound(&peer, Some(&bound)), Some((id, Some(expected.clone()))));
+            assert_eq!(admission.bound_update(&peer, Some(&bound)), Some((id, Some(expected.clone()))));
         }
-        assert_eq!(admission.new_bound(&PeerId::random(), Some(&bound)), None, "it is another one's");
-        assert_eq!(admission.new_bound(&peer, Some(&whole)), Some((id, None)), "a later one says nothing of it");
+        assert_eq!(admission.bound_update(&PeerId::random(), Some(&bound)), None, "it is another one's");
+        assert_eq!(admission.bound_update(&peer, Some(&whole)), Some((id, None)), "a later one says nothing of it");
     }
 
     #[test]
-    fn without_a_network_and_a_list_everybody_may_join() {
+    fn an_open_broker_admits_any_peer() {
         let [peer, listed] = [(); 2].map(|()| PeerId::random());
         assert_eq!(Admission::default().admit(&peer, None, Role::Core, NOW), Ok(()));
         let closed = Admission::new(None, [listed].into());

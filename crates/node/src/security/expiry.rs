@@ -59,7 +59,7 @@ pub(crate) fn watch(context: &Shared) {
             }
             for peer in context.admission.take_expired(unix_seconds()) {
                 tracing::warn!(%peer, "excluding a broker whose invitation has expired");
-                let _ = context.control.send(ControlInput::PutOut(peer)).await;
+                let _ = context.control.send(ControlInput::Evict(peer)).await;
             }
         }
     });

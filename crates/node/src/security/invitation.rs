@@ -14,11 +14,11 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use std::sync::Arc;
 
 /// The signed bytes begin with the kind of statement, so that one kind cannot pass for the other.
-const INVITATION: &[u8] = b"enroute-invitation-1\n";
+const INVITATION_PREFIX: &[u8] = b"enroute-invitation-1\n";
 const REVOCATION: &[u8] = b"enroute-revocation-1\n";
 const SIGNATURE_BYTES: usize = 64;
 /// The size of the largest invitation that fits a handshake.
-const MAX_INVITATION: usize = 2 << 10;
+const MAX_INVITATION_BYTES: usize = 2 << 10;
 pub(crate) const DAY: u64 = 86_400;
 
 /// The role that an invitation grants.
@@ -82,10 +82,10 @@ impl Invitation {
     /// # Errors
     /// The key cannot sign, or the invitation exceeds 2 KiB.
     pub fn sign(&self, key: &Keypair) -> Result<String, String> {
-        let signed = seal(key, INVITATION, self)?;
+        let signed = sign_statement(key, INVITATION_PREFIX, self)?;
         match signed.len() {
-            length if length > MAX_INVITATION => {
-                Err(format!("the invitation has {length} bytes, more than {MAX_INVITATION}: use shorter filters"))
+            length if length > MAX_INVITATION_BYTES => {
+                Err(format!("the invitation has {length} bytes, more than {MAX_INVITATION_BYTES}: use shorter filters"))
             }
             _ => Ok(BASE64URL_NOPAD.encode(&signed)),
         }
@@ -111,7 +111,7 @@ impl Invitation {
 
     /// Decodes an invitation if the network that it names has signed it.
     pub(crate) fn verify(bytes: &[u8]) -> Option<Invitation> {
-        open(INVITATION, bytes, |it: &Invitation| it.network)
+        verify_statement(INVITATION_PREFIX, bytes, |it: &Invitation| it.network)
     }
 }
 
@@ -119,7 +119,7 @@ impl Revocation {
     /// Decodes a line of text if the network that it names has signed it.
     pub(crate) fn verify(line: &str) -> Option<Revocation> {
         let bytes = BASE64URL_NOPAD.decode(line.trim().as_bytes()).ok()?;
-        open(REVOCATION, &bytes, |it: &Revocation| it.network)
+        verify_statement(REVOCATION, &bytes, |it: &Revocation| it.network)
     }
 }
 
@@ -132,7 +132,7 @@ impl Revocation {
 /// The key cannot sign.
 pub fn revoke(key: &Keypair, peer: PeerId, now: u64) -> Result<String, String> {
     let revocation = Revocation { network: key.public().to_peer_id(), peer, at: now };
-    seal(key, REVOCATION, &revocation).map(|signed| BASE64URL_NOPAD.encode(&signed))
+    sign_statement(key, REVOCATION, &revocation).map(|signed| BASE64URL_NOPAD.encode(&signed))
 }
 
 /// Parses the text form of an invitation and verifies its signature. Also returns its binary form.
@@ -140,7 +140,7 @@ pub fn revoke(key: &Keypair, peer: PeerId, now: u64) -> Result<String, String> {
 /// # Errors
 /// The text is not a complete, correctly signed invitation.
 pub fn read_invitation(text: &str) -> Result<(Invitation, Bytes), String> {
-    let bytes = BASE64URL_NOPAD.decode(text.trim().as_bytes()).ok().filter(|bytes| bytes.len() <= MAX_INVITATION);
+    let bytes = BASE64URL_NOPAD.decode(text.trim().as_bytes()).ok().filter(|bytes| bytes.len() <= MAX_INVITATION_BYTES);
     let invitation = bytes.as_deref().and_then(Invitation::verify);
     match invitation.zip(bytes) {
         Some((invitation, bytes)) => Ok((invitation, bytes.into())),
@@ -148,14 +148,14 @@ pub fn read_invitation(text: &str) -> Result<(Invitation, Bytes), String> {
     }
 }
 
-fn seal(key: &Keypair, purpose: &[u8], statement: &impl Serialize) -> Result<Vec<u8>, String> {
+fn sign_statement(key: &Keypair, purpose: &[u8], statement: &impl Serialize) -> Result<Vec<u8>, String> {
     let mut bytes = serde_json::to_vec(statement).map_err(|error| error.to_string())?;
     let signature = key.sign(&[purpose, &bytes].concat()).map_err(|error| error.to_string())?;
     bytes.extend(signature);
     Ok(bytes)
 }
 
-fn open<T: DeserializeOwned>(purpose: &[u8], bytes: &[u8], network: impl Fn(&T) -> PeerId) -> Option<T> {
+fn verify_statement<T: DeserializeOwned>(purpose: &[u8], bytes: &[u8], network: impl Fn(&T) -> PeerId) -> Option<T> {
     let (json, signature) = bytes.split_at_checked(bytes.len().checked_sub(SIGNATURE_BYTES)?)?;
     let statement: T = serde_json::from_slice(json).ok()?;
     let network = network(&statement);

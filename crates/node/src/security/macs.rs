@@ -12,9 +12,9 @@ use std::sync::{Arc, Weak};
 use x25519_dalek::{X25519_BASEPOINT_BYTES, x25519};
 
 /// Secrets that are kept; beyond, all are made anew when they are needed.
-const SECRETS: usize = 1 << 16;
+const MAX_CACHED_SECRETS: usize = 1 << 16;
 /// Hashes that are kept: an interest is mostly told to many, in as many parts at most.
-const HASHES: usize = 16;
+const MAX_CACHED_HASHES: usize = 16;
 
 /// The public key that belongs to a secret one.
 pub(crate) fn public_key(secret: &[u8; 32]) -> [u8; 32] {
@@ -22,53 +22,53 @@ pub(crate) fn public_key(secret: &[u8; 32]) -> [u8; 32] {
 }
 
 /// See the module's page.
-pub(crate) struct Codes {
+pub(crate) struct MacKeys {
     context: Shared,
     /// What this broker and others know alone, by their public keys.
     secrets: BTreeMap<[u8; 32], [u8; 32]>,
     hashes: VecDeque<(Weak<InterestPart>, [u8; 32])>,
 }
 
-impl Codes {
-    pub(crate) fn new(context: Shared) -> Codes {
-        Codes { context, secrets: BTreeMap::new(), hashes: VecDeque::new() }
+impl MacKeys {
+    pub(crate) fn new(context: Shared) -> MacKeys {
+        MacKeys { context, secrets: BTreeMap::new(), hashes: VecDeque::new() }
     }
 
     /// Gives own letters their codes, for destinations that have a key.
-    pub(crate) fn put(&mut self, letters: &mut Letters, broker: &Broker) {
-        for letter in &mut letters.0 {
-            if letter.is_written_by(self.context.broker) {
-                let key = broker.link_state(letter.destination.broker).and_then(|record| record.letter_key);
-                letter.mac = key
-                    .map(|key| self.code(letter, &key).finalize().into_bytes()[..16].try_into().expect("it is longer"));
+    pub(crate) fn authenticate(&mut self, batch: &mut Letters, broker: &Broker) {
+        for message in &mut batch.0 {
+            if message.is_written_by(self.context.broker) {
+                let key = broker.link_state(message.destination.broker).and_then(|record| record.letter_key);
+                message.mac = key
+                    .map(|key| self.mac(message, &key).finalize().into_bytes()[..16].try_into().expect("it is longer"));
             }
         }
     }
 
     /// Takes out letters for this broker that are not to be believed; how many.
-    pub(crate) fn judge(&mut self, letters: &mut Letters, broker: &Broker) -> usize {
+    pub(crate) fn remove_forged(&mut self, batch: &mut Letters, broker: &Broker) -> usize {
         let (me, all_signed) = (self.context.broker, self.context.settings.signatures == Signatures::Require);
-        let count = letters.0.len();
-        letters.0.retain(|letter| {
-            if letter.destination.broker != me {
+        let count = batch.0.len();
+        batch.0.retain(|message| {
+            if message.destination.broker != me {
                 return true;
             }
-            let source = broker.link_state(letter.source.broker).map(|record| &**record);
-            let is_right = |key: &[u8; 32], mac: &[u8; 16]| self.code(letter, key).verify_truncated_left(mac).is_ok();
-            is_letter_believed(letter, source, all_signed, is_right)
+            let source = broker.link_state(message.source.broker).map(|record| &**record);
+            let is_right = |key: &[u8; 32], mac: &[u8; 16]| self.mac(message, key).verify_truncated_left(mac).is_ok();
+            is_letter_believed(message, source, all_signed, is_right)
         });
-        count - letters.0.len()
+        count - batch.0.len()
     }
 
-    fn code(&mut self, letter: &Routed, key: &[u8; 32]) -> Hmac<Sha256> {
-        if self.secrets.len() >= SECRETS {
+    fn mac(&mut self, message: &Routed, key: &[u8; 32]) -> Hmac<Sha256> {
+        if self.secrets.len() >= MAX_CACHED_SECRETS {
             self.secrets.clear();
         }
-        let own = &self.context.letter_secret;
+        let own = &self.context.mac_secret;
         let secret = *self.secrets.entry(*key).or_insert_with(|| x25519(*own, *key));
-        let mut code = Hmac::<Sha256>::new_from_slice(&secret).expect("a key may have any length");
-        code.update(&letter_words(letter, |part| self.hash(part)));
-        code
+        let mut mac = Hmac::<Sha256>::new_from_slice(&secret).expect("a key may have any length");
+        mac.update(&letter_words(message, |part| self.hash(part)));
+        mac
     }
 
     fn hash(&mut self, part: &Arc<InterestPart>) -> [u8; 32] {
@@ -77,7 +77,7 @@ impl Codes {
             return *hash;
         }
         let hash = hash_of_part(part);
-        self.hashes.truncate(HASHES - 1);
+        self.hashes.truncate(MAX_CACHED_HASHES - 1);
         self.hashes.push_front((Arc::downgrade(part), hash));
         hash
     }

@@ -2,7 +2,7 @@
 
 use crate::security::invitation::read_invitation;
 use crate::storage::data_dir::{read_if_exists, replace};
-use crate::storage::file_writer::Disk;
+use crate::storage::file_writer::FileWriter;
 use crate::{NodeConfig, NodeError, Settings};
 use libp2p::multiaddr::Protocol;
 use libp2p::{Multiaddr, PeerId};
@@ -40,14 +40,14 @@ impl Membership {
             .map_err(|error| NodeError::Damaged { path, reason: format!("{error}. {REMEDY}") })
     }
 
-    /// Writes the file if it differs. If that fails, the broker still starts, and `disk` warns and keeps trying.
-    pub(crate) fn store(&self, dir: &Path, disk: &Disk) {
+    /// Writes the file if it differs. If that fails, the broker still starts, and `file_writer` warns and keeps trying.
+    pub(crate) fn store(&self, dir: &Path, file_writer: &FileWriter) {
         if Membership::read(dir).is_ok_and(|stored| stored == *self) {
             return;
         }
         let text = serde_json::to_string(self).expect("the fields are strings and a boolean") + "\n";
         if replace(dir, FILE, text.as_bytes()).is_err() {
-            disk.write((FILE, text));
+            file_writer.write((FILE, text));
         }
     }
 

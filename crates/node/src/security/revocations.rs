@@ -11,11 +11,11 @@
 
 use crate::context::Shared;
 use crate::event_loop::ControlInput;
-use crate::security::access::Whose;
+use crate::security::access::Principal;
 use crate::security::admission::Admission;
 use crate::security::invitation::Revocation;
 use crate::storage::data_dir::read_if_exists;
-use crate::storage::file_writer::Disk;
+use crate::storage::file_writer::FileWriter;
 use crate::{NodeError, clients};
 use data_encoding::HEXLOWER;
 use enroute_filter::{Comparison, Conjunction, Constraint, Event, EventBuilder, Filter, Limits, Test};
@@ -33,7 +33,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 pub const REVOCATION: &str = "enroute.revocation";
 // All of these names begin with `REVOCATION`, which lets the events pass the filters of invitations.
 /// Marks a request for the whole list, and every reply.
-const QUESTION: &str = "enroute.revocations";
+const LIST_REQUEST: &str = "enroute.revocations";
 /// The peer id of the neighbour that a request is for.
 const RECIPIENT: &str = "enroute.revocations_for";
 /// The digest of the list of the broker that replies.
@@ -43,10 +43,10 @@ const DIGEST: &str = "enroute.revocations_digest";
 const FILE: &str = "revocations";
 const REMEDY: &str = "Restore the file, or delete it so that the broker fetches the revocations from its neighbours";
 /// The buffer size of the pipe to the broker.
-const PIPE: usize = 4 << 10;
+const PIPE_BYTES: usize = 4 << 10;
 /// The timeout of the hourly request, and the delay before the internal client is restarted.
-const TIMEOUT: Duration = Duration::from_secs(10);
-const ASK_INTERVAL: Duration = Duration::from_secs(3_600);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_secs(3_600);
 /// The timeouts, in milliseconds, of the attempts to reach a new neighbour, whose subscription takes time to arrive.
 const EXCHANGE_TIMEOUTS: [u64; 8] = [250, 500, 1_000, 2_000, 4_000, 8_000, 16_000, 32_000];
 /// Revocations in one event. A line has about 280 bytes, and a slow link should carry an event within the timeouts.
@@ -97,33 +97,33 @@ pub(crate) fn check_published(admission: &Admission, event: &Event) -> Result<()
 }
 
 /// Receives and exchanges revocations until the node stops.
-pub(crate) async fn follow(context: Shared, disk: Option<Disk>) {
-    while let Err(error) = Follower::run(&context, disk.as_ref()).await {
+pub(crate) async fn follow(context: Shared, file_writer: Option<FileWriter>) {
+    while let Err(error) = RevocationClient::run(&context, file_writer.as_ref()).await {
         tracing::warn!(%error, "cannot receive revocations; retrying");
-        sleep(TIMEOUT).await; // sleep: before trying again
+        sleep(REQUEST_TIMEOUT).await; // sleep: before trying again
     }
 }
 
 /// The internal client.
-struct Follower<'a> {
+struct RevocationClient<'a> {
     context: &'a Shared,
-    disk: Option<&'a Disk>,
+    file_writer: Option<&'a FileWriter>,
     client: Client,
     advertised: OnceCell<()>,
 }
 
-impl Follower<'_> {
-    async fn run(context: &Shared, disk: Option<&Disk>) -> Result<(), ClientError> {
+impl RevocationClient<'_> {
+    async fn run(context: &Shared, file_writer: Option<&FileWriter>) -> Result<(), ClientError> {
         let serving = context.clone();
         let connect = move || {
-            let (near, far) = tokio::io::duplex(PIPE);
-            serving.spawn(clients::serve(serving.clone(), Whose::Own, far));
+            let (near, far) = tokio::io::duplex(PIPE_BYTES);
+            serving.spawn(clients::serve(serving.clone(), Principal::Own, far));
             std::future::ready(Ok(near))
         };
         let options = Options { software: "follows revocations".into(), ..Options::default() };
         let client = Client::start(connect, options).await?;
-        let follower = Follower { context, disk, client, advertised: OnceCell::new() };
-        tokio::try_join!(follower.subscribe(), follower.receive(), follower.ask_hourly(), follower.serve_links())?;
+        let follower = RevocationClient { context, file_writer, client, advertised: OnceCell::new() };
+        tokio::try_join!(follower.subscribe(), follower.receive(), follower.poll_hourly(), follower.serve_links())?;
         Ok(())
     }
 
@@ -134,7 +134,7 @@ impl Follower<'_> {
 
     /// Without an advertisement, other brokers would send this one all of their filters.
     async fn advertise(&self) -> Result<(), ClientError> {
-        let filter = || any_of([REVOCATION, QUESTION, RECIPIENT].map(present));
+        let filter = || any_of([REVOCATION, LIST_REQUEST, RECIPIENT].map(present));
         let advertise = || async { self.client.advertise("revocations", filter()).await.map(drop) };
         self.advertised.get_or_try_init(advertise).await.copied()
     }
@@ -151,23 +151,24 @@ impl Follower<'_> {
         Err(error.unwrap_or_else(|| failed(&"the session has ended")))
     }
 
-    async fn ask_hourly(&self) -> Result<(), ClientError> {
+    async fn poll_hourly(&self) -> Result<(), ClientError> {
         // A broker that is alone has no one to ask.
         self.context.query(|joined| ControlInput::Joined { others: 1, joined }).await;
         self.advertise().await?;
         loop {
-            let question = Event::builder().attribute(QUESTION, true).build().map_err(|error| failed(&error))?;
-            if let Ok(reply) = self.client.request(question, TIMEOUT).await {
+            let request = Event::builder().attribute(LIST_REQUEST, true).build().map_err(|error| failed(&error))?;
+            if let Ok(reply) = self.client.request(request, REQUEST_TIMEOUT).await {
                 self.apply(&reply, true).await;
             }
             // The broker is in the group only between its own requests, so that it never answers itself.
-            let mut member = self.client.group(QUESTION, any_of([present(QUESTION)]), Sharing::default()).await?;
-            let next_request = Instant::now() + ASK_INTERVAL;
-            while let Ok(question) = tokio::time::timeout_at(next_request, member.next()).await {
-                let question = question.ok_or_else(|| failed(&"the group has ended"))?;
+            let mut member =
+                self.client.group(LIST_REQUEST, any_of([present(LIST_REQUEST)]), Sharing::default()).await?;
+            let next_request = Instant::now() + POLL_INTERVAL;
+            while let Ok(request) = tokio::time::timeout_at(next_request, member.next()).await {
+                let request = request.ok_or_else(|| failed(&"the group has ended"))?;
                 let lines = self.context.admission.revocations();
                 let list = to_text(&lines[..lines.len().min(LINES_PER_REPLY)]);
-                self.reply(&question, Event::builder().payload(list.into_bytes())).await;
+                self.reply(&request, Event::builder().payload(list.into_bytes())).await;
             }
         }
     }
@@ -221,7 +222,7 @@ impl Follower<'_> {
     }
 
     async fn reply(&self, request: &Delivery, reply: EventBuilder) {
-        if let Ok(reply) = reply.attribute(QUESTION, true).build() {
+        if let Ok(reply) = reply.attribute(LIST_REQUEST, true).build() {
             // A requester that has stopped waiting asks again.
             let _ = self.client.reply(request, reply).await;
         }
@@ -239,15 +240,15 @@ impl Follower<'_> {
         let lines = own.into_iter().chain(std::str::from_utf8(&payload).unwrap_or_default().lines());
         let (peers, lines): (Vec<PeerId>, Vec<String>) =
             lines.filter_map(|line| Some((admission.revoke(line)?, line.trim().to_owned()))).unzip();
-        if let Some(disk) = self.disk.filter(|_| !peers.is_empty()) {
-            disk.write((FILE, to_text(&admission.revocations())));
+        if let Some(file_writer) = self.file_writer.filter(|_| !peers.is_empty()) {
+            file_writer.write((FILE, to_text(&admission.revocations())));
         }
         for peer in peers {
             if peer == self.context.peer {
                 tracing::warn!("the network has revoked this broker's earlier invitations");
             } else if admission.must_disconnect(&peer) {
                 tracing::warn!(%peer, "the network has revoked the invitation of a peer");
-                let _ = self.context.control.send(ControlInput::PutOut(peer)).await;
+                let _ = self.context.control.send(ControlInput::Evict(peer)).await;
             } else {
                 tracing::warn!(%peer, "a revoked peer stays connected, because it has a newer invitation");
             }

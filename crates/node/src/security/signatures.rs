@@ -1,7 +1,7 @@
 //! Who has said what: own records are signed as they leave, and those of others are judged before the core hears of them.
 
 use crate::context::{Context, Shared};
-use crate::security::admission::NewBound;
+use crate::security::admission::BoundUpdate;
 use bytes::Bytes;
 use enroute_broker::{BrokerId, LinkState, Message, Role, ScopeRecord};
 use enroute_wire::{Claim, Doubt, SIGNATURE, WireError, check_record, seal_link_state, seal_scope};
@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Records that are known to be right; beyond, all are forgotten, and checked again when they come again.
-const VOUCHED: usize = 1 << 17;
+const MAX_VERIFIED_RECORDS: usize = 1 << 17;
 
 /// The policy for signatures on the routing records that other brokers forward.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,18 +42,18 @@ impl Signer {
     }
 
     /// A message as it leaves: an own record is signed, once for each version.
-    pub(crate) fn sealed(&mut self, message: Message) -> Message {
+    pub(crate) fn sign_if_own(&mut self, message: Message) -> Message {
         let Signer { context, peer_id, link_state, scope } = self;
         match message {
             Message::LinkState(record) if record.origin == context.broker => {
                 if link_state.as_ref().is_none_or(|last| last.version != record.version) {
-                    *link_state = unless_failed(seal_link_state(&record, |words| context.sign(words)));
+                    *link_state = unless_failed(seal_link_state(&record, |payload| context.sign(payload)));
                 }
                 Message::LinkState(link_state.clone().unwrap_or(record))
             }
             Message::Scope(record) if record.origin == context.broker => {
                 if scope.as_ref().is_none_or(|last| last.version != record.version) {
-                    *scope = unless_failed(seal_scope(&record, peer_id, |words| context.sign(words)));
+                    *scope = unless_failed(seal_scope(&record, peer_id, |payload| context.sign(payload)));
                 }
                 Message::Scope(scope.clone().unwrap_or(record))
             }
@@ -68,11 +68,11 @@ fn unless_failed<T>(sealed: Result<T, WireError>) -> Option<Arc<T>> {
 
 /// What is to be done with a message that a neighbour passes on.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Verdict {
+pub(crate) enum RecordCheck {
     /// The core may hear it.
-    Believed,
+    Accepted,
     /// Nobody vouches for it, and the neighbour need not know that.
-    Doubted(&'static str),
+    Unverified(&'static str),
     /// The broker that speaks is no member of this network.
     Outsider(BrokerId),
     /// The neighbour should have known that it is wrong.
@@ -81,72 +81,72 @@ pub(crate) enum Verdict {
 
 /// The seals that were right last, by who speaks of what: most records come over several links.
 #[derive(Default)]
-pub(crate) struct Vouched(Mutex<BTreeMap<(BrokerId, bool), Bytes>>);
+pub(crate) struct VerifiedRecords(Mutex<BTreeMap<(BrokerId, bool), Bytes>>);
 
-impl Vouched {
-    fn holds(&self, about: (BrokerId, bool), seal: &Bytes) -> bool {
-        self.0.lock().get(&about) == Some(seal)
+impl VerifiedRecords {
+    fn contains(&self, key: (BrokerId, bool), seal: &Bytes) -> bool {
+        self.0.lock().get(&key) == Some(seal)
     }
 
-    fn note(&self, about: (BrokerId, bool), seal: Bytes) {
+    fn insert(&self, key: (BrokerId, bool), seal: Bytes) {
         let mut seals = self.0.lock();
-        if seals.len() >= VOUCHED {
+        if seals.len() >= MAX_VERIFIED_RECORDS {
             seals.clear();
         }
-        seals.insert(about, seal);
+        seals.insert(key, seal);
     }
 }
 
 impl Context {
     /// Judges what a neighbour passes on. A signature costs some 50 microseconds: no task but the neighbour's own may wait for that.
-    pub(crate) fn judge(&self, message: &Message) -> Verdict {
-        let (about, seal) = match message {
+    pub(crate) fn verify_record(&self, message: &Message) -> RecordCheck {
+        let (key, seal) = match message {
             Message::LinkState(record) => ((record.origin, false), &record.seal),
             Message::Scope(record) => ((record.origin, true), &record.seal),
             Message::Offer { .. } | Message::Synced | Message::SyncedAck | Message::Routed(_) | Message::Leaf(_) => {
-                return Verdict::Believed;
+                return RecordCheck::Accepted;
             }
         };
         let all_signed = self.settings.signatures == Signatures::Require;
-        let is_known = seal.as_ref().is_some_and(|seal| self.vouched.holds(about, seal));
+        let is_known = seal.as_ref().is_some_and(|seal| self.verified_records.contains(key, seal));
         match check_record(message, all_signed, |claim| is_known || is_signed(claim)) {
             Ok(()) => {}
-            Err(Doubt::Unsigned) => return Verdict::Doubted("forwards unsigned records"),
+            Err(Doubt::Unsigned) => return RecordCheck::Unverified("forwards unsigned records"),
             Err(Doubt::Forged) => {
-                return Verdict::Forged(format!("a record of broker {} with an invalid signature", about.0));
+                return RecordCheck::Forged(format!("a record of broker {} with an invalid signature", key.0));
             }
         }
         if let Some(seal) = seal.as_ref().filter(|_| !is_known) {
-            self.vouched.note(about, seal.clone());
+            self.verified_records.insert(key, seal.clone());
         }
         match message {
-            Message::LinkState(record) => self.judge_origin(record),
-            _ => Verdict::Believed,
+            Message::LinkState(record) => self.verify_origin(record),
+            _ => RecordCheck::Accepted,
         }
     }
 
-    fn judge_origin(&self, record: &LinkState) -> Verdict {
+    fn verify_origin(&self, record: &LinkState) -> RecordCheck {
         let Ok(peer) = record.peer_id.parse::<PeerId>() else {
-            return Verdict::Doubted("forwards records of brokers without a valid peer id");
+            return RecordCheck::Unverified("forwards records of brokers without a valid peer id");
         };
         if peer == self.peer || self.admit(&peer, record.invitation.as_ref(), Role::Core).is_ok() {
-            return Verdict::Believed;
+            return RecordCheck::Accepted;
         }
-        self.note_refusal(peer.to_string(), "the broker is not admitted to this network".into());
-        Verdict::Outsider(BrokerId::of_peer(&record.peer_id))
+        self.record_refusal(peer.to_string(), "the broker is not admitted to this network".into());
+        RecordCheck::Outsider(BrokerId::of_peer(&record.peer_id))
     }
 
     /// What follows from a message that is believed for what its origin may publish and get. Without a signature somebody else may have shown
     /// an old invitation of that broker: it gives nobody more than before.
-    pub(crate) fn new_bound(&self, message: &Message) -> Option<NewBound> {
+    pub(crate) fn bound_update(&self, message: &Message) -> Option<BoundUpdate> {
         let Message::LinkState(record) = message else { return None };
-        let shown = record.invitation.as_ref().filter(|_| record.origin != self.broker)?;
-        let (broker, bound) = self.admission.new_bound(&record.peer_id.parse().ok()?, Some(shown))?;
+        let presented = record.invitation.as_ref().filter(|_| record.origin != self.broker)?;
+        let (broker, bound) = self.admission.bound_update(&record.peer_id.parse().ok()?, Some(presented))?;
         (bound.is_some() || record.seal.is_some()).then_some((broker, bound))
     }
 
-    fn sign(&self, words: &[u8]) -> [u8; SIGNATURE] {
-        let signature = self.keypair.sign(words).ok().and_then(|signature| signature.try_into().ok());
+    fn sign(&self, payload: &[u8]) -> [u8; SIGNATURE] {
+        let signature = self.keypair.sign(payload).ok().and_then(|signature| signature.try_into().ok());
         signature.expect("a broker's key is an ed25519 key, which can sign anything")
     }
 }
@@ -182,7 +182,7 @@ mod tests {
             seal: None,
         };
         let scope = ScopeRecord { origin, version, scope: Scope::Anything, seal: None };
-        let sign = |words: &[u8]| keypair.sign(words).unwrap().try_into().unwrap();
+        let sign = |payload: &[u8]| keypair.sign(payload).unwrap().try_into().unwrap();
         [
             Message::LinkState(seal_link_state(&links, sign).unwrap().into()),
             Message::Scope(seal_scope(&scope, &peer_id, sign).unwrap().into()),
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_is_its_signers_alone() {
+    fn a_signature_covers_the_record_and_its_origin() {
         for message in records(&Keypair::generate_ed25519()) {
             let claim = Claim::of(&message).expect("it is signed");
             assert!(is_signed(&claim));

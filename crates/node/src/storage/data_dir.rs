@@ -22,10 +22,10 @@ pub(crate) const LOCK: &str = "lock";
 const KEY_REMEDY: &str = "restore it from a backup, or delete it to start with a new identity";
 
 /// The latest incarnation that is believed where there is no clock to go by: as milliseconds since 1970 it is thousands of years away.
-const LAST_INCARNATION: u64 = 1 << 48;
+const MAX_INCARNATION: u64 = 1 << 48;
 
 /// More than any key or number takes.
-const MAX_FILE: u64 = 4096;
+const MAX_FILE_BYTES: u64 = 4096;
 
 /// A data directory that this process has locked. Dropping it releases the lock.
 #[derive(Debug)]
@@ -85,9 +85,9 @@ impl DataDir {
     /// Positions in the log must ascend, so a broker with a log stays above a run whose clock was ahead. One without a
     /// log returns to its clock, because brokers before 0.1.2 refuse an incarnation from the future.
     pub(crate) fn begin_incarnation(&self, in_log: u64) -> u64 {
-        let latest = latest_incarnation().unwrap_or(LAST_INCARNATION);
+        let latest = latest_incarnation().unwrap_or(MAX_INCARNATION);
         let stored = match self.read_incarnation() {
-            Ok(stored) if stored <= latest || (in_log > 0 && stored < LAST_INCARNATION) => stored,
+            Ok(stored) if stored <= latest || (in_log > 0 && stored < MAX_INCARNATION) => stored,
             Ok(stored) => {
                 tracing::warn!(stored, "ignoring the stored incarnation, which is ahead of the clock");
                 0
@@ -111,7 +111,7 @@ impl DataDir {
     /// 0 before the first life.
     fn read_incarnation(&self) -> Result<u64, NodeError> {
         let path = self.path.join(INCARNATION);
-        let Some(bytes) = read(&path, MAX_FILE)? else { return Ok(0) };
+        let Some(bytes) = read(&path, MAX_FILE_BYTES)? else { return Ok(0) };
         let number = std::str::from_utf8(&bytes).ok().and_then(|text| text.trim().parse().ok());
         number.ok_or_else(|| NodeError::Damaged { path, reason: "not a number".into() })
     }
@@ -180,8 +180,8 @@ pub(crate) fn create(path: &Path) -> io::Result<()> {
 /// [`NodeError::DataDir`], [`NodeError::Damaged`].
 pub fn read_keypair(data_dir: &Path) -> Result<Option<Keypair>, NodeError> {
     let path = data_dir.join(KEY);
-    let Some(bytes) = read(&path, MAX_FILE)? else { return Ok(None) };
-    warn_of_readers(&path);
+    let Some(bytes) = read(&path, MAX_FILE_BYTES)? else { return Ok(None) };
+    warn_if_accessible_to_others(&path);
     // What the decoder says of no bytes at all is of another kind of key.
     match Keypair::from_protobuf_encoding(&bytes) {
         Ok(keypair) => Ok(Some(keypair)),
@@ -233,7 +233,7 @@ fn read(path: &Path, max_bytes: u64) -> Result<Option<Vec<u8>>, NodeError> {
 }
 
 #[cfg(unix)]
-fn warn_of_readers(path: &Path) {
+fn warn_if_accessible_to_others(path: &Path) {
     use std::os::unix::fs::PermissionsExt;
     if let Ok(metadata) = fs::metadata(path)
         && metadata.permissions().mode() & 0o077 != 0
@@ -243,7 +243,7 @@ fn warn_of_readers(path: &Path) {
 }
 
 #[cfg(not(unix))]
-fn warn_of_readers(_path: &Path) {}
+fn warn_if_accessible_to_others(_path: &Path) {}
 
 pub(crate) fn failed(action: &'static str, path: &Path, source: io::Error) -> NodeError {
     NodeError::DataDir { action, path: path.to_owned(), source }

@@ -8,27 +8,27 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 /// Between two tries.
-const AGAIN: Duration = Duration::from_secs(10);
+const RETRY_DELAY: Duration = Duration::from_secs(10);
 
 /// A name, and what the file is to hold.
-type Wanted = (&'static str, String);
+type FileUpdate = (&'static str, String);
 
 /// Takes files to be written.
 #[derive(Clone)]
-pub(crate) struct Disk(mpsc::UnboundedSender<Wanted>);
+pub(crate) struct FileWriter(mpsc::UnboundedSender<FileUpdate>);
 
-impl Disk {
+impl FileWriter {
     /// The first file is written when this returns, if the disk takes it. Others are until nobody is left who could want any, and until then
     /// the directory is locked.
-    pub(crate) fn start(context: &Context, data_dir: DataDir, first: Wanted) -> Disk {
-        let (sender, wanted) = mpsc::unbounded_channel();
+    pub(crate) fn start(context: &Context, data_dir: DataDir, first: FileUpdate) -> FileWriter {
+        let (sender, updates) = mpsc::unbounded_channel();
         let files = Files { data_dir, unwritten: BTreeMap::from([first]), is_failing: false };
-        context.spawn(write(files.write(), wanted));
-        Disk(sender)
+        context.spawn(write(files.write(), updates));
+        FileWriter(sender)
     }
 
     /// Has a file replaced as a whole, soon.
-    pub(crate) fn write(&self, file: Wanted) {
+    pub(crate) fn write(&self, file: FileUpdate) {
         // After the task has been cut short nothing is stored any more.
         let _ = self.0.send(file);
     }
@@ -64,9 +64,9 @@ impl Files {
     }
 }
 
-async fn write(mut files: Files, mut wanted: mpsc::UnboundedReceiver<Wanted>) {
+async fn write(mut files: Files, mut updates: mpsc::UnboundedReceiver<FileUpdate>) {
     loop {
-        let next = if files.is_failing { timeout(AGAIN, wanted.recv()).await } else { Ok(wanted.recv().await) };
+        let next = if files.is_failing { timeout(RETRY_DELAY, updates.recv()).await } else { Ok(updates.recv().await) };
         match next {
             Ok(Some((name, content))) => drop(files.unwritten.insert(name, content)),
             Ok(None) => return,
@@ -85,7 +85,7 @@ mod tests {
     use std::fs;
 
     #[test]
-    fn what_could_not_be_written_is_left_for_the_next_time() {
+    fn a_failed_write_is_retried() {
         let path = std::env::temp_dir().join(format!("enroute-disk-{}", std::process::id()));
         fs::create_dir_all(path.join("members/in the way")).unwrap();
         let unwritten = BTreeMap::from([("incarnation", "7".to_owned()), ("members", "many".to_owned())]);

@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_file_stands_for_the_whole_log() {
+    fn a_damaged_file_is_a_gap_over_the_whole_log() {
         for text in ["", "restore 7.1", "restore 7.1 end\n\0\0"] {
             assert!(matches!(parse(text)[..], [PendingGap { after, until: None, .. }] if after == Position::default()));
         }

@@ -39,10 +39,10 @@ const STATE_FILE: &str = "log.state";
 /// The kind of [`Problem`] for a damaged, repaired or restored log.
 const LOG_DAMAGED: &str = "log_damaged";
 /// The interval at which retention is applied and failed writes and reads are retried.
-const TICK: Duration = Duration::from_secs(1);
+const TICK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A request to the log's thread.
-pub(crate) enum Work {
+pub(crate) enum LogRequest {
     Append {
         at: Position,
         entry: Bytes,
@@ -97,7 +97,7 @@ impl Storage {
     /// Starts the log's thread, which closes the log when the returned sender is dropped.
     ///
     /// Call this before the core's task starts, so that the core learns of gaps before it serves anyone.
-    pub(crate) fn start(self, context: &Shared, started: Instant) -> (UnboundedSender<Work>, Recovered) {
+    pub(crate) fn start(self, context: &Shared, started: Instant) -> (UnboundedSender<LogRequest>, Recovered) {
         let gaps_handled = self.report_gaps(context);
         let Storage { data_dir, log, limits, recovered, .. } = self;
         let writer = Writer::new(context.clone(), data_dir, log, limits, recovered.ran, started);
@@ -138,16 +138,16 @@ impl Storage {
 }
 
 /// Wakes the log's thread regularly, without keeping it alive.
-async fn send_ticks(work: WeakUnboundedSender<Work>, gaps_handled: Option<oneshot::Receiver<u64>>) {
+async fn send_ticks(work: WeakUnboundedSender<LogRequest>, gaps_handled: Option<oneshot::Receiver<u64>>) {
     let send = |item| work.upgrade().is_some_and(|work| work.send(item).is_ok());
     if let Some(handled) = gaps_handled
         && handled.await.is_ok()
     {
-        send(Work::GapsAppended);
+        send(LogRequest::GapsAppended);
     }
-    let mut ticks = interval(TICK);
+    let mut ticks = interval(TICK_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    while send(Work::Tick) {
+    while send(LogRequest::Tick) {
         ticks.tick().await;
     }
 }

@@ -46,7 +46,7 @@ impl Limits {
     }
 
     pub(super) fn due(self, log: &Log, running: Duration) -> Option<Due> {
-        let part = log.oldest_part()?;
+        let part = log.oldest_segment()?;
         let is_over_size = log.used_bytes() > self.bytes;
         let upto = from_log(enroute_log::Position { number: part.before.number - 1, ..part.before });
         (is_over_size || running.saturating_sub(part.running) >= self.age).then_some(Due { upto, is_over_size })

@@ -1,13 +1,13 @@
 //! The log's thread. Everything that the core appends while the disk is busy goes into the next commit.
 
 use super::retention::{Due, Limits};
-use super::{LOG_DAMAGED, Work, entry_of, from_log, gaps, log_files, to_log};
+use super::{LOG_DAMAGED, LogRequest, entry_of, from_log, gaps, log_files, to_log};
 use crate::clock::unix_milliseconds;
 use crate::context::Shared;
 use crate::event_loop::ControlInput;
 use bytes::Bytes;
 use enroute_broker::{After, Fetched, Input, InputExt, Position, Problem, Time};
-use enroute_log::{Error, Found, Log};
+use enroute_log::{Error, Log, ReadResult};
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -84,17 +84,17 @@ impl Writer {
     }
 
     /// Runs until the core is gone, and then closes the log.
-    pub(super) fn run(mut self, mut work: UnboundedReceiver<Work>) {
+    pub(super) fn run(mut self, mut work: UnboundedReceiver<LogRequest>) {
         while let Some(first) = work.blocking_recv() {
             let (mut next, mut reads, mut is_tick) = (Some(first), Vec::new(), false);
             while let Some(item) = next {
                 match item {
-                    Work::Append { at, entry } => self.append(at, entry),
-                    Work::Checkpoint(checkpoint) => self.begin_segment(&checkpoint),
-                    Work::Fetch { read, after, bytes } => reads.push(Read { number: read, after, bytes }),
-                    Work::Release { upto } => self.release(upto),
-                    Work::GapsAppended => self.are_gaps_appended = true,
-                    Work::Tick => is_tick = true,
+                    LogRequest::Append { at, entry } => self.append(at, entry),
+                    LogRequest::Checkpoint(checkpoint) => self.begin_segment(&checkpoint),
+                    LogRequest::Fetch { read, after, bytes } => reads.push(Read { number: read, after, bytes }),
+                    LogRequest::Release { upto } => self.release(upto),
+                    LogRequest::GapsAppended => self.are_gaps_appended = true,
+                    LogRequest::Tick => is_tick = true,
                 }
                 next = work.try_recv().ok();
             }
@@ -152,7 +152,7 @@ impl Writer {
             self.create_log();
         }
         let running = self.running();
-        let Some(log) = self.log.as_mut().filter(|log| !self.has_failed && log.gathered_bytes() > 0) else {
+        let Some(log) = self.log.as_mut().filter(|log| !self.has_failed && log.uncommitted_bytes() > 0) else {
             return false;
         };
         if let Err(error) = log.commit(unix_milliseconds(), running) {
@@ -217,7 +217,7 @@ impl Writer {
             self.confirm();
         }
         let Some(log) = &mut self.log else { return };
-        let released = log.forget(to_log(Position { number: upto.number.saturating_add(1), ..upto }));
+        let released = log.delete_before(to_log(Position { number: upto.number.saturating_add(1), ..upto }));
         // A busy log reuses the file soon. A quiet one would keep expired events on the disk.
         if self.is_disk_full || !self.due.is_some_and(|due| due.is_over_size) {
             log.remove_spare();
@@ -243,7 +243,8 @@ impl Writer {
 
     /// Deletes the file of pending gaps once the log has them.
     fn clear_gaps(&mut self) {
-        let is_committed = || self.unlogged.is_empty() && self.log.as_ref().is_none_or(|log| log.gathered_bytes() == 0);
+        let is_committed =
+            || self.unlogged.is_empty() && self.log.as_ref().is_none_or(|log| log.uncommitted_bytes() == 0);
         if self.are_gaps_appended && !self.has_failed && is_committed() {
             self.are_gaps_appended = false;
             if let Err(error) = gaps::clear(&self.data_dir) {
@@ -274,8 +275,8 @@ impl Writer {
             After::Position(position) => enroute_log::After::Position(to_log(position)),
             After::Ran(ran) => enroute_log::After::Ran(ran.since(Time(0))),
         };
-        let fetched = match self.log.as_ref().map_or(Ok(Found::default()), |log| log.read(after, read.bytes)) {
-            Ok(Found { entries, end, lost }) => {
+        let fetched = match self.log.as_ref().map_or(Ok(ReadResult::default()), |log| log.read(after, read.bytes)) {
+            Ok(ReadResult { entries, end, lost }) => {
                 Fetched { entries: entries.into_iter().map(entry_of).collect(), end, lost: lost.map(from_log) }
             }
             Err(error @ Error::Unreadable { upto, .. }) => {

@@ -1,7 +1,8 @@
 //! What is promised of answered subscriptions: at the two ends of a line of six brokers, and while links are replaced.
 
 use crate::support::{
-    client, event, filter, knows, linked, linked_to, listening, loopback, start, take, until, within, without_peer_id,
+    can_reach, client, event, filter, linked, linked_to, listening, loopback, start, take, until, within,
+    without_peer_id,
 };
 use enroute_client::Subscribed;
 use enroute_node::{Multiaddr, Node};
@@ -16,13 +17,13 @@ async fn line_of_six() -> Vec<Node> {
     }
     for node in &line {
         let others: Vec<&Node> = line.iter().filter(|other| other.id() != node.id()).collect();
-        knows(node, &others).await;
+        can_reach(node, &others).await;
     }
     line
 }
 
 #[tokio::test]
-async fn what_is_published_right_after_the_answer_is_not_missed() {
+async fn an_event_right_after_the_acknowledgement_is_delivered() {
     let line = line_of_six().await;
     let (publisher, subscriber) = (client(&line[0]).await, client(&line[5]).await);
     for n in 0..ROUNDS {
@@ -36,7 +37,7 @@ async fn what_is_published_right_after_the_answer_is_not_missed() {
 }
 
 #[tokio::test]
-async fn nor_when_a_subscription_that_covers_it_is_just_being_placed() {
+async fn no_event_is_missed_while_a_covering_subscription_propagates() {
     let line = line_of_six().await;
     let publisher = client(&line[0]).await;
     let (subscriber, other) = (client(&line[5]).await, client(&line[5]).await);
@@ -64,21 +65,21 @@ async fn nor_when_a_subscription_that_covers_it_is_just_being_placed() {
 }
 
 /// The addresses of a node, without its peer id: whoever is told one of them does not know whom it dials.
-fn doors(node: &Node) -> Vec<Multiaddr> {
+fn bare_addresses(node: &Node) -> Vec<Multiaddr> {
     node.addresses().iter().map(without_peer_id).collect()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nothing_is_lost_or_doubled_while_one_connection_replaces_another() {
-    const DOORS: usize = 10;
+    const LISTENERS: usize = 10;
     const EVENTS: i64 = 500;
-    let builder = || (0..DOORS).fold(Node::builder(), |builder, _| builder.listen(loopback()));
+    let builder = || (0..LISTENERS).fold(Node::builder(), |builder, _| builder.listen(loopback()));
     let (a, b) = (start(builder()).await, start(builder()).await);
-    within("connect", a.connect(doors(&b)[0].clone())).await.unwrap();
+    within("connect", a.connect(bare_addresses(&b)[0].clone())).await.unwrap();
     linked(&a, &[&b]).await;
     let (publisher, subscriber) = (client(&a).await, client(&b).await);
     within("subscribe", subscriber.subscribe("all", filter("n >= 0"))).await.unwrap();
-    let (to_b, to_a) = (doors(&b).split_off(1), doors(&a));
+    let (to_b, to_a) = (bare_addresses(&b).split_off(1), bare_addresses(&a));
     let mut expected = 0;
     for (to_b, to_a) in to_b.into_iter().zip(to_a) {
         // The new connections come up, and the old ones go, while these are on their way.
@@ -93,6 +94,6 @@ async fn nothing_is_lost_or_doubled_while_one_connection_replaces_another() {
         expected += EVENTS;
     }
     let status = until(&a, "all dials", |status| status.peers.iter().all(|peer| peer.linked)).await;
-    assert_eq!((status.peers.len(), status.broker.counters.lost_no_path), (DOORS, 0));
+    assert_eq!((status.peers.len(), status.broker.counters.lost_no_path), (LISTENERS, 0));
     assert!(subscriber.try_next().is_none(), "nothing comes twice");
 }

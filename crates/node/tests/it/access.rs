@@ -24,7 +24,7 @@ fn denial<T: std::fmt::Debug>(answer: Result<T, ClientError>) -> Denial {
 }
 
 #[tokio::test]
-async fn a_client_may_do_what_its_rule_says_and_others_nothing() {
+async fn a_rule_limits_its_client_and_unlisted_clients_are_refused() {
     let keypair = Keypair::generate_ed25519();
     let who = keypair.public().to_peer_id().to_string();
     let node = Rules::new(&rule(&who, "publish = 'n < 10'\nsubscribe = 'n > 0'")).node("access").await;
@@ -51,18 +51,18 @@ async fn a_client_may_do_what_its_rule_says_and_others_nothing() {
     denial(within("reload", known.reload_access()).await);
     denial(within("ask", known.request_all(event(10))).await);
 
-    let stranger = connect(&node, &Keypair::generate_ed25519()).await;
-    let refused = denial(within("publish", stranger.publish(event(6))).await);
+    let outsider = connect(&node, &Keypair::generate_ed25519()).await;
+    let refused = denial(within("publish", outsider.publish(event(6))).await);
     assert_eq!(refused.rule, None);
-    denial(within("subscribe", stranger.subscribe("some", filter("n > 5"))).await);
-    denial(within("name", stranger.publisher("one")).await);
+    denial(within("subscribe", outsider.subscribe("some", filter("n > 5"))).await);
+    denial(within("name", outsider.publisher("one")).await);
     let own = client(&node).await;
     let access = within("status", own.status()).await.unwrap().access;
     assert_eq!((access.rules, access.refused_publications, access.refused_subscriptions), (1, 7, 6));
 }
 
 #[tokio::test]
-async fn a_narrowed_subscription_brings_what_is_permitted_and_says_so() {
+async fn a_narrowed_subscription_is_reported_and_enforced() {
     let node = Rules::new(&rule("user:ann", "subscribe = 'n > 0'\nnarrow = true")).node("narrow").await;
     let ann = within("connect", node.client_for(Some("ann"), Options::default())).await.unwrap();
     within("subscribe", ann.subscribe("some", filter("n < 10"))).await.unwrap();
@@ -80,7 +80,7 @@ async fn a_narrowed_subscription_brings_what_is_permitted_and_says_so() {
 
 /// Who shares a durable subscription gives it a filter for all.
 #[tokio::test]
-async fn nobody_gets_by_sharing_what_the_rule_does_not_permit() {
+async fn a_shared_subscription_does_not_bypass_a_rule() {
     let node = Rules::new(&rule("user:ann", "subscribe = 'n > 0'")).node("shared").await;
     let ann = within("connect", node.client_for(Some("ann"), Options::default())).await.unwrap();
     let mut hers = within("subscribe", ann.durable_shared("all", filter("n > 1"), Portion::default())).await.unwrap();
@@ -99,7 +99,7 @@ async fn nobody_gets_by_sharing_what_the_rule_does_not_permit() {
 }
 
 #[tokio::test]
-async fn the_rule_of_a_leaf_broker_holds_for_all_below_it() {
+async fn a_leaf_brokers_rule_applies_to_its_clients() {
     let leaf_key = Keypair::generate_ed25519();
     let rights = "publish = 'n > 0'\nsubscribe = 'n < 10'";
     let parent = Rules::new(&rule(&leaf_key.public().to_peer_id().to_string(), rights)).node("parent").await;
@@ -123,7 +123,7 @@ async fn the_rule_of_a_leaf_broker_holds_for_all_below_it() {
 }
 
 #[tokio::test]
-async fn new_rules_hold_for_what_stands() {
+async fn a_reload_applies_to_existing_subscriptions() {
     let keypair = Keypair::generate_ed25519();
     let who = keypair.public().to_peer_id().to_string();
     let rules = Rules::new("");

@@ -9,7 +9,7 @@ use enroute_node::{Multiaddr, Node};
 use std::sync::Arc;
 
 #[tokio::test]
-async fn a_client_elsewhere_does_what_one_here_does() {
+async fn remote_and_in_process_clients_behave_alike() {
     let node = listening().await;
     let remote = within("connect", enroute_client::connect(address(&node))).await.unwrap();
     let local = client(&node).await;
@@ -25,7 +25,7 @@ async fn a_client_elsewhere_does_what_one_here_does() {
 }
 
 #[tokio::test]
-async fn what_is_not_advertised_is_refused_and_says_why() {
+async fn an_unadvertised_event_is_refused() {
     let node = listening().await;
     let publisher = client(&node).await;
     within("advertise", publisher.advertise("small", filter("n < 10"))).await.unwrap();
@@ -37,7 +37,7 @@ async fn what_is_not_advertised_is_refused_and_says_why() {
 }
 
 #[tokio::test]
-async fn what_was_handed_over_before_closing_is_published() {
+async fn closing_a_client_flushes_its_publications() {
     let node = listening().await;
     let subscriber = client(&node).await;
     within("subscribe", subscriber.subscribe("all", filter("TRUE"))).await.unwrap();
@@ -51,7 +51,7 @@ async fn what_was_handed_over_before_closing_is_published() {
 }
 
 #[tokio::test]
-async fn a_client_that_goes_is_forgotten() {
+async fn a_disconnected_client_is_removed() {
     let node = listening().await;
     let one = within("connect", enroute_client::connect(address(&node))).await.unwrap();
     within("subscribe", one.subscribe("all", filter("TRUE"))).await.unwrap();
@@ -62,7 +62,7 @@ async fn a_client_that_goes_is_forgotten() {
 
 /// The node and the hundred do not share one thread, as they would not elsewhere.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_hundred_clients_at_once_all_get_in() {
+async fn a_hundred_clients_connect_concurrently() {
     let node = listening().await;
     let address = address(&node);
     let connecting = (0..100).map(|_| tokio::spawn(enroute_client::connect(address.clone())));
@@ -74,7 +74,7 @@ async fn a_hundred_clients_at_once_all_get_in() {
 }
 
 #[tokio::test]
-async fn too_many_clients_are_told_so() {
+async fn clients_over_the_limit_are_refused() {
     let core = enroute_broker::Config { clients: 1, ..enroute_broker::Config::default() };
     let node = start(Node::builder().listen(loopback()).core(core)).await;
     let first = client(&node).await;
@@ -86,7 +86,7 @@ async fn too_many_clients_are_told_so() {
 }
 
 #[tokio::test]
-async fn nobody_there_is_said_at_once() {
+async fn an_unreachable_broker_is_reported_immediately() {
     let node = listening().await;
     let gone = address(&node);
     within("shutdown", node.shutdown()).await;
@@ -98,7 +98,7 @@ async fn nobody_there_is_said_at_once() {
 }
 
 #[tokio::test]
-async fn a_client_of_several_brokers_goes_to_the_next() {
+async fn a_client_fails_over_to_the_next_broker() {
     let (first, second) = (listening().await, listening().await);
     let builder = Builder::new(address(&first)).or(address(&second)).reconnect(true);
     let client = within("connect", builder.connect()).await.unwrap();
@@ -111,7 +111,7 @@ async fn a_client_of_several_brokers_goes_to_the_next() {
 }
 
 #[tokio::test]
-async fn a_client_comes_back_with_its_subscriptions() {
+async fn a_reconnecting_client_resubscribes() {
     let data_dir = directory("reconnect");
     let start_at = |listen| start(Node::builder().listen(listen).data_dir(&data_dir));
     let node = start_at(loopback()).await;

@@ -35,7 +35,7 @@ async fn only_its_owner_may_read_the_key_and_hold_the_lock() {
 }
 
 #[tokio::test]
-async fn a_damaged_key_is_named() {
+async fn a_damaged_key_is_reported() {
     for (content, reason) in [("no key", "not a key"), ("", "empty")] {
         let path = directory("damaged");
         std::fs::create_dir_all(&path).unwrap();
@@ -48,7 +48,7 @@ async fn a_damaged_key_is_named() {
 }
 
 /// Starts a node in a directory whose file `incarnation` has this content; the incarnation that it takes, and what the file says then.
-async fn begun_with(content: &str) -> (u64, String) {
+async fn start_with_incarnation_file(content: &str) -> (u64, String) {
     let path = directory("begun");
     std::fs::create_dir_all(&path).unwrap();
     std::fs::write(path.join("incarnation"), content).unwrap();
@@ -58,20 +58,23 @@ async fn begun_with(content: &str) -> (u64, String) {
 }
 
 #[tokio::test]
-async fn each_life_exceeds_the_last_one_and_nothing_in_the_file_prevents_a_start() {
+async fn incarnations_increase_and_a_bad_file_is_ignored() {
     let now = || std::time::UNIX_EPOCH.elapsed().unwrap().as_millis() as u64;
     let in_an_hour = now() + 3_600_000;
-    assert_eq!(begun_with(&format!("{in_an_hour}\n")).await, (in_an_hour + 1, format!("{}\n", in_an_hour + 1)));
+    assert_eq!(
+        start_with_incarnation_file(&format!("{in_an_hour}\n")).await,
+        (in_an_hour + 1, format!("{}\n", in_an_hour + 1))
+    );
     for useless in ["", "\0\0\0\0", "many", "-1", "9000000000000", &u64::MAX.to_string()] {
         let before = now();
-        let (incarnation, stored) = begun_with(useless).await;
+        let (incarnation, stored) = start_with_incarnation_file(useless).await;
         assert!((before..=now()).contains(&incarnation), "{useless}: {incarnation}");
         assert_eq!(stored, format!("{incarnation}\n"));
     }
 }
 
 #[tokio::test]
-async fn a_disk_that_takes_nothing_prevents_no_start() {
+async fn a_failed_write_does_not_prevent_a_start() {
     let path = directory("full");
     let first = start(Node::builder().data_dir(&path)).await;
     within("shutdown", first.shutdown()).await;
@@ -95,7 +98,7 @@ async fn a_second_key_for_one_directory_is_refused() {
 }
 
 #[tokio::test]
-async fn an_address_that_is_taken_is_named() {
+async fn an_address_in_use_is_reported() {
     let node = listening().await;
     let bare = without_peer_id(&address(&node));
     let error = within("start", Node::builder().listen(loopback()).listen(bare.clone()).start()).await.err().unwrap();

@@ -2,7 +2,7 @@
 
 use crate::raw::{RawPeer, goodbyes, hello_of, link_in, refused_hello, send_messages};
 use crate::support::{
-    address, assert_delivers, client, event, filter, knows, linked, loopback, now, plain, refusal_of, start, take,
+    address, assert_delivers, can_reach, client, event, filter, linked, loopback, now, plain, refusal_of, start, take,
     unresponsive, until, within,
 };
 use enroute_broker::{
@@ -30,7 +30,7 @@ async fn start_with(signatures: Signatures, peer: Option<&Node>) -> Node {
 }
 
 /// A later life of a broker, in which it has no links and nobody publishes.
-fn later_life(peer_id: &str, incarnation: u64) -> (LinkState, ScopeRecord) {
+fn later_incarnation(peer_id: &str, incarnation: u64) -> (LinkState, ScopeRecord) {
     let (origin, version) = (BrokerId::of_peer(peer_id), Version { incarnation: incarnation + 1, sequence: 1 });
     let links = LinkState {
         origin,
@@ -48,25 +48,25 @@ fn later_life(peer_id: &str, incarnation: u64) -> (LinkState, ScopeRecord) {
 }
 
 #[tokio::test]
-async fn who_passes_on_what_others_have_not_signed_is_cut_off() {
+async fn a_neighbour_that_forwards_forged_records_is_disconnected() {
     let node = start_with(Signatures::Check, None).await;
     let victim = start_with(Signatures::Check, Some(&node)).await;
     linked(&node, &[&victim]).await;
     let status = victim.status().await.expect("it runs");
-    let (links, scope) = later_life(&status.broker.peer_id, status.broker.incarnation);
+    let (links, scope) = later_incarnation(&status.broker.peer_id, status.broker.incarnation);
     let key = Keypair::generate_ed25519();
     let sign = |words: &[u8]| key.sign(words).unwrap().try_into().unwrap();
     let peer_id: Arc<str> = status.broker.peer_id.as_str().into();
-    let lies = [
+    let forgeries = [
         Message::LinkState(seal_link_state(&links, sign).unwrap().into()),
         Message::Scope(seal_scope(&scope, &peer_id, sign).unwrap().into()),
     ];
-    for lie in lies {
-        let mut liar = RawPeer::connect(address(&node)).await;
-        let (mut control, _data) = link_in(&mut liar, BROKER_VERSIONS).await;
-        send_messages(&mut control, [lie]).await;
+    for forgery in forgeries {
+        let mut forger = RawPeer::connect(address(&node)).await;
+        let (mut control, _data) = link_in(&mut forger, BROKER_VERSIONS).await;
+        send_messages(&mut control, [forgery]).await;
         assert!(matches!(goodbyes(&mut control).await.last(), Some(Goodbye::Closed(CloseReason::Violation(_)))));
-        assert!(refusal_of(&node, liar.id).await.refused_records > 0);
+        assert!(refusal_of(&node, forger.id).await.refused_records > 0);
     }
     linked(&node, &[&victim]).await;
     assert_eq!(victim.status().await.expect("it runs").broker.incarnation, status.broker.incarnation);
@@ -74,26 +74,26 @@ async fn who_passes_on_what_others_have_not_signed_is_cut_off() {
 }
 
 #[tokio::test]
-async fn where_everything_must_be_signed_unsigned_words_change_nothing() {
+async fn unsigned_records_are_ignored_if_signatures_are_required() {
     let node = start_with(Signatures::Require, None).await;
     let victim = start_with(Signatures::Require, Some(&node)).await;
     linked(&node, &[&victim]).await;
-    let mut liar = RawPeer::connect(address(&node)).await;
-    let (mut control, _data) = link_in(&mut liar, BROKER_VERSIONS).await;
+    let mut forger = RawPeer::connect(address(&node)).await;
+    let (mut control, _data) = link_in(&mut forger, BROKER_VERSIONS).await;
     for named in [&node, &victim] {
         let status = named.status().await.expect("it runs");
-        let (links, scope) = later_life(&status.broker.peer_id, status.broker.incarnation);
+        let (links, scope) = later_incarnation(&status.broker.peer_id, status.broker.incarnation);
         send_messages(&mut control, [Message::LinkState(links.into()), Message::Scope(scope.into())]).await;
     }
     let status = until(&node, "all lies", |status| status.refused_records == 4).await;
-    assert!(status.refused.iter().any(|refused| refused.peer_id == liar.id.to_string()), "{:?}", status.refused);
+    assert!(status.refused.iter().any(|refused| refused.peer_id == forger.id.to_string()), "{:?}", status.refused);
     assert_eq!((status.broker.brokers.len(), status.broker.unsigned), (2, 0));
     linked(&victim, &[&node]).await;
     assert_delivers(&client(&node).await, &client(&victim).await, 1).await;
 }
 
 #[tokio::test]
-async fn nobody_takes_back_what_another_broker_wants() {
+async fn a_forged_message_cannot_withdraw_an_interest() {
     // Where unsigned words are believed, a wrong code is refused all the same.
     for (signatures, mac) in [(Signatures::Check, Some([7; 16])), (Signatures::Require, None)] {
         let node = start_with(signatures, None).await;
@@ -114,10 +114,10 @@ async fn nobody_takes_back_what_another_broker_wants() {
             let body = RoutedBody::Data { epoch: 1 << 40, sequence: number, payload };
             Routed { source: lives[0], destination: lives[1], passed: 0, body, mac }
         };
-        let lies = Message::Routed(Letters((1..=3).map(nothing).collect()));
-        let mut liar = RawPeer::connect(address(&node)).await;
-        let (mut control, _data) = link_in(&mut liar, BROKER_VERSIONS).await;
-        send_messages(&mut control, [lies]).await;
+        let forgeries = Message::Routed(Letters((1..=3).map(nothing).collect()));
+        let mut forger = RawPeer::connect(address(&node)).await;
+        let (mut control, _data) = link_in(&mut forger, BROKER_VERSIONS).await;
+        send_messages(&mut control, [forgeries]).await;
         until(&node, "all lies", |status| status.refused_records == 3).await;
         let receipt = within("publish", publisher.publish(event(1))).await.expect("published");
         assert_eq!(receipt.destinations, 1);
@@ -132,7 +132,7 @@ fn invented(count: usize, address: &Multiaddr) -> Vec<Message> {
     let mut ids: Vec<BrokerId> = names.iter().map(|name| BrokerId::of_peer(name)).collect();
     ids.sort_unstable();
     let record = |(key, name): (&Keypair, &String)| {
-        let (mut record, _) = later_life(name, 0);
+        let (mut record, _) = later_incarnation(name, 0);
         let others = ids.iter().filter(|id| **id != record.origin);
         record.links = others.map(|&neighbour| LinkEnd { neighbour, cost: 1, nonce: 1 }).collect();
         record.addresses = vec![address.to_string()];
@@ -145,15 +145,15 @@ fn invented(count: usize, address: &Multiaddr) -> Vec<Message> {
 #[tokio::test]
 async fn invented_members_are_kept_out_or_of_no_consequence() {
     for closed in [true, false] {
-        let (friend, liar) = (Keypair::generate_ed25519(), Keypair::generate_ed25519());
+        let (friend, forger) = (Keypair::generate_ed25519(), Keypair::generate_ed25519());
         let friend_id = friend.public().to_peer_id().to_string();
         let builder = Node::builder().listen(loopback());
-        let listed = [&friend, &liar].map(|key| key.public().to_peer_id()).into_iter().filter(|_| closed);
+        let listed = [&friend, &forger].map(|key| key.public().to_peer_id()).into_iter().filter(|_| closed);
         let node = start(listed.fold(builder, |builder, peer| builder.allow(peer))).await;
         let friend = start(plain().keypair(friend).peer(address(&node))).await;
         linked(&node, &[&friend]).await;
-        let mut liar = RawPeer::connect_as(liar, address(&node)).await;
-        let (mut control, _data) = link_in(&mut liar, BROKER_VERSIONS).await;
+        let mut forger = RawPeer::connect_as(forger, address(&node)).await;
+        let (mut control, _data) = link_in(&mut forger, BROKER_VERSIONS).await;
         let (_listener, nowhere) = unresponsive();
         send_messages(&mut control, invented(20, &nowhere)).await;
         let status = until(&node, "all lies", |status| match closed {
@@ -168,24 +168,24 @@ async fn invented_members_are_kept_out_or_of_no_consequence() {
 }
 
 #[tokio::test]
-async fn a_name_that_is_no_peer_id_is_nobodys() {
+async fn a_record_without_a_valid_peer_id_is_refused() {
     let node = start_with(Signatures::Check, None).await;
-    let mut liar = RawPeer::connect(address(&node)).await;
-    let (mut control, _data) = link_in(&mut liar, BROKER_VERSIONS).await;
-    let (links, _) = later_life("any text that has the wanted hash", 1);
+    let mut forger = RawPeer::connect(address(&node)).await;
+    let (mut control, _data) = link_in(&mut forger, BROKER_VERSIONS).await;
+    let (links, _) = later_incarnation("any text that has the wanted hash", 1);
     send_messages(&mut control, [Message::LinkState(links.into())]).await;
     let status = until(&node, "the refusal", |status| status.refused_records == 1).await;
     assert_eq!(status.broker.brokers.len(), 1);
 }
 
 #[tokio::test]
-async fn old_brokers_are_counted_or_not_let_in() {
+async fn brokers_without_signatures_are_counted_or_refused() {
     let node = start_with(Signatures::Check, None).await;
     let mut old = RawPeer::connect(address(&node)).await;
     let (mut control, _data) = link_in(&mut old, OLD).await;
     let status = until(&node, "the link", |status| status.broker.links.len() == 1).await;
     let peer_id = old.id.to_string();
-    let (mut record, _) = later_life(&peer_id, 0);
+    let (mut record, _) = later_incarnation(&peer_id, 0);
     // Whoever lists the link in the same words as the node is within reach.
     let me = BrokerId::of_peer(&status.broker.peer_id);
     let mut frames = vec![Message::Offer { held: vec![], last: true }, Message::Synced, Message::SyncedAck];
@@ -220,19 +220,19 @@ async fn own_link(control: &mut libp2p::Stream, origin: BrokerId) -> LinkEnd {
 }
 
 #[tokio::test]
-async fn whom_another_member_lets_in_is_no_member_here() {
+async fn admission_is_not_transitive() {
     let [closed_key, middle_key] = [0; 2].map(|_| Keypair::generate_ed25519());
     let middle = start(plain().keypair(middle_key.clone())).await;
     let guest = start_with(Signatures::Check, Some(&middle)).await;
     linked(&middle, &[&guest]).await;
     let closed = Node::builder().keypair(closed_key).allow(middle_key.public().to_peer_id()).mesh(false);
     let closed = start(closed.peer(address(&middle))).await;
-    knows(&closed, &[&middle]).await;
+    can_reach(&closed, &[&middle]).await;
     let status = refusal_of(&closed, guest.peer_id()).await;
     assert_eq!(status.broker.brokers.len(), 2, "{:?}", status.broker.brokers);
     // Nothing waits for the guest, and nothing goes there.
-    let [publisher, member, stranger] = [client(&closed).await, client(&middle).await, client(&guest).await];
-    within("subscribe", stranger.subscribe("all", "n > 0".parse().unwrap())).await.expect("subscribed");
+    let [publisher, member, outsider] = [client(&closed).await, client(&middle).await, client(&guest).await];
+    within("subscribe", outsider.subscribe("all", "n > 0".parse().unwrap())).await.expect("subscribed");
     assert_delivers(&publisher, &member, 1).await;
     let receipt = within("publish", publisher.publish(event(1))).await.expect("published");
     assert!(receipt.complete && receipt.destinations == 1, "{receipt:?}");
@@ -256,20 +256,20 @@ async fn member(network: &Keypair, peer: Option<&Node>, role: Invited, bound: Op
 }
 
 #[tokio::test]
-async fn a_broker_gets_and_gives_no_more_than_its_invitation_says() {
+async fn other_brokers_enforce_the_filters_of_an_invitation() {
     for role in [Invited::Core, Invited::Leaf] {
         let network = Keypair::generate_ed25519();
         let middle = member(&network, None, Invited::Core, None).await;
         let far = member(&network, Some(&middle), Invited::Core, None).await;
         linked(&middle, &[&far]).await;
         let bound = Some(["n < 10", "n >= 10 AND n < 20"]);
-        let liar = member(&network, Some(&middle), role, bound).await;
+        let forger = member(&network, Some(&middle), role, bound).await;
         match role {
             Invited::Leaf => _ = until(&middle, "the leaf", |status| status.broker.leaves.len() == 1).await,
-            _ => knows(&far, &[&middle, &liar]).await,
+            _ => can_reach(&far, &[&middle, &forger]).await,
         }
         // Its own program is not held to anything there: it does as a broker does that has been taken over.
-        let [near, away, lying] = [client(&middle).await, client(&far).await, client(&liar).await];
+        let [near, away, lying] = [client(&middle).await, client(&far).await, client(&forger).await];
         for client in [&near, &away, &lying] {
             within("subscribe", client.subscribe("all", filter("n > 0"))).await.expect("subscribed");
         }
@@ -286,7 +286,7 @@ async fn a_broker_gets_and_gives_no_more_than_its_invitation_says() {
         assert_eq!(status.broker.counters.not_permitted + status.access.refused_publications, 2, "{role:?}");
 
         // Other clients of an honest one are told at once.
-        let honest = within("connect", Builder::new(address(&liar)).connect()).await.expect("connected");
+        let honest = within("connect", Builder::new(address(&forger)).connect()).await.expect("connected");
         let refused = within("publish", honest.publish(event(25))).await.expect_err("it may not");
         let Err(unheard) = within("subscribe", honest.subscribe("all", filter("TRUE"))).await else { panic!("it may") };
         for (error, may) in [(refused, "n < 10"), (unheard, "n >= 10 AND n < 20")] {

@@ -1,6 +1,6 @@
 //! The health that a running node reports.
 
-use crate::support::{address, client, configured, event, filter, knows, listening, start, until, within};
+use crate::support::{address, can_reach, client, configured, event, filter, listening, start, until, within};
 use enroute_client::Builder;
 use enroute_node::{Keypair, Node, NodeConfig, StatusReport};
 
@@ -39,7 +39,7 @@ async fn a_neighbour_that_keeps_restarting_is_a_flapping_link() {
     for _ in 0..4 {
         assert!(!has_problem(&hub.status_report().await.unwrap(), "link_flapping"));
         let other = start(Node::builder().keypair(keypair.clone()).mesh(false).peer(address(&hub))).await;
-        knows(&hub, &[&other]).await;
+        can_reach(&hub, &[&other]).await;
         other.shutdown().await;
         until(&hub, "the link's end", |status| status.link_queues.is_empty()).await;
     }

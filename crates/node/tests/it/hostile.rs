@@ -16,7 +16,7 @@ use futures::AsyncWriteExt;
 use std::time::Duration;
 
 /// The same rubbish in each run: a linear congruential generator.
-fn rubbish(seed: u64) -> Vec<u8> {
+fn garbage(seed: u64) -> Vec<u8> {
     let mut state = seed;
     let step = |_| {
         state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
@@ -26,12 +26,12 @@ fn rubbish(seed: u64) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn rubbish_instead_of_a_hello() {
+async fn garbage_instead_of_a_hello() {
     let node = listening().await;
     for protocol in [BROKER_PROTOCOL, EVENT_PROTOCOL, CLIENT_PROTOCOL] {
         for seed in 0..10 {
             let mut peer = RawPeer::connect(address(&node)).await;
-            let mut stream = peer.open(protocol, &rubbish(seed)).await;
+            let mut stream = peer.open(protocol, &garbage(seed)).await;
             let traffic = if protocol == CLIENT_PROTOCOL { Traffic::ToClient } else { Traffic::Control };
             let frames = frames_to_the_end(&mut stream, traffic).await;
             assert!(frames.len() <= 1, "{frames:?}");
@@ -42,14 +42,14 @@ async fn rubbish_instead_of_a_hello() {
 }
 
 #[tokio::test]
-async fn rubbish_on_the_streams_of_a_link() {
+async fn garbage_on_the_streams_of_a_link() {
     let node = listening().await;
     let neighbour = linked_to(&node).await;
     for on_control in [true, false] {
         let mut peer = RawPeer::connect(address(&node)).await;
         let (mut control, mut data) = link_in(&mut peer, BROKER_VERSIONS).await;
         let broken = if on_control { &mut control } else { &mut data };
-        let _ = broken.write_all(&rubbish(7)).await;
+        let _ = broken.write_all(&garbage(7)).await;
         let _ = broken.flush().await;
         let goodbyes = goodbyes(&mut control).await;
         assert!(matches!(goodbyes[..], [Goodbye::Unreadable(_)]), "{goodbyes:?}");
@@ -60,10 +60,10 @@ async fn rubbish_on_the_streams_of_a_link() {
 }
 
 #[tokio::test]
-async fn rubbish_from_a_client() {
+async fn garbage_from_a_client() {
     let node = listening().await;
     let bad_event = encode_client(&[ClientFrame::Publish { request: RequestId(1), event: vec![9; 50].into() }]);
-    for bytes in [rubbish(3), bad_event.to_vec()] {
+    for bytes in [garbage(3), bad_event.to_vec()] {
         let mut peer = RawPeer::connect(address(&node)).await;
         let hello = encode_client(&[client_hello(CLIENT_VERSIONS)]);
         let mut stream = peer.open(CLIENT_PROTOCOL, &[&hello[..], &bytes].concat()).await;
@@ -106,7 +106,7 @@ async fn a_broker_cannot_call_itself_by_another_name() {
 }
 
 #[tokio::test]
-async fn a_neighbour_that_falls_silent_is_given_up() {
+async fn a_silent_neighbour_is_disconnected() {
     let config = NodeConfig { keep_alive_ms: 50, ..NodeConfig::default() };
     let node = configured(config).await;
     let mut peer = RawPeer::connect(address(&node)).await;
@@ -128,7 +128,7 @@ async fn quiet_links_stay() {
 }
 
 #[tokio::test]
-async fn a_client_that_asks_and_never_reads_harms_nobody() {
+async fn unread_status_replies_do_not_affect_other_clients() {
     let node = listening().await;
     let mut peer = RawPeer::connect(address(&node)).await;
     let requests = (0..5_000).map(|request| ClientFrame::StatusRequest { request: RequestId(request) });

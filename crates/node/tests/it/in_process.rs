@@ -10,7 +10,7 @@ use tracing::{Event, Instrument, Metadata, Subscriber};
 use tracing_core::span::Current;
 
 #[tokio::test]
-async fn a_client_may_be_there_before_its_broker() {
+async fn a_client_may_start_before_its_broker() {
     let address: Multiaddr = "/memory/7440".parse().unwrap();
     let connecting = Builder::new(address.clone()).offline(true).waiting_publications(10).connect();
     let client = within("no broker", connecting).await.unwrap();
@@ -23,7 +23,7 @@ async fn a_client_may_be_there_before_its_broker() {
 }
 
 #[tokio::test]
-async fn many_advertise_at_once_and_hear_of_interest_when_there_is_some() {
+async fn concurrent_advertisements_each_learn_their_interest() {
     let site = Node::builder().listen("/memory/0".parse().unwrap()).start().await.unwrap();
     let gateway = Node::builder().leaf(site.addresses()).start().await.unwrap();
     let mut advertisements = Vec::new();
@@ -117,7 +117,7 @@ impl Subscriber for Log {
 
 /// On one thread, where the log sees all.
 #[tokio::test]
-async fn nodes_log_within_the_span_of_whoever_starts_them() {
+async fn nodes_log_within_their_callers_span() {
     let log = Arc::new(Log::default());
     let _guard = tracing::subscriber::set_default(Arc::clone(&log));
     async {

@@ -45,7 +45,7 @@ async fn follows_interest(publishing: &Node, elsewhere: &Node) {
 }
 
 #[tokio::test]
-async fn of_another_core_broker() {
+async fn interest_follows_another_core_broker() {
     let there = listening().await;
     let here = linked_to(&there).await;
     linked(&here, &[&there]).await;
@@ -53,7 +53,7 @@ async fn of_another_core_broker() {
 }
 
 #[tokio::test]
-async fn of_the_core_on_a_leaf_and_of_a_leaf_below_the_core() {
+async fn interest_crosses_leaf_links() {
     let core = listening().await;
     let (one, other) = (leaf_of(&core).await, leaf_of(&core).await);
     follows_interest(&one, &core).await;

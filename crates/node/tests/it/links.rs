@@ -1,8 +1,8 @@
 //! Links between nodes: how they come, how they go, and that they carry what they should.
 
 use crate::support::{
-    address, assert_delivers, client, directory, event, filter, knows, linked, linked_to, listening, loopback, start,
-    take, until, within, without_peer_id,
+    address, assert_delivers, can_reach, client, directory, event, filter, linked, linked_to, listening, loopback,
+    start, take, until, within, without_peer_id,
 };
 use enroute_node::{Node, NodeConfig, StopReason, Subscribed};
 use libp2p::multiaddr::Protocol;
@@ -34,8 +34,8 @@ async fn a_thousand_events_in_order_over_two_links() {
     let b = linked_to(&a).await;
     let c = linked_to(&b).await;
     linked(&b, &[&a, &c]).await;
-    knows(&a, &[&c]).await;
-    knows(&c, &[&a]).await;
+    can_reach(&a, &[&c]).await;
+    can_reach(&c, &[&a]).await;
     let (subscriber, publisher) = (client(&c).await, client(&a).await);
     within("advertise", publisher.advertise("all", filter("n >= 0"))).await.unwrap();
     within("subscribe", subscriber.subscribe("all", filter("n >= 0"))).await.unwrap();
@@ -125,11 +125,11 @@ async fn brokers_are_found_by_name() {
 }
 
 #[tokio::test]
-async fn who_is_not_allowed_is_told_so() {
-    let stranger = enroute_node::Keypair::generate_ed25519();
+async fn an_unlisted_broker_is_refused_with_a_reason() {
+    let outsider = enroute_node::Keypair::generate_ed25519();
     let friend = enroute_node::Keypair::generate_ed25519();
     let closed = start(Node::builder().listen(loopback()).allow(friend.public().to_peer_id())).await;
-    let refused = start(Node::builder().peer(address(&closed)).keypair(stranger)).await;
+    let refused = start(Node::builder().peer(address(&closed)).keypair(outsider)).await;
     let their_view = until(&refused, "the refusal", |status| {
         status.peers[0].last_error.as_ref().is_some_and(|error| error.contains("allow-list"))
     });
@@ -143,10 +143,10 @@ async fn who_is_not_allowed_is_told_so() {
 }
 
 #[tokio::test]
-async fn who_dials_a_stranger_by_an_open_address_keeps_to_its_own_list() {
-    let stranger = listening().await;
+async fn the_dialler_applies_its_own_allow_list() {
+    let outsider = listening().await;
     let node =
-        start(Node::builder().peer(without_peer_id(&address(&stranger))).allow(enroute_node::PeerId::random())).await;
+        start(Node::builder().peer(without_peer_id(&address(&outsider))).allow(enroute_node::PeerId::random())).await;
     let status = until(&node, "the refusal", |status| status.peers[0].last_error.is_some()).await;
     assert!(status.peers[0].last_error.as_ref().unwrap().contains("not on the allow-list"), "{:?}", status.peers);
     assert!(status.broker.links.is_empty());
@@ -179,7 +179,7 @@ async fn shutting_down_ends_every_task() {
 }
 
 #[tokio::test]
-async fn a_goodbye_is_told_to_the_neighbour() {
+async fn a_shutdown_is_announced_to_the_neighbour() {
     let a = listening().await;
     let b = linked_to(&a).await;
     linked(&b, &[&a]).await;
@@ -201,7 +201,7 @@ async fn a_link_over_quic() {
 }
 
 #[tokio::test]
-async fn a_leaf_without_an_uplink_keeps_as_much_as_it_is_told() {
+async fn the_offline_buffer_keeps_to_its_limit() {
     let config = NodeConfig { kept_events: 2, ..NodeConfig::default() };
     let nobody = "/memory/1".parse().unwrap();
     let leaf = start(Node::builder().config(config).leaf([nobody])).await;

@@ -1,7 +1,7 @@
 //! Closed networks: restarts, revocations, expiry, and the invitations of clients.
 
 use crate::support::{
-    address, client, directory, event, filter, knows, now, plain, start, take, until, within, without_peer_id,
+    address, can_reach, client, directory, event, filter, now, plain, start, take, until, within, without_peer_id,
 };
 use enroute_client::{Builder, Client, ClientError};
 use enroute_node::{
@@ -60,7 +60,7 @@ async fn stays_closed_until_opened(closed: NodeBuilder, dir: &Path, reason: &str
     open.open_network = true;
     start(plain().data_dir(dir).settings(open)).await.shutdown().await;
     let node = start(plain().data_dir(dir).peer(address(&outsider))).await;
-    knows(&node, &[&outsider]).await;
+    can_reach(&node, &[&outsider]).await;
 }
 
 #[tokio::test]
@@ -87,7 +87,7 @@ async fn a_revocation_cuts_off_a_configured_peer() {
     let [network, a, b] = keys();
     let a = start(member(&network, &a)).await;
     let b = start(member(&network, &b).peer(address(&a))).await;
-    knows(&b, &[&a]).await;
+    can_reach(&b, &[&a]).await;
     publish_revocation(&b, &network, a.peer_id()).await.unwrap();
     refuses(&b, "is revoked").await;
     until(&b, "no link", |status| status.broker.links.is_empty()).await;
@@ -101,7 +101,7 @@ async fn a_new_link_spreads_revocations_through_both_sides() {
     let (a, c) = (start(member(&network, &a)).await, start(member(&network, &c)).await);
     let b = start(member(&network, &b).peer(address(&a))).await;
     let leaf = start(member(&network, &d).leaf([address(&c)])).await;
-    knows(&a, &[&b]).await;
+    can_reach(&a, &[&b]).await;
     within("attached", leaf.joined(1)).await.unwrap();
     // More than fit one event of the exchange.
     for _ in 0..101 {
@@ -170,7 +170,7 @@ async fn brokers_link_at_every_step_of_a_network_key_rotation() {
         // Without the peer id in the address, the peer needs an invitation.
         let address = without_peer_id(&address(&ahead));
         let behind = start(at_step(step - 1, &b, &dirs[1]).peer(address)).await;
-        knows(&behind, &[&ahead]).await;
+        can_reach(&behind, &[&ahead]).await;
         ahead.shutdown().await;
         behind.shutdown().await;
     }

@@ -62,7 +62,7 @@ async fn without_a_mesh_there_are_only_the_links_that_were_named() {
 }
 
 #[tokio::test]
-async fn announced_addresses_are_told_and_round_trips_measured() {
+async fn announced_addresses_propagate_and_round_trips_are_measured() {
     let (_listener, announced) = unresponsive();
     let config = NodeConfig { announce: vec![announced.clone()], ..NodeConfig::default() };
     let node = configured(config).await;

@@ -6,15 +6,15 @@ use crate::support::{
 use enroute_node::{Client, FullLink, Node, NodeBuilder, NodeConfig, SlowSubscriber, Subscribed};
 
 /// Events that wait for the subscriber, and for a neighbour: more than are handled at a time.
-const QUEUE: usize = 300;
+const QUEUE_EVENTS: usize = 300;
 /// So many are neither in these queues nor in the buffers of the connections.
 const EVENTS: i64 = 2_000;
 const PAYLOAD_BYTES: usize = 16 << 10;
 
 async fn broker(full_link: FullLink, peer: Option<&Node>) -> Node {
     let config = NodeConfig {
-        client_queue_events: QUEUE,
-        link_queue_events: QUEUE,
+        client_queue_events: QUEUE_EVENTS,
+        link_queue_events: QUEUE_EVENTS,
         full_link,
         mesh: false,
         ..NodeConfig::default()
@@ -33,13 +33,13 @@ async fn publish_all(publisher: Client) -> Client {
 }
 
 #[tokio::test]
-async fn a_link_that_pushes_back_holds_the_publisher_loses_nothing_and_leaves_control_alone() {
+async fn a_blocking_link_loses_nothing_and_lets_control_pass() {
     let near = broker(FullLink::PushBack, None).await;
     let far = broker(FullLink::PushBack, Some(&near)).await;
     linked(&near, &[&far]).await;
     let slow = stalled(&far, SlowSubscriber::PushBack).await;
     let publishing = tokio::spawn(publish_all(client(&near).await));
-    until(&near, "a full link", |status| status.link_queues[0].events_waiting >= QUEUE as u64).await;
+    until(&near, "a full link", |status| status.link_queues[0].events_waiting >= QUEUE_EVENTS as u64).await;
     // Control goes past the events that wait.
     let other = client(&far).await;
     let answer = within("subscribe", other.subscribe("none", filter("n < 0"))).await.unwrap();
@@ -57,7 +57,7 @@ async fn a_link_that_pushes_back_holds_the_publisher_loses_nothing_and_leaves_co
 }
 
 #[tokio::test]
-async fn a_link_that_drops_holds_up_nobody_and_counts() {
+async fn a_dropping_link_counts_drops_and_does_not_block() {
     let near = broker(FullLink::Drop, None).await;
     let far = broker(FullLink::Drop, Some(&near)).await;
     linked(&near, &[&far]).await;
@@ -65,7 +65,7 @@ async fn a_link_that_drops_holds_up_nobody_and_counts() {
     let publisher = publish_all(client(&near).await).await;
     let status = near.status().await.unwrap();
     let link = &status.link_queues[0];
-    assert!(link.events_dropped > 0 && link.events_waiting <= QUEUE as u64, "{link:?}");
+    assert!(link.events_dropped > 0 && link.events_waiting <= QUEUE_EVENTS as u64, "{link:?}");
     // What was not dropped arrives, in order, and then all is as before.
     let mut numbers = Vec::new();
     let all = async {

@@ -19,7 +19,7 @@ const CLIENT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/testdata/promised/cli
 const BROKER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/testdata/promised/broker.txt");
 
 /// What the recorded client did.
-pub(crate) async fn talk(client: &Client) {
+pub(crate) async fn repeat_recorded_session(client: &Client) {
     within("subscribe", client.subscribe("more", filter("n >= 5"))).await.expect("subscribed");
     within("publish", client.publish(event(7))).await.expect("published");
     within("a delivery", client.next()).await.expect("it wants this event");
@@ -54,7 +54,7 @@ fn frame(traffic: Traffic, bytes: &[u8]) -> Frame {
 }
 
 /// What a broker says, without what differs from broker to broker. What is said at once may come in any order.
-fn said(frames: impl IntoIterator<Item = Frame>) -> Vec<String> {
+fn normalized_replies(frames: impl IntoIterator<Item = Frame>) -> Vec<String> {
     let nobody = BrokerId(0);
     let id = |id: EventId| EventId { origin: nobody, incarnation: 0, ..id };
     let receipt = |receipt: Receipt| Receipt { id: id(receipt.id), ..receipt };
@@ -78,13 +78,13 @@ fn said(frames: impl IntoIterator<Item = Frame>) -> Vec<String> {
         ServerFrame::Delivery(it) => ServerFrame::Delivery(Delivery { id: id(it.id), ..it }),
         other => other,
     };
-    let mut said: Vec<String> = frames.into_iter().map(|frame| format!("{:?}", plain(frame))).collect();
-    said.sort();
-    said
+    let mut normalized_replies: Vec<String> = frames.into_iter().map(|frame| format!("{:?}", plain(frame))).collect();
+    normalized_replies.sort();
+    normalized_replies
 }
 
 #[tokio::test]
-async fn a_client_of_then_is_served() {
+async fn the_recorded_client_is_served() {
     let node = listening().await;
     let mut peer = RawPeer::connect(address(&node)).await;
     let mut stream = peer.open(CLIENT_PROTOCOL, &[]).await;
@@ -98,32 +98,35 @@ async fn a_client_of_then_is_served() {
             for _ in &frames {
                 answers.push(next_frame(&mut stream, &mut reader).await);
             }
-            assert_eq!(said(answers), said(frames.iter().map(|bytes| frame(Traffic::ToClient, bytes))));
+            assert_eq!(
+                normalized_replies(answers),
+                normalized_replies(frames.iter().map(|bytes| frame(Traffic::ToClient, bytes)))
+            );
         }
     }
 }
 
 #[tokio::test]
-async fn a_broker_of_then_serves_todays_client() {
+async fn the_recorded_broker_serves_the_current_client() {
     let (near, far) = duplex(1 << 16);
-    let serving = tokio::spawn(serve_as_then(far));
+    let serving = tokio::spawn(replay_recorded_broker(far));
     let mut near = Some(near);
     let connect = move || std::future::ready(near.take().ok_or(ClientError::Disconnected { reason: "over".into() }));
     let client = within("a session", Client::start(connect, Options::default())).await.expect("it is let in");
-    talk(&client).await;
+    repeat_recorded_session(&client).await;
     within("the end", serving).await.expect("all was as it was then");
 }
 
 /// What a client says after its hello. What is said at once may come in any order.
-fn asked(frames: impl IntoIterator<Item = Frame>) -> Vec<String> {
+fn normalized_requests(frames: impl IntoIterator<Item = Frame>) -> Vec<String> {
     let beyond_hello = frames.into_iter().filter(|frame| frame.kind != Kind::ClientHello);
-    let mut asked: Vec<String> = beyond_hello.map(|frame| format!("{frame:?}")).collect();
-    asked.sort();
-    asked
+    let mut normalized_requests: Vec<String> = beyond_hello.map(|frame| format!("{frame:?}")).collect();
+    normalized_requests.sort();
+    normalized_requests
 }
 
 /// Says what the broker of then said, once the client has said what the client of then did; only its hello may differ.
-async fn serve_as_then(mut stream: DuplexStream) {
+async fn replay_recorded_broker(mut stream: DuplexStream) {
     let mut reader = FrameReader::new(Traffic::FromClient);
     for (who, frames) in recorded(CLIENT) {
         if who == "broker" {
@@ -143,12 +146,12 @@ async fn serve_as_then(mut stream: DuplexStream) {
             }
         }
         let expected = frames.iter().map(|bytes| frame(Traffic::FromClient, bytes));
-        assert_eq!(asked(requests), asked(expected));
+        assert_eq!(normalized_requests(requests), normalized_requests(expected));
     }
 }
 
 #[tokio::test]
-async fn a_broker_of_then_becomes_a_neighbour() {
+async fn the_recorded_broker_becomes_a_neighbour() {
     let node = listening().await;
     let key = Keypair::ed25519_from_bytes([1; 32]).expect("a key");
     let mut peer = RawPeer::connect_as(key, address(&node)).await;

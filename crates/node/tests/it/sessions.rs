@@ -39,7 +39,7 @@ async fn an_application_may_keep_its_own_thread_busy() {
 
 /// With two threads, the matcher's insertions are made beside the core.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn thousands_of_subscriptions_at_once_are_in_force_with_their_answers() {
+async fn thousands_of_concurrent_subscriptions_are_active_when_acknowledged() {
     let node = listening().await;
     let client = client(&node).await;
     let subscribe = async |n: i64| client.subscribe(&n.to_string(), filter(&format!("n = {n}"))).await.unwrap();
@@ -66,7 +66,7 @@ async fn a_session_runs_on_the_runtime_that_is_named() {
 }
 
 #[tokio::test]
-async fn what_was_handed_over_before_the_shutdown_goes_out() {
+async fn a_shutdown_flushes_pending_publications() {
     let there = listening().await;
     let here = linked_to(&there).await;
     linked(&here, &[&there]).await;
@@ -81,7 +81,7 @@ async fn what_was_handed_over_before_the_shutdown_goes_out() {
 }
 
 #[tokio::test]
-async fn a_broker_with_another_identity_is_named_in_a_notice_or_taken() {
+async fn a_changed_broker_identity_is_reported_or_accepted() {
     let node = listening().await;
     let (named, place) = (address(&node), without_peer_id(&address(&node)));
     let strict = within("connect", Builder::new(named).reconnect(true).connect()).await.unwrap();

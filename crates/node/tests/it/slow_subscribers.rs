@@ -4,16 +4,16 @@ use crate::support::{client, configured, event, filter, stalled, take, until, wi
 use enroute_node::{Node, NodeConfig, Notice, Options, SlowSubscriber};
 
 /// Deliveries that wait for it at its broker.
-const QUEUE: usize = 10;
+const QUEUE_EVENTS: usize = 10;
 const EVENTS: i64 = 200;
 
 async fn node() -> Node {
-    let config = NodeConfig { client_queue_events: QUEUE, ..NodeConfig::default() };
+    let config = NodeConfig { client_queue_events: QUEUE_EVENTS, ..NodeConfig::default() };
     configured(config).await
 }
 
 #[tokio::test]
-async fn a_stalled_subscriber_costs_nobody_else_anything() {
+async fn a_stalled_subscriber_does_not_affect_others() {
     for policy in [SlowSubscriber::DropOldest, SlowSubscriber::DropNewest, SlowSubscriber::Disconnect] {
         let node = node().await;
         let stalled = stalled(&node, policy).await;
@@ -32,7 +32,7 @@ async fn a_stalled_subscriber_costs_nobody_else_anything() {
                 };
                 let status = until(&node, "drops", |status| of(status).is_some()).await;
                 let (delivered, dropped, waiting) = of(&status).unwrap();
-                assert_eq!((delivered + dropped + waiting, waiting), (EVENTS as u64, QUEUE as u64));
+                assert_eq!((delivered + dropped + waiting, waiting), (EVENTS as u64, QUEUE_EVENTS as u64));
                 // It still gets answers, and then what was kept for it.
                 within("unsubscribe", stalled.unsubscribe("all")).await.unwrap();
                 let numbers = take(&stalled, (delivered + waiting) as usize).await;
@@ -54,7 +54,7 @@ async fn a_stalled_subscriber_costs_nobody_else_anything() {
 }
 
 #[tokio::test]
-async fn pushing_back_holds_the_publisher_and_loses_nothing() {
+async fn backpressure_blocks_the_publisher_and_loses_nothing() {
     let node = node().await;
     let slow = stalled(&node, SlowSubscriber::PushBack).await;
     let publisher = client(&node).await;
@@ -65,7 +65,8 @@ async fn pushing_back_holds_the_publisher_and_loses_nothing() {
         publisher
     });
     // Nothing is taken until the broker holds as much as it may.
-    until(&node, "a full queue", |status| status.clients.iter().any(|client| client.waiting >= QUEUE as u64)).await;
+    until(&node, "a full queue", |status| status.clients.iter().any(|client| client.waiting >= QUEUE_EVENTS as u64))
+        .await;
     assert_eq!(take(&slow, EVENTS as usize).await, (0..EVENTS).collect::<Vec<_>>());
     drop(within("the publisher", publishing).await.unwrap());
     let status = node.status().await.unwrap();
@@ -73,7 +74,7 @@ async fn pushing_back_holds_the_publisher_and_loses_nothing() {
 }
 
 #[tokio::test]
-async fn who_never_takes_anything_holds_the_publisher_only_so_long() {
+async fn a_stalled_subscriber_blocks_the_publisher_for_a_limited_time() {
     let node = node().await;
     let options = Options { delivery_window: 4, slow_subscriber: Some(SlowSubscriber::PushBack), ..Options::default() };
     let stalled = within("connect", node.client_with(options)).await.unwrap();
@@ -81,9 +82,9 @@ async fn who_never_takes_anything_holds_the_publisher_only_so_long() {
     // Both clients are in this process, so the clock can skip each wait of the blocked publisher.
     tokio::time::pause();
     let publisher = client(&node).await;
-    for n in 0..3 * QUEUE as i64 {
+    for n in 0..3 * QUEUE_EVENTS as i64 {
         within("publish", publisher.publish(event(n))).await.unwrap();
     }
     let status = until(&node, "drops", |status| status.clients.iter().any(|client| client.dropped > 0)).await;
-    assert!(status.clients.iter().all(|client| client.waiting <= 2 * QUEUE as u64), "{:?}", status.clients);
+    assert!(status.clients.iter().all(|client| client.waiting <= 2 * QUEUE_EVENTS as u64), "{:?}", status.clients);
 }

@@ -108,14 +108,14 @@ pub(crate) async fn linked(node: &Node, neighbours: &[&Node]) -> NodeStatus {
     });
     let status = status.await;
     for neighbour in neighbours {
-        knows(neighbour, &[node]).await;
+        can_reach(neighbour, &[node]).await;
     }
-    knows(node, neighbours).await;
+    can_reach(node, neighbours).await;
     status
 }
 
 /// Waits until a node has a path to each of these.
-pub(crate) async fn knows(node: &Node, others: &[&Node]) {
+pub(crate) async fn can_reach(node: &Node, others: &[&Node]) {
     until(node, "paths", |status| {
         let reachable = |id: String| status.broker.brokers.iter().any(|broker| broker.id == id && broker.reachable);
         others.iter().all(|other| reachable(other.id().to_string()))

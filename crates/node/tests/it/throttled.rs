@@ -16,11 +16,11 @@ use tokio::net::{TcpListener, TcpSocket};
 use tokio::time::Instant;
 
 /// Bytes a second: 1 Mbit/s.
-const SPEED: u32 = 125_000;
+const BYTES_PER_SECOND: u32 = 125_000;
 /// Bytes that are passed on at a time.
-const PIECE: usize = 1_250;
+const CHUNK_BYTES: usize = 1_250;
 /// Events that wait for a neighbour, or for a client.
-const QUEUE: usize = 100;
+const QUEUE_EVENTS: usize = 100;
 /// The number of the last event, far beyond those before it.
 const LAST: i64 = 1 << 40;
 const PAYLOAD_BYTES: usize = 1 << 10;
@@ -46,10 +46,10 @@ async fn throttled(node: &Node) -> Multiaddr {
 }
 
 async fn pass(mut from: OwnedReadHalf, mut to: OwnedWriteHalf) {
-    let mut piece = [0; PIECE];
+    let mut piece = [0; CHUNK_BYTES];
     let mut free = Instant::now();
     while let Ok(count @ 1..) = from.read(&mut piece).await {
-        free = free.max(Instant::now()) + Duration::from_secs(1) * count as u32 / SPEED;
+        free = free.max(Instant::now()) + Duration::from_secs(1) * count as u32 / BYTES_PER_SECOND;
         if to.write_all(&piece[..count]).await.is_err() {
             return;
         }
@@ -63,8 +63,8 @@ fn links(status: &NodeStatus) -> Vec<u64> {
 }
 
 #[tokio::test]
-async fn a_throttled_link_bounds_what_waits_and_all_is_as_before_when_less_comes() {
-    let config = NodeConfig { link_queue_events: QUEUE, full_link: FullLink::Drop, ..NodeConfig::default() };
+async fn a_throttled_link_bounds_its_queue_and_recovers() {
+    let config = NodeConfig { link_queue_events: QUEUE_EVENTS, full_link: FullLink::Drop, ..NodeConfig::default() };
     let near = configured(config).await;
     let far = start(Node::builder().listen(loopback()).peer(throttled(&near).await)).await;
     let before = linked(&near, &[&far]).await;
@@ -81,7 +81,7 @@ async fn a_throttled_link_bounds_what_waits_and_all_is_as_before_when_less_comes
         let answer = within("subscribe", other.subscribe("none", filter("n = -2"))).await.unwrap();
         assert_eq!(answer, Subscribed::InForce { brokers: 1 });
         let status = near.status().await.unwrap();
-        assert!(status.link_queues[0].events_waiting <= QUEUE as u64, "{status:?}");
+        assert!(status.link_queues[0].events_waiting <= QUEUE_EVENTS as u64, "{status:?}");
     };
     tokio::select! {
         () = overload => unreachable!("it has no end"),
@@ -102,8 +102,8 @@ async fn a_throttled_link_bounds_what_waits_and_all_is_as_before_when_less_comes
 }
 
 #[tokio::test]
-async fn a_client_that_reads_nothing_costs_its_queue_and_nobody_else_anything() {
-    let config = NodeConfig { client_queue_events: QUEUE, ..NodeConfig::default() };
+async fn a_client_that_never_reads_costs_only_its_queue() {
+    let config = NodeConfig { client_queue_events: QUEUE_EVENTS, ..NodeConfig::default() };
     let node = configured(config).await;
     let mut peer = RawPeer::connect(address(&node)).await;
 
@@ -123,7 +123,7 @@ async fn a_client_that_reads_nothing_costs_its_queue_and_nobody_else_anything() 
     }
     let status = node.status().await.unwrap();
     let silent = status.clients.iter().find(|client| client.dropped > 0).expect("more than its buffers take");
-    assert!(silent.waiting <= QUEUE as u64, "{silent:?}");
+    assert!(silent.waiting <= QUEUE_EVENTS as u64, "{silent:?}");
     drop((stream, peer));
     until(&node, "its end", |status| status.clients.len() == 2 && status.broker.subscriptions == 1).await;
     assert_delivers(&publisher, &client(&node).await, -1).await;

@@ -1,17 +1,17 @@
 //! What a client must get: answers to its requests, and all else that is never dropped.
 
-use super::{Batch, UNANSWERED};
+use super::{INTERNAL_REQUEST, WriteBatch};
 use enroute_broker::{Receipt, RequestId};
 use enroute_wire::{ServerFrame, WireError};
 use std::collections::VecDeque;
 use tokio::sync::OwnedSemaphorePermit;
 
 /// Up to this many bytes of answers are put into one write.
-const BATCH_BYTES: usize = 64 << 10;
+const MAX_WRITE_BYTES: usize = 64 << 10;
 
 /// In the order in which they are written.
 #[derive(Default)]
-pub(super) struct Answers {
+pub(super) struct ReplyQueue {
     waiting: VecDeque<Answer>,
     /// Bytes of events among these that answer requests of the client.
     event_bytes: usize,
@@ -23,7 +23,7 @@ struct Answer {
     _permit: Option<OwnedSemaphorePermit>,
 }
 
-impl Answers {
+impl ReplyQueue {
     /// Appends an answer; whether it is the first to wait.
     pub(super) fn push(&mut self, frame: ServerFrame, permit: Option<OwnedSemaphorePermit>) -> bool {
         if let ServerFrame::Answer { event, .. } = &frame {
@@ -38,9 +38,9 @@ impl Answers {
         let last = self.waiting.back_mut().map(|answer| &mut answer.frame);
         if let Some(ServerFrame::Receipts { first: begun, count: so_far, receipt: before }) = last
             && (Receipts { first: *begun, count: *so_far, receipt: *before }).is_followed_by(first, &receipt)
-            && let Some(all) = so_far.checked_add(count)
+            && let Some(total_bytes) = so_far.checked_add(count)
         {
-            *so_far = all;
+            *so_far = total_bytes;
             return false;
         }
         self.push(ServerFrame::Receipts { first, count, receipt }, None)
@@ -60,9 +60,9 @@ impl Answers {
     ///
     /// # Errors
     /// An answer that cannot be encoded, which is left out.
-    pub(super) fn take(&mut self, batch: &mut Batch) -> Result<u64, WireError> {
+    pub(super) fn take(&mut self, batch: &mut WriteBatch) -> Result<u64, WireError> {
         let mut deliveries = 0;
-        while batch.answers.len() < BATCH_BYTES
+        while batch.replies.len() < MAX_WRITE_BYTES
             && let Some(Answer { frame, .. }) = self.waiting.pop_front()
         {
             match &frame {
@@ -76,7 +76,7 @@ impl Answers {
                 | ServerFrame::Judged { .. } => {}
                 _ => batch.answered += 1,
             }
-            frame.encode(&mut batch.answers)?;
+            frame.encode(&mut batch.replies)?;
         }
         Ok(deliveries)
     }
@@ -100,6 +100,8 @@ impl Receipts {
     pub(crate) fn is_followed_by(&self, request: RequestId, receipt: &Receipt) -> bool {
         let mut expected = self.receipt;
         expected.id.sequence = expected.id.sequence.wrapping_add(self.count.into());
-        self.first.0.checked_add(self.count.into()) == Some(request.0) && request != UNANSWERED && *receipt == expected
+        self.first.0.checked_add(self.count.into()) == Some(request.0)
+            && request != INTERNAL_REQUEST
+            && *receipt == expected
     }
 }

@@ -14,34 +14,34 @@ fn events_that_must_not_be_dropped_count_as_delivered_too() {
     let outbox = Outbox::new(2, SlowSubscriber::DropOldest, 2, 1 << 20);
     let (at, age) = (EventId { origin: BrokerId(1), incarnation: 1, sequence: 1 }.into(), Duration::ZERO);
     outbox.send(ServerFrame::DurableDelivery { at, delivery: delivery(1), durable: true, age, tries: 0 });
-    assert_eq!(outbox.deliver(&delivery(2)).put, Put::Done);
+    assert_eq!(outbox.deliver(&delivery(2)).outcome, PushOutcome::Done);
     outbox.add_credit(1);
     outbox.take().now_or_never().unwrap().unwrap().unwrap();
     assert_eq!(outbox.counts().delivered, 2);
 }
 
 #[test]
-fn a_long_answer_holds_back_the_next_until_it_leaves() {
+fn a_large_reply_holds_its_permit_until_it_is_taken() {
     let (outbox, one) = (Outbox::new(1, SlowSubscriber::DropOldest, 2, 1 << 20), Arc::new(Semaphore::new(1)));
     let permit = Arc::clone(&one).try_acquire_owned().unwrap();
     let status = ServerFrame::Status { request: enroute_broker::RequestId(1), json: "{}".into() };
-    outbox.answer_holding(status, permit);
+    outbox.push_with_permit(status, permit);
     assert_eq!(one.available_permits(), 0);
     assert_eq!(outbox.take().now_or_never().unwrap().unwrap().unwrap().answered, 1);
     assert_eq!(one.available_permits(), 1);
 }
 
 /// Fills an outbox of two with deliveries 1 to 5.
-fn filled(policy: SlowSubscriber) -> (Outbox, Vec<Put>) {
+fn filled(policy: SlowSubscriber) -> (Outbox, Vec<PushOutcome>) {
     let outbox = Outbox::new(1, policy, 2, usize::MAX);
-    let puts = (1..=5).map(|sequence| outbox.deliver(&delivery(sequence)).put).collect();
-    (outbox, puts)
+    let outcomes = (1..=5).map(|sequence| outbox.deliver(&delivery(sequence)).outcome).collect();
+    (outbox, outcomes)
 }
 
 fn sent(outbox: &Outbox) -> Vec<ServerFrame> {
     let mut frames = FrameReader::new(Traffic::ToClient);
     while let Some(Ok(Some(batch))) = outbox.take().now_or_never() {
-        frames.push(&batch.answers);
+        frames.push(&batch.replies);
         frames.push(&batch.deliveries);
     }
     std::iter::from_fn(|| frames.next_frame().unwrap()).map(|frame| ServerFrame::decode(frame).unwrap()).collect()
@@ -56,43 +56,46 @@ fn sequences(frames: &[ServerFrame]) -> Vec<u64> {
 }
 
 #[test]
-fn policies_differ_in_what_is_lost() {
-    let (outbox, puts) = filled(SlowSubscriber::DropOldest);
+fn each_policy_drops_different_events() {
+    let (outbox, outcomes) = filled(SlowSubscriber::DropOldest);
     outbox.add_credit(9);
     assert_eq!((sequences(&sent(&outbox)), outbox.counts().dropped), (vec![4, 5], 3));
-    assert_eq!(puts, [Put::Done; 5]);
+    assert_eq!(outcomes, [PushOutcome::Done; 5]);
 
-    let (outbox, puts) = filled(SlowSubscriber::DropNewest);
+    let (outbox, outcomes) = filled(SlowSubscriber::DropNewest);
     outbox.add_credit(9);
     assert_eq!((sequences(&sent(&outbox)), outbox.counts().dropped), (vec![1, 2], 3));
-    assert_eq!(puts, [Put::Done; 5]);
+    assert_eq!(outcomes, [PushOutcome::Done; 5]);
 
-    let (outbox, puts) = filled(SlowSubscriber::Disconnect);
+    let (outbox, outcomes) = filled(SlowSubscriber::Disconnect);
     outbox.add_credit(9);
     assert_eq!(sent(&outbox), [ServerFrame::Goodbye(Goodbye::TooSlow)]);
-    assert_eq!((puts[2], outbox.counts().dropped), (Put::CutOff, 3));
+    assert_eq!((outcomes[2], outbox.counts().dropped), (PushOutcome::Disconnect, 3));
 
-    let (outbox, puts) = filled(SlowSubscriber::PushBack);
+    let (outbox, outcomes) = filled(SlowSubscriber::PushBack);
     outbox.add_credit(9);
     assert_eq!((sequences(&sent(&outbox)), outbox.counts().dropped), (vec![1, 2, 3, 4], 1));
-    assert_eq!(puts, [Put::Done, Put::Done, Put::PushBack, Put::Brim, Put::PushBack]);
+    assert_eq!(
+        outcomes,
+        [PushOutcome::Done, PushOutcome::Done, PushOutcome::PushBack, PushOutcome::NearlyFull, PushOutcome::PushBack]
+    );
 }
 
 #[test]
-fn who_pushes_back_for_too_long_loses_the_oldest_until_it_has_caught_up() {
+fn a_client_that_blocks_too_long_loses_its_oldest_events() {
     let (outbox, _) = filled(SlowSubscriber::PushBack);
-    outbox.state.lock().pushing_back = Instant::now().checked_sub(PATIENCE);
-    assert_eq!([6, 7].map(|sequence| outbox.deliver(&delivery(sequence)).put), [Put::Done; 2]);
+    outbox.state.lock().backpressure = Instant::now().checked_sub(MAX_BLOCK_TIME);
+    assert_eq!([6, 7].map(|sequence| outbox.deliver(&delivery(sequence)).outcome), [PushOutcome::Done; 2]);
     outbox.add_credit(9);
     assert_eq!(sequences(&sent(&outbox)).last_chunk(), Some(&[6, 7]));
-    let puts = [8, 9, 10].map(|sequence| outbox.deliver(&delivery(sequence)).put);
-    assert_eq!(puts, [Put::Done, Put::Done, Put::PushBack], "it has caught up");
+    let outcomes = [8, 9, 10].map(|sequence| outbox.deliver(&delivery(sequence)).outcome);
+    assert_eq!(outcomes, [PushOutcome::Done, PushOutcome::Done, PushOutcome::PushBack], "it has caught up");
 }
 
 #[test]
-fn when_too_much_waits_for_all_no_queue_grows() {
-    let all = Arc::new(AtomicUsize::new(0));
-    let outbox = Outbox::new(1, SlowSubscriber::DropOldest, usize::MAX, 1 << 20).among(&all);
+fn no_queue_grows_above_the_total_limit() {
+    let total_bytes = Arc::new(AtomicUsize::new(0));
+    let outbox = Outbox::new(1, SlowSubscriber::DropOldest, usize::MAX, 1 << 20).with_shared_total(&total_bytes);
     let deliver = |count: u64| {
         for sequence in 0..count {
             let _ = outbox.deliver(&delivery(sequence));
@@ -100,35 +103,35 @@ fn when_too_much_waits_for_all_no_queue_grows() {
     };
     deliver(2_000);
     let waiting = outbox.counts().waiting_bytes;
-    assert!(all.load(Ordering::Relaxed) > waiting - LITTLE, "{waiting}");
-    all.fetch_add(ALL_WAITING, Ordering::Relaxed);
+    assert!(total_bytes.load(Ordering::Relaxed) > waiting - GUARANTEED_BYTES, "{waiting}");
+    total_bytes.fetch_add(MAX_TOTAL_BYTES, Ordering::Relaxed);
     deliver(2_000);
     let counts = outbox.counts();
     assert!(counts.waiting_bytes <= waiting && counts.waiting_bytes > waiting / 2 && counts.dropped > 1_900);
     outbox.close();
-    assert_eq!(all.load(Ordering::Relaxed), ALL_WAITING, "what is gone does not count");
+    assert_eq!(total_bytes.load(Ordering::Relaxed), MAX_TOTAL_BYTES, "what is gone does not count");
 }
 
 #[test]
-fn when_too_much_waits_for_all_writers_are_woken_for_less() {
+fn writers_are_woken_earlier_above_the_total_limit() {
     let outbox = Outbox::new(1, SlowSubscriber::DropNewest, usize::MAX, 1 << 20);
-    outbox.all.store(ALL_WAITING, Ordering::Relaxed);
+    outbox.total_bytes.store(MAX_TOTAL_BYTES, Ordering::Relaxed);
     outbox.add_credit(1_000);
-    assert!((1..1_000).any(|sequence| outbox.deliver(&delivery(sequence)).wakes == Wakes::AtOnce));
+    assert!((1..1_000).any(|sequence| outbox.deliver(&delivery(sequence)).wake_up == WakeUp::Immediately));
     let counts = outbox.counts();
-    assert!(counts.dropped == 0 && counts.waiting_bytes.abs_diff(LITTLE / 2) < 200, "{counts:?}");
+    assert!(counts.dropped == 0 && counts.waiting_bytes.abs_diff(GUARANTEED_BYTES / 2) < 200, "{counts:?}");
 }
 
 #[test]
-fn a_delivery_takes_as_many_bytes_as_are_reckoned() {
+fn the_estimated_frame_size_is_exact() {
     let delivery = Delivery { subscriptions: ["all".into(), "cheap".into()].into(), ..delivery(1) };
     let outbox = Outbox::new(1, SlowSubscriber::DropOldest, 2, usize::MAX);
-    assert_eq!(outbox.deliver(&delivery).put, Put::Done);
+    assert_eq!(outbox.deliver(&delivery).outcome, PushOutcome::Done);
     assert_eq!(outbox.counts().waiting_bytes, frame_size(&delivery));
 }
 
 #[test]
-fn answers_pass_deliveries_without_credit() {
+fn replies_overtake_deliveries_without_credit() {
     let (outbox, _) = filled(SlowSubscriber::DropOldest);
     assert!(outbox.reply(RequestId(1), Reply::Withdrawn));
     assert_eq!(sent(&outbox), [ServerFrame::Reply { request: RequestId(1), reply: Reply::Withdrawn }]);
@@ -138,32 +141,32 @@ fn answers_pass_deliveries_without_credit() {
 }
 
 #[test]
-fn what_waits_already_wakes_nobody_again() {
+fn a_writer_is_not_woken_needlessly() {
     let outbox = Outbox::new(1, SlowSubscriber::PushBack, 4, usize::MAX);
-    let wakes = |sequence| outbox.deliver(&delivery(sequence)).wakes;
-    assert_eq!(wakes(1), Wakes::Nobody, "a client without credit is woken by new credit");
+    let wake_up = |sequence| outbox.deliver(&delivery(sequence)).wake_up;
+    assert_eq!(wake_up(1), WakeUp::NotNeeded, "a client without credit is woken by new credit");
     outbox.add_credit(3);
     assert_eq!(sequences(&sent(&outbox)), [1]);
-    assert_eq!([2, 3].map(wakes), [Wakes::WithBatch, Wakes::Nobody]);
+    assert_eq!([2, 3].map(wake_up), [WakeUp::AfterBatch, WakeUp::NotNeeded]);
     assert_eq!(sequences(&sent(&outbox)), [2, 3]);
-    assert_eq!(wakes(4), Wakes::Nobody, "the credit is used up");
+    assert_eq!(wake_up(4), WakeUp::NotNeeded, "the credit is used up");
 }
 
 #[test]
-fn receipts_that_continue_each_other_are_one_answer() {
+fn consecutive_receipts_are_merged() {
     let outbox = Outbox::new(1, SlowSubscriber::DropOldest, 2, 1 << 20);
     let receipt = |sequence, destinations| Receipt { id: delivery(sequence).id, destinations, complete: true };
     let published = [(1, 1, 11, 0), (2, 2, 12, 0), (4, 1, 14, 7), (5, 1, 15, 7), (6, 1, 17, 7), (8, 1, 18, 7)];
-    let wakes = published.map(|(request, count, sequence, destinations)| {
+    let wake_up = published.map(|(request, count, sequence, destinations)| {
         let mut receipts = Receipts::one(RequestId(request), receipt(sequence, destinations));
         receipts.count = count;
-        outbox.give_receipts(receipts)
+        outbox.push_receipts(receipts)
     });
-    assert_eq!(wakes, [true, false, false, false, false, false]);
+    assert_eq!(wake_up, [true, false, false, false, false, false]);
     let batch = outbox.take().now_or_never().unwrap().unwrap().unwrap();
     assert_eq!(batch.answered, 7);
     let mut frames = FrameReader::new(Traffic::ToClient);
-    frames.push(&batch.answers);
+    frames.push(&batch.replies);
     let frames = std::iter::from_fn(|| frames.next_frame().unwrap());
     let frames: Vec<ServerFrame> = frames.map(|frame| ServerFrame::decode(frame).unwrap()).collect();
     let runs = [(1, 3, 11, 0), (4, 2, 14, 7), (6, 1, 17, 7), (8, 1, 18, 7)];
@@ -178,10 +181,10 @@ fn receipts_that_continue_each_other_are_one_answer() {
 }
 
 #[test]
-fn a_client_hears_once_how_much_it_has_lost_if_it_understands_that() {
+fn drops_are_reported_once_if_the_protocol_supports_it() {
     for (version, expected) in [(1, vec![]), (2, vec![ServerFrame::Lost { events: 3 }])] {
         let outbox = Outbox::new(version, SlowSubscriber::DropOldest, 2, usize::MAX);
-        assert!((1..=5).all(|sequence| outbox.deliver(&delivery(sequence)).put == Put::Done));
+        assert!((1..=5).all(|sequence| outbox.deliver(&delivery(sequence)).outcome == PushOutcome::Done));
         assert_eq!(sent(&outbox), expected, "without credit");
         assert_eq!(sent(&outbox), []);
     }
@@ -194,17 +197,17 @@ fn events_that_would_end_the_session_are_withheld_and_counted() {
     let wide = Delivery { event: wide.build().unwrap().as_bytes().clone(), ..delivery(1) };
     for (version, taken) in [(1, 0), (2, 1)] {
         let outbox = Outbox::new(version, SlowSubscriber::DropOldest, 2, usize::MAX);
-        assert_eq!(outbox.deliver(&wide).put, Put::Done);
+        assert_eq!(outbox.deliver(&wide).outcome, PushOutcome::Done);
         assert_eq!((outbox.counts().waiting, outbox.counts().dropped), (taken, 1 - taken as u64));
     }
 }
 
 #[test]
-fn last_words_come_last() {
+fn the_goodbye_comes_last() {
     let (outbox, _) = filled(SlowSubscriber::DropNewest);
     outbox.add_credit(1);
     outbox.finish(Goodbye::ShuttingDown);
-    assert_eq!(outbox.deliver(&delivery(9)), Queued { put: Put::Done, wakes: Wakes::Nobody });
+    assert_eq!(outbox.deliver(&delivery(9)), Queued { outcome: PushOutcome::Done, wake_up: WakeUp::NotNeeded });
     let frames = sent(&outbox);
     assert_eq!(sequences(&frames), [1, 0]);
     assert_eq!(frames[1], ServerFrame::Goodbye(Goodbye::ShuttingDown));

@@ -3,7 +3,7 @@
 //! 1. With fewer links than the least, it dials members at random that have room. One of the links it has chosen is a far one:
 //!    chosen by chance alone and left alone by rule 3, so that near brokers do not end as an island.
 //! 2. A member that is known and out of reach is dialled: that heals partitions, and brings back who was away. Of a crowd of
-//!    brokers about [`HEALERS`] do so at a time, so that whoever comes back is not run over.
+//!    brokers about [`CONCURRENT_HEALERS`] do so at a time, so that whoever comes back is not run over.
 //! 3. Now and then, with room for one more, the way to a member is measured. If it is nearer than the farthest of the links
 //!    chosen before, a link to it takes that one's place.
 //! 4. With more links than the most, the costliest goes that was not configured. Its other end must still be within reach
@@ -15,11 +15,11 @@ use rand::{Rng, RngExt};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// How many of the brokers that are out of reach of a member look for it at a time.
-const HEALERS: f64 = 3.0;
+const CONCURRENT_HEALERS: f64 = 3.0;
 
 /// How many links a broker wants.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Bounds {
+pub(crate) struct LinkLimits {
     pub(crate) min: usize,
     pub(crate) max: usize,
 }
@@ -95,9 +95,9 @@ pub(crate) enum Action {
 
 /// What becomes of a member to which the way has been measured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Verdict {
+pub(crate) enum SwapDecision {
     /// No link.
-    Leave,
+    Ignore,
     /// A link, because there is none yet that was chosen by chance.
     KeepAsFar,
     /// A link in the place of another.
@@ -105,48 +105,48 @@ pub(crate) enum Verdict {
 }
 
 /// Applies the rules. O(members) and, where a link is to go, O(links of all members).
-pub(crate) fn decide(bounds: Bounds, view: &View, random: &mut impl Rng) -> Vec<Action> {
-    let mut actions = grow(bounds, view, random);
-    actions.extend(heal(bounds, view, random));
-    if view.measure && actions.is_empty() && view.links.len() < bounds.max {
-        actions.extend(view.choices(bounds).choose(random).map(|to| Action::Dial(to, Purpose::Measure)));
+pub(crate) fn decide(limits: LinkLimits, view: &View, random: &mut impl Rng) -> Vec<Action> {
+    let mut actions = grow(limits, view, random);
+    actions.extend(heal(limits, view, random));
+    if view.measure && actions.is_empty() && view.links.len() < limits.max {
+        actions.extend(view.choices(limits).choose(random).map(|to| Action::Dial(to, Purpose::Measure)));
     }
-    actions.extend(give_up(bounds, view).map(Action::Drop));
+    actions.extend(choose_link_to_close(limits, view).map(Action::Drop));
     actions
 }
 
 /// Rule 1.
-fn grow(bounds: Bounds, view: &View, random: &mut impl Rng) -> Vec<Action> {
+fn grow(limits: LinkLimits, view: &View, random: &mut impl Rng) -> Vec<Action> {
     let growing = view.dials.values().filter(|purpose| matches!(purpose, Purpose::Grow { .. })).count();
-    let wanted = bounds.min.saturating_sub(view.links.len() + growing);
+    let wanted = limits.min.saturating_sub(view.links.len() + growing);
     let mut far = !view.has_far();
-    let chosen = view.choices(bounds).sample(random, wanted);
+    let chosen = view.choices(limits).sample(random, wanted);
     chosen.into_iter().map(|to| Action::Dial(to, Purpose::Grow { far: std::mem::take(&mut far) })).collect()
 }
 
 /// Rule 2.
-fn heal(bounds: Bounds, view: &View, random: &mut impl Rng) -> Vec<Action> {
+fn heal(limits: LinkLimits, view: &View, random: &mut impl Rng) -> Vec<Action> {
     let healing = view.dials.values().filter(|purpose| **purpose == Purpose::Heal).count();
     // Whoever has no link at all depends on nobody else's finding it.
-    let at_a_time = if view.links.is_empty() { bounds.min.max(1) } else { 1 };
+    let max_dials = if view.links.is_empty() { limits.min.max(1) } else { 1 };
     let together = view.members.values().filter(|member| member.reachable).count() + 1;
-    if !random.random_bool((HEALERS / together as f64).min(1.0)) {
+    if !random.random_bool((CONCURRENT_HEALERS / together as f64).min(1.0)) {
         return Vec::new();
     }
     let lost = view.candidates().filter(|(_, member)| !member.reachable).map(|(to, _)| to);
-    let chosen = lost.sample(random, at_a_time.saturating_sub(healing));
+    let chosen = lost.sample(random, max_dials.saturating_sub(healing));
     chosen.into_iter().map(|to| Action::Dial(to, Purpose::Heal)).collect()
 }
 
 /// Rule 4, and the end of rule 3.
-fn give_up(bounds: Bounds, view: &View) -> Option<BrokerId> {
+fn choose_link_to_close(limits: LinkLimits, view: &View) -> Option<BrokerId> {
     if let Some((new, old)) = view.swap
         && view.links.get(&new).is_some_and(|link| link.cost.is_some())
-        && view.can_spare(old, |member| member.neighbours.len() > bounds.min)
+        && view.can_close(old, |member| member.neighbours.len() > limits.min)
     {
         return Some(old);
     }
-    if view.links.len() <= bounds.max {
+    if view.links.len() <= limits.max {
         return None;
     }
     let mut costliest: Vec<BrokerId> = view.links.keys().copied().collect();
@@ -154,40 +154,40 @@ fn give_up(bounds: Bounds, view: &View) -> Option<BrokerId> {
         let neighbours = view.members.get(neighbour).map_or(0, |member| member.neighbours.len());
         std::cmp::Reverse((view.links[neighbour].cost, neighbours, *neighbour))
     });
-    let keeps_enough = |member: &Member| member.neighbours.len() > bounds.min;
-    let first = costliest.iter().copied().find(|&neighbour| view.can_spare(neighbour, keeps_enough));
+    let keeps_enough = |member: &Member| member.neighbours.len() > limits.min;
+    let first = costliest.iter().copied().find(|&neighbour| view.can_close(neighbour, keeps_enough));
     first.or_else(|| {
         let finds_another = |(neighbour, member): (BrokerId, &Member)| {
             let has_room = |(other, there): (&BrokerId, &Member)| {
                 *other != neighbour
                     && there.reachable
-                    && there.neighbours.len() < bounds.max
+                    && there.neighbours.len() < limits.max
                     && !member.neighbours.contains(other)
             };
             view.members.iter().any(has_room)
         };
-        costliest.iter().copied().find(|&to| view.can_spare(to, |member| finds_another((to, member))))
+        costliest.iter().copied().find(|&to| view.can_close(to, |member| finds_another((to, member))))
     })
 }
 
 /// Rule 3: what becomes of a member that a link would cost so much to.
-pub(crate) fn judge(bounds: Bounds, view: &View, candidate: BrokerId, cost: u32) -> Verdict {
-    if view.links.contains_key(&candidate) || view.links.len() >= bounds.max {
-        return Verdict::Leave;
+pub(crate) fn decide_swap(limits: LinkLimits, view: &View, candidate: BrokerId, cost: u32) -> SwapDecision {
+    if view.links.contains_key(&candidate) || view.links.len() >= limits.max {
+        return SwapDecision::Ignore;
     }
     if !view.has_far() {
-        return Verdict::KeepAsFar;
+        return SwapDecision::KeepAsFar;
     }
     let chosen = view.links.iter().filter(|(_, link)| link.reason == Reason::Chosen { far: false });
     let farthest = chosen.max_by_key(|(neighbour, link)| (link.cost, **neighbour));
     match farthest {
         Some((&old, link))
             if link.cost.is_some_and(|old| cost < old)
-                && view.can_spare(old, |member| member.neighbours.len() > bounds.min) =>
+                && view.can_close(old, |member| member.neighbours.len() > limits.min) =>
         {
-            Verdict::Replace(old)
+            SwapDecision::Replace(old)
         }
-        Some(_) | None => Verdict::Leave,
+        Some(_) | None => SwapDecision::Ignore,
     }
 }
 
@@ -199,8 +199,8 @@ impl View {
     }
 
     /// Those of them that are within reach and have room for a link more, as far as is known.
-    fn choices(&self, bounds: Bounds) -> impl Iterator<Item = BrokerId> {
-        let has_room = move |member: &Member| member.reachable && member.neighbours.len() < bounds.max;
+    fn choices(&self, limits: LinkLimits) -> impl Iterator<Item = BrokerId> {
+        let has_room = move |member: &Member| member.reachable && member.neighbours.len() < limits.max;
         self.candidates().filter(move |(_, member)| has_room(member)).map(|(to, _)| to)
     }
 
@@ -211,14 +211,17 @@ impl View {
     }
 
     /// Whether a link can go: nobody has configured it, what its other end keeps will do, and there is another path.
-    fn can_spare(&self, neighbour: BrokerId, will_do: impl Fn(&Member) -> bool) -> bool {
+    fn can_close(&self, neighbour: BrokerId, keeps_enough_links: impl Fn(&Member) -> bool) -> bool {
         let Some(link) = self.links.get(&neighbour) else { return false };
         let Some(member) = self.members.get(&neighbour) else { return false };
-        link.reason != Reason::Configured && link.cost.is_some() && will_do(member) && self.is_joined_without(neighbour)
+        link.reason != Reason::Configured
+            && link.cost.is_some()
+            && keeps_enough_links(member)
+            && self.is_reachable_without(neighbour)
     }
 
     /// Whether a neighbour can be reached without the link to it.
-    fn is_joined_without(&self, neighbour: BrokerId) -> bool {
+    fn is_reachable_without(&self, neighbour: BrokerId) -> bool {
         let mine = self.links.iter().filter(|(other, link)| **other != neighbour && link.cost.is_some());
         let mut to_visit: Vec<BrokerId> = mine.map(|(&other, _)| other).collect();
         let mut seen = BTreeSet::from([self.me]);

@@ -4,7 +4,7 @@ use super::*;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 
-const BOUNDS: Bounds = Bounds { min: 3, max: 8 };
+const LIMITS: LinkLimits = LinkLimits { min: 3, max: 8 };
 
 /// Places on a square, and who is linked to whom.
 struct Network {
@@ -15,7 +15,7 @@ struct Network {
     links: BTreeMap<(BrokerId, BrokerId), Reason>,
     swaps: BTreeMap<BrokerId, (BrokerId, BrokerId)>,
     /// A pair that cannot reach each other.
-    parted: bool,
+    is_partitioned: bool,
 }
 
 impl Network {
@@ -23,7 +23,7 @@ impl Network {
     fn new(seed: u64, brokers: u64) -> Network {
         let random = StdRng::seed_from_u64(seed);
         let (places, links, swaps) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
-        let mut network = Network { random, places, links, swaps, parted: false };
+        let mut network = Network { random, places, links, swaps, is_partitioned: false };
         for number in 1..=brokers {
             let by_way_of = (number > 1).then(|| BrokerId(network.random.random_range(1..number)));
             network.join(BrokerId(number), by_way_of);
@@ -73,7 +73,7 @@ impl Network {
 
     /// Whether a partition lies between two.
     fn apart(&self, a: BrokerId, b: BrokerId) -> bool {
-        self.parted && a.0 % 2 != b.0 % 2
+        self.is_partitioned && a.0 % 2 != b.0 % 2
     }
 
     fn view(&self, me: BrokerId, measure: bool) -> View {
@@ -100,11 +100,11 @@ impl Network {
         let mut busy = 0;
         for me in self.places.keys().copied().collect::<Vec<_>>() {
             let view = self.view(me, measure);
-            let actions = decide(BOUNDS, &view, &mut self.random);
+            let actions = decide(LIMITS, &view, &mut self.random);
             self.swaps.remove(&me);
             let in_vain = |action: &Action| match action {
                 Action::Dial(_, Purpose::Measure) => true,
-                Action::Dial(_, Purpose::Heal) => self.parted,
+                Action::Dial(_, Purpose::Heal) => self.is_partitioned,
                 Action::Dial(_, Purpose::Grow { .. }) | Action::Drop(_) => false,
             };
             busy += usize::from(!actions.iter().all(in_vain));
@@ -123,10 +123,10 @@ impl Network {
                 assert!(self.reached_from(me).contains(&neighbour), "{me} cuts off {neighbour}");
             }
             Action::Dial(to, _) if self.apart(me, to) => {}
-            Action::Dial(to, Purpose::Measure) => match judge(BOUNDS, view, to, self.cost(me, to)) {
-                Verdict::Leave => {}
-                Verdict::KeepAsFar => self.link(me, to, Reason::Chosen { far: true }),
-                Verdict::Replace(old) => {
+            Action::Dial(to, Purpose::Measure) => match decide_swap(LIMITS, view, to, self.cost(me, to)) {
+                SwapDecision::Ignore => {}
+                SwapDecision::KeepAsFar => self.link(me, to, Reason::Chosen { far: true }),
+                SwapDecision::Replace(old) => {
                     assert_eq!(view.links[&old].reason, Reason::Chosen { far: false });
                     self.link(me, to, Reason::Chosen { far: false });
                     self.swaps.insert(me, (to, old));
@@ -135,7 +135,7 @@ impl Network {
             // Who is full takes in only who has no other way.
             Action::Dial(to, purpose) => {
                 let spare = self.reached_from(me).contains(&to);
-                if !spare || self.neighbours(to).len() < BOUNDS.max {
+                if !spare || self.neighbours(to).len() < LIMITS.max {
                     let far = purpose == Purpose::Grow { far: true };
                     self.link(me, to, Reason::Chosen { far });
                 }
@@ -150,7 +150,8 @@ impl Network {
         for _ in 0..2_000 {
             quiet = if self.round(false) == 0 { quiet + 1 } else { 0 };
             if quiet == 20
-                && (self.parted || self.reached_from(*self.places.keys().next().unwrap()).len() == self.places.len())
+                && (self.is_partitioned
+                    || self.reached_from(*self.places.keys().next().unwrap()).len() == self.places.len())
             {
                 return;
             }
@@ -162,9 +163,9 @@ impl Network {
         let all: BTreeSet<BrokerId> = self.places.keys().copied().collect();
         for &broker in &all {
             let degree = self.neighbours(broker).len();
-            let least = BOUNDS.min.min(all.len() - 1);
-            assert!((least..=BOUNDS.max).contains(&degree), "{what}: {broker} has {degree} links");
-            if !self.parted {
+            let least = LIMITS.min.min(all.len() - 1);
+            assert!((least..=LIMITS.max).contains(&degree), "{what}: {broker} has {degree} links");
+            if !self.is_partitioned {
                 assert_eq!(self.reached_from(broker), all, "{what}: from {broker}");
             }
         }
@@ -177,7 +178,7 @@ impl Network {
 }
 
 #[test]
-fn random_networks_come_together_and_keep_within_bounds() {
+fn random_networks_connect_within_the_link_limits() {
     for seed in 0..80 {
         let brokers = 1 + seed % 40;
         let mut network = Network::new(seed, brokers);
@@ -188,7 +189,7 @@ fn random_networks_come_together_and_keep_within_bounds() {
 }
 
 #[test]
-fn a_hub_that_all_have_joined_by_does_not_stay_one() {
+fn a_star_becomes_a_mesh() {
     for seed in 0..30 {
         let mut network = Network::new(seed, 1);
         for number in 2..=30 {
@@ -200,7 +201,7 @@ fn a_hub_that_all_have_joined_by_does_not_stay_one() {
 }
 
 #[test]
-fn deaths_are_made_good() {
+fn the_mesh_recovers_from_failures() {
     for seed in 0..30 {
         let mut network = Network::new(seed, 30);
         network.settle("before");
@@ -225,11 +226,11 @@ fn partitions_heal() {
     for seed in 0..30 {
         let mut network = Network::new(seed, 24);
         network.settle("before");
-        network.parted = true;
+        network.is_partitioned = true;
         let between = |(a, b): &(BrokerId, BrokerId)| a.0 % 2 != b.0 % 2;
         network.links.retain(|ends, _| !between(ends));
         network.settle("each half on its own");
-        network.parted = false;
+        network.is_partitioned = false;
         network.settle("whole again");
         network.check("whole again");
     }
@@ -260,7 +261,7 @@ fn links_become_shorter_and_a_far_one_stays() {
 }
 
 #[test]
-fn a_crowd_does_not_run_over_who_comes_back() {
+fn a_returning_broker_is_not_flooded_with_dials() {
     let mut network = Network::new(7, 100);
     network.settle("before");
     network.join(BrokerId(1_000), None);
@@ -268,7 +269,7 @@ fn a_crowd_does_not_run_over_who_comes_back() {
         let mut count = 0;
         for me in network.places.keys().copied().filter(|id| id.0 < 1_000).collect::<Vec<_>>() {
             let view = network.view(me, false);
-            let actions = decide(BOUNDS, &view, &mut network.random);
+            let actions = decide(LIMITS, &view, &mut network.random);
             count += usize::from(actions.contains(&Action::Dial(BrokerId(1_000), Purpose::Heal)));
         }
         count
@@ -280,7 +281,7 @@ fn a_crowd_does_not_run_over_who_comes_back() {
 }
 
 #[test]
-fn nobody_is_dialled_who_cannot_be_or_is_being_dialled() {
+fn undialable_members_and_pending_dials_are_skipped() {
     let mut view = View {
         me: BrokerId(1),
         members: BTreeMap::new(),
@@ -292,7 +293,7 @@ fn nobody_is_dialled_who_cannot_be_or_is_being_dialled() {
     view.members.insert(BrokerId(2), Member { dialable: true, ..Member::default() });
     view.members.insert(BrokerId(3), Member { reachable: true, ..Member::default() });
     let mut random = StdRng::seed_from_u64(1);
-    assert!((0..100).all(|_| decide(BOUNDS, &view, &mut random).is_empty()));
+    assert!((0..100).all(|_| decide(LIMITS, &view, &mut random).is_empty()));
     view.dials.clear();
-    assert_eq!(decide(BOUNDS, &view, &mut random), [Action::Dial(BrokerId(2), Purpose::Heal)]);
+    assert_eq!(decide(LIMITS, &view, &mut random), [Action::Dial(BrokerId(2), Purpose::Heal)]);
 }

@@ -10,14 +10,14 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// Clients whose refusals are told apart.
-const CLIENTS: usize = 1_024;
+const MAX_TRACKED_CLIENTS: usize = 1_024;
 /// Who has not been refused anything for so long is written down anew.
-const REST: Duration = Duration::from_secs(60);
+const QUIET_PERIOD: Duration = Duration::from_secs(60);
 /// Characters of a filter in the log.
-const SHOWN: usize = 1_000;
+const MAX_FILTER_CHARS: usize = 1_000;
 
 /// How often a client was refused a publication, or anything else, and when last.
-type Crowds = BTreeMap<(Arc<str>, bool), (u64, Instant)>;
+type DenialCounts = BTreeMap<(Arc<str>, bool), (u64, Instant)>;
 
 /// Counts refusals and writes them down: of a crowd the 1st, the 10th, the 100th and so on.
 #[derive(Debug, Default)]
@@ -25,7 +25,7 @@ pub(crate) struct Audit {
     publications: AtomicU64,
     subscriptions: AtomicU64,
     others: AtomicU64,
-    crowds: Mutex<Crowds>,
+    recent: Mutex<DenialCounts>,
 }
 
 impl Audit {
@@ -37,9 +37,9 @@ impl Audit {
             _ => (&self.others, "operate"),
         };
         count.fetch_add(1, Ordering::Relaxed);
-        let Some(times) = self.times(denial) else { return };
+        let Some(times) = self.count_to_log(denial) else { return };
         let attributes = event.map(|event| event.attributes().map(|(name, _)| name).collect::<Vec<_>>().join(", "));
-        let filter = filter.map(|filter| filter.to_string().chars().take(SHOWN).collect::<String>());
+        let filter = filter.map(|filter| filter.to_string().chars().take(MAX_FILTER_CHARS).collect::<String>());
         tracing::warn!(
             target: "enroute::audit",
             peer = &*denial.client,
@@ -56,23 +56,24 @@ impl Audit {
     /// Records that a client was refused a name that it does not own.
     pub(crate) fn denied_name(&self, denial: &Denial, client: u64, name: &str) {
         self.others.fetch_add(1, Ordering::Relaxed);
-        let Some(times) = self.times(denial) else { return };
+        let Some(times) = self.count_to_log(denial) else { return };
         let (peer, rule) = (&*denial.client, denial.rule.as_deref());
         tracing::warn!(target: "enroute::audit", peer, client, rule, right = "owns", name, times, "refused");
     }
 
     /// How often this client has been refused such a thing, if that is to be written down now.
-    fn times(&self, denial: &Denial) -> Option<u64> {
+    fn count_to_log(&self, denial: &Denial) -> Option<u64> {
         let now = Instant::now();
-        let mut crowds = self.crowds.lock();
+        let mut recent = self.recent.lock();
         let key = (denial.client.clone(), denial.right == Right::Publish);
-        if crowds.len() >= CLIENTS && !crowds.contains_key(&key) {
-            crowds.retain(|_, (_, last)| now - *last < REST);
+        if recent.len() >= MAX_TRACKED_CLIENTS && !recent.contains_key(&key) {
+            recent.retain(|_, (_, last)| now - *last < QUIET_PERIOD);
         }
         // Beyond, all others are one.
-        let key = if crowds.len() >= CLIENTS && !crowds.contains_key(&key) { ("".into(), key.1) } else { key };
-        let (times, last) = crowds.entry(key).or_insert((0, now));
-        *times = if now - *last < REST { *times + 1 } else { 1 };
+        let key =
+            if recent.len() >= MAX_TRACKED_CLIENTS && !recent.contains_key(&key) { ("".into(), key.1) } else { key };
+        let (times, last) = recent.entry(key).or_insert((0, now));
+        *times = if now - *last < QUIET_PERIOD { *times + 1 } else { 1 };
         *last = now;
         (10_u64.pow(times.ilog10()) == *times).then_some(*times)
     }
@@ -88,14 +89,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn of_a_crowd_ever_fewer_are_written_down() {
+    fn repeated_denials_are_logged_at_powers_of_ten() {
         let audit = Audit::default();
         let denial = |client: &str| Denial::new(client.into(), None, Right::Publish);
-        let written: Vec<u64> = (0..2_000).filter_map(|_| audit.times(&denial("a"))).collect();
-        assert_eq!((written, audit.times(&denial("b"))), (vec![1, 10, 100, 1_000], Some(1)));
+        let written: Vec<u64> = (0..2_000).filter_map(|_| audit.count_to_log(&denial("a"))).collect();
+        assert_eq!((written, audit.count_to_log(&denial("b"))), (vec![1, 10, 100, 1_000], Some(1)));
         for client in 0..5_000 {
-            audit.times(&denial(&client.to_string()));
+            audit.count_to_log(&denial(&client.to_string()));
         }
-        assert!(audit.crowds.lock().len() <= CLIENTS + 2);
+        assert!(audit.recent.lock().len() <= MAX_TRACKED_CLIENTS + 2);
     }
 }

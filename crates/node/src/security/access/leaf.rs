@@ -1,6 +1,6 @@
 //! Holds a leaf broker, and with it all clients below, to its rule and to its invitation.
 
-use super::{AccessRules, INVITATION, Permit, Whose};
+use super::{AccessRules, INVITATION_RULE, Permit, Principal};
 use crate::context::Shared;
 use crate::event_loop::ControlInput;
 use enroute_broker::{
@@ -15,36 +15,36 @@ use std::sync::Arc;
 use tokio::sync::watch;
 
 /// The number of most recent group events that a leaf can always return.
-const RETURNABLE: usize = 16_384;
+const MAX_RETURNABLE: usize = 16_384;
 
 /// On a link to a leaf broker.
-pub(crate) struct Gate {
+pub(crate) struct LeafAuthorizer {
     context: Shared,
-    leaf: Whose,
+    leaf: Principal,
     /// By its invitation.
     bound: Option<Arc<Bound>>,
-    held: Mutex<Held>,
+    state: Mutex<LeafState>,
 }
 
-struct Held {
+struct LeafState {
     rules: watch::Receiver<AccessRules>,
     permit: Permit,
     /// Whether it is known that the leaf wants more than it gets.
-    is_told: bool,
-    returnable: Returnable,
+    has_warned: bool,
+    returnable: ReturnableEvents,
 }
 
 /// Fingerprints of the group events sent to the leaf. Returning one of them is not publishing, so it needs no right.
 #[derive(Default)]
-struct Returnable {
+struct ReturnableEvents {
     hasher: RandomState,
     recent: HashSet<u64>,
     older: HashSet<u64>,
 }
 
-impl Returnable {
+impl ReturnableEvents {
     fn insert(&mut self, fingerprint: u64) {
-        if self.recent.len() >= RETURNABLE {
+        if self.recent.len() >= MAX_RETURNABLE {
             self.older = std::mem::take(&mut self.recent);
         }
         self.recent.insert(fingerprint);
@@ -55,18 +55,18 @@ impl Returnable {
     }
 }
 
-impl Gate {
-    pub(crate) fn new(context: &Shared, peer_id: &str, bound: Option<Arc<Bound>>) -> Gate {
-        let leaf = Whose::Peer(peer_id.to_owned(), None);
-        let mut rules = context.access.follow();
-        let permit = rules.borrow_and_update().permit_of(&leaf);
-        let held = Held { rules, permit, is_told: false, returnable: Returnable::default() };
-        Gate { context: context.clone(), leaf, bound, held: Mutex::new(held) }
+impl LeafAuthorizer {
+    pub(crate) fn new(context: &Shared, peer_id: &str, bound: Option<Arc<Bound>>) -> LeafAuthorizer {
+        let leaf = Principal::Peer(peer_id.to_owned(), None);
+        let mut rules = context.access.subscribe();
+        let permit = rules.borrow_and_update().permit_for(&leaf);
+        let state = LeafState { rules, permit, has_warned: false, returnable: ReturnableEvents::default() };
+        LeafAuthorizer { context: context.clone(), leaf, bound, state: Mutex::new(state) }
     }
 
     /// Tells the event loop about each reload of the rules, until the node stops.
-    pub(crate) fn follow_rules(context: &Shared) {
-        let (mut rules, control) = (context.access.follow(), context.control.clone());
+    pub(crate) fn watch_rules(context: &Shared) {
+        let (mut rules, control) = (context.access.subscribe(), context.control.clone());
         context.spawn_until_stopped(async move {
             while rules.changed().await.is_ok() && control.send(ControlInput::RulesChanged).await.is_ok() {}
         });
@@ -80,8 +80,8 @@ impl Gate {
     }
 
     /// Whether an event that comes from the leaf may go on. `link` is for the log.
-    pub(crate) fn lets_out(&self, frame: &EventFrame, link: u64) -> bool {
-        let Some((denial, event)) = self.judge(frame, Right::Publish) else { return true };
+    pub(crate) fn allows_publish(&self, frame: &EventFrame, link: u64) -> bool {
+        let Some((denial, event)) = self.authorize(frame, Right::Publish) else { return true };
         if self.fingerprint(frame).is_some_and(|fingerprint| self.current().returnable.remove(fingerprint)) {
             return true;
         }
@@ -90,7 +90,7 @@ impl Gate {
     }
 
     /// What the leaf gets of a frame: all of it, or what is left without an event that it may not get. An answer is for whoever has asked.
-    pub(crate) fn let_in<'a>(&self, frame: &'a EventFrame) -> Option<Cow<'a, EventFrame>> {
+    pub(crate) fn filter_outbound<'a>(&self, frame: &'a EventFrame) -> Option<Cow<'a, EventFrame>> {
         if is_about_request(frame.id) {
             return Some(Cow::Borrowed(frame));
         }
@@ -99,11 +99,11 @@ impl Gate {
             self.current().returnable.insert(fingerprint);
             return Some(Cow::Borrowed(frame));
         }
-        let Some((denial, _)) = self.judge(frame, Right::Subscribe) else {
+        let Some((denial, _)) = self.authorize(frame, Right::Subscribe) else {
             return Some(Cow::Borrowed(frame));
         };
-        let mut held = self.held.lock();
-        if !std::mem::replace(&mut held.is_told, true) {
+        let mut state = self.state.lock();
+        if !std::mem::replace(&mut state.has_warned, true) {
             tracing::warn!(
                 leaf = self.leaf.peer_id(),
                 "withholding events that a leaf broker has subscribed to: {denial}"
@@ -123,37 +123,37 @@ impl Gate {
     }
 
     /// An event that the rule or the invitation does not permit, and why not.
-    fn judge(&self, frame: &EventFrame, right: Right) -> Option<(Denial, Event)> {
+    fn authorize(&self, frame: &EventFrame, right: Right) -> Option<(Denial, Event)> {
         if self.context.access.is_open() && self.bound.is_none() {
             return None;
         }
         // What else brokers say to each other brings no event.
         let event = event_of(&frame.event, &self.context.limits).filter(|event| !is_revocation(event))?;
-        let by_rule = self.judge_by_rule(&event, right);
-        by_rule.and_then(|()| self.judge_by_invitation(&event, right)).err().map(|denial| (denial, event))
+        let by_rule = self.check_rule(&event, right);
+        by_rule.and_then(|()| self.check_invitation(&event, right)).err().map(|denial| (denial, event))
     }
 
-    fn judge_by_invitation(&self, event: &Event, right: Right) -> Result<(), Denial> {
+    fn check_invitation(&self, event: &Event, right: Right) -> Result<(), Denial> {
         let Some(bound) = &self.bound else { return Ok(()) };
         let may = if right == Right::Publish { &bound.publish } else { &bound.subscribe };
         if may.matches(event) {
             return Ok(());
         }
-        Err(Denial::new(self.leaf.peer_id().into(), Some(INVITATION.into()), right).but(may.clone(), None))
+        Err(Denial::new(self.leaf.peer_id().into(), Some(INVITATION_RULE.into()), right).but(may.clone(), None))
     }
 
-    fn judge_by_rule(&self, event: &Event, right: Right) -> Result<(), Denial> {
-        let held = self.current();
-        if right == Right::Publish { held.permit.publish(event) } else { held.permit.get(event) }
+    fn check_rule(&self, event: &Event, right: Right) -> Result<(), Denial> {
+        let state = self.current();
+        if right == Right::Publish { state.permit.publish(event) } else { state.permit.get(event) }
     }
 
     /// The leaf's state under the current rules.
-    fn current(&self) -> MutexGuard<'_, Held> {
-        let mut guard = self.held.lock();
-        let held = &mut *guard;
-        if held.rules.has_changed().unwrap_or(false) {
-            held.permit = held.rules.borrow_and_update().permit_of(&self.leaf);
-            held.is_told = false;
+    fn current(&self) -> MutexGuard<'_, LeafState> {
+        let mut guard = self.state.lock();
+        let state = &mut *guard;
+        if state.rules.has_changed().unwrap_or(false) {
+            state.permit = state.rules.borrow_and_update().permit_for(&self.leaf);
+            state.has_warned = false;
         }
         guard
     }

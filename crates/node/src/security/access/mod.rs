@@ -1,6 +1,6 @@
 //! Who may do what: access rules, which are filters.
 //!
-//! The first rule that names a client is its rule, and who has none may do nothing. Without rules all may do all. `door.rs` holds each
+//! The first rule that names a client is its rule, and who has none may do nothing. Without rules all may do all. `authorizer.rs` holds each
 //! client to its rule, `gate.rs` each leaf broker, and `audit.rs` writes down what is refused.
 
 mod audit;
@@ -12,11 +12,11 @@ mod rate_limit;
 mod rules;
 mod subscriptions;
 
-pub(crate) use client::{Authorized, Door};
-pub(crate) use leaf::Gate;
+pub(crate) use client::{Authorized, ClientAuthorizer};
+pub(crate) use leaf::LeafAuthorizer;
 pub use permit::Permit;
-use rules::INVITATION;
-pub(crate) use rules::Whose;
+use rules::INVITATION_RULE;
+pub(crate) use rules::Principal;
 pub use rules::{AccessRules, parse_who};
 
 use audit::Audit;
@@ -29,16 +29,16 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::watch;
 
 /// Reads the rules, from wherever they are.
-type Read = dyn Fn() -> Result<AccessRules, String> + Send + Sync;
+type ReadRules = dyn Fn() -> Result<AccessRules, String> + Send + Sync;
 
 /// Where a node has its rules from, each time they are read.
 #[derive(Clone, Default)]
-pub(crate) struct Source(pub(crate) Option<Arc<Read>>);
+pub(crate) struct RuleSource(pub(crate) Option<Arc<ReadRules>>);
 
 /// The rules of a running node.
 #[derive(Default)]
 pub(crate) struct Access {
-    source: Source,
+    source: RuleSource,
     /// What this broker may publish and get by its invitation.
     bound: Option<Arc<Bound>>,
     rules: watch::Sender<AccessRules>,
@@ -51,7 +51,7 @@ pub(crate) struct Access {
 
 impl Access {
     /// Reads the rules for the first time.
-    pub(crate) fn begin(source: Source, bound: Option<Arc<Bound>>) -> Result<Access, String> {
+    pub(crate) fn load(source: RuleSource, bound: Option<Arc<Bound>>) -> Result<Access, String> {
         let rules = source.0.as_ref().map_or_else(|| Ok(AccessRules::default()), |read| read())?;
         let rules = within(rules, bound.as_deref())?;
         let is_closed = AtomicBool::new(rules.count() > 0);
@@ -95,7 +95,7 @@ impl Access {
     }
 
     /// The rules, and news of them.
-    pub(crate) fn follow(&self) -> watch::Receiver<AccessRules> {
+    pub(crate) fn subscribe(&self) -> watch::Receiver<AccessRules> {
         self.rules.subscribe()
     }
 }
@@ -104,7 +104,7 @@ fn within(rules: AccessRules, bound: Option<&Bound>) -> Result<AccessRules, Stri
     bound.map_or(Ok(rules.clone()), |bound| rules.within(bound))
 }
 
-impl fmt::Debug for Source {
+impl fmt::Debug for RuleSource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("Source").field(&self.0.is_some()).finish()
     }

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Deserializer, de::Error};
 
 /// The start of the name of every persistent MQTT session. The quoted user name follows.
-const SESSION: &str = "mqtt \"";
+const SESSION_PREFIX: &str = "mqtt \"";
 
 /// A name that a rule claims, or a prefix of names followed by `*`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,7 +37,7 @@ pub(super) fn session_prefix(user: Option<&str>) -> String {
 
 /// Whether the name is that of any user's persistent MQTT session.
 pub(super) fn is_session(name: &str) -> bool {
-    name.starts_with(SESSION) || is_hashed_session(name)
+    name.starts_with(SESSION_PREFIX) || is_hashed_session(name)
 }
 
 /// Whether the name is the digest that the gateway uses for a session whose name is too long. It covers the user's

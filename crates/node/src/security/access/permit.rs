@@ -1,7 +1,7 @@
 //! The permissions of one client.
 
 use super::names;
-use super::rules::{AccessRules, Bounds, Rule};
+use super::rules::{AccessRules, ClientLimits, Rule};
 use bytes::Bytes;
 use enroute_broker::{Bound, Denial, Right, is_dead_letter, is_revocation, may_match_dead_letter};
 use enroute_covering::filter_covers;
@@ -12,7 +12,7 @@ use std::sync::Arc;
 #[derive(Clone, Debug)]
 pub struct Permit {
     /// Whether no rule applies to the client.
-    pub(super) is_free: bool,
+    pub(super) is_unrestricted: bool,
     pub(super) client: Arc<str>,
     pub(super) rule: Option<Arc<Rule>>,
     /// All rules, for the names that they claim.
@@ -41,7 +41,7 @@ impl Permit {
         let permits = |rule: &Arc<Rule>| {
             rule.publish.matches(event) || rule.admin && is_revocation(event) && (!self.is_bounded || is_verified())
         };
-        if self.is_free || self.rule.as_ref().is_some_and(permits) {
+        if self.is_unrestricted || self.rule.as_ref().is_some_and(permits) {
             return Ok(());
         }
         Err(self.denial(Right::Publish).but(self.may(Right::Publish), None))
@@ -53,7 +53,7 @@ impl Permit {
             Some(guarded) if is_dead_letter(event) => guarded.matches(event),
             _ => rule.subscribe.matches(event),
         };
-        if self.is_free || self.rule.as_ref().is_some_and(permits) {
+        if self.is_unrestricted || self.rule.as_ref().is_some_and(permits) {
             return Ok(());
         }
         Err(self.denial(Right::Subscribe).but(self.may(Right::Subscribe), None))
@@ -62,7 +62,7 @@ impl Permit {
     /// The events that the client may publish or subscribe to. For any other right, the result is `TRUE` or `FALSE`.
     pub fn may(&self, right: Right) -> Filter {
         match (&self.rule, right) {
-            _ if self.is_free => Filter::always(),
+            _ if self.is_unrestricted => Filter::always(),
             (Some(rule), Right::Publish) => rule.publish.clone(),
             (Some(rule), Right::Subscribe) => rule.subscribe.clone(),
             (Some(rule), _) if rule.admin => Filter::always(),
@@ -76,18 +76,19 @@ impl Permit {
     }
 
     /// Whether the client may receive an encoded event.
-    pub(crate) fn sees(&self, event: &Bytes) -> bool {
-        self.is_free || Event::from_bytes(event.clone(), &Limits::default()).is_ok_and(|event| self.get(&event).is_ok())
+    pub(crate) fn can_read(&self, event: &Bytes) -> bool {
+        self.is_unrestricted
+            || Event::from_bytes(event.clone(), &Limits::default()).is_ok_and(|event| self.get(&event).is_ok())
     }
 
     /// Checks whether the client has a right for any event at all.
-    pub(crate) fn has(&self, right: Right) -> Result<(), Denial> {
+    pub(crate) fn require(&self, right: Right) -> Result<(), Denial> {
         if self.may(right) != Filter::never() { Ok(()) } else { Err(self.denial(right)) }
     }
 
     /// Checks whether the client may advertise a filter.
     pub(crate) fn advertise(&self, filter: &Filter) -> Result<Filter, Denial> {
-        self.judge(Right::Publish, filter)
+        self.authorize(Right::Publish, filter)
     }
 
     /// The filter that the client is granted when it subscribes. It is narrower than `filter` only if the rule has
@@ -97,12 +98,12 @@ impl Permit {
     /// A denial with the permitted filter, and the part of `filter` that would be accepted.
     pub fn subscribe(&self, filter: &Filter) -> Result<Filter, Denial> {
         let narrows = self.rule.as_ref().is_some_and(|rule| rule.narrow);
-        self.subscribe_whole(filter).or_else(|mut denial| denial.instead.take_if(|_| narrows).ok_or(denial))
+        self.subscribe_exact(filter).or_else(|mut denial| denial.instead.take_if(|_| narrows).ok_or(denial))
     }
 
     /// As [`Permit::subscribe`], but never narrows.
-    pub(crate) fn subscribe_whole(&self, filter: &Filter) -> Result<Filter, Denial> {
-        self.judge(Right::Subscribe, filter)
+    pub(crate) fn subscribe_exact(&self, filter: &Filter) -> Result<Filter, Denial> {
+        self.authorize(Right::Subscribe, filter)
     }
 
     /// Whether the rule's filter matches dead letters that the client must not receive.
@@ -111,7 +112,7 @@ impl Permit {
     }
 
     fn guarded(&self) -> Option<&Filter> {
-        self.rule.as_ref().filter(|_| !self.is_free)?.guarded.as_ref()
+        self.rule.as_ref().filter(|_| !self.is_unrestricted)?.guarded.as_ref()
     }
 
     /// Removes from a granted filter the dead letters of events that the client may not read.
@@ -136,7 +137,7 @@ impl Permit {
     /// # Errors
     /// The client's rule lacks `admin = true`.
     pub fn admin(&self) -> Result<(), Denial> {
-        self.has(Right::Operate)
+        self.require(Right::Operate)
     }
 
     /// Old name of [`Permit::admin`].
@@ -148,7 +149,7 @@ impl Permit {
     }
 
     /// Whether the client may manage durable subscriptions that hold events which it may not read.
-    pub(crate) fn manages_everything(&self) -> bool {
+    pub(crate) fn is_unrestricted_admin(&self) -> bool {
         self.admin().is_ok() && !self.is_bounded
     }
 
@@ -192,20 +193,20 @@ impl Permit {
 
     /// Restricts the permissions to the filters of the invitation that the client has presented.
     pub(crate) fn within(self, bound: &Bound) -> Permit {
-        let rule = match self.is_free {
+        let rule = match self.is_unrestricted {
             true => Some(Rule::of_invitation(bound)),
             false => self.rule.as_ref().map(|rule| rule.within(bound).unwrap_or_else(|_| rule.without_events())),
         };
-        Permit { is_free: false, is_bounded: true, rule: rule.map(Arc::new), ..self }
+        Permit { is_unrestricted: false, is_bounded: true, rule: rule.map(Arc::new), ..self }
     }
 
-    pub(crate) fn bounds(&self) -> Bounds {
-        self.rule.as_ref().filter(|_| !self.is_free).map(|rule| rule.limits).unwrap_or_default()
+    pub(crate) fn limits(&self) -> ClientLimits {
+        self.rule.as_ref().filter(|_| !self.is_unrestricted).map(|rule| rule.limits).unwrap_or_default()
     }
 
     /// Refuses a filter unless it is known to be covered, so that an undecided case never grants access.
-    fn judge(&self, right: Right, filter: &Filter) -> Result<Filter, Denial> {
-        if self.is_free {
+    fn authorize(&self, right: Right, filter: &Filter) -> Result<Filter, Denial> {
+        if self.is_unrestricted {
             return Ok(filter.clone());
         }
         let Some(rule) = &self.rule else { return Err(self.denial(right)) };

@@ -12,12 +12,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// The name of the rule that a broker has by its invitation.
-pub(super) const INVITATION: &str = "invitation";
+pub(super) const INVITATION_RULE: &str = "invitation";
 /// Stands for every client.
-const EVERYBODY: &str = "*";
+const WILDCARD: &str = "*";
 /// What stands before names of teams, and of users of the gateway.
-const TEAM: &str = "team:";
-const USER: &str = "user:";
+const TEAM_PREFIX: &str = "team:";
+const USER_PREFIX: &str = "user:";
 
 /// An access control list (ACL): rules in their order. Without any rule, all clients may do everything. Cloning is
 /// cheap.
@@ -47,13 +47,13 @@ pub(super) struct Rule {
     #[serde(default)]
     pub(super) owns: Vec<NamePattern>,
     #[serde(default)]
-    pub(super) limits: Bounds,
+    pub(super) limits: ClientLimits,
 }
 
 /// The limits of each client of a rule. An absent limit is the broker's default.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub(crate) struct Bounds {
+pub(crate) struct ClientLimits {
     pub(crate) subscriptions: Option<usize>,
     /// The size of the client's queue.
     #[serde(deserialize_with = "units::optional_size")]
@@ -67,7 +67,7 @@ impl Rule {
     /// The rule that applies when an invitation has filters and the broker has no rules.
     pub(super) fn of_invitation(bound: &Bound) -> Rule {
         let Bound { publish, subscribe } = bound.clone();
-        let (name, who) = (INVITATION.into(), vec![EVERYBODY.to_owned()]);
+        let (name, who) = (INVITATION_RULE.into(), vec![WILDCARD.to_owned()]);
         let (owns, limits) = Default::default();
         Rule { name, who, publish, subscribe, guarded: None, admin: true, narrow: false, owns, limits }.with_guard()
     }
@@ -95,7 +95,7 @@ impl Rule {
 
 /// Whose client it is.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Whose {
+pub(crate) enum Principal {
     /// This process's own, for which no rule holds.
     Own,
     /// That of a peer, which may belong to a team.
@@ -104,19 +104,19 @@ pub(crate) enum Whose {
     User(Option<String>),
 }
 
-impl Whose {
+impl Principal {
     /// The peer id; nothing for a client in this process.
     pub(crate) fn peer_id(&self) -> &str {
-        if let Whose::Peer(peer_id, _) = self { peer_id } else { "" }
+        if let Principal::Peer(peer_id, _) = self { peer_id } else { "" }
     }
 
     fn names(&self) -> Vec<String> {
         match self {
-            Whose::Own => Vec::new(),
-            Whose::Peer(peer_id, team) => {
-                [peer_id.clone()].into_iter().chain(team.iter().map(|team| format!("{TEAM}{team}"))).collect()
+            Principal::Own => Vec::new(),
+            Principal::Peer(peer_id, team) => {
+                [peer_id.clone()].into_iter().chain(team.iter().map(|team| format!("{TEAM_PREFIX}{team}"))).collect()
             }
-            Whose::User(user) => user.iter().map(|user| format!("{USER}{user}")).collect(),
+            Principal::User(user) => user.iter().map(|user| format!("{USER_PREFIX}{user}")).collect(),
         }
     }
 }
@@ -163,9 +163,9 @@ impl AccessRules {
 
     /// The permissions of a client with these names: its peer id, `team:NAME` or `user:NAME`.
     pub fn permit(&self, names: &[String]) -> Permit {
-        let is_named = |rule: &&Arc<Rule>| rule.who.iter().any(|who| who == EVERYBODY || names.contains(who));
+        let is_named = |rule: &&Arc<Rule>| rule.who.iter().any(|who| who == WILDCARD || names.contains(who));
         Permit {
-            is_free: self.rules.is_empty(),
+            is_unrestricted: self.rules.is_empty(),
             client: names.first().map_or("anonymous clients", String::as_str).into(),
             rule: self.rules.iter().find(is_named).cloned(),
             rules: self.clone(),
@@ -174,12 +174,12 @@ impl AccessRules {
         }
     }
 
-    pub(crate) fn permit_of(&self, whose: &Whose) -> Permit {
-        let mut permit = self.permit(&whose.names());
-        match whose {
-            Whose::Own => permit.is_free = true,
-            Whose::User(user) => permit.sessions = Some(names::session_prefix(user.as_deref()).into()),
-            Whose::Peer(..) => {}
+    pub(crate) fn permit_for(&self, principal: &Principal) -> Permit {
+        let mut permit = self.permit(&principal.names());
+        match principal {
+            Principal::Own => permit.is_unrestricted = true,
+            Principal::User(user) => permit.sessions = Some(names::session_prefix(user.as_deref()).into()),
+            Principal::Peer(..) => {}
         }
         permit
     }
@@ -213,7 +213,7 @@ fn check(rules: &[Arc<Rule>]) -> Result<(), String> {
         if rule.limits.events_per_second == Some(0) {
             return Err(format!("the access rule '{name}' has events_per_second = 0: leave out `publish` instead"));
         }
-        last = rule.who.iter().any(|who| who == EVERYBODY).then_some(name);
+        last = rule.who.iter().any(|who| who == WILDCARD).then_some(name);
     }
     Ok(())
 }
@@ -236,7 +236,7 @@ fn names<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<String>, D::Error> {
 pub fn parse_who(text: &str) -> Result<String, String> {
     let text = text.trim();
     let is_name = |prefix| text.strip_prefix(prefix).is_some_and(|name: &str| !name.trim().is_empty());
-    if text == EVERYBODY || is_name(TEAM) || is_name(USER) {
+    if text == WILDCARD || is_name(TEAM_PREFIX) || is_name(USER_PREFIX) {
         return Ok(text.to_owned());
     }
     parse_peer_id(text)

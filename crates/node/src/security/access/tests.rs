@@ -54,27 +54,27 @@ fn events_must_match_and_subscriptions_be_covered() {
     assert_eq!(sensors.subscribe(&filter("kind = 'reading'")).unwrap_err().instead, None);
     assert!(sensors.operate().is_err());
     for nobody in [permit("user:eve"), permit("team:")] {
-        assert!(nobody.publish(&event("north")).is_err() && nobody.has(Right::Publish).is_err());
+        assert!(nobody.publish(&event("north")).is_err() && nobody.require(Right::Publish).is_err());
         assert!(nobody.subscribe(&Filter::never()).is_err() && nobody.operate().is_err());
     }
 }
 
 #[test]
-fn a_rule_that_narrows_gives_what_is_left() {
+fn a_narrowing_rule_grants_the_intersection() {
     let ann = permit("user:ann");
     let left = ann.subscribe(&filter("n > 1")).unwrap();
     assert_eq!(left, filter("n > 1 AND (site = 'north' OR public = TRUE)"));
     assert!(ann.subscribe(&filter("site = 'south' AND public = FALSE")).is_err(), "nothing is left");
-    assert!(ann.subscribe_whole(&filter("n > 1")).is_err() && ann.operate().is_ok());
+    assert!(ann.subscribe_exact(&filter("n > 1")).is_err() && ann.operate().is_ok());
 }
 
 #[test]
-fn without_rules_everybody_may_do_everything() {
+fn without_rules_everything_is_allowed() {
     let permit = AccessRules::default().permit(&[]);
     assert!(permit.publish(&Event::builder().build().unwrap()).is_ok() && permit.operate().is_ok());
     assert_eq!(permit.subscribe(&Filter::always()).unwrap(), Filter::always());
-    let own = AccessRules::from_toml(RULES).unwrap().permit_of(&Whose::Own);
-    assert!(own.subscribe(&Filter::always()).is_ok() && own.bounds() == Default::default());
+    let own = AccessRules::from_toml(RULES).unwrap().permit_for(&Principal::Own);
+    assert!(own.subscribe(&Filter::always()).is_ok() && own.limits() == Default::default());
 }
 
 #[test]
@@ -92,7 +92,7 @@ fn no_client_may_do_more_than_its_broker() {
 }
 
 #[test]
-fn what_is_wrong_with_rules_is_said_with_its_place() {
+fn invalid_rules_are_reported_with_their_location() {
     for (rules, words) in [
         ("name = 'a'\nwho = ['961c9ac201fbaf8b']", "enroute key"),
         ("name = 'a'\nwho = ['team:']", "team:NAME"),
@@ -114,12 +114,12 @@ fn what_is_wrong_with_rules_is_said_with_its_place() {
 }
 
 #[test]
-fn rules_are_read_again_whole_or_not_at_all() {
+fn a_reload_is_atomic() {
     let text = Arc::new(Mutex::new(RULES.to_owned()));
     let source = Arc::clone(&text);
     let read = move || AccessRules::from_toml(&source.lock()).map_err(|error| error.to_string());
-    let access = Access::begin(Source(Some(Arc::new(read))), None).unwrap();
-    let mut rules = access.follow();
+    let access = Access::load(RuleSource(Some(Arc::new(read))), None).unwrap();
+    let mut rules = access.subscribe();
     for (wrong, words) in [("[[access.rule]]", "name"), ("", "allow all clients everything")] {
         *text.lock() = wrong.to_owned();
         assert!(access.reload().unwrap_err().contains(words));
@@ -127,5 +127,5 @@ fn rules_are_read_again_whole_or_not_at_all() {
     assert!(!rules.has_changed().unwrap() && rules.borrow_and_update().count() == 2);
     *text.lock() = "[[access.rule]]\nname = 'a'\nwho = ['*']".into();
     assert_eq!((access.reload(), rules.has_changed().unwrap(), rules.borrow().count()), (Ok(1), true, 1));
-    assert!(Access::begin(Source::default(), None).unwrap().reload().unwrap_err().contains("configuration file"));
+    assert!(Access::load(RuleSource::default(), None).unwrap().reload().unwrap_err().contains("configuration file"));
 }

@@ -3,7 +3,7 @@
 //! Only the core knows the filter of an existing durable subscription. Each request therefore carries the events that
 //! the client may read, and the core refuses it if they do not cover that filter.
 
-use super::{Authorized, Door};
+use super::{Authorized, ClientAuthorizer};
 use crate::event_loop::{ClientRequest, ExtensionRequest};
 use crate::security::access::subscriptions::Kind;
 use enroute_broker::{Attachment, Command, CommandExt, DurableCommand, Refusal, ReplyExt, RequestId, Right};
@@ -14,15 +14,15 @@ use std::sync::Arc;
 /// Revocations in one reply.
 const REVOCATIONS_PER_PAGE: usize = 200;
 
-impl Door {
+impl ClientAuthorizer {
     /// Authorizes an extension command, or refuses it.
     pub(crate) fn command_ext(&mut self, request: RequestId, mut command: CommandExt) -> Option<Authorized> {
-        let judged = if self.is_guarded() { self.judge_ext(&mut command) } else { Ok(None) };
-        let readable = judged.map_err(|refusal| self.refuse(request, refusal)).ok()?;
+        let result = if self.is_guarded() { self.authorize_ext(&mut command) } else { Ok(None) };
+        let readable = result.map_err(|refusal| self.refuse(request, refusal)).ok()?;
         if let CommandExt::ListRevocations { after } = &command {
             let after = after.as_deref().and_then(|after| after.parse().ok());
             let reply = ReplyExt::Revocations(self.context.admission.list_revocations(after, REVOCATIONS_PER_PAGE));
-            self.tell(ServerFrameExt::Reply { request, reply }.into());
+            self.send(ServerFrameExt::Reply { request, reply }.into());
             return None;
         }
         Some(Authorized::Extension(Box::new(ExtensionRequest { request, command, readable })))
@@ -52,16 +52,16 @@ impl Door {
     }
 
     /// Returns the events that the client may read, as far as the core must check them.
-    fn judge_ext(&mut self, command: &mut CommandExt) -> Result<Option<Filter>, Refusal> {
+    fn authorize_ext(&mut self, command: &mut CommandExt) -> Result<Option<Filter>, Refusal> {
         match command {
-            CommandExt::Durable { name, command } => return self.judge_durable(name, command),
+            CommandExt::Durable { name, command } => return self.authorize_durable(name, command),
             CommandExt::DescribeProducer { name } => {
                 self.require_or_admin(Right::Publish)?;
                 self.check_name(name)?;
             }
             CommandExt::DeleteProducer { name } => {
                 self.require_owner(name)?;
-                if !self.permit.owns(name) && !self.permit.manages_everything() {
+                if !self.permit.owns(name) && !self.permit.is_unrestricted_admin() {
                     let message =
                         "a client whose invitation has filters may delete only producer ids that its rule owns";
                     return Err(enroute_broker::RejectionKind::NotOwner.refusal(message));
@@ -74,21 +74,21 @@ impl Door {
         Ok(None)
     }
 
-    fn judge_durable(&mut self, name: &Arc<str>, command: &mut DurableCommand) -> Result<Option<Filter>, Refusal> {
+    fn authorize_durable(&mut self, name: &Arc<str>, command: &mut DurableCommand) -> Result<Option<Filter>, Refusal> {
         match command {
             DurableCommand::Create { filter, .. } | DurableCommand::Attach(Attachment { filter: Some(filter), .. }) => {
-                *filter = self.place(Kind::Durable, name, filter)?;
+                *filter = self.register(Kind::Durable, name, filter)?;
                 Ok(self.readable_with_filter(name))
             }
             DurableCommand::Attach(_) => {
                 self.require(Right::Subscribe)?;
                 // The stored filter is unknown here. After a reload, the outbox ends a consumer that it exceeds.
-                if !self.placed.has(name, Kind::Durable) {
-                    self.place(Kind::Durable, name, &Filter::never())?;
+                if !self.subscriptions.has(name, Kind::Durable) {
+                    self.register(Kind::Durable, name, &Filter::never())?;
                 }
                 Ok(self.permit.readable())
             }
-            DurableCommand::Show if self.permit.manages_everything() => Ok(None),
+            DurableCommand::Show if self.permit.is_unrestricted_admin() => Ok(None),
             DurableCommand::Show | DurableCommand::Peek { .. } => {
                 self.require(Right::Subscribe)?;
                 self.check_name(name)?;
@@ -99,10 +99,10 @@ impl Door {
                 self.delete(name)?;
                 Ok(self.readable_to_manage(name))
             }
-            DurableCommand::Update { filter: Some(filter), .. } if !self.permit.manages_everything() => {
+            DurableCommand::Update { filter: Some(filter), .. } if !self.permit.is_unrestricted_admin() => {
                 self.require_owner(name)?;
-                let judged = self.permit.subscribe_whole(filter).and_then(|granted| self.permit.guard(&granted));
-                *filter = self.permitted(judged, Some(filter))?;
+                let result = self.permit.subscribe_exact(filter).and_then(|granted| self.permit.guard(&granted));
+                *filter = self.permitted(result, Some(filter))?;
                 Ok(self.readable_to_manage(name))
             }
             _ => {
@@ -114,10 +114,10 @@ impl Door {
 
     /// Authorizes the deletion of a durable subscription, which its consumers may request too.
     pub(super) fn delete(&mut self, name: &Arc<str>) -> Result<(), Refusal> {
-        if !self.placed.has(name, Kind::Durable) {
+        if !self.subscriptions.has(name, Kind::Durable) {
             return self.require_owner(name);
         }
-        self.placed.remove_kind(name, Kind::Durable);
+        self.subscriptions.remove_kind(name, Kind::Durable);
         Ok(())
     }
 
@@ -132,6 +132,6 @@ impl Door {
     }
 
     fn readable_to_manage(&self, name: &str) -> Option<Filter> {
-        self.readable_with_filter(name).filter(|_| !self.permit.manages_everything())
+        self.readable_with_filter(name).filter(|_| !self.permit.is_unrestricted_admin())
     }
 }

@@ -5,11 +5,11 @@
 
 mod durable;
 
-use super::rate_limit::Pace;
-use super::subscriptions::{Kind, One, Placed};
-use super::{AccessRules, Permit, Whose};
+use super::rate_limit::RateLimiter;
+use super::subscriptions::{Kind, Subscription, SubscriptionTable};
+use super::{AccessRules, Permit, Principal};
 use crate::clients::ClientEntry;
-use crate::clients::outbox::UNANSWERED;
+use crate::clients::outbox::INTERNAL_REQUEST;
 use crate::context::Shared;
 use crate::event_loop::{ClientRequest, ExtensionRequest};
 use crate::security::revocations;
@@ -22,7 +22,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
 /// How long subscriptions are judged anew at a time.
-const JUDGING: Duration = Duration::from_millis(1);
+const RECHECK_TIME_SLICE: Duration = Duration::from_millis(1);
 
 /// A request that the client is permitted to make.
 pub(crate) enum Authorized {
@@ -31,19 +31,19 @@ pub(crate) enum Authorized {
 }
 
 /// Between one client and the core.
-pub(crate) struct Door {
+pub(crate) struct ClientAuthorizer {
     context: Shared,
     entry: Arc<ClientEntry>,
     /// Of the protocol that the client speaks.
     pub(crate) version: u16,
-    whose: Whose,
+    principal: Principal,
     /// The filters of the invitation that the client has presented.
     bound: Option<Bound>,
     rules: watch::Receiver<AccessRules>,
     permit: Permit,
-    placed: Placed,
+    subscriptions: SubscriptionTable,
     /// So many of these may still stand by earlier rules, from the number `next` on and round to the beginning.
-    unjudged: u32,
+    unchecked: u32,
     next: u32,
     /// Whether the client has ever read a durable subscription, whose filter other clients can change.
     reads_durable: bool,
@@ -51,37 +51,37 @@ pub(crate) struct Door {
     producer: Option<Arc<str>>,
     /// The refusal for numbered events, if a reload has given that id to another rule.
     lost_producer: Option<Refusal>,
-    pub(crate) pace: Pace,
+    pub(crate) rate_limiter: RateLimiter,
 }
 
-impl Door {
+impl ClientAuthorizer {
     /// `rules` are those by which the client has been let in.
     pub(crate) fn new(
         context: &Shared,
         entry: &Arc<ClientEntry>,
         version: u16,
-        whose: Whose,
+        principal: Principal,
         bound: Option<Bound>,
         mut rules: watch::Receiver<AccessRules>,
-    ) -> Door {
-        let permit = current_permit(&mut rules, &whose, bound.as_ref());
-        let pace = Pace::new(permit.bounds().events_per_second);
+    ) -> ClientAuthorizer {
+        let permit = current_permit(&mut rules, &principal, bound.as_ref());
+        let rate_limiter = RateLimiter::new(permit.limits().events_per_second);
         let (context, entry) = (context.clone(), entry.clone());
-        Door {
+        ClientAuthorizer {
             context,
             entry,
             version,
-            whose,
+            principal,
             bound,
             rules,
             permit,
-            placed: Placed::default(),
-            unjudged: 0,
+            subscriptions: SubscriptionTable::default(),
+            unchecked: 0,
             next: 0,
             reads_durable: false,
             producer: None,
             lost_producer: None,
-            pace,
+            rate_limiter,
         }
     }
 
@@ -109,7 +109,7 @@ impl Door {
             self.refuse(request, RejectionKind::InvalidArgument.refusal(reason));
             return false;
         }
-        self.pace.published += 1;
+        self.rate_limiter.published += 1;
         true
     }
 
@@ -122,8 +122,8 @@ impl Door {
         if !self.is_guarded() {
             return Some(Authorized::Request(ClientRequest::Command { request, command }));
         }
-        let judged = self.judge(command).map_err(|refusal| self.refuse(request, refusal));
-        judged.ok().map(|command| self.with_readable(request, command))
+        let result = self.authorize(command).map_err(|refusal| self.refuse(request, refusal));
+        result.ok().map(|command| self.with_readable(request, command))
     }
 
     /// Whether the client is restricted, or could become so through a reload.
@@ -139,22 +139,22 @@ impl Door {
             self.refuse(request, Refusal::NotPermitted(denial.into()));
         } else {
             // The first version knows no refusal here, but shows who was refused and why.
-            let refused = vec![RefusedStatus { peer_id: self.whose.peer_id().into(), reason: denial.to_string() }];
+            let refused = vec![RefusedStatus { peer_id: self.principal.peer_id().into(), reason: denial.to_string() }];
             let status = NodeStatus { refused, ..NodeStatus::default() };
             let json = serde_json::to_string(&status).unwrap_or_default();
-            self.tell(ServerFrame::Status { request, json });
+            self.send(ServerFrame::Status { request, json });
         }
         false
     }
 
     /// Whether subscriptions are still to be judged by new rules. No request of the client may be taken in until they are.
-    pub(crate) fn is_judging(&self) -> bool {
-        self.unjudged > 0
+    pub(crate) fn is_rechecking(&self) -> bool {
+        self.unchecked > 0
     }
 
-    /// Waits until there is something to [follow](Door::follow). Cancelling it loses nothing.
+    /// Waits until there is something to [follow](ClientAuthorizer::recheck_subscriptions). Cancelling it loses nothing.
     pub(crate) async fn changed(&mut self) {
-        if self.is_judging() {
+        if self.is_rechecking() {
             return tokio::task::yield_now().await;
         }
         if self.rules.changed().await.is_err() {
@@ -164,44 +164,44 @@ impl Door {
     }
 
     /// Holds the client to the rules as they are now, some subscriptions at a time; what follows for the core.
-    pub(crate) fn follow(&mut self) -> Vec<ClientRequest> {
+    pub(crate) fn recheck_subscriptions(&mut self) -> Vec<ClientRequest> {
         if self.rules.has_changed().unwrap_or(false) {
-            self.permit = current_permit(&mut self.rules, &self.whose, self.bound.as_ref());
-            self.pace.per_second = self.permit.bounds().events_per_second;
+            self.permit = current_permit(&mut self.rules, &self.principal, self.bound.as_ref());
+            self.rate_limiter.per_second = self.permit.limits().events_per_second;
             if self.reads_durable {
-                self.entry.outbox.hold_to(&self.permit);
+                self.entry.outbox.restrict_to(&self.permit);
             }
             self.lost_producer = self.producer.as_ref().and_then(|name| self.check_name(name).err());
-            self.unjudged = self.placed.bound();
+            self.unchecked = self.subscriptions.bound();
         }
         let (mut commands, mut begun) = (Vec::new(), None);
-        while self.is_judging() {
-            let number = self.next % self.placed.bound().max(1);
-            (self.next, self.unjudged) = (number + 1, self.unjudged - 1);
-            if let Some(name) = self.placed.name(number) {
-                self.judge_again(&name, &mut commands);
+        while self.is_rechecking() {
+            let number = self.next % self.subscriptions.bound().max(1);
+            (self.next, self.unchecked) = (number + 1, self.unchecked - 1);
+            if let Some(name) = self.subscriptions.name(number) {
+                self.recheck(&name, &mut commands);
             }
-            if begun.get_or_insert_with(Instant::now).elapsed() >= JUDGING {
+            if begun.get_or_insert_with(Instant::now).elapsed() >= RECHECK_TIME_SLICE {
                 break;
             }
         }
-        commands.into_iter().map(|command| ClientRequest::Command { request: UNANSWERED, command }).collect()
+        commands.into_iter().map(|command| ClientRequest::Command { request: INTERNAL_REQUEST, command }).collect()
     }
 
     /// A subscription that stands is left as it is, narrowed or widened, or ended.
-    fn judge_again(&mut self, name: &Arc<str>, commands: &mut Vec<Command>) {
-        let all = self.placed.of(name);
+    fn recheck(&mut self, name: &Arc<str>, commands: &mut Vec<Command>) {
+        let all = self.subscriptions.of(name);
         let left = match &all[..] {
-            [one] if one.kind == Kind::Plain => match self.grant(&one.wanted) {
-                Ok((_, has)) if has == one.has => return,
-                Ok((granted, has)) => {
-                    self.placed.narrow(name, &has);
-                    commands.push(Command::Subscribe { name: name.clone(), filter: has });
+            [subscription] if subscription.kind == Kind::Plain => match self.grant(&subscription.requested) {
+                Ok((_, effective)) if effective == subscription.effective => return,
+                Ok((granted, effective)) => {
+                    self.subscriptions.narrow(name, &effective);
+                    commands.push(Command::Subscribe { name: name.clone(), filter: effective });
                     Ok(granted)
                 }
                 Err(refusal) => Err(refusal),
             },
-            _ => match all.iter().find_map(|one| self.check_standing(name, one).err()) {
+            _ => match all.iter().find_map(|subscription| self.check_unchanged(name, subscription).err()) {
                 Some(refusal) => Err(refusal),
                 None => return,
             },
@@ -209,34 +209,35 @@ impl Door {
         if left.is_err() {
             // The core ends one of them at a time.
             commands.extend(all.iter().map(|_| Command::Unsubscribe { name: name.clone() }));
-            self.placed.remove_all(name);
+            self.subscriptions.remove_all(name);
         }
-        self.tell_judged(name, left, true);
+        self.notify_filter_change(name, left, true);
     }
 
     /// Checks that a subscription may continue unchanged. With another filter it would lose its position.
-    fn check_standing(&self, name: &str, one: &One) -> Result<(), Refusal> {
-        if matches!(one.kind, Kind::Member | Kind::Durable) {
+    fn check_unchanged(&self, name: &str, subscription: &Subscription) -> Result<(), Refusal> {
+        if matches!(subscription.kind, Kind::Member | Kind::Durable) {
             self.require(Right::Subscribe)?;
             self.check_name(name)?;
         }
-        if self.grant(&one.wanted)?.1 == one.has {
+        if self.grant(&subscription.requested)?.1 == subscription.effective {
             return Ok(());
         }
-        let guarded = self.permit.subscribe_whole(&one.has).and_then(|has| self.permit.guard(&has));
-        let judged = guarded.and_then(|guarded| match guarded == one.has {
+        let guarded =
+            self.permit.subscribe_exact(&subscription.effective).and_then(|effective| self.permit.guard(&effective));
+        let result = guarded.and_then(|guarded| match guarded == subscription.effective {
             true => Ok(()),
             false => Err(self.permit.denial(Right::Subscribe).but(guarded, None)),
         });
-        self.permitted(judged, Some(&one.wanted))
+        self.permitted(result, Some(&subscription.requested))
     }
 
-    fn judge(&mut self, mut command: Command) -> Result<Command, Refusal> {
+    fn authorize(&mut self, mut command: Command) -> Result<Command, Refusal> {
         match &mut command {
-            Command::Subscribe { name, filter } => *filter = self.place(Kind::Plain, name, filter)?,
-            Command::Replay { name, filter, .. } => *filter = self.place(Kind::Replay, name, filter)?,
-            Command::Join { name, filter, .. } => *filter = self.place(Kind::Member, name, filter)?,
-            Command::SubscribeDurably { name, filter, .. } => *filter = self.place(Kind::Durable, name, filter)?,
+            Command::Subscribe { name, filter } => *filter = self.register(Kind::Plain, name, filter)?,
+            Command::Replay { name, filter, .. } => *filter = self.register(Kind::Replay, name, filter)?,
+            Command::Join { name, filter, .. } => *filter = self.register(Kind::Member, name, filter)?,
+            Command::SubscribeDurably { name, filter, .. } => *filter = self.register(Kind::Durable, name, filter)?,
             Command::Advertise { filter, .. } => _ = self.permitted(self.permit.advertise(filter), Some(filter))?,
             Command::Publisher { name } => {
                 self.require(Right::Publish)?;
@@ -245,7 +246,7 @@ impl Door {
             }
             Command::FindDurable { .. } => self.require_or_admin(Right::Subscribe)?,
             Command::Forget { name } => self.delete(name)?,
-            Command::Unsubscribe { name } => self.placed.remove(name),
+            Command::Unsubscribe { name } => self.subscriptions.remove(name),
             Command::Unadvertise { .. }
             | Command::Acknowledge { .. }
             | Command::Refuse { .. }
@@ -255,14 +256,14 @@ impl Door {
     }
 
     /// Authorizes and records a subscription, and returns the filter for the core.
-    fn place(&mut self, kind: Kind, name: &Arc<str>, wanted: &Filter) -> Result<Filter, Refusal> {
-        let (granted, has) = self.grant(wanted)?;
+    fn register(&mut self, kind: Kind, name: &Arc<str>, requested: &Filter) -> Result<Filter, Refusal> {
+        let (granted, effective) = self.grant(requested)?;
         if matches!(kind, Kind::Member | Kind::Durable) {
             self.check_name(name)?;
         }
-        if let Some(limit) = self.permit.bounds().subscriptions
-            && !self.placed.has(name, kind)
-            && self.placed.count() >= limit
+        if let Some(limit) = self.permit.limits().subscriptions
+            && !self.subscriptions.has(name, kind)
+            && self.subscriptions.count() >= limit
         {
             let what =
                 format!("subscriptions per client of the access rule '{}'", self.permit.rule().unwrap_or_default());
@@ -271,30 +272,30 @@ impl Door {
         if kind == Kind::Durable {
             self.check_deliveries();
         }
-        if granted != *wanted {
-            self.tell_judged(name, Ok(granted), false);
+        if granted != *requested {
+            self.notify_filter_change(name, Ok(granted), false);
         }
-        self.placed.put(name, kind, wanted.clone(), has.clone());
-        Ok(has)
+        self.subscriptions.put(name, kind, requested.clone(), effective.clone());
+        Ok(effective)
     }
 
     /// Makes the outbox check each stored event against the client's permissions.
     fn check_deliveries(&mut self) {
         if !std::mem::replace(&mut self.reads_durable, true) {
-            self.entry.outbox.hold_to(&self.permit);
+            self.entry.outbox.restrict_to(&self.permit);
         }
     }
 
     /// The filter that the rule grants, and the same without forbidden dead letters. Only the first counts as
     /// narrowing, since the client's rule is not about dead letters.
-    fn grant(&self, wanted: &Filter) -> Result<(Filter, Filter), Refusal> {
-        let granted = self.permitted(self.filter_for(wanted), Some(wanted))?;
-        let has = self.permitted(self.permit.guard(&granted), Some(wanted))?;
-        Ok((granted, has))
+    fn grant(&self, requested: &Filter) -> Result<(Filter, Filter), Refusal> {
+        let granted = self.permitted(self.filter_for(requested), Some(requested))?;
+        let effective = self.permitted(self.permit.guard(&granted), Some(requested))?;
+        Ok((granted, effective))
     }
 
     fn require(&self, right: Right) -> Result<(), Refusal> {
-        self.permitted(self.permit.has(right), None)
+        self.permitted(self.permit.require(right), None)
     }
 
     fn require_or_admin(&self, right: Right) -> Result<(), Refusal> {
@@ -311,11 +312,11 @@ impl Door {
 
     /// What the client gets of a filter. One that could not be told of a narrower one gets all or nothing.
     fn filter_for(&self, filter: &Filter) -> Result<Filter, Denial> {
-        if tells_judgements(self.version) { self.permit.subscribe(filter) } else { self.permit.subscribe_whole(filter) }
+        if tells_judgements(self.version) { self.permit.subscribe(filter) } else { self.permit.subscribe_exact(filter) }
     }
 
-    fn permitted<T>(&self, judged: Result<T, Denial>, filter: Option<&Filter>) -> Result<T, Refusal> {
-        judged.map_err(|denial| {
+    fn permitted<T>(&self, result: Result<T, Denial>, filter: Option<&Filter>) -> Result<T, Refusal> {
+        result.map_err(|denial| {
             self.context.access.audit.denied(&denial, self.entry.id.0, None, filter);
             Refusal::NotPermitted(denial.into())
         })
@@ -342,23 +343,23 @@ impl Door {
     }
 
     /// A client that would not understand it is cut off: when it comes back and asks again, it is told why not.
-    fn tell_judged(&self, name: &Arc<str>, left: Result<Filter, Refusal>, again: bool) {
+    fn notify_filter_change(&self, name: &Arc<str>, left: Result<Filter, Refusal>, again: bool) {
         if tells_judgements(self.version) {
-            self.tell(ServerFrame::Judged { name: name.clone(), left, again });
+            self.send(ServerFrame::Judged { name: name.clone(), left, again });
         } else if let Err(refusal) = left {
             self.entry.outbox.finish(Goodbye::Other(ShortText::clip(refusal.to_string())));
         }
     }
 
-    fn tell(&self, frame: ServerFrame) {
+    fn send(&self, frame: ServerFrame) {
         if self.entry.outbox.send(frame) {
             self.entry.outbox.wake();
         }
     }
 }
 
-fn current_permit(rules: &mut watch::Receiver<AccessRules>, whose: &Whose, bound: Option<&Bound>) -> Permit {
-    let permit = rules.borrow_and_update().permit_of(whose);
+fn current_permit(rules: &mut watch::Receiver<AccessRules>, principal: &Principal, bound: Option<&Bound>) -> Permit {
+    let permit = rules.borrow_and_update().permit_for(principal);
     match bound {
         Some(bound) => permit.within(bound),
         None => permit,
