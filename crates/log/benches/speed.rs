@@ -1,4 +1,4 @@
-//! How fast the log stores, reads and recovers, and how much memory that takes: `cargo fixture -p enroute-log`.
+//! Measures the log's speed of storing, reading and recovery, and its memory: `cargo bench -p enroute-log`.
 //!
 //! It writes 5 GiB below the target directory, or below the directory that is given: `cargo fixture -p enroute-log -- /mnt/disk`.
 
@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 const RECORD_BYTES: usize = 300;
-/// For each size of batches.
+/// The duration of the measurement for each batch size.
 const MEASURE_TIME: Duration = Duration::from_secs(3);
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -58,7 +58,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Stores as long as `should_continue` says.
+    /// Stores batches for as long as `should_continue` returns true.
     fn measure(
         &mut self,
         batch: u64,

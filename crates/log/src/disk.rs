@@ -1,4 +1,4 @@
-//! What the log asks of the disk where it can fail. Tests put a disk in its place that does.
+//! The disk operations that can fail, as a trait, so that tests can inject faults.
 
 use std::fs::File;
 use std::io::{self, Seek, SeekFrom, Write};
@@ -12,12 +12,12 @@ pub(crate) trait Disk: Send {
         file.write_all(bytes)
     }
 
-    /// Returns when all that was written is on the disk.
+    /// Returns when all written data is durable.
     fn sync(&mut self, file: &File) -> io::Result<()> {
         file.sync_data()
     }
 
-    /// Takes room for the first `bytes` of the file, where the system can do that.
+    /// Preallocates the first `bytes` of the file, if the system supports that.
     fn reserve(&mut self, file: &File, bytes: u64) -> io::Result<()> {
         reserve(file, bytes)
     }
@@ -37,19 +37,19 @@ fn reserve(file: &File, bytes: u64) -> io::Result<()> {
     }
 }
 
-/// Elsewhere a segment takes its room as it grows.
+/// On other systems a segment allocates space as it grows.
 #[cfg(not(target_os = "linux"))]
 fn reserve(_: &File, _: u64) -> io::Result<()> {
     Ok(())
 }
 
-/// Returns when files that were created, renamed or removed in `dir` are so on the disk.
+/// Makes the creation, renaming and removal of files in `dir` durable.
 pub(crate) fn sync_directory(dir: &Path) -> io::Result<()> {
     // Windows cannot open a directory, and orders such changes by itself.
     if cfg!(unix) { File::open(dir)?.sync_all() } else { Ok(()) }
 }
 
-/// Whether the disk took nothing for lack of room.
+/// Whether an error means that the disk or the quota is full.
 pub(crate) fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }

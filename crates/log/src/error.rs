@@ -1,13 +1,13 @@
-//! What can go wrong, and what to do.
+//! The errors of the log.
 
 use crate::Position;
 use std::io;
 use std::path::PathBuf;
 
-/// Why a log does not open, store or read.
+/// An error in opening, writing or reading a log.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// Another process has the log open, or this one has it twice.
+    /// The log is already open, in this or another process.
     #[error("the log {} is in use by another process; stop that process first", .dir.display())]
     InUse {
         /// The log's directory.
@@ -23,46 +23,46 @@ pub enum Error {
         /// The newest format that this program reads.
         known: u32,
     },
-    /// The disk has lost or changed what it had stored. Nothing was changed.
+    /// Stored data was lost or corrupted. The log has not been changed.
     #[error("{} is damaged at byte {offset}: {}", .file.display(), .cure)]
     Damaged {
         /// The segment.
         file: PathBuf,
-        /// Where in it.
+        /// The offset of the damage in the file.
         offset: u64,
-        /// What to do.
+        /// A description of the damage, with a hint where there is one.
         cure: String,
     },
-    /// Some entries cannot be read any more. Reading goes on behind them.
+    /// Some entries are unreadable. Reading can resume after them.
     #[error("{} is damaged at byte {offset}: entries up to {}.{} are lost", .file.display(), .upto.life, .upto.number)]
     Unreadable {
         /// The segment.
         file: PathBuf,
-        /// Where in it.
+        /// The offset of the damage in the file.
         offset: u64,
-        /// To read on, ask for what is behind this position.
+        /// The position after which to resume.
         upto: Position,
     },
-    /// There is no room. Nothing is lost: the same call succeeds when there is.
+    /// The disk is full. Nothing is lost, and the same call succeeds when there is space.
     #[error("the disk that holds {} is full; writing resumes when there is free space", .dir.display())]
     Full {
         /// The log's directory.
         dir: PathBuf,
     },
-    /// Storing failed, and the log takes nothing more until it is opened anew.
+    /// A write or a sync has failed. The log rejects all writes until it is reopened.
     #[error("a write failed, and the log accepts no more until the broker is restarted: {reason}")]
     Failed {
-        /// What the system said.
+        /// The error of the operating system.
         reason: String,
     },
     /// A file or directory cannot be used.
     #[error("cannot {action} {}: {source}", .path.display())]
     Io {
-        /// What was tried.
+        /// The operation that failed.
         action: &'static str,
-        /// With which file or directory.
+        /// The file or directory.
         path: PathBuf,
-        /// What the system said.
+        /// The error of the operating system.
         source: io::Error,
     },
     /// Positions must ascend.
@@ -76,16 +76,17 @@ pub enum Error {
     /// An entry or a checkpoint is too long.
     #[error("an entry or checkpoint of {bytes} bytes exceeds the limit of {} bytes", crate::format::MAX_ENTRY_BYTES)]
     TooLong {
-        /// How long it is.
+        /// Its length.
         bytes: usize,
     },
-    /// A segment cannot begin while entries wait for a commit, since the checkpoint would or would not count them.
+    /// A segment cannot begin while entries are uncommitted, because it would be unclear whether its checkpoint
+    /// includes them.
     #[error("a segment cannot begin while entries are uncommitted")]
     NotCommitted,
 }
 
 impl Error {
-    /// For `map_err`: an [`Error::Io`] that says what was tried.
+    /// Returns a function for `map_err` that builds an [`Error::Io`].
     pub(crate) fn io(action: &'static str, path: &std::path::Path) -> impl FnOnce(io::Error) -> Error {
         let path = path.to_owned();
         move |source| Error::Io { action, path, source }

@@ -16,7 +16,7 @@ pub struct LogFiles {
     pub(crate) state: PathBuf,
 }
 
-/// What [`LogFiles::open`] found besides the entries.
+/// The findings of [`LogFiles::open`], besides the entries.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Opening {

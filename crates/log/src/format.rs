@@ -1,4 +1,4 @@
-//! The bytes of format 1, as the crate's page describes them. Nothing here touches a file.
+//! Encodes and decodes format 1, which the crate's documentation describes. This module does no I/O.
 
 use crate::{Entry, Position};
 use bytes::{Buf, BufMut, Bytes};
@@ -7,38 +7,37 @@ use std::time::Duration;
 
 /// The format of new segments.
 pub(crate) const VERSION: u32 = 1;
-/// The most bytes of an entry or a checkpoint.
+/// The size limit of an entry or a checkpoint.
 pub(crate) const MAX_ENTRY_BYTES: usize = 1 << 30;
 pub(crate) const SEGMENT_HEADER_BYTES: usize = 68;
 pub(crate) const WRITE_HEADER_BYTES: usize = 68;
-/// What begins each write.
+/// The first bytes of each write.
 pub(crate) const MARKER: [u8; 4] = *b"\xE5log";
 const MAGIC: [u8; 8] = *b"ENRT-LOG";
-/// Of each entry, before its bytes.
 const ENTRY_HEADER_BYTES: usize = 20;
 
-/// How far a log was, and when.
+/// The log's committed position at some time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Stamp {
-    /// The position up to which all was stored.
+    /// The last committed position.
     pub(crate) stored: Position,
-    /// In milliseconds since 1970.
+    /// The wall clock, in milliseconds since 1970.
     pub(crate) clock: u64,
     /// The broker's running time in milliseconds.
     pub(crate) running: u64,
 }
 
-/// What a segment begins with.
+/// The start of a segment file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SegmentHeader {
     pub(crate) number: u64,
-    /// Of its beginning.
+    /// The stamp at the start of the segment.
     pub(crate) stamp: Stamp,
     pub(crate) checkpoint_bytes: u32,
     pub(crate) checkpoint_checksum: u32,
 }
 
-/// What a write begins with.
+/// The start of a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct WriteHeader {
     pub(crate) stamp: Stamp,
@@ -48,14 +47,14 @@ pub(crate) struct WriteHeader {
     pub(crate) checksum: u32,
 }
 
-/// Why bytes are no header.
+/// The reason why a segment header cannot be decoded.
 pub(crate) enum HeaderError {
     Newer(u32),
     Damaged,
 }
 
 impl SegmentHeader {
-    /// The bytes, and the checksum with which those of the segment's writes begin.
+    /// Returns the bytes and their checksum, which seeds the checksums of the segment's writes.
     pub(crate) fn encode(&self) -> (Vec<u8>, u32) {
         let mut bytes = Vec::with_capacity(SEGMENT_HEADER_BYTES);
         bytes.put_slice(&MAGIC);
@@ -95,7 +94,7 @@ impl SegmentHeader {
 }
 
 impl WriteHeader {
-    /// `seed` is the header's checksum and `offset` the write's place in the file.
+    /// `seed` is the checksum of the segment header, and `offset` is the write's offset in the file.
     pub(crate) fn encode(&self, seed: u32, offset: u64) -> [u8; WRITE_HEADER_BYTES] {
         let mut bytes = Vec::with_capacity(WRITE_HEADER_BYTES);
         bytes.put_slice(&MARKER);
@@ -109,7 +108,7 @@ impl WriteHeader {
         bytes.try_into().expect("as long as a head")
     }
 
-    /// None if these bytes begin no write of this segment at this place.
+    /// Returns `None` unless these bytes are the header of a write of this segment at this offset.
     pub(crate) fn decode(bytes: &[u8; WRITE_HEADER_BYTES], seed: u32, offset: u64) -> Option<WriteHeader> {
         let mut fields = bytes.strip_prefix(&MARKER)?;
         if fields.get_u32_le() != checksum_at(seed, offset, fields) {
@@ -121,7 +120,7 @@ impl WriteHeader {
             length: fields.get_u64_le(),
             checksum: fields.get_u32_le(),
         };
-        // Longer ones are never written, and would take all memory.
+        // Longer writes are never made, and reading one could exhaust memory.
         (head.length <= 2 * MAX_ENTRY_BYTES as u64).then_some(head)
     }
 }
@@ -137,7 +136,7 @@ pub(crate) fn put_entry(bytes: &mut Vec<u8>, position: Position, entry: &[u8]) {
     bytes.put_slice(entry);
 }
 
-/// The next of a write's entries; None if there is no whole one.
+/// Takes the next entry of a write. Returns `None` if no complete entry remains.
 pub(crate) fn take_entry(entries: &mut Bytes, stamp: &Stamp) -> Option<Entry> {
     if entries.len() < ENTRY_HEADER_BYTES {
         return None;

@@ -1,7 +1,7 @@
-//! An append-only log on disk: what is appended is stored when [`Log::commit`] returns, and a crash takes none of it away.
+//! An append-only log on disk. An appended entry is durable when [`Log::commit`] returns, and survives any crash.
 //!
-//! One thread owns the [`Log`] and writes; any thread reads through a [`Reader`]. The log only appends, reads on, and drops from the
-//! front.
+//! One thread owns the [`Log`] and writes, and any thread can read through a [`Reader`]. The log supports only
+//! appending, reading forwards, and deleting from the front.
 //!
 //! ```
 //! # let dir = std::env::temp_dir().join(format!("enroute-log-example-{}", std::process::id()));
@@ -23,28 +23,32 @@
 //!
 //! # Segments and checkpoints
 //!
-//! The log is a row of files, the segments. Each begins with a checkpoint: bytes in which the caller sums up all that came before. When
-//! [`Log::wants_checkpoint`] says that the segment is full, the caller gives the next one. To recover, it takes the newest checkpoint and
-//! the entries behind it, so that the time this takes does not grow with the log.
+//! The log is a sequence of files called segments. Each begins with a checkpoint, in which the caller summarizes all
+//! earlier entries. When [`Log::wants_checkpoint`] reports that the segment is full, the caller provides the next
+//! checkpoint. Recovery reads only the newest checkpoint and the entries after it, so its duration does not grow with
+//! the log.
 //!
-//! # What is checked, and when
+//! # Verification
 //!
-//! - [`Log::open`] checks the header of each segment, and all of the last one: only there can a crash leave something unfinished. It
-//!   cuts off what was being written. If something was written behind that, the disk has lost what it had stored, and `open` says
-//!   where and changes nothing.
+//! - [`Log::open`] verifies the header of each segment, and all of the last one, where a crash can leave a torn write.
+//!   It removes such a write. If a later commit follows it, the disk has lost committed data, and `open` reports the
+//!   offset and changes nothing.
 //! - [`LogFiles::open`] also compares the log with a state file, and checks the end of each sealed segment. It detects
-//!   truncated and missing segments. [`LogFiles::check`] reads everything, and [`LogFiles::repair`] keeps what is readable.
-//! - Reading checks what it reads.
-//! - After a failed sync nobody knows what the disk holds, and asking again does not tell. The log takes nothing more until it is opened
-//!   anew.
+//!   truncated and missing segments. [`LogFiles::check`] reads everything, and [`LogFiles::repair`] keeps what is
+//!   readable.
+//! - Reads verify the checksums of the entries that they return.
+//! - After a failed sync the content of the disk is unknown, and another sync does not reveal it. The log then rejects
+//!   writes until it is reopened.
 //!
 //! # The format
 //!
-//! Numbers are little-endian. Checksums are CRC32C. A position is two numbers of 8 bytes: life, number. A stamp is the position up to which
-//! all was stored, the clock in milliseconds since 1970, and the running time in milliseconds: 32 bytes.
+//! Numbers are little-endian, and checksums are CRC32C. A position is two numbers of 8 bytes: the incarnation and the
+//! sequence number. A stamp has 32 bytes: the last committed position, the clock in milliseconds since 1970, and the
+//! running time in milliseconds.
 //!
-//! Segments are files named by their number, as `00000001.log`. A segment is a header, a checkpoint, and writes. What follows is room for
-//! more: zeros, or the remains of a forgotten segment, which is kept as `spare` until the next one takes its room.
+//! Segments are named by their number, as in `00000001.log`. A segment consists of a header, a checkpoint and writes.
+//! The rest of the file is reserved space. It holds zeros or the remains of a deleted segment, whose file is kept as
+//! `spare` until the next segment reuses it.
 //!
 //! | header, 68 bytes | |
 //! | --- | --- |
@@ -68,9 +72,10 @@
 //!
 //! An entry is its position, its length in 4 bytes, and its bytes.
 //!
-//! A checksum that depends on segment and place tells a write from the remains of older ones, and from a copy within an entry. A segment
-//! is read by its own version, and only a repair rewrites it. A new segment is written under the name `new` and gets its own when it is whole,
-//! so that a crash leaves no half of one.
+//! Because its checksum depends on the segment and the offset, a write cannot be confused with the remains of an older
+//! one or with a copy inside an entry. A segment is read according to its own format version, and only a repair
+//! rewrites it. A new segment is written under the name `new` and renamed when it is complete, so a crash never leaves
+//! half of one.
 //!
 //! The state file has two slots of 512 bytes, and the valid one with the higher sequence number counts. A slot holds
 //! `ENRT-ST1`, the sequence number, the numbers of the first and last segment, the position before the first entry, a
@@ -78,8 +83,8 @@
 //!
 //! # A full disk
 //!
-//! [`Error::Full`] loses nothing: what was gathered waits, and the same call can be tried again. Whoever forgets a segment makes room by
-//! that. While the disk is full, the caller has to bound what it appends.
+//! [`Error::Full`] loses nothing: the uncommitted entries stay buffered, and the call can be retried. Deleting a
+//! segment frees space. While the disk is full, the caller must limit how much it appends.
 
 mod check;
 mod copy;
@@ -110,11 +115,11 @@ pub use log::SegmentInfo as Part;
 /// Old name of [`ReadResult`].
 pub use reader::ReadResult as Found;
 
-/// A place in a log: in which life of the broker, and the how many-th of that life. Lives are ordered, and numbers within each.
+/// The position of an entry. Positions are ordered by incarnation, and then by sequence number.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Position {
-    /// The life, which begins anew when the broker does.
+    /// The broker's incarnation, which increases with each restart.
     pub life: u64,
-    /// Which of that life.
+    /// The sequence number within that incarnation.
     pub number: u64,
 }

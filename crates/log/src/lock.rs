@@ -1,4 +1,4 @@
-//! The lock that keeps a second program from a log.
+//! The file lock that gives one writer exclusive use of a log.
 
 use crate::Error;
 use std::fs::{File, TryLockError};
@@ -22,7 +22,8 @@ impl Lock {
 }
 
 impl Drop for Lock {
-    /// Closing the file would not do: a process that is just being started elsewhere in the program may still hold a copy of it.
+    /// Closing the file is not enough, because a child process that is just being spawned may hold a copy of its
+    /// descriptor.
     fn drop(&mut self) {
         let _ = self.0.unlock();
     }

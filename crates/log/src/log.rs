@@ -1,4 +1,4 @@
-//! The owner of a log: appends, commits, begins segments, and forgets them.
+//! The writer of a log: it appends, commits, and creates and deletes segments.
 
 use crate::disk::{Disk, RealDisk, is_full, sync_directory};
 use crate::format::{MAX_ENTRY_BYTES, Stamp};
@@ -14,10 +14,10 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// What can be set.
+/// The settings of a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Settings {
-    /// How long a segment is when it asks for the next one. A checkpoint is written as often, and so much is forgotten at a time.
+    /// The size at which a segment is full. It is also the interval between checkpoints, and the unit of deletion.
     pub segment_bytes: u64,
 }
 
@@ -28,12 +28,12 @@ impl Default for Settings {
     }
 }
 
-/// The oldest segment, which is forgotten as a whole.
+/// The oldest segment, which can only be deleted as a whole.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SegmentInfo {
-    /// The first position behind it: [`Log::delete_before`] with this position forgets it.
+    /// The first position after it. Pass this to [`Log::delete_before`] to delete the segment.
     pub before: Position,
-    /// How much room it takes on the disk.
+    /// Its size on disk.
     pub bytes: u64,
     /// The clock at its last commit, in milliseconds since 1970.
     pub clock: u64,
@@ -41,14 +41,14 @@ pub struct SegmentInfo {
     pub running: Duration,
 }
 
-/// A log that is open for writing. Only one can be, of all processes.
+/// A log that is open for writing. A lock prevents a second writer, in any process.
 pub struct Log {
     pub(crate) dir: PathBuf,
     pub(crate) settings: Settings,
     pub(crate) disk: Box<dyn Disk>,
     /// The last segment.
     pub(crate) file: File,
-    /// Where the next write goes.
+    /// The offset of the next write.
     pub(crate) end: u64,
     /// The last commit.
     pub(crate) stamp: Stamp,
@@ -60,14 +60,14 @@ pub struct Log {
     /// See [`Log::set_downtime`]. In milliseconds.
     pub(crate) downtime: u64,
     pub(crate) buffer: WriteBuffer,
-    /// Why nothing more is taken.
+    /// The error after which the log rejects writes.
     pub(crate) failed: Option<String>,
     pub(crate) reader: Reader,
     pub(crate) _lock: Lock,
 }
 
 impl Log {
-    /// Opens the log in a directory, and creates both if need be. Reads the last segment.
+    /// Opens the log in a directory, and creates both if necessary. It reads the whole last segment.
     ///
     /// # Errors
     /// [`Error::InUse`], [`Error::NewerFormat`], [`Error::Damaged`], [`Error::Full`] if there is no log yet, [`Error::Io`].
@@ -75,7 +75,7 @@ impl Log {
         recovery::open(dir.as_ref(), settings, Box::new(RealDisk))
     }
 
-    /// Gathers an entry in memory, for the next commit. Positions ascend, also from one life of the broker to the next.
+    /// Buffers an entry for the next commit. Positions must ascend, even across restarts.
     ///
     /// # Errors
     /// [`Error::NotAscending`], [`Error::TooLong`], [`Error::Failed`].
@@ -89,14 +89,14 @@ impl Log {
         Ok(())
     }
 
-    /// How many bytes are gathered. They have no bound but the caller's.
+    /// The size of the buffered entries. The log does not limit it.
     pub fn uncommitted_bytes(&self) -> usize {
         self.buffer.len()
     }
 
-    /// Stores all that was gathered: one write and one sync. Returns the position up to which all is stored.
+    /// Makes all buffered entries durable, with one write and one sync. Returns the last committed position.
     ///
-    /// `clock` is the time in milliseconds since 1970. `running` is how long the broker has run in all its lives.
+    /// `clock` is the time in milliseconds since 1970. `running` is the broker's total running time over all its runs.
     ///
     /// # Errors
     /// [`Error::Full`]: nothing is lost, and a later commit stores it. [`Error::Failed`].
@@ -107,7 +107,7 @@ impl Log {
         let stamp = Stamp { stored: self.stamp.stored, clock, running };
         let bytes = self.buffer.seal(self.seed(), self.end, stamp);
         let mut written = self.disk.write(&self.file, self.end, bytes);
-        // The room that is kept for the next segment is needed at once.
+        // The space of the spare segment is needed now.
         if written.as_ref().is_err_and(is_full) && fs::remove_file(self.dir.join(SPARE_FILE)).is_ok() {
             written = self.disk.write(&self.file, self.end, bytes);
         }
@@ -128,17 +128,17 @@ impl Log {
         Ok(last)
     }
 
-    /// Whether the segment is full. Commits succeed even so, and make it longer.
+    /// Whether the last segment is full. Commits still succeed, and extend it.
     pub fn wants_checkpoint(&self) -> bool {
         // A checkpoint that fills a segment by itself must not be repeated after every commit.
         self.end >= self.settings.segment_bytes.max(2 * self.reader.table().last().index[0].offset)
     }
 
-    /// Begins a segment with a checkpoint, which sums up all that was committed. Two syncs.
+    /// Begins a segment with a checkpoint, which summarizes all committed entries. This takes two syncs.
     ///
     /// # Errors
-    /// [`Error::Full`]: the log goes on in the old segment; when another is forgotten, there is room. [`Error::NotCommitted`] if
-    /// entries are gathered. [`Error::TooLong`], [`Error::Failed`].
+    /// After [`Error::Full`], the log continues in the old segment, and deleting another one frees space.
+    /// [`Error::NotCommitted`] if entries are buffered. [`Error::TooLong`], [`Error::Failed`].
     pub fn begin_segment(&mut self, checkpoint: &[u8]) -> Result<(), Error> {
         self.begin_reserved(checkpoint, self.settings.segment_bytes)
     }
@@ -168,7 +168,7 @@ impl Log {
         let created = segment::create(&mut *self.disk, &self.dir, number, self.stamp, checkpoint, reserve_bytes);
         let (segment, file) = created.map_err(|e| self.on_write_error(e))?;
         sync_directory(&self.dir).map_err(|e| self.fail(e))?;
-        // The room that the old one did not need.
+        // Release the reserved space that the old segment did not use.
         self.file.set_len(self.end).map_err(|e| self.fail(e))?;
         self.file = file;
         let mut table = self.reader.table();
@@ -181,7 +181,8 @@ impl Log {
         Ok(())
     }
 
-    /// Forgets what stands before a position, as far as it fills whole segments. The last segment always stays. A sync for each.
+    /// Deletes the segments whose entries all precede a position, with one sync for each. The last segment always
+    /// stays.
     ///
     /// # Errors
     /// [`Error::Io`]
@@ -201,7 +202,7 @@ impl Log {
                 self.remove_spare();
                 self.update_state();
             }
-            // One after the other, so that a crash leaves no hole between segments.
+            // Each deletion is synced before the next, so that a crash leaves no hole between segments.
             sync_directory(&self.dir).map_err(Error::io("sync", &self.dir))?;
         }
         Ok(())
@@ -209,7 +210,7 @@ impl Log {
 
     /// Deletes the file that [`Log::delete_before`] keeps for reuse, which frees its space and removes its entries from disk.
     pub fn remove_spare(&mut self) {
-        // There need not be one.
+        // The file may not exist.
         let _ = fs::remove_file(self.dir.join(SPARE_FILE));
     }
 
@@ -270,7 +271,7 @@ impl Log {
         write(file, &state).map_err(|error| Error::io("write", file.path())(error))
     }
 
-    /// What can be forgotten next; None if there is only one segment.
+    /// The segment that can be deleted next. `None` if there is only one.
     pub fn oldest_segment(&self) -> Option<SegmentInfo> {
         let table = self.reader.table();
         let end = table.segments.get(1)?.beginning();
@@ -282,22 +283,22 @@ impl Log {
         })
     }
 
-    /// How much room the log takes on the disk. The room of one forgotten segment is kept besides, for the next.
+    /// The size of the log on disk, without the spare file that is kept for the next segment.
     pub fn bytes(&self) -> u64 {
         self.reader.table().segments.iter().map(|segment| segment.bytes).sum()
     }
 
-    /// The position up to which all was forgotten: the log begins behind it.
+    /// The position up to which entries have been deleted. The log begins after it.
     pub fn oldest(&self) -> Position {
         self.reader.table().segments[0].beginning().stored
     }
 
-    /// The position up to which all is stored.
+    /// The last committed position.
     pub fn newest(&self) -> Position {
         self.stamp.stored
     }
 
-    /// Reads for other threads.
+    /// Returns a reader for use on other threads.
     pub fn reader(&self) -> Reader {
         self.reader.clone()
     }
@@ -305,7 +306,7 @@ impl Log {
     /// See [`Reader::read`].
     ///
     /// # Errors
-    /// As there.
+    /// As [`Reader::read`].
     pub fn read(&self, after: After, max_bytes: usize) -> Result<ReadResult, Error> {
         self.reader.read(after, max_bytes)
     }
@@ -340,7 +341,7 @@ impl Log {
         }
     }
 
-    /// The disk refused something. For lack of room, that can be tried again.
+    /// Converts a write error. Only a full disk permits a retry.
     fn on_write_error(&mut self, error: io::Error) -> Error {
         if is_full(&error) { Error::Full { dir: self.dir.clone() } } else { self.fail(error) }
     }

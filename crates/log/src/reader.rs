@@ -1,4 +1,4 @@
-//! Reading, while the log's owner writes.
+//! Reads a log concurrently with its writer.
 
 use crate::format::{Stamp, WriteHeader};
 use crate::segment::{IndexEntry, Segment, WriteScanner, add_to_index, path};
@@ -9,59 +9,59 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// From where to read.
+/// The start of a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum After {
-    /// Entries behind a position.
+    /// The entries after a position.
     Position(Position),
-    /// Entries since the first commit at which the running time had come so far.
+    /// The entries from the first commit at or after this running time.
     Ran(Duration),
-    /// Entries since the first commit at which the clock had come so far, in milliseconds since 1970. Where the clock was set back, another
-    /// commit near it may be taken.
+    /// The entries from the first commit at or after this time, in milliseconds since 1970. If the clock was set back,
+    /// a nearby commit may be chosen instead.
     Moment(u64),
 }
 
-/// What was appended, and when it was committed.
+/// A committed entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
-    /// Its place.
+    /// Its position.
     pub position: Position,
     /// The clock of the commit, in milliseconds since 1970.
     pub clock: u64,
     /// The running time of the commit, in whole milliseconds.
     pub running: Duration,
-    /// What was appended. It keeps up to 1 MiB of its neighbours in memory.
+    /// Its content. It shares a buffer with its neighbours, and keeps up to 1 MiB of them in memory.
     pub bytes: Bytes,
 }
 
-/// What one reading found.
+/// The result of one read.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReadResult {
-    /// In order. Empty only at the end.
+    /// The entries in order. The list is empty only at the end of the log.
     pub entries: Vec<Entry>,
-    /// Whether these are all. If not, read on behind the last.
+    /// Whether the read reached the end of the log. If not, continue after the last entry.
     pub end: bool,
-    /// Set if some of what was asked for has been forgotten: the position up to which all has.
+    /// The position up to which entries have been deleted, if that includes some of the requested ones.
     pub lost: Option<Position>,
 }
 
-/// Reads what is stored, from any thread. Clones are cheap.
+/// Reads committed entries, from any thread. Clones are cheap.
 #[derive(Clone, Debug)]
 pub struct Reader {
     dir: PathBuf,
     table: Arc<Mutex<SegmentTable>>,
 }
 
-/// What writer and readers know of the log.
+/// The state that the writer shares with the readers.
 #[derive(Debug)]
 pub(crate) struct SegmentTable {
-    /// At least one.
+    /// Never empty.
     pub(crate) segments: VecDeque<Segment>,
-    /// The position up to which all is stored.
+    /// The last committed position.
     pub(crate) newest: Position,
 }
 
-/// Where to begin in which segment, and how far to read there.
+/// The segment to read, and the range within it.
 struct ReadPlan {
     number: u64,
     seed: u32,
@@ -80,18 +80,19 @@ impl Reader {
         self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Reads entries until they take `max_bytes` of memory, or up to 1 MiB and one entry more. What is being committed is not there yet.
+    /// Reads entries until they take `max_bytes` of memory. It may exceed that by up to 1 MiB and one entry. It does
+    /// not see a commit in progress.
     ///
     /// # Errors
-    /// [`Error::Unreadable`] where the disk has lost entries; [`Error::Io`].
+    /// [`Error::Unreadable`] if entries are damaged, [`Error::Io`].
     pub fn read(&self, mut after: After, max_bytes: usize) -> Result<ReadResult, Error> {
         let mut lost = None;
         loop {
             let plan = self.table().plan_read(&after);
-            // More may have been forgotten since the last look.
+            // More segments may have been deleted since the last iteration.
             lost = plan.lost.or(lost);
             let found = match self.read_segment(&plan, &after, max_bytes) {
-                // It has been forgotten in between, and perhaps written over.
+                // The segment was deleted during the read, and may have been overwritten.
                 Err(_) if self.table().segments[0].number > plan.number => continue,
                 found => found?,
             };
@@ -102,8 +103,8 @@ impl Reader {
         }
     }
 
-    /// All entries from a place on, up to what is stored when the end is reached. It passes over what has been forgotten, and ends at the
-    /// first error.
+    /// Iterates over the entries from a starting point to the end of the log. It skips deleted entries, and ends after
+    /// the first error.
     pub fn entries(&self, after: After) -> Entries {
         Entries { reader: self.clone(), after, found: Vec::new().into_iter(), end: false }
     }
@@ -119,7 +120,7 @@ impl Reader {
                     found.entries.extend(wanted.inspect(|entry| bytes += size_of::<Entry>() + entry.bytes.len()));
                 }
                 Err(error) if found.entries.is_empty() => return Err(error),
-                // What was found comes first. The next reading begins at the damage, and tells.
+                // Return the intact entries first. The next read starts at the damage and reports it.
                 Err(_) => break,
             }
         }
@@ -151,7 +152,7 @@ impl SegmentTable {
         }
     }
 
-    /// Keeps some of the places that a reading came by, so that others find theirs sooner.
+    /// Adds offsets that a read has passed to a segment's index, which speeds up later reads.
     fn extend_index(&mut self, number: u64, index: Vec<IndexEntry>) {
         let first = self.segments[0].number;
         let segment = number.checked_sub(first).and_then(|at| self.segments.get_mut(at as usize));
@@ -164,7 +165,7 @@ impl SegmentTable {
 }
 
 impl After {
-    /// Whether nothing that stands before such a place is asked for.
+    /// Whether all requested entries follow this stamp.
     fn starts_after(&self, plan: &Stamp) -> bool {
         match self {
             After::Position(position) => plan.stored <= *position,
@@ -173,7 +174,7 @@ impl After {
         }
     }
 
-    /// Whether some of a write is asked for.
+    /// Whether a write contains requested entries.
     fn overlaps(&self, head: &WriteHeader) -> bool {
         match self {
             After::Position(position) => *position < head.last,
@@ -182,13 +183,13 @@ impl After {
         }
     }
 
-    /// Whether an entry of such a write is asked for.
+    /// Whether an entry of an overlapping write is requested.
     fn includes(&self, entry: &Entry) -> bool {
         !matches!(self, After::Position(position) if entry.position <= *position)
     }
 }
 
-/// Entries from a place on, read 1 MiB at a time.
+/// An iterator over entries, which reads 1 MiB at a time.
 #[derive(Debug)]
 pub struct Entries {
     reader: Reader,

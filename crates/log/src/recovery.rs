@@ -1,4 +1,4 @@
-//! Opening a log: what is there, what a crash left unfinished, and whether the disk kept what it had stored.
+//! Opens a log: finds its segments, removes a write that a crash has torn, and detects the loss of committed data.
 
 use crate::disk::{Disk, is_full, sync_directory};
 use crate::format::{SEGMENT_HEADER_BYTES, Stamp};
@@ -17,14 +17,14 @@ use std::io::{self, Read, Seek, SeekFrom};
 use std::path::Path;
 use std::time::Duration;
 
-/// What the log had when it was opened.
+/// The state of a log when it was opened.
 #[derive(Debug)]
 pub struct Recovered {
-    /// The newest checkpoint; empty if none was given yet.
+    /// The newest checkpoint. It is empty if there has been none.
     pub checkpoint: Vec<u8>,
-    /// The entries behind it.
+    /// The entries after it.
     pub after_checkpoint: Entries,
-    /// The running time at the last commit, from which the broker's goes on.
+    /// The running time at the last commit, from which the broker continues to count.
     pub running: Duration,
     /// The clock at the last commit, in milliseconds since 1970.
     pub clock: u64,
@@ -43,7 +43,7 @@ pub(crate) fn open_verified(
 ) -> Result<(Log, Recovered, Opening), Error> {
     create_directory(dir).map_err(Error::io("create", dir))?;
     let lock = Lock::take(dir)?;
-    // A crash may have left a segment that was not whole.
+    // A crash may have left an incomplete segment.
     let _ = fs::remove_file(dir.join(NEW_FILE));
     let state = files.map(LogFiles::read_state).transpose()?.flatten();
     let is_state_damaged = state.is_none() && files.is_some_and(|files| files.state.exists());
@@ -133,7 +133,7 @@ fn verify_segments(dir: &Path, segments: &VecDeque<Segment>, state: Option<State
     Ok(())
 }
 
-/// Creates a directory for its owner alone.
+/// Creates a directory that only its owner can access.
 pub(crate) fn create_directory(dir: &Path) -> io::Result<()> {
     let mut builder = fs::DirBuilder::new();
     #[cfg(unix)]
@@ -141,7 +141,7 @@ pub(crate) fn create_directory(dir: &Path) -> io::Result<()> {
     builder.recursive(true).create(dir)
 }
 
-/// The segments by their headers, oldest first.
+/// Reads the headers of all segments, oldest first.
 fn segments(dir: &Path) -> Result<VecDeque<Segment>, Error> {
     let numbers = segment::numbers(dir)?;
     let mut segments = VecDeque::new();
@@ -165,7 +165,7 @@ fn segments(dir: &Path) -> Result<VecDeque<Segment>, Error> {
 fn create_first(disk: &mut dyn Disk, dir: &Path, settings: Settings) -> Result<Segment, Error> {
     let created = segment::create(disk, dir, 1, Stamp::default(), &[], settings.segment_bytes)
         .and_then(|(segment, _)| sync_directory(dir).map(|()| segment))
-        // The directory may be as new.
+        // The directory itself may be new too.
         .and_then(|segment| sync_directory(&dir.join("..")).map(|()| segment));
     created.map_err(|e| not_written(dir, e))
 }
@@ -191,11 +191,11 @@ fn read_checkpoint(path: &Path, file: &mut File) -> Result<Vec<u8>, Error> {
 struct Tail {
     /// The last commit.
     stamp: Stamp,
-    /// Where it begins.
+    /// The offset at which the last commit begins.
     start: u64,
-    /// Where it ends, and the next begins.
+    /// The offset at which it ends.
     end: u64,
-    /// Where something unfinished behind it ends.
+    /// The end of a torn write after it, or `end` if there is none.
     torn_end: u64,
     /// Whether a later commit follows the unreadable write, which was therefore not torn by a crash.
     precedes_commit: bool,
@@ -215,7 +215,7 @@ impl Tail {
                 Err(Error::Unreadable { .. }) => break,
                 Err(error) => return Err(error),
             };
-            // The writes of one commit say the same of what was stored before it.
+            // All writes of one commit have the same stamp.
             if stored_before.replace(write.head.stamp.stored) != Some(write.head.stamp.stored) {
                 tail.start = write.index_entry.offset;
             }
@@ -228,10 +228,10 @@ impl Tail {
         Ok(Tail { torn_end: rest.end, precedes_commit: rest.has_later_commit, ..tail })
     }
 
-    /// Makes sure that the last commit is on the disk, and nothing behind it.
+    /// Makes the last commit durable, and erases any torn write after it.
     ///
-    /// After a failed sync the commit may be in the system's memory alone, which takes it for stored. Written again, it is stored, or the
-    /// failure shows.
+    /// After a failed sync, the commit may exist only in the page cache, marked as clean. Writing it again either
+    /// stores it or reveals the failure.
     fn rewrite_and_sync(&self, disk: &mut dyn Disk, mut file: &File) -> io::Result<()> {
         let mut bytes = Vec::new();
         file.seek(SeekFrom::Start(self.start))?;

@@ -1,4 +1,4 @@
-//! One file of the log: where it is, what it begins with, and a walk through its writes.
+//! One segment file: its name, its header, and a scan over its writes.
 
 use crate::disk::Disk;
 use crate::format::{
@@ -13,32 +13,33 @@ use std::fs::{self, File};
 use std::io::{self, BufReader, ErrorKind, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 
-/// How far marks are apart at least, and so how much is read in vain at most.
+/// The least distance between index entries, and so roughly the most that a read scans needlessly.
 const INDEX_INTERVAL_BYTES: u64 = 256 << 10;
-/// The name of a segment that is not whole yet.
+/// The name of a segment that is not complete yet.
 pub(crate) const NEW_FILE: &str = "new";
-/// The name of a forgotten segment, whose room the next one takes. To write over a file takes the disk half as long as to write anew.
+/// The name of a deleted segment whose file the next one reuses. Overwriting a file takes half as long as writing a new
+/// one.
 pub(crate) const SPARE_FILE: &str = "spare";
-/// How much of a file is read at once.
+/// The buffer size for reading.
 const READ_BYTES: usize = 64 << 10;
 
 /// Descriptions of damage that both opening and checking find.
 pub(crate) const MISSING: &str = "the segment is missing";
 pub(crate) const TRUNCATED: &str = "committed entries are missing from the end of the segment";
 
-/// What is known of a segment without reading it.
+/// The metadata of a segment that is kept in memory.
 #[derive(Debug)]
 pub(crate) struct Segment {
     pub(crate) number: u64,
-    /// The header's checksum, with which those of the writes begin.
+    /// The checksum of the segment header, which seeds the checksums of the writes.
     pub(crate) seed: u32,
-    /// How long the file is.
+    /// The length of the file.
     pub(crate) bytes: u64,
-    /// Some places where writes begin, in order; the first is that of the first write.
+    /// A sparse index of the writes, in order. It always includes the first.
     pub(crate) index: Vec<IndexEntry>,
 }
 
-/// A place where a write begins, and how far the log was there.
+/// The offset of a write, and the log's stamp there.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct IndexEntry {
     pub(crate) offset: u64,
@@ -51,13 +52,13 @@ impl Segment {
         Segment { number: header.number, seed, bytes, index: vec![IndexEntry { offset, stamp: header.stamp }] }
     }
 
-    /// How far the log was when the segment began.
+    /// The stamp at the start of the segment.
     pub(crate) fn beginning(&self) -> &Stamp {
         &self.index[0].stamp
     }
 }
 
-/// Remembers a place if it is far enough behind the others.
+/// Appends an index entry if it is far enough after the last one.
 pub(crate) fn add_to_index(index: &mut Vec<IndexEntry>, index_entry: IndexEntry) {
     if index.last().is_some_and(|last| last.offset + INDEX_INTERVAL_BYTES <= index_entry.offset) {
         index.push(index_entry);
@@ -69,7 +70,7 @@ pub(crate) fn path(dir: &Path, number: u64) -> PathBuf {
     dir.join(format!("{number:08}.log"))
 }
 
-/// The number in a segment's name; None for other files.
+/// The number in a segment's file name. `None` for other files.
 pub(crate) fn number(name: &str) -> Option<u64> {
     let number = name.strip_suffix(".log")?.parse().ok()?;
     (path(Path::new(""), number) == Path::new(name)).then_some(number)
@@ -114,13 +115,13 @@ pub(crate) fn ends_at(path: &Path, segment: &Segment, last: Position) -> io::Res
                 return Ok(head.last == last && offset + WRITE_HEADER_BYTES as u64 + head.length <= segment.bytes);
             }
         }
-        // A head may span two pieces.
+        // A header may span two reads.
         end = start + WRITE_HEADER_BYTES as u64 - 1;
     }
     Ok(segment.beginning().stored == last)
 }
 
-/// Creates a segment, under another name until it is whole. The directory is still to be synced.
+/// Creates a segment under a temporary name, and renames it when it is complete. The caller must sync the directory.
 pub(crate) fn create(
     disk: &mut dyn Disk,
     dir: &Path,
@@ -139,21 +140,21 @@ pub(crate) fn create(
     bytes.extend(checkpoint);
     let reserve_bytes = reserve_bytes.max(bytes.len() as u64);
     let new = dir.join(NEW_FILE);
-    // There need not be a spare one.
+    // The spare file may not exist.
     let _ = fs::rename(dir.join(SPARE_FILE), &new);
     let file = File::options().read(true).write(true).create(true).truncate(false).open(&new)?;
     let trimmed = if file.metadata()?.len() > reserve_bytes { file.set_len(reserve_bytes) } else { Ok(()) };
     let reserved = trimmed.and_then(|()| disk.reserve(&file, reserve_bytes));
     let created = reserved.and_then(|()| disk.write(&file, 0, &bytes)).and_then(|()| disk.sync(&file));
     if let Err(error) = created.and_then(|()| fs::rename(&new, path(dir, number))) {
-        // It must not keep the room that it took.
+        // Free the space that the incomplete segment has taken.
         let _ = fs::remove_file(&new);
         return Err(error);
     }
     Ok((Segment::new(&header, seed, reserve_bytes), file))
 }
 
-/// Reads what a segment begins with.
+/// Reads a segment's header, and returns it with its checksum.
 pub(crate) fn read_header(path: &Path, file: &mut File) -> Result<(SegmentHeader, u32), Error> {
     let mut bytes = [0; SEGMENT_HEADER_BYTES];
     let decoded =
@@ -175,12 +176,12 @@ fn read_exact(path: &Path, file: &mut impl Read, bytes: &mut [u8]) -> Result<boo
     }
 }
 
-/// Goes from write to write.
+/// Reads the writes of a segment in order.
 pub(crate) struct WriteScanner {
     path: PathBuf,
     file: BufReader<File>,
     seed: u32,
-    /// Where the next write begins.
+    /// The offset of the next write.
     pub(crate) offset: u64,
     /// The position of the last entry before it.
     pub(crate) reached: Position,
@@ -188,12 +189,11 @@ pub(crate) struct WriteScanner {
     upto: Position,
 }
 
-/// One write that is whole.
+/// A complete write.
 pub(crate) struct Write {
-    /// Where it begins.
     pub(crate) index_entry: IndexEntry,
     pub(crate) head: WriteHeader,
-    /// Empty if they were not wanted, and so not checked.
+    /// Empty if the entries were skipped, in which case they were not verified either.
     pub(crate) entries: Vec<Entry>,
 }
 
@@ -208,7 +208,7 @@ impl WriteScanner {
         Ok(WriteScanner { path, file, seed, offset: from.offset, reached: from.stamp.stored, upto })
     }
 
-    /// The next write. [`Error::Unreadable`] if there is no whole one.
+    /// Reads the next write. Fails with [`Error::Unreadable`] if it is incomplete or damaged.
     pub(crate) fn next(&mut self, is_wanted: impl FnOnce(&WriteHeader) -> bool) -> Result<Write, Error> {
         let mut bytes = [0; WRITE_HEADER_BYTES];
         let is_read = read_exact(&self.path, &mut self.file, &mut bytes)?;
@@ -226,7 +226,7 @@ impl WriteScanner {
         Ok(Write { index_entry, head, entries })
     }
 
-    /// None if they are not what was written.
+    /// Returns `None` if the entries are incomplete or fail their checksum.
     fn entries(&mut self, head: &WriteHeader) -> Result<Option<Vec<Entry>>, Error> {
         let mut bytes = vec![0; head.length as usize];
         if !read_exact(&self.path, &mut self.file, &mut bytes)? || crc32c(&bytes) != head.checksum {
@@ -245,20 +245,20 @@ impl WriteScanner {
     }
 }
 
-/// What stands behind the last whole write.
+/// The findings after the last complete write.
 pub(crate) struct Trailer {
-    /// Behind this place no write begins.
+    /// No write begins after this offset.
     pub(crate) end: u64,
-    /// Whether some later write began when more was stored than what was found.
+    /// Whether a later write proves that more was committed than was found.
     pub(crate) has_later_commit: bool,
 }
 
-/// Looks for writes at any place from `offset` on, which need not be one where a write was expected.
+/// Searches for write headers at every byte from `offset` on.
 pub(crate) fn scan_trailer(mut file: &File, seed: u32, mut offset: u64, found: Position) -> io::Result<Trailer> {
     let (mut rest, mut bytes) = (Trailer { end: offset, has_later_commit: false }, Vec::new());
     file.seek(SeekFrom::Start(offset))?;
     while file.take(1 << 20).read_to_end(&mut bytes)? > 0 {
-        // Most of what a segment has reserved are zeros, and to try each place of them takes half a second.
+        // Most of the reserved space is zeros, and trying each offset there would take half a second.
         let places =
             if bytes.contains(&MARKER[0]) { bytes.windows(WRITE_HEADER_BYTES) } else { [].windows(WRITE_HEADER_BYTES) };
         for (offset, window) in (offset..).zip(places) {
@@ -268,7 +268,7 @@ pub(crate) fn scan_trailer(mut file: &File, seed: u32, mut offset: u64, found: P
                 rest.has_later_commit |= head.stamp.stored > found;
             }
         }
-        // A head may stand across two pieces.
+        // A header may span two reads.
         let done = bytes.len().saturating_sub(WRITE_HEADER_BYTES - 1);
         bytes.drain(..done);
         offset += done as u64;

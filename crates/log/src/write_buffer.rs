@@ -1,27 +1,27 @@
-//! What was appended and not yet committed, laid out as it will be written.
+//! The uncommitted entries, laid out as they will be written.
 
 use crate::Position;
 use crate::format::{Stamp, WRITE_HEADER_BYTES, WriteHeader, put_entry};
 use crc32c::crc32c;
 
-/// A write takes no more entries when it has so many bytes: a reader always takes whole writes.
+/// A write of this size takes no more entries, because readers always load whole writes.
 pub(crate) const WRITE_BYTES: usize = 1 << 20;
-/// What is kept of the memory behind a commit.
+/// The capacity that the buffer keeps after a commit.
 const RETAINED_CAPACITY: usize = 4 << 20;
-/// As large as pages of memory mostly are.
+/// The usual size of a memory page.
 pub(crate) const PAGE_BYTES: u64 = 4_096;
 
 #[derive(Default)]
 pub(crate) struct WriteBuffer {
-    /// Writes one behind the other, and perhaps zeros. Their heads are filled in at the commit.
+    /// Consecutive writes, possibly followed by padding. Their headers are filled in at the commit.
     bytes: Vec<u8>,
-    /// How many bytes the writes have.
+    /// The length without the padding.
     length: usize,
     writes: Vec<Write>,
 }
 
 struct Write {
-    /// Where its head is in the bytes.
+    /// The offset of its header in the buffer.
     start: usize,
     last: Position,
 }
@@ -49,8 +49,8 @@ impl WriteBuffer {
         self.length = self.bytes.len();
     }
 
-    /// Fills in the heads for a place in a file. Zeros follow up to the end of a page: of one that is written in part, the system would
-    /// have to read the rest.
+    /// Fills in the headers for an offset in a segment. The result is padded with zeros to a page boundary, because the
+    /// kernel would have to read the rest of a partly written page.
     pub(crate) fn seal(&mut self, seed: u32, offset: u64, stamp: Stamp) -> &[u8] {
         let mut end = self.length;
         for write in self.writes.iter().rev() {

@@ -1,4 +1,4 @@
-//! What is going to be published, and whether anybody wants it.
+//! Advertisements: a publisher declares its events and learns whether they have subscribers.
 
 use crate::event_loop::ControlInput;
 use crate::{Client, ClientError, Interested, Node, Publication};
@@ -93,7 +93,7 @@ impl Node {
                 () = sender.closed() => return,
             };
             match answer {
-                // If the node has stopped, the interest ends with it.
+                // If the node has stopped, dropping the sender closes the interest channel.
                 Ok(_) => drop(context.control.send(ControlInput::Watch { filter, interest: sender }).await),
                 Err(error) => tracing::warn!(%error, "an advertisement failed"),
             }

@@ -1,4 +1,4 @@
-//! How a node is put together and started.
+//! Assembles and starts a node.
 
 use crate::clock::unix_milliseconds;
 use crate::context::{Context, ContextParts, Shared};
@@ -39,7 +39,7 @@ use tracing::Instrument;
 
 /// How long a node that shuts down waits for its links and clients.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
-/// Commands to the swarm's task that may wait.
+/// The capacity of the command channel to the swarm task.
 const SWARM_COMMAND_CAPACITY: usize = 256;
 
 /// Configures and starts a node; see [`Node::builder`].
@@ -176,7 +176,8 @@ impl NodeBuilder {
         self.start_small_boxed().await
     }
 
-    /// In a box, so that all that runs in a node is compiled with this crate, and not anew with each program that starts one.
+    /// Boxed, so that the node's code is compiled once with this crate and not again in each program that starts a
+    /// node.
     fn start_boxed(self) -> BoxFuture<'static, Result<Node, NodeError>> {
         Box::pin(self.start_node::<true>())
     }
@@ -185,7 +186,7 @@ impl NodeBuilder {
         Box::pin(self.start_node::<false>())
     }
 
-    /// `FULL_FEATURED` is a constant, so that the linker leaves out what a small node never calls.
+    /// `FULL_FEATURED` is a constant, so that the linker omits the code that a small node never calls.
     async fn start_node<const FULL_FEATURED: bool>(self) -> Result<Node, NodeError> {
         let NodeBuilder { mut config, mut settings, mut core, keypair, access } = self;
         config.check()?;
@@ -294,7 +295,7 @@ fn restore_membership<const FULL_FEATURED: bool>(
     Ok(())
 }
 
-/// Who may be a member, and what this broker shows to be one.
+/// Builds the admission control, and returns it with the invitation that this broker presents.
 fn admission_of(
     config: &NodeConfig,
     settings: &Settings,
@@ -305,7 +306,7 @@ fn admission_of(
     let mut allowed = BTreeSet::new();
     allowed.extend(&config.allow);
     if !allowed.is_empty() || network.is_some() {
-        // Whoever is named as a peer or uplink is meant to be one.
+        // Configured peers and uplinks are implicitly allowed.
         allowed.extend(config.peers.iter().chain(&config.leaf).filter_map(peers::peer_id_in));
     }
     if let Some((invitation, _)) = invitation.as_ref().filter(|(invitation, _)| invitation.peer != own) {
@@ -349,8 +350,8 @@ fn identity_of(context: &Context, incarnation: u64) -> Identity {
     }
 }
 
-/// libp2p shares a TCP port with whoever else does so too, and two brokers at one address would take each other's connections:
-/// binding it without sharing tells whether it is free.
+/// Checks that a TCP port is free by binding it exclusively. libp2p binds with `SO_REUSEPORT`, so two brokers at one
+/// address would otherwise take each other's connections.
 fn check_port_is_free(address: &Multiaddr) -> std::io::Result<()> {
     let mut parts = address.iter();
     let ip = match parts.next() {
@@ -364,7 +365,7 @@ fn check_port_is_free(address: &Multiaddr) -> std::io::Result<()> {
     }
 }
 
-/// Listens at every address of the configuration; returns when each has been bound.
+/// Listens on every configured address, and returns when all are bound.
 async fn listen(swarm: &mut Swarm<Behaviour>, context: &Shared) -> Result<(), NodeError> {
     let failed = |address: &Multiaddr, reason: String| NodeError::Listen { address: address.clone(), reason };
     let mut pending: Vec<(ListenerId, Multiaddr)> = Vec::new();
@@ -385,7 +386,7 @@ async fn listen(swarm: &mut Swarm<Behaviour>, context: &Shared) -> Result<(), No
                 (listener_id, reason.err().map_or("closed".to_owned(), |error| error.to_string()))
             }
             SwarmEvent::ListenerError { listener_id, error } => (listener_id, error.to_string()),
-            // Nobody has been dialled yet; whoever dials us already is told to the swarm's task by what it does next.
+            // Nothing has been dialled yet. A peer that is already connecting is noticed later, when it opens a stream.
             _ => continue,
         };
         if let Some((_, address)) = pending.iter().find(|(listener, _)| *listener == listener_id) {
@@ -395,7 +396,7 @@ async fn listen(swarm: &mut Swarm<Behaviour>, context: &Shared) -> Result<(), No
     Ok(())
 }
 
-/// Waits for the node to be stopped and sees all tasks to their end, the swarm's last.
+/// Waits for the stop signal, and then for all tasks to end. The swarm task ends last.
 async fn supervise(
     context: Shared,
     mut swarm_task: tokio::task::JoinHandle<()>,
@@ -426,6 +427,6 @@ async fn supervise(
         Some(failure) => tracing::error!(failure, "broker node stopped"),
         None => tracing::info!(%reason, "broker node stopped"),
     }
-    // Nobody may be waiting.
+    // Unlike `send`, this succeeds without a receiver.
     finished.send_replace(Some(reason));
 }

@@ -1,13 +1,13 @@
-//! The wall clock, where it can be relied on. Time is measured on the monotonic clock; this one is for incarnations, which are
-//! compared between machines, and for downtime.
+//! The wall clock, with guards against a wrong one. The node measures time on the monotonic clock. It needs the wall
+//! clock only for incarnations and invitations, which are compared between machines, and for downtime.
 
 use enroute_transport::is_clock_set;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// How far the clocks of two brokers may differ.
+/// The largest tolerated clock skew between two brokers.
 const MAX_CLOCK_SKEW: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// Milliseconds since 1970; what a life without a data directory takes as its incarnation.
+/// Milliseconds since 1970. A broker without a data directory uses this as its incarnation.
 pub(crate) fn unix_milliseconds() -> u64 {
     milliseconds(SystemTime::now())
 }
@@ -16,7 +16,7 @@ pub(crate) fn unix_seconds() -> u64 {
     unix_milliseconds() / 1_000
 }
 
-/// The latest incarnation that any broker can have at this moment, by this machine's clock; `None` if that has not been set.
+/// The highest incarnation that any broker can plausibly have now. `None` if this machine's clock is not set.
 pub(crate) fn latest_incarnation() -> Option<u64> {
     let now = SystemTime::now();
     is_clock_set(now).then(|| milliseconds(now + MAX_CLOCK_SKEW))

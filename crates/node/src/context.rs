@@ -1,4 +1,4 @@
-//! What the tasks of a node share.
+//! The state that all tasks of a node share.
 
 use crate::clients::long_filters::LongFilters;
 use crate::clock::unix_seconds;
@@ -36,93 +36,87 @@ use tracing::Instrument;
 
 /// Name and version of this software.
 const SOFTWARE: &str = concat!("enroute-node ", env!("CARGO_PKG_VERSION"));
-/// Between the software and the broker's name, in the text that neighbours and clients are told.
+/// Separates the software from the broker's name in the text that neighbours and clients receive.
 const NAME_SEPARATOR: &str = " on ";
 
-/// Refusals that are remembered.
+/// The number of refusals that are remembered.
 const MAX_REFUSALS: usize = 32;
 
-/// Clients whose status is made at a time, before others have their turn.
+/// The number of clients whose status is collected before other work gets a turn.
 const CLIENTS_PER_STATUS_PAGE: usize = 256;
-/// Between two lines of the log on the same matter.
+/// The shortest interval between two log lines of one [`LogThrottle`].
 const LOG_THROTTLE_INTERVAL: Duration = Duration::from_secs(60);
 
-/// One for each node, shared by all its tasks.
+/// The shared state of one node.
 pub(crate) struct Context {
     pub(crate) config: NodeConfig,
     pub(crate) settings: Settings,
-    /// What runs here, and the broker's name.
+    /// The software's name and version, followed by the broker's name.
     pub(crate) software: ShortText,
     pub(crate) broker: BrokerId,
     pub(crate) peer: PeerId,
-    /// The key in the peer id.
     pub(crate) keypair: Keypair,
     pub(crate) start_nonce: u64,
-    /// Follows the core's, which may grow while it lives.
+    /// A copy of the core's incarnation, which can increase at run time.
     pub(crate) incarnation: AtomicU64,
-    /// Whether durable events wait for room on the disk.
+    /// Whether durable events are waiting for disk space.
     pub(crate) is_disk_full: AtomicBool,
     pub(crate) problems: Problems,
     pub(crate) health: HealthTracker,
     pub(crate) remote_addresses: RemoteAddresses,
-    /// Who may be a member of the network.
     pub(crate) admission: Admission,
-    /// What this broker shows others to be let in.
+    /// The invitation that this broker presents to others.
     pub(crate) invitation: Option<Bytes>,
-    /// The secret key of this life for letters.
+    /// This run's X25519 secret, from which the MAC keys for control messages are derived.
     pub(crate) mac_secret: [u8; 32],
     pub(crate) verified_records: VerifiedRecords,
-    /// Records and letters of other brokers that were refused.
+    /// The number of rejected routing records and control messages.
     refused_records: AtomicU64,
-    /// What clients may do.
     pub(crate) access: Access,
-    /// Limits on events and filters, told to clients.
+    /// The limits on events and filters, which clients receive in the handshake.
     pub(crate) limits: enroute_filter::Limits,
-    /// Clients at a time.
     pub(crate) max_clients: usize,
     pub(crate) connection_limit: ConnectionLimit,
     pub(crate) bundle: Bundle,
-    /// Connections from outside at present.
+    /// The number of established inbound connections.
     pub(crate) connections: AtomicU32,
-    /// That somebody has found no room.
+    /// Throttles warnings about connections and clients refused for lack of capacity.
     pub(crate) overload_log: LogThrottle,
-    /// That somebody else speaks as this broker.
     identity_conflict_log: LogThrottle,
-    /// To the event loop: whatever must not wait behind events.
+    /// The event loop's channel for inputs that must not wait behind events.
     pub(crate) control: mpsc::Sender<ControlInput>,
-    /// To the event loop: events, publications and commands; what ends a source comes after all it has brought.
+    /// The event loop's channel for events, publications and commands. A source's end follows all of its traffic.
     pub(crate) traffic: mpsc::Sender<Traffic>,
-    /// To the swarm's task.
     pub(crate) swarm: mpsc::Sender<SwarmCommand>,
     pub(crate) addresses: Mutex<Vec<Multiaddr>>,
     pub(crate) clients: AtomicUsize,
-    /// Held by the client whose question about the status is being answered.
+    /// Held while a status or trace request is being answered.
     pub(crate) diagnostics_lock: tokio::sync::Mutex<()>,
     pub(crate) long_filters: LongFilters,
-    /// Bytes that wait for all clients, about.
+    /// The approximate total size of all clients' queues.
     pub(crate) queued_bytes: Arc<AtomicUsize>,
-    /// Links to core brokers at present.
+    /// The number of links to core brokers.
     pub(crate) core_links: AtomicUsize,
     refused: Refusals,
-    /// Who has refused this broker, and why.
+    /// The peers that have refused this broker, with their reasons.
     refused_by: Refusals,
     numbers: AtomicU64,
-    /// All tasks but the swarm's.
+    /// All tasks except the swarm task.
     pub(crate) tasks: TaskTracker,
-    /// Stop taking in anything new, say goodbye, drain.
+    /// Starts a graceful shutdown: accept nothing new, say goodbye, and drain the queues.
     pub(crate) stopping: CancellationToken,
-    /// Enough drained.
+    /// Ends the tasks that are still draining.
     pub(crate) halt: CancellationToken,
-    /// What has ended the node, if nobody has told it to stop.
+    /// The internal error that stopped the node, if one did.
     pub(crate) failure: OnceLock<String>,
 }
 
-/// A matter of which the log speaks now and then, however often it comes up.
+/// Limits how often a recurring condition is logged.
 #[derive(Default)]
 pub(crate) struct LogThrottle(Mutex<Option<Instant>>);
 
 impl LogThrottle {
-    /// Whether it is to be spoken of now.
+    /// Returns whether to log now, and if so starts a new interval.
     pub(crate) fn is_due(&self) -> bool {
         let mut last = self.0.lock();
         let due = last.is_none_or(|last| last.elapsed() >= LOG_THROTTLE_INTERVAL);
@@ -133,12 +127,12 @@ impl LogThrottle {
     }
 }
 
-/// Refusals, the last ones, each once.
+/// The most recent refusals, without duplicates.
 #[derive(Default)]
 struct Refusals(Mutex<VecDeque<RefusedStatus>>);
 
 impl Refusals {
-    /// Remembers one, and says whether it was not known.
+    /// Records a refusal, and returns whether it is new.
     fn note(&self, refusal: RefusedStatus) -> bool {
         let mut all = self.0.lock();
         let known = all.iter().position(|other| *other == refusal);
@@ -155,7 +149,7 @@ impl Refusals {
     }
 }
 
-/// The pieces of a [`Context`] that are not derived from others.
+/// The inputs of [`Context::new`].
 pub(crate) struct ContextParts {
     pub(crate) config: NodeConfig,
     pub(crate) settings: Settings,
@@ -222,7 +216,7 @@ impl Context {
         }
     }
 
-    /// Work that events pass through, for a task to await. It stays on one thread with all such work while one is enough.
+    /// Wraps work on the event path. All such work shares one thread for as long as one is enough.
     pub(crate) fn bundled<T: Send + 'static>(
         &self,
         work: impl Future<Output = T> + Send + 'static,
@@ -230,7 +224,7 @@ impl Context {
         self.bundle.member(Box::pin(work.in_current_span()))
     }
 
-    /// Spawns a task that is waited for when the node stops, and cut short if that takes too long.
+    /// Spawns a task that a shutdown waits for, and cancels after its timeout.
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         self.spawn_boxed(Box::pin(task));
     }
@@ -241,7 +235,7 @@ impl Context {
         self.spawn(async move { _ = stopping.run_until_cancelled(task).await });
     }
 
-    /// tokio makes kilobytes of code for each type of task.
+    /// Tasks are boxed because tokio generates kilobytes of code for each type of future.
     fn spawn_boxed(&self, task: BoxFuture<'static, ()>) {
         let halt = self.halt.clone();
         self.tasks.spawn(
@@ -255,7 +249,7 @@ impl Context {
         );
     }
 
-    /// Spawns a task without which the node is of no use to anybody: if it ends before the node is stopped, the node ends.
+    /// Spawns a task that the node cannot work without. If it ends before the shutdown, the node stops.
     pub(crate) fn spawn_critical(
         self: &Arc<Self>,
         name: &'static str,
@@ -273,25 +267,25 @@ impl Context {
         self.tasks.spawn(watch.in_current_span());
     }
 
-    /// A vital task has ended: in good order only if the node was stopped before.
+    /// Stops the node, unless the task ended as part of a shutdown.
     pub(crate) fn on_critical_task_ended(&self, name: &str, ended: Result<(), JoinError>) {
         let reason = match ended {
             Ok(()) if self.stopping.is_cancelled() => return,
-            // The program ends, and the runtime with it.
+            // The runtime is shutting down.
             Err(error) if error.is_cancelled() => return,
             Ok(()) => format!("{name} ended unexpectedly, which is a bug"),
             Err(error) => format!("{name} has failed, which is a bug: {error}"),
         };
         tracing::error!("{reason}");
-        // The first one is the cause.
+        // The first failure is the cause of any later ones.
         let _ = self.failure.set(reason);
         self.stopping.cancel();
-        // Nothing would be drained any more.
+        // Queues cannot be drained without the task.
         self.halt.cancel();
     }
 
-    /// Others know a later life of this broker, or hear somebody else speak under its name. It may be a second one with the same key, or a
-    /// liar, and nobody's word ends a broker.
+    /// Reports that other brokers know a later incarnation of this one, or have heard another broker use its id. That
+    /// may be a second broker with the same key or a forgery, so the node keeps running.
     pub(crate) fn on_identity_in_use(&self) {
         self.health.record_identity_conflict();
         if self.identity_conflict_log.is_due() {
@@ -302,7 +296,7 @@ impl Context {
         }
     }
 
-    /// A number for a link, a client, a dial or a watch, never used twice.
+    /// Returns a unique number for a link, a client, a dial or a watch.
     fn next_number(&self) -> u64 {
         self.numbers.fetch_add(1, Ordering::Relaxed) + 1
     }
@@ -323,7 +317,7 @@ impl Context {
         self.next_number()
     }
 
-    /// How this broker introduces itself on a connection.
+    /// This broker's hello for a link.
     pub(crate) fn hello(&self, dialled_by: BrokerId, dial: u64, role: Role, spare: bool) -> Hello {
         Hello {
             versions: BROKER_VERSIONS,
@@ -345,40 +339,39 @@ impl Context {
         !self.config.leaf.is_empty()
     }
 
-    /// Between how many links this broker keeps by itself; none if it has only those that it is told of.
+    /// The range in which the broker keeps its number of links. `None` if it does not choose neighbours itself.
     pub(crate) fn mesh(&self) -> Option<LinkLimits> {
         let chooses = self.config.mesh && !self.is_leaf();
         chooses.then_some(LinkLimits { min: self.config.min_links, max: self.config.max_links })
     }
 
-    /// Whether there are as many links as this broker wants at most.
+    /// Whether the broker has reached `max_links`.
     pub(crate) fn is_full(&self) -> bool {
         self.mesh().is_some_and(|limits| self.core_links.load(Ordering::Relaxed) >= limits.max)
     }
 
-    /// Whether what is left of the connections that there may be is for links.
+    /// Whether the remaining connections are reserved for links.
     pub(crate) fn is_client_limit_reached(&self) -> bool {
         self.connections.load(Ordering::Relaxed) > self.connection_limit.max_for_clients
     }
 
-    /// The same, for this role on a link. The error says why not.
+    /// Checks whether a broker with this invitation may take a role, as a neighbour or anywhere else in the network.
     pub(crate) fn admit(&self, peer: &PeerId, invitation: Option<&Bytes>, role: Role) -> Result<(), HelloRefused> {
         let admitted = self.admission.admit(peer, invitation, role, unix_seconds());
         admitted.map_err(|reason| HelloRefused::new(RefusalCode::NotAllowed, reason))
     }
 
-    /// Counts records or letters that were refused.
+    /// Counts rejected routing records or control messages.
     pub(crate) fn count_refused(&self, records: usize) {
         self.refused_records.fetch_add(records as u64, Ordering::Relaxed);
     }
 
-    /// Remembers for the status that somebody was not let in, or was cut off. Says whether that is news: who tries again and again is
-    /// remembered once.
+    /// Records for the status that a peer was refused or disconnected. Returns false for a repetition.
     pub(crate) fn record_refusal(&self, peer_id: String, reason: String) -> bool {
         self.refused.note(RefusedStatus { peer_id, reason })
     }
 
-    /// Remembers that somebody does not let this broker in. Says whether that is news.
+    /// Records that a peer has refused this broker. Returns false for a repetition.
     pub(crate) fn record_remote_refusal(&self, peer_id: String, reason: String) -> bool {
         self.refused_by.note(RefusedStatus { peer_id, reason })
     }
@@ -393,7 +386,7 @@ impl Context {
         address.with_p2p(self.peer).unwrap_or_else(|address| address)
     }
 
-    /// The addresses to tell others, with the peer id.
+    /// The addresses to announce to other brokers, with the peer id.
     pub(crate) fn announced_addresses(&self) -> Vec<String> {
         let announced = self.config.announce.iter().map(|address| self.with_own_id(address.clone())).collect();
         announceable(announced, self.addresses()).iter().map(ToString::to_string).collect()
@@ -432,7 +425,7 @@ impl Context {
 
     async fn status_and_full_peers(&self) -> Option<(NodeStatus, Vec<String>)> {
         let mut status = self.query(ControlInput::Status).await?;
-        // Whoever comes later is left out, so that this ends.
+        // Clients that connect later are left out, so that the loop ends.
         let (mut after, newest) = (ClientId(0), ClientId(self.numbers.load(Ordering::Relaxed)));
         while after < newest {
             let clients =
@@ -440,9 +433,9 @@ impl Context {
             let old = clients.iter().take_while(|entry| entry.id <= newest);
             status.clients.extend(old.map(|entry| entry.status()));
             after = clients.get(CLIENTS_PER_STATUS_PAGE - 1).map_or(newest, |last| last.id);
-            // This task and the core wake each other, and would keep their thread from looking at sockets.
+            // This task and the event loop wake each other, which would keep their thread from polling sockets.
             if after < newest {
-                tokio::time::sleep(Duration::from_millis(1)).await; // sleep: leaves the thread to events
+                tokio::time::sleep(Duration::from_millis(1)).await; // sleep: yields the thread to events
             }
         }
         let (sender, answer) = oneshot::channel();
@@ -461,7 +454,7 @@ impl Context {
     }
 }
 
-/// What people call a broker: its name and its id, or its id alone if it has told no name.
+/// A broker's label for logs and the status: its name and id, or only its id if it sent no name.
 pub(crate) fn broker_label(broker: BrokerId, software: &str) -> String {
     match software.split_once(NAME_SEPARATOR) {
         Some((_, name)) if !name.is_empty() => format!("{name} ({broker})"),
@@ -469,8 +462,8 @@ pub(crate) fn broker_label(broker: BrokerId, software: &str) -> String {
     }
 }
 
-/// Of the addresses at which a node listens, those that others can use, behind the announced ones. Loopback is of use only if
-/// there is nothing else, for brokers on one machine.
+/// The configured addresses, followed by the listen addresses that other machines can use. Loopback addresses are
+/// announced only if there are no others, for brokers on one machine.
 fn announceable(announced: Vec<Multiaddr>, listening: Vec<Multiaddr>) -> Vec<Multiaddr> {
     let (on_this_machine, elsewhere): (Vec<_>, Vec<_>) = listening.into_iter().partition(is_loopback);
     let usable = elsewhere.into_iter().filter(|address| !is_link_local(address));
@@ -486,12 +479,12 @@ fn is_loopback(address: &Multiaddr) -> bool {
     }
 }
 
-/// Only with the name of the dialler's own interface could it be dialled.
+/// A link-local address can be dialled only together with the name of the dialler's interface.
 fn is_link_local(address: &Multiaddr) -> bool {
     matches!(address.iter().next(), Some(Protocol::Ip6(ip)) if ip.is_unicast_link_local())
 }
 
-/// Shared by all tasks.
+/// A handle to the [`Context`].
 pub(crate) type Shared = Arc<Context>;
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! What can go wrong with a node.
+//! The errors of a node.
 
 use libp2p::Multiaddr;
 use std::io;
@@ -63,7 +63,7 @@ pub enum NodeError {
     Stopped,
 }
 
-/// The log of durable events does not open.
+/// Converts an error in opening the log of durable events.
 impl From<enroute_log::Error> for NodeError {
     fn from(error: enroute_log::Error) -> NodeError {
         match error {

@@ -30,19 +30,20 @@
 //!
 //! | task | responsibility |
 //! | --- | --- |
-//! | swarm (`swarm.rs`) | listens, and dials with backoff |
-//! | mesh (`mesh/mod.rs`) | periodically decides which links to open and to close |
-//! | disk (`file_writer.rs`) | writes the small files of the data directory |
-//! | three acceptors (`acceptors.rs`) | spawn a task per incoming stream, and nothing else, or streams would be lost |
-//! | one per link (`handshake.rs`, `link.rs`) | the handshake, then a reader and a writer each for control and events |
-//! | one per client (`clients.rs`) | the handshake, [authorization](AccessRules) of requests, replies and deliveries |
-//! | event loop (`event_loop.rs`) | owns the core, with bounded channels for inputs and bounded queues for outputs |
+//! | swarm (`links/swarm.rs`) | listens, and dials with backoff |
+//! | three acceptors (`links/acceptors.rs`) | only spawn a task per inbound stream, or streams would be lost |
+//! | one per link (`links/`) | the handshake, then a reader and a writer each for control and events |
+//! | one per client (`clients/`) | the handshake, [authorization](AccessRules) of requests, replies and deliveries |
+//! | event loop (`event_loop/`) | owns the core, with bounded channels for inputs and bounded queues for outputs |
+//! | neighbour selection (`neighbours/`) | periodically decides which links to open and to close |
+//! | log and file writers (`storage/`) | write durable events, and the small files of the data directory |
+//! | revocations and expiry (`security/`) | disconnect peers whose invitations are no longer valid |
 //!
 //! The event loop never waits for a link or a client. Output for a slow neighbour stays in two queues. An overflow of
-//! the control queue (`control_queue.rs`) closes the link. An overflow of the event queue (`event_queue.rs`) drops and
-//! counts events, or applies backpressure. Output for a slow client stays in its outbox (`outbox.rs`), where the
-//! client's policy decides. Both share their limits and policies (`backlog.rs`), and hold events already encoded
-//! (`encoded.rs`).
+//! the control queue (`links/control_queue.rs`) closes the link. An overflow of the event queue
+//! (`links/event_queue.rs`) drops and counts events, or applies backpressure. Output for a slow client stays in its
+//! outbox (`clients/outbox/`), where the client's policy decides. Both share their limits and policies
+//! (`event_loop/backlog.rs`), and hold events already encoded (`event_loop/frame_queue.rs`).
 
 #![warn(missing_debug_implementations)]
 

@@ -16,16 +16,16 @@ use std::fmt;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// Bytes of each direction of the pipe between a client in the same process and the broker.
+/// The buffer size, in each direction, of the pipe between an in-process client and the broker.
 const PIPE_BYTES: usize = 64 << 10;
-/// How long a node that is to shut down waits for what clients in the same process have handed over.
+/// How long a shutdown waits for the pending publications of in-process clients.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A running broker. Dropping it starts a shutdown; [`Node::shutdown`] also waits for the shutdown to finish.
 pub struct Node {
     pub(crate) context: Shared,
     pub(crate) finished: watch::Receiver<Option<StopReason>>,
-    /// By clients in this process.
+    /// The pending publications of in-process clients.
     pub(crate) handed_over: Mutex<Vec<HandedOver>>,
 }
 
@@ -152,7 +152,7 @@ impl Node {
         self.context.admission.list_revocations(None, usize::MAX)
     }
 
-    /// In a box as a [node's start](NodeBuilder::start).
+    /// Boxed, so that the code is compiled once with this crate and not again in each program.
     fn connect_boxed(&self, principal: Principal, options: Options) -> BoxFuture<'_, Result<Client, ClientError>> {
         Box::pin(self.connect_in_process(principal, options))
     }
@@ -208,7 +208,7 @@ impl Node {
     /// and connections. Returns when every task has ended, which takes at most about ten seconds.
     pub async fn shutdown(&self) {
         let handed_over = std::mem::take(&mut *self.handed_over.lock());
-        // Whoever goes on publishing is cut off then.
+        // A client that keeps publishing is cut off after the timeout.
         let _ = tokio::time::timeout(FLUSH_TIMEOUT, join_all(handed_over.iter().map(HandedOver::answered))).await;
         self.context.stopping.cancel();
         self.stopped().await;

@@ -1,4 +1,4 @@
-//! A crash at each step that a log takes on the disk, with any sectors of the write under way missing.
+//! Simulates a crash at each disk operation, with random sectors of the current write missing.
 
 use super::{append, commit, numbers};
 use crate::disk::{Disk, RealDisk};
@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex};
 const SETTINGS: Settings = Settings { segment_bytes: 4_096 };
 const SECTOR_BYTES: u64 = 512;
 
-/// The files that a crash left, and up to which entry all was stored.
+/// The files that a crash left, and the last entry committed before it.
 struct Image {
     files: BTreeMap<PathBuf, Vec<u8>>,
     stored: u64,
@@ -39,7 +39,7 @@ impl CrashingDisk {
         images.all.push(Image { files, stored });
     }
 
-    /// What the disk has if only some sectors of a write reached it.
+    /// The content of the disk if only some sectors of a write reached it.
     fn tear(&self, mut file: &File, offset: u64, bytes: &[u8]) -> Vec<u8> {
         let mut before = Vec::new();
         file.seek(SeekFrom::Start(offset)).unwrap();
@@ -116,7 +116,7 @@ fn check(dir: &Path, step: usize, stored: u64) {
     assert_eq!(numbers(&log), (oldest + 1..=newest).collect::<Vec<_>>(), "step {step}");
     let checkpoint = String::from_utf8(recovered.checkpoint).unwrap().parse().unwrap_or(0);
     assert_eq!(recovered.after_checkpoint.count() as u64, newest - checkpoint, "step {step}");
-    // Nothing that was cut appears again behind what is written next.
+    // The removed bytes must not reappear after the next write.
     append(&mut log, newest + 1).unwrap();
     commit(&mut log).unwrap();
     drop(log);

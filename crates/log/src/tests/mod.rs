@@ -1,4 +1,4 @@
-//! Disks that are full, or fail.
+//! Tests with a disk that is full or fails.
 
 mod backups;
 mod crashes;
@@ -13,20 +13,20 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
-/// A disk with faults that a test sets.
+/// A disk with faults that a test controls.
 #[derive(Clone)]
 struct FaultyDisk {
     dir: PathBuf,
-    /// How long all files may be together.
+    /// The limit on the total size of all files.
     room: Arc<AtomicU64>,
     /// Whether syncs fail.
     is_failing: Arc<AtomicBool>,
-    /// How many bytes were written.
+    /// The number of bytes written.
     written: Arc<AtomicU64>,
 }
 
 impl FaultyDisk {
-    /// How many of the bytes that a file would grow by find no room.
+    /// The number of bytes that do not fit if a file grows to `end`.
     fn missing(&self, file: &File, end: u64) -> u64 {
         let files = fs::read_dir(&self.dir).unwrap().map(|file| file.unwrap().metadata().unwrap().len());
         let growth = end.saturating_sub(file.metadata().unwrap().len());
@@ -110,7 +110,8 @@ fn a_full_disk_is_reported_and_a_retry_succeeds() {
     assert_eq!(numbers(&fixture.open().unwrap().0), (1..=full + 1).collect::<Vec<_>>());
 }
 
-/// Segments get some 11 KB here, more than they ask for. So it is a commit that finds no room, or the third segment.
+/// Segments grow to about 11 KB here, beyond their reservation. Depending on the space, either a commit fails or the
+/// third segment does.
 #[test]
 fn deleting_segments_frees_a_full_disk() {
     for (room, expected) in [(22_000, "commit"), (25_500, "segment")] {
@@ -145,7 +146,7 @@ fn without_space_for_a_segment_the_old_one_is_extended() {
     append(&mut log, 1).unwrap();
     assert_eq!(commit(&mut log).unwrap(), 1);
     drop(log);
-    // A full disk keeps no log from opening.
+    // A log opens even on a full disk.
     let (mut log, _) = fixture.open().unwrap();
     fixture.make_room(u64::MAX);
     log.begin_segment(b"two").unwrap();
@@ -193,7 +194,7 @@ fn a_failed_sync_rejects_writes_until_the_log_is_reopened() {
     }
     assert_eq!(numbers(&log), [1], "reading goes on");
     drop(log);
-    // What the last commit wrote is in the system's memory, which may take it for stored. So it is written again, and synced.
+    // The last commit may exist only in the page cache, so opening writes and syncs it again.
     fixture.faults.is_failing.store(true, Relaxed);
     assert!(matches!(fixture.open(), Err(Error::Io { .. })));
     fixture.faults.is_failing.store(false, Relaxed);

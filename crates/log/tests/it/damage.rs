@@ -1,4 +1,4 @@
-//! Writes that a crash tore, and disks that changed what they had stored.
+//! Tests of torn writes and corrupted data.
 
 use crate::support::{Directory, Random, at, open, positions, positions_after, store};
 use enroute_log::{After, Error, Log, Position};
@@ -38,8 +38,8 @@ fn a_write_torn_at_any_byte_is_removed() {
     }
 }
 
-/// A commit of several writes, of which a crash leaves any sectors. Writes end with pages here, so that what is written later leaves
-/// all heads behind it as they are.
+/// A crash leaves random sectors of a commit of several writes. The writes end at page boundaries here, so a later
+/// write leaves all following headers intact.
 #[test]
 fn only_a_prefix_of_a_torn_commit_remains() {
     let dir = Directory::new();
@@ -67,7 +67,7 @@ fn only_a_prefix_of_a_torn_commit_remains() {
         let mut log = open(&dir, SEGMENT_BYTES).unwrap();
         let kept = log.newest().number;
         assert!((1..10).contains(&kept), "seed {seed}");
-        // As long as what was cut: what stood behind it must not appear again.
+        // This write is as long as the removed one, so that the writes after that could reappear. They must not.
         write(&mut log, kept + 1..=kept + 3, 400_000);
         drop(log);
         let log = open(&dir, SEGMENT_BYTES).unwrap();
@@ -101,7 +101,7 @@ fn a_flipped_bit_is_reported_or_costs_only_the_last_commit() {
         let mut damaged = files.clone();
         damaged.get_mut(file).unwrap()[byte] ^= 1 << random.below(8);
         dir.restore(&damaged);
-        // How many entries were committed when all before this byte was written, and nothing behind.
+        // A lower bound on the entries that were committed before this byte was written.
         let good =
             commits.iter().take_while(|then| then.get(file).is_none_or(|then| then.iter().skip(byte).all(|b| *b == 0)));
         let good = good.count().saturating_sub(1) * 5;

@@ -1,4 +1,4 @@
-//! Logs of all formats that there ever were must open. A format whose bytes change needs a new number.
+//! Logs of every released format must open. Any change to the bytes needs a new format version.
 
 use crate::support::{Directory, at, open, store};
 use enroute_log::{Error, Log, Settings};
@@ -10,7 +10,7 @@ fn data() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/format-1")
 }
 
-/// Two segments with checkpoints, three commits, two lives.
+/// Writes two segments with checkpoints, three commits and two incarnations.
 fn write_example(dir: &Path) {
     let mut log = open(dir, 512).unwrap();
     store(&mut log, 1, 1..4);
@@ -36,7 +36,7 @@ fn format_1_opens() {
     drop(log);
 }
 
-/// `UPDATE_EXPECT=1` writes them where there are none.
+/// `UPDATE_EXPECT=1` creates the expected files if they are missing.
 #[test]
 fn format_1_is_written_unchanged() {
     let dir = Directory::new();

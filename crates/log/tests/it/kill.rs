@@ -1,4 +1,4 @@
-//! A writer that is killed, again and again, over one log. What it said was stored must be there.
+//! Repeatedly kills a process that writes to one log. Every commit that it reported must survive.
 
 use crate::support::{Directory, Random, at, entry, open};
 use enroute_log::{After, Error, Log, Settings};
@@ -12,7 +12,7 @@ const SEGMENT_BYTES: u64 = 64 << 10;
 /// More than any round waits for.
 const COMMITS: u64 = 1_000_000;
 
-/// The writer's process runs this test alone, with a directory. In the suite it does nothing.
+/// The body of the child process, which gets a directory through the environment. Without one, it does nothing.
 #[test]
 fn writer() {
     let Some(dir) = std::env::var_os(DIRECTORY) else { return };

@@ -1,4 +1,4 @@
-//! The log from outside: what crashes, damaged disks and readers see.
+//! Tests of the log's public API, with crashes, damaged disks and concurrent readers.
 
 mod damage;
 mod format;

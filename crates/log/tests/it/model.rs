@@ -1,4 +1,4 @@
-//! Any sequence of calls, against a plain list.
+//! Compares random sequences of calls with a plain list.
 
 use crate::support::{Directory, at, entry, open};
 use enroute_log::{After, Entry, Log, Position};
@@ -11,7 +11,7 @@ enum Step {
     Commit(u64),
     BeginSegment,
     DeleteBefore(u64),
-    /// Whether the broker begins a later life.
+    /// Whether the broker starts a new incarnation.
     Reopen(bool),
     Read(u64, usize),
 }
@@ -27,17 +27,17 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// All that the log should have.
+/// The expected content of the log.
 #[derive(Default)]
 struct Model {
     stored: Vec<Entry>,
     uncommitted: Vec<Position>,
-    /// Seconds, of clock and running time alike.
+    /// The clock and the running time, in seconds.
     time: u64,
 }
 
 impl Model {
-    /// What a log that begins behind `oldest` should give.
+    /// The expected result of a read from a log that begins after `oldest`.
     fn read(&self, after: After, oldest: Position) -> Vec<Entry> {
         let is_found = |entry: &&Entry| match after {
             After::Position(position) => entry.position > position,

@@ -1,4 +1,4 @@
-//! Where reading begins, what it gives, and what it does while the log grows and shrinks.
+//! Tests of where reads start and end, also while the log grows and shrinks.
 
 use crate::support::{Directory, at, entry, open, positions, store};
 use enroute_log::{After, Error, Log, Position, ReadResult, Reader, Settings};
@@ -83,7 +83,7 @@ fn whole_segments_are_deleted_and_reads_report_it() {
     assert_eq!(open(&dir, 1_000_000).unwrap().oldest(), at(1, 16));
 }
 
-/// What was found must go on where the last reading ended, or where it says that the log begins.
+/// Checks that a read continues after the previous one, or after the deleted range that it reports.
 fn check_next(reached: &mut Position, found: &ReadResult) {
     let first = found.lost.unwrap_or(*reached).number + 1;
     for (number, found) in (first..).zip(&found.entries) {
@@ -122,7 +122,7 @@ fn readers_follow_a_writer_that_adds_and_deletes_segments() {
     assert_eq!(following.join().unwrap(), at(1, 3_000));
 }
 
-/// Segments that are forgotten are written over, at times while somebody reads there: eight readers wait for each other often enough.
+/// Deleted segments are overwritten, sometimes during a read. Eight readers delay each other enough to hit that case.
 #[test]
 fn readers_at_the_front_never_see_damage() {
     let dir = Directory::new();
@@ -138,7 +138,7 @@ fn readers_at_the_front_never_see_damage() {
         }
     };
     thread::scope(|scope| {
-        // Gone when the writer is done, or has failed.
+        // Dropped when the writer finishes or panics.
         let writer = Arc::new(());
         for _ in 0..8 {
             let (reader, writer) = (log.reader(), Arc::downgrade(&writer));

@@ -1,4 +1,4 @@
-//! Directories that vanish, logs that are easy to fill, and chance that can be had again.
+//! Temporary directories, and helpers that fill and read logs.
 
 use enroute_log::{After, Error, Log, Position, Settings};
 use std::collections::BTreeMap;
@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// A directory of its own, removed at the end.
+/// A temporary directory, which is removed on drop.
 pub(crate) struct Directory(PathBuf);
 
 impl Directory {
@@ -19,13 +19,13 @@ impl Directory {
         Directory(path)
     }
 
-    /// All files and what is in them.
+    /// All files with their contents.
     pub(crate) fn files(&self) -> BTreeMap<PathBuf, Vec<u8>> {
         let paths = fs::read_dir(&self.0).unwrap().map(|file| file.unwrap().path());
         paths.map(|path| (path.clone(), fs::read(path).unwrap())).collect()
     }
 
-    /// Makes the directory what it was.
+    /// Restores a result of [`Directory::files`].
     pub(crate) fn restore(&self, files: &BTreeMap<PathBuf, Vec<u8>>) {
         for path in self.files().keys().filter(|path| !files.contains_key(*path)) {
             fs::remove_file(path).unwrap();
@@ -64,7 +64,7 @@ pub(crate) fn at(life: u64, number: u64) -> Position {
     Position { life, number }
 }
 
-/// What stands at a position: its length and its bytes follow from there.
+/// The content of the entry at a position, which is derived from that position.
 pub(crate) fn entry(position: Position) -> Vec<u8> {
     let mut random = Random(position.life << 32 ^ position.number);
     (0..random.below(100)).map(|_| random.below(256) as u8).collect()
@@ -78,12 +78,12 @@ pub(crate) fn store(log: &mut Log, life: u64, numbers: std::ops::Range<u64>) {
     log.commit(0, Duration::ZERO).unwrap();
 }
 
-/// The positions of all entries up to the first error. What stands there must be right.
+/// The positions of all entries up to the first error. It also verifies their contents.
 pub(crate) fn positions(log: &Log) -> (Vec<Position>, Option<Error>) {
     positions_after(log, Position::default())
 }
 
-/// The same for the entries behind a position.
+/// As [`positions`], for the entries after a position.
 pub(crate) fn positions_after(log: &Log, after: Position) -> (Vec<Position>, Option<Error>) {
     let mut positions = Vec::new();
     for found in log.reader().entries(After::Position(after)) {

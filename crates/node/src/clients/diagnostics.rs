@@ -1,4 +1,4 @@
-//! Answers to clients that ask how the broker is, or where an event would go. They give way to events.
+//! Answers status and trace requests, throttled in favour of events.
 
 use crate::clients::ClientEntry;
 use crate::context::Shared;
@@ -12,17 +12,19 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::OwnedSemaphorePermit;
 
-/// Bytes of a status that a frame has room for, its number besides.
+/// The largest status that fits a frame together with its request id.
 const MAX_STATUS_BYTES: usize = MAX_STATUS - 64;
-/// After an answer nobody is given another for so many times as long as it took: it takes the event loop, too.
+/// The pause after a reply, as a multiple of the time that it took. It protects the event loop, which does much of the
+/// work.
 const PAUSE_FACTOR: u32 = 19;
-/// But never for longer: an answer takes long, too, where the event loop has other work.
+/// The cap on that pause. A reply also takes long when the event loop is busy with other work.
 const MAX_PAUSE: Duration = Duration::from_secs(1);
-/// Bytes of a status that are written without a pause, and about how many a client takes of them.
+/// The bytes of JSON between two pauses, and the approximate size of one client's entry.
 const BYTES_BETWEEN_PAUSES: usize = 32 << 10;
 const BYTES_PER_CLIENT: usize = 256;
 
-/// Says how the broker is; or where an event would go, if there is one. `permit` is given back when the answer has left.
+/// Replies with the status, or with the trace of `event` if there is one. `permit` is held until the reply leaves the
+/// outbox.
 pub(crate) async fn answer(
     context: Shared,
     entry: Arc<ClientEntry>,
@@ -39,17 +41,17 @@ pub(crate) async fn answer(
         }
         None => {
             let status = context.status_report().await.unwrap_or_default();
-            // With thousands of clients this takes some 10 ms, for which nobody else should have to wait.
+            // With thousands of clients this takes about 10 ms, which must not block the runtime.
             let writing = tokio::task::spawn_blocking(move || status_json(status, MAX_STATUS_BYTES));
             writing.await.unwrap_or_default()
         }
     };
     entry.outbox.push_with_permit(ServerFrame::Status { request, json }, permit);
-    tokio::time::sleep((begun.elapsed() * PAUSE_FACTOR).min(MAX_PAUSE)).await; // sleep: so that questions take a twentieth of the time at most
+    tokio::time::sleep((begun.elapsed() * PAUSE_FACTOR).min(MAX_PAUSE)).await; // sleep: the throttle
 }
 
-/// The status in at most so many bytes: of what a large network or a crowd of clients makes too long, the latter halves are
-/// left out until it fits, and `left_out` says how many entries that were.
+/// Serializes the status in at most `limit` bytes. Its long lists are halved until it fits, and `left_out` counts the
+/// removed entries.
 fn status_json(mut report: StatusReport, limit: usize) -> String {
     loop {
         let json = serialize_with_pauses(&report).unwrap_or_else(|error| format!("{{\"error\":\"{error}\"}}"));
@@ -57,7 +59,7 @@ fn status_json(mut report: StatusReport, limit: usize) -> String {
             return json;
         }
         let status = &mut report.status;
-        // The reachable come first: what is known of the others matters least.
+        // Unreachable brokers matter least, so they are removed first.
         status.broker.brokers.sort_by_key(|broker| !broker.reachable);
         let removed = halve(&mut status.broker.brokers)
             + halve(&mut status.clients)
@@ -78,7 +80,7 @@ fn halve<T>(list: &mut Vec<T>) -> u64 {
     list.drain(list.len() / 2..).len() as u64
 }
 
-/// In pieces: a thread that computes for 10 ms keeps a processor from those that forward events.
+/// Serializes with pauses, because a thread that computes for 10 ms takes a CPU from the threads that forward events.
 fn serialize_with_pauses(report: &StatusReport) -> io::Result<String> {
     let mut text =
         PausingWriter(Vec::with_capacity(BYTES_BETWEEN_PAUSES + BYTES_PER_CLIENT * report.status.clients.len()));
@@ -91,7 +93,7 @@ struct PausingWriter(Vec<u8>);
 impl io::Write for PausingWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         if self.0.len() % BYTES_BETWEEN_PAUSES + bytes.len() >= BYTES_BETWEEN_PAUSES {
-            std::thread::sleep(Duration::from_micros(500)); // sleep: leaves the processor to events
+            std::thread::sleep(Duration::from_micros(500)); // sleep: yields the CPU to events
         }
         self.0.write(bytes)
     }

@@ -1,24 +1,25 @@
-//! Long filters give way to events.
+//! Throttles commands with long filters in favour of events.
 //!
-//! A filter of 60 kB takes a broker as long as a thousand events do. A client that sends such filters without end would have half of
-//! the broker's time. So they take turns, whoever sends them, and while events come a pause follows each. Without events nobody waits.
+//! A filter of 60 kB costs a broker as much as a thousand events, so a client that sends such filters continuously
+//! would take half of its time. Long commands of all clients therefore take turns, with a pause after each while events
+//! flow. Without events there is no pause.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
-/// A command of more bytes is long.
+/// Commands above this size are throttled.
 pub(crate) const LONG_COMMAND_BYTES: usize = 4 << 10;
-/// Bytes of long commands that are taken in a second while events come: a twentieth of the broker's time or so.
+/// The rate of long commands while events flow, which takes about 5 % of the broker's time.
 const BYTES_PER_SECOND: u32 = 2 << 20;
 
-/// Whose turn it is.
+/// The throttle that all clients share.
 #[derive(Default)]
 pub(crate) struct LongFilters {
-    /// When the pause behind the last one ends.
+    /// The end of the pause after the last long command.
     due: Mutex<Option<Instant>>,
-    /// Whether an event has come behind the last one.
+    /// Whether an event has arrived since the last long command.
     has_events: AtomicBool,
 }
 
@@ -27,11 +28,11 @@ impl LongFilters {
         self.has_events.store(true, Ordering::Relaxed);
     }
 
-    /// Waits until a long command of so many bytes may be taken in.
+    /// Waits until a long command of this size may be handled.
     pub(crate) async fn wait_for_turn(&self, bytes: usize) {
         let mut due = self.due.lock().await;
         if let Some(due) = due.filter(|_| self.has_events.swap(false, Ordering::Relaxed)) {
-            tokio::time::sleep_until(due).await; // sleep: leaves the broker to events
+            tokio::time::sleep_until(due).await; // sleep: yields to events
         }
         *due = Some(Instant::now() + Duration::from_secs(bytes as u64) / BYTES_PER_SECOND);
     }

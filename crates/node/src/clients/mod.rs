@@ -1,4 +1,4 @@
-//! A client's connection: the hello, its requests one way, answers and deliveries the other.
+//! A client's connection: the handshake, a reader for requests, and a writer for replies and deliveries.
 
 mod diagnostics;
 pub(crate) mod long_filters;
@@ -31,19 +31,19 @@ use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, WriteHalf};
 use tokio::sync::Semaphore;
 use tracing::Instrument;
 
-/// How long a client may take to say hello, and to take its last words.
+/// The timeout for a client's hello, and for each step of closing its connection.
 const STEP_TIMEOUT: Duration = Duration::from_secs(5);
-/// Requests of one client that may be unanswered.
+/// The most unanswered requests of one client.
 const MAX_REQUESTS: usize = 8_192;
 
-/// What the event loop holds of a client.
+/// The state of a client that its task shares with the event loop.
 pub(crate) struct ClientEntry {
     pub(crate) id: ClientId,
     pub(crate) outbox: Outbox,
     pub(crate) peer_id: String,
     pub(crate) batch_sizer: BatchSizer,
     software: String,
-    /// One permit: a status is far longer than the request for it.
+    /// Allows one status reply at a time, because the reply is far larger than the request.
     status: Arc<Semaphore>,
 }
 
@@ -74,7 +74,7 @@ impl ClientEntry {
     }
 }
 
-/// Serves a client over a stream, from its hello to its end.
+/// Serves one client connection, from the handshake until it closes.
 pub(crate) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(context: Shared, mut principal: Principal, stream: S) {
     let peer_id = principal.peer_id().to_owned();
     let mut frames = FramedReader::new(stream, enroute_wire::Traffic::FromClient);
@@ -82,7 +82,7 @@ pub(crate) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(context: Shared, mu
         match tokio::time::timeout(STEP_TIMEOUT, read_hello(&context, &mut principal, &mut frames)).await {
             Ok(Ok(hello)) => hello,
             Ok(Err(Some(refused))) => {
-                // Where there is no room for one there is none for a crowd.
+                // An overloaded broker refuses many clients, so this warning is throttled.
                 if refused.code != RefusalCode::Busy || context.overload_log.is_due() {
                     tracing::warn!(%peer_id, reason = %refused.text, "client refused");
                 }
@@ -96,9 +96,9 @@ pub(crate) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(context: Shared, mu
             Ok(Err(None)) => return tracing::debug!(%peer_id, "a client disconnected before the handshake"),
             Err(_) => return tracing::debug!(%peer_id, "the handshake of a client timed out"),
         };
-    // It has been compared when the hello was read.
+    // Decoding the hello has verified that a common version exists.
     let version = CLIENT_VERSIONS.highest_common(hello.versions).unwrap_or(CLIENT_VERSIONS.min);
-    // The place was taken by `read_hello`.
+    // `read_hello` has taken a client slot, which is released at the end.
     let config = &context.config;
     let rules = context.access.subscribe();
     let limits = rules.borrow().permit_for(&principal).limits();
@@ -116,12 +116,13 @@ pub(crate) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(context: Shared, mu
     let span = tracing::info_span!("client", id = entry.id.0);
     let (bound, expires) = invitation.map(|invitation| (invitation.filters(), invitation.until)).unzip();
     let authorizer = ClientAuthorizer::new(&context, &entry, version, principal, bound.flatten(), rules);
-    // In a box, as these futures stand in the task several times otherwise, and there may be ten thousand.
+    // Boxed, because the task would otherwise hold several copies of these futures, and there may be ten thousand
+    // tasks.
     Box::pin(run(&context, &entry, authorizer, frames, expires)).instrument(span).await;
     context.clients.fetch_sub(1, Ordering::AcqRel);
 }
 
-/// Reads and judges the hello; a client that is let in has taken a place. No refusal if there is nobody to tell.
+/// Reads and validates the hello. An admitted client holds a client slot. `Err(None)` means that the client is gone.
 async fn read_hello<S: AsyncRead + Unpin>(
     context: &Shared,
     principal: &mut Principal,
@@ -166,7 +167,7 @@ async fn read_hello<S: AsyncRead + Unpin>(
     Ok((hello, invitation))
 }
 
-/// Serves a client that has been let in, in a version that both sides speak.
+/// Serves an admitted client in the negotiated protocol version.
 async fn run<S: AsyncRead + AsyncWrite + Unpin>(
     context: &Shared,
     entry: &Arc<ClientEntry>,
@@ -193,7 +194,7 @@ async fn run<S: AsyncRead + AsyncWrite + Unpin>(
     tracing::info!(peer_id = %entry.peer_id, software = %entry.software, "client connected");
     let window = Semaphore::new(MAX_REQUESTS);
     let keeps_alive = keeps_alive(version);
-    // In this process nobody goes without a word, and the application may hold up whoever says something.
+    // An in-process client cannot vanish silently, and its application may block the task that sends its heartbeats.
     let silence = Silence::new(keeps_alive && !entry.peer_id.is_empty());
     let mut output = Box::pin(write_all(entry, writer, SignsOfLife::new(keeps_alive), &window));
     let permits = Arc::new(Semaphore::new(MAX_PENDING_BATCHES));
@@ -203,7 +204,8 @@ async fn run<S: AsyncRead + AsyncWrite + Unpin>(
         never = end_at_expiry(entry, expires) => match never {},
         written = &mut output => match written {
             Ok(()) => {
-                // Its last words are lost if the connection goes before the client has them, and then it closes the stream.
+                // Wait for the client to close the stream. If the connection went first, the client could miss the
+                // goodbye.
                 let _ = tokio::time::timeout(STEP_TIMEOUT, &mut input).await;
                 SessionEnd::Gone("the broker closed the connection".into())
             }
@@ -217,13 +219,13 @@ async fn run<S: AsyncRead + AsyncWrite + Unpin>(
             tracing::warn!(reason, "the client sent an invalid frame");
             context.record_refusal(entry.peer_id.clone(), reason.clone());
             entry.outbox.finish(Goodbye::Unreadable(ShortText::clip(reason)));
-            // Whether the client still listens makes no difference any more.
+            // It no longer matters whether the client receives the goodbye.
             let _ = tokio::time::timeout(STEP_TIMEOUT, output).await;
         }
     }
     entry.outbox.close();
     let _ = context.traffic.send(Traffic::ClientEnded(entry.id)).await;
-    // It keeps its place until the core is through with its requests.
+    // The client keeps its slot until the core has handled all of its requests.
     let _ = permits.acquire_many(MAX_PENDING_BATCHES as u32).await;
 }
 
@@ -237,7 +239,7 @@ async fn end_at_expiry(entry: &ClientEntry, expires: Option<u64>) -> std::conver
     std::future::pending().await
 }
 
-/// Sends what waits for the client until it has been told to go; the error says why it ends before.
+/// Writes the client's outbox, up to and including the goodbye. An error is the reason for an earlier end.
 async fn write_all<S: AsyncWrite>(
     entry: &ClientEntry,
     mut writer: WriteHalf<S>,
@@ -263,7 +265,7 @@ async fn write_all<S: AsyncWrite>(
         write_batch(&mut writer, &batch).await.map_err(|error| error.to_string())?;
         window.add_permits(batch.answered);
     }
-    // It is over either way.
+    // The connection ends whether or not this succeeds.
     let _ = tokio::time::timeout(STEP_TIMEOUT, writer.shutdown()).await;
     Ok(())
 }

@@ -18,19 +18,20 @@ use std::sync::Arc;
 use tokio::io::AsyncRead;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// So many of these the reader takes at a time.
+/// The most window slots that the reader reserves at a time.
 const WINDOW_RESERVATION: usize = 128;
-/// By how much longer a command takes the core than an event of as many bytes.
+/// The cost of a command for the core, relative to an event of the same size.
 const COMMAND_WEIGHT: usize = 8;
 
-/// How many more requests a client may have unanswered. Only its reader takes of them, and so takes many at a time.
+/// The flow-control window for a client's unanswered requests. Only the reader takes slots, so it reserves many at
+/// once.
 struct Window<'a> {
     open: &'a Semaphore,
     reserved: usize,
 }
 
 impl Window<'_> {
-    /// Takes one, which is given back when the answer is written; waits for it if need be.
+    /// Takes a slot, waiting if necessary. The writer returns it when it has sent the reply.
     async fn take(&mut self) -> Result<(), SessionEnd> {
         if self.reserved == 0 {
             let many = self.open.available_permits().clamp(1, WINDOW_RESERVATION);
@@ -46,11 +47,11 @@ impl Window<'_> {
     }
 }
 
-/// Why nothing more is read from a client.
+/// The reason why reading from a client has stopped.
 pub(super) enum SessionEnd {
-    /// It has said goodbye, closed its stream, or is gone.
+    /// The client said goodbye, closed its stream or timed out, or the broker has stopped.
     Gone(String),
-    /// It has sent what cannot be read.
+    /// The client sent an invalid frame.
     Unreadable(String),
 }
 

@@ -17,7 +17,7 @@ use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// What [`NodeConfig::keep_alive_ms`] may be.
+/// The valid range of [`NodeConfig::keep_alive_ms`].
 const KEEP_ALIVE_MS: RangeInclusive<u64> = 50..=60_000;
 
 /// The policy for a link whose event queue is full.
@@ -166,7 +166,8 @@ impl NodeConfig {
     pub fn check(&self) -> Result<(), NodeError> {
         self.check_addresses()?;
         self.data_dir.as_deref().map_or(Ok(()), check_data_dir)?;
-        // Less would take a busy moment for a death; more would outlast the core's own waits.
+        // A shorter interval would mistake a busy neighbour for a dead one. A longer one would outlast the core's
+        // timeouts.
         if !KEEP_ALIVE_MS.contains(&self.keep_alive_ms) {
             return Err(NodeError::Config(format!(
                 "keep_alive (keep_alive_ms) is {}ms, but must be from 50ms to 60s",
@@ -177,7 +178,7 @@ impl NodeConfig {
             let text = "`leaf` and `peers` are both set, but a leaf broker has no peers: remove one of them";
             return Err(NodeError::Config(text.into()));
         }
-        // The core takes no more links than the upper end.
+        // The core accepts at most 1,000 links.
         if self.min_links < 1 || self.min_links > self.max_links || self.max_links > 1_000 {
             let (min, max) = (self.min_links, self.max_links);
             return Err(NodeError::Config(format!(
@@ -232,7 +233,7 @@ impl NodeConfig {
         Ok(())
     }
 
-    /// How the core merges what it announces.
+    /// The core's configuration for merging announced filters.
     pub(crate) fn merging(&self) -> MergingConfig {
         let false_interest = self.merge_false_interest;
         MergingConfig {
@@ -241,19 +242,19 @@ impl NodeConfig {
         }
     }
 
-    /// Time between signs of life to a neighbour that wants one so often: 0 if it does not say.
+    /// The interval of heartbeats to a neighbour. `wanted_ms` is the neighbour's own interval, or 0 if it sent none.
     pub(crate) fn heartbeat_interval(&self, wanted_ms: u32) -> Duration {
         let wanted = if wanted_ms == 0 { self.keep_alive_ms } else { u64::from(wanted_ms).max(*KEEP_ALIVE_MS.start()) };
         Duration::from_millis(wanted.min(self.keep_alive_ms))
     }
 
-    /// Time between signs of life that are expected.
+    /// The interval at which this broker expects heartbeats.
     pub(crate) fn keep_alive(&self) -> Duration {
         Duration::from_millis(self.keep_alive_ms)
     }
 }
 
-/// Paths in a configuration are not seen by a shell, which would make something else of these.
+/// Rejects an empty path, a path through a file, and one that relies on shell expansion, which a file does not get.
 fn check_data_dir(path: &Path) -> Result<(), NodeError> {
     let first = path.components().next().map(|part| part.as_os_str().to_string_lossy().into_owned());
     let reason = match first {

@@ -1,4 +1,4 @@
-//! Addresses and peer ids in a configuration, as people type them.
+//! Deserializes addresses and peer ids in the forms that people write.
 
 use crate::NodeConfig;
 use enroute_session::SlowSubscriber;
@@ -37,7 +37,7 @@ pub(crate) fn slow_subscriber<'de, D: Deserializer<'de>>(from: D) -> Result<Slow
     })
 }
 
-/// One of a list, so that an error is shown at its place.
+/// One element of a list, parsed separately so that an error points at it.
 struct Parsed<T>(T);
 
 impl<'de> Deserialize<'de> for Parsed<Multiaddr> {
@@ -52,7 +52,7 @@ impl<'de> Deserialize<'de> for Parsed<PeerId> {
     }
 }
 
-/// An address to listen at.
+/// An address to listen on.
 struct Listen(Multiaddr);
 
 impl<'de> Deserialize<'de> for Listen {

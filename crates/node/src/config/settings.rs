@@ -11,9 +11,8 @@ use std::ops::Range;
 use std::time::Duration;
 use toml::de::DeTable;
 
-/// Two segments of the log.
+/// The smallest size limit of the log: two segments.
 const MIN_LOG_BYTES: u64 = 128 << 20;
-/// Characters that a broker's name may have.
 const MAX_NAME_CHARS: usize = 64;
 
 /// The settings of a node that [`NodeConfig`] has no field for. Both are read from the same file.
@@ -78,7 +77,7 @@ impl Default for Settings {
     }
 }
 
-/// A closed network, and the invitation to it with what shows it to others.
+/// The closed network, and this broker's invitation in decoded and binary form.
 type Membership = (Option<PeerId>, Option<(Invitation, Bytes)>);
 
 /// The names of the settings in a file, without the old ones.
@@ -117,7 +116,7 @@ impl Settings {
             |name: &str| NAMES.contains(&name) || RENAMED.iter().any(|(old, new)| *old == name && NAMES.contains(new));
         let settings = table.get_ref().iter().filter(|(name, _)| is_setting(name.get_ref()));
         let places: Vec<Range<usize>> = settings.map(|(name, value)| name.span().start..value.span().end).collect();
-        // Each part is read where it stands, so that errors show the line.
+        // Each part is parsed with the other blanked out, so that errors keep their line numbers.
         let config = toml::from_str(&blank(text, |at| places.iter().any(|place| place.contains(&at))));
         let config: NodeConfig = config.map_err(|error| {
             let names: String = NAMES.iter().map(|name| format!("`{name}`, ")).collect();
@@ -151,7 +150,7 @@ impl Settings {
         self.membership().map(drop)
     }
 
-    /// The network that this broker belongs to, if it is one that invites its members, and its invitation.
+    /// The closed network that this broker belongs to and its invitation, if it has them.
     pub(crate) fn membership(&self) -> Result<Membership, NodeError> {
         let wrong = |setting: &str, reason: String| NodeError::Config(format!("{setting}: {reason}"));
         let network = self.network.as_deref().map(parse_peer_id).transpose();
@@ -167,7 +166,7 @@ impl Settings {
         }
     }
 
-    /// The name, as others are told it.
+    /// The name that other brokers and clients receive: trimmed, printable and of limited length.
     pub(crate) fn display_name(&self) -> String {
         let name = self.name.clone().filter(|name| !name.trim().is_empty()).unwrap_or_else(host_name);
         name.trim().chars().map(|c| if c.is_control() { '\u{fffd}' } else { c }).take(MAX_NAME_CHARS).collect()
@@ -185,7 +184,7 @@ fn check_names(table: &DeTable<'_>) -> Result<(), NodeError> {
     Ok(())
 }
 
-/// The text with spaces in place of all bytes that are not wanted.
+/// Replaces the unwanted characters by spaces, and keeps all offsets and line breaks.
 fn blank(text: &str, is_unwanted: impl Fn(usize) -> bool) -> String {
     let kept =
         |(at, c): (usize, char)| if c != '\n' && is_unwanted(at) { " ".repeat(c.len_utf8()) } else { c.to_string() };

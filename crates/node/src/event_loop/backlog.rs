@@ -1,4 +1,4 @@
-//! Events that wait for a receiver, be it a client or a neighbour: bounded, and what becomes of those for which there is no room.
+//! The bounded event queue of a client or a link, and the policies for its overflow.
 
 use crate::event_loop::frame_queue::{Chunk, FrameQueue};
 use bytes::BytesMut;
@@ -7,23 +7,22 @@ use enroute_wire::WireError;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
-/// Events for one receiver. Whoever shares it with a writer locks it.
+/// The events queued for one receiver. Its owner wraps it in a lock to share it with the writer task.
 pub(crate) struct Backlog {
-    /// Those that wait.
     pub(crate) events: FrameQueue,
     pub(crate) policy: SlowSubscriber,
     max_events: usize,
-    /// May change at any time.
+    /// The owner may change this limit at any time.
     pub(crate) max_bytes: usize,
-    /// Events dropped because too much waited, or because the receiver could not have taken them.
+    /// The events dropped because the queue was full, or because the receiver could not have decoded them.
     pub(crate) dropped: u64,
-    /// Held back from those who brought what is too much, and until when at most.
+    /// The permits withheld from sources as backpressure, each with its deadline.
     permits: Vec<(Instant, OwnedSemaphorePermit)>,
-    /// Whether nothing is taken in any more.
+    /// Whether the queue rejects new events.
     pub(crate) finished: bool,
 }
 
-/// What has been put into a backlog, and whether whoever empties it is to be woken.
+/// The result of queueing an event, and whether the writer must be woken.
 #[must_use]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Queued {
@@ -32,32 +31,32 @@ pub(crate) struct Queued {
 }
 
 impl Queued {
-    /// Of an event that does not wait, which concerns nobody.
+    /// The result for an event that was not queued and needs no action.
     pub(crate) const NOTHING: Queued = Queued { outcome: PushOutcome::Done, wake_up: WakeUp::NotNeeded };
 }
 
-/// What has become of an event that was put into a backlog.
+/// The action that queueing an event requires of the event loop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum PushOutcome {
-    /// It waits, or it or another has been dropped and counted.
+    /// None. The event is queued, or an event was dropped and counted.
     Done,
-    /// Whoever brought it should be held back. It waits, unless far too much does.
+    /// Block the event's source. The event is queued unless the queue is at twice its limit.
     PushBack,
-    /// As `PushBack`, and far too much is about to wait: the rest of its batch should be held back too.
+    /// As `PushBack`, but the queue is at 1.5 times its limit, so the rest of the source's batch should wait too.
     NearlyFull,
-    /// Too much was waiting for a receiver, which is to be cut off.
+    /// The queue overflowed, and its receiver must be disconnected.
     Disconnect,
 }
 
-/// When whoever empties a backlog is to be woken. That is left to whoever has filled it, so that a batch of events is written as
-/// one and not by its first event and the rest.
+/// When to wake the queue's writer. The event loop does the waking, so that a batch becomes one write instead of one
+/// for its first event and another for the rest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum WakeUp {
-    /// It has been already, or there is nothing for it to do.
+    /// The writer has been woken already, or has nothing to do.
     NotNeeded,
-    /// When all is queued that has come together.
+    /// When the current batch is queued.
     AfterBatch,
-    /// Now: more than half of what may wait does, and the rest of a batch could be too much while it sleeps.
+    /// Now, because the queue is over half full and the rest of the batch could overflow it.
     Immediately,
 }
 
@@ -74,7 +73,7 @@ impl Backlog {
         }
     }
 
-    /// Appends the event that `encode` appends, which has about `size` bytes, by the policy.
+    /// Queues the frame that `encode` appends, subject to the policy. `size` is its approximate length.
     pub(crate) fn put(&mut self, size: usize, encode: impl FnOnce(&mut BytesMut) -> Result<(), WireError>) -> Queued {
         let outcome = match self.policy {
             _ if self.finished => return self.drop_new(),
@@ -89,7 +88,7 @@ impl Backlog {
                 self.close();
                 return Queued { outcome: PushOutcome::Disconnect, wake_up: WakeUp::AfterBatch };
             }
-            // What was under way when its sources were held back is still taken, as much again as may wait.
+            // Events that were in flight when their sources were blocked are still accepted, up to twice the limit.
             SlowSubscriber::PushBack if self.exceeds(size, 4) => {
                 return Queued { outcome: PushOutcome::PushBack, ..self.drop_new() };
             }
@@ -109,13 +108,13 @@ impl Backlog {
         Queued { outcome, wake_up }
     }
 
-    /// Counts an event that is not to wait.
+    /// Counts a new event as dropped.
     pub(crate) fn drop_new(&mut self) -> Queued {
         self.dropped += 1;
         Queued::NOTHING
     }
 
-    /// Drops the oldest events until there is room for one of `size` bytes; nobody need be held back for it.
+    /// Drops the oldest events until one of `size` bytes fits, and unblocks all sources.
     pub(crate) fn make_room(&mut self, size: usize) {
         while self.exceeds(size, 2) && self.events.drop_oldest() {
             self.dropped += 1;
@@ -123,12 +122,13 @@ impl Backlog {
         self.permits.clear();
     }
 
-    /// Whether an event of `size` bytes would hold back whoever brings it.
+    /// Whether an event of `size` bytes would block its source.
     pub(crate) fn would_block(&self, size: usize) -> bool {
         self.policy == SlowSubscriber::PushBack && self.exceeds(size, 2)
     }
 
-    /// Whether one more of `size` bytes is more than so many halves of the bounds. A single one always passes.
+    /// Whether another event of `size` bytes would exceed `halves / 2` times the limits. An empty queue accepts any
+    /// event.
     fn exceeds(&self, size: usize, halves: usize) -> bool {
         let (events, bytes) = (self.events.frames(), self.events.bytes());
         events > 0
@@ -136,13 +136,11 @@ impl Backlog {
                 || bytes.saturating_add(size) > self.max_bytes.saturating_mul(halves) / 2)
     }
 
-    /// Whether at most half waits of what may.
     pub(crate) fn is_half_empty(&self) -> bool {
         self.events.frames() * 2 <= self.max_events && self.events.bytes() * 2 <= self.max_bytes
     }
 
-    /// Takes a write's worth of the oldest events, at most `limit`. Whoever is held back goes on when at most half is left of what
-    /// may wait.
+    /// Takes the oldest events for one write, at most `limit`. Blocked sources resume when the queue is half empty.
     pub(crate) fn take(&mut self, limit: usize) -> Option<Chunk> {
         let chunk = self.events.take(limit);
         if self.is_half_empty() {
@@ -151,26 +149,26 @@ impl Backlog {
         chunk
     }
 
-    /// Keeps a source from going on until less waits, or until it is [released](Backlog::release). It goes on at once if the writer
-    /// has taken everything already.
+    /// Blocks a source by keeping its permit until the queue drains or [`Backlog::release`] frees it. The permit is
+    /// dropped immediately if the writer has already emptied the queue.
     pub(crate) fn hold(&mut self, permit: OwnedSemaphorePermit, until: Instant) {
         if !self.finished && self.events.frames() > 0 {
             self.permits.push((until, permit));
         }
     }
 
-    /// Lets those sources go on that were to be held until `now` at most.
+    /// Unblocks the sources whose deadline has passed.
     pub(crate) fn release(&mut self, now: Instant) {
         self.permits.retain(|(until, _)| *until > now);
     }
 
-    /// Takes nothing in any more, and holds nobody back. What waits can still be taken.
+    /// Rejects new events and unblocks all sources. Queued events can still be taken.
     pub(crate) fn finish(&mut self) {
         self.finished = true;
         self.permits.clear();
     }
 
-    /// [Finishes](Backlog::finish), and forgets what waits.
+    /// As [`Backlog::finish`], and discards the queued events.
     pub(crate) fn close(&mut self) {
         self.finish();
         self.events.clear();
@@ -185,7 +183,7 @@ mod tests {
     use std::time::Duration;
     use tokio::sync::Semaphore;
 
-    /// Puts an event of so many bytes, and of 13 for its head.
+    /// Queues an event of `size` bytes plus a header of 13.
     fn put(backlog: &mut Backlog, size: usize) -> Queued {
         let frame = ClientFrame::Publish { request: enroute_broker::RequestId(1), event: vec![0; size].into() };
         backlog.put(size + 13, |out| frame.encode(out))

@@ -1,35 +1,34 @@
-//! How much a link or a client hands to the core at a time.
+//! Adapts the size of the batches that a link or a client passes to the core.
 //!
-//! Long batches save wake-ups, system calls and receipts. But everybody else waits while one is handled. So batches are as long as
-//! the core handles in a moment, by what the last one of their source took.
+//! Large batches save wake-ups, system calls and receipts, but all other sources wait while one is handled. Each
+//! source's batches are therefore sized to take [`TARGET_BATCH_TIME`], judging by its previous batch.
 
 use crate::config::NodeConfig;
 use enroute_wire::FrameReader;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-/// Batches of one source that may wait for the core.
+/// The most batches of one source that may wait for the core.
 pub(crate) const MAX_PENDING_BATCHES: usize = 2;
-/// A batch ends with the read with which it has so many bytes.
+/// A batch ends with the read that takes it to this size.
 const MAX_BATCH_BYTES: usize = 256 << 10;
-/// Events or requests of a full batch: at least so many as are worth matching by several threads.
+/// The range of batch lengths. The minimum is the smallest batch that is worth matching on several threads.
 const MIN_BATCH_LENGTH: usize = 16;
 const MAX_BATCH_LENGTH: usize = 1_024;
-/// How long a batch should take.
 const TARGET_BATCH_TIME: Duration = Duration::from_millis(2);
 
-/// An empty batch, with room for a frame and for those that may have been read behind it.
+/// An empty batch, with capacity for one frame and for those that the read buffer may hold after it.
 pub(crate) fn new_batch<T>(frames: &FrameReader, limit: usize) -> Vec<T> {
     const SHORT_FRAME: usize = 32;
     Vec::with_capacity(limit.min(1 + frames.pending() / SHORT_FRAME))
 }
 
-/// How many events or requests a batch of one source may have.
+/// The current limit on the length of one source's batches.
 #[derive(Default)]
 pub(crate) struct BatchSizer(AtomicUsize);
 
 impl BatchSizer {
-    /// How many, and how many bytes. The batches that are under way when their source is held up must still fit into a queue.
+    /// The limits on a batch's length and bytes. Batches in flight when their source is blocked must still fit a queue.
     pub(crate) fn get(&self, config: &NodeConfig) -> (usize, usize) {
         let events = config.client_queue_events.min(config.link_queue_events) / MAX_PENDING_BATCHES;
         let bytes = config.client_queue_bytes.min(config.link_queue_bytes) / (2 * MAX_PENDING_BATCHES);
@@ -39,7 +38,7 @@ impl BatchSizer {
         )
     }
 
-    /// The core has handled a batch. A short one says little.
+    /// Records how long the core took for a batch. A short, fast batch says too little and is ignored.
     pub(crate) fn record(&self, length: usize, took: Duration) {
         if length >= MIN_BATCH_LENGTH || took > TARGET_BATCH_TIME {
             self.0.store((length as f64 * TARGET_BATCH_TIME.div_duration_f64(took)) as usize, Ordering::Relaxed);

@@ -1,54 +1,51 @@
-//! Frames that wait to be written, already encoded: what waits holds its own bytes and not those of the read it came with, and
-//! a writer takes a write's worth without touching single frames.
+//! A queue of encoded frames. Encoding on entry means that a queued event does not keep its read buffer alive, and that
+//! a writer takes a whole write without touching individual frames.
 
 use bytes::{Buf, BytesMut};
 use enroute_tables::prefetch_all;
 use enroute_wire::{WireError, first_frame_size};
 use std::collections::VecDeque;
 
-/// A piece with more than so many bytes is a single frame. With its head it is still one frame of the multiplexer; and when it lacks
-/// but a small frame, it is so much that the transport does not wait for more before it writes.
+/// The target size of a chunk. Only a single frame can exceed it. A chunk with its header still fits one frame of the
+/// multiplexer, and a nearly full one is large enough for the transport to write it without waiting for more.
 const CHUNK_BYTES: usize = 62 << 10;
-/// Bytes that a piece begins with at least.
 const MIN_CHUNK_CAPACITY: usize = 512;
-/// One that has become so long gets room for all that a piece may have: growing by and by would copy it again and again, and
-/// blocks of many sizes come and go at a price.
+/// A chunk of this size gets its full capacity in one step. Gradual growth would copy it repeatedly, and blocks of many
+/// sizes are costly to allocate and free.
 const FULL_CAPACITY_THRESHOLD: usize = CHUNK_BYTES / 4;
-/// The processor is asked for the memory of a piece so many bytes before it is written.
+/// A chunk's memory is prefetched this many bytes ahead of the write position.
 const PREFETCH_DISTANCE: usize = 512;
 
-/// A queue of frames, in pieces.
+/// A queue of frames, stored in chunks.
 #[derive(Default)]
 pub(crate) struct FrameQueue {
-    /// None is empty.
+    /// No chunk is empty.
     chunks: VecDeque<Chunk>,
     frames: usize,
     bytes: usize,
-    /// Bytes of the piece that was taken last: the next one is likely to become as long.
+    /// The size of the chunk that was taken last, as an estimate for the next one.
     last_chunk_bytes: usize,
 }
 
-/// Whole frames, one behind the other.
+/// Consecutive whole frames.
 pub(crate) struct Chunk {
     pub(crate) bytes: BytesMut,
     pub(crate) frames: usize,
 }
 
 impl FrameQueue {
-    /// Frames that wait.
     pub(crate) fn frames(&self) -> usize {
         self.frames
     }
 
-    /// Bytes that wait.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// Appends the frame that `encode` appends, which has about `size` bytes.
+    /// Queues the frame that `encode` appends. `size` is its approximate length.
     ///
     /// # Errors
-    /// Those of `encode`, which must have appended nothing then.
+    /// The error of `encode`, which must then have appended nothing.
     pub(crate) fn push(
         &mut self,
         size: usize,
@@ -61,7 +58,8 @@ impl FrameQueue {
                     chunk.bytes.reserve(CHUNK_BYTES - before);
                 }
                 encode(&mut chunk.bytes)?;
-                // The memory of a piece has mostly been in another processor's cache. The lock behind this would wait for it.
+                // A chunk's memory was usually last in another core's cache, and the lock operation after this would
+                // stall on it.
                 let coming = chunk.bytes.spare_capacity_mut();
                 prefetch_all(
                     coming.get(PREFETCH_DISTANCE..PREFETCH_DISTANCE + size.min(PREFETCH_DISTANCE)).unwrap_or_default(),
@@ -86,7 +84,7 @@ impl FrameQueue {
         Ok(())
     }
 
-    /// Takes the oldest frames: a piece, or as much of it as has at most `limit` frames.
+    /// Takes the oldest chunk, or its first `limit` frames.
     pub(crate) fn take(&mut self, limit: usize) -> Option<Chunk> {
         let first = self.chunks.front_mut().filter(|_| limit > 0)?;
         let taken = if first.frames <= limit {
@@ -102,7 +100,7 @@ impl FrameQueue {
         Some(taken)
     }
 
-    /// Drops the oldest frame; false if there is none.
+    /// Drops the oldest frame. Returns false if there is none.
     pub(crate) fn drop_oldest(&mut self) -> bool {
         let Some(first) = self.chunks.front_mut() else { return false };
         let size = first_frame_size(&first.bytes);
@@ -117,7 +115,6 @@ impl FrameQueue {
         true
     }
 
-    /// Drops everything.
     pub(crate) fn clear(&mut self) {
         *self = FrameQueue::default();
     }
@@ -128,7 +125,7 @@ mod tests {
     use super::*;
     use enroute_wire::ClientFrame;
 
-    /// A frame of a hundred and some bytes that begins with a number.
+    /// Queues a frame of 113 bytes with `number` as its request id.
     fn push(encoded: &mut FrameQueue, number: u64) {
         let request = enroute_broker::RequestId(number);
         let frame = ClientFrame::Publish { request, event: vec![0; 100].into() };
@@ -179,7 +176,7 @@ mod tests {
             for _ in 0..2_000 {
                 push(&mut encoded);
             }
-            // It is known by now that pieces become long.
+            // By now the queue expects full chunks.
             assert!(encoded.chunks.len() > 2);
             for chunk in encoded.chunks.iter().skip(1) {
                 assert_eq!(chunk.bytes.capacity(), CHUNK_BYTES.max(size + 13));

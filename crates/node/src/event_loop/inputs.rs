@@ -1,4 +1,4 @@
-//! What comes to the core's task.
+//! The inputs of the event loop.
 
 use crate::clients::ClientEntry;
 use crate::links::Link;
@@ -15,40 +15,40 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, oneshot, watch};
 
-/// What must not wait behind events.
+/// An input that must not wait behind events.
 pub(crate) enum ControlInput {
     LinkUp(Arc<Link>),
     Message {
         link: LinkId,
         message: Message,
     },
-    /// Somebody speaks of a broker that is no member.
+    /// A routing record names a broker that is not admitted.
     Outsider(BrokerId),
-    /// What a broker may publish and get. Comes before what that says.
+    /// A broker's filters have changed. This input precedes the message that carried them.
     Bound(BoundUpdate),
     /// The access rules have been reloaded.
     RulesChanged,
-    /// Something has gone to a neighbour and come back.
+    /// The round-trip time to a neighbour has been measured.
     RoundTrip {
         neighbour: BrokerId,
         took: Duration,
     },
-    /// The addresses to tell others are other ones now.
+    /// The addresses to announce have changed.
     Addresses(Vec<String>),
-    /// What is known of all brokers.
+    /// Asks for the link states of all known brokers.
     KnownBrokers(oneshot::Sender<Vec<KnownBroker>>),
-    /// There are links enough without the one to this neighbour.
+    /// The link to this neighbour is not needed.
     DropLink(BrokerId),
-    /// The network has put out a peer, be it a broker or a client.
+    /// The invitation of a broker or client was revoked or has expired.
     Evict(PeerId),
     ClientConnected(Arc<ClientEntry>),
     PeersTried,
-    /// The status but for the clients' part, which takes long where there are many.
+    /// Asks for the status without the clients, which take long to list when there are many.
     Status(oneshot::Sender<NodeStatus>),
     StatusExt(oneshot::Sender<StatusExt>),
-    /// How many filters an event is matched against.
+    /// Asks for the number of filters that an event is matched against.
     FilterCount(oneshot::Sender<u64>),
-    /// The next clients, so many at most, behind one.
+    /// Asks for one page of clients.
     Clients {
         after: ClientId,
         limit: usize,
@@ -62,23 +62,23 @@ pub(crate) enum ControlInput {
         event: Event,
         answer: oneshot::Sender<Interested>,
     },
-    /// Follow, as long as anybody listens, whether some event that matches the filter is wanted.
+    /// Reports whether any subscription overlaps the filter, for as long as the channel has a receiver.
     Watch {
         filter: Filter,
         interest: watch::Sender<Interested>,
     },
-    /// The log has an answer.
+    /// A result from the log.
     Storage(Input),
-    /// The log has an answer that is an extension input.
+    /// A result from the log that is an extension input.
     StorageExt(InputExt),
-    /// Say when so many other brokers are in reach.
+    /// Asks for a notification when this many other brokers are reachable.
     Joined {
         others: usize,
         joined: oneshot::Sender<()>,
     },
 }
 
-/// What links and clients bring, in order. A source goes on when its permit is dropped.
+/// The ordered traffic of links and clients. Dropping a batch's permit lets its source send another.
 pub(crate) enum Traffic {
     Events { link: LinkId, frames: Vec<EventFrame>, permit: OwnedSemaphorePermit },
     Requests { client: ClientId, requests: Vec<ClientRequest>, permit: OwnedSemaphorePermit },
@@ -95,14 +95,14 @@ pub(crate) struct ExtensionRequest {
     pub(crate) readable: Option<Filter>,
 }
 
-/// A client's request, checked.
+/// A client's request, validated and authorized.
 pub(crate) enum ClientRequest {
     Command { request: RequestId, command: Command },
     Publish { request: RequestId, purpose: Purpose, event: Event },
 }
 
 impl ClientRequest {
-    /// The name and the filter, if it places a plain subscription.
+    /// The name and the filter, if this request creates a plain subscription.
     pub(super) fn subscription(&self) -> Option<(&str, &Filter)> {
         match self {
             ClientRequest::Command { command: Command::Subscribe { name, filter }, .. } => Some((name, filter)),

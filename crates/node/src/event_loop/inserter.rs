@@ -1,6 +1,7 @@
-//! A thread that makes the matcher's insertions beside the core. It begins when dozens of subscriptions first come together.
+//! A thread that inserts filters into the matcher in parallel with the core. It starts when dozens of subscriptions
+//! first arrive together.
 //!
-//! It is always the same thread: the allocator keeps memory for each one that has asked for some.
+//! The thread is reused, because the allocator retains memory for every thread that has allocated.
 
 use enroute_broker::Insertions;
 use std::sync::mpsc::{Sender, channel};
@@ -10,7 +11,7 @@ use std::sync::mpsc::{Sender, channel};
 pub(super) struct Inserter(pub(super) Option<Sender<Insertions>>);
 
 impl Inserter {
-    /// Where the system has no more threads, the core makes the insertions.
+    /// If no thread can be started, the core makes the insertions itself.
     pub(super) fn give(&mut self, insertions: Insertions) {
         let sender = self.0.get_or_insert_with(|| {
             let (sender, work) = channel();

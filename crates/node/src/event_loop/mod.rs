@@ -1,4 +1,5 @@
-//! The core's task: inputs in, outputs out, and never a wait for a client, a link or the disk.
+//! The task that owns the core. It feeds inputs in and queues outputs, and never waits for a client, a link or the
+//! disk.
 
 pub(crate) mod backlog;
 pub(crate) mod batches;
@@ -43,22 +44,22 @@ use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
 use tokio::time::Instant;
 use traffic::{InterruptedSource, poll_turn};
 
-/// Control inputs that may wait; as many are handled between two batches of traffic.
+/// The capacity of the control channel, and the most control inputs handled between two batches of traffic.
 pub(crate) const CONTROL_CAPACITY: usize = 256;
-/// Batches of traffic that may wait.
+/// The capacity of the traffic channel, in batches.
 pub(crate) const TRAFFIC_CAPACITY: usize = 32;
-/// Writers are woken for what has been queued for them when a batch is through, or when it has taken so long; a writer that too much
-/// could wait for before that, [at once](crate::event_loop::backlog::WakeUp::Immediately).
+/// Writers are woken at the end of a batch, or at this interval during a long one. A writer whose queue could overflow
+/// before that is woken [immediately](backlog::WakeUp::Immediately).
 const WAKE_INTERVAL: Duration = Duration::from_millis(1);
-/// Events count as flowing for so long behind the last one.
+/// The broker counts as carrying events for this long after the last one.
 const RECENT_EVENT_WINDOW: Duration = Duration::from_secs(60);
-/// Why a link that can be spared is dropped, and why somebody is put out.
+/// The reasons that a peer receives when its link is not needed, and when it is evicted.
 const SURPLUS_LINK_REASON: &str = "the broker has enough links, and there are other paths";
 const EVICTION_REASON: &str = "the invitation is revoked or has expired";
-/// How long a subscriber or a link that pushes back can hold up those who publish.
+/// The longest time for which a full queue blocks a source at once.
 const BACKPRESSURE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The core and where its outputs go.
+/// The core, and the queues that receive its outputs.
 pub(crate) struct EventLoop {
     context: Shared,
     broker: Broker,
@@ -67,36 +68,36 @@ pub(crate) struct EventLoop {
     started: Instant,
     links: BTreeMap<LinkId, Arc<Link>>,
     past_neighbours: PastNeighbours,
-    /// Links the core has closed, and which still drain.
+    /// Links that are closed for the core and are still draining.
     closing: BTreeMap<LinkId, Arc<Link>>,
     clients: BTreeMap<ClientId, Arc<ClientEntry>>,
     watches: BTreeMap<WatchId, watch::Sender<Interested>>,
-    /// Who waits for how many other brokers.
+    /// Callers of `joined`, each with the number of other brokers that it waits for.
     joining: Vec<(usize, oneshot::Sender<()>)>,
     outputs: Vec<Output>,
-    /// By how many threads events may be matched together.
+    /// The number of threads that may match a batch of events.
     threads: usize,
     inserter: Inserter,
     signer: Signer,
     mac_keys: MacKeys,
-    /// Links that cannot take what they must, to be reported when the outputs at hand are dispatched.
+    /// Links whose control queue has overflowed. The core is notified after the current outputs are dispatched.
     overflowed: Vec<LinkId>,
-    /// Who asks for those who publish to be held up.
+    /// The receiver whose full queue requires the current source to be blocked.
     backpressure: Option<Endpoint>,
-    /// Whose queue is about to lose events in this turn.
+    /// The receiver whose queue is about to drop events in this turn.
     nearly_full: Option<Endpoint>,
-    /// Until when, at most, somebody is held up for whom.
+    /// The receivers that block a source, in the order of their deadlines.
     held: VecDeque<(Instant, Endpoint)>,
-    /// Whose writers are to be woken when the batch is through.
+    /// The writers to wake at the end of the batch.
     to_wake: Vec<Endpoint>,
-    /// Whose writers wait with the receipt of a single event until that has left.
+    /// Clients whose receipt for a single event is delayed until that event has been written.
     deferred_receipts: Vec<ClientId>,
     last_event: Option<Instant>,
-    /// In turn. There is at most one for each client and link.
+    /// Sources with an interrupted batch, in round-robin order. Each client or link appears at most once.
     interrupted: VecDeque<InterruptedSource>,
 }
 
-/// A client or a neighbour, for whom or from whom something is queued.
+/// A client or a link, as a source or a receiver of events.
 #[derive(Clone, Copy, PartialEq)]
 enum Endpoint {
     Client(ClientId),
@@ -104,7 +105,7 @@ enum Endpoint {
 }
 
 impl EventLoop {
-    /// With what the log has kept, if there is one.
+    /// Creates the event loop. If there is a log, the core first receives the state recovered from it.
     pub(crate) fn new(
         context: Shared,
         mut broker: Broker,
@@ -174,7 +175,7 @@ impl EventLoop {
             self.release_held();
             let is_idle = control.is_empty() && traffic.is_empty() && self.interrupted.is_empty();
             self.wake_for_receipts(is_idle).await;
-            // The writers that were woken may wait for this thread, and so may the look at sockets.
+            // Woken writers, and the polling of sockets, may be waiting for this thread.
             if is_idle {
                 last_yield = Instant::now();
             } else if last_yield.elapsed() >= WAKE_INTERVAL {
@@ -199,8 +200,8 @@ impl EventLoop {
         self.last_event.is_some_and(|at| at.elapsed() < RECENT_EVENT_WINDOW)
     }
 
-    /// What a source has said by way of control before it sent this comes first: without a link, for one, its events make no
-    /// sense. Where they do, they wait for a moment's work at most.
+    /// Handles pending control inputs before a batch, because its source may depend on them: events mean nothing before
+    /// their `LinkUp`. Once the source is known, the batch waits for [`WAKE_INTERVAL`] at most.
     fn on_traffic_after_control(&mut self, item: Traffic, control: &mut mpsc::Receiver<ControlInput>) {
         let started_at = Instant::now();
         for handled in 0..CONTROL_CAPACITY {
@@ -215,7 +216,7 @@ impl EventLoop {
         self.on_traffic(item);
     }
 
-    /// Whether this can be handled whatever else its source has said.
+    /// Whether the batch can be handled before any further control inputs.
     fn knows_source(&self, item: &Traffic) -> bool {
         match item {
             Traffic::Events { link, .. } => self.links.contains_key(link),
@@ -225,7 +226,7 @@ impl EventLoop {
     }
 
     fn on_control(&mut self, input: ControlInput) {
-        // Whatever speaks of a broker's life comes this way, and meanwhile the clock may have been set.
+        // Every incarnation arrives as a control input, and the clock may have been set since the last one.
         if let Some(latest) = latest_incarnation() {
             self.broker.set_latest_incarnation(latest, self.now());
         }
@@ -255,7 +256,7 @@ impl EventLoop {
             ControlInput::KnownBrokers(answer) => {
                 let known =
                     |(record, reachable): (&Arc<LinkState>, bool)| KnownBroker { record: record.clone(), reachable };
-                // Whoever has stopped waiting does not mind.
+                // The caller of a query may have stopped waiting.
                 let _ = answer.send(self.broker.members().map(known).collect());
             }
             ControlInput::DropLink(neighbour) => self.drop_link(neighbour, SURPLUS_LINK_REASON),
@@ -269,7 +270,6 @@ impl EventLoop {
                 self.handle(Input::ClientConnected { client });
             }
             ControlInput::PeersTried => self.handle(Input::PeersTried),
-            // Whoever has stopped waiting does not mind.
             ControlInput::Status(answer) => drop(answer.send(self.status())),
             ControlInput::StatusExt(answer) => {
                 self.handle(Input::Timer);
@@ -301,7 +301,7 @@ impl EventLoop {
             _ => None,
         };
         self.handle(Input::Message { link, message });
-        // If the core did not like the path, the link is closed, and that is said.
+        // If the core rejected the path, it has closed the link, which is logged elsewhere.
         if let Some(path) = path.filter(|_| self.links.contains_key(&link)) {
             let path = path.iter().map(BrokerId::to_string).collect::<Vec<_>>().join(", ");
             if path.is_empty() {
@@ -321,13 +321,13 @@ impl EventLoop {
             None => (self.closing.remove(&link), false),
         };
         let unsent = ended.map(|ended| ended.events.take_unsent()).unwrap_or_default();
-        // Of a link it has closed itself the core need only know what did not get out any more.
+        // For a link that the core closed itself, it only needs the events that were not sent.
         if known || !unsent.is_empty() {
             self.handle(Input::LinkDown { link, unsent });
         }
     }
 
-    /// Lets a source go on, at once or when whoever pushes back has taken what waits.
+    /// Returns a source's permit, or hands it to the full queue that blocks the source.
     fn release_source(&mut self, permit: OwnedSemaphorePermit) {
         if let Some(slow) = self.backpressure.take() {
             self.hold(slow, permit);
@@ -385,14 +385,15 @@ impl EventLoop {
         self.flush_notifications();
     }
 
-    /// Says what has followed from one input or several.
+    /// Wakes the writers and notifies the watchers after one or more inputs.
     fn flush_notifications(&mut self) {
         self.wake_writers();
         self.notify_watchers();
         self.notify_joined();
     }
 
-    /// The event's writer goes first if there is nothing else to do. If both writers were woken together, tokio would wake another thread.
+    /// Wakes the writers of deferred receipts. If the loop is idle, the event's writer runs first: waking both together
+    /// would make tokio wake another thread.
     async fn wake_for_receipts(&mut self, is_idle: bool) {
         if is_idle && !self.deferred_receipts.is_empty() {
             tokio::task::yield_now().await;
@@ -419,7 +420,7 @@ impl EventLoop {
         }
     }
 
-    /// Dispatches the outputs of the core, and all that follows from that.
+    /// Dispatches the core's outputs, and reports links that overflow as down, until no outputs remain.
     fn dispatch_outputs(&mut self, now: Time) {
         loop {
             self.dispatch_all();
@@ -432,7 +433,7 @@ impl EventLoop {
         }
     }
 
-    /// Tells whoever waits for brokers that are in reach. Mostly nobody does.
+    /// Answers the callers of `joined` for whom enough brokers are reachable.
     fn notify_joined(&mut self) {
         if self.joining.is_empty() {
             return;
@@ -442,7 +443,6 @@ impl EventLoop {
             None => self.broker.members().filter(|(_, reachable)| *reachable).count() - 1,
         };
         for (_, joined) in self.joining.extract_if(.., |(wanted, joined)| *wanted <= others || joined.is_closed()) {
-            // Whoever has stopped waiting does not mind.
             let _ = joined.send(());
         }
     }
@@ -483,7 +483,7 @@ impl EventLoop {
         self.closing.insert(link, closed);
     }
 
-    /// Ends what there is with a peer. If it comes back it is judged anew.
+    /// Disconnects a peer, whether it is a client or a broker. If it reconnects, it goes through admission again.
     fn evict(&mut self, peer_id: &str) {
         for entry in self.clients.values().filter(|entry| entry.peer_id == peer_id) {
             entry.outbox.finish(Goodbye::Other(ShortText::clip(EVICTION_REASON)));
@@ -493,7 +493,7 @@ impl EventLoop {
         self.handle(Input::Outsider(broker));
     }
 
-    /// Closes a link for a reason that the neighbour is told; what waits for it goes other ways.
+    /// Closes a link and sends the reason to the neighbour. The core reroutes the queued events.
     fn drop_link(&mut self, neighbour: BrokerId, reason: &str) {
         let Some(dropped) = self.links.values().find(|link| link.neighbour.broker == neighbour).cloned() else {
             return;
@@ -506,7 +506,8 @@ impl EventLoop {
         self.closing.insert(dropped.id, dropped);
     }
 
-    /// Should this life end before that is stored, the next one hears of it from others and jumps above it again.
+    /// If the broker stops before the file is written, its next run learns the incarnation from other brokers and
+    /// exceeds it again.
     fn store_incarnation(&self, incarnation: u64) {
         if let Some(file_writer) = &self.file_writer {
             file_writer.write(stored_incarnation(incarnation));
@@ -522,7 +523,7 @@ impl EventLoop {
         NodeStatus { broker, link_queues, past_neighbours, ..NodeStatus::default() }
     }
 
-    /// Ends all links and clients, in good order; what waits for them still goes out.
+    /// Closes all links and clients gracefully. Their queues are still drained.
     fn close_all(&mut self) {
         for entry in self.clients.values() {
             entry.outbox.finish(Goodbye::ShuttingDown);
@@ -557,8 +558,9 @@ impl EventLoop {
     }
 }
 
-/// Lets other tasks go on. While events flow, they get this thread, and the core goes on after a look at the sockets. Otherwise the bundle
-/// spreads: subscriptions are read and placed side by side, and the core stays with the processor whose cache has its tables.
+/// Lets other tasks run. While events flow, they get this thread, and the event loop resumes after the sockets are
+/// polled. Otherwise the tasks spread over threads: subscriptions are decoded and registered in parallel, and the event
+/// loop stays on the CPU that caches its tables.
 async fn yield_now(bundle: &Bundle, has_recent_events: bool) {
     if has_recent_events || !bundle.has_threads() {
         return tokio::task::yield_now().await;

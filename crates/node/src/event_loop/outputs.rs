@@ -1,4 +1,4 @@
-//! Where the outputs of the core go: into the queues of clients and links, and to the log.
+//! Dispatches the core's outputs to the queues of clients and links, and to the log.
 
 use super::{Endpoint, EventLoop};
 use crate::clients::outbox::{Outbox, Receipts};
@@ -10,14 +10,14 @@ use enroute_wire::{ServerFrame, ServerFrameExt};
 impl EventLoop {
     pub(super) fn dispatch_all(&mut self) {
         let mut outputs = std::mem::take(&mut self.outputs);
-        // Receipts that continue each other are queued as one.
+        // Consecutive receipts are merged before they are queued.
         let mut held: Option<(ClientId, Receipts)> = None;
         for output in &mut outputs {
-            // The common outputs are read in place: to move one takes as long as to queue it.
+            // The common outputs are read in place, because moving one takes as long as queueing it.
             match output {
                 Output::Forward { link, frame } => self.forward(*link, frame),
                 Output::Deliver { client, delivery } => {
-                    // A delivery may cut its client off, who then gets only the receipts that are queued.
+                    // A delivery may disconnect its client, which then gets only the receipts that are already queued.
                     self.push_receipts(held.take_if(|(to, _)| to == client));
                     self.deliver(*client, delivery);
                 }
@@ -29,7 +29,7 @@ impl EventLoop {
                 },
                 output => {
                     self.push_receipts(held.take());
-                    // What is left in its place is cleared unread.
+                    // The placeholder is cleared without being read.
                     self.dispatch(std::mem::replace(output, Output::IdentityInUse));
                 }
             }
@@ -119,7 +119,7 @@ impl EventLoop {
         }
     }
 
-    /// Sends a client what must not be dropped.
+    /// Queues a frame that must not be dropped.
     fn answer(&mut self, client: ClientId, frame: ServerFrame) {
         self.enqueue(client, |outbox| outbox.send(frame));
     }
@@ -133,7 +133,7 @@ impl EventLoop {
 
     fn send_to_log(&self, work: LogRequest) {
         if let Some(log) = &self.log {
-            // After its thread has been cut short nothing is stored any more.
+            // After the log's thread has ended, nothing more is stored.
             let _ = log.send(work);
         }
     }

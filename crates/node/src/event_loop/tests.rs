@@ -16,7 +16,7 @@ use std::task::{Wake, Waker};
 const SUBSCRIBER: ClientId = ClientId(1);
 const PUBLISHER: ClientId = ClientId(2);
 
-/// Whether a task has been woken.
+/// A waker that records whether it was woken.
 #[derive(Default)]
 struct Woken(AtomicBool);
 
@@ -26,7 +26,7 @@ impl Wake for Woken {
     }
 }
 
-/// A broker with a subscriber to everything, for whom `bound` deliveries may wait before it is cut off.
+/// A broker with one subscriber to everything, which is disconnected when more than `bound` deliveries are queued.
 fn event_loop(bound: usize) -> (EventLoop, Arc<ClientEntry>) {
     event_loop_with(bound, SlowSubscriber::Disconnect, "TRUE")
 }
@@ -83,15 +83,15 @@ fn take_turns(event_loop: &mut EventLoop, count: usize) {
     }
 }
 
-/// Handles a batch of so many publications. Before each comes `meanwhile`, and then the subscriber's writer has its turn if
-/// it has been woken; gives before which publications it had one.
+/// Handles a batch of `count` publications. Before each, it calls `meanwhile`, and polls the subscriber's writer if
+/// that has been woken. Returns the numbers of the publications before which the writer ran.
 fn publish(event_loop: &mut EventLoop, subscriber: &ClientEntry, count: u64, meanwhile: impl Fn()) -> Vec<u64> {
     let woken = Arc::new(Woken::default());
     let waker = Waker::from(woken.clone());
     let mut writer = pin!(async { while let Ok(Some(_)) = subscriber.outbox.take().await {} });
     let mut turn = || writer.as_mut().poll(&mut std::task::Context::from_waker(&waker)).is_pending();
     assert!(turn(), "it waits for something to write");
-    // What was said before the batch has woken it.
+    // Output from before the batch may have woken the writer.
     if woken.0.swap(false, Ordering::Relaxed) {
         turn();
     }

@@ -1,7 +1,8 @@
-//! What clients and links bring, batch by batch. A batch that takes too long is interrupted, and goes on when others have had their turn.
+//! Schedules the batches of clients and links. A batch that takes too long is interrupted, and resumes after other
+//! sources have had a turn.
 //!
-//! So is a batch that fills a queue nearly to the point where that drops events. It pauses until the queue has room: many sources together
-//! have more under way than any queue takes.
+//! A batch that fills a queue almost to the point of dropping events is interrupted too, and pauses until the queue has
+//! room. Many sources together have more events in flight than any queue can hold.
 
 use super::{ClientRequest, Endpoint, EventLoop, ExtensionRequest, Traffic, WAKE_INTERVAL};
 use enroute_broker::{Broker, ClientId, Command, Input, InputExt};
@@ -14,31 +15,31 @@ use std::vec::IntoIter;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
-/// How long a batch may take at a time: twice what its [length](crate::event_loop::batches) aims at. Nothing in tests, where only the count of inputs
-/// between two looks at the time decides.
+/// The longest uninterrupted time for a batch: twice the [target](super::batches) for its length. It is zero in unit
+/// tests, so that only the number of inputs between clock checks matters.
 const TIME_SLICE: Duration = if cfg!(test) { Duration::ZERO } else { Duration::from_millis(4) };
-/// The time is looked at behind so many events: to look is cheap, and handling an event is not much more.
+/// Reading the clock is cheap, but handling an event costs little more.
 pub(super) const EVENTS_PER_CLOCK_CHECK: u32 = 8;
 
 /// A source whose batch was interrupted.
 pub(super) struct InterruptedSource {
     source: Endpoint,
-    /// What is left of that batch, and all that the source has sent since.
+    /// The rest of that batch, and everything that the source has sent since.
     waiting: VecDeque<Traffic>,
-    /// Who has asked meanwhile for the source to be held up.
+    /// The receiver that asked for backpressure during an earlier turn of the batch.
     backpressure: Option<Endpoint>,
-    /// It has no turn until this is over.
+    /// The source gets no turn until this future completes.
     pause: Option<BoxFuture<'static, ()>>,
 }
 
 impl InterruptedSource {
-    /// Others must hear of an end soon, so what stands before it does not pause.
+    /// Whether the source has disconnected. The core must learn that soon, so the remaining batches do not pause.
     fn is_ending(&self) -> bool {
         matches!(self.waiting.back(), Some(Traffic::LinkEnded(_) | Traffic::ClientEnded(_)))
     }
 }
 
-/// The place of the first source that does not pause.
+/// Returns the index of the first source that is not paused.
 pub(super) fn poll_turn(interrupted: &mut VecDeque<InterruptedSource>, context: &mut Context<'_>) -> Poll<usize> {
     let is_runnable = |it: &mut InterruptedSource| {
         let is_ending = it.is_ending();
@@ -72,7 +73,7 @@ impl EventLoop {
         }
     }
 
-    /// Gives the next source with an unfinished batch its turn, if there is one.
+    /// Gives a turn to the next interrupted source, if one can run.
     pub(super) fn resume_next(&mut self) {
         let Poll::Ready(place) = poll_turn(&mut self.interrupted, &mut Context::from_waker(Waker::noop())) else {
             return;
@@ -88,7 +89,7 @@ impl EventLoop {
         }
     }
 
-    /// Handles all that is left, without a pause.
+    /// Handles all remaining batches, without pausing.
     pub(super) fn finish_all(&mut self) {
         while let Some(next) = self.interrupted.front_mut() {
             next.pause = None;
@@ -96,7 +97,8 @@ impl EventLoop {
         }
     }
 
-    /// Notes what the turn of a source has come to. A link does not pause for a link: in a ring they could all wait for each other.
+    /// Saves the backpressure from an interrupted turn. A link never pauses for another link, because a ring of brokers
+    /// could deadlock.
     fn interrupt(&mut self, interrupted: &mut InterruptedSource) {
         interrupted.backpressure = self.backpressure.take();
         let may_pause = |slow: &Endpoint| !matches!((interrupted.source, slow), (Endpoint::Link(_), Endpoint::Link(_)));
@@ -107,7 +109,7 @@ impl EventLoop {
         }
     }
 
-    /// Handles as much as there is time for, and gives what is left.
+    /// Handles a batch for one time slice, and returns the rest.
     fn take_turn(&mut self, item: Traffic) -> Option<Traffic> {
         let started_at = Instant::now();
         self.nearly_full = None;
@@ -170,7 +172,8 @@ impl EventLoop {
         if requests.as_slice().iter().all(is_quick) {
             return self.handle_events(requests.map(|request| request.into_input(client)), started_at);
         }
-        // Events need the matcher at once, and the other processors.
+        // Insertions are deferred only while no events flow. Events need the matcher immediately, and the other CPUs
+        // too.
         if requests.len() >= Broker::EXPECTED && !self.has_recent_events() && self.context.bundle.has_threads() {
             self.broker.put_off_insertions();
         }
@@ -192,7 +195,7 @@ impl EventLoop {
         if self.threads > 1 && self.broker.may_look_ahead(inputs.len()) {
             let inputs: Vec<Input> = inputs.collect();
             self.broker.look_ahead(&inputs, self.threads);
-            // What the threads have found would be lost in another source's turn.
+            // The batch is not interrupted, because another source's turn would discard the results of the threads.
             self.handle_until::<EVENTS_PER_CLOCK_CHECK>(inputs.into_iter(), None);
         } else if inputs.len() > 1 && self.broker.expects_events() {
             self.handle_expected(inputs, started_at + TIME_SLICE);
@@ -201,7 +204,7 @@ impl EventLoop {
         }
     }
 
-    /// Tells the core of some events, and then hands them over, until the time is over.
+    /// Prefetches for a group of events and then handles it, repeatedly until `end`.
     pub(super) fn handle_expected(&mut self, mut inputs: impl ExactSizeIterator<Item = Input>, end: Instant) {
         let mut woken = Instant::now();
         while inputs.len() > 0 {
@@ -214,7 +217,8 @@ impl EventLoop {
         }
     }
 
-    /// To the core in the same moment, and what follows to each writer in one piece. No if the time is over.
+    /// Passes inputs to the core with one timestamp, and checks the clock after `EVERY` inputs. Returns false if the
+    /// turn is over.
     pub(super) fn handle_until<const EVERY: u32>(
         &mut self,
         mut inputs: impl ExactSizeIterator<Item = Input>,
@@ -225,7 +229,7 @@ impl EventLoop {
         while inputs.len() > 0 {
             let taken = self.broker.handle_some(inputs.by_ref().take(EVERY as usize), now, &mut self.outputs);
             self.dispatch_outputs(now);
-            // A few last events are not worth a look at the time.
+            // The last few events are not worth a clock check.
             let is_rest = taken < EVERY as usize && inputs.len() == 0;
             if !is_rest && !self.has_time(end, &mut woken) {
                 return false;
@@ -234,7 +238,8 @@ impl EventLoop {
         true
     }
 
-    /// Looks at the time, and wakes the writers if it has been long since they were `woken`. No if the time is over, or a queue brims.
+    /// Returns false if `end` has passed or a queue is nearly full. Otherwise it wakes the writers if [`WAKE_INTERVAL`]
+    /// has passed since `woken`.
     fn has_time(&mut self, end: Option<Instant>, woken: &mut Instant) -> bool {
         let time = Instant::now();
         if end.is_some_and(|end| time >= end || self.nearly_full.is_some()) {

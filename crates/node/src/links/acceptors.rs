@@ -1,4 +1,4 @@
-//! Streams that others open: each gets a task of its own.
+//! Accepts inbound streams, and spawns a task for each.
 
 use crate::context::Shared;
 use crate::links::handshake::{self, PendingDataStreams};
@@ -13,10 +13,10 @@ use std::sync::Arc;
 use tokio::sync::Semaphore;
 use tokio_util::compat::FuturesAsyncReadCompatExt;
 
-/// Streams from outside that may be at their hellos at a time; further ones are dropped, and opened again by who lost them.
+/// The most inbound broker streams in their handshake at a time. Further ones are dropped, and their diallers retry.
 const MAX_PENDING_HANDSHAKES: usize = 512;
 
-/// The protocols of brokers and clients, before anybody can open a stream.
+/// The inbound streams of the broker and client protocols. They are registered before the node listens.
 pub(crate) struct Acceptors {
     control: IncomingStreams,
     data: IncomingStreams,
@@ -32,7 +32,8 @@ impl Acceptors {
         })
     }
 
-    /// One task for each protocol, which does nothing but accept: streams that come while it does something else are lost.
+    /// Spawns one task per protocol. It does nothing but accept, because libp2p drops streams that arrive while it is
+    /// busy.
     pub(crate) fn spawn(self, context: &Shared) {
         let awaited = Arc::new(PendingDataStreams::default());
         let slots = Arc::new(Semaphore::new(MAX_PENDING_HANDSHAKES));

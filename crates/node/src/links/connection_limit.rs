@@ -1,25 +1,24 @@
-//! Open files: each connection is one, and the system lets a process have only so many.
+//! Derives connection limits from the process's limit on open files, since each connection needs one.
 
-/// What a node has open besides its connections: listeners, the data directory, look-ups of names, the runtime's own.
+/// The files that a node needs besides connections: listeners, the data directory, DNS lookups and the runtime.
 const RESERVED_FILES: u32 = 32;
-/// The most connections that are kept free for links, be it dialled ones or others' to this broker.
+/// The most connections reserved for links, in each direction.
 const MAX_RESERVED_FOR_LINKS: u32 = 256;
-/// Connections from outside that may be at their beginnings.
+/// The most inbound connections in their transport handshake.
 const MAX_PENDING: u32 = 1_024;
 
-/// How many connections there may be from outside.
+/// The limits on inbound connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ConnectionLimit {
-    /// At their beginnings.
+    /// Connections in their transport handshake.
     pub(crate) max_pending: u32,
-    /// That stand.
     pub(crate) max_established: u32,
-    /// That stand when no further clients are taken in: what is left is for links.
+    /// The number of established connections above which clients are refused. The rest is reserved for links.
     pub(crate) max_for_clients: u32,
 }
 
 impl ConnectionLimit {
-    /// Raises the limit of open files as far as the system lets anybody, and shares out what there is.
+    /// Raises the limit on open files as far as an unprivileged process may, and divides it up.
     pub(crate) fn from_system() -> ConnectionLimit {
         let files = raise_limit();
         let room = ConnectionLimit::of(files);
@@ -38,7 +37,7 @@ impl ConnectionLimit {
 #[cfg(unix)]
 fn raise_limit() -> u32 {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-    /// What macOS grants at most, whatever it says.
+    /// The most that macOS grants, whatever hard limit it reports.
     const MACOS_MAX_FILES: u64 = 10_240;
     let limit = getrlimit(Resource::Nofile);
     for wanted in [limit.maximum, Some(MACOS_MAX_FILES)] {

@@ -1,4 +1,4 @@
-//! Control that waits for a neighbour: encoded, in order, never dropped.
+//! The queue of control messages for a neighbour. They are stored encoded and in order, and are never dropped.
 
 use bytes::BytesMut;
 use enroute_broker::Message;
@@ -10,7 +10,7 @@ use tokio::sync::Notify;
 pub(crate) struct ControlQueue {
     state: Mutex<State>,
     filled: Notify,
-    /// Of the protocol that the neighbour speaks.
+    /// The neighbour's protocol version.
     version: u16,
     max_bytes: usize,
 }
@@ -21,7 +21,7 @@ struct State {
     finished: bool,
 }
 
-/// Why control cannot be queued: the link is to be closed, since nothing of it may be left out.
+/// The reason why a message cannot be queued. The link must then be closed, because no message may be skipped.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ControlError {
     #[error("the neighbour does not keep up: {waiting} bytes of control wait for it, at most {bound} may")]
@@ -51,7 +51,7 @@ impl ControlQueue {
         Ok(())
     }
 
-    /// Appends last words; nothing is taken in afterwards.
+    /// Appends the goodbye, and ignores all later messages.
     pub(crate) fn finish(&self, goodbye_frame: &[u8]) {
         let mut state = self.state.lock();
         if !state.finished {
@@ -62,7 +62,7 @@ impl ControlQueue {
         self.filled.notify_one();
     }
 
-    /// Waits for something to write and takes all of it; `None` when finished and empty.
+    /// Waits for queued bytes and takes all of them. Returns `None` when the queue is finished and empty.
     pub(crate) async fn take(&self) -> Option<BytesMut> {
         loop {
             {
@@ -78,7 +78,6 @@ impl ControlQueue {
         }
     }
 
-    /// Bytes waiting.
     pub(crate) fn waiting_bytes(&self) -> usize {
         self.state.lock().bytes.len()
     }

@@ -1,4 +1,4 @@
-//! Events that wait for a neighbour: bounded, and known one by one until their first byte has gone out.
+//! The bounded queue of events for a neighbour. It tracks each event until its first byte has been written.
 
 use crate::config::FullLink;
 use crate::event_loop::backlog::{Backlog, Queued};
@@ -9,19 +9,19 @@ use enroute_wire::{DataFrame, FrameReader, Traffic, carries, encode_event_frame,
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use tokio::sync::Notify;
 
-/// Filled by the event loop, emptied by the link's event writer; what is untouched when the link dies is taken back.
+/// Filled by the event loop, and emptied by the link's event writer. Unsent events are taken back when the link fails.
 pub(crate) struct EventQueue {
     state: Mutex<State>,
     filled: Notify,
-    /// Of the protocol that the neighbour speaks.
+    /// The neighbour's protocol version.
     version: u16,
 }
 
 struct State {
     waiting: Backlog,
-    /// What the writer has taken last.
+    /// The chunk that the writer took last.
     writing: Bytes,
-    /// Where in `writing` the first event stands of which no byte has gone out.
+    /// The offset in `writing` of the first event of which no byte has been written.
     begun: usize,
 }
 
@@ -36,7 +36,7 @@ impl EventQueue {
         EventQueue { state, filled: Notify::new(), version }
     }
 
-    /// Appends an event, by the policy.
+    /// Queues an event, subject to the policy.
     pub(crate) fn push(&self, frame: &EventFrame) -> Queued {
         let mut state = self.state.lock();
         if !carries(self.version, &frame.event) {
@@ -45,7 +45,7 @@ impl EventQueue {
         state.waiting.put(event_frame_size(frame), |out| encode_event_frame(frame, out))
     }
 
-    /// Wakes the link's event writer: something has been put in.
+    /// Wakes the link's event writer.
     pub(crate) fn wake(&self) {
         self.filled.notify_one();
     }
@@ -55,13 +55,13 @@ impl EventQueue {
         MutexGuard::map(self.state.lock(), |state| &mut state.waiting)
     }
 
-    /// Nothing is taken in any more; what waits still goes out.
+    /// Rejects new events. Queued ones are still written.
     pub(crate) fn finish(&self) {
         self.state.lock().waiting.finish();
         self.filled.notify_one();
     }
 
-    /// Waits for events and takes a write's worth of them; `None` when finished and empty.
+    /// Waits for events and takes one write's worth. Returns `None` when the queue is finished and empty.
     pub(crate) async fn take(&self) -> Option<Bytes> {
         loop {
             {
@@ -80,8 +80,8 @@ impl EventQueue {
         }
     }
 
-    /// The first `bytes` of what was taken last have gone to the transport: the events begun are out of our hands. Returns how
-    /// many more than before.
+    /// Records that the first `bytes` of the current chunk have gone to the transport, so the events that begin there
+    /// cannot be taken back. Returns the number of events that this call adds.
     pub(crate) fn written(&self, bytes: usize) -> u64 {
         let mut state = self.state.lock();
         let mut events = 0;
@@ -92,7 +92,7 @@ impl EventQueue {
         events
     }
 
-    /// Ends the queue and takes back all events of which no byte has gone out, in order.
+    /// Finishes the queue, and returns all events of which no byte has been written, in order.
     pub(crate) fn take_unsent(&self) -> Vec<EventFrame> {
         let mut state = self.state.lock();
         state.waiting.finish();
@@ -102,7 +102,7 @@ impl EventQueue {
         let mut read = |bytes: &[u8]| {
             frames.push(bytes);
             while let Ok(Some(frame)) = frames.next_frame() {
-                // What this side has encoded is read again.
+                // These frames were encoded by this queue, so decoding cannot fail.
                 if let Ok(DataFrame::Event(event)) = DataFrame::decode(frame) {
                     unsent.push(event);
                 }
@@ -115,12 +115,12 @@ impl EventQueue {
         unsent
     }
 
-    /// Events dropped, most of them because too much waited.
+    /// The number of dropped events.
     pub(crate) fn dropped(&self) -> u64 {
         self.state.lock().waiting.dropped
     }
 
-    /// Events waiting.
+    /// The number of queued events.
     pub(crate) fn waiting(&self) -> usize {
         self.state.lock().waiting.events.frames()
     }
@@ -142,7 +142,7 @@ mod tests {
         EventQueue::new(1, FullLink::Drop, max_events, max_bytes)
     }
 
-    /// Whether it was taken.
+    /// Returns whether the event was accepted.
     fn push(queue: &EventQueue, sequence: u64, size: usize) -> bool {
         let before = queue.dropped();
         assert_eq!(queue.push(&frame(sequence, size)).outcome, PushOutcome::Done);

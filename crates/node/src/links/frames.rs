@@ -1,4 +1,4 @@
-//! Frames off a byte stream, and bytes onto it.
+//! Reads frames from a byte stream, and writes bytes to it.
 
 use enroute_wire::{Frame, FrameReader, Traffic, WireError};
 use futures::FutureExt;
@@ -7,16 +7,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadHalf, WriteHalf};
 
-/// Bytes read at a time: there may be very many streams, and only few bring much. A read that is filled is followed by a larger
-/// one, until one brings little.
+/// The sizes of reads. There may be very many streams and few are busy, so a stream starts small, moves up after a full
+/// read, and moves down after a short one.
 const READ_SIZES: [usize; 3] = [1 << 10, 8 << 10, 64 << 10];
-/// A read that fills no more than this part of the room is followed by a smaller one.
+/// A read that fills at most this fraction of its buffer is followed by a smaller one.
 const SHRINK_DIVISOR: usize = 8;
 
-/// More than any hello has.
 const MAX_HELLO_BYTES: usize = 4 << 10;
 
-/// One direction of a stream, cut into frames.
+/// Splits the inbound direction of a stream into frames.
 pub(crate) struct FramedReader<R> {
     reader: R,
     frames: FrameReader,
@@ -24,7 +23,7 @@ pub(crate) struct FramedReader<R> {
     reads: Arc<AtomicU64>,
 }
 
-/// Why there are no more frames.
+/// The reason why no frame can be read.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ReadError {
     #[error(transparent)]
@@ -40,22 +39,23 @@ impl<R: AsyncRead + Unpin> FramedReader<R> {
         FramedReader { reader, frames: FrameReader::new(traffic), read_size: READ_SIZES[0], reads: Arc::default() }
     }
 
-    /// Grows with every read that has brought something, be it only a part of a frame.
+    /// A counter of the reads that returned data, even part of a frame.
     pub(crate) fn reads(&self) -> Arc<AtomicU64> {
         Arc::clone(&self.reads)
     }
 
-    /// Waits for the first frame, which is a hello and so a short one: whoever has not said who it is has no more room.
+    /// Waits for the first frame. It must be a short hello, so that an unidentified peer cannot make the node buffer
+    /// much.
     pub(crate) async fn hello(&mut self) -> Result<Option<Frame>, ReadError> {
         self.next_within(MAX_HELLO_BYTES).await
     }
 
-    /// Waits for a frame; `None` if the stream has ended after a whole frame. Cancelling the wait loses nothing.
+    /// Waits for a frame. Returns `None` if the stream ends between frames. This method is cancel safe.
     pub(crate) async fn next(&mut self) -> Result<Option<Frame>, ReadError> {
         self.next_within(usize::MAX).await
     }
 
-    /// As long as no more than so many bytes are there without being a whole frame.
+    /// As [`FramedReader::next`], but fails if more than `limit` bytes are buffered without forming a frame.
     async fn next_within(&mut self, limit: usize) -> Result<Option<Frame>, ReadError> {
         loop {
             if let Some(frame) = self.frames.next_frame()? {
@@ -75,7 +75,7 @@ impl<R: AsyncRead + Unpin> FramedReader<R> {
         }
     }
 
-    /// So many bytes have been read, of a room of so many.
+    /// Records a read of `count` bytes into a buffer of `size`, and adapts the size of the next read.
     fn record_read(&mut self, count: usize, size: usize) {
         self.reads.fetch_add(1, Ordering::Relaxed);
         self.frames.filled(count);
@@ -87,8 +87,8 @@ impl<R: AsyncRead + Unpin> FramedReader<R> {
         }
     }
 
-    /// A further frame if it is here already, or can be read without waiting. The end of the stream is told by
-    /// [`FramedReader::next`], which must be called next when there is none here.
+    /// Returns the next frame if it is buffered or can be read without waiting. After `None`, the caller must use
+    /// [`FramedReader::next`], which also reports the end of the stream.
     pub(crate) fn next_ready(&mut self) -> Result<Option<Frame>, ReadError> {
         loop {
             if let Some(frame) = self.frames.next_frame()? {
@@ -104,7 +104,7 @@ impl<R: AsyncRead + Unpin> FramedReader<R> {
         }
     }
 
-    /// What has been read already.
+    /// The frames that are already buffered.
     pub(crate) fn buffered(&mut self) -> &mut FrameReader {
         &mut self.frames
     }
@@ -115,7 +115,7 @@ impl<R: AsyncRead + Unpin> FramedReader<R> {
 }
 
 impl<S: AsyncRead + AsyncWrite> FramedReader<S> {
-    /// After the hellos: the same frames over the reading half of the stream, and the half to write to.
+    /// Splits the stream after the handshake into a reader, which keeps the buffered frames, and a write half.
     pub(crate) fn split(self) -> (FramedReader<ReadHalf<S>>, WriteHalf<S>) {
         let (reader, writer) = tokio::io::split(self.reader);
         (FramedReader { reader, frames: self.frames, read_size: self.read_size, reads: self.reads }, writer)

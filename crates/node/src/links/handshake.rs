@@ -1,9 +1,9 @@
-//! How a connection to another broker becomes a link: hellos before anything else.
+//! The handshake that turns a connection to another broker into a link.
 //!
-//! The broker that dialled opens the control stream and sends its hello; the other answers, or refuses and says why. Then the
-//! dialling one opens the data stream and names the link on it; the other repeats that. Only when both streams are
-//! acknowledged is there a link: an acceptor that is not polled in time loses streams without a word, and then nothing but the
-//! missing answer tells.
+//! The dialler opens the control stream and sends its hello. The other broker acknowledges it, or refuses it with a
+//! reason. The dialler then opens the data stream and sends the link's id, which the other broker echoes. The link
+//! exists only when both streams are acknowledged, because an acceptor that is not polled in time drops streams
+//! silently, and only the missing reply reveals that.
 
 use crate::context::Shared;
 use crate::links::frames::{FramedReader, ReadError, write};
@@ -23,29 +23,29 @@ use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::sync::oneshot;
 use tokio_util::compat::{Compat, FuturesAsyncReadCompatExt};
 
-/// How long one step may take.
+/// The timeout of each step of the handshake.
 const STEP_TIMEOUT: Duration = Duration::from_secs(5);
-/// Streams are opened again if they are lost unanswered, this often in all.
+/// The most attempts to open a stream that is dropped without a reply.
 const MAX_ATTEMPTS: u32 = 9;
-/// The longest wait before the second try; it doubles with each. Chance decides how much of it is waited, which spreads those
-/// that have lost theirs to each other.
+/// The longest delay before the second attempt. It doubles with each attempt. The actual delay is a random part of it,
+/// which spreads out diallers whose streams have displaced each other.
 const INITIAL_RETRY_DELAY: Duration = Duration::from_millis(10);
-/// What a link costs until the way has been measured.
+/// The cost of a link until its round-trip time has been measured.
 const INITIAL_COST: u32 = 1;
 
-/// Frames over a whole stream.
+/// A stream that has not been split yet.
 pub(crate) type FramedStream = FramedReader<Compat<Stream>>;
 
-/// Both streams of a link, after the hellos.
+/// Both streams of a link, after the handshake.
 pub(crate) struct Established {
     pub(crate) peer: PeerId,
-    /// Of the protocol that both sides speak.
+    /// The negotiated protocol version.
     pub(crate) version: u16,
     /// The neighbour's hello.
     pub(crate) hello: Hello,
     /// The incarnation that this broker sent in its own hello.
     own_incarnation: u64,
-    /// How long a hello took to be answered, the faster of the two, if this side has dialled.
+    /// The faster round trip of the two hellos, if this broker dialled.
     pub(crate) round_trip: Option<Duration>,
     pub(crate) control: FramedStream,
     pub(crate) data: FramedStream,
@@ -70,19 +70,18 @@ impl Established {
     }
 }
 
-/// Why there is no link.
+/// The reason why a handshake failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum HandshakeError {
-    /// The other side does not want this broker.
+    /// The other broker refused this one.
     #[error("refused by the other side: {0}")]
     RefusedByPeer(String),
-    /// The other side has enough links, and this broker can do without one to it.
+    /// The other broker has enough links, and is reachable by another path.
     #[error("refused by the other side: {0}")]
     Full(String),
-    /// This side does not want the other.
+    /// This broker refused the other one.
     #[error("{}", .0.text)]
     RefusedLocally(HelloRefused),
-    /// The other side is no broker.
     #[error("the remote peer is not an Enroute broker: it does not support {0}")]
     NotABroker(String),
     #[error("{0}")]
@@ -97,7 +96,7 @@ pub(crate) enum HandshakeError {
     Timeout,
 }
 
-/// Streams of links whose control stream is acknowledged and whose data stream is yet to come.
+/// The links whose control stream is acknowledged and whose data stream has not arrived yet.
 #[derive(Default)]
 pub(crate) struct PendingDataStreams {
     waiting: Mutex<BTreeMap<(PeerId, BrokerId, u64), oneshot::Sender<FramedStream>>>,
@@ -117,7 +116,7 @@ impl PendingDataStreams {
     }
 }
 
-/// The dialling side. `spare` says whether there is another path to the other side.
+/// Performs the dialler's side of the handshake. `spare` says whether another path to the peer exists.
 pub(crate) async fn dial(
     context: &Shared,
     streams: &mut Control,
@@ -162,8 +161,8 @@ pub(crate) async fn dial(
     Ok(Established { peer, version, hello: answer, own_incarnation, round_trip, control, data })
 }
 
-/// Opens a stream, sends its first frame and waits for the first one to come back; how long that took. A stream that is lost
-/// without an answer is opened again.
+/// Opens a stream, sends its first frame and waits for the reply. Also returns the round-trip time. A stream that is
+/// dropped without a reply is opened again.
 async fn open(
     streams: &mut Control,
     peer: PeerId,
@@ -175,7 +174,7 @@ async fn open(
     for attempt in 0..MAX_ATTEMPTS {
         if attempt > 0 {
             let wait = INITIAL_RETRY_DELAY * (1 << (attempt - 1));
-            tokio::time::sleep(wait.mul_f64(rand::random::<f64>())).await; // sleep: before trying again
+            tokio::time::sleep(wait.mul_f64(rand::random::<f64>())).await; // sleep: retry delay
         }
         let tried = tokio::time::timeout(STEP_TIMEOUT, async {
             let stream = streams.open_stream(peer, StreamProtocol::new(protocol)).await.map_err(|e| match e {
@@ -197,7 +196,8 @@ async fn open(
     Err(last)
 }
 
-/// The side that was dialled: the control stream comes first, then the data stream by way of `awaited`.
+/// Performs the acceptor's side of the handshake. `stream` is the control stream, and the data stream arrives through
+/// `awaited`.
 pub(crate) async fn accept(
     context: &Shared,
     awaited: &PendingDataStreams,
@@ -226,7 +226,7 @@ pub(crate) async fn accept(
     Ok(Established { peer, version, hello, own_incarnation, round_trip: None, control, data })
 }
 
-/// Hands a data stream that has come to the link it belongs to.
+/// Passes an inbound data stream to the handshake that waits for it.
 pub(crate) async fn accept_data(
     awaited: &PendingDataStreams,
     peer: PeerId,
@@ -245,7 +245,7 @@ pub(crate) async fn accept_data(
     link.send(data).map_err(|_| HandshakeError::Ended)
 }
 
-/// Reads the hello and judges it.
+/// Reads and validates the dialler's hello.
 async fn read_hello(context: &Shared, peer: PeerId, control: &mut FramedStream) -> Result<Hello, HandshakeError> {
     let refuse = |code, text: String| Err(HandshakeError::RefusedLocally(HelloRefused::new(code, text)));
     let frame = tokio::time::timeout(STEP_TIMEOUT, control.hello()).await.map_err(|_| HandshakeError::Timeout)?;
@@ -292,7 +292,7 @@ async fn read_hello(context: &Shared, peer: PeerId, control: &mut FramedStream) 
     Ok(hello)
 }
 
-/// A broker's id follows from the key that the connection has proven.
+/// Checks that the broker id is derived from the key that the connection has authenticated.
 fn check_id(peer: PeerId, hello: &Hello) -> Result<(), HandshakeError> {
     let expected = BrokerId::of_peer(&peer.to_string());
     if hello.broker == expected {
@@ -304,7 +304,7 @@ fn check_id(peer: PeerId, hello: &Hello) -> Result<(), HandshakeError> {
     )))
 }
 
-/// Whoever passes on no signatures is of no use as a neighbour where everything must be signed.
+/// Refuses a core broker that cannot forward signatures if this broker requires them.
 fn check_signature_support(context: &Shared, hello: &Hello) -> Result<(), HandshakeError> {
     let signs = BROKER_VERSIONS.highest_common(hello.versions).is_ok_and(enroute_wire::signs);
     if signs || hello.role != Role::Core || context.settings.signatures == Signatures::Check {
@@ -324,7 +324,6 @@ fn encode_data_hello(hello: DataHello) -> Result<BytesMut, HandshakeError> {
     or_protocol_error(DataFrame::Hello(hello).encode(&mut bytes)).map(|()| bytes)
 }
 
-/// An error of the wire as one of the handshake.
 fn or_protocol_error<T>(result: Result<T, WireError>) -> Result<T, HandshakeError> {
     result.map_err(|error| HandshakeError::Protocol(error.to_string()))
 }
@@ -336,7 +335,7 @@ async fn send(stream: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) -> Result<()
     }
 }
 
-/// Last words; whether they arrive makes no difference any more.
+/// Sends a final frame and closes the stream. Failures are ignored.
 pub(crate) async fn send_and_close(stream: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) {
     if send(stream, bytes).await.is_ok() {
         let _ = tokio::time::timeout(STEP_TIMEOUT, stream.shutdown()).await;

@@ -1,4 +1,7 @@
-//! A link: four tasks over two streams, and what happens when it ends.
+//! Links to other brokers, and the libp2p swarm that carries them and the connections of clients.
+//!
+//! A link has a control stream and a data stream, each with a reader task and a writer task. This file runs those tasks
+//! and handles the end of the link.
 
 pub(crate) mod acceptors;
 pub(crate) mod connection_limit;
@@ -35,41 +38,38 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tracing::Instrument;
 
-/// How long a link that is being closed in good order may take to drain.
+/// The longest time for which a link drains during a graceful close.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
-/// A link that is gone before this has not proven itself: the neighbour may have refused it.
+/// A link that ends sooner than this counts as a failed attempt, because the neighbour may have refused it.
 const MIN_STABLE_TIME: Duration = Duration::from_secs(5);
-/// Signs of life that may fail to come.
 const MAX_MISSED_HEARTBEATS: u32 = 3;
-/// Control that may take long.
+/// A batch of control messages above this size is split, because the core may take long for it.
 const SPLIT_THRESHOLD_BYTES: usize = 8 << 10;
 
-/// What the event loop holds of a link.
+/// The state of a link that its tasks share with the event loop.
 pub(crate) struct Link {
     pub(crate) id: LinkId,
     pub(crate) neighbour: Neighbour,
     software: String,
     dialled: bool,
-    /// Time between signs of life to the neighbour.
     heartbeat_interval: Duration,
     control: ControlQueue,
     pub(crate) events: EventQueue,
     pub(crate) batch_sizer: BatchSizer,
-    /// Of a link to a leaf broker: what may pass.
+    /// Present on a link to a leaf broker.
     authorizer: Option<LeafAuthorizer>,
     counts: Counts,
-    /// Grow with every read on either stream.
+    /// The read counters of both streams.
     reads: [Arc<AtomicU64>; 2],
     /// The first goodbye of either side.
     goodbye: OnceLock<Goodbye>,
 }
 
-/// What the software of neighbours is called, also of those that have gone.
+/// The software and names of current and past neighbours.
 #[derive(Default)]
 pub(crate) struct PastNeighbours(BTreeMap<BrokerId, String>);
 
 impl PastNeighbours {
-    /// So many are remembered.
     const MAX_ENTRIES: usize = 256;
 
     pub(crate) fn note(&mut self, link: &Link) {
@@ -96,31 +96,31 @@ struct Counts {
     event_bytes_received: AtomicU64,
 }
 
-/// Why a task of a link has ended.
+/// The reason why one of a link's tasks has ended.
 enum TaskEnd {
-    /// This side has closed the link, and all has been written.
+    /// This broker has closed the link, and everything is written.
     Drained,
-    /// The other side sends no more events.
+    /// The neighbour has closed the data stream.
     EventsEnded,
-    /// The other side has closed the link in good order.
+    /// The neighbour has closed the link gracefully.
     Goodbye(Goodbye),
-    /// It is broken.
+    /// The connection has failed.
     Broken(String),
-    /// The neighbour has sent what cannot be read.
+    /// The neighbour has sent an invalid frame.
     Unreadable(WireError),
-    /// The neighbour passes on what others have not said.
+    /// The neighbour has forwarded a record with an invalid signature.
     Forged(String),
-    /// Nothing has been heard for too long.
+    /// The heartbeat timeout has expired.
     Silent,
 }
 
 impl Link {
-    /// For people.
+    /// The neighbour's label for logs and the status.
     pub(crate) fn neighbour_name(&self) -> String {
         broker_label(self.neighbour.broker, &self.software)
     }
 
-    /// Queues control; false if that cannot be, and the link is being closed for it.
+    /// Queues a control message. If that fails, it closes the link and returns false.
     pub(crate) fn send(&self, message: &Message) -> bool {
         match self.control.push(message) {
             Ok(()) => {
@@ -135,7 +135,7 @@ impl Link {
         }
     }
 
-    /// Queues an event; whether whoever has brought it should be held back, and whether that [wakes](EventQueue::wake).
+    /// Queues an event, unless the neighbour is a leaf broker that may not receive it.
     pub(crate) fn forward(&self, frame: &EventFrame) -> Queued {
         let Some(authorizer) = &self.authorizer else { return self.events.push(frame) };
         authorizer.filter_outbound(frame).map_or(Queued::NOTHING, |frame| self.events.push(&frame))
@@ -148,7 +148,7 @@ impl Link {
             .map(|authorizer| enroute_broker::InputExt::LeafRights { link: self.id, readable: authorizer.readable() })
     }
 
-    /// Closes the link when what is queued has gone out.
+    /// Closes the link after its queues have been written.
     pub(crate) fn close(&self, goodbye: Goodbye) {
         self.goodbye.get_or_init(|| goodbye.clone());
         self.send_goodbye(goodbye);
@@ -187,7 +187,7 @@ impl Link {
     }
 }
 
-/// Runs a link from its hellos to its end. `target` is what was dialled for it, if this side dialled.
+/// Runs a link from the end of its handshake until it closes. `target` is present if this broker dialled.
 pub(crate) async fn run(context: Shared, established: Established, target: Option<DialTarget>) {
     let neighbour = established.neighbour();
     let Established { peer, version, hello, round_trip, control, data, .. } = established;
@@ -229,7 +229,7 @@ pub(crate) async fn run(context: Shared, established: Established, target: Optio
         let core_links = usize::from(role == Role::Core);
         context.core_links.fetch_add(core_links, Ordering::Relaxed);
         if role != Role::Leaf {
-            // The swarm's task ends after this one.
+            // The swarm task outlives this one.
             let _ = context.swarm.send(SwarmCommand::LinkUp { peer, target }).await;
         }
         tracing::info!(%peer, dialled, "{} up", link_kind(role));
@@ -247,7 +247,7 @@ pub(crate) async fn run(context: Shared, established: Established, target: Optio
         context.core_links.fetch_sub(core_links, Ordering::Relaxed);
         tracing::info!(%peer, reason, "{} down", link_kind(role));
         let _ = context.traffic.send(Traffic::LinkEnded(link.id)).await;
-        // Nobody dials a leaf broker: it comes back by itself.
+        // A leaf broker is never dialled. It reconnects by itself.
         if role != Role::Leaf {
             let _ = context.swarm.send(SwarmCommand::LinkDown { peer, reason, loss }).await;
         }
@@ -267,7 +267,7 @@ fn is_failure(goodbye: Option<&Goodbye>, neighbour: Role) -> bool {
     }
 }
 
-/// What a link is called, by what the neighbour is on it.
+/// The term for a link in the log, by the neighbour's role.
 fn link_kind(neighbour: Role) -> &'static str {
     match neighbour {
         Role::Core => "link",
@@ -276,7 +276,7 @@ fn link_kind(neighbour: Role) -> &'static str {
     }
 }
 
-/// Runs the four tasks of a link; how and why it has ended.
+/// Runs the four tasks of a link, and returns how and why it ended.
 async fn serve(context: &Shared, link: &Arc<Link>, control: FramedStream, data: FramedStream) -> (LinkLoss, String) {
     let (control, control_writer) = control.split();
     let (data, data_writer) = data.split();
@@ -294,7 +294,7 @@ async fn serve(context: &Shared, link: &Arc<Link>, control: FramedStream, data: 
     let first = first.unwrap_or_else(|error| TaskEnd::Broken(format!("a task failed: {error}")));
     let ended = match first {
         TaskEnd::Drained => {
-            // The other task still drains, and what the neighbour has sent is still taken in.
+            // The other writer is still draining, and the neighbour's last frames are still read.
             drain(&mut writers, &mut readers, link).await;
             (LinkLoss::Stable, "closed by this broker".into())
         }
@@ -334,7 +334,7 @@ async fn serve(context: &Shared, link: &Arc<Link>, control: FramedStream, data: 
     ended
 }
 
-/// Closes a link over which nothing more is taken in.
+/// Closes a link because the neighbour has sent an invalid message.
 fn close_for_violation(context: &Shared, link: &Link, goodbye: Goodbye, reason: String) {
     let peer_id = link.neighbour.peer_id.to_string();
     tracing::warn!(%peer_id, reason, "closing the link: the neighbour sent an invalid message");
@@ -342,8 +342,8 @@ fn close_for_violation(context: &Shared, link: &Link, goodbye: Goodbye, reason: 
     link.close(goodbye);
 }
 
-/// Lets both directions come to their ends, within bounds: what this side has queued still goes out, and what the other
-/// side has sent is still taken in. Gives the other side's last words.
+/// Waits up to [`DRAIN_TIMEOUT`] until both directions end, so that queued frames are written and the neighbour's last
+/// ones are read. Returns the neighbour's goodbye.
 async fn drain(first: &mut JoinSet<TaskEnd>, second: &mut JoinSet<TaskEnd>, link: &Link) -> Option<Goodbye> {
     link.send_goodbye(Goodbye::Other(ShortText::clip("closed by the other side")));
     let mut goodbye = None;
@@ -368,8 +368,8 @@ fn closed_by_neighbour(goodbye: &Goodbye) -> (LinkLoss, String) {
     (loss, format!("closed by the neighbour: {goodbye}"))
 }
 
-/// Ends when nothing has come for too long. Counts its own ticks and not the time, so that a moment in which this whole process
-/// was held up is not taken for the neighbour's silence.
+/// Returns when nothing has been received for too long. It counts ticks instead of elapsed time, so that a pause of
+/// this process is not mistaken for the neighbour's silence.
 async fn heartbeat_timeout(link: &Link, keep_alive: Duration) -> TaskEnd {
     let mut ticks = tokio::time::interval(keep_alive);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -385,7 +385,7 @@ async fn heartbeat_timeout(link: &Link, keep_alive: Duration) -> TaskEnd {
     }
 }
 
-/// Letters that are long together may keep the core busy for long: it takes them one by one, and events between them.
+/// Splits a large batch into single messages, so that the core can handle events between them.
 fn split_large_batch(message: Message, size: usize) -> Vec<Message> {
     match message {
         Message::Routed(Letters(letters)) if size > SPLIT_THRESHOLD_BYTES => {
@@ -449,7 +449,7 @@ async fn read_events<R: AsyncRead + Unpin>(context: Shared, link: Arc<Link>, mut
     loop {
         let mut next = match frames.next().await {
             Ok(Some(frame)) => Some(frame),
-            // The control stream says why.
+            // The reason arrives on the control stream.
             Ok(None) => return TaskEnd::EventsEnded,
             Err(error) => return failed(error),
         };
@@ -499,7 +499,7 @@ async fn write_control<W: AsyncWrite + Unpin>(link: Arc<Link>, mut writer: W) ->
         return TaskEnd::Broken(error.to_string());
     }
     loop {
-        // Any control shows that this side lives.
+        // Any control message also serves as a heartbeat.
         let bytes = match tokio::time::timeout(link.heartbeat_interval, link.control.take()).await {
             Ok(Some(bytes)) => bytes,
             Ok(None) => break,
@@ -527,7 +527,7 @@ async fn write_events<W: AsyncWrite + Unpin>(link: Arc<Link>, mut writer: W) -> 
                 Err(error) => return TaskEnd::Broken(error.to_string()),
             }
         }
-        // While there is more to write, the transport need not be hurried.
+        // A flush is needed only when the queue is empty.
         if link.events.waiting() == 0
             && let Err(error) = writer.flush().await
         {

@@ -1,4 +1,4 @@
-//! The swarm's task: listens, dials, and has hellos said over what it has dialled.
+//! The swarm task: it listens, dials, and starts the handshake on each connection that it has dialled.
 
 use crate::context::Shared;
 use crate::event_loop::ControlInput;
@@ -22,43 +22,42 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-/// What others ask of the swarm's task.
+/// A command to the swarm task.
 pub(crate) enum SwarmCommand {
-    /// Keep a link to whoever is there.
+    /// Keep a link to this address.
     Connect(Multiaddr),
-    /// A link stands; `target` is what was dialled for it, if this side dialled.
+    /// A link is up. `target` is present if this broker dialled.
     LinkUp { peer: PeerId, target: Option<DialTarget> },
-    /// A link is gone.
+    /// A link is down.
     LinkDown { peer: PeerId, reason: String, loss: LinkLoss },
-    /// What was dialled has not become a link; if because there is no room, there are other paths to it.
+    /// A handshake has failed. `full` means that the peer has enough links and is reachable by another path.
     DialFailed { target: DialTarget, reason: String, full: bool },
-    /// What is known of all brokers, to choose neighbours from; answered with the text of the file of members if that is another
-    /// one now.
+    /// A snapshot from which to choose neighbours. The reply is the text of the address book if that has changed.
     Topology { known: Vec<KnownBroker>, remember: oneshot::Sender<Option<String>> },
-    /// For the status.
+    /// Asks for this task's part of the status.
     Status(oneshot::Sender<DialStatus>),
 }
 
-/// What a dial is for.
+/// The broker that a dial is for.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum DialTarget {
-    /// One of the addresses to keep a link to.
+    /// An entry of [`Peers`].
     Peer(usize),
     /// A member that this broker has chosen.
     Member(BrokerId),
 }
 
-/// The status, as far as this task knows it.
+/// The swarm task's part of the status.
 pub(crate) struct DialStatus {
     pub(crate) peers: Vec<PeerStatus>,
     /// The addresses of the peers that have declined a link because they have enough.
     pub(crate) full_peers: Vec<String>,
     pub(crate) members: Vec<MemberStatus>,
-    /// Why there are links, by peer id.
+    /// The origin of each link, by peer id.
     pub(crate) reasons: BTreeMap<String, LinkReason>,
 }
 
-/// Logs why there is no link, and remembers it for the status if somebody refused.
+/// Logs a failed handshake, and records a refusal for the status.
 pub(crate) fn report_handshake_error(context: &Shared, peer: PeerId, error: &HandshakeError) {
     match error {
         HandshakeError::RefusedLocally(_) | HandshakeError::Protocol(_) => {
@@ -81,15 +80,15 @@ pub(crate) fn report_handshake_error(context: &Shared, peer: PeerId, error: &Han
     }
 }
 
-/// The task's state. Only that of a `FULL_FEATURED` node has the code for a mesh.
+/// The state of the swarm task. Only a `FULL_FEATURED` node includes the code that chooses neighbours.
 pub(crate) struct SwarmTask<const FULL_FEATURED: bool> {
     context: Shared,
     swarm: Swarm<Behaviour>,
     streams: Control,
     peers: Peers,
-    /// None if this broker has only links that it is told of.
+    /// `None` if this broker does not choose neighbours itself.
     mesh: Option<NeighbourSelector>,
-    /// The last round trip on any connection to a peer, as long as there is one.
+    /// The last round-trip time to each connected peer.
     round_trips: HashMap<PeerId, Duration>,
     has_reported_tried: bool,
 }
@@ -109,7 +108,8 @@ impl<const FULL_FEATURED: bool> SwarmTask<FULL_FEATURED> {
         SwarmTask { context, swarm, streams, peers, mesh, round_trips: HashMap::new(), has_reported_tried: false }
     }
 
-    /// Runs until `stop`: longer than all others, whose streams live by this.
+    /// Runs until `stop` is cancelled. That happens after all other tasks have ended, because their streams need the
+    /// swarm.
     pub(crate) async fn run(mut self, mut commands: mpsc::Receiver<SwarmCommand>, stop: CancellationToken) {
         self.context.spawn_until_stopped(health::sample_periodically(self.context.clone()));
         loop {
@@ -127,7 +127,8 @@ impl<const FULL_FEATURED: bool> SwarmTask<FULL_FEATURED> {
         }
     }
 
-    /// From a port of its own: two that dial each other from the ports they listen at would meet in the middle.
+    /// Dials the peers that are due, each from a new port. Two brokers that dialled each other from their listening
+    /// ports would collide in a TCP simultaneous open.
     fn dial_due(&mut self) {
         for (entry, address) in self.peers.take_due(Instant::now()) {
             tracing::debug!(%address, "dialling");
@@ -148,8 +149,8 @@ impl<const FULL_FEATURED: bool> SwarmTask<FULL_FEATURED> {
         }
     }
 
-    /// Publications wait until each configured peer has been tried and there is a link, or all else that is remembered has been
-    /// tried too.
+    /// Releases the publications that wait at the start. That requires that each configured peer has been tried, and
+    /// that there is a link or the whole address book has been tried too.
     fn report_when_tried(&mut self) {
         let joined = !self.peers.linked().is_empty() || self.mesh.as_ref().is_none_or(NeighbourSelector::all_tried);
         if !self.has_reported_tried && joined && self.peers.all_tried() {
@@ -191,7 +192,7 @@ impl<const FULL_FEATURED: bool> SwarmTask<FULL_FEATURED> {
                 self.context.addresses.lock().retain(|other| *other != address);
                 self.announce_addresses();
             }
-            // Where files have run out this comes ten times a second.
+            // When the process is out of file descriptors, this occurs ten times a second.
             SwarmEvent::ListenerError { error, .. } => self.on_accept_error(&error.to_string()),
             SwarmEvent::IncomingConnectionError { error: ListenError::Denied { cause }, .. } => {
                 self.on_accept_error(&cause.to_string());
@@ -200,7 +201,7 @@ impl<const FULL_FEATURED: bool> SwarmTask<FULL_FEATURED> {
             SwarmEvent::Behaviour(BehaviourEvent::Ping(ping::Event { connection, result: Ok(took), peer })) => {
                 self.on_round_trip(connection, peer, took);
             }
-            // Whoever only does not speak the protocol lives.
+            // A peer that merely lacks the ping protocol is alive.
             SwarmEvent::Behaviour(BehaviourEvent::Ping(ping::Event { connection, result: Err(error), peer }))
                 if !matches!(error, ping::Failure::Unsupported) =>
             {
@@ -217,7 +218,6 @@ impl<const FULL_FEATURED: bool> SwarmTask<FULL_FEATURED> {
                     }
                 }
             }
-            // Events of libp2p of which nothing follows here.
             _ => {}
         }
     }
@@ -227,7 +227,7 @@ impl<const FULL_FEATURED: bool> SwarmTask<FULL_FEATURED> {
         self.context.connections.store(established, Ordering::Relaxed);
     }
 
-    /// Somebody is not let in, before anything can be said.
+    /// Logs an inbound connection that was rejected before any handshake.
     fn on_accept_error(&self, reason: &str) {
         if self.context.overload_log.is_due() {
             let established = self.context.connections.load(Ordering::Relaxed);
@@ -235,18 +235,18 @@ impl<const FULL_FEATURED: bool> SwarmTask<FULL_FEATURED> {
         }
     }
 
-    /// A connection that was dialled stands.
+    /// Handles a newly established outbound connection.
     fn on_dialled(&mut self, connection: ConnectionId, peer: PeerId) {
         if let Some(entry) = self.peers.dialled(connection) {
             return self.start_handshake(DialTarget::Peer(entry), peer);
         }
-        // What is to be measured first is: every connection is from its beginning.
+        // A measurement waits for the ping that every new connection starts with.
         if let Some((member, false)) = self.mesh.as_ref().and_then(|mesh| mesh.dialled(connection)) {
             self.start_handshake(DialTarget::Member(member), peer);
         }
     }
 
-    /// How long it takes to a peer and back.
+    /// Handles the result of a ping.
     fn on_round_trip(&mut self, connection: ConnectionId, peer: PeerId, took: Duration) {
         self.round_trips.insert(peer, took);
         if self.peers.is_linked(peer) {
@@ -265,10 +265,10 @@ impl<const FULL_FEATURED: bool> SwarmTask<FULL_FEATURED> {
         }
     }
 
-    /// The connection stands: the rest is between the two brokers.
+    /// Starts the broker handshake on an established connection.
     fn start_handshake(&mut self, target: DialTarget, peer: PeerId) {
         if self.peers.is_linked(peer) {
-            // Whoever is there has linked up meanwhile.
+            // The peer has been linked in the meantime.
             return match (target, &mut self.mesh) {
                 (DialTarget::Peer(entry), _) => self.peers.reached(entry, peer, Instant::now()),
                 (DialTarget::Member(member), Some(mesh)) => mesh.not_needed(member),
@@ -286,7 +286,7 @@ impl<const FULL_FEATURED: bool> SwarmTask<FULL_FEATURED> {
                 Ok(established) => links::run(context, established, Some(target)).await,
                 Err(error) => {
                     report_handshake_error(&context, peer, &error);
-                    // The swarm's task ends after this one.
+                    // The swarm task outlives this one.
                     let (reason, full) = (error.to_string(), matches!(error, HandshakeError::Full(_)));
                     let _ = context.swarm.send(SwarmCommand::DialFailed { target, reason, full }).await;
                 }
@@ -294,7 +294,7 @@ impl<const FULL_FEATURED: bool> SwarmTask<FULL_FEATURED> {
         });
     }
 
-    /// What was dialled has become a link.
+    /// Records that a dial has become a link.
     fn reached(&mut self, target: DialTarget, peer: PeerId) {
         match (target, &mut self.mesh) {
             (DialTarget::Peer(entry), _) => self.peers.reached(entry, peer, Instant::now()),
@@ -303,7 +303,7 @@ impl<const FULL_FEATURED: bool> SwarmTask<FULL_FEATURED> {
         }
     }
 
-    /// To the core, by way of the event loop. Nothing is waited for here.
+    /// Sends an input to the event loop from a new task, because the swarm task must never wait.
     fn send_to_core(&self, input: ControlInput) {
         let context = self.context.clone();
         self.context.spawn(async move {
@@ -319,7 +319,7 @@ impl<const FULL_FEATURED: bool> SwarmTask<FULL_FEATURED> {
         self.send_to_core(ControlInput::RoundTrip { neighbour: BrokerId::of_peer(&peer.to_string()), took });
     }
 
-    /// Makes the links that the mesh lacks, and gives up those that it can spare.
+    /// Opens and closes links as the selector decides. Returns the text of the address book if that has changed.
     fn update_neighbours(&mut self, known: Vec<KnownBroker>) -> Option<String> {
         let (now, linked) = (Instant::now(), self.peers.linked());
         let mesh = if FULL_FEATURED { self.mesh.as_mut()? } else { return None };
@@ -358,7 +358,7 @@ impl<const FULL_FEATURED: bool> SwarmTask<FULL_FEATURED> {
         };
         match error {
             DialError::LocalPeerId { address } => return self.on_self_dial(entry, &address.clone()),
-            // libp2p leaves out the addresses at which it listens itself, and then has none.
+            // libp2p removes its own listen addresses from a dial, which can leave none.
             DialError::NoAddresses => return self.on_self_dial(entry, &Multiaddr::empty()),
             _ => {}
         }
@@ -396,7 +396,7 @@ impl<const FULL_FEATURED: bool> SwarmTask<FULL_FEATURED> {
                     mesh.link_down(&peer, loss, reason, now);
                 }
                 if loss == LinkLoss::Silent {
-                    // The connection may look alive for minutes yet, and streams opened over it would be as dead.
+                    // The connection may look alive for minutes, and new streams over it would be dead too.
                     let _ = self.swarm.disconnect_peer_id(peer);
                 }
             }
@@ -406,7 +406,7 @@ impl<const FULL_FEATURED: bool> SwarmTask<FULL_FEATURED> {
                 (DialTarget::Member(member), Some(mesh)) => mesh.failed(member, reason, full, now),
                 (DialTarget::Member(_), None) => {}
             },
-            // Whoever has stopped waiting for these answers does not mind.
+            // The caller may have stopped waiting for these replies.
             SwarmCommand::Topology { known, remember } => drop(remember.send(self.update_neighbours(known))),
             SwarmCommand::Status(answer) => drop(answer.send(self.status())),
         }
@@ -426,7 +426,7 @@ impl<const FULL_FEATURED: bool> SwarmTask<FULL_FEATURED> {
     }
 }
 
-/// Makes a listen address known, with the peer id at its end.
+/// Records a listen address, with the peer id appended.
 pub(crate) fn add_address(context: &Shared, address: Multiaddr) {
     let address = context.with_own_id(address);
     let mut addresses = context.addresses.lock();
@@ -439,7 +439,7 @@ fn dial_options(peer: PeerId, addresses: Vec<Multiaddr>) -> DialOpts {
     DialOpts::peer_id(peer).condition(PeerCondition::Always).addresses(addresses).allocate_new_port().build()
 }
 
-/// A dial error without the layers that say nothing.
+/// Describes a dial error without its uninformative outer layers.
 fn describe(error: &DialError) -> String {
     match error {
         DialError::Transport(errors) => {

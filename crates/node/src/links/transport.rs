@@ -8,28 +8,28 @@ use libp2p::swarm::{Config, NetworkBehaviour};
 use libp2p::{Swarm, connection_limits, identify, ping};
 use std::time::Duration;
 
-/// A connection without streams is closed after this. Links and clients keep streams open all the time, so that only
-/// connections that serve for nothing go: the second one between two brokers that dialled each other.
+/// A connection without streams is closed after this time. Links and clients always have open streams, so this affects
+/// only unused connections, such as the second one between two brokers that dialled each other.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How long a connection may take to come about: a leaf broker whose uplink is out of reach tries the next one then.
+/// The timeout for establishing a connection. After it, a leaf broker tries its next uplink.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Connections to one peer: a bound on what a stranger can make us hold.
+/// Limits the resources that one untrusted peer can hold.
 const MAX_CONNECTIONS_PER_PEER: u32 = 64;
 
 #[derive(NetworkBehaviour)]
 pub(crate) struct Behaviour {
     pub(crate) streams: libp2p_stream::Behaviour,
     pub(crate) identify: identify::Behaviour,
-    /// Finds connections that have died without a word.
+    /// Detects connections that have died silently.
     pub(crate) ping: ping::Behaviour,
     pub(crate) limits: connection_limits::Behaviour,
     #[cfg(feature = "mdns")]
     pub(crate) mdns: libp2p::mdns::tokio::Behaviour,
 }
 
-/// A swarm that listens nowhere yet, and never will unless it `MAY_LISTEN`.
+/// Builds a swarm without listeners. Unless `MAY_LISTEN` is set, it can only dial.
 pub(crate) fn build<const MAY_LISTEN: bool>(
     keypair: &Keypair,
     connection_limit: ConnectionLimit,
@@ -47,8 +47,8 @@ pub(crate) fn build<const MAY_LISTEN: bool>(
     let behaviour = Behaviour {
         streams: libp2p_stream::Behaviour::new(),
         identify: identify::Behaviour::new(
-            // Without its cache nobody is dialled at an address that a connection told of: opening a stream over one that is just
-            // gone would else dial by itself, around the configured address and whatever stands there.
+            // With the address cache, opening a stream on a connection that has just closed would dial an address that
+            // the peer reported, bypassing the configured address and any proxy there.
             identify::Config::new("/enroute/1".into(), key).with_agent_version(software).with_cache_size(0),
         ),
         ping: ping::Behaviour::new(ping::Config::new()),

@@ -1,5 +1,5 @@
-//! Members of the network that a broker remembers across restarts: a text file in the data directory, an address a line,
-//! each with the peer id at its end.
+//! The brokers that this one remembers across restarts. They are stored in the data directory as one address per line,
+//! each ending in the peer id.
 
 use crate::neighbours::peers::peer_id_in;
 use libp2p::multiaddr::Protocol;
@@ -10,13 +10,10 @@ use std::io::{self, Read};
 use std::net::IpAddr;
 use std::path::Path;
 
-/// The file's name.
 pub(crate) const FILE: &str = "members";
-/// Members that are remembered.
 const MAX_MEMBERS: usize = 64;
-/// Addresses of one member that are of use.
+/// The most addresses kept for one member.
 const MAX_ADDRESSES: usize = 8;
-/// More than the file takes.
 const MAX_FILE_BYTES: u64 = 256 << 10;
 
 /// Peers and their addresses, without the peer ids at the end.
@@ -36,8 +33,8 @@ impl AddressBook {
         self.0.retain(|peer, _| wanted(peer));
     }
 
-    /// Takes in the members that are within reach, those first that are to be preferred, with the addresses they tell. One that is
-    /// out of reach stays unless its place is needed. Whether that changes anything.
+    /// Records the reachable members, which are given in order of preference, with their announced addresses. An
+    /// unreachable member stays unless its slot is needed. Returns whether anything changed.
     pub(crate) fn update(&mut self, reachable: Vec<(PeerId, Vec<Multiaddr>)>) -> bool {
         let mut changed = false;
         let within: BTreeSet<PeerId> = reachable.iter().map(|(peer, _)| *peer).collect();
@@ -56,8 +53,7 @@ impl AddressBook {
         changed
     }
 
-    /// What the file of a data directory says; nothing, with a warning, if it cannot be read. Lines that are no addresses are
-    /// left out.
+    /// Loads the file from a data directory. An unreadable file and invalid lines are skipped with a warning.
     pub(crate) fn load(data_dir: &Path) -> AddressBook {
         let path = data_dir.join(FILE);
         let mut text = Vec::new();
@@ -73,7 +69,7 @@ impl AddressBook {
         members
     }
 
-    /// The members, and how many lines are of no use.
+    /// Returns the members and the number of invalid lines.
     fn parse(text: &str) -> (AddressBook, usize) {
         let (mut members, mut bad) = (AddressBook::default(), 0);
         for line in text.lines().filter(|line| !line.trim().is_empty()) {
@@ -101,16 +97,16 @@ impl AddressBook {
     }
 }
 
-/// The addresses among those that a member tells at which it can be dialled.
+/// The dialable addresses among those that a member announces.
 pub(crate) fn usable_addresses(announced: &[String], peer: PeerId) -> Vec<Multiaddr> {
     let parsed = announced.iter().filter_map(|address| usable(&address.parse().ok()?, peer));
     parsed.take(MAX_ADDRESSES).collect()
 }
 
-/// How far an address leads.
+/// The range within which an address is meaningful.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum AddressScope {
-    /// This machine, or the cable at which it hangs.
+    /// Loopback and link-local addresses.
     Machine,
     /// Private networks.
     Network,
@@ -126,7 +122,7 @@ impl AddressScope {
         };
         let (is_near, is_private) = match ip {
             IpAddr::V4(ip) => {
-                // The second are the addresses that providers share out behind their own translation.
+                // 100.64.0.0/10 is the shared address space of carrier-grade NAT (RFC 6598).
                 let is_shared = ip.octets()[0] == 100 && ip.octets()[1] & 0xc0 == 64;
                 (ip.is_loopback() || ip.is_link_local(), ip.is_private() || is_shared)
             }
@@ -140,7 +136,7 @@ impl AddressScope {
     }
 }
 
-/// An address without the peer id; none if it is another peer's, or none that anybody could dial.
+/// Strips the peer id from an address. Returns `None` if the address names another peer or cannot be dialled.
 fn usable(address: &Multiaddr, peer: PeerId) -> Option<Multiaddr> {
     let mut bare = address.clone();
     if let Some(named) = peer_id_in(address) {

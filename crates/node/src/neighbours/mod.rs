@@ -1,8 +1,9 @@
-//! The mesh that core brokers make by themselves: what one of them remembers between two decisions, and who asks for these.
+//! Chooses a broker's neighbours. [`peers`] redials the configured ones, and [`NeighbourSelector`] adds and removes
+//! links between core brokers.
 //!
-//! A task takes a picture of the core's topology every now and then and hands it to the swarm's task, which knows of dials and
-//! connections. There [`NeighbourSelector`] makes a [`View`] of both and has [`decide`](decide()) judge it, and the swarm's task does what comes
-//! out. `decide.rs` has the rules.
+//! A task periodically takes a snapshot of the core's topology and passes it to the swarm task, which knows the dials
+//! and connections. There the selector combines both into a [`View`] and applies the rules in [`policy`]. The swarm
+//! task executes the resulting actions.
 
 mod address_book;
 pub(crate) mod peers;
@@ -29,36 +30,36 @@ use tokio::time::Instant;
 
 pub(crate) use policy::{Action, LinkLimits, Purpose};
 
-/// Between two decisions, on the average.
+/// The mean interval between decisions.
 const DECISION_INTERVAL: Duration = Duration::from_millis(500);
-/// Between two measurements of the way to somebody, on the average.
+/// The mean interval between measurements of the round-trip time to a member.
 const MEASURE_INTERVAL: Duration = Duration::from_secs(60);
-/// How long a measurement may take.
 const MEASURE_TIMEOUT: Duration = Duration::from_secs(10);
-/// The first wait after a member was not reached; it doubles.
+/// The delay after the first failed dial. It doubles with each failure.
 const INITIAL_RETRY_DELAY: Duration = Duration::from_secs(1);
-/// The longest such wait, and the one after a member had no room.
+/// The longest delay, which also applies when a member has no room for a link.
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(60);
-/// So many addresses of one host are tried in vain within [`MAX_RETRY_DELAY`]: whoever makes up members makes others dial.
+/// The most failed dials to one host within [`MAX_RETRY_DELAY`]. Without it, invented members could make brokers flood
+/// a host with dials.
 const MAX_FAILED_DIALS_PER_HOST: usize = 32;
 
-/// What the core knows of a broker, this one included.
+/// A broker in the core's topology, which includes this one.
 pub(crate) struct KnownBroker {
     pub(crate) record: Arc<LinkState>,
     pub(crate) reachable: bool,
 }
 
-/// See the module's page.
+/// The state that a broker keeps between two decisions.
 pub(crate) struct NeighbourSelector {
     me: BrokerId,
     limits: LinkLimits,
     random: StdRng,
-    /// All other brokers that may be neighbours, as the last picture had them, and those that are remembered.
+    /// The other brokers in the last snapshot, and those in the address book.
     others: BTreeMap<BrokerId, RemoteBroker>,
-    /// What the own links cost that are in sync.
+    /// The costs of this broker's synchronized links.
     costs: BTreeMap<BrokerId, u32>,
     remembered: AddressBook,
-    /// Remembered from an earlier life and not tried yet.
+    /// Brokers from an earlier run's address book that have not been dialled yet.
     untried: BTreeSet<BrokerId>,
     retries: BTreeMap<BrokerId, Retry>,
     dials: BTreeMap<BrokerId, Dial>,
@@ -68,9 +69,9 @@ pub(crate) struct NeighbourSelector {
     dropped: BTreeSet<BrokerId>,
     swap: Option<(BrokerId, BrokerId)>,
     measure_at: Instant,
-    /// How far the own addresses lead at least. Whoever is told nearer ones would meet somebody else there.
+    /// The narrowest scope of this broker's addresses. An address of a narrower scope would lead to the wrong machine.
     scope: AddressScope,
-    /// The hosts that were dialled in vain, and when.
+    /// The recent failed dials, by time and host.
     failed_hosts: VecDeque<(Instant, Multiaddr)>,
 }
 
@@ -78,28 +79,28 @@ struct RemoteBroker {
     peer: PeerId,
     addresses: Vec<Multiaddr>,
     member: Member,
-    /// What this was read from; none if it is only remembered.
+    /// The link state that these fields came from. `None` for a broker that is only in the address book.
     record: Option<Arc<LinkState>>,
 }
 
-/// A member that was not reached.
+/// The backoff after a failed dial.
 struct Retry {
     at: Instant,
     failures: u32,
     error: String,
 }
 
-/// A dial under way.
+/// A dial in progress.
 struct Dial {
     purpose: Purpose,
     since: Instant,
     connection: Option<ConnectionId>,
-    /// The way to it is being measured over its connection.
+    /// Whether the dial waits for a round-trip time on its connection.
     measuring: bool,
 }
 
 impl NeighbourSelector {
-    /// With what the data directory remembers of an earlier life.
+    /// Creates the selector with the address book from the data directory.
     pub(crate) fn open(context: &Shared, limits: LinkLimits, now: Instant) -> NeighbourSelector {
         let mut remembered = context.config.data_dir.as_deref().map(AddressBook::load).unwrap_or_default();
         remembered.retain(|peer| *peer != context.peer);
@@ -129,8 +130,7 @@ impl NeighbourSelector {
         mesh
     }
 
-    /// Takes in a picture of the topology; `allowed` says who may be a neighbour. Returns the text of the file of members, if it is
-    /// another one now.
+    /// Applies a snapshot of the topology. Returns the new text of the address book if that has changed.
     pub(crate) fn update_topology(&mut self, known: Vec<KnownBroker>, now: Instant) -> Option<String> {
         let mut before = std::mem::take(&mut self.others);
         self.costs.clear();
@@ -162,8 +162,8 @@ impl NeighbourSelector {
         text
     }
 
-    /// Remembers the neighbours, and where those are now that were neighbours once. What others say of further members may be made up. The
-    /// text of the file, if it is another one now.
+    /// Updates the address book with the current neighbours and the addresses of earlier ones. Other members are not
+    /// stored, because they may be invented. Returns the new text if it has changed.
     fn remember(&mut self) -> Option<String> {
         let is_known =
             |id: &BrokerId, other: &RemoteBroker| self.costs.contains_key(id) || self.remembered.contains(&other.peer);
@@ -177,14 +177,14 @@ impl NeighbourSelector {
         self.remembered.update(within).then(|| self.remembered.to_text())
     }
 
-    /// What to do now. `linked` are the neighbours, and whether each is a configured peer.
+    /// Applies the rules. `linked` maps each neighbour to whether it is a configured peer.
     pub(crate) fn decide(&mut self, linked: &BTreeMap<PeerId, bool>, now: Instant) -> Vec<Action> {
         let measure = self.measure_at <= now;
         if measure {
             self.measure_later(now);
         }
         let view = self.view(linked, measure, now);
-        // Once the new one carries events the other goes or stays; it is decided once.
+        // A swap is decided once, when the new link is synchronized.
         self.swap = self.swap.filter(|(new, old)| {
             let comes = view.dials.contains_key(new) || view.links.get(new).is_some_and(|link| link.cost.is_none());
             comes && view.links.contains_key(old)
@@ -230,7 +230,7 @@ impl NeighbourSelector {
         }
     }
 
-    /// A member is about to be dialled; its peer id and addresses. None if it has no address that is worth a try.
+    /// Starts a dial, and returns the member's peer id and addresses. `None` if no address is worth trying.
     pub(crate) fn dial(&mut self, to: BrokerId, purpose: Purpose, now: Instant) -> Option<(PeerId, Vec<Multiaddr>)> {
         self.untried.remove(&to);
         while self.failed_hosts.pop_front_if(|(at, _)| now >= *at + MAX_RETRY_DELAY).is_some() {}
@@ -249,20 +249,20 @@ impl NeighbourSelector {
         Some((peer, addresses))
     }
 
-    /// The connection on which a dial is tried.
+    /// Records the connection of a dial.
     pub(crate) fn dialling(&mut self, to: BrokerId, connection: ConnectionId) {
         if let Some(dial) = self.dials.get_mut(&to) {
             dial.connection = Some(connection);
         }
     }
 
-    /// The member to which a connection was dialled, and whether the way to it is to be measured before anything is said.
+    /// The member that a connection was dialled for, and whether a measurement must precede the handshake.
     pub(crate) fn dialled(&self, connection: ConnectionId) -> Option<(BrokerId, bool)> {
         let (id, dial) = self.dials.iter().find(|(_, dial)| dial.connection == Some(connection))?;
         Some((*id, dial.measuring))
     }
 
-    /// The way has been measured: whether the two brokers are to have a link.
+    /// Handles a measured round-trip time, and returns whether to open a link.
     pub(crate) fn measured(
         &mut self,
         id: BrokerId,
@@ -288,7 +288,7 @@ impl NeighbourSelector {
         true
     }
 
-    /// A link stands that was dialled for the mesh.
+    /// Records that a dial has become a link.
     pub(crate) fn reached(&mut self, id: BrokerId) {
         let Some(dial) = self.dials.remove(&id) else { return };
         let far = match dial.purpose {
@@ -298,17 +298,17 @@ impl NeighbourSelector {
         self.chosen.insert(id, far);
     }
 
-    /// A dial was for a link that there is already.
+    /// Ends a dial to a member that is already linked.
     pub(crate) fn not_needed(&mut self, id: BrokerId) {
         self.dials.remove(&id);
     }
 
-    /// A link stands, whoever dialled.
+    /// Records a new link, whichever side dialled.
     pub(crate) fn link_up(&mut self, peer: &PeerId) {
         self.untried.remove(&id_of(peer));
     }
 
-    /// The last link to a peer is gone. If it has not served, that counts as a dial that has come to nothing.
+    /// Records the end of the last link to a peer. A link that ended early counts as a failed dial.
     pub(crate) fn link_down(&mut self, peer: &PeerId, loss: LinkLoss, reason: String, now: Instant) {
         let id = id_of(peer);
         self.chosen.remove(&id);
@@ -319,7 +319,7 @@ impl NeighbourSelector {
         }
     }
 
-    /// A dial has come to nothing; if the other side had no room, there is no hurry to try again.
+    /// Records a failed dial. If the member had no room, the retry has the longest delay.
     pub(crate) fn failed(&mut self, id: BrokerId, error: String, full: bool, now: Instant) {
         self.dials.remove(&id);
         if let Some(other) = self.others.get(&id).filter(|_| !full) {
@@ -331,7 +331,7 @@ impl NeighbourSelector {
         self.retries.insert(id, Retry { at, failures: failures.saturating_add(1), error });
     }
 
-    /// Whether there is a path to a peer, as far as the last picture has it.
+    /// Whether the last snapshot has a path to a peer.
     pub(crate) fn reaches(&self, peer: &PeerId) -> bool {
         self.others.get(&id_of(peer)).is_some_and(|other| other.member.reachable)
     }
@@ -341,7 +341,7 @@ impl NeighbourSelector {
         self.untried.is_empty() && !self.dials.values().any(|dial| dial.purpose == Purpose::Heal)
     }
 
-    /// Why there is a link to a peer.
+    /// The origin of the link to a peer, for the status.
     pub(crate) fn link_reason(&self, peer: &PeerId, configured: bool) -> LinkReason {
         match self.reason(id_of(peer), configured) {
             Reason::Configured => LinkReason::Configured,
@@ -365,7 +365,7 @@ impl NeighbourSelector {
 }
 
 impl RemoteBroker {
-    /// None if the record's peer id is none.
+    /// Returns `None` if the record's peer id is invalid.
     fn read(record: Arc<LinkState>) -> Option<RemoteBroker> {
         let peer = record.peer_id.parse::<PeerId>().ok()?;
         let addresses = usable_addresses(&record.addresses, peer);
@@ -388,7 +388,7 @@ fn id_of(peer: &PeerId) -> BrokerId {
     BrokerId::of_peer(&peer.to_string())
 }
 
-/// Has the swarm's task decide again and again, and stores what it wants remembered, until the node stops.
+/// Triggers periodic decisions in the swarm task, and stores the address book, until the node stops.
 pub(crate) async fn watch(context: Shared, file_writer: Option<FileWriter>) {
     while let Some(known) = context.query(ControlInput::KnownBrokers).await {
         let (remember, text) = oneshot::channel();
@@ -399,7 +399,7 @@ pub(crate) async fn watch(context: Shared, file_writer: Option<FileWriter>) {
             file_writer.write((address_book::FILE, text));
         }
         tokio::select! {
-            () = tokio::time::sleep(DECISION_INTERVAL.mul_f64(rand::random_range(0.5..1.5))) => {} // sleep: until the next look
+            () = tokio::time::sleep(DECISION_INTERVAL.mul_f64(rand::random_range(0.5..1.5))) => {} // sleep: until the next decision
             () = context.stopping.cancelled() => return,
         }
     }

@@ -1,4 +1,4 @@
-//! Whom to dial and when: plain values, no sockets.
+//! The dial schedule for configured peers and uplinks. It does no I/O.
 
 use enroute_session::PeerStatus;
 use libp2p::multiaddr::Protocol;
@@ -10,40 +10,40 @@ use tokio::time::Instant;
 
 const INITIAL_RETRY_DELAY: Duration = Duration::from_millis(100);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(5);
-/// How long a peer is left in peace that has enough links and can be reached over others.
+/// The retry delay for a peer that has enough links and is reachable through other brokers.
 const FULL_PEER_RETRY_DELAY: Duration = Duration::from_secs(60);
-/// How long somebody is left in peace who takes this broker for an earlier life of itself.
+/// The retry delay for a peer that knows a later incarnation of this broker.
 const IDENTITY_CONFLICT_RETRY_DELAY: Duration = Duration::from_secs(60);
 
-/// How a link was lost.
+/// The way in which a link ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum LinkLoss {
-    /// After it had served for a while.
+    /// It had been up for a while.
     Stable,
-    /// Before it had proven itself: the neighbour may have refused it.
+    /// It ended soon after the handshake, so the neighbour may have refused it.
     Brief,
-    /// Nothing came any more, though the connection may look alive.
+    /// The heartbeat timed out, although the connection may look alive.
     Silent,
-    /// The neighbour knows of a later life of this broker.
+    /// The neighbour knows a later incarnation of this broker.
     IdentityConflict,
 }
 
-/// The brokers to keep links to, and the links there are.
+/// The configured peers, and the current links.
 #[derive(Default)]
 pub(crate) struct Peers {
-    /// A link to one of them is enough, and no more are dialled: these are a leaf broker's uplinks, in order of preference.
+    /// Whether the entries are a leaf broker's uplinks, in order of preference, of which only one is linked at a time.
     one_is_enough: bool,
     entries: Vec<Entry>,
-    /// Live links by peer, whoever dialled; a peer without any is not listed.
+    /// The number of links to each linked peer, whichever side dialled.
     links: BTreeMap<PeerId, usize>,
-    /// Dials under way, and which entry each is for.
+    /// The entry of each dial in progress.
     dials: HashMap<ConnectionId, usize>,
 }
 
 /// One address to keep a link to.
 struct Entry {
     address: Multiaddr,
-    /// Who is there: from the address, or learnt when first linked.
+    /// The peer id, from the address or from the last handshake.
     peer: Option<PeerId>,
     state: State,
     /// Whether it has been linked or has failed once.
@@ -58,21 +58,21 @@ struct Entry {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum State {
-    /// To be dialled at that moment, unless a link comes first.
+    /// To be dialled at this time, unless the peer is linked by then.
     Waiting(Instant),
-    /// Dialling, or saying hello.
+    /// A dial or a handshake is in progress.
     Busy,
-    /// It is this node's own address: never dialled again.
+    /// The address leads to this node, and is never dialled again.
     Oneself,
 }
 
 impl Peers {
-    /// The uplinks of a leaf broker, none yet.
+    /// Creates an empty list of uplinks for a leaf broker.
     pub(crate) fn uplinks() -> Peers {
         Peers { one_is_enough: true, ..Peers::default() }
     }
 
-    /// Adds an address to be dialled at once; one that is there already is only hurried.
+    /// Adds an address to dial immediately. For a known address, it cancels the backoff.
     pub(crate) fn add(&mut self, address: Multiaddr, now: Instant) {
         if let Some(entry) = self.entries.iter_mut().find(|entry| entry.address == address) {
             if let State::Waiting(at) = &mut entry.state {
@@ -94,7 +94,8 @@ impl Peers {
         });
     }
 
-    /// The entries to dial now, marked as busy; each dial is to be reported with [`Peers::dialling`] or [`Peers::failed`].
+    /// Returns the entries to dial now, and marks them as busy. Report each dial with [`Peers::dialling`] or
+    /// [`Peers::failed`].
     pub(crate) fn take_due(&mut self, now: Instant) -> Vec<(usize, Multiaddr)> {
         let mut due = Vec::new();
         if self.has_enough() {
@@ -113,12 +114,12 @@ impl Peers {
         due
     }
 
-    /// Whether there is, or soon may be, the one link that is enough.
+    /// Whether a leaf broker has its uplink, or is dialling one.
     fn has_enough(&self) -> bool {
         self.one_is_enough && (!self.links.is_empty() || self.entries.iter().any(|entry| entry.state == State::Busy))
     }
 
-    /// When something is due next.
+    /// The time of the next dial.
     pub(crate) fn next_due(&self) -> Option<Instant> {
         if self.has_enough() {
             return None;
@@ -127,17 +128,17 @@ impl Peers {
         waiting.filter_map(|e| if let State::Waiting(at) = e.state { Some(at) } else { None }).min()
     }
 
-    /// A dial for an entry is under way.
+    /// Records the connection of a dial.
     pub(crate) fn dialling(&mut self, entry: usize, connection: ConnectionId) {
         self.dials.insert(connection, entry);
     }
 
-    /// The entry a dial was for; the dial is over.
+    /// Ends a dial, and returns its entry.
     pub(crate) fn dialled(&mut self, connection: ConnectionId) -> Option<usize> {
         self.dials.remove(&connection)
     }
 
-    /// A dial or a hello came to nothing; said aloud the first time since there was a link. `jitter` is from 0 to 1.
+    /// Records a failed dial or handshake. Only the first failure of a series is logged. `jitter` is from 0 to 1.
     pub(crate) fn failed(&mut self, entry: usize, error: String, now: Instant, jitter: f64) {
         let Some(entry) = self.entries.get_mut(entry) else { return };
         if entry.failures == 0 {
@@ -150,7 +151,7 @@ impl Peers {
         entry.failures = entry.failures.saturating_add(1);
     }
 
-    /// The broker there has enough links and is within reach over others: there is no hurry.
+    /// Records that a peer has enough links and is reachable through other brokers, so the retry can wait.
     pub(crate) fn full(&mut self, entry: usize, error: String, now: Instant, jitter: f64) {
         let Some(entry) = self.entries.get_mut(entry) else { return };
         tracing::info!(address = %entry.address, error, "peer is at its link limit and is reachable through other brokers");
@@ -160,13 +161,13 @@ impl Peers {
         entry.state = State::Waiting(now + backoff(FULL_PEER_RETRY_DELAY, FULL_PEER_RETRY_DELAY, 0, jitter));
     }
 
-    /// The peers that there are links to, and whether each is there because it was named.
+    /// Maps each linked peer to whether it is configured.
     pub(crate) fn linked(&self) -> BTreeMap<PeerId, bool> {
         let named = |peer: PeerId| self.entries.iter().any(|entry| entry.peer == Some(peer));
         self.links.keys().map(|&peer| (peer, named(peer))).collect()
     }
 
-    /// There is this node itself.
+    /// Records that an entry leads to this node.
     pub(crate) fn mark_oneself(&mut self, entry: usize) {
         let Some(entry) = self.entries.get_mut(entry) else { return };
         entry.tried = true;
@@ -174,7 +175,7 @@ impl Peers {
         entry.last_error = None;
     }
 
-    /// A dial has become a link (reported with [`Peers::link_up`] as well).
+    /// Records that a dial has become a link. Call [`Peers::link_up`] as well.
     pub(crate) fn reached(&mut self, entry: usize, peer: PeerId, now: Instant) {
         let Some(entry) = self.entries.get_mut(entry) else { return };
         entry.peer = Some(peer);
@@ -184,7 +185,7 @@ impl Peers {
         entry.state = State::Waiting(now);
     }
 
-    /// A link stands, whoever dialled it.
+    /// Records a new link, whichever side dialled.
     pub(crate) fn link_up(&mut self, peer: PeerId) {
         *self.links.entry(peer).or_default() += 1;
         for entry in self.entries.iter_mut().filter(|entry| entry.peer == Some(peer)) {
@@ -193,8 +194,8 @@ impl Peers {
         }
     }
 
-    /// A link is gone: whoever it led to is dialled again soon, but less and less often if that does not last. Returns whether it was the
-    /// last one to that peer.
+    /// Records the end of a link, and schedules a dial with a backoff that grows while links keep ending early. Returns
+    /// whether this was the last link to the peer.
     pub(crate) fn link_down(&mut self, peer: PeerId, loss: LinkLoss, reason: &str, now: Instant, jitter: f64) -> bool {
         if let Some(count) = self.links.get_mut(&peer)
             && *count > 1
@@ -229,7 +230,7 @@ impl Peers {
         self.links.contains_key(&peer)
     }
 
-    /// Whether every entry has been linked or has failed once, or one is linked that is enough.
+    /// Whether every entry has been linked or has failed once. For a leaf broker, one linked uplink is enough.
     pub(crate) fn all_tried(&self) -> bool {
         let enough = self.one_is_enough && self.entries.iter().any(|entry| entry.reached);
         enough || self.entries.iter().all(|entry| entry.tried)
@@ -261,7 +262,7 @@ pub(crate) fn peer_id_in(address: &Multiaddr) -> Option<PeerId> {
     }
 }
 
-/// From the first to the last wait, doubled with each failure; half of it is left to chance, so that a crowd does not come back as a crowd.
+/// Exponential backoff from `first` to `last`. Half of the delay is jitter, so that many brokers do not retry together.
 pub(crate) fn backoff(first: Duration, last: Duration, failures: u32, jitter: f64) -> Duration {
     let full = first.saturating_mul(1 << failures.min(16)).min(last);
     full.mul_f64(0.5 + 0.5 * jitter.clamp(0.0, 1.0))

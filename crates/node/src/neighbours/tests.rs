@@ -1,11 +1,11 @@
-//! What one broker remembers between its decisions.
+//! Tests of the state that a broker keeps between decisions.
 
 use super::*;
 use enroute_broker::{LinkEnd, Version};
 
 const LIMITS: LinkLimits = LinkLimits { min: 2, max: 4 };
 
-/// A broker and what it is told of others.
+/// A selector, and the topology that it is shown.
 struct Fixture {
     mesh: NeighbourSelector,
     now: Instant,
@@ -20,7 +20,7 @@ impl Fixture {
         Fixture { mesh, now, known: BTreeMap::new(), linked: BTreeMap::new() }
     }
 
-    /// A broker that can be reached, with these neighbours.
+    /// Adds a reachable broker with these neighbours.
     fn tell(&mut self, peer: PeerId, neighbours: &[BrokerId]) {
         let address = "/ip4/192.0.2.1/tcp/7440".to_owned();
         self.record(id_of(&peer), &peer.to_string(), vec![address], neighbours.iter().map(|to| (*to, 4)));
@@ -48,7 +48,7 @@ impl Fixture {
         self.known.insert(origin, KnownBroker { record: Arc::new(record), reachable: true });
     }
 
-    /// This broker's own links, with what they cost.
+    /// Sets this broker's links and their costs.
     fn link(&mut self, links: &[(PeerId, u32)]) {
         self.linked = links.iter().map(|(peer, _)| (*peer, false)).collect();
         self.record(BrokerId(1), "", vec![], links.iter().map(|(peer, cost)| (id_of(peer), *cost)));
@@ -258,7 +258,7 @@ fn a_member_that_is_no_nearer_gets_no_link() {
     let (linked, now) = (fixture.linked.clone(), fixture.now);
     assert!(!fixture.mesh.measured(member, Duration::from_millis(9), &linked, now));
     assert!(fixture.mesh.dials.is_empty());
-    // An answer that never comes does not keep it from being tried again.
+    // A measurement that never completes does not block later dials.
     fixture.mesh.dial(member, Purpose::Measure, fixture.now);
     fixture.now += MEASURE_TIMEOUT;
     fixture.look();

@@ -52,7 +52,7 @@ struct Admitted {
     newest: Option<(u64, u64)>,
 }
 
-/// What a broker may publish and get from now on, as the core is told.
+/// The filters that the core must now enforce on a broker, or `None` for no restriction.
 pub(crate) type BoundUpdate = (BrokerId, Option<Arc<Bound>>);
 
 fn revoked(peer: &PeerId) -> String {
@@ -182,13 +182,13 @@ impl Admission {
         self.admitted.lock().get(peer).is_none_or(|admitted| Some(admitted.oldest) <= at)
     }
 
-    /// What a broker may publish and get by the invitation that it shows, which has been judged; none if that is everything.
+    /// The filters of a broker's invitation, or `None` if it permits everything. The broker must have been admitted.
     pub(crate) fn bound(&self, peer: &PeerId, presented: Option<&Bytes>) -> Option<Arc<Bound>> {
         self.of_this_network(peer, presented)?.bound()
     }
 
-    /// The same for the core, which need not hear of those that may do everything. A broker that shows nothing, or an older invitation than
-    /// before, is held to the last one: what was said long ago may come again.
+    /// The update for the core, which need not hear about brokers that were never restricted. A broker that presents no
+    /// invitation, or an older one than before, keeps its last filters, because old records can be replayed.
     pub(crate) fn bound_update(&self, peer: &PeerId, presented: Option<&Bytes>) -> Option<BoundUpdate> {
         let invitation = self.of_this_network(peer, presented)?;
         let (since, bound) = (invitation.since, invitation.bound());
@@ -334,7 +334,7 @@ mod tests {
         later.team = Some("sensors".into());
         let later = read_invitation(&later.sign(&key).unwrap()).unwrap().1;
         assert_eq!(admission.admit(&peer, Some(&later), Role::Core, NOW), Ok(()));
-        // What is signed as one thing is not taken for another.
+        // A signed invitation cannot pass for a revocation.
         let line = Invitation::new(&key, peer, Invited::Core, NOW, 1).sign(&key).unwrap();
         assert_eq!(admission.revoke(&line), None);
     }
@@ -388,7 +388,7 @@ mod tests {
         let whole = Invitation::new(&key, peer, Invited::Core, NOW, 1);
         let filter = |text: &str| Filter::parse(text).unwrap();
         let bound = Invitation { subscribe: Some(filter("site = 'north'")), ..whole.clone() };
-        // Of one without filters the bytes are those that they always were, and it is read as ever.
+        // An invitation without filters keeps the encoding that older releases expect.
         let words = String::from_utf8(serde_json::to_vec(&whole).unwrap()).unwrap();
         assert!(words.ends_with(&format!("\"until\":{}}}", whole.until)), "{words}");
         let [whole, bound] = [whole, bound].map(|it| read_invitation(&it.sign(&key).unwrap()).unwrap().1);

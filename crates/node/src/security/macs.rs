@@ -1,5 +1,6 @@
-//! Letters with their codes: made as own letters leave, and judged before the core hears those of others. The core's task does both, as a
-//! code costs about a microsecond; the first letter from or to a broker in each of its lives costs some 50.
+//! Message authentication codes (MACs) for routed control messages. The event loop adds them to outbound messages, and
+//! verifies inbound ones before the core sees them. A MAC costs about 1 µs, and the key exchange about 50 µs for each
+//! incarnation of another broker.
 
 use crate::context::Shared;
 use crate::security::signatures::Signatures;
@@ -11,20 +12,20 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Weak};
 use x25519_dalek::{X25519_BASEPOINT_BYTES, x25519};
 
-/// Secrets that are kept; beyond, all are made anew when they are needed.
+/// The size of the cache of shared secrets, which is cleared when it is full.
 const MAX_CACHED_SECRETS: usize = 1 << 16;
-/// Hashes that are kept: an interest is mostly told to many, in as many parts at most.
+/// The number of cached hashes. An interest is usually sent to many brokers, in at most this many parts.
 const MAX_CACHED_HASHES: usize = 16;
 
-/// The public key that belongs to a secret one.
+/// The X25519 public key of a secret.
 pub(crate) fn public_key(secret: &[u8; 32]) -> [u8; 32] {
     x25519(*secret, X25519_BASEPOINT_BYTES)
 }
 
-/// See the module's page.
+/// Computes and verifies MACs.
 pub(crate) struct MacKeys {
     context: Shared,
-    /// What this broker and others know alone, by their public keys.
+    /// The secrets shared with other brokers, by their public keys.
     secrets: BTreeMap<[u8; 32], [u8; 32]>,
     hashes: VecDeque<(Weak<InterestPart>, [u8; 32])>,
 }
@@ -34,7 +35,7 @@ impl MacKeys {
         MacKeys { context, secrets: BTreeMap::new(), hashes: VecDeque::new() }
     }
 
-    /// Gives own letters their codes, for destinations that have a key.
+    /// Adds a MAC to each of this broker's messages whose destination has published a key.
     pub(crate) fn authenticate(&mut self, batch: &mut Letters, broker: &Broker) {
         for message in &mut batch.0 {
             if message.is_written_by(self.context.broker) {
@@ -45,7 +46,7 @@ impl MacKeys {
         }
     }
 
-    /// Takes out letters for this broker that are not to be believed; how many.
+    /// Removes the messages for this broker that fail authentication, and returns their number.
     pub(crate) fn remove_forged(&mut self, batch: &mut Letters, broker: &Broker) -> usize {
         let (me, all_signed) = (self.context.broker, self.context.settings.signatures == Signatures::Require);
         let count = batch.0.len();

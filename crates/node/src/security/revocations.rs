@@ -100,7 +100,7 @@ pub(crate) fn check_published(admission: &Admission, event: &Event) -> Result<()
 pub(crate) async fn follow(context: Shared, file_writer: Option<FileWriter>) {
     while let Err(error) = RevocationClient::run(&context, file_writer.as_ref()).await {
         tracing::warn!(%error, "cannot receive revocations; retrying");
-        sleep(REQUEST_TIMEOUT).await; // sleep: before trying again
+        sleep(REQUEST_TIMEOUT).await; // sleep: retry delay
     }
 }
 
@@ -152,7 +152,7 @@ impl RevocationClient<'_> {
     }
 
     async fn poll_hourly(&self) -> Result<(), ClientError> {
-        // A broker that is alone has no one to ask.
+        // A broker that is alone has no peer to ask.
         self.context.query(|joined| ControlInput::Joined { others: 1, joined }).await;
         self.advertise().await?;
         loop {
@@ -215,7 +215,7 @@ impl RevocationClient<'_> {
             {
                 return Ok(Some(digest.to_owned()));
             }
-            sleep_until(next_attempt).await; // sleep: before trying again
+            sleep_until(next_attempt).await; // sleep: retry delay
         }
         tracing::debug!(%neighbour, "a neighbour did not compare revocations");
         Ok(None)

@@ -1,4 +1,4 @@
-//! Who has said what: own records are signed as they leave, and those of others are judged before the core hears of them.
+//! Signs this broker's routing records, and verifies those of other brokers before the core sees them.
 
 use crate::context::{Context, Shared};
 use crate::security::admission::BoundUpdate;
@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Records that are known to be right; beyond, all are forgotten, and checked again when they come again.
+/// The size of the cache of verified signatures, which is cleared when it is full.
 const MAX_VERIFIED_RECORDS: usize = 1 << 17;
 
 /// The policy for signatures on the routing records that other brokers forward.
@@ -26,11 +26,11 @@ pub enum Signatures {
     Require,
 }
 
-/// Signs the own records.
+/// Signs this broker's routing records.
 pub(crate) struct Signer {
     context: Shared,
     peer_id: Arc<str>,
-    /// The last ones, as many links carry the same.
+    /// The last signed records, cached because many links carry the same one.
     link_state: Option<Arc<LinkState>>,
     scope: Option<Arc<ScopeRecord>>,
 }
@@ -41,7 +41,7 @@ impl Signer {
         Signer { context, peer_id, link_state: None, scope: None }
     }
 
-    /// A message as it leaves: an own record is signed, once for each version.
+    /// Signs an outbound message if it is one of this broker's records. Each version is signed once.
     pub(crate) fn sign_if_own(&mut self, message: Message) -> Message {
         let Signer { context, peer_id, link_state, scope } = self;
         match message {
@@ -66,20 +66,20 @@ fn unless_failed<T>(sealed: Result<T, WireError>) -> Option<Arc<T>> {
     sealed.inspect_err(|error| tracing::error!(%error, "cannot sign a routing record")).ok().map(Arc::new)
 }
 
-/// What is to be done with a message that a neighbour passes on.
+/// The result of verifying a message from a neighbour.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum RecordCheck {
-    /// The core may hear it.
+    /// The core may handle it.
     Accepted,
-    /// Nobody vouches for it, and the neighbour need not know that.
+    /// It is dropped, but the link stays, because the neighbour may be honest.
     Unverified(&'static str),
-    /// The broker that speaks is no member of this network.
+    /// Its origin is not admitted to this network.
     Outsider(BrokerId),
-    /// The neighbour should have known that it is wrong.
+    /// Its signature is invalid, which the neighbour should have detected.
     Forged(String),
 }
 
-/// The seals that were right last, by who speaks of what: most records come over several links.
+/// The last valid signature for each broker and kind of record. Most records arrive over several links.
 #[derive(Default)]
 pub(crate) struct VerifiedRecords(Mutex<BTreeMap<(BrokerId, bool), Bytes>>);
 
@@ -98,7 +98,7 @@ impl VerifiedRecords {
 }
 
 impl Context {
-    /// Judges what a neighbour passes on. A signature costs some 50 microseconds: no task but the neighbour's own may wait for that.
+    /// Verifies a message from a neighbour. A signature takes about 50 µs, so this runs on the link's own task.
     pub(crate) fn verify_record(&self, message: &Message) -> RecordCheck {
         let (key, seal) = match message {
             Message::LinkState(record) => ((record.origin, false), &record.seal),
@@ -136,8 +136,8 @@ impl Context {
         RecordCheck::Outsider(BrokerId::of_peer(&record.peer_id))
     }
 
-    /// What follows from a message that is believed for what its origin may publish and get. Without a signature somebody else may have shown
-    /// an old invitation of that broker: it gives nobody more than before.
+    /// The change to its origin's filters that an accepted message implies. An unsigned record may present an old
+    /// invitation of that broker, so it cannot lift the restriction.
     pub(crate) fn bound_update(&self, message: &Message) -> Option<BoundUpdate> {
         let Message::LinkState(record) = message else { return None };
         let presented = record.invitation.as_ref().filter(|_| record.origin != self.broker)?;
@@ -151,8 +151,8 @@ impl Context {
     }
 }
 
-/// Whether a record is signed with the key in its origin's peer id. Of the peer ids that have a key in them only the usual form counts:
-/// with others, one key could have any id.
+/// Whether a record is signed by the key in its origin's peer id. Only the canonical form of a peer id counts, because
+/// other forms would let one key have any broker id.
 fn is_signed(claim: &Claim) -> bool {
     let Ok(peer) = claim.peer_id.parse::<PeerId>() else { return false };
     PublicKey::try_decode_protobuf(peer.as_ref().digest())
@@ -165,7 +165,7 @@ mod tests {
     use enroute_broker::{Scope, Version};
     use libp2p::identity::Keypair;
 
-    /// A link state and a scope as a peer signs them.
+    /// A link state and a scope, signed with this key.
     fn records(keypair: &Keypair) -> [Message; 2] {
         let peer_id: Arc<str> = keypair.public().to_peer_id().to_string().into();
         let (origin, version) = (BrokerId::of_peer(&peer_id), Version { incarnation: 1, sequence: 1 });
@@ -210,7 +210,7 @@ mod tests {
         let keypair = Keypair::generate_ed25519();
         let [message, _] = records(&keypair);
         let claim = Claim::of(&message).expect("it is signed");
-        // The key with a field behind it that nobody knows: libp2p reads the same key.
+        // libp2p decodes the same key when an unknown field follows it.
         let key = [&keypair.public().encode_protobuf()[..], &[0x18, 1]].concat();
         let padded = PeerId::from_bytes(&[&[0, key.len() as u8][..], &key].concat()).expect("a peer id");
         assert!(PublicKey::try_decode_protobuf(padded.as_ref().digest()).is_ok());

@@ -1,10 +1,11 @@
-//! The data directory: what must outlive a restart.
+//! The data directory, which holds the state that outlives a restart.
 //!
-//! | file | what |
+//! | file | content |
 //! | --- | --- |
-//! | `identity.key` | the ed25519 key in libp2p's protobuf encoding, readable by its owner only |
-//! | `incarnation` | the number of the present life, in decimal; replaced as a whole. Without it the clock counts |
-//! | `members` | members of the network and their addresses, one a line (`mesh/members.rs`); not needed, and replaced as a whole |
+//! | `identity.key` | the ed25519 key in libp2p's protobuf encoding, readable only by its owner |
+//! | `incarnation` | the current incarnation, in decimal. Without it, the clock is used |
+//! | `members` | known brokers, one address per line (`neighbours/address_book.rs`); optional |
+//! | `membership`, `revocations` | see `security/membership.rs` and `security/revocations.rs` |
 //! | `log`, `log.*` | see `storage/mod.rs` |
 //! | `lock` | locked while a node runs |
 
@@ -21,17 +22,17 @@ pub(crate) const LOCK: &str = "lock";
 
 const KEY_REMEDY: &str = "restore it from a backup, or delete it to start with a new identity";
 
-/// The latest incarnation that is believed where there is no clock to go by: as milliseconds since 1970 it is thousands of years away.
+/// The highest incarnation that is accepted when the clock is not set. As a time, it is thousands of years away.
 const MAX_INCARNATION: u64 = 1 << 48;
 
-/// More than any key or number takes.
+/// A size that no key or incarnation file reaches.
 const MAX_FILE_BYTES: u64 = 4096;
 
 /// A data directory that this process has locked. Dropping it releases the lock.
 #[derive(Debug)]
 pub struct DataDir {
     path: PathBuf,
-    /// None where nothing can be written, and so nobody has ever locked it.
+    /// `None` on a read-only file system without a lock file.
     _lock: Option<File>,
 }
 
@@ -70,7 +71,7 @@ impl DataDir {
         Ok(keypair)
     }
 
-    /// Stores a key where there is none yet.
+    /// Stores a key in a directory that has none yet.
     pub(crate) fn store_keypair(&self, keypair: &Keypair) -> Result<(), NodeError> {
         let bytes = keypair.to_protobuf_encoding().map_err(|e| NodeError::Damaged {
             path: self.path.join(KEY),
@@ -108,7 +109,7 @@ impl DataDir {
         incarnation
     }
 
-    /// 0 before the first life.
+    /// Returns 0 before the first run.
     fn read_incarnation(&self) -> Result<u64, NodeError> {
         let path = self.path.join(INCARNATION);
         let Some(bytes) = read(&path, MAX_FILE_BYTES)? else { return Ok(0) };
@@ -117,7 +118,7 @@ impl DataDir {
     }
 }
 
-/// The file that holds an incarnation, by its name and content.
+/// The name and content of the file that stores an incarnation.
 pub(crate) fn stored_incarnation(incarnation: u64) -> (&'static str, String) {
     (INCARNATION, format!("{incarnation}\n"))
 }
@@ -131,14 +132,14 @@ pub(crate) fn require_data_dir(path: &Path) -> Result<(), NodeError> {
     }
 }
 
-/// Opens the lock file, which others may not even read: who can read it can lock it.
+/// Opens the lock file. Other users may not even read it, because read access is enough to lock it.
 fn open_lock(file: &Path) -> io::Result<Option<File>> {
     let mut options = OpenOptions::new();
     options.create(true).truncate(false).write(true);
     #[cfg(unix)]
     std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
     let lock = match options.open(file) {
-        // Nothing can be written there; a lock that an earlier life has left can still be locked.
+        // A lock file from an earlier run can still be locked without writing.
         Err(error) if error.kind() == io::ErrorKind::ReadOnlyFilesystem => {
             return File::open(file).map(Some).or_else(|error| match error.kind() {
                 io::ErrorKind::NotFound => Ok(None),
@@ -149,13 +150,13 @@ fn open_lock(file: &Path) -> io::Result<Option<File>> {
     };
     #[cfg(unix)]
     {
-        // Earlier versions let others read it. Whose file it is not cannot do that, and need not.
+        // Earlier releases left the file readable by others. Only its owner can change that, so a failure is ignored.
         let _ = lock.set_permissions(std::os::unix::fs::PermissionsExt::from_mode(0o600));
     }
     Ok(Some(lock))
 }
 
-/// Creates a directory for its owner alone, unless there is one.
+/// Creates a directory that only its owner can access, unless it exists.
 pub(crate) fn create(path: &Path) -> io::Result<()> {
     if path.is_dir() {
         return Ok(());
@@ -168,7 +169,7 @@ pub(crate) fn create(path: &Path) -> io::Result<()> {
     #[cfg(unix)]
     std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
     builder.create(path)?;
-    // Its name is stored in its parent. Where that cannot be read, it can still be used.
+    // Sync the new directory entry. If the parent is unreadable, the directory is still usable.
     #[cfg(unix)]
     let _ = File::open(parent).and_then(|parent| parent.sync_all());
     Ok(())
@@ -182,7 +183,7 @@ pub fn read_keypair(data_dir: &Path) -> Result<Option<Keypair>, NodeError> {
     let path = data_dir.join(KEY);
     let Some(bytes) = read(&path, MAX_FILE_BYTES)? else { return Ok(None) };
     warn_if_accessible_to_others(&path);
-    // What the decoder says of no bytes at all is of another kind of key.
+    // For an empty file, the decoder's error misleadingly names another key type.
     match Keypair::from_protobuf_encoding(&bytes) {
         Ok(keypair) => Ok(Some(keypair)),
         Err(_) if bytes.is_empty() => Err(NodeError::Damaged { path, reason: format!("it is empty; {KEY_REMEDY}") }),
@@ -190,12 +191,12 @@ pub fn read_keypair(data_dir: &Path) -> Result<Option<Keypair>, NodeError> {
     }
 }
 
-/// Replaces a file of a data directory as a whole: a crash leaves either the old or the new one.
+/// Replaces a file atomically: a crash leaves either the old or the new content.
 pub(crate) fn replace(data_dir: &Path, name: &str, content: &[u8]) -> Result<(), NodeError> {
     let new = data_dir.join(format!("{name}.new"));
     let file = data_dir.join(name);
     let write = || -> io::Result<()> {
-        // What a crash may have left would keep its mode.
+        // A temporary file left by a crash would keep its old mode.
         match fs::remove_file(&new) {
             Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(e),
             _ => {}
@@ -220,7 +221,7 @@ pub(crate) fn read_if_exists(path: &Path) -> Result<Option<Vec<u8>>, NodeError> 
     read(path, u64::MAX)
 }
 
-/// A small file; `None` if it does not exist.
+/// Reads at most `max_bytes` of a file. Returns `None` if it does not exist.
 fn read(path: &Path, max_bytes: u64) -> Result<Option<Vec<u8>>, NodeError> {
     let file = match File::open(path) {
         Ok(file) => file,

@@ -1,4 +1,4 @@
-//! Files of the data directory while the node runs: written away from all other tasks, and again until the disk takes them.
+//! Writes the small files of the data directory in the background, and retries until it succeeds.
 
 use crate::context::Context;
 use crate::storage::data_dir::{DataDir, replace};
@@ -7,19 +7,18 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
-/// Between two tries.
 const RETRY_DELAY: Duration = Duration::from_secs(10);
 
-/// A name, and what the file is to hold.
+/// A file's name and its new content.
 type FileUpdate = (&'static str, String);
 
-/// Takes files to be written.
+/// A handle to the task that writes the files.
 #[derive(Clone)]
 pub(crate) struct FileWriter(mpsc::UnboundedSender<FileUpdate>);
 
 impl FileWriter {
-    /// The first file is written when this returns, if the disk takes it. Others are until nobody is left who could want any, and until then
-    /// the directory is locked.
+    /// Tries to write the first file, and starts the task. The task keeps the directory locked until all handles are
+    /// dropped.
     pub(crate) fn start(context: &Context, data_dir: DataDir, first: FileUpdate) -> FileWriter {
         let (sender, updates) = mpsc::unbounded_channel();
         let files = Files { data_dir, unwritten: BTreeMap::from([first]), is_failing: false };
@@ -27,14 +26,14 @@ impl FileWriter {
         FileWriter(sender)
     }
 
-    /// Has a file replaced as a whole, soon.
+    /// Schedules the atomic replacement of a file.
     pub(crate) fn write(&self, file: FileUpdate) {
-        // After the task has been cut short nothing is stored any more.
+        // After the task has been cancelled, nothing more is stored.
         let _ = self.0.send(file);
     }
 }
 
-/// What is yet to be written.
+/// The pending writes.
 #[derive(Debug)]
 struct Files {
     data_dir: DataDir,
@@ -43,7 +42,7 @@ struct Files {
 }
 
 impl Files {
-    /// Tries all; those that fail are left.
+    /// Tries to write all files, and keeps those that fail.
     fn write(mut self) -> Files {
         let mut failure = None;
         self.unwritten.retain(|name, content| {

@@ -48,7 +48,7 @@ fn to_line(gap: &PendingGap) -> String {
     format!("{cause} {} {}\n", text(gap.after), gap.until.map_or("end".to_owned(), text))
 }
 
-/// A file that is damaged itself still proves a loss, and then stands for the whole log.
+/// A damaged file still proves a loss, and is treated as a gap over the whole log.
 fn parse(text: &str) -> Vec<PendingGap> {
     let gaps: Option<Vec<PendingGap>> = text.lines().map(parse_line).collect();
     let Some(mut gaps) = gaps.filter(|gaps| !gaps.is_empty()) else {

@@ -1,4 +1,4 @@
-//! What is promised of answered subscriptions: at the two ends of a line of six brokers, and while links are replaced.
+//! An acknowledged subscription misses no event, across a line of six brokers and while links are replaced.
 
 use crate::support::{
     can_reach, client, event, filter, linked, linked_to, listening, loopback, start, take, until, within,
@@ -41,14 +41,14 @@ async fn no_event_is_missed_while_a_covering_subscription_propagates() {
     let line = line_of_six().await;
     let publisher = client(&line[0]).await;
     let (subscriber, other) = (client(&line[5]).await, client(&line[5]).await);
-    // What is published first makes the scope of the first broker known.
+    // The first publication announces the first broker's scope.
     within("publish", publisher.publish(event(-1))).await.unwrap();
     for round in 0..ROUNDS {
         let n = 10 * round;
         let cover = filter(&format!("n BETWEEN {} AND {}", n - 5, n + 4));
         let covering = other.subscribe("cover", cover);
         let covered = async {
-            // The cover is under way: its request was handed over first, and nobody has answered it yet.
+            // The covering subscription is in flight: it was requested first, and is not acknowledged yet.
             let answer =
                 within("subscribe", subscriber.subscribe("covered", filter(&format!("n = {n}")))).await.unwrap();
             assert!(matches!(answer, Subscribed::InForce { .. }), "{round}: {answer:?}");
@@ -64,7 +64,7 @@ async fn no_event_is_missed_while_a_covering_subscription_propagates() {
     assert!(subscriber.try_next().is_none() && other.try_next().is_none(), "nothing comes twice");
 }
 
-/// The addresses of a node, without its peer id: whoever is told one of them does not know whom it dials.
+/// The addresses of a node without its peer id, so that a dialler does not know which broker it reaches.
 fn bare_addresses(node: &Node) -> Vec<Multiaddr> {
     node.addresses().iter().map(without_peer_id).collect()
 }
@@ -82,7 +82,7 @@ async fn nothing_is_lost_or_doubled_while_one_connection_replaces_another() {
     let (to_b, to_a) = (bare_addresses(&b).split_off(1), bare_addresses(&a));
     let mut expected = 0;
     for (to_b, to_a) in to_b.into_iter().zip(to_a) {
-        // The new connections come up, and the old ones go, while these are on their way.
+        // These events are in flight while the new connections replace the old ones.
         within("connect", a.connect(to_b)).await.unwrap();
         within("connect", b.connect(to_a)).await.unwrap();
         for n in expected..expected + EVENTS {

@@ -1,4 +1,4 @@
-//! Clients and their rules.
+//! Access rules for clients and leaf brokers.
 
 use crate::raw::{RawPeer, client_hello, encode_client, frames_to_the_end, next_frame};
 use crate::support::{Rules, address, client, event, filter, start, take, within};
@@ -78,7 +78,7 @@ async fn a_narrowed_subscription_is_reported_and_enforced() {
     denial(within("subscribe", nobody.subscribe("some", filter("n = 1"))).await);
 }
 
-/// Who shares a durable subscription gives it a filter for all.
+/// Each consumer of a shared durable subscription sets its filter for all of them.
 #[tokio::test]
 async fn a_shared_subscription_does_not_bypass_a_rule() {
     let node = Rules::new(&rule("user:ann", "subscribe = 'n > 0'")).node("shared").await;
@@ -180,7 +180,7 @@ async fn a_reload_applies_to_existing_subscriptions() {
     denial(within("publish", known.publish(event(1))).await);
 }
 
-/// A client of the first version knows four reasons, and no word on what stands.
+/// Protocol version 1 has only four kinds of refusal, and no notice about changed subscriptions.
 #[tokio::test]
 async fn a_client_of_the_first_version_understands_a_refusal() {
     let rules = Rules::new(&rule("*", "subscribe = 'n > 0'\nnarrow = true"));

@@ -1,4 +1,4 @@
-//! Clients, in the same process and elsewhere.
+//! In-process and remote clients.
 
 use crate::support::{
     address, assert_delivers, client, directory, event, filter, listening, loopback, start, take, until, within,
@@ -60,7 +60,7 @@ async fn a_disconnected_client_is_removed() {
     until(&node, "its end", |status| status.broker.subscriptions == 0 && status.clients.is_empty()).await;
 }
 
-/// The node and the hundred do not share one thread, as they would not elsewhere.
+/// Two threads, because the node and its clients would not share one in production.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_hundred_clients_connect_concurrently() {
     let node = listening().await;

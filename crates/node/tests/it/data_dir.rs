@@ -27,7 +27,7 @@ async fn only_its_owner_may_read_the_key_and_hold_the_lock() {
     let key = enroute_node::read_keypair(&path).unwrap().expect("it is there");
     assert_eq!(key.public().to_peer_id(), node.peer_id());
 
-    // As earlier versions left it.
+    // Earlier releases left the lock file with this mode.
     within("shutdown", node.shutdown()).await;
     std::fs::set_permissions(path.join("lock"), PermissionsExt::from_mode(0o644)).unwrap();
     let _again = start(Node::builder().data_dir(&path)).await;
@@ -47,7 +47,7 @@ async fn a_damaged_key_is_reported() {
     }
 }
 
-/// Starts a node in a directory whose file `incarnation` has this content; the incarnation that it takes, and what the file says then.
+/// Starts a node whose `incarnation` file has this content. Returns its incarnation and the file's new content.
 async fn start_with_incarnation_file(content: &str) -> (u64, String) {
     let path = directory("begun");
     std::fs::create_dir_all(&path).unwrap();
@@ -78,7 +78,7 @@ async fn a_failed_write_does_not_prevent_a_start() {
     let path = directory("full");
     let first = start(Node::builder().data_dir(&path)).await;
     within("shutdown", first.shutdown()).await;
-    // Nothing can take the place of a directory that is not empty.
+    // A file cannot replace a directory that is not empty.
     std::fs::remove_file(path.join("incarnation")).unwrap();
     std::fs::create_dir_all(path.join("incarnation/in the way")).unwrap();
     let second = start(Node::builder().data_dir(&path)).await;

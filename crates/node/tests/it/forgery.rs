@@ -1,4 +1,4 @@
-//! Neighbours that speak in the names of others: they are refused and counted, and harm nobody.
+//! Records and messages forged in another broker's name are refused and counted, and have no effect.
 
 use crate::raw::{RawPeer, goodbyes, hello_of, link_in, refused_hello, send_messages};
 use crate::support::{
@@ -29,7 +29,7 @@ async fn start_with(signatures: Signatures, peer: Option<&Node>) -> Node {
     start(builder).await
 }
 
-/// A later life of a broker, in which it has no links and nobody publishes.
+/// The records of a later incarnation of a broker, without links or publishers.
 fn later_incarnation(peer_id: &str, incarnation: u64) -> (LinkState, ScopeRecord) {
     let (origin, version) = (BrokerId::of_peer(peer_id), Version { incarnation: incarnation + 1, sequence: 1 });
     let links = LinkState {
@@ -94,7 +94,7 @@ async fn unsigned_records_are_ignored_if_signatures_are_required() {
 
 #[tokio::test]
 async fn a_forged_message_cannot_withdraw_an_interest() {
-    // Where unsigned words are believed, a wrong code is refused all the same.
+    // A wrong MAC is refused even where unsigned messages are accepted.
     for (signatures, mac) in [(Signatures::Check, Some([7; 16])), (Signatures::Require, None)] {
         let node = start_with(signatures, None).await;
         let victim = start_with(signatures, Some(&node)).await;
@@ -106,7 +106,7 @@ async fn a_forged_message_cannot_withdraw_an_interest() {
             let status = node.status().await.expect("it runs");
             lives.push(Life { broker: node.id(), incarnation: status.broker.incarnation });
         }
-        // The scopes to which this may be an answer are numbered from 1 on.
+        // An interest answers a scope, and scopes are numbered from 1.
         let nothing = |number| {
             let (version, digest) = (1 << 40, Digest::default());
             let part = InterestPart { version, whole: true, added: vec![], removed: vec![], last: true, digest };
@@ -125,7 +125,7 @@ async fn a_forged_message_cannot_withdraw_an_interest() {
     }
 }
 
-/// Members that there are only in what one of them says, each linked to all others and signed with a key of its own.
+/// The link states of invented brokers, each linked to all others and signed with its own key.
 fn invented(count: usize, address: &Multiaddr) -> Vec<Message> {
     let keys: Vec<Keypair> = (0..count).map(|_| Keypair::generate_ed25519()).collect();
     let names: Vec<String> = keys.iter().map(|key| key.public().to_peer_id().to_string()).collect();
@@ -160,7 +160,7 @@ async fn invented_members_are_kept_out_or_of_no_consequence() {
             true => status.refused_records == 20,
             false => status.broker.brokers.len() == 22,
         });
-        // Where anybody may join they are known, but only who has been a neighbour is remembered.
+        // In an open network they become known, but only real neighbours enter the address book.
         let members = status.await.members;
         assert!(members.iter().all(|member| member.peer_id == friend_id), "{members:?}");
         assert_delivers(&client(&node).await, &client(&friend).await, 1).await;
@@ -186,7 +186,7 @@ async fn brokers_without_signatures_are_counted_or_refused() {
     let status = until(&node, "the link", |status| status.broker.links.len() == 1).await;
     let peer_id = old.id.to_string();
     let (mut record, _) = later_incarnation(&peer_id, 0);
-    // Whoever lists the link in the same words as the node is within reach.
+    // The old broker becomes reachable once it lists the link exactly as the node does.
     let me = BrokerId::of_peer(&status.broker.peer_id);
     let mut frames = vec![Message::Offer { held: vec![], last: true }, Message::Synced, Message::SyncedAck];
     frames.push(Message::LinkState(Arc::new(record.clone())));
@@ -204,7 +204,7 @@ async fn brokers_without_signatures_are_counted_or_refused() {
     assert!(refused.code == RefusalCode::Version && refused.text.as_str().contains("signs nothing"), "{refused:?}");
 }
 
-/// What a broker says of its only link.
+/// Waits for the link state in which a broker lists its only link.
 async fn own_link(control: &mut libp2p::Stream, origin: BrokerId) -> LinkEnd {
     let mut reader = enroute_wire::FrameReader::new(Traffic::Control);
     loop {
@@ -230,7 +230,7 @@ async fn admission_is_not_transitive() {
     can_reach(&closed, &[&middle]).await;
     let status = refusal_of(&closed, guest.peer_id()).await;
     assert_eq!(status.broker.brokers.len(), 2, "{:?}", status.broker.brokers);
-    // Nothing waits for the guest, and nothing goes there.
+    // No operation waits for the guest, and no event goes to it.
     let [publisher, member, outsider] = [client(&closed).await, client(&middle).await, client(&guest).await];
     within("subscribe", outsider.subscribe("all", "n > 0".parse().unwrap())).await.expect("subscribed");
     assert_delivers(&publisher, &member, 1).await;
@@ -238,7 +238,7 @@ async fn admission_is_not_transitive() {
     assert!(receipt.complete && receipt.destinations == 1, "{receipt:?}");
 }
 
-/// A member of a closed network, which lists the others' address and what it may do.
+/// Starts a member of a closed network. `bound` holds the publish and subscribe filters of its invitation.
 async fn member(network: &Keypair, peer: Option<&Node>, role: Invited, bound: Option<[&str; 2]>) -> Node {
     let keypair = Keypair::generate_ed25519();
     let mut invitation = Invitation::new(network, keypair.public().to_peer_id(), role, now(), 1);
@@ -268,7 +268,7 @@ async fn other_brokers_enforce_the_filters_of_an_invitation() {
             Invited::Leaf => _ = until(&middle, "the leaf", |status| status.broker.leaves.len() == 1).await,
             _ => can_reach(&far, &[&middle, &forger]).await,
         }
-        // Its own program is not held to anything there: it does as a broker does that has been taken over.
+        // No rule applies to an in-process client, so this one behaves like a compromised broker.
         let [near, away, lying] = [client(&middle).await, client(&far).await, client(&forger).await];
         for client in [&near, &away, &lying] {
             within("subscribe", client.subscribe("all", filter("n > 0"))).await.expect("subscribed");
@@ -285,7 +285,7 @@ async fn other_brokers_enforce_the_filters_of_an_invitation() {
         let status = middle.status().await.expect("it runs");
         assert_eq!(status.broker.counters.not_permitted + status.access.refused_publications, 2, "{role:?}");
 
-        // Other clients of an honest one are told at once.
+        // An honest broker refuses its other clients immediately.
         let honest = within("connect", Builder::new(address(&forger)).connect()).await.expect("connected");
         let refused = within("publish", honest.publish(event(25))).await.expect_err("it may not");
         let Err(unheard) = within("subscribe", honest.subscribe("all", filter("TRUE"))).await else { panic!("it may") };

@@ -1,4 +1,4 @@
-//! What strangers may send: everything ends with a reason, and the node goes on.
+//! Invalid input from untrusted peers ends their connection with a reason, and the node keeps working.
 
 use crate::raw::{
     RawPeer, client_hello, encode_client, encode_control, frames_to_the_end, goodbyes, hello_of, link_in, refused_hello,
@@ -15,7 +15,7 @@ use enroute_wire::{
 use futures::AsyncWriteExt;
 use std::time::Duration;
 
-/// The same rubbish in each run: a linear congruential generator.
+/// Reproducible random bytes.
 fn garbage(seed: u64) -> Vec<u8> {
     let mut state = seed;
     let step = |_| {

@@ -1,4 +1,4 @@
-//! Nodes and clients of one process, which need no sockets.
+//! Nodes and clients in one process, connected without sockets.
 
 use crate::support::{client, event, filter, start, within};
 use enroute_client::Builder;
@@ -45,11 +45,11 @@ async fn concurrent_advertisements_each_learn_their_interest() {
     assert_eq!(site.metrics().await.unwrap()["subscriptions"], 1);
 }
 
-/// Notes what is logged outside of a span called "mine".
+/// A tracing subscriber that records events outside a span called "mine".
 #[derive(Default)]
 struct Log {
     spans: Mutex<Vec<Span>>,
-    /// The numbers of those that are entered.
+    /// The ids of the entered spans.
     entered: Mutex<Vec<u64>>,
     outside: Mutex<Vec<String>>,
     inside: AtomicU64,
@@ -58,7 +58,7 @@ struct Log {
 #[derive(Clone, Copy)]
 struct Span {
     metadata: &'static Metadata<'static>,
-    /// Whether it is that one, or within it.
+    /// Whether it is the span "mine" or a descendant.
     is_mine: bool,
 }
 
@@ -115,7 +115,7 @@ impl Subscriber for Log {
     }
 }
 
-/// On one thread, where the log sees all.
+/// The runtime has one thread, so that the thread-local subscriber sees all events.
 #[tokio::test]
 async fn nodes_log_within_their_callers_span() {
     let log = Arc::new(Log::default());

@@ -1,4 +1,4 @@
-//! What is published only if somebody wants it: on a core broker and on a leaf.
+//! Advertisements learn whether they have subscribers, on core and leaf brokers.
 
 use crate::support::{address, client, event, filter, linked, linked_to, listening, loopback, start, take, within};
 use enroute_node::{Advertisement, Interested, Node};
@@ -13,7 +13,7 @@ async fn becomes(advertisement: &Advertisement, interested: Interested) {
     within(&what, interest.wait_for(|now| *now == interested)).await.expect("the node runs");
 }
 
-/// Somebody elsewhere begins to want some of what is advertised, and ends.
+/// A client of another broker subscribes to some of the advertised events, and unsubscribes again.
 async fn follows_interest(publishing: &Node, elsewhere: &Node) {
     let advertisement = within("advertise", publishing.advertise(filter("n >= 0"))).await.unwrap();
     becomes(&advertisement, Interested::No).await;
@@ -23,12 +23,12 @@ async fn follows_interest(publishing: &Node, elsewhere: &Node) {
     becomes(&advertisement, Interested::Yes).await;
     assert_eq!(within("an answer", publishing.interested(&event(9))).await, Interested::No);
     assert_eq!(within("an answer", publishing.interested(&event(10))).await, Interested::Yes);
-    // What is not advertised others need not say, though a leaf below has said it.
+    // Other brokers need not announce filters outside the advertisement, although a leaf below does.
     assert_ne!(within("an answer", publishing.interested(&event(-1))).await, Interested::No);
     within("publish", advertisement.publish(event(10))).await.unwrap();
     assert_eq!(take(&subscriber, 1).await, [10]);
     assert!(within("publish", advertisement.publish(event(-1))).await.is_err(), "not advertised");
-    // One of two that want it goes, then the other.
+    // One of two overlapping subscriptions ends, and then the other.
     within("subscribe", subscriber.subscribe("bigger", filter("n >= 20"))).await.unwrap();
     within("unsubscribe", subscriber.unsubscribe("big")).await.unwrap();
     within("subscribe", subscriber.subscribe("smaller", filter("n < -10"))).await.unwrap();
@@ -71,7 +71,7 @@ async fn without_its_uplink_a_leaf_does_not_know() {
     becomes(&advertisement, Interested::Unknown).await;
     assert_eq!(within("an answer", leaf.interested(&event(1))).await, Interested::Unknown);
     let here = client(&leaf).await;
-    // It holds here at once; the answer waits for an uplink.
+    // The subscription applies locally at once, but its reply waits for an uplink.
     let subscribing = tokio::spawn(async move { here.subscribe("here", filter("n = 1")).await });
     becomes(&advertisement, Interested::Yes).await;
     assert_eq!(within("an answer", leaf.interested(&event(1))).await, Interested::Yes);

@@ -1,4 +1,4 @@
-//! Links between nodes: how they come, how they go, and that they carry what they should.
+//! Links between nodes: setup, teardown and forwarding.
 
 use crate::support::{
     address, assert_delivers, can_reach, client, directory, event, filter, linked, linked_to, listening, loopback,
@@ -54,7 +54,7 @@ async fn a_thousand_events_in_order_over_two_links() {
 async fn a_peer_may_start_later_and_come_back_without_its_address_changing() {
     let data_dir = directory("restart");
     let start_at = |listen| start(Node::builder().listen(listen).data_dir(&data_dir));
-    // The first life only finds a free port and makes the key.
+    // The first run only finds a free port and creates the key.
     let first = start_at(loopback()).await;
     let (address, id) = (address(&first), first.id());
     within("shutdown", first.shutdown()).await;
@@ -81,7 +81,7 @@ async fn two_that_dial_each_other_end_with_one_link() {
     for round in 0..5 {
         let (a, b) = (listening().await, listening().await);
         let (to_b, to_a) = (address(&b), address(&a));
-        // With and without a peer id: without, neither knows whom it dials.
+        // With and without a peer id. Without one, neither broker knows which peer it dials.
         let (to_b, to_a) = if round % 2 == 0 { (to_b, to_a) } else { (without_peer_id(&to_b), without_peer_id(&to_a)) };
         let (from_a, from_b) = tokio::join!(a.connect(to_b), b.connect(to_a));
         from_a.unwrap();
@@ -115,10 +115,10 @@ async fn brokers_are_found_by_name() {
     let remote = within("connect", enroute_client::connect(named)).await.unwrap();
     assert_delivers(&remote, &client(&b).await, 1).await;
 
-    // Of the addresses that the name stands for one leads to the broker, whatever the others do.
+    // One address of the name leads to the broker, which is enough.
     let either = by_name(Protocol::Dns("localhost".into()));
     within("connect", enroute_client::connect(either)).await.unwrap();
-    // Names under .invalid stand for nothing.
+    // Names under .invalid never resolve.
     let nobody = by_name(Protocol::Dns("broker.invalid".into()));
     let error = within("connect", enroute_client::connect(nobody)).await.expect_err("no broker listens").to_string();
     assert!(error.contains("cannot resolve 'broker.invalid'"), "{error}");
@@ -169,7 +169,7 @@ async fn shutting_down_ends_every_task() {
     assert!(within("the end", remote.next()).await.is_none());
     assert!(within("an answer", local.publish(event(1))).await.is_err());
     drop((a, b, local, remote));
-    // What libp2p has spawned ends when it is polled next.
+    // The tasks of libp2p end when they are next polled.
     within("no tasks", async {
         while tasks() > before {
             tokio::task::yield_now().await;

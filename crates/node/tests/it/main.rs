@@ -1,4 +1,4 @@
-//! Nodes and clients over real sockets on the loopback. Whatever is awaited is awaited under a deadline; nothing sleeps.
+//! Tests of nodes and clients over loopback sockets. Every wait has a deadline.
 
 mod acceptance;
 mod access;

@@ -1,4 +1,4 @@
-//! Nodes that find their neighbours by themselves. With processes, and deaths, this is tested in `enroute-cli`.
+//! Nodes that choose their own neighbours. `enroute-cli` tests this with processes and crashes.
 
 use crate::support::{
     address, assert_delivers, client, configured, directory, linked_to, listening, loopback, start, unresponsive,
@@ -6,7 +6,7 @@ use crate::support::{
 };
 use enroute_node::{LinkReason, Node, NodeConfig};
 
-/// A node that knows at most one other.
+/// Starts a node with at most one configured peer.
 async fn member(min_links: usize, max_links: usize, peer: Option<&Node>) -> Node {
     let peers = peer.map(address).into_iter().collect();
     let config = NodeConfig { min_links, max_links, peers, listen: vec![loopback()], ..NodeConfig::default() };

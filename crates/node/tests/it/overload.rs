@@ -1,13 +1,13 @@
-//! A publisher that is faster than what lies behind a link.
+//! A publisher that is faster than a subscriber at another broker.
 
 use crate::support::{
     address, client, event_with_payload, filter, linked, loopback, number, stalled, start, until, within,
 };
 use enroute_node::{Client, FullLink, Node, NodeBuilder, NodeConfig, SlowSubscriber, Subscribed};
 
-/// Events that wait for the subscriber, and for a neighbour: more than are handled at a time.
+/// The limit of client and link queues, which is more than one batch.
 const QUEUE_EVENTS: usize = 300;
-/// So many are neither in these queues nor in the buffers of the connections.
+/// More events than these queues and the connections' buffers hold.
 const EVENTS: i64 = 2_000;
 const PAYLOAD_BYTES: usize = 16 << 10;
 
@@ -24,7 +24,7 @@ async fn broker(full_link: FullLink, peer: Option<&Node>) -> Node {
     start(builder).await
 }
 
-/// Publishes one after the other, each when the one before is on its way.
+/// Publishes all events, each after the receipt for the previous one.
 async fn publish_all(publisher: Client) -> Client {
     for n in 0..EVENTS {
         within("publish", publisher.publish(event_with_payload(n, PAYLOAD_BYTES))).await.unwrap();
@@ -40,7 +40,7 @@ async fn a_blocking_link_loses_nothing_and_lets_control_pass() {
     let slow = stalled(&far, SlowSubscriber::PushBack).await;
     let publishing = tokio::spawn(publish_all(client(&near).await));
     until(&near, "a full link", |status| status.link_queues[0].events_waiting >= QUEUE_EVENTS as u64).await;
-    // Control goes past the events that wait.
+    // Control messages overtake the queued events.
     let other = client(&far).await;
     let answer = within("subscribe", other.subscribe("none", filter("n < 0"))).await.unwrap();
     assert_eq!(answer, Subscribed::InForce { brokers: 1 });
@@ -66,7 +66,7 @@ async fn a_dropping_link_counts_drops_and_does_not_block() {
     let status = near.status().await.unwrap();
     let link = &status.link_queues[0];
     assert!(link.events_dropped > 0 && link.events_waiting <= QUEUE_EVENTS as u64, "{link:?}");
-    // What was not dropped arrives, in order, and then all is as before.
+    // The events that were not dropped arrive in order, and then the link works as before.
     let mut numbers = Vec::new();
     let all = async {
         while numbers.len() as u64 + dropped(&near).await + dropped(&far).await < EVENTS as u64 {

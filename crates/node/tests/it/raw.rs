@@ -1,4 +1,4 @@
-//! A peer that can say anything.
+//! A peer that writes raw frames, and helpers that build them.
 
 use crate::support::within;
 use bytes::BytesMut;
@@ -14,7 +14,7 @@ use libp2p::{Multiaddr, PeerId, Stream, StreamProtocol, SwarmBuilder, noise, tcp
 use libp2p_stream::Control;
 use tokio::task::JoinHandle;
 
-/// A connection to a node, and no idea of the protocol.
+/// A libp2p connection to a node, without any Enroute protocol logic.
 pub(crate) struct RawPeer {
     pub(crate) id: PeerId,
     node: PeerId,
@@ -27,7 +27,7 @@ impl RawPeer {
         RawPeer::connect_as(Keypair::generate_ed25519(), address).await
     }
 
-    /// The same under a known identity.
+    /// Connects with a given identity.
     pub(crate) async fn connect_as(keypair: Keypair, address: Multiaddr) -> RawPeer {
         let id = keypair.public().to_peer_id();
         let mut swarm = SwarmBuilder::with_existing_identity(keypair)
@@ -59,7 +59,7 @@ impl RawPeer {
     pub(crate) async fn open(&mut self, protocol: &'static str, bytes: &[u8]) -> Stream {
         let stream = self.streams.open_stream(self.node, StreamProtocol::new(protocol));
         let mut stream = within("a stream", stream).await.expect("the protocol is spoken");
-        // The node may cut off whoever sends rubbish before it has sent all of it.
+        // The node may reset the stream before all invalid bytes are written.
         let _ = stream.write_all(bytes).await;
         let _ = stream.flush().await;
         stream

@@ -1,6 +1,6 @@
-//! A client and a broker of version 0.1.0, as recorded, each with today's counterpart.
+//! Replays a recorded client and broker of release 0.1.0 against the current code.
 //!
-//! `testdata/promised` holds a frame a line: who says it, and its bytes. The files stay as they are.
+//! `testdata/promised` holds one frame per line: its sender and its bytes. These files must never change.
 
 use crate::raw::{RawPeer, next_frame};
 use crate::support::{address, event, filter, listening, until, within};
@@ -18,7 +18,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt as _, DuplexStream, duplex};
 const CLIENT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/testdata/promised/client.txt");
 const BROKER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/testdata/promised/broker.txt");
 
-/// What the recorded client did.
+/// Makes the calls that the recorded client made.
 pub(crate) async fn repeat_recorded_session(client: &Client) {
     within("subscribe", client.subscribe("more", filter("n >= 5"))).await.expect("subscribed");
     within("publish", client.publish(event(7))).await.expect("published");
@@ -31,7 +31,7 @@ pub(crate) async fn repeat_recorded_session(client: &Client) {
     within("the end", client.close()).await;
 }
 
-/// Frames in their order: those that one side says in a row, one after the other or at once, are together.
+/// The frames of a recording, grouped into runs from the same sender.
 fn recorded(path: &str) -> Vec<(String, Vec<Vec<u8>>)> {
     let text = std::fs::read_to_string(path).expect("a recording");
     let mut turns: Vec<(String, Vec<Vec<u8>>)> = Vec::new();
@@ -53,7 +53,8 @@ fn frame(traffic: Traffic, bytes: &[u8]) -> Frame {
     reader.next_frame().expect("it is still understood").expect("a whole frame")
 }
 
-/// What a broker says, without what differs from broker to broker. What is said at once may come in any order.
+/// A broker's frames without the fields that vary between brokers. They are sorted, because their order within a run
+/// may vary.
 fn normalized_replies(frames: impl IntoIterator<Item = Frame>) -> Vec<String> {
     let nobody = BrokerId(0);
     let id = |id: EventId| EventId { origin: nobody, incarnation: 0, ..id };
@@ -117,7 +118,7 @@ async fn the_recorded_broker_serves_the_current_client() {
     within("the end", serving).await.expect("all was as it was then");
 }
 
-/// What a client says after its hello. What is said at once may come in any order.
+/// A client's frames without its hello. They are sorted, because their order within a run may vary.
 fn normalized_requests(frames: impl IntoIterator<Item = Frame>) -> Vec<String> {
     let beyond_hello = frames.into_iter().filter(|frame| frame.kind != Kind::ClientHello);
     let mut normalized_requests: Vec<String> = beyond_hello.map(|frame| format!("{frame:?}")).collect();
@@ -125,7 +126,7 @@ fn normalized_requests(frames: impl IntoIterator<Item = Frame>) -> Vec<String> {
     normalized_requests
 }
 
-/// Says what the broker of then said, once the client has said what the client of then did; only its hello may differ.
+/// Sends the recorded broker's frames, and checks that the client sends the recorded ones. Only its hello may differ.
 async fn replay_recorded_broker(mut stream: DuplexStream) {
     let mut reader = FrameReader::new(Traffic::FromClient);
     for (who, frames) in recorded(CLIENT) {
@@ -158,7 +159,7 @@ async fn the_recorded_broker_becomes_a_neighbour() {
     let hellos = recorded(BROKER);
     let mut control = peer.open(BROKER_PROTOCOL, &hellos[0].1[0]).await;
     let answer = next_frame(&mut control, &mut FrameReader::new(Traffic::Control)).await;
-    // Then there was no other version to choose.
+    // The recorded broker supports only version 1.
     assert_eq!((answer.kind, &answer.content[..2]), (Kind::HelloAck, &[1, 0][..]), "{answer:?}");
     let data = &hellos[0].1[1];
     let mut events = peer.open(EVENT_PROTOCOL, data).await;

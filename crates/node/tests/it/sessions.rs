@@ -1,4 +1,4 @@
-//! Sessions that end without a word, and those that must not.
+//! The lifetime of sessions: heartbeats, runtimes, shutdown and reconnection.
 
 use crate::raw::{RawPeer, client_hello, encode_client};
 use crate::support::{
@@ -37,7 +37,7 @@ async fn an_application_may_keep_its_own_thread_busy() {
     stalled_runtime.shutdown_background();
 }
 
-/// With two threads, the matcher's insertions are made beside the core.
+/// With two threads, the node may insert filters into the matcher in parallel with the core.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn thousands_of_concurrent_subscriptions_are_active_when_acknowledged() {
     let node = listening().await;

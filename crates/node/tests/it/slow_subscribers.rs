@@ -1,9 +1,9 @@
-//! Subscribers that do not take what is delivered.
+//! Subscribers that stop reading.
 
 use crate::support::{client, configured, event, filter, stalled, take, until, within};
 use enroute_node::{Node, NodeConfig, Notice, Options, SlowSubscriber};
 
-/// Deliveries that wait for it at its broker.
+/// The limit of a client's queue at the broker.
 const QUEUE_EVENTS: usize = 10;
 const EVENTS: i64 = 200;
 
@@ -33,7 +33,7 @@ async fn a_stalled_subscriber_does_not_affect_others() {
                 let status = until(&node, "drops", |status| of(status).is_some()).await;
                 let (delivered, dropped, waiting) = of(&status).unwrap();
                 assert_eq!((delivered + dropped + waiting, waiting), (EVENTS as u64, QUEUE_EVENTS as u64));
-                // It still gets answers, and then what was kept for it.
+                // The client still gets replies, and then the queued events.
                 within("unsubscribe", stalled.unsubscribe("all")).await.unwrap();
                 let numbers = take(&stalled, (delivered + waiting) as usize).await;
                 assert!(numbers.is_sorted(), "{numbers:?}");
@@ -64,7 +64,7 @@ async fn backpressure_blocks_the_publisher_and_loses_nothing() {
         }
         publisher
     });
-    // Nothing is taken until the broker holds as much as it may.
+    // The subscriber reads nothing until its queue is full.
     until(&node, "a full queue", |status| status.clients.iter().any(|client| client.waiting >= QUEUE_EVENTS as u64))
         .await;
     assert_eq!(take(&slow, EVENTS as usize).await, (0..EVENTS).collect::<Vec<_>>());

@@ -1,4 +1,4 @@
-//! What the tests share.
+//! Shared fixtures.
 
 use enroute_client::Builder;
 use enroute_filter::{Event, Filter};
@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
-/// Longer than anything takes that works, on a machine that has other things to do.
+/// Longer than any successful step takes, even on a busy machine.
 const DEADLINE: Duration = Duration::from_secs(60);
 
 pub(crate) async fn within<T>(what: &str, future: impl Future<Output = T>) -> T {
@@ -19,7 +19,7 @@ pub(crate) async fn within<T>(what: &str, future: impl Future<Output = T>) -> T 
     }
 }
 
-/// Asks for the status until it is as it should be.
+/// Polls the status until it meets a condition.
 pub(crate) async fn until(node: &Node, what: &str, condition: impl Fn(&NodeStatus) -> bool) -> NodeStatus {
     let mut last = NodeStatus::default();
     let met = tokio::time::timeout(DEADLINE, async {
@@ -55,7 +55,7 @@ pub(crate) async fn configured(config: NodeConfig) -> Node {
     start(Node::builder().config(config).listen(loopback())).await
 }
 
-/// A node that links to nobody by itself, so that a test has the links that it makes.
+/// Starts a [`plain`] node.
 pub(crate) async fn listening() -> Node {
     start(plain()).await
 }
@@ -188,7 +188,7 @@ pub(crate) fn number(event: &Event) -> i64 {
     }
 }
 
-/// A directory of its own for a test, empty.
+/// A path for a test's directory, cleared of any earlier run.
 pub(crate) fn directory(name: &str) -> PathBuf {
     let path = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(name);
     if path.exists() {
@@ -197,7 +197,7 @@ pub(crate) fn directory(name: &str) -> PathBuf {
     path
 }
 
-/// Publishes and checks that another client gets it: whatever has happened before, all is well.
+/// Checks that an event from one client reaches another.
 pub(crate) async fn assert_delivers(publisher: &Client, subscriber: &Client, n: i64) {
     let filter = filter(&format!("n = {n}"));
     within("subscribe", subscriber.subscribe("check", filter)).await.expect("subscribed");

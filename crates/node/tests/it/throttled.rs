@@ -1,4 +1,4 @@
-//! A link that is far slower than what is published, and a client that reads nothing at all.
+//! A link that is far slower than the publisher, and a client that reads nothing at all.
 
 use crate::raw::{RawPeer, client_hello, encode_client};
 use crate::support::{
@@ -15,17 +15,17 @@ use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpSocket};
 use tokio::time::Instant;
 
-/// Bytes a second: 1 Mbit/s.
+/// 1 Mbit/s.
 const BYTES_PER_SECOND: u32 = 125_000;
-/// Bytes that are passed on at a time.
+/// The bytes that the proxy forwards at a time.
 const CHUNK_BYTES: usize = 1_250;
-/// Events that wait for a neighbour, or for a client.
+/// The limit of client and link queues.
 const QUEUE_EVENTS: usize = 100;
 /// The number of the last event, far beyond those before it.
 const LAST: i64 = 1 << 40;
 const PAYLOAD_BYTES: usize = 1 << 10;
 
-/// Passes bytes to a node and back, slowly. Gives the address to dial.
+/// Starts a slow TCP proxy in front of a node, and returns its address.
 async fn throttled(node: &Node) -> Multiaddr {
     let mut parts: Vec<Protocol> = address(node).iter().map(Protocol::acquire).collect();
     let Protocol::Tcp(port) = parts[1] else { panic!("not over TCP: {parts:?}") };
@@ -34,7 +34,7 @@ async fn throttled(node: &Node) -> Multiaddr {
     tokio::spawn(async move {
         while let Ok((near, _)) = listener.accept().await {
             let socket = TcpSocket::new_v4().unwrap();
-            // A slow link does not hold much.
+            // A slow link buffers little.
             socket.set_recv_buffer_size(16 << 10).unwrap();
             let far = socket.connect(([127, 0, 0, 1], port).into()).await.unwrap();
             let (near, far) = (near.into_split(), far.into_split());
@@ -57,7 +57,7 @@ async fn pass(mut from: OwnedReadHalf, mut to: OwnedWriteHalf) {
     }
 }
 
-/// The numbers of the links, which change when a link is built anew.
+/// The link numbers, which change when a link is re-established.
 fn links(status: &NodeStatus) -> Vec<u64> {
     status.link_queues.iter().map(|link| link.link).collect()
 }
@@ -77,7 +77,8 @@ async fn a_throttled_link_bounds_its_queue_and_recovers() {
     };
     let control = async {
         until(&near, "drops", |status| status.link_queues[0].events_dropped > 2_000).await;
-        // Would only be partial if the acknowledgement, which goes the way of the events, took ten seconds.
+        // The result would be partial if the acknowledgement, which shares the connection with the events, took ten
+        // seconds.
         let answer = within("subscribe", other.subscribe("none", filter("n = -2"))).await.unwrap();
         assert_eq!(answer, Subscribed::InForce { brokers: 1 });
         let status = near.status().await.unwrap();
@@ -87,7 +88,7 @@ async fn a_throttled_link_bounds_its_queue_and_recovers() {
         () = overload => unreachable!("it has no end"),
         () = control => {}
     }
-    // Nothing was lost but what was dropped and counted, and what is published now finds the link free.
+    // Only the counted drops were lost, and the link is free for new events.
     until(&near, "an empty queue", |status| status.link_queues[0].events_waiting == 0).await;
     within("publish", publisher.publish(event_with_payload(LAST, PAYLOAD_BYTES))).await.unwrap();
     let mut numbers = Vec::new();

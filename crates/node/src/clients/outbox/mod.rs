@@ -1,4 +1,4 @@
-//! What waits for a client: answers, which are never dropped, and deliveries, which are bounded.
+//! A client's outbound queues: replies, which are never dropped, and deliveries, which are bounded.
 
 mod replies;
 
@@ -20,63 +20,63 @@ use std::time::Duration;
 use tokio::sync::{Notify, OwnedSemaphorePermit};
 use tokio::time::Instant;
 
-/// The number of requests that no client has sent, and whose answers nobody gets.
+/// The id of requests that the node makes on a client's behalf. Their replies are discarded.
 pub(crate) const INTERNAL_REQUEST: RequestId = RequestId(u64::MAX);
 
-/// Answers beyond which a client is told of no further gaps.
+/// With this many replies queued, further gap notifications are discarded.
 const MAX_REPLIES_FOR_GAPS: usize = 65_536;
 
-/// Bytes of a delivery's frame besides its event and the names with it.
+/// The size of a delivery frame without its event and subscription names.
 const DELIVERY_HEADER_BYTES: usize = 30;
 
-/// How long a client may hold up those who publish, before its oldest deliveries are dropped until it has caught up.
+/// How long a client may block publishers. After that, its oldest deliveries are dropped until it has caught up.
 const MAX_BLOCK_TIME: Duration = Duration::from_secs(10);
-/// Bytes that may wait for all clients together, or three times what may for one, if that is more. Beyond, a queue
-/// grows only by what was under way when those who publish were held up.
+/// The limit on the total size of all clients' queues, or three times one client's limit if that is more. Above it, a
+/// queue grows only by the events that were in flight when their publishers were blocked.
 const MAX_TOTAL_BYTES: usize = 192 << 20;
-/// So much may wait for each client in any case, and is not counted among what waits for all.
+/// Each client may queue this much regardless of the total. It is also the granularity of the total.
 const GUARANTEED_BYTES: usize = 64 << 10;
 
 /// Filled by the event loop, emptied by the client's writer.
 pub(crate) struct Outbox {
     state: Mutex<State>,
     filled: Notify,
-    /// Of the protocol that the client speaks.
+    /// The client's protocol version.
     version: u16,
-    /// Bytes that may wait, unless too much waits for all clients.
+    /// The size limit of this queue while the total is below its limit.
     max_bytes: usize,
-    /// Bytes that wait for all clients, about.
+    /// The approximate total size of all clients' queues.
     total_bytes: Arc<AtomicUsize>,
 }
 
 struct State {
     replies: ReplyQueue,
     deliveries: Backlog,
-    /// Deliveries the client has room for.
+    /// The number of deliveries that the client has room for.
     credit: u64,
     delivered: u64,
-    /// Of the deliveries dropped, as many as the client has been told of.
+    /// The number of dropped deliveries that have been reported to the client.
     reported_drops: u64,
-    /// Bytes of the deliveries, as they have been counted among those of all clients.
+    /// This queue's current contribution to the total.
     counted: usize,
-    /// Since when those who publish are held up.
+    /// The time since which this client has blocked publishers.
     backpressure: Option<Instant>,
     goodbye: Option<Goodbye>,
     /// The permissions of a restricted client that reads a durable subscription, whose filter other clients can change.
     permit: Option<Permit>,
 }
 
-/// What is to be written to a client next.
+/// The next write to a client.
 #[derive(Debug, Default)]
 pub(crate) struct WriteBatch {
-    /// Answers, or the last words.
+    /// Replies, or the goodbye.
     pub(crate) replies: BytesMut,
-    /// How many requests are answered.
+    /// The number of requests that these replies answer.
     pub(crate) answered: usize,
     pub(crate) deliveries: BytesMut,
 }
 
-/// What an [`Outbox`] counts.
+/// The counters of an [`Outbox`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct OutboxCounts {
     pub(crate) delivered: u64,
@@ -101,13 +101,13 @@ impl Outbox {
         Outbox { state: Mutex::new(state), filled: Notify::new(), version, max_bytes, total_bytes: Arc::default() }
     }
 
-    /// Counts what waits here among what waits for all clients.
+    /// Makes this queue count towards the total of all clients.
     pub(crate) fn with_shared_total(self, total_bytes: &Arc<AtomicUsize>) -> Outbox {
         Outbox { total_bytes: Arc::clone(total_bytes), ..self }
     }
 
-    /// Appends the answer to a request; whether that [wakes](Outbox::wake). There are never more than the client may have requests
-    /// outstanding.
+    /// Queues the reply to a request, and returns whether to [wake](Outbox::wake) the writer. The client's request
+    /// window bounds the number of replies.
     #[must_use]
     pub(crate) fn reply(&self, request: RequestId, reply: Reply) -> bool {
         if request == INTERNAL_REQUEST {
@@ -117,14 +117,14 @@ impl Outbox {
         self.state.lock().push_reply(ServerFrame::Reply { request, reply }, None)
     }
 
-    /// As [`Outbox::reply`], for publications. Receipts that continue each other become one answer.
+    /// As [`Outbox::reply`], for publications. Consecutive receipts are merged into one frame.
     #[must_use]
     pub(crate) fn push_receipts(&self, receipts: Receipts) -> bool {
         let mut state = self.state.lock();
         receipts.first != INTERNAL_REQUEST && !state.deliveries.finished && state.replies.push_receipts(receipts)
     }
 
-    /// Appends what is no answer and must not be dropped. Says whether the client's writer is to be woken.
+    /// Queues a frame that must not be dropped. Returns whether to wake the writer.
     pub(crate) fn send(&self, mut frame: ServerFrame) -> bool {
         let mut state = self.state.lock();
         // The filter of a peeked subscription is covered by the rule, but can still match forbidden dead letters.
@@ -146,21 +146,22 @@ impl Outbox {
         state.push_reply(frame, None)
     }
 
-    /// From now on the client gets no durable event that this does not permit.
+    /// Checks all later durable deliveries against these permissions.
     pub(crate) fn restrict_to(&self, permit: &Permit) {
         self.state.lock().permit = permit.readable().map(|_| permit.clone());
     }
 
-    /// Tells a client of reliable events that cannot be had any more. Says whether its writer is to be woken.
+    /// Queues a gap notification for reliable events that are no longer available. Returns whether to wake the writer.
     pub(crate) fn push_gap(&self, gap: Gap) -> bool {
         let mut state = self.state.lock();
-        // One that reads nothing need not know more than that there are very many.
+        // A client that has stopped reading needs no more than the many gaps that are already queued.
         promises(self.version)
             && state.replies.len() < MAX_REPLIES_FOR_GAPS
             && state.push_reply(ServerFrame::Gap(gap), None)
     }
 
-    /// Hands a client an answer to its request, unless as much waits of these as may of deliveries. Says whether its writer is to be woken.
+    /// Queues another client's response to a request of this one. It is dropped if responses have reached the queue's
+    /// size limit. Returns whether to wake the writer.
     pub(crate) fn push_response(&self, to: EventId, event: Bytes) -> bool {
         let mut state = self.state.lock();
         if state.replies.event_bytes() + event.len() > self.max_bytes {
@@ -170,19 +171,19 @@ impl Outbox {
         state.push_reply(ServerFrame::Answer { to, event }, None)
     }
 
-    /// Wakes the client's writer: something has been put in.
+    /// Wakes the client's writer.
     pub(crate) fn wake(&self) {
         self.filled.notify_one();
     }
 
-    /// Appends an answer that may be long: the permit is given back when it has left the queue, so that no more of its kind
-    /// wait than there are permits.
+    /// Queues a large reply, and holds the permit until the reply leaves the queue. The permits thus bound the number
+    /// of such replies.
     pub(crate) fn push_with_permit(&self, frame: ServerFrame, permit: OwnedSemaphorePermit) {
         self.state.lock().push_reply(frame, Some(permit));
         self.filled.notify_one();
     }
 
-    /// Appends a delivery, by the client's policy.
+    /// Queues a delivery, subject to the client's policy.
     pub(crate) fn deliver(&self, delivery: &Delivery) -> Queued {
         let size = frame_size(delivery);
         let mut state = self.state.lock();
@@ -202,13 +203,13 @@ impl Outbox {
         if queued.outcome == PushOutcome::Disconnect {
             state.goodbye = Some(Goodbye::TooSlow);
         } else if state.credit == 0 {
-            // Whoever left some behind hears of more credit.
+            // The writer can send nothing now, and new credit wakes it.
             queued.wake_up = WakeUp::NotNeeded;
         }
         queued
     }
 
-    /// Bytes that may wait here now: no more than do already if too much waits for all clients.
+    /// The current size limit. If the total of all clients is over its limit, this queue may not grow.
     fn max_bytes(&self, state: &State) -> usize {
         let limit = MAX_TOTAL_BYTES.max(self.max_bytes.saturating_mul(3));
         if self.total_bytes.load(Ordering::Relaxed) < limit {
@@ -222,7 +223,7 @@ impl Outbox {
         MutexGuard::map(self.state.lock(), |state| &mut state.deliveries)
     }
 
-    /// The client has room for more.
+    /// Grants credit for more deliveries.
     pub(crate) fn add_credit(&self, deliveries: u32) {
         let mut state = self.state.lock();
         state.credit = state.credit.saturating_add(u64::from(deliveries));
@@ -230,7 +231,8 @@ impl Outbox {
         self.filled.notify_one();
     }
 
-    /// Takes nothing in any more. Answers that wait still go out, and deliveries as far as there is credit; then the goodbye.
+    /// Rejects new frames. The queued replies are still written, then the deliveries that have credit, then the
+    /// goodbye.
     pub(crate) fn finish(&self, goodbye: Goodbye) {
         let mut state = self.state.lock();
         if !state.deliveries.finished {
@@ -241,7 +243,7 @@ impl Outbox {
         self.filled.notify_one();
     }
 
-    /// Drops all that waits: nobody will take it any more.
+    /// Discards all queued frames, after the writer has ended.
     pub(crate) fn close(&self) {
         let mut state = self.state.lock();
         state.replies = ReplyQueue::default();
@@ -249,10 +251,10 @@ impl Outbox {
         state.update_total(&self.total_bytes);
     }
 
-    /// Waits for something to send and takes a write's worth of it; `None` after the end.
+    /// Waits for frames and takes one write's worth. Returns `None` after the goodbye.
     ///
     /// # Errors
-    /// An answer that cannot be encoded, which the core never gives; it is left out.
+    /// A reply cannot be encoded, which is a bug in the core. That reply is discarded.
     pub(crate) async fn take(&self) -> Result<Option<WriteBatch>, WireError> {
         loop {
             {
@@ -285,12 +287,12 @@ impl Outbox {
 }
 
 impl State {
-    /// Whether those who publish may still be held up for this client, for which too much waits.
+    /// Whether this client may still block publishers. The first call starts the timer.
     fn may_block(&mut self) -> bool {
         self.backpressure.get_or_insert_with(Instant::now).elapsed() < MAX_BLOCK_TIME
     }
 
-    /// Counts what waits here among what waits for all clients, if that has changed by much: mostly it has not.
+    /// Updates the total of all clients if this queue's size has changed significantly, which is rare.
     fn update_total(&mut self, total_bytes: &AtomicUsize) {
         let waiting = self.deliveries.events.bytes();
         if waiting.abs_diff(self.counted) >= GUARANTEED_BYTES || (waiting == 0 && self.counted > 0) {
@@ -300,12 +302,12 @@ impl State {
         }
     }
 
-    /// Appends an answer, unless nothing is taken in any more; whether it is the first to wait.
+    /// Queues a reply unless the outbox is finished. Returns whether the queue was empty.
     fn push_reply(&mut self, frame: ServerFrame, permit: Option<OwnedSemaphorePermit>) -> bool {
         !self.deliveries.finished && self.replies.push(frame, permit)
     }
 
-    /// Ahead of the deliveries that are left: the oldest are dropped first.
+    /// Queues a notice of dropped deliveries. It precedes the remaining ones, because the oldest are dropped first.
     fn report_drops(&mut self) {
         let events = self.deliveries.dropped - self.reported_drops;
         if events > 0 {
@@ -333,7 +335,7 @@ impl State {
     }
 }
 
-/// Bytes of the frame that a delivery becomes; a few more if the names with it are many or long.
+/// The size of a delivery's frame. The real frame has a few more bytes if the names are many or long.
 fn frame_size(delivery: &Delivery) -> usize {
     let names: usize = delivery.subscriptions.iter().map(|name| 1 + name.len()).sum();
     DELIVERY_HEADER_BYTES + names + delivery.event.len()

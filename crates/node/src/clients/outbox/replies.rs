@@ -1,4 +1,4 @@
-//! What a client must get: answers to its requests, and all else that is never dropped.
+//! The frames that a client must receive: replies to its requests, and all others that are never dropped.
 
 use super::{INTERNAL_REQUEST, WriteBatch};
 use enroute_broker::{Receipt, RequestId};
@@ -6,25 +6,25 @@ use enroute_wire::{ServerFrame, WireError};
 use std::collections::VecDeque;
 use tokio::sync::OwnedSemaphorePermit;
 
-/// Up to this many bytes of answers are put into one write.
+/// A write takes no further replies once it has this size.
 const MAX_WRITE_BYTES: usize = 64 << 10;
 
-/// In the order in which they are written.
+/// The frames in the order in which they are written.
 #[derive(Default)]
 pub(super) struct ReplyQueue {
     waiting: VecDeque<Answer>,
-    /// Bytes of events among these that answer requests of the client.
+    /// The total size of the queued responses from other clients.
     event_bytes: usize,
 }
 
-/// An answer, and what the next one like it waits for.
+/// A frame, and the permit that the next frame of its kind waits for.
 struct Answer {
     frame: ServerFrame,
     _permit: Option<OwnedSemaphorePermit>,
 }
 
 impl ReplyQueue {
-    /// Appends an answer; whether it is the first to wait.
+    /// Queues a frame. Returns whether the queue was empty.
     pub(super) fn push(&mut self, frame: ServerFrame, permit: Option<OwnedSemaphorePermit>) -> bool {
         if let ServerFrame::Answer { event, .. } = &frame {
             self.event_bytes += event.len();
@@ -33,7 +33,7 @@ impl ReplyQueue {
         self.waiting.len() == 1
     }
 
-    /// Appends receipts; whether they are the first to wait. Receipts that continue each other become one frame.
+    /// Queues receipts, merged with the last frame if they continue it. Returns whether the queue was empty.
     pub(super) fn push_receipts(&mut self, Receipts { first, count, receipt }: Receipts) -> bool {
         let last = self.waiting.back_mut().map(|answer| &mut answer.frame);
         if let Some(ServerFrame::Receipts { first: begun, count: so_far, receipt: before }) = last
@@ -46,20 +46,18 @@ impl ReplyQueue {
         self.push(ServerFrame::Receipts { first, count, receipt }, None)
     }
 
-    /// Answers that wait.
     pub(super) fn len(&self) -> usize {
         self.waiting.len()
     }
 
-    /// Bytes of events that wait and answer requests of the client.
     pub(super) fn event_bytes(&self) -> usize {
         self.event_bytes
     }
 
-    /// Puts a write's worth of answers into a batch. Gives how many durable deliveries are among them.
+    /// Encodes one write's worth of frames into a batch. Returns the number of durable deliveries among them.
     ///
     /// # Errors
-    /// An answer that cannot be encoded, which is left out.
+    /// A frame cannot be encoded. It is discarded.
     pub(super) fn take(&mut self, batch: &mut WriteBatch) -> Result<u64, WireError> {
         let mut deliveries = 0;
         while batch.replies.len() < MAX_WRITE_BYTES
@@ -82,7 +80,7 @@ impl ReplyQueue {
     }
 }
 
-/// The receipts of publications that follow each other. They differ from the first in their numbers alone.
+/// The receipts of consecutive publications, which differ only in their request ids and sequence numbers.
 #[derive(Clone, Copy)]
 pub(crate) struct Receipts {
     pub(super) first: RequestId,
@@ -95,7 +93,7 @@ impl Receipts {
         Receipts { first: request, count: 1, receipt }
     }
 
-    /// Whether a receipt is the next one of these.
+    /// Whether a receipt continues this run.
     #[inline]
     pub(crate) fn is_followed_by(&self, request: RequestId, receipt: &Receipt) -> bool {
         let mut expected = self.receipt;

@@ -31,7 +31,7 @@ fn a_large_reply_holds_its_permit_until_it_is_taken() {
     assert_eq!(one.available_permits(), 1);
 }
 
-/// Fills an outbox of two with deliveries 1 to 5.
+/// Queues deliveries 1 to 5 in an outbox that holds two.
 fn filled(policy: SlowSubscriber) -> (Outbox, Vec<PushOutcome>) {
     let outbox = Outbox::new(1, policy, 2, usize::MAX);
     let outcomes = (1..=5).map(|sequence| outbox.deliver(&delivery(sequence)).outcome).collect();

@@ -1,48 +1,48 @@
-//! Which links a core broker makes and which it gives up: a function of what it knows, and of chance.
+//! The rules by which a core broker opens and closes links, as a function of its view and a random generator.
 //!
-//! 1. With fewer links than the least, it dials members at random that have room. One of the links it has chosen is a far one:
-//!    chosen by chance alone and left alone by rule 3, so that near brokers do not end as an island.
-//! 2. A member that is known and out of reach is dialled: that heals partitions, and brings back who was away. Of a crowd of
-//!    brokers about [`CONCURRENT_HEALERS`] do so at a time, so that whoever comes back is not run over.
-//! 3. Now and then, with room for one more, the way to a member is measured. If it is nearer than the farthest of the links
-//!    chosen before, a link to it takes that one's place.
-//! 4. With more links than the most, the costliest goes that was not configured. Its other end must still be within reach
-//!    without it, and keep its own least number of links or be able to find another one.
+//! 1. Below the minimum number of links, the broker dials random members that have room. One chosen link is a far link:
+//!    it is purely random and exempt from rule 3, so that nearby brokers do not form an island.
+//! 2. A known member that is unreachable is dialled, which heals partitions and reconnects brokers that were down.
+//!    About [`CONCURRENT_HEALERS`] brokers of a network do so at a time, so that the returning member is not flooded.
+//! 3. Occasionally, if there is room for another link, the broker measures the round-trip time to a member. If that
+//!    member is nearer than the farthest chosen neighbour, it replaces that neighbour.
+//! 4. Above the maximum number of links, the broker closes the costliest link that is not configured. The neighbour
+//!    must remain reachable, and must keep its own minimum of links or be able to find another one.
 
 use enroute_broker::BrokerId;
 use rand::seq::IteratorRandom;
 use rand::{Rng, RngExt};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// How many of the brokers that are out of reach of a member look for it at a time.
+/// The expected number of brokers in a partition that dial unreachable members at the same time.
 const CONCURRENT_HEALERS: f64 = 3.0;
 
-/// How many links a broker wants.
+/// The range for a broker's number of links.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LinkLimits {
     pub(crate) min: usize,
     pub(crate) max: usize,
 }
 
-/// What is known of another broker.
+/// Another broker, as the rules see it.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Member {
     /// Whether there is a path to it.
     pub(crate) reachable: bool,
-    /// Whether it can be dialled now: its addresses are known, it may be a neighbour, and no try has just failed.
+    /// Whether it can be dialled now: it has an address, and no backoff is pending.
     pub(crate) dialable: bool,
     /// The neighbours that it lists.
     pub(crate) neighbours: BTreeSet<BrokerId>,
 }
 
-/// Why there is a link.
+/// The origin of a link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Reason {
-    /// Somebody has said so.
+    /// The neighbour is a configured peer.
     Configured,
     /// This broker has chosen it.
     Chosen {
-        /// By chance, and to be kept for that.
+        /// Whether this is the far link of rule 1.
         far: bool,
     },
     /// The other end has dialled.
@@ -52,59 +52,59 @@ pub(crate) enum Reason {
 /// A link of this broker.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct OwnLink {
-    /// None until it is in sync.
+    /// `None` until the link is synchronized.
     pub(crate) cost: Option<u32>,
     pub(crate) reason: Reason,
 }
 
-/// What a dial is for.
+/// The purpose of a dial.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Purpose {
-    /// To have enough links.
+    /// Rule 1: reach the minimum number of links.
     Grow {
         /// See [`Reason::Chosen`].
         far: bool,
     },
-    /// To reach who is out of reach.
+    /// Rule 2: reconnect an unreachable member.
     Heal,
-    /// To see how near it is.
+    /// Rule 3: measure the round-trip time.
     Measure,
 }
 
-/// All that a decision follows from.
+/// The input of a decision.
 #[derive(Clone, Debug)]
 pub(crate) struct View {
     pub(crate) me: BrokerId,
-    /// All that are known, this broker not among them.
+    /// All known brokers except this one.
     pub(crate) members: BTreeMap<BrokerId, Member>,
     pub(crate) links: BTreeMap<BrokerId, OwnLink>,
-    /// Dials under way.
+    /// The dials in progress.
     pub(crate) dials: BTreeMap<BrokerId, Purpose>,
-    /// A new neighbour, and the one whose place it takes.
+    /// A new neighbour, and the one that it replaces.
     pub(crate) swap: Option<(BrokerId, BrokerId)>,
-    /// Whether it is time to measure the way to somebody.
+    /// Whether a measurement is due.
     pub(crate) measure: bool,
 }
 
-/// What to do.
+/// The output of a decision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Action {
     Dial(BrokerId, Purpose),
     Drop(BrokerId),
 }
 
-/// What becomes of a member to which the way has been measured.
+/// The outcome of measuring the round-trip time to a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SwapDecision {
-    /// No link.
+    /// Open no link.
     Ignore,
-    /// A link, because there is none yet that was chosen by chance.
+    /// Open a link as the far link, because there is none yet.
     KeepAsFar,
-    /// A link in the place of another.
+    /// Open a link that replaces the one to this neighbour.
     Replace(BrokerId),
 }
 
-/// Applies the rules. O(members) and, where a link is to go, O(links of all members).
+/// Applies the rules. This takes O(members), or O(links of all members) if a link may be closed.
 pub(crate) fn decide(limits: LinkLimits, view: &View, random: &mut impl Rng) -> Vec<Action> {
     let mut actions = grow(limits, view, random);
     actions.extend(heal(limits, view, random));
@@ -127,7 +127,7 @@ fn grow(limits: LinkLimits, view: &View, random: &mut impl Rng) -> Vec<Action> {
 /// Rule 2.
 fn heal(limits: LinkLimits, view: &View, random: &mut impl Rng) -> Vec<Action> {
     let healing = view.dials.values().filter(|purpose| **purpose == Purpose::Heal).count();
-    // Whoever has no link at all depends on nobody else's finding it.
+    // A broker without any link dials several members at once, instead of waiting to be found.
     let max_dials = if view.links.is_empty() { limits.min.max(1) } else { 1 };
     let together = view.members.values().filter(|member| member.reachable).count() + 1;
     if !random.random_bool((CONCURRENT_HEALERS / together as f64).min(1.0)) {
@@ -170,7 +170,7 @@ fn choose_link_to_close(limits: LinkLimits, view: &View) -> Option<BrokerId> {
     })
 }
 
-/// Rule 3: what becomes of a member that a link would cost so much to.
+/// Rule 3: decides on a link to a member, given the measured cost.
 pub(crate) fn decide_swap(limits: LinkLimits, view: &View, candidate: BrokerId, cost: u32) -> SwapDecision {
     if view.links.contains_key(&candidate) || view.links.len() >= limits.max {
         return SwapDecision::Ignore;
@@ -198,19 +198,20 @@ impl View {
         self.members.iter().map(|(&to, member)| (to, member)).filter(move |(to, member)| member.dialable && free(to))
     }
 
-    /// Those of them that are within reach and have room for a link more, as far as is known.
+    /// The candidates that are reachable and, as far as is known, have room for another link.
     fn choices(&self, limits: LinkLimits) -> impl Iterator<Item = BrokerId> {
         let has_room = move |member: &Member| member.reachable && member.neighbours.len() < limits.max;
         self.candidates().filter(move |(_, member)| has_room(member)).map(|(to, _)| to)
     }
 
-    /// Whether there is, or is going to be, a link that was chosen by chance.
+    /// Whether a far link exists or is being dialled.
     fn has_far(&self) -> bool {
         self.links.values().any(|link| link.reason == Reason::Chosen { far: true })
             || self.dials.values().any(|purpose| *purpose == Purpose::Grow { far: true })
     }
 
-    /// Whether a link can go: nobody has configured it, what its other end keeps will do, and there is another path.
+    /// Whether a link may be closed: it is synchronized and not configured, the neighbour keeps enough links, and
+    /// another path exists.
     fn can_close(&self, neighbour: BrokerId, keeps_enough_links: impl Fn(&Member) -> bool) -> bool {
         let Some(link) = self.links.get(&neighbour) else { return false };
         let Some(member) = self.members.get(&neighbour) else { return false };

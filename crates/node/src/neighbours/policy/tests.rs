@@ -1,4 +1,4 @@
-//! Many brokers that follow the rules, in rounds and without time: random networks, random deaths.
+//! Simulates many brokers that apply the rules in rounds, with random networks and random failures.
 
 use super::*;
 use rand::SeedableRng;
@@ -6,20 +6,20 @@ use rand::rngs::StdRng;
 
 const LIMITS: LinkLimits = LinkLimits { min: 3, max: 8 };
 
-/// Places on a square, and who is linked to whom.
+/// Brokers at random points of a square, and their links.
 struct Network {
     random: StdRng,
-    /// By broker; none of those that are dead.
+    /// The positions of the live brokers.
     places: BTreeMap<BrokerId, (f64, f64)>,
-    /// What each end calls its link.
+    /// Each link, once from each end.
     links: BTreeMap<(BrokerId, BrokerId), Reason>,
     swaps: BTreeMap<BrokerId, (BrokerId, BrokerId)>,
-    /// A pair that cannot reach each other.
+    /// Whether brokers with even and odd ids are cut off from each other.
     is_partitioned: bool,
 }
 
 impl Network {
-    /// All brokers join by way of one of those before them.
+    /// Each broker joins through a random earlier one.
     fn new(seed: u64, brokers: u64) -> Network {
         let random = StdRng::seed_from_u64(seed);
         let (places, links, swaps) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
@@ -71,7 +71,7 @@ impl Network {
         seen
     }
 
-    /// Whether a partition lies between two.
+    /// Whether the partition separates two brokers.
     fn apart(&self, a: BrokerId, b: BrokerId) -> bool {
         self.is_partitioned && a.0 % 2 != b.0 % 2
     }
@@ -95,7 +95,7 @@ impl Network {
         }
     }
 
-    /// Each broker decides once; how many have done something.
+    /// Lets each broker decide once. Returns the number of brokers that tried a useful action.
     fn round(&mut self, measure: bool) -> usize {
         let mut busy = 0;
         for me in self.places.keys().copied().collect::<Vec<_>>() {
@@ -132,7 +132,7 @@ impl Network {
                     self.swaps.insert(me, (to, old));
                 }
             },
-            // Who is full takes in only who has no other way.
+            // A full broker accepts only a dialler that has no other path to it.
             Action::Dial(to, purpose) => {
                 let spare = self.reached_from(me).contains(&to);
                 if !spare || self.neighbours(to).len() < LIMITS.max {
@@ -143,9 +143,9 @@ impl Network {
         }
     }
 
-    /// Runs until nobody has anything to do.
+    /// Runs rounds until no broker acts any more.
     fn settle(&mut self, what: &str) {
-        // Looking for who is lost is left to chance: one quiet round may be an accident.
+        // Healing is random, so one quiet round proves nothing.
         let mut quiet = 0;
         for _ in 0..2_000 {
             quiet = if self.round(false) == 0 { quiet + 1 } else { 0 };

@@ -1,4 +1,4 @@
-//! What was refused, and to whom.
+//! The audit log of denied requests.
 
 use enroute_broker::{Denial, Right};
 use enroute_filter::{Event, Filter};
@@ -9,17 +9,17 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Clients whose refusals are told apart.
+/// The most clients whose denials are counted separately.
 const MAX_TRACKED_CLIENTS: usize = 1_024;
-/// Who has not been refused anything for so long is written down anew.
+/// A client's count restarts after this long without a denial.
 const QUIET_PERIOD: Duration = Duration::from_secs(60);
-/// Characters of a filter in the log.
+/// The most characters of a filter that are logged.
 const MAX_FILTER_CHARS: usize = 1_000;
 
-/// How often a client was refused a publication, or anything else, and when last.
+/// The number of recent denials and the time of the last one, by client and by whether they were publications.
 type DenialCounts = BTreeMap<(Arc<str>, bool), (u64, Instant)>;
 
-/// Counts refusals and writes them down: of a crowd the 1st, the 10th, the 100th and so on.
+/// Counts denials. Of a series of denials for one client, it logs the 1st, the 10th, the 100th and so on.
 #[derive(Debug, Default)]
 pub(crate) struct Audit {
     publications: AtomicU64,
@@ -29,7 +29,8 @@ pub(crate) struct Audit {
 }
 
 impl Audit {
-    /// `client` is its number, or that of a leaf broker's link. An event or a filter shows what was tried; of the event only the names of its attributes are written.
+    /// Records a denial. `client` is the number of the client, or of a leaf broker's link. The event or filter shows
+    /// what was attempted. Only an event's attribute names are logged, never its values.
     pub(crate) fn denied(&self, denial: &Denial, client: u64, event: Option<&Event>, filter: Option<&Filter>) {
         let (count, right) = match denial.right {
             Right::Publish => (&self.publications, "publish"),
@@ -61,7 +62,7 @@ impl Audit {
         tracing::warn!(target: "enroute::audit", peer, client, rule, right = "owns", name, times, "refused");
     }
 
-    /// How often this client has been refused such a thing, if that is to be written down now.
+    /// Counts a denial, and returns the client's count if this one should be logged.
     fn count_to_log(&self, denial: &Denial) -> Option<u64> {
         let now = Instant::now();
         let mut recent = self.recent.lock();
@@ -69,7 +70,7 @@ impl Audit {
         if recent.len() >= MAX_TRACKED_CLIENTS && !recent.contains_key(&key) {
             recent.retain(|_, (_, last)| now - *last < QUIET_PERIOD);
         }
-        // Beyond, all others are one.
+        // When the table is full, all further clients share one entry.
         let key =
             if recent.len() >= MAX_TRACKED_CLIENTS && !recent.contains_key(&key) { ("".into(), key.1) } else { key };
         let (times, last) = recent.entry(key).or_insert((0, now));
@@ -78,7 +79,7 @@ impl Audit {
         (10_u64.pow(times.ilog10()) == *times).then_some(*times)
     }
 
-    /// Refused publications, subscriptions, and all else.
+    /// The numbers of denied publications, subscriptions and other requests.
     pub(crate) fn counts(&self) -> [u64; 3] {
         [&self.publications, &self.subscriptions, &self.others].map(|count| count.load(Ordering::Relaxed))
     }

@@ -1,4 +1,4 @@
-//! Holds a leaf broker, and with it all clients below, to its rule and to its invitation.
+//! Enforces the rule and the invitation of a leaf broker, and with that of all clients below it.
 
 use super::{AccessRules, INVITATION_RULE, Permit, Principal};
 use crate::context::Shared;
@@ -17,11 +17,11 @@ use tokio::sync::watch;
 /// The number of most recent group events that a leaf can always return.
 const MAX_RETURNABLE: usize = 16_384;
 
-/// On a link to a leaf broker.
+/// Filters the events on a link to a leaf broker.
 pub(crate) struct LeafAuthorizer {
     context: Shared,
     leaf: Principal,
-    /// By its invitation.
+    /// The filters of the leaf's invitation.
     bound: Option<Arc<Bound>>,
     state: Mutex<LeafState>,
 }
@@ -29,7 +29,7 @@ pub(crate) struct LeafAuthorizer {
 struct LeafState {
     rules: watch::Receiver<AccessRules>,
     permit: Permit,
-    /// Whether it is known that the leaf wants more than it gets.
+    /// Whether the warning about withheld events has been logged under the current rules.
     has_warned: bool,
     returnable: ReturnableEvents,
 }
@@ -79,7 +79,7 @@ impl LeafAuthorizer {
         by_invitation.chain([by_rule]).filter(|filter| *filter != Filter::always()).collect()
     }
 
-    /// Whether an event that comes from the leaf may go on. `link` is for the log.
+    /// Whether an event from the leaf may pass. `link` identifies the leaf in the audit log.
     pub(crate) fn allows_publish(&self, frame: &EventFrame, link: u64) -> bool {
         let Some((denial, event)) = self.authorize(frame, Right::Publish) else { return true };
         if self.fingerprint(frame).is_some_and(|fingerprint| self.current().returnable.remove(fingerprint)) {
@@ -89,7 +89,8 @@ impl LeafAuthorizer {
         false
     }
 
-    /// What the leaf gets of a frame: all of it, or what is left without an event that it may not get. An answer is for whoever has asked.
+    /// Returns the frame to send to the leaf: unchanged, stripped of an event that the leaf may not receive, or `None`
+    /// if nothing remains. Frames about requests always pass, because a reply belongs to its requester.
     pub(crate) fn filter_outbound<'a>(&self, frame: &'a EventFrame) -> Option<Cow<'a, EventFrame>> {
         if is_about_request(frame.id) {
             return Some(Cow::Borrowed(frame));
@@ -122,12 +123,12 @@ impl LeafAuthorizer {
         Some(self.current().returnable.hasher.hash_one((id, group, event.as_bytes())))
     }
 
-    /// An event that the rule or the invitation does not permit, and why not.
+    /// Returns the denial and the event if the rule or the invitation forbids the frame's event.
     fn authorize(&self, frame: &EventFrame, right: Right) -> Option<(Denial, Event)> {
         if self.context.access.is_open() && self.bound.is_none() {
             return None;
         }
-        // What else brokers say to each other brings no event.
+        // Other messages between brokers contain no event.
         let event = event_of(&frame.event, &self.context.limits).filter(|event| !is_revocation(event))?;
         let by_rule = self.check_rule(&event, right);
         by_rule.and_then(|()| self.check_invitation(&event, right)).err().map(|denial| (denial, event))

@@ -1,7 +1,8 @@
-//! Who may do what: access rules, which are filters.
+//! Authorization by access rules (ACLs), which are expressed as filters.
 //!
-//! The first rule that names a client is its rule, and who has none may do nothing. Without rules all may do all. `authorizer.rs` holds each
-//! client to its rule, `gate.rs` each leaf broker, and `audit.rs` writes down what is refused.
+//! The first rule that names a client applies to it, and a client without a rule may do nothing. If there are no rules,
+//! everything is allowed. [`client`] enforces the rules on clients and [`leaf`] on leaf brokers. [`audit`] logs
+//! denials.
 
 mod audit;
 mod client;
@@ -28,10 +29,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::watch;
 
-/// Reads the rules, from wherever they are.
+/// A function that loads the rules.
 type ReadRules = dyn Fn() -> Result<AccessRules, String> + Send + Sync;
 
-/// Where a node has its rules from, each time they are read.
+/// The source of a node's rules, called at the start and for each reload.
 #[derive(Clone, Default)]
 pub(crate) struct RuleSource(pub(crate) Option<Arc<ReadRules>>);
 
@@ -39,18 +40,18 @@ pub(crate) struct RuleSource(pub(crate) Option<Arc<ReadRules>>);
 #[derive(Default)]
 pub(crate) struct Access {
     source: RuleSource,
-    /// What this broker may publish and get by its invitation.
+    /// The filters of this broker's own invitation, which restrict all rules.
     bound: Option<Arc<Bound>>,
     rules: watch::Sender<AccessRules>,
-    /// Whether there are some.
+    /// Whether there is at least one rule.
     is_closed: AtomicBool,
     pub(crate) audit: Audit,
-    /// Held while they are read: what was read first does not hold last.
+    /// Serializes reloads, so that older rules cannot overwrite newer ones.
     reading: Mutex<()>,
 }
 
 impl Access {
-    /// Reads the rules for the first time.
+    /// Loads the initial rules.
     pub(crate) fn load(source: RuleSource, bound: Option<Arc<Bound>>) -> Result<Access, String> {
         let rules = source.0.as_ref().map_or_else(|| Ok(AccessRules::default()), |read| read())?;
         let rules = within(rules, bound.as_deref())?;
@@ -58,7 +59,7 @@ impl Access {
         Ok(Access { source, bound, is_closed, rules: watch::channel(rules).0, ..Access::default() })
     }
 
-    /// Reads the rules again. They hold at once and all together; what is wrong changes nothing. Gives how many they are.
+    /// Reloads the rules atomically, and returns their number. After an error the old rules stay in effect.
     pub(crate) fn reload(&self) -> Result<usize, String> {
         let _reading = self.reading.lock();
         let Some(read) = &self.source.0 else {
@@ -67,7 +68,7 @@ impl Access {
         let rules = read()?;
         let count = rules.count();
         let rules = within(rules, self.bound.as_deref())?;
-        // A file may be read while somebody writes it.
+        // The file may have been read while it was being rewritten.
         if count == 0 && *self.rules.borrow() != rules {
             return Err(
                 "the file has no rules, which would allow all clients everything: restart the broker to confirm".into(),
@@ -89,12 +90,12 @@ impl Access {
         !self.is_closed.load(Ordering::Acquire)
     }
 
-    /// Whether there can ever be rules.
+    /// Whether rules exist, or could exist after a reload.
     pub(crate) fn may_have_rules(&self) -> bool {
         self.source.0.is_some() || self.bound.is_some()
     }
 
-    /// The rules, and news of them.
+    /// Returns a receiver for the current rules and their changes.
     pub(crate) fn subscribe(&self) -> watch::Receiver<AccessRules> {
         self.rules.subscribe()
     }

@@ -1,18 +1,18 @@
-//! How many events a client may publish in a second.
+//! The limit on the number of events that a client may publish per second.
 
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// So much may come at once that else would come in this time.
+/// A client may publish the events of this much time in one burst.
 const BURST_WINDOW: Duration = Duration::from_secs(1);
 
-/// Slows down a client that publishes faster than its rule says: what it sends waits in its connection, and nothing is lost.
+/// Slows down a client that exceeds its rule's rate. Its events wait in the connection, so none are lost.
 #[derive(Debug)]
 pub(crate) struct RateLimiter {
     pub(super) per_second: Option<u32>,
-    /// Events since the last wait was reckoned.
+    /// The events published since the last delay was computed.
     pub(super) published: u32,
-    /// When all that has come would have come at the rule's pace.
+    /// The time at which all events so far would have been published at the permitted rate.
     due: Instant,
 }
 
@@ -21,19 +21,19 @@ impl RateLimiter {
         RateLimiter { per_second, published: 0, due: Instant::now() }
     }
 
-    /// Requests to take in at most before the next wait.
+    /// Caps a batch size at the events of one second.
     pub(crate) fn batch(&self, limit: usize) -> usize {
         self.per_second.map_or(limit, |per_second| limit.min(per_second as usize))
     }
 
-    /// Waits if too many events have come.
+    /// Waits if the client is over its rate.
     pub(crate) async fn throttle(&mut self) {
         if let Some(until) = self.next_allowed(Instant::now()) {
-            tokio::time::sleep_until(until).await; // sleep: the rule says how many events come in a second
+            tokio::time::sleep_until(until).await; // sleep: enforces the rate limit
         }
     }
 
-    /// Until when to take in nothing.
+    /// The time until which reading must pause, if it must.
     fn next_allowed(&mut self, now: Instant) -> Option<Instant> {
         let events = std::mem::take(&mut self.published);
         let per_second = self.per_second.filter(|_| events > 0)?;

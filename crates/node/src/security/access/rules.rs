@@ -11,11 +11,11 @@ use serde::{Deserialize, Deserializer, de::Error};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// The name of the rule that a broker has by its invitation.
+/// The name of the rule that is derived from a broker's invitation.
 pub(super) const INVITATION_RULE: &str = "invitation";
-/// Stands for every client.
+/// Matches every client.
 const WILDCARD: &str = "*";
-/// What stands before names of teams, and of users of the gateway.
+/// The prefixes of team names and of gateway user names.
 const TEAM_PREFIX: &str = "team:";
 const USER_PREFIX: &str = "user:";
 
@@ -93,19 +93,19 @@ impl Rule {
     }
 }
 
-/// Whose client it is.
+/// The identity on whose behalf a client acts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Principal {
-    /// This process's own, for which no rule holds.
+    /// The program that embeds the node. No rule applies to it.
     Own,
-    /// That of a peer, which may belong to a team.
+    /// A remote peer's id, and its team if it has one.
     Peer(String, Option<String>),
-    /// That of a user of the gateway, or of somebody there without a token.
+    /// A user of the gateway, or `None` for an anonymous one.
     User(Option<String>),
 }
 
 impl Principal {
-    /// The peer id; nothing for a client in this process.
+    /// The peer id, or an empty string for an in-process client.
     pub(crate) fn peer_id(&self) -> &str {
         if let Principal::Peer(peer_id, _) = self { peer_id } else { "" }
     }
@@ -218,7 +218,7 @@ fn check(rules: &[Arc<Rule>]) -> Result<(), String> {
     Ok(())
 }
 
-/// Names of clients, checked one by one so that an error shows the place.
+/// Deserializes client names one by one, so that an error points at the wrong name.
 fn names<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<String>, D::Error> {
     struct Name(String);
     impl<'de> Deserialize<'de> for Name {

@@ -1,10 +1,10 @@
-//! The subscriptions of a client, for the day on which the rules change.
+//! A client's subscriptions, kept so that they can be rechecked when the rules change.
 
 use enroute_filter::Filter;
 use enroute_tables::{Directory, Pages};
 use std::sync::Arc;
 
-/// What a subscription is, in the order in which the core ends those of one name.
+/// The kind of a subscription. The core ends subscriptions of the same name in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Kind {
     Plain,
@@ -13,30 +13,30 @@ pub(super) enum Kind {
     Durable,
 }
 
-/// One of them. Both filters are mostly the same, and share their parts.
+/// One subscription. Its two filters are usually equal, and then share their memory.
 #[derive(Clone, Debug)]
 pub(super) struct Subscription {
     pub(super) kind: Kind,
-    /// What the client has asked for.
+    /// The filter that the client asked for.
     pub(super) requested: Filter,
-    /// What the core has been told.
+    /// The filter that the core applies.
     pub(super) effective: Filter,
 }
 
-/// Those of one name. There may be a million names, and nearly all stand for the first kind.
+/// The subscriptions of one name. There may be a million names, so the common case is compact.
 #[derive(Debug)]
 enum NameEntry {
-    /// A plain one that has what it wanted.
+    /// A single plain subscription whose filter was granted unchanged.
     Plain(Filter),
     Others(Box<[Subscription]>),
 }
 
-/// All of one client, by their names.
+/// All subscriptions of one client, by name.
 #[derive(Debug, Default)]
 pub(super) struct SubscriptionTable {
-    /// A name that is gone leaves nothing in its place.
+    /// The slot of a removed name holds `None`.
     named: Pages<Option<(Arc<str>, NameEntry)>>,
-    /// The numbers of these.
+    /// The hash index from names to slots.
     directory: Directory,
     count: usize,
 }
@@ -63,7 +63,7 @@ impl SubscriptionTable {
         });
     }
 
-    /// The plain one of a name has another filter.
+    /// Replaces the effective filter of the name's plain subscription.
     pub(super) fn narrow(&mut self, name: &Arc<str>, filter: &Filter) {
         self.change(name, |all| {
             for subscription in all.iter_mut().filter(|subscription| subscription.kind == Kind::Plain) {
@@ -72,7 +72,7 @@ impl SubscriptionTable {
         });
     }
 
-    /// The core ends the first of a name.
+    /// Removes the first subscription of a name, as the core does for `Unsubscribe`.
     pub(super) fn remove(&mut self, name: &Arc<str>) {
         self.change(name, |all| drop(all.drain(..all.len().min(1))));
     }
@@ -119,22 +119,22 @@ impl SubscriptionTable {
         self.count
     }
 
-    /// Each name has a smaller number, for as long as it is there.
+    /// An upper bound on slot numbers. A name keeps its slot until it is removed.
     pub(super) fn bound(&self) -> u32 {
         self.named.bound() as u32
     }
 
-    /// The name with a number, if there is one.
+    /// The name in a slot, if the slot is in use.
     pub(super) fn name(&self, number: u32) -> Option<Arc<str>> {
         (number < self.bound()).then(|| self.named[number].as_ref())?.map(|(name, _)| name.clone())
     }
 
-    /// Those of a name.
+    /// The subscriptions of a name.
     pub(super) fn of(&self, name: &str) -> Vec<Subscription> {
         self.find(name).map_or_else(Vec::new, |(_, named)| named.to_vec())
     }
 
-    /// Those of a name, and their number.
+    /// The slot and the entry of a name.
     fn find(&self, name: &str) -> Option<(u32, &NameEntry)> {
         let of = |number: u32| self.named[number].as_ref().filter(|(other, _)| **other == *name);
         let number = self.directory.find(self.directory.hash(name), |number| of(number).is_some())?;

@@ -1,7 +1,7 @@
-//! Holds a client to its rule before anything of it reaches the core.
+//! Authorizes a client's requests before they reach the core.
 //!
-//! One task reads all that a client asks for, and it alone has the client's door. So other rules hold between two requests: what is no
-//! longer permitted is withdrawn by the same way on which it was placed.
+//! One task reads all requests of a client and owns its authorizer, so new rules take effect between two requests.
+//! Subscriptions that are no longer permitted are withdrawn through the same ordered channel that created them.
 
 mod durable;
 
@@ -21,7 +21,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
-/// How long subscriptions are judged anew at a time.
+/// The longest time spent rechecking subscriptions before other tasks get a turn.
 const RECHECK_TIME_SLICE: Duration = Duration::from_millis(1);
 
 /// A request that the client is permitted to make.
@@ -30,11 +30,11 @@ pub(crate) enum Authorized {
     Extension(Box<ExtensionRequest>),
 }
 
-/// Between one client and the core.
+/// Enforces the access rules on one client.
 pub(crate) struct ClientAuthorizer {
     context: Shared,
     entry: Arc<ClientEntry>,
-    /// Of the protocol that the client speaks.
+    /// The client's protocol version.
     pub(crate) version: u16,
     principal: Principal,
     /// The filters of the invitation that the client has presented.
@@ -42,7 +42,7 @@ pub(crate) struct ClientAuthorizer {
     rules: watch::Receiver<AccessRules>,
     permit: Permit,
     subscriptions: SubscriptionTable,
-    /// So many of these may still stand by earlier rules, from the number `next` on and round to the beginning.
+    /// The number of slots still to be checked against new rules, starting at `next` and wrapping around.
     unchecked: u32,
     next: u32,
     /// Whether the client has ever read a durable subscription, whose filter other clients can change.
@@ -55,7 +55,7 @@ pub(crate) struct ClientAuthorizer {
 }
 
 impl ClientAuthorizer {
-    /// `rules` are those by which the client has been let in.
+    /// `rules` is the receiver from which the client's connection limits were taken.
     pub(crate) fn new(
         context: &Shared,
         entry: &Arc<ClientEntry>,
@@ -85,7 +85,7 @@ impl ClientAuthorizer {
         }
     }
 
-    /// Gives an event on, if the client may publish it.
+    /// Returns the request for the core if the client may publish the event. Otherwise it refuses the request.
     #[inline(always)]
     pub(crate) fn publish(&mut self, request: RequestId, purpose: Purpose, event: Event) -> Option<ClientRequest> {
         self.may_publish(request, purpose, &event).then_some(ClientRequest::Publish { request, purpose, event })
@@ -113,7 +113,7 @@ impl ClientAuthorizer {
         true
     }
 
-    /// Gives a command on, if the client may have that done: perhaps with a narrower filter, of which it is told.
+    /// Authorizes a command, or refuses it. If the rule narrows its filter, the client is notified.
     pub(crate) fn command(&mut self, request: RequestId, command: Command) -> Option<Authorized> {
         if matches!(command, Command::ReloadAccess) {
             self.answer(request, self.reload());
@@ -131,14 +131,14 @@ impl ClientAuthorizer {
         self.context.access.may_have_rules() || self.bound.is_some()
     }
 
-    /// Whether the client may see how the broker is; if not, it is told so.
+    /// Returns whether the client may read the broker's status. If not, it refuses the request.
     pub(crate) fn status(&self, request: RequestId) -> bool {
         let Err(denial) = self.permit.admin() else { return true };
         self.context.access.audit.denied(&denial, self.entry.id.0, None, None);
         if refusal_for(self.version, Refusal::Reserved) == Refusal::Reserved {
             self.refuse(request, Refusal::NotPermitted(denial.into()));
         } else {
-            // The first version knows no refusal here, but shows who was refused and why.
+            // Protocol version 1 has no refusal for this request, so the reply is a status that lists only the denial.
             let refused = vec![RefusedStatus { peer_id: self.principal.peer_id().into(), reason: denial.to_string() }];
             let status = NodeStatus { refused, ..NodeStatus::default() };
             let json = serde_json::to_string(&status).unwrap_or_default();
@@ -147,12 +147,12 @@ impl ClientAuthorizer {
         false
     }
 
-    /// Whether subscriptions are still to be judged by new rules. No request of the client may be taken in until they are.
+    /// Whether subscriptions remain to be checked against new rules. The client's next request must wait for that.
     pub(crate) fn is_rechecking(&self) -> bool {
         self.unchecked > 0
     }
 
-    /// Waits until there is something to [follow](ClientAuthorizer::recheck_subscriptions). Cancelling it loses nothing.
+    /// Waits until [`ClientAuthorizer::recheck_subscriptions`] has work to do. This method is cancel safe.
     pub(crate) async fn changed(&mut self) {
         if self.is_rechecking() {
             return tokio::task::yield_now().await;
@@ -163,7 +163,7 @@ impl ClientAuthorizer {
         self.rules.mark_changed();
     }
 
-    /// Holds the client to the rules as they are now, some subscriptions at a time; what follows for the core.
+    /// Applies the current rules to as many subscriptions as fit one time slice. Returns the commands for the core.
     pub(crate) fn recheck_subscriptions(&mut self) -> Vec<ClientRequest> {
         if self.rules.has_changed().unwrap_or(false) {
             self.permit = current_permit(&mut self.rules, &self.principal, self.bound.as_ref());
@@ -188,7 +188,7 @@ impl ClientAuthorizer {
         commands.into_iter().map(|command| ClientRequest::Command { request: INTERNAL_REQUEST, command }).collect()
     }
 
-    /// A subscription that stands is left as it is, narrowed or widened, or ended.
+    /// Keeps, narrows, widens or ends the existing subscriptions of one name.
     fn recheck(&mut self, name: &Arc<str>, commands: &mut Vec<Command>) {
         let all = self.subscriptions.of(name);
         let left = match &all[..] {
@@ -207,7 +207,7 @@ impl ClientAuthorizer {
             },
         };
         if left.is_err() {
-            // The core ends one of them at a time.
+            // Each `Unsubscribe` ends only one subscription of the name.
             commands.extend(all.iter().map(|_| Command::Unsubscribe { name: name.clone() }));
             self.subscriptions.remove_all(name);
         }
@@ -310,7 +310,7 @@ impl ClientAuthorizer {
         })
     }
 
-    /// What the client gets of a filter. One that could not be told of a narrower one gets all or nothing.
+    /// The filter that the client is granted. It is never narrowed for a client whose protocol cannot report that.
     fn filter_for(&self, filter: &Filter) -> Result<Filter, Denial> {
         if tells_judgements(self.version) { self.permit.subscribe(filter) } else { self.permit.subscribe_exact(filter) }
     }
@@ -342,7 +342,8 @@ impl ClientAuthorizer {
         }
     }
 
-    /// A client that would not understand it is cut off: when it comes back and asks again, it is told why not.
+    /// Notifies the client that a subscription was narrowed or ended. A client whose protocol lacks this notice is
+    /// disconnected instead, and learns the reason when it reconnects and subscribes again.
     fn notify_filter_change(&self, name: &Arc<str>, left: Result<Filter, Refusal>, again: bool) {
         if tells_judgements(self.version) {
             self.send(ServerFrame::Judged { name: name.clone(), left, again });
