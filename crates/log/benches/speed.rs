@@ -1,6 +1,7 @@
 //! Measures the log's speed of storing, reading and recovery, and its memory: `cargo bench -p enroute-log`.
 //!
-//! It writes 5 GiB below the target directory, or below the directory that is given: `cargo fixture -p enroute-log -- /mnt/disk`.
+//! It writes 5 GiB below the target directory, or below the directory that is given: `cargo bench -p enroute-log --
+//! /mnt/disk`.
 
 use enroute_log::{After, Error, Log, Position, Settings};
 use std::path::{Path, PathBuf};

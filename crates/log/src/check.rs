@@ -247,7 +247,8 @@ impl Survey<'_> {
             if offset > 0 {
                 self.note_damage(number, offset, "a write is unreadable");
             }
-            // A commit is split only after a write of full size, so a nearby write that follows `reached` skips nothing.
+            // A commit is split only after a write of full size, so a nearby write that follows `reached` skips
+            // nothing.
             if next != nearest || nearest_head.stamp.stored > reached || next - offset >= WRITE_BYTES {
                 self.lose_until(Position { number: first.number.saturating_sub(1), ..first });
             }

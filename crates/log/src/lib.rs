@@ -64,7 +64,7 @@
 //! | write, 68 bytes and the entries | |
 //! | --- | --- |
 //! | 0 | `E5 6C 6F 67` |
-//! | 4 | checksum of the next 60 bytes; it continues the header's last checksum, then that of the write's place in the file, 8 bytes |
+//! | 4 | checksum of the write's file offset (8 bytes) and the next 60 bytes, seeded with the header's last checksum |
 //! | 8 | stamp of the write |
 //! | 40 | position of its last entry |
 //! | 56 | length of the entries, 8 bytes |

@@ -70,7 +70,8 @@ impl Log {
     /// Opens the log in a directory, and creates both if necessary. It reads the whole last segment.
     ///
     /// # Errors
-    /// [`Error::InUse`], [`Error::NewerFormat`], [`Error::Damaged`], [`Error::Full`] if there is no log yet, [`Error::Io`].
+    /// [`Error::InUse`], [`Error::NewerFormat`], [`Error::Damaged`], [`Error::Full`] if there is no log yet,
+    /// [`Error::Io`].
     pub fn open(dir: impl AsRef<Path>, settings: Settings) -> Result<(Log, Recovered), Error> {
         recovery::open(dir.as_ref(), settings, Box::new(RealDisk))
     }
@@ -143,7 +144,8 @@ impl Log {
         self.begin_reserved(checkpoint, self.settings.segment_bytes)
     }
 
-    /// As [`Log::begin_segment`], for a full disk: it reserves no space, and may use what the last segment has reserved.
+    /// As [`Log::begin_segment`], for a full disk: it reserves no space, and may use what the last segment has
+    /// reserved.
     ///
     /// # Errors
     /// As [`Log::begin_segment`].
@@ -208,7 +210,8 @@ impl Log {
         Ok(())
     }
 
-    /// Deletes the file that [`Log::delete_before`] keeps for reuse, which frees its space and removes its entries from disk.
+    /// Deletes the file that [`Log::delete_before`] keeps for reuse, which frees its space and removes its entries from
+    /// disk.
     pub fn remove_spare(&mut self) {
         // The file may not exist.
         let _ = fs::remove_file(self.dir.join(SPARE_FILE));

@@ -133,7 +133,7 @@ struct Refusals(Mutex<VecDeque<RefusedStatus>>);
 
 impl Refusals {
     /// Records a refusal, and returns whether it is new.
-    fn note(&self, refusal: RefusedStatus) -> bool {
+    fn record(&self, refusal: RefusedStatus) -> bool {
         let mut all = self.0.lock();
         let known = all.iter().position(|other| *other == refusal);
         known.map(|place| all.remove(place));
@@ -368,12 +368,12 @@ impl Context {
 
     /// Records for the status that a peer was refused or disconnected. Returns false for a repetition.
     pub(crate) fn record_refusal(&self, peer_id: String, reason: String) -> bool {
-        self.refused.note(RefusedStatus { peer_id, reason })
+        self.refused.record(RefusedStatus { peer_id, reason })
     }
 
     /// Records that a peer has refused this broker. Returns false for a repetition.
     pub(crate) fn record_remote_refusal(&self, peer_id: String, reason: String) -> bool {
-        self.refused_by.note(RefusedStatus { peer_id, reason })
+        self.refused_by.record(RefusedStatus { peer_id, reason })
     }
 
     /// Addresses at which the node listens, with its peer id.
@@ -467,8 +467,8 @@ pub(crate) fn broker_label(broker: BrokerId, software: &str) -> String {
 fn announceable(announced: Vec<Multiaddr>, listening: Vec<Multiaddr>) -> Vec<Multiaddr> {
     let (on_this_machine, elsewhere): (Vec<_>, Vec<_>) = listening.into_iter().partition(is_loopback);
     let usable = elsewhere.into_iter().filter(|address| !is_link_local(address));
-    let told: Vec<Multiaddr> = announced.into_iter().chain(usable).collect();
-    if told.is_empty() { on_this_machine } else { told }
+    let announced: Vec<Multiaddr> = announced.into_iter().chain(usable).collect();
+    if announced.is_empty() { on_this_machine } else { announced }
 }
 
 fn is_loopback(address: &Multiaddr) -> bool {
@@ -495,9 +495,9 @@ mod tests {
     fn a_repeated_refusal_is_recorded_once() {
         let refusals = Refusals::default();
         let refusal = |number: usize| RefusedStatus { peer_id: number.to_string(), reason: "a reason".into() };
-        assert!(refusals.note(refusal(0)) && refusals.note(refusal(1)) && !refusals.note(refusal(0)));
+        assert!(refusals.record(refusal(0)) && refusals.record(refusal(1)) && !refusals.record(refusal(0)));
         assert_eq!(refusals.all(), [refusal(1), refusal(0)]);
-        assert!((2..=MAX_REFUSALS).all(|number| refusals.note(refusal(number))));
+        assert!((2..=MAX_REFUSALS).all(|number| refusals.record(refusal(number))));
         assert_eq!((refusals.all().len(), &refusals.all()[0]), (MAX_REFUSALS, &refusal(0)));
     }
 
@@ -515,7 +515,7 @@ mod tests {
         let [loopback, loopback6] = ["/ip4/127.0.0.1/tcp/1", "/ip6/::1/tcp/1"];
         let [network, link_local, name] = ["/ip4/192.0.2.1/tcp/1", "/ip6/fe80::1/tcp/1", "/dns4/example.org/tcp/1"];
         let parse = |texts: &[&str]| texts.iter().map(|text| text.parse().unwrap()).collect::<Vec<Multiaddr>>();
-        for (announced, listening, told) in [
+        for (announced, listening, expected) in [
             (vec![], vec![loopback, loopback6], vec![loopback, loopback6]),
             (vec![], vec![loopback, network, link_local, loopback6], vec![network]),
             (vec![name], vec![loopback, network], vec![name, network]),
@@ -523,7 +523,11 @@ mod tests {
             (vec![], vec![loopback, link_local], vec![loopback]),
             (vec![], vec![], vec![]),
         ] {
-            assert_eq!(announceable(parse(&announced), parse(&listening)), parse(&told), "{announced:?} {listening:?}");
+            assert_eq!(
+                announceable(parse(&announced), parse(&listening)),
+                parse(&expected),
+                "{announced:?} {listening:?}"
+            );
         }
     }
 }

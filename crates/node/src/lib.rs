@@ -66,11 +66,11 @@ pub use advertisement::Advertisement;
 pub use builder::NodeBuilder;
 pub use config::settings::Settings;
 pub use config::{FullLink, NodeConfig};
-pub use enroute_broker::RevocationInfo;
 pub use enroute_broker::{
     BrokerId, Denial, EventId, Gap, Interested, Mode, Problem, Receipt, Refusal, Rejection, RejectionKind,
     RetentionPolicy, Right, StatusExt,
 };
+pub use enroute_broker::{ConsumerLimits, MemberOptions, RevocationInfo};
 pub use enroute_filter::{
     self as filter, ConvertError, Event, EventBuilder, EventError, Filter, FilterBuilder, Limits, ParseError,
     Timestamp, Value, ValueRef,

@@ -124,7 +124,8 @@ impl Node {
     /// As [`Node::client`], with options.
     ///
     /// # Errors
-    /// [`ClientError::HelloRefused`] if there are too many clients, [`ClientError::Disconnected`] if the node has stopped.
+    /// [`ClientError::HelloRefused`] if there are too many clients, [`ClientError::Disconnected`] if the node has
+    /// stopped.
     pub async fn client_with(&self, options: Options) -> Result<Client, ClientError> {
         self.connect_boxed(Principal::Own, options).await
     }

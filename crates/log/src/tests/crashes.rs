@@ -3,6 +3,7 @@
 use super::{append, commit, numbers};
 use crate::disk::{Disk, RealDisk};
 use crate::{Log, Settings, recovery};
+use enroute_testkit::Random;
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom};
@@ -18,11 +19,10 @@ struct Image {
     stored: u64,
 }
 
-#[derive(Default)]
 struct Images {
     stored: u64,
     all: Vec<Image>,
-    random: u64,
+    random: Random,
 }
 
 struct CrashingDisk {
@@ -49,10 +49,7 @@ impl CrashingDisk {
         let mut is_there = false;
         for (at, (before, written)) in (offset..).zip(before.iter_mut().zip(bytes)) {
             if at == offset || at % SECTOR_BYTES == 0 {
-                // Knuth's generator: its high bits look drawn.
-                images.random =
-                    images.random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-                is_there = images.random >> 63 == 1;
+                is_there = images.random.below(2) == 1;
             }
             if is_there {
                 *before = *written;
@@ -78,7 +75,7 @@ impl Disk for CrashingDisk {
 #[test]
 fn a_crash_at_any_step_loses_nothing_that_was_stored() {
     let dir = std::env::temp_dir().join(format!("enroute-log-crashes-{}", std::process::id()));
-    let images = Arc::new(Mutex::new(Images::default()));
+    let images = Arc::new(Mutex::new(Images { stored: 0, all: Vec::new(), random: Random(0) }));
     fs::create_dir_all(&dir).unwrap();
     let crashing = CrashingDisk { dir: dir.clone(), images: images.clone() };
     let (mut log, _) = recovery::open(&dir, SETTINGS, Box::new(crashing)).unwrap();

@@ -1,7 +1,8 @@
 //! Tests of torn writes and corrupted data.
 
-use crate::support::{Directory, Random, at, open, positions, positions_after, store};
+use crate::support::{Directory, at, open, positions, positions_after, store};
 use enroute_log::{After, Error, Log, Position};
+use enroute_testkit::Random;
 use std::fs;
 use std::ops::RangeInclusive;
 use std::time::Duration;

@@ -1,7 +1,8 @@
 //! Repeatedly kills a process that writes to one log. Every commit that it reported must survive.
 
-use crate::support::{Directory, Random, at, entry, open};
+use crate::support::{Directory, at, entry, open};
 use enroute_log::{After, Error, Log, Settings};
+use enroute_testkit::Random;
 use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -9,7 +10,7 @@ use std::time::Duration;
 
 const DIRECTORY: &str = "ENROUTE_LOG_WRITER";
 const SEGMENT_BYTES: u64 = 64 << 10;
-/// More than any round waits for.
+/// More commits than any round waits for.
 const COMMITS: u64 = 1_000_000;
 
 /// The body of the child process, which gets a directory through the environment. Without one, it does nothing.

@@ -1,7 +1,8 @@
 //! Damage that only the state file reveals, and repairs.
 
-use crate::support::{Directory, Random, at, open, positions, store};
+use crate::support::{Directory, at, open, positions, store};
 use enroute_log::{Error, Log, LogFiles, Report, Settings};
+use enroute_testkit::Random;
 use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;

@@ -1,6 +1,7 @@
 //! Temporary directories, and helpers that fill and read logs.
 
 use enroute_log::{After, Error, Log, Position, Settings};
+use enroute_testkit::Random;
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -96,17 +97,4 @@ pub(crate) fn positions_after(log: &Log, after: Position) -> (Vec<Position>, Opt
         }
     }
     (positions, None)
-}
-
-/// Numbers that look drawn, the same for each seed (SplitMix64).
-pub(crate) struct Random(pub(crate) u64);
-
-impl Random {
-    pub(crate) fn below(&mut self, bound: u64) -> u64 {
-        self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
-        let mut mixed = self.0;
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-        (mixed ^ (mixed >> 31)) % bound
-    }
 }

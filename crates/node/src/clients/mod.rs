@@ -21,7 +21,7 @@ use enroute_broker::ClientId;
 use enroute_session::{ClientStatus, SignsOfLife, Silence, SlowSubscriber};
 use enroute_wire::{
     CLIENT_VERSIONS, ClientFrame, ClientHello, Goodbye, HelloRefused, RefusalCode, ServerFrame, ServerHello, ShortText,
-    keeps_alive,
+    supports_keepalive,
 };
 use requests::{RequestReader, SessionEnd};
 use std::sync::Arc;
@@ -193,10 +193,10 @@ async fn run<S: AsyncRead + AsyncWrite + Unpin>(
     }
     tracing::info!(peer_id = %entry.peer_id, software = %entry.software, "client connected");
     let window = Semaphore::new(MAX_REQUESTS);
-    let keeps_alive = keeps_alive(version);
+    let supports_keepalive = supports_keepalive(version);
     // An in-process client cannot vanish silently, and its application may block the task that sends its heartbeats.
-    let silence = Silence::new(keeps_alive && !entry.peer_id.is_empty());
-    let mut output = Box::pin(write_all(entry, writer, SignsOfLife::new(keeps_alive), &window));
+    let silence = Silence::new(supports_keepalive && !entry.peer_id.is_empty());
+    let mut output = Box::pin(write_all(entry, writer, SignsOfLife::new(supports_keepalive), &window));
     let permits = Arc::new(Semaphore::new(MAX_PENDING_BATCHES));
     let mut input = Box::pin(RequestReader::new(context, entry, authorizer, &window, &permits).run(frames, silence));
     let end = tokio::select! {

@@ -318,11 +318,11 @@ mod tests {
 
     #[test]
     fn heartbeats_use_the_shorter_interval() {
-        for (own, wanted, signs) in
+        for (own, wanted, interval) in
             [(1_000, 30_000, 1_000), (30_000, 1_000, 1_000), (30_000, 0, 30_000), (1_000, 1, 50)]
         {
             let config = NodeConfig { keep_alive_ms: own, ..NodeConfig::default() };
-            assert_eq!(config.heartbeat_interval(wanted), Duration::from_millis(signs), "{own} and {wanted}");
+            assert_eq!(config.heartbeat_interval(wanted), Duration::from_millis(interval), "{own} and {wanted}");
         }
     }
 

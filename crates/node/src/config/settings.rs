@@ -260,10 +260,10 @@ mod tests {
 
     #[test]
     fn names_are_short_and_print_as_one_line() {
-        let told = |name: &str| Settings { name: Some(name.into()), ..Settings::default() }.display_name();
-        assert_eq!(told(" hub\n"), "hub");
-        assert_eq!(told("a\u{1b}[2Jb\nc"), "a\u{fffd}[2Jb\u{fffd}c");
-        assert_eq!(told(&"é".repeat(100)), "é".repeat(MAX_NAME_CHARS));
-        assert_eq!(told(" "), Settings::default().display_name(), "the host's");
+        let displayed = |name: &str| Settings { name: Some(name.into()), ..Settings::default() }.display_name();
+        assert_eq!(displayed(" hub\n"), "hub");
+        assert_eq!(displayed("a\u{1b}[2Jb\nc"), "a\u{fffd}[2Jb\u{fffd}c");
+        assert_eq!(displayed(&"é".repeat(100)), "é".repeat(MAX_NAME_CHARS));
+        assert_eq!(displayed(" "), Settings::default().display_name(), "the host's");
     }
 }

@@ -12,7 +12,7 @@ const CHUNK_BYTES: usize = 62 << 10;
 const MIN_CHUNK_CAPACITY: usize = 512;
 /// A chunk of this size gets its full capacity in one step. Gradual growth would copy it repeatedly, and blocks of many
 /// sizes are costly to allocate and free.
-const FULL_CAPACITY_THRESHOLD: usize = CHUNK_BYTES / 4;
+const RESERVE_THRESHOLD: usize = CHUNK_BYTES / 4;
 /// A chunk's memory is prefetched this many bytes ahead of the write position.
 const PREFETCH_DISTANCE: usize = 512;
 
@@ -24,7 +24,7 @@ pub(crate) struct FrameQueue {
     frames: usize,
     bytes: usize,
     /// The size of the chunk that was taken last, as an estimate for the next one.
-    last_chunk_bytes: usize,
+    last_size: usize,
 }
 
 /// Consecutive whole frames.
@@ -54,7 +54,7 @@ impl FrameQueue {
         match self.chunks.back_mut().filter(|chunk| chunk.bytes.len() + size <= CHUNK_BYTES) {
             Some(chunk) => {
                 let before = chunk.bytes.len();
-                if before + size >= FULL_CAPACITY_THRESHOLD && chunk.bytes.capacity() - before < size {
+                if before + size >= RESERVE_THRESHOLD && chunk.bytes.capacity() - before < size {
                     chunk.bytes.reserve(CHUNK_BYTES - before);
                 }
                 encode(&mut chunk.bytes)?;
@@ -68,13 +68,13 @@ impl FrameQueue {
                 self.bytes += chunk.bytes.len() - before;
             }
             None => {
-                let last_chunk_bytes = self.last_chunk_bytes.max(size);
-                let room = if last_chunk_bytes >= FULL_CAPACITY_THRESHOLD {
+                let last_size = self.last_size.max(size);
+                let capacity = if last_size >= RESERVE_THRESHOLD {
                     size.max(CHUNK_BYTES)
                 } else {
-                    last_chunk_bytes.max(MIN_CHUNK_CAPACITY)
+                    last_size.max(MIN_CHUNK_CAPACITY)
                 };
-                let mut bytes = BytesMut::with_capacity(room);
+                let mut bytes = BytesMut::with_capacity(capacity);
                 encode(&mut bytes)?;
                 self.bytes += bytes.len();
                 self.chunks.push_back(Chunk { bytes, frames: 1 });
@@ -94,7 +94,7 @@ impl FrameQueue {
             first.frames -= limit;
             Chunk { bytes: first.bytes.split_to(size), frames: limit }
         };
-        self.last_chunk_bytes = taken.bytes.len();
+        self.last_size = taken.bytes.len();
         self.frames -= taken.frames;
         self.bytes -= taken.bytes.len();
         Some(taken)

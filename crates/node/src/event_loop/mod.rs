@@ -233,7 +233,7 @@ impl EventLoop {
         match input {
             ControlInput::LinkUp(link) => {
                 let input = Input::LinkUp { link: link.id, neighbour: link.neighbour.clone() };
-                self.past_neighbours.note(&link);
+                self.past_neighbours.record(&link);
                 let rights = link.leaf_rights();
                 self.links.insert(link.id, link);
                 self.handle(input);
@@ -293,8 +293,8 @@ impl EventLoop {
     }
 
     fn on_message(&mut self, link: LinkId, mut message: Message) {
-        if let Message::Routed(letters) = &mut message {
-            self.context.count_refused(self.mac_keys.remove_forged(letters, &self.broker));
+        if let Message::Routed(batch) = &mut message {
+            self.context.count_refused(self.mac_keys.remove_forged(batch, &self.broker));
         }
         let path = match &message {
             Message::Leaf(LeafMessage::Path(path)) => Some(path.clone()),

@@ -90,8 +90,8 @@ impl EventLoop {
         match output {
             Output::Send { link, message } => {
                 let mut message = self.signer.sign_if_own(message);
-                if let Message::Routed(letters) = &mut message {
-                    self.mac_keys.authenticate(letters, &self.broker);
+                if let Message::Routed(batch) = &mut message {
+                    self.mac_keys.authenticate(batch, &self.broker);
                 }
                 if let Some(link) = self.links.get(&link)
                     && !link.send(&message)

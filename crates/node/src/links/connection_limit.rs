@@ -21,9 +21,9 @@ impl ConnectionLimit {
     /// Raises the limit on open files as far as an unprivileged process may, and divides it up.
     pub(crate) fn from_system() -> ConnectionLimit {
         let files = raise_limit();
-        let room = ConnectionLimit::of(files);
-        tracing::info!(files, clients = room.max_for_clients, "client limit derived from the open-file limit");
-        room
+        let limit = ConnectionLimit::of(files);
+        tracing::info!(files, clients = limit.max_for_clients, "client limit derived from the open-file limit");
+        limit
     }
 
     pub(crate) fn of(files: u32) -> ConnectionLimit {

@@ -35,7 +35,7 @@ impl ControlQueue {
         ControlQueue { state: Mutex::default(), filled: Notify::new(), version, max_bytes }
     }
 
-    /// Appends a message.
+    /// Queues a message.
     pub(crate) fn push(&self, message: &Message) -> Result<(), ControlError> {
         let mut state = self.state.lock();
         if state.finished {

@@ -5,7 +5,9 @@ use crate::event_loop::backlog::{Backlog, Queued};
 use bytes::Bytes;
 use enroute_broker::EventFrame;
 use enroute_session::SlowSubscriber;
-use enroute_wire::{DataFrame, FrameReader, Traffic, carries, encode_event_frame, event_frame_size, first_frame_size};
+use enroute_wire::{
+    DataFrame, FrameReader, Traffic, can_encode, encode_event_frame, event_frame_size, first_frame_size,
+};
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use tokio::sync::Notify;
 
@@ -22,7 +24,7 @@ struct State {
     /// The chunk that the writer took last.
     writing: Bytes,
     /// The offset in `writing` of the first event of which no byte has been written.
-    begun: usize,
+    sent_offset: usize,
 }
 
 impl EventQueue {
@@ -32,14 +34,14 @@ impl EventQueue {
             FullLink::PushBack => SlowSubscriber::PushBack,
         };
         let waiting = Backlog::new(policy, max_events, max_bytes);
-        let state = Mutex::new(State { waiting, writing: Bytes::new(), begun: 0 });
+        let state = Mutex::new(State { waiting, writing: Bytes::new(), sent_offset: 0 });
         EventQueue { state, filled: Notify::new(), version }
     }
 
     /// Queues an event, subject to the policy.
     pub(crate) fn push(&self, frame: &EventFrame) -> Queued {
         let mut state = self.state.lock();
-        if !carries(self.version, &frame.event) {
+        if !can_encode(self.version, &frame.event) {
             return state.waiting.drop_new();
         }
         state.waiting.put(event_frame_size(frame), |out| encode_event_frame(frame, out))
@@ -68,7 +70,7 @@ impl EventQueue {
                 let mut state = self.state.lock();
                 if let Some(piece) = state.waiting.take(usize::MAX) {
                     state.writing = piece.bytes.freeze();
-                    state.begun = 0;
+                    state.sent_offset = 0;
                     return Some(state.writing.clone());
                 }
                 state.writing = Bytes::new();
@@ -85,8 +87,8 @@ impl EventQueue {
     pub(crate) fn written(&self, bytes: usize) -> u64 {
         let mut state = self.state.lock();
         let mut events = 0;
-        while state.begun < bytes.min(state.writing.len()) {
-            state.begun += first_frame_size(&state.writing[state.begun..]);
+        while state.sent_offset < bytes.min(state.writing.len()) {
+            state.sent_offset += first_frame_size(&state.writing[state.sent_offset..]);
             events += 1;
         }
         events
@@ -96,7 +98,7 @@ impl EventQueue {
     pub(crate) fn take_unsent(&self) -> Vec<EventFrame> {
         let mut state = self.state.lock();
         state.waiting.finish();
-        let (writing, begun) = (std::mem::take(&mut state.writing), std::mem::take(&mut state.begun));
+        let (writing, sent_offset) = (std::mem::take(&mut state.writing), std::mem::take(&mut state.sent_offset));
         let mut unsent = Vec::new();
         let mut frames = FrameReader::new(Traffic::Data);
         let mut read = |bytes: &[u8]| {
@@ -108,7 +110,7 @@ impl EventQueue {
                 }
             }
         };
-        read(writing.get(begun..).unwrap_or_default());
+        read(writing.get(sent_offset..).unwrap_or_default());
         while let Some(piece) = state.waiting.take(usize::MAX) {
             read(&piece.bytes);
         }

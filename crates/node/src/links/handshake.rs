@@ -89,7 +89,7 @@ pub(crate) enum HandshakeError {
     #[error("protocol violation by the remote peer: {0}")]
     Protocol(String),
     #[error("{0}")]
-    FramedReader(#[from] ReadError),
+    Read(#[from] ReadError),
     #[error("the connection closed during the handshake")]
     Ended,
     #[error("the handshake timed out")]
@@ -189,7 +189,7 @@ async fn open(
         });
         match tried.await {
             Err(_) => return Err(HandshakeError::Timeout),
-            Ok(Err(error @ (HandshakeError::Ended | HandshakeError::FramedReader(ReadError::Io(_))))) => last = error,
+            Ok(Err(error @ (HandshakeError::Ended | HandshakeError::Read(ReadError::Io(_))))) => last = error,
             Ok(result) => return result,
         }
     }
@@ -306,8 +306,9 @@ fn check_id(peer: PeerId, hello: &Hello) -> Result<(), HandshakeError> {
 
 /// Refuses a core broker that cannot forward signatures if this broker requires them.
 fn check_signature_support(context: &Shared, hello: &Hello) -> Result<(), HandshakeError> {
-    let signs = BROKER_VERSIONS.highest_common(hello.versions).is_ok_and(enroute_wire::signs);
-    if signs || hello.role != Role::Core || context.settings.signatures == Signatures::Check {
+    let supports_signatures =
+        BROKER_VERSIONS.highest_common(hello.versions).is_ok_and(enroute_wire::supports_signatures);
+    if supports_signatures || hello.role != Role::Core || context.settings.signatures == Signatures::Check {
         return Ok(());
     }
     let text = "this network requires signatures, but the broker's release signs nothing: upgrade it";
@@ -330,7 +331,7 @@ fn or_protocol_error<T>(result: Result<T, WireError>) -> Result<T, HandshakeErro
 
 async fn send(stream: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) -> Result<(), HandshakeError> {
     match tokio::time::timeout(STEP_TIMEOUT, write(stream, bytes)).await {
-        Ok(result) => result.map_err(|error| HandshakeError::FramedReader(error.into())),
+        Ok(result) => result.map_err(|error| HandshakeError::Read(error.into())),
         Err(_) => Err(HandshakeError::Timeout),
     }
 }

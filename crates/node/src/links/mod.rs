@@ -25,7 +25,7 @@ use crate::neighbours::peers::LinkLoss;
 use crate::security::access::LeafAuthorizer;
 use crate::security::signatures::RecordCheck;
 use bytes::BytesMut;
-use enroute_broker::{BrokerId, CloseReason, EventFrame, Letters, LinkId, Message, Neighbour, Role};
+use enroute_broker::{BrokerId, CloseReason, ControlBatch, EventFrame, LinkId, Message, Neighbour, Role};
 use enroute_session::{LinkQueueStatus, LinkReason};
 use enroute_wire::{ControlFrame, DataFrame, Goodbye, ShortText, WireError};
 use std::collections::BTreeMap;
@@ -72,7 +72,7 @@ pub(crate) struct PastNeighbours(BTreeMap<BrokerId, String>);
 impl PastNeighbours {
     const MAX_ENTRIES: usize = 256;
 
-    pub(crate) fn note(&mut self, link: &Link) {
+    pub(crate) fn record(&mut self, link: &Link) {
         if self.0.len() >= Self::MAX_ENTRIES {
             self.0.pop_first();
         }
@@ -256,7 +256,8 @@ pub(crate) async fn run(context: Shared, established: Established, target: Optio
     .await;
 }
 
-/// Whether the end of a link counts towards flapping. Links that the brokers give up while they arrange the mesh do not.
+/// Whether the end of a link counts towards flapping. Links that the brokers give up while they arrange the mesh do
+/// not.
 fn is_failure(goodbye: Option<&Goodbye>, neighbour: Role) -> bool {
     match goodbye {
         None | Some(Goodbye::Silent | Goodbye::TooSlow | Goodbye::Unreadable(_)) => true,
@@ -388,8 +389,8 @@ async fn heartbeat_timeout(link: &Link, keep_alive: Duration) -> TaskEnd {
 /// Splits a large batch into single messages, so that the core can handle events between them.
 fn split_large_batch(message: Message, size: usize) -> Vec<Message> {
     match message {
-        Message::Routed(Letters(letters)) if size > SPLIT_THRESHOLD_BYTES => {
-            letters.into_iter().map(|letter| Message::Routed(Letters(vec![letter]))).collect()
+        Message::Routed(ControlBatch(batch)) if size > SPLIT_THRESHOLD_BYTES => {
+            batch.into_iter().map(|message| Message::Routed(ControlBatch(vec![message]))).collect()
         }
         message => vec![message],
     }

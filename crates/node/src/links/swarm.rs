@@ -71,7 +71,7 @@ pub(crate) fn report_handshake_error(context: &Shared, peer: PeerId, error: &Han
                 tracing::warn!(%peer, %error, "no link");
             }
         }
-        HandshakeError::FramedReader(crate::links::frames::ReadError::Wire(_)) => {
+        HandshakeError::Read(crate::links::frames::ReadError::Wire(_)) => {
             if context.record_refusal(peer.to_string(), error.to_string()) {
                 tracing::warn!(%peer, %error, "peer sent a malformed frame");
             }

@@ -241,7 +241,7 @@ impl Peers {
         self.entries.iter().filter(|entry| entry.is_full).map(|entry| entry.address.to_string()).collect()
     }
 
-    /// All entries, in the order they were added.
+    /// The status of all entries, in the order in which they were added.
     pub(crate) fn status(&self) -> Vec<PeerStatus> {
         let status = |entry: &Entry| PeerStatus {
             address: entry.address.to_string(),

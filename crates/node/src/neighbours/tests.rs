@@ -21,7 +21,7 @@ impl Fixture {
     }
 
     /// Adds a reachable broker with these neighbours.
-    fn tell(&mut self, peer: PeerId, neighbours: &[BrokerId]) {
+    fn add_broker(&mut self, peer: PeerId, neighbours: &[BrokerId]) {
         let address = "/ip4/192.0.2.1/tcp/7440".to_owned();
         self.record(id_of(&peer), &peer.to_string(), vec![address], neighbours.iter().map(|to| (*to, 4)));
     }
@@ -54,7 +54,7 @@ impl Fixture {
         self.record(BrokerId(1), "", vec![], links.iter().map(|(peer, cost)| (id_of(peer), *cost)));
     }
 
-    fn look(&mut self) -> (Option<String>, Vec<Action>) {
+    fn decide(&mut self) -> (Option<String>, Vec<Action>) {
         let picture = |known: &KnownBroker| KnownBroker { record: known.record.clone(), reachable: known.reachable };
         let text = self.mesh.update_topology(self.known.values().map(picture).collect(), self.now);
         (text, self.mesh.decide(&self.linked, self.now))
@@ -84,7 +84,7 @@ fn every_member_of_the_address_book_is_tried() {
     assert!(!fixture.mesh.all_tried());
     let mut failed = BTreeSet::new();
     while failed.len() < 3 {
-        let (text, actions) = fixture.look();
+        let (text, actions) = fixture.decide();
         assert_eq!(text, None, "nothing new is known");
         let dialled = fixture.dialled(&actions);
         assert!(!dialled.is_empty() && !fixture.mesh.all_tried());
@@ -94,10 +94,10 @@ fn every_member_of_the_address_book_is_tried() {
         }
     }
     assert!(fixture.mesh.all_tried());
-    assert_eq!(fixture.look().1, [], "all are waited with");
+    assert_eq!(fixture.decide().1, [], "all are waited with");
     assert!(fixture.mesh.status().iter().all(|member| member.last_error.as_deref() == Some("refused")));
     fixture.now += MAX_RETRY_DELAY;
-    assert!(!fixture.look().1.is_empty(), "and tried again");
+    assert!(!fixture.decide().1.is_empty(), "and tried again");
 }
 
 #[test]
@@ -105,16 +105,16 @@ fn a_full_member_has_a_longer_backoff_than_a_failed_one() {
     for (full, wait) in [(true, MAX_RETRY_DELAY / 2), (false, INITIAL_RETRY_DELAY)] {
         let mut fixture = Fixture::new(AddressBook::default());
         let peer = PeerId::random();
-        fixture.tell(peer, &[]);
-        let (text, actions) = fixture.look();
+        fixture.add_broker(peer, &[]);
+        let (text, actions) = fixture.decide();
         assert_eq!(text, None, "who is only told of is not remembered");
         assert_eq!(fixture.dialled(&actions), [id_of(&peer)]);
-        assert_eq!(fixture.look().1, [], "it is being dialled");
+        assert_eq!(fixture.decide().1, [], "it is being dialled");
         fixture.mesh.failed(id_of(&peer), "no".into(), full, fixture.now);
         fixture.now += wait - Duration::from_millis(1);
-        assert_eq!(fixture.look().1.is_empty(), full);
+        assert_eq!(fixture.decide().1.is_empty(), full);
         fixture.now += MAX_RETRY_DELAY;
-        assert_eq!(fixture.look().1.len(), 1);
+        assert_eq!(fixture.decide().1.len(), 1);
     }
 }
 
@@ -122,26 +122,26 @@ fn a_full_member_has_a_longer_backoff_than_a_failed_one() {
 fn the_address_book_follows_former_neighbours() {
     let mut fixture = Fixture::new(AddressBook::default());
     let (neighbour, other) = (PeerId::random(), PeerId::random());
-    fixture.tell(neighbour, &[id_of(&other), BrokerId(1)]);
-    fixture.tell(other, &[id_of(&neighbour)]);
+    fixture.add_broker(neighbour, &[id_of(&other), BrokerId(1)]);
+    fixture.add_broker(other, &[id_of(&neighbour)]);
     fixture.link(&[(neighbour, 1)]);
-    let text = fixture.look().0.unwrap();
+    let text = fixture.decide().0.unwrap();
     assert!(text.contains(&neighbour.to_string()) && !text.contains(&other.to_string()), "{text}");
     fixture.link(&[]);
     let moved = "/ip4/192.0.2.9/tcp/1";
     fixture.record(id_of(&neighbour), &neighbour.to_string(), vec![moved.into()], [].into_iter());
-    assert_eq!(fixture.look().0, Some(format!("{moved}/p2p/{neighbour}\n")));
+    assert_eq!(fixture.decide().0, Some(format!("{moved}/p2p/{neighbour}\n")));
 }
 
 #[test]
 fn failed_dials_to_one_host_are_limited() {
     let mut fixture = Fixture::new(AddressBook::default());
     for _ in 0..5 * MAX_FAILED_DIALS_PER_HOST {
-        fixture.tell(PeerId::random(), &[]);
+        fixture.add_broker(PeerId::random(), &[]);
     }
     let mut dials = 0;
     for _ in 0..5 * MAX_FAILED_DIALS_PER_HOST {
-        for action in fixture.look().1 {
+        for action in fixture.decide().1 {
             let Action::Dial(to, purpose) = action else { panic!("{action:?}") };
             if fixture.mesh.dial(to, purpose, fixture.now).is_some() {
                 dials += 1;
@@ -165,7 +165,7 @@ fn a_public_broker_dials_no_private_addresses() {
         let peer = PeerId::random();
         fixture.record(BrokerId(1), "", vec![own.into()], [].into_iter());
         fixture.record(id_of(&peer), &peer.to_string(), vec![announced.into()], [].into_iter());
-        assert!(!fixture.look().1.is_empty());
+        assert!(!fixture.decide().1.is_empty());
         let dial = fixture.mesh.dial(id_of(&peer), Purpose::Heal, fixture.now);
         assert_eq!(dial.is_some(), dialled, "{announced} from {own}");
     }
@@ -178,29 +178,29 @@ fn a_link_that_is_being_closed_is_dropped_once_and_not_dialled() {
     let ids: Vec<BrokerId> = peers.iter().map(id_of).chain([BrokerId(1)]).collect();
     for peer in &peers {
         let neighbours: Vec<BrokerId> = ids.iter().copied().filter(|id| *id != id_of(peer)).collect();
-        fixture.tell(*peer, &neighbours);
+        fixture.add_broker(*peer, &neighbours);
     }
     let links: Vec<(PeerId, u32)> = peers.iter().copied().zip([1, 2, 16, 4, 8]).collect();
     fixture.link(&links);
-    assert_eq!(fixture.look().1, [Action::Drop(id_of(&peers[2]))], "five are one too many, and it is the costliest");
-    assert_eq!(fixture.look().1, []);
+    assert_eq!(fixture.decide().1, [Action::Drop(id_of(&peers[2]))], "five are one too many, and it is the costliest");
+    assert_eq!(fixture.decide().1, []);
     fixture.linked.remove(&peers[2]);
     fixture.mesh.link_down(&peers[2], LinkLoss::Brief, "closed by this side".into(), fixture.now);
-    assert_eq!(fixture.look().1, []);
+    assert_eq!(fixture.decide().1, []);
 }
 
 #[test]
 fn short_lived_links_increase_the_backoff() {
     let mut fixture = Fixture::new(AddressBook::default());
     let peer = PeerId::random();
-    fixture.tell(peer, &[]);
+    fixture.add_broker(peer, &[]);
     let mut before = Duration::ZERO;
     for (loss, least) in [
         (LinkLoss::Brief, INITIAL_RETRY_DELAY / 2),
         (LinkLoss::Brief, INITIAL_RETRY_DELAY),
         (LinkLoss::IdentityConflict, MAX_RETRY_DELAY / 2),
     ] {
-        let actions = fixture.look().1;
+        let actions = fixture.decide().1;
         assert_eq!(fixture.dialled(&actions), [id_of(&peer)]);
         fixture.mesh.reached(id_of(&peer));
         fixture.mesh.link_up(&peer);
@@ -219,13 +219,13 @@ fn a_nearer_member_takes_the_place_of_the_farthest_that_was_chosen() {
     let ids: Vec<BrokerId> = peers.iter().map(id_of).collect();
     for (at, peer) in peers.iter().enumerate() {
         let others = ids.iter().copied().enumerate().filter(|(other, _)| *other != at).map(|(_, id)| id);
-        fixture.tell(*peer, &others.chain((at < 3).then_some(BrokerId(1))).collect::<Vec<_>>());
+        fixture.add_broker(*peer, &others.chain((at < 3).then_some(BrokerId(1))).collect::<Vec<_>>());
     }
     fixture.mesh.chosen = BTreeMap::from([(ids[0], true), (ids[1], false), (ids[2], false)]);
     fixture.link(&[(peers[0], 64), (peers[1], 8), (peers[2], 32)]);
-    fixture.look();
+    fixture.decide();
     fixture.now += 2 * MEASURE_INTERVAL;
-    let (_, actions) = fixture.look();
+    let (_, actions) = fixture.decide();
     assert_eq!(actions, [Action::Dial(ids[3], Purpose::Measure)]);
     fixture.dialled(&actions);
     let connection = ConnectionId::new_unchecked(9);
@@ -236,10 +236,10 @@ fn a_nearer_member_takes_the_place_of_the_farthest_that_was_chosen() {
     assert_eq!(fixture.mesh.dialled(connection), Some((ids[3], false)), "now the hello is said");
     fixture.mesh.reached(ids[3]);
     fixture.linked.insert(peers[3], false);
-    assert_eq!(fixture.look().1, [], "the new one is not in sync yet");
+    assert_eq!(fixture.decide().1, [], "the new one is not in sync yet");
     fixture.link(&[(peers[0], 64), (peers[1], 8), (peers[2], 32), (peers[3], 4)]);
-    fixture.tell(peers[3], &[ids[0], ids[1], ids[2], BrokerId(1)]);
-    assert_eq!(fixture.look().1, [Action::Drop(ids[2])], "the far one stays, though it costs more");
+    fixture.add_broker(peers[3], &[ids[0], ids[1], ids[2], BrokerId(1)]);
+    assert_eq!(fixture.decide().1, [Action::Drop(ids[2])], "the far one stays, though it costs more");
     assert_eq!(fixture.mesh.link_reason(&peers[3], false), LinkReason::Chosen);
 }
 
@@ -248,11 +248,11 @@ fn a_member_that_is_no_nearer_gets_no_link() {
     let mut fixture = Fixture::new(AddressBook::default());
     let peers: Vec<PeerId> = (0..4).map(|_| PeerId::random()).collect();
     for peer in &peers {
-        fixture.tell(*peer, &[]);
+        fixture.add_broker(*peer, &[]);
     }
     fixture.mesh.chosen = BTreeMap::from([(id_of(&peers[0]), true), (id_of(&peers[1]), false)]);
     fixture.link(&[(peers[0], 64), (peers[1], 8)]);
-    fixture.look();
+    fixture.decide();
     let member = id_of(&peers[3]);
     fixture.mesh.dial(member, Purpose::Measure, fixture.now);
     let (linked, now) = (fixture.linked.clone(), fixture.now);
@@ -261,6 +261,6 @@ fn a_member_that_is_no_nearer_gets_no_link() {
     // A measurement that never completes does not block later dials.
     fixture.mesh.dial(member, Purpose::Measure, fixture.now);
     fixture.now += MEASURE_TIMEOUT;
-    fixture.look();
+    fixture.decide();
     assert!(fixture.mesh.dials.is_empty());
 }

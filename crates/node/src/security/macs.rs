@@ -4,8 +4,8 @@
 
 use crate::context::Shared;
 use crate::security::signatures::Signatures;
-use enroute_broker::{Broker, InterestPart, Letters, Routed};
-use enroute_wire::{hash_of_part, is_letter_believed, letter_words};
+use enroute_broker::{Broker, ControlBatch, InterestPart, Routed};
+use enroute_wire::{hash_of_part, mac_input, verify_mac};
 use hmac::{Hmac, KeyInit, Mac};
 use sha2::Sha256;
 use std::collections::{BTreeMap, VecDeque};
@@ -36,7 +36,7 @@ impl MacKeys {
     }
 
     /// Adds a MAC to each of this broker's messages whose destination has published a key.
-    pub(crate) fn authenticate(&mut self, batch: &mut Letters, broker: &Broker) {
+    pub(crate) fn authenticate(&mut self, batch: &mut ControlBatch, broker: &Broker) {
         for message in &mut batch.0 {
             if message.is_written_by(self.context.broker) {
                 let key = broker.link_state(message.destination.broker).and_then(|record| record.letter_key);
@@ -47,7 +47,7 @@ impl MacKeys {
     }
 
     /// Removes the messages for this broker that fail authentication, and returns their number.
-    pub(crate) fn remove_forged(&mut self, batch: &mut Letters, broker: &Broker) -> usize {
+    pub(crate) fn remove_forged(&mut self, batch: &mut ControlBatch, broker: &Broker) -> usize {
         let (me, all_signed) = (self.context.broker, self.context.settings.signatures == Signatures::Require);
         let count = batch.0.len();
         batch.0.retain(|message| {
@@ -56,7 +56,7 @@ impl MacKeys {
             }
             let source = broker.link_state(message.source.broker).map(|record| &**record);
             let is_right = |key: &[u8; 32], mac: &[u8; 16]| self.mac(message, key).verify_truncated_left(mac).is_ok();
-            is_letter_believed(message, source, all_signed, is_right)
+            verify_mac(message, source, all_signed, is_right)
         });
         count - batch.0.len()
     }
@@ -68,7 +68,7 @@ impl MacKeys {
         let own = &self.context.mac_secret;
         let secret = *self.secrets.entry(*key).or_insert_with(|| x25519(*own, *key));
         let mut mac = Hmac::<Sha256>::new_from_slice(&secret).expect("a key may have any length");
-        mac.update(&letter_words(message, |part| self.hash(part)));
+        mac.update(&mac_input(message, |part| self.hash(part)));
         mac
     }
 

@@ -18,8 +18,9 @@ use crate::storage::data_dir::read_if_exists;
 use crate::storage::file_writer::FileWriter;
 use crate::{NodeError, clients};
 use data_encoding::HEXLOWER;
+use enroute_broker::MemberOptions;
 use enroute_filter::{Comparison, Conjunction, Constraint, Event, EventBuilder, Filter, Limits, Test};
-use enroute_session::{Client, ClientError, Delivery, Options, Sharing};
+use enroute_session::{Client, ClientError, Delivery, Options};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use libp2p::PeerId;
@@ -162,7 +163,7 @@ impl RevocationClient<'_> {
             }
             // The broker is in the group only between its own requests, so that it never answers itself.
             let mut member =
-                self.client.group(LIST_REQUEST, any_of([present(LIST_REQUEST)]), Sharing::default()).await?;
+                self.client.group(LIST_REQUEST, any_of([present(LIST_REQUEST)]), MemberOptions::default()).await?;
             let next_request = Instant::now() + POLL_INTERVAL;
             while let Ok(request) = tokio::time::timeout_at(next_request, member.next()).await {
                 let request = request.ok_or_else(|| failed(&"the group has ended"))?;

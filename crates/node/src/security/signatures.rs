@@ -4,7 +4,7 @@ use crate::context::{Context, Shared};
 use crate::security::admission::BoundUpdate;
 use bytes::Bytes;
 use enroute_broker::{BrokerId, LinkState, Message, Role, ScopeRecord};
-use enroute_wire::{Claim, Doubt, SIGNATURE, WireError, check_record, seal_link_state, seal_scope};
+use enroute_wire::{Claim, SIGNATURE, VerifyError, WireError, check_record, seal_link_state, seal_scope};
 use libp2p::PeerId;
 use libp2p::identity::PublicKey;
 use parking_lot::Mutex;
@@ -111,8 +111,8 @@ impl Context {
         let is_known = seal.as_ref().is_some_and(|seal| self.verified_records.contains(key, seal));
         match check_record(message, all_signed, |claim| is_known || is_signed(claim)) {
             Ok(()) => {}
-            Err(Doubt::Unsigned) => return RecordCheck::Unverified("forwards unsigned records"),
-            Err(Doubt::Forged) => {
+            Err(VerifyError::Unsigned) => return RecordCheck::Unverified("forwards unsigned records"),
+            Err(VerifyError::Forged) => {
                 return RecordCheck::Forged(format!("a record of broker {} with an invalid signature", key.0));
             }
         }

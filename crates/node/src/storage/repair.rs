@@ -85,8 +85,8 @@ impl LogReport {
 /// Reads the whole log of a stopped broker, or of a backup, and reports any damage. It blocks, and changes nothing.
 ///
 /// # Errors
-/// [`NodeError::DataDirInUse`] while a broker runs there, [`NodeError::DataDir`] if the directory is not a data directory
-/// or cannot be read, [`NodeError::Damaged`] for an incomplete backup.
+/// [`NodeError::DataDirInUse`] while a broker runs there, [`NodeError::DataDir`] if the directory is not a data
+/// directory or cannot be read, [`NodeError::Damaged`] for an incomplete backup.
 pub fn check_log(data_dir: impl AsRef<Path>) -> Result<LogReport, NodeError> {
     let path = data_dir.as_ref();
     // A running broker has a lock file. A backup has none, and may be read-only.

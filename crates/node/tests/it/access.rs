@@ -3,7 +3,7 @@
 use crate::raw::{RawPeer, client_hello, encode_client, frames_to_the_end, next_frame};
 use crate::support::{Rules, address, client, event, filter, start, take, within};
 use enroute_client::{Builder, Client, ClientError, Keypair, Notice};
-use enroute_node::{Denial, Mode, Node, NodeStatus, Options, Portion, Refusal, Sharing};
+use enroute_node::{ConsumerLimits, Denial, MemberOptions, Mode, Node, NodeStatus, Options, Refusal};
 use enroute_wire::{CLIENT_PROTOCOL, ClientFrame, FrameReader, Goodbye, ServerFrame, Traffic, VersionRange};
 use std::time::Duration;
 
@@ -41,7 +41,7 @@ async fn a_rule_limits_its_client_and_unlisted_clients_are_refused() {
         denial(within("subscribe", known.subscribe("all", all())).await),
         denial(within("subscribe", known.subscription("all", all())).await),
         denial(within("subscribe", known.durable("all", all())).await),
-        denial(within("join", known.group("all", all(), Sharing::default())).await),
+        denial(within("join", known.group("all", all(), MemberOptions::default())).await),
         denial(within("subscribe", known.replay("all", all(), Duration::from_secs(60), None)).await),
     ];
     assert!(refusals.iter().all(|denial| denial.instead == Some(filter("n > 0"))), "{refusals:?}");
@@ -83,12 +83,14 @@ async fn a_narrowed_subscription_is_reported_and_enforced() {
 async fn a_shared_subscription_does_not_bypass_a_rule() {
     let node = Rules::new(&rule("user:ann", "subscribe = 'n > 0'")).node("shared").await;
     let ann = within("connect", node.client_for(Some("ann"), Options::default())).await.unwrap();
-    let mut hers = within("subscribe", ann.durable_shared("all", filter("n > 1"), Portion::default())).await.unwrap();
+    let mut hers =
+        within("subscribe", ann.durable_shared("all", filter("n > 1"), ConsumerLimits::default())).await.unwrap();
     let own = client(&node).await;
     within("publish", own.publish_as(Mode::Durable, event(2))).await.unwrap();
     let task = within("an event", hers.next()).await.unwrap();
     within("an acknowledgement", task.done()).await.unwrap();
-    let mut all = within("subscribe", own.durable_shared("all", filter("TRUE"), Portion::default())).await.unwrap();
+    let mut all =
+        within("subscribe", own.durable_shared("all", filter("TRUE"), ConsumerLimits::default())).await.unwrap();
     for n in [-1, -2] {
         within("publish", own.publish_as(Mode::Durable, event(n))).await.unwrap();
     }

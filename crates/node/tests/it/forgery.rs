@@ -6,8 +6,8 @@ use crate::support::{
     unresponsive, until, within,
 };
 use enroute_broker::{
-    BrokerId, CloseReason, Digest, Interest, InterestPart, Letters, Life, LinkEnd, LinkState, Message, Payload, Routed,
-    RoutedBody, Scope, ScopeRecord, Version,
+    BrokerId, BrokerIncarnation, CloseReason, ControlBatch, Digest, Interest, InterestPart, LinkEnd, LinkState,
+    Message, Payload, Routed, RoutedBody, Scope, ScopeRecord, Version,
 };
 use enroute_client::{Builder, ClientError};
 use enroute_node::{Invitation, Invited, Multiaddr, Node, Refusal, Settings, Signatures};
@@ -104,7 +104,7 @@ async fn a_forged_message_cannot_withdraw_an_interest() {
         let mut lives = Vec::new();
         for node in [&victim, &node] {
             let status = node.status().await.expect("it runs");
-            lives.push(Life { broker: node.id(), incarnation: status.broker.incarnation });
+            lives.push(BrokerIncarnation { broker: node.id(), incarnation: status.broker.incarnation });
         }
         // An interest answers a scope, and scopes are numbered from 1.
         let nothing = |number| {
@@ -114,7 +114,7 @@ async fn a_forged_message_cannot_withdraw_an_interest() {
             let body = RoutedBody::Data { epoch: 1 << 40, sequence: number, payload };
             Routed { source: lives[0], destination: lives[1], passed: 0, body, mac }
         };
-        let forgeries = Message::Routed(Letters((1..=3).map(nothing).collect()));
+        let forgeries = Message::Routed(ControlBatch((1..=3).map(nothing).collect()));
         let mut forger = RawPeer::connect(address(&node)).await;
         let (mut control, _data) = link_in(&mut forger, BROKER_VERSIONS).await;
         send_messages(&mut control, [forgeries]).await;

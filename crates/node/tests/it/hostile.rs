@@ -17,12 +17,8 @@ use std::time::Duration;
 
 /// Reproducible random bytes.
 fn garbage(seed: u64) -> Vec<u8> {
-    let mut state = seed;
-    let step = |_| {
-        state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        (state >> 56) as u8
-    };
-    (0..4_096).map(step).collect()
+    let mut random = enroute_testkit::Random(seed);
+    (0..4_096).map(|_| random.below(256) as u8).collect()
 }
 
 #[tokio::test]

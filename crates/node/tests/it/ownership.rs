@@ -2,7 +2,7 @@
 
 use crate::support::{Rules, client, event, filter, number, take, within};
 use enroute_broker::{Attachment, CommandExt, DurableCommand, FilterChange, ReplyExt};
-use enroute_node::{Client, ClientError, Event, Mode, Node, Options, Portion, RejectionKind, Sharing};
+use enroute_node::{Client, ClientError, ConsumerLimits, Event, MemberOptions, Mode, Node, Options, RejectionKind};
 use enroute_session::Response;
 use std::time::Duration;
 
@@ -70,7 +70,7 @@ async fn a_claimed_name_is_for_its_owner_and_for_admins() {
     let (billing, other, admin) = (user(&node, "billing").await, user(&node, "bob").await, user(&node, "admin").await);
     create(&billing, "billing-1", "TRUE").await;
     assert_not_owner(within("attach", other.durable("billing-1", filter("TRUE"))).await);
-    assert_not_owner(within("join", other.group("billing-2", filter("TRUE"), Sharing::default())).await);
+    assert_not_owner(within("join", other.group("billing-2", filter("TRUE"), MemberOptions::default())).await);
     assert_not_owner(within("produce", other.publisher("billing-3")).await);
     for command in [DurableCommand::Show, DurableCommand::Purge, DurableCommand::Delete] {
         assert_not_owner(call(&other, "billing-1", command).await);
@@ -106,7 +106,11 @@ async fn a_restricted_client_takes_nothing_from_a_wider_subscription() {
     let (own, restricted) = (client(&node).await, user(&node, "positive").await);
     create(&own, "orders", "n < 10").await;
     within("publish", own.publish_as(Mode::Durable, event(-1))).await.unwrap();
-    assert!(within("attach", restricted.durable_shared("orders", filter("n < 10"), Portion::default())).await.is_err());
+    assert!(
+        within("attach", restricted.durable_shared("orders", filter("n < 10"), ConsumerLimits::default()))
+            .await
+            .is_err()
+    );
     // A refused attachment must not count as one that permits the deletion.
     assert!(within("delete", restricted.forget_durable("orders")).await.is_err());
     let mut forced = Attachment::default();

@@ -1,7 +1,7 @@
 //! Group members at a leaf broker that an access rule restricts.
 
 use crate::support::{Rules, address, client, event, filter, start, within};
-use enroute_node::{Node, Sharing};
+use enroute_node::{MemberOptions, Node};
 
 #[tokio::test]
 async fn a_restricted_leaf_takes_no_events_from_other_members() {
@@ -12,7 +12,7 @@ async fn a_restricted_leaf_takes_no_events_from_other_members() {
     within("attach", leaf.joined(1)).await.unwrap();
     let (at_hub, at_leaf) = (within("client", hub.client()).await.unwrap(), client(&leaf).await);
     let join = async |client: &enroute_node::Client| {
-        within("join", client.group("work", filter("n >= 0"), Sharing::default())).await.unwrap()
+        within("join", client.group("work", filter("n >= 0"), MemberOptions::default())).await.unwrap()
     };
 
     // The leaf may publish nothing, and still returns what its member leaves behind.

@@ -80,7 +80,8 @@ pub(crate) fn unresponsive() -> (TcpListener, Multiaddr) {
     (listener, address.parse().expect("an address"))
 }
 
-/// Advances tokio's clock in small steps, between which the tasks of this runtime run. It needs a single-threaded runtime.
+/// Advances tokio's clock in small steps, between which the tasks of this runtime run. It needs a single-threaded
+/// runtime.
 pub(crate) async fn fast_forward(node: &Node, duration: Duration) {
     const STEP: Duration = Duration::from_millis(50);
     tokio::time::pause();

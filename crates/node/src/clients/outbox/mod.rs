@@ -8,8 +8,8 @@ use bytes::{Bytes, BytesMut};
 use enroute_broker::{Delivery, EventId, Gap, Reply, ReplyExt, RequestId};
 use enroute_session::SlowSubscriber;
 use enroute_wire::{
-    Goodbye, ServerFrame, ServerFrameExt, ShortText, WireError, carries, decode_reply_ext, encode_delivery, promises,
-    refusal_for, tells_losses,
+    Goodbye, ServerFrame, ServerFrameExt, ShortText, WireError, can_encode, decode_reply_ext, encode_delivery,
+    refusal_for, supports_loss_reports, supports_reliable,
 };
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 pub(crate) use replies::Receipts;
@@ -155,7 +155,7 @@ impl Outbox {
     pub(crate) fn push_gap(&self, gap: Gap) -> bool {
         let mut state = self.state.lock();
         // A client that has stopped reading needs no more than the many gaps that are already queued.
-        promises(self.version)
+        supports_reliable(self.version)
             && state.replies.len() < MAX_REPLIES_FOR_GAPS
             && state.push_reply(ServerFrame::Gap(gap), None)
     }
@@ -191,7 +191,7 @@ impl Outbox {
         if state.deliveries.finished {
             return Queued::NOTHING;
         }
-        if !carries(self.version, &delivery.event) {
+        if !can_encode(self.version, &delivery.event) {
             return state.deliveries.drop_new();
         }
         state.deliveries.max_bytes = self.max_bytes(&state);
@@ -259,7 +259,7 @@ impl Outbox {
         loop {
             {
                 let mut state = self.state.lock();
-                if tells_losses(self.version) {
+                if supports_loss_reports(self.version) {
                     state.report_drops();
                 }
                 let batch = state.take_batch()?;

@@ -12,13 +12,13 @@ const MAX_WRITE_BYTES: usize = 64 << 10;
 /// The frames in the order in which they are written.
 #[derive(Default)]
 pub(super) struct ReplyQueue {
-    waiting: VecDeque<Answer>,
+    waiting: VecDeque<QueuedFrame>,
     /// The total size of the queued responses from other clients.
     event_bytes: usize,
 }
 
 /// A frame, and the permit that the next frame of its kind waits for.
-struct Answer {
+struct QueuedFrame {
     frame: ServerFrame,
     _permit: Option<OwnedSemaphorePermit>,
 }
@@ -29,7 +29,7 @@ impl ReplyQueue {
         if let ServerFrame::Answer { event, .. } = &frame {
             self.event_bytes += event.len();
         }
-        self.waiting.push_back(Answer { frame, _permit: permit });
+        self.waiting.push_back(QueuedFrame { frame, _permit: permit });
         self.waiting.len() == 1
     }
 
@@ -61,7 +61,7 @@ impl ReplyQueue {
     pub(super) fn take(&mut self, batch: &mut WriteBatch) -> Result<u64, WireError> {
         let mut deliveries = 0;
         while batch.replies.len() < MAX_WRITE_BYTES
-            && let Some(Answer { frame, .. }) = self.waiting.pop_front()
+            && let Some(QueuedFrame { frame, .. }) = self.waiting.pop_front()
         {
             match &frame {
                 ServerFrame::Receipts { count, .. } => batch.answered += *count as usize,

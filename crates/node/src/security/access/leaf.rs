@@ -140,7 +140,8 @@ impl LeafAuthorizer {
         if may.matches(event) {
             return Ok(());
         }
-        Err(Denial::new(self.leaf.peer_id().into(), Some(INVITATION_RULE.into()), right).but(may.clone(), None))
+        Err(Denial::new(self.leaf.peer_id().into(), Some(INVITATION_RULE.into()), right)
+            .with_permitted(may.clone(), None))
     }
 
     fn check_rule(&self, event: &Event, right: Right) -> Result<(), Denial> {

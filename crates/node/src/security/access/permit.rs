@@ -44,7 +44,7 @@ impl Permit {
         if self.is_unrestricted || self.rule.as_ref().is_some_and(permits) {
             return Ok(());
         }
-        Err(self.denial(Right::Publish).but(self.may(Right::Publish), None))
+        Err(self.denial(Right::Publish).with_permitted(self.may(Right::Publish), None))
     }
 
     /// Checks whether the client may receive an event.
@@ -56,7 +56,7 @@ impl Permit {
         if self.is_unrestricted || self.rule.as_ref().is_some_and(permits) {
             return Ok(());
         }
-        Err(self.denial(Right::Subscribe).but(self.may(Right::Subscribe), None))
+        Err(self.denial(Right::Subscribe).with_permitted(self.may(Right::Subscribe), None))
     }
 
     /// The events that the client may publish or subscribe to. For any other right, the result is `TRUE` or `FALSE`.
@@ -128,7 +128,7 @@ impl Permit {
         Filter::any_of(exposed, &limits)
             .and_then(|exposed| exposed.and(guarded, &limits))
             .and_then(|part| Filter::any_of(part.conjunctions().iter().cloned().chain(safe), &limits))
-            .map_err(|_| self.denial(Right::Subscribe).but(guarded.clone(), None))
+            .map_err(|_| self.denial(Right::Subscribe).with_permitted(guarded.clone(), None))
     }
 
     /// Checks whether the client may read the broker's status, reload its rules, and manage all durable subscriptions
@@ -216,7 +216,7 @@ impl Permit {
         }
         let part = may.and(filter, &Limits::default()).ok().filter(|part| *part != Filter::never());
         let part = part.filter(|part| rule.narrow || filter_covers(&may, part));
-        Err(self.denial(right).but(may, part))
+        Err(self.denial(right).with_permitted(may, part))
     }
 
     pub(super) fn denial(&self, right: Right) -> Denial {

@@ -16,7 +16,7 @@ use crate::security::revocations;
 use enroute_broker::{Bound, Command, Denial, Purpose, Refusal, RejectionKind, Reply, RequestId, Right};
 use enroute_filter::{Event, Filter};
 use enroute_session::{NodeStatus, RefusedStatus};
-use enroute_wire::{Goodbye, ServerFrame, ShortText, refusal_for, tells_judgements};
+use enroute_wire::{Goodbye, ServerFrame, ShortText, refusal_for, supports_narrowing};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
@@ -227,7 +227,7 @@ impl ClientAuthorizer {
             self.permit.subscribe_exact(&subscription.effective).and_then(|effective| self.permit.guard(&effective));
         let result = guarded.and_then(|guarded| match guarded == subscription.effective {
             true => Ok(()),
-            false => Err(self.permit.denial(Right::Subscribe).but(guarded, None)),
+            false => Err(self.permit.denial(Right::Subscribe).with_permitted(guarded, None)),
         });
         self.permitted(result, Some(&subscription.requested))
     }
@@ -312,7 +312,11 @@ impl ClientAuthorizer {
 
     /// The filter that the client is granted. It is never narrowed for a client whose protocol cannot report that.
     fn filter_for(&self, filter: &Filter) -> Result<Filter, Denial> {
-        if tells_judgements(self.version) { self.permit.subscribe(filter) } else { self.permit.subscribe_exact(filter) }
+        if supports_narrowing(self.version) {
+            self.permit.subscribe(filter)
+        } else {
+            self.permit.subscribe_exact(filter)
+        }
     }
 
     fn permitted<T>(&self, result: Result<T, Denial>, filter: Option<&Filter>) -> Result<T, Refusal> {
@@ -345,7 +349,7 @@ impl ClientAuthorizer {
     /// Notifies the client that a subscription was narrowed or ended. A client whose protocol lacks this notice is
     /// disconnected instead, and learns the reason when it reconnects and subscribes again.
     fn notify_filter_change(&self, name: &Arc<str>, left: Result<Filter, Refusal>, again: bool) {
-        if tells_judgements(self.version) {
+        if supports_narrowing(self.version) {
             self.send(ServerFrame::Judged { name: name.clone(), left, again });
         } else if let Err(refusal) = left {
             self.entry.outbox.finish(Goodbye::Other(ShortText::clip(refusal.to_string())));
