@@ -19,9 +19,9 @@ use crate::storage::file_writer::FileWriter;
 use crate::{AccessRules, Node, NodeConfig, NodeError, Settings, neighbours, storage};
 use bytes::Bytes;
 use enroute_broker::{Broker, Config, Identity, Time};
-use enroute_transport::Bundle;
-use futures::StreamExt;
+
 use futures::future::BoxFuture;
+use futures::{FutureExt, StreamExt};
 use libp2p::core::transport::ListenerId;
 use libp2p::identity::Keypair;
 use libp2p::multiaddr::Protocol;
@@ -202,8 +202,8 @@ impl NodeBuilder {
         let incarnation = storage.as_ref().map_or_else(unix_milliseconds, storage::Storage::incarnation);
         let (admission, invitation) = admission_of(&config, &settings, keypair.public().to_peer_id())?;
         let membership = Membership::of(&config, &settings)?;
-        let (connection_limit, bundle) = (ConnectionLimit::from_system(), Bundle::new());
-        let mut swarm = transport::build::<FULL_FEATURED>(&keypair, connection_limit, bundle.clone())?;
+        let connection_limit = ConnectionLimit::from_system();
+        let mut swarm = transport::build::<FULL_FEATURED>(&keypair, connection_limit)?;
         let mut streams = swarm.behaviour().streams.new_control();
         let acceptors = Acceptors::register(&mut streams).map_err(|error| NodeError::Transport(error.to_string()))?;
 
@@ -222,7 +222,7 @@ impl NodeBuilder {
             limits: core.limits.clone(),
             max_clients: core.clients,
             connection_limit,
-            bundle,
+
             control,
             traffic,
             swarm: commands,
@@ -245,7 +245,7 @@ impl NodeBuilder {
             membership.store(dir, file_writer);
         }
         let event_loop = EventLoop::new(context.clone(), broker, started, file_writer.clone(), log);
-        context.spawn_critical("the core's task", context.bundled(event_loop.run(control_inputs, traffic_items)));
+        context.spawn_critical("the core's task", event_loop.run(control_inputs, traffic_items).boxed());
         if FULL_FEATURED {
             acceptors.spawn(&context);
         }

@@ -17,7 +17,7 @@ use bytes::Bytes;
 use enroute_broker::{BrokerId, ClientId, LinkId, Role, StatusExt, WatchId};
 
 use enroute_session::{NodeStatus, RefusedStatus, StatusReport};
-use enroute_transport::Bundle;
+
 use enroute_wire::{BROKER_VERSIONS, Hello, HelloRefused, RefusalCode, ShortText};
 use futures::future::BoxFuture;
 use libp2p::identity::Keypair;
@@ -77,7 +77,6 @@ pub(crate) struct Context {
     pub(crate) limits: enroute_filter::Limits,
     pub(crate) max_clients: usize,
     pub(crate) connection_limit: ConnectionLimit,
-    pub(crate) bundle: Bundle,
     /// The number of established inbound connections.
     pub(crate) connections: AtomicU32,
     /// Throttles warnings about connections and clients refused for lack of capacity.
@@ -162,7 +161,6 @@ pub(crate) struct ContextParts {
     pub(crate) limits: enroute_filter::Limits,
     pub(crate) max_clients: usize,
     pub(crate) connection_limit: ConnectionLimit,
-    pub(crate) bundle: Bundle,
     pub(crate) control: mpsc::Sender<ControlInput>,
     pub(crate) traffic: mpsc::Sender<Traffic>,
     pub(crate) swarm: mpsc::Sender<SwarmCommand>,
@@ -192,7 +190,7 @@ impl Context {
             limits: parts.limits,
             max_clients: parts.max_clients,
             connection_limit: parts.connection_limit,
-            bundle: parts.bundle,
+
             connections: AtomicU32::new(0),
             overload_log: LogThrottle::default(),
             identity_conflict_log: LogThrottle::default(),
@@ -214,14 +212,6 @@ impl Context {
             failure: OnceLock::new(),
             config: parts.config,
         }
-    }
-
-    /// Wraps work on the event path. All such work shares one thread for as long as one is enough.
-    pub(crate) fn bundled<T: Send + 'static>(
-        &self,
-        work: impl Future<Output = T> + Send + 'static,
-    ) -> BoxFuture<'static, T> {
-        self.bundle.member(Box::pin(work.in_current_span()))
     }
 
     /// Spawns a task that a shutdown waits for, and cancels after its timeout.

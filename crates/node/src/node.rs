@@ -162,7 +162,7 @@ impl Node {
         let context = self.context.clone();
         let connect = move || {
             let (near, far) = tokio::io::duplex(PIPE_BYTES);
-            context.spawn(context.bundled(clients::serve(context.clone(), principal.clone(), far)));
+            context.spawn(clients::serve(context.clone(), principal.clone(), far));
             std::future::ready(Ok(near))
         };
         let client = Client::start(connect, options).await?;

@@ -28,7 +28,7 @@ use enroute_broker::{
 };
 use enroute_filter::Filter;
 use enroute_session::NodeStatus;
-use enroute_transport::Bundle;
+
 use enroute_wire::{Goodbye, ShortText};
 use inserter::Inserter;
 use parking_lot::MappedMutexGuard;
@@ -179,7 +179,7 @@ impl EventLoop {
             if is_idle {
                 last_yield = Instant::now();
             } else if last_yield.elapsed() >= WAKE_INTERVAL {
-                yield_now(&self.context.bundle, self.has_recent_events()).await;
+                yield_now(self.has_recent_events()).await;
                 last_yield = Instant::now();
             }
         }
@@ -559,13 +559,19 @@ impl EventLoop {
 }
 
 /// Lets other tasks run. While events flow, they get this thread, and the event loop resumes after the sockets are
-/// polled. Otherwise the tasks spread over threads: subscriptions are decoded and registered in parallel, and the event
-/// loop stays on the CPU that caches its tables.
-async fn yield_now(bundle: &Bundle, has_recent_events: bool) {
-    if has_recent_events || !bundle.has_threads() {
+/// polled. Otherwise the event loop stays on the CPU that caches its tables, and another thread decodes subscriptions
+/// while the core registers them.
+async fn yield_now(has_recent_events: bool) {
+    if has_recent_events || !has_several_workers() {
         return tokio::task::yield_now().await;
     }
-    bundle.spread();
+    // tokio reserves the task that was woken last for this thread. An empty task takes that LIFO slot, so that another
+    // worker can steal the reader.
+    drop(tokio::spawn(async {}));
+}
+
+fn has_several_workers() -> bool {
+    tokio::runtime::Handle::try_current().is_ok_and(|runtime| runtime.metrics().num_workers() > 1)
 }
 
 #[cfg(test)]

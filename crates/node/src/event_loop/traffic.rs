@@ -174,7 +174,7 @@ impl EventLoop {
         }
         // Insertions are deferred only while no events flow. Events need the matcher immediately, and the other CPUs
         // too.
-        if requests.len() >= Broker::EXPECTED && !self.has_recent_events() && self.context.bundle.has_threads() {
+        if requests.len() >= Broker::EXPECTED && !self.has_recent_events() && has_several_workers() {
             self.broker.put_off_insertions();
         }
         while requests.len() > 0 {

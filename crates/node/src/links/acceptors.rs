@@ -60,7 +60,7 @@ impl Acceptors {
         });
         accept(context, self.clients, |context, peer, stream| {
             let principal = Principal::Peer(peer.to_string(), None);
-            Some(context.bundled(clients::serve(context.clone(), principal, stream.compat())))
+            Some(clients::serve(context, principal, stream.compat()))
         });
     }
 }

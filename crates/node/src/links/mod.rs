@@ -284,9 +284,9 @@ async fn serve(context: &Shared, link: &Arc<Link>, control: FramedStream, data: 
     let mut readers = JoinSet::new();
     let mut writers = JoinSet::new();
     readers.spawn(read_control(Arc::clone(context), Arc::clone(link), control).in_current_span());
-    readers.spawn(context.bundled(read_events(Arc::clone(context), Arc::clone(link), data)));
+    readers.spawn(read_events(Arc::clone(context), Arc::clone(link), data).in_current_span());
     writers.spawn(write_control(Arc::clone(link), control_writer).in_current_span());
-    writers.spawn(context.bundled(write_events(Arc::clone(link), data_writer)));
+    writers.spawn(write_events(Arc::clone(link), data_writer).in_current_span());
     let first = tokio::select! {
         Some(end) = readers.join_next() => end,
         Some(end) = writers.join_next() => end,
