@@ -19,7 +19,6 @@ use crate::storage::file_writer::FileWriter;
 use crate::{AccessRules, Node, NodeConfig, NodeError, Settings, neighbours, storage};
 use bytes::Bytes;
 use enroute_broker::{Broker, Config, Identity, Time};
-
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt};
 use libp2p::core::transport::ListenerId;
@@ -222,7 +221,6 @@ impl NodeBuilder {
             limits: core.limits.clone(),
             max_clients: core.clients,
             connection_limit,
-
             control,
             traffic,
             swarm: commands,
@@ -267,7 +265,7 @@ impl NodeBuilder {
         let (finished_sender, finished) = watch::channel(None);
         tokio::spawn(supervise(context.clone(), swarm_task, swarm_stop, finished_sender).in_current_span());
         tracing::info!(id = %context.broker, name = context.settings.display_name(), peer = %context.peer, incarnation, "broker node started");
-        Ok(Node { context, finished, handed_over: Default::default() })
+        Ok(Node { context, finished, pending: Default::default() })
     }
 }
 

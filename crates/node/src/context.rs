@@ -1,23 +1,20 @@
 //! The state that all tasks of a node share.
 
 use crate::clients::long_filters::LongFilters;
+use crate::clients::remote_addresses::RemoteAddresses;
 use crate::clock::unix_seconds;
 use crate::event_loop::{ControlInput, Traffic};
 use crate::health::{HealthTracker, Problems};
 use crate::links::connection_limit::ConnectionLimit;
+use crate::links::swarm::{DialStatus, SwarmCommand};
 use crate::neighbours::LinkLimits;
 use crate::security::access::Access;
 use crate::security::admission::Admission;
-
-use crate::clients::remote_addresses::RemoteAddresses;
-use crate::links::swarm::{DialStatus, SwarmCommand};
 use crate::security::signatures::VerifiedRecords;
 use crate::{NodeConfig, Settings};
 use bytes::Bytes;
 use enroute_broker::{BrokerId, ClientId, LinkId, Role, StatusExt, WatchId};
-
 use enroute_session::{NodeStatus, RefusedStatus, StatusReport};
-
 use enroute_wire::{BROKER_VERSIONS, Hello, HelloRefused, RefusalCode, ShortText};
 use futures::future::BoxFuture;
 use libp2p::identity::Keypair;
@@ -190,7 +187,6 @@ impl Context {
             limits: parts.limits,
             max_clients: parts.max_clients,
             connection_limit: parts.connection_limit,
-
             connections: AtomicU32::new(0),
             overload_log: LogThrottle::default(),
             identity_conflict_log: LogThrottle::default(),

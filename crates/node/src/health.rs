@@ -4,7 +4,6 @@ use crate::clients::ClientEntry;
 use crate::context::Shared;
 use crate::event_loop::ControlInput;
 use crate::links::Link;
-
 use enroute_broker::{Problem, StatusExt};
 use enroute_session::{HealthMonitor, NodeStatus, QueueKind, StatusReport};
 use parking_lot::{Mutex, MutexGuard};

@@ -66,11 +66,11 @@ pub use advertisement::Advertisement;
 pub use builder::NodeBuilder;
 pub use config::settings::Settings;
 pub use config::{FullLink, NodeConfig};
+pub use enroute_broker::RevocationInfo;
 pub use enroute_broker::{
     BrokerId, Denial, EventId, Gap, Interested, Mode, Problem, Receipt, Refusal, Rejection, RejectionKind,
     RetentionPolicy, Right, StatusExt,
 };
-pub use enroute_broker::{ConsumerLimits, MemberOptions, RevocationInfo};
 pub use enroute_filter::{
     self as filter, ConvertError, Event, EventBuilder, EventError, Filter, FilterBuilder, Limits, ParseError,
     Timestamp, Value, ValueRef,
@@ -82,11 +82,11 @@ pub use enroute_session::{
     SharedSubscription, Sharing, SlowSubscriber, Subscribe, Subscribed, Subscription, SubscriptionTrace, Task, Trace,
     Verdict, WhenFull,
 };
+pub use enroute_session::{ConsumerLimits, DroppedEvents, Health, HealthState, MemberOptions, StatusReport};
 pub use enroute_session::{
     ConsumerOptions, DurableHandle, DurableInfo, DurableListing, DurableOptions, GroupMessage, GroupOptions,
     IncompleteReplay, InvalidResumeToken, Message, ResumeToken, StartPosition, WaitingEvent,
 };
-pub use enroute_session::{DroppedEvents, Health, HealthState, StatusReport};
 pub use enroute_session::{ProducerInfo, chain_digest};
 pub use enroute_transport::{AddressError, parse_address, parse_peer_id};
 pub use error::NodeError;

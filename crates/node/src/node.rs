@@ -6,7 +6,7 @@ use crate::links::swarm::SwarmCommand;
 use crate::security::access::Principal;
 use crate::{NodeBuilder, NodeError, clients};
 use enroute_broker::{BrokerId, Problem, RevocationInfo, StatusExt};
-use enroute_session::{Client, ClientError, HandedOver, NodeStatus, Options, StatusReport};
+use enroute_session::{Client, ClientError, NodeStatus, Options, PendingPublications, StatusReport};
 use enroute_transport::check_address;
 use futures::future::{BoxFuture, join_all};
 use libp2p::{Multiaddr, PeerId};
@@ -26,7 +26,7 @@ pub struct Node {
     pub(crate) context: Shared,
     pub(crate) finished: watch::Receiver<Option<StopReason>>,
     /// The pending publications of in-process clients.
-    pub(crate) handed_over: Mutex<Vec<HandedOver>>,
+    pub(crate) pending: Mutex<Vec<PendingPublications>>,
 }
 
 /// The reason why a node has stopped.
@@ -166,9 +166,9 @@ impl Node {
             std::future::ready(Ok(near))
         };
         let client = Client::start(connect, options).await?;
-        let mut handed_over = self.handed_over.lock();
-        handed_over.retain(|handed_over| !handed_over.is_over());
-        handed_over.push(client.handed_over());
+        let mut pending = self.pending.lock();
+        pending.retain(|pending| !pending.is_over());
+        pending.push(client.pending_publications());
 
         Ok(client)
     }
@@ -208,9 +208,9 @@ impl Node {
     /// Shuts down gracefully: handles the pending requests of in-process clients, drains the queues, and closes links
     /// and connections. Returns when every task has ended, which takes at most about ten seconds.
     pub async fn shutdown(&self) {
-        let handed_over = std::mem::take(&mut *self.handed_over.lock());
+        let pending = std::mem::take(&mut *self.pending.lock());
         // A client that keeps publishing is cut off after the timeout.
-        let _ = tokio::time::timeout(FLUSH_TIMEOUT, join_all(handed_over.iter().map(HandedOver::answered))).await;
+        let _ = tokio::time::timeout(FLUSH_TIMEOUT, join_all(pending.iter().map(PendingPublications::answered))).await;
         self.context.stopping.cancel();
         self.stopped().await;
     }

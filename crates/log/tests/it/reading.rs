@@ -39,7 +39,7 @@ fn a_read_starts_at_the_requested_point() {
         assert_eq!(numbers(&log, After::Ran(Duration::from_millis(tenth * 100))), expected, "ran {tenth} tenths");
         assert_eq!(numbers(&log, After::Moment(1_000_000 + tenth * 100)), expected, "moment {tenth}");
     }
-    assert_eq!(numbers(&log, After::Position(at(2, 0))), []);
+    assert!(numbers(&log, After::Position(at(2, 0))).is_empty());
     assert_eq!(numbers(&log, After::Position(at(0, 99))).len(), 20);
 }
 

@@ -18,7 +18,7 @@ use crate::security::expiry;
 use crate::security::invitation::Invitation;
 use bytes::BytesMut;
 use enroute_broker::ClientId;
-use enroute_session::{ClientStatus, SignsOfLife, Silence, SlowSubscriber};
+use enroute_session::{ClientStatus, IdleTimeout, Keepalive, SlowSubscriber};
 use enroute_wire::{
     CLIENT_VERSIONS, ClientFrame, ClientHello, Goodbye, HelloRefused, RefusalCode, ServerFrame, ServerHello, ShortText,
     supports_keepalive,
@@ -195,10 +195,11 @@ async fn run<S: AsyncRead + AsyncWrite + Unpin>(
     let window = Semaphore::new(MAX_REQUESTS);
     let supports_keepalive = supports_keepalive(version);
     // An in-process client cannot vanish silently, and its application may block the task that sends its heartbeats.
-    let silence = Silence::new(supports_keepalive && !entry.peer_id.is_empty());
-    let mut output = Box::pin(write_all(entry, writer, SignsOfLife::new(supports_keepalive), &window));
+    let idle_timeout = IdleTimeout::new(supports_keepalive && !entry.peer_id.is_empty());
+    let mut output = Box::pin(write_all(entry, writer, Keepalive::new(supports_keepalive), &window));
     let permits = Arc::new(Semaphore::new(MAX_PENDING_BATCHES));
-    let mut input = Box::pin(RequestReader::new(context, entry, authorizer, &window, &permits).run(frames, silence));
+    let mut input =
+        Box::pin(RequestReader::new(context, entry, authorizer, &window, &permits).run(frames, idle_timeout));
     let end = tokio::select! {
         Err(end) = &mut input => end,
         never = end_at_expiry(entry, expires) => match never {},
@@ -243,7 +244,7 @@ async fn end_at_expiry(entry: &ClientEntry, expires: Option<u64>) -> std::conver
 async fn write_all<S: AsyncWrite>(
     entry: &ClientEntry,
     mut writer: WriteHalf<S>,
-    mut keepalive: SignsOfLife,
+    mut keepalive: Keepalive,
     window: &Semaphore,
 ) -> Result<(), String> {
     let mut heartbeat = BytesMut::new();

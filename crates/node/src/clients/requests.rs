@@ -11,7 +11,7 @@ use crate::security::access::{Authorized, ClientAuthorizer};
 use bytes::Bytes;
 use enroute_broker::{ClientId, Purpose, RejectionKind, RequestId};
 use enroute_filter::Event;
-use enroute_session::Silence;
+use enroute_session::IdleTimeout;
 use enroute_wire::{ClientFrame, ClientFrameExt, Frame, FrameReader, Kind, supports_extensions};
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -97,7 +97,7 @@ impl<'a> RequestReader<'a> {
     pub(super) async fn run<R: AsyncRead + Unpin>(
         mut self,
         mut frames: FramedReader<R>,
-        mut silence: Silence,
+        mut idle_timeout: IdleTimeout,
     ) -> Result<Infallible, SessionEnd> {
         let reads = frames.reads();
         loop {
@@ -106,7 +106,7 @@ impl<'a> RequestReader<'a> {
                 biased;
                 next = frames.next() => next?.ok_or_else(|| SessionEnd::Gone("the client closed the connection".into()))?,
                 () = self.authorizer.changed() => continue,
-                () = silence.is_too_long(&reads) => return Err(SessionEnd::Gone("heartbeat timeout".into())),
+                () = idle_timeout.expired(&reads) => return Err(SessionEnd::Gone("heartbeat timeout".into())),
             };
             // The requests before a bad frame still reach the core.
             let mut batch = Vec::new();

@@ -5,7 +5,6 @@ pub(crate) mod settings;
 pub(crate) mod units;
 
 use crate::{NodeError, Settings};
-
 use enroute_broker::{Budget, MergingConfig};
 use enroute_session::SlowSubscriber;
 use enroute_transport::{AddressError, check_address, parse_address};

@@ -28,7 +28,6 @@ use enroute_broker::{
 };
 use enroute_filter::Filter;
 use enroute_session::NodeStatus;
-
 use enroute_wire::{Goodbye, ShortText};
 use inserter::Inserter;
 use parking_lot::MappedMutexGuard;

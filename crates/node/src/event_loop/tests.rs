@@ -45,7 +45,6 @@ fn event_loop_with(bound: usize, policy: SlowSubscriber, filter: &str) -> (Event
         limits: core.limits.clone(),
         max_clients: core.clients,
         connection_limit: ConnectionLimit::of(1_024),
-
         control: mpsc::channel(1).0,
         traffic: mpsc::channel(1).0,
         swarm: mpsc::channel(1).0,

@@ -4,7 +4,7 @@
 //! A batch that fills a queue almost to the point of dropping events is interrupted too, and pauses until the queue has
 //! room. Many sources together have more events in flight than any queue can hold.
 
-use super::{ClientRequest, Endpoint, EventLoop, ExtensionRequest, Traffic, WAKE_INTERVAL};
+use super::{ClientRequest, Endpoint, EventLoop, ExtensionRequest, Traffic, WAKE_INTERVAL, has_several_workers};
 use enroute_broker::{Broker, ClientId, Command, Input, InputExt};
 use futures::future::BoxFuture;
 use std::collections::VecDeque;

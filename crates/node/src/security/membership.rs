@@ -7,7 +7,6 @@ use crate::{NodeConfig, NodeError, Settings};
 use libp2p::multiaddr::Protocol;
 use libp2p::{Multiaddr, PeerId};
 use serde::{Deserialize, Serialize};
-
 use std::path::Path;
 
 const FILE: &str = "membership";

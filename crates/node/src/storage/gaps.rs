@@ -7,7 +7,6 @@ use crate::NodeError;
 use crate::storage::data_dir::{failed, read_if_exists, replace};
 use enroute_broker::Position;
 use std::fs;
-
 use std::path::Path;
 
 pub(super) const FILE: &str = "log.gaps";

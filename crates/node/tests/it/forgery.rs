@@ -14,7 +14,6 @@ use enroute_node::{Invitation, Invited, Multiaddr, Node, Refusal, Settings, Sign
 use enroute_wire::{
     BROKER_VERSIONS, ControlFrame, Goodbye, RefusalCode, Traffic, VersionRange, seal_link_state, seal_scope,
 };
-
 use libp2p::identity::Keypair;
 use std::sync::Arc;
 
