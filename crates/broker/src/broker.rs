@@ -244,7 +244,7 @@ impl Broker {
         let Broker { net, local, .. } = self;
         net.cx.now = net.cx.now.max(now);
         let wanted = local.clients.index.has_match(event)
-            || local.groups.want(event)
+            || local.groups.matches_any(event)
             || (net.interest.can_trust_remote_interest(&net.cx) && !net.interest.interested(event).is_empty());
         if wanted {
             Interested::Yes

@@ -46,16 +46,18 @@ impl Broker {
             Command::Acknowledge { name, upto } => {
                 self.streams.on_acknowledge(client, request, &name, upto, &mut self.local, &mut self.net)
             }
-            Command::Forget { name } => self.streams.on_forget(client, request, &name, &mut self.local, &mut self.net),
+            Command::Forget { name } => {
+                self.streams.on_delete_durable(client, request, &name, &mut self.local, &mut self.net)
+            }
             Command::FindDurable { name } => self.streams.storage.on_find_durable(client, request, name, &mut self.net),
             Command::Publisher { name } => {
-                self.streams.on_publisher(client, request, name, &mut self.local, &mut self.net)
+                self.streams.on_claim_producer(client, request, name, &mut self.local, &mut self.net)
             }
             Command::Replay { name, filter, since, after } => {
                 self.streams.on_replay((client, name), request, filter, (since, after), &mut self.net);
             }
             Command::Refuse { name, at, reason } => {
-                self.streams.storage.on_refuse((client, request), &name, at, &reason, &mut self.net)
+                self.streams.storage.on_nack((client, request), &name, at, &reason, &mut self.net)
             }
             // The driver has the rules, if there are any, and keeps such questions to itself.
             Command::ReloadAccess => {
@@ -69,7 +71,7 @@ impl Broker {
         let has_ended = local.clients.unsubscribe(client, &name, net)
             || streams.end_replay(&(client, name.clone()), net)
             || local.groups.leave_group(client, &name, &mut local.requests, net)
-            || streams.storage.stop_taking(client, &name, net);
+            || streams.storage.detach_consumer(client, &name, net);
         net.cx.reply(
             client,
             request,
@@ -79,7 +81,7 @@ impl Broker {
 
     pub(super) fn on_client_disconnected(&mut self, client: ClientId) {
         self.net.interest.drop_waits_of_client(client, &mut self.net.cx);
-        self.streams.storage.end_taking(client, &mut self.net);
+        self.streams.storage.on_client_disconnected(client, &mut self.net);
         self.streams.end_replays(client, &mut self.net);
         self.local.groups.leave_groups(client, &mut self.local.requests, &mut self.net);
         if self.local.clients.remove_client(client, &mut self.net) {
@@ -144,7 +146,7 @@ impl Broker {
             roots: Vec::new(),
             advertisements: advertisements as u64,
             scope: self.net.router.topology().scope(self.net.cx.identity.id).describe(),
-            waiting_publications: (self.waiting.len() + self.streams.waiting_for_room()) as u64,
+            waiting_publications: (self.waiting.len() + self.streams.queued_publications()) as u64,
             parked_events: self.net.router.parked_events() as u64,
             reliable: self.streams.reliable_status(&self.net),
             durable: self.streams.storage.durable_status(&self.net.cx),
@@ -178,8 +180,8 @@ impl Broker {
             complete: self.net.router.has_event_in_scope(event, &self.net.cx)
                 && self.net.interest.view_is_complete_for(event, &self.net.router, &self.net.cx),
             subscriptions,
-            durable: self.streams.storage.durable_that_want(event),
-            groups: self.local.groups.groups_that_want(event, &self.net),
+            durable: self.streams.storage.matching_durable_names(event),
+            groups: self.local.groups.matching_group_names(event, &self.net),
             brokers: trace_brokers(&wanting, &mut tracer, &self.net),
             leaves: trace_leaves(&links, &mut tracer, &self.net),
             parent: trace_parent(&wanting, &mut tracer, &self.net),

@@ -4,7 +4,7 @@
 
 use crate::common::CleanupBudget;
 use crate::context::Timer;
-use crate::envelope::is_parcel;
+use crate::envelope::is_control;
 use crate::interest::{DeferredAck, LeafUpdate, Network, Requester, Uplink};
 use crate::routing::{ChannelEvent, RecordUpdate, RouteChange};
 use crate::{
@@ -103,7 +103,7 @@ impl Broker {
             Timer::ConfirmDeadline => self.net.interest.on_confirmations_due(&self.net.router, &mut self.net.cx),
             Timer::ParkDeadline => self.net.router.on_parked_due(&mut self.net.cx),
             Timer::NarrowScope => self.net.interest.on_narrow(
-                self.streams.keeps_stream(&self.net.cx),
+                self.streams.retains_events(&self.net.cx),
                 &mut self.net.router,
                 &mut self.net.cx,
             ),
@@ -113,24 +113,24 @@ impl Broker {
             Timer::RenewLease => self.net.interest.request_lease(&mut self.net.cx),
             Timer::LeaseEnd => self.net.interest.end_lease(&mut self.net.cx),
             Timer::AnnounceUp => self.net.interest.announce_up(&mut self.net.cx),
-            Timer::EvictEvents(origin) => self.streams.on_keep_due(origin, &mut self.net),
-            Timer::StreamBufferDeadline => self.streams.publish_waiting_for_room(&mut self.local, &mut self.net),
-            Timer::RetryFetch(broker, stream) => self.streams.ask((broker, stream), &mut self.net),
-            Timer::SendAck(broker, stream) => self.streams.say_taken((broker, stream), &mut self.net),
+            Timer::EvictEvents(origin) => self.streams.on_eviction_due(origin, &mut self.net),
+            Timer::StreamBufferDeadline => self.streams.publish_queued(&mut self.local, &mut self.net),
+            Timer::RetryFetch(broker, stream) => self.streams.fetch((broker, stream), &mut self.net),
+            Timer::SendAck(broker, stream) => self.streams.send_ack((broker, stream), &mut self.net),
             Timer::RetryReplay(question) => self.streams.on_replay_due(question, &mut self.net),
             Timer::CheckReplays => self.streams.on_replays_due(&mut self.net),
             Timer::SourceUnreachable(origin) => self.streams.on_give_up_due(origin, &self.local, &mut self.net),
             Timer::RequestFeed => self.streams.restart_feed(&mut self.net),
-            Timer::StoreOffsets => self.streams.on_reached_due(&mut self.net.cx),
-            Timer::LookupDeadline => self.streams.storage.on_search_due(&mut self.net),
-            Timer::Redelivery => self.streams.on_tries_due(&mut self.local, &mut self.net),
+            Timer::StoreOffsets => self.streams.on_store_cursors_due(&mut self.net.cx),
+            Timer::LookupDeadline => self.streams.storage.on_lookup_due(&mut self.net),
+            Timer::Redelivery => self.streams.on_tasks_due(&mut self.local, &mut self.net),
             Timer::PathDeadline => {
                 if let Some(link) = self.net.interest.give_up_path() {
                     self.close(link, CloseReason::NoPath);
                 }
                 self.net.interest.check_waits(&self.net.router, &mut self.net.cx);
             }
-            Timer::AssignmentDeadline => self.local.groups.on_shares_due(&mut self.local.requests, &mut self.net),
+            Timer::AssignmentDeadline => self.local.groups.on_assignments_due(&mut self.local.requests, &mut self.net),
         }
     }
 
@@ -143,7 +143,7 @@ impl Broker {
         if self.net.interest.leaves.has_link(id) {
             // What has to do with streams is asked for again.
             self.net.cx.counters.lost_with_leaf +=
-                unsent.iter().filter(|frame| !is_parcel(&frame.event)).count() as u64;
+                unsent.iter().filter(|frame| !is_control(&frame.event)).count() as u64;
             return self.on_leaf_gone(id);
         }
         self.net.router.remove_link(id);
@@ -224,13 +224,13 @@ impl Broker {
         let Broker { net, local, streams, .. } = self;
         while let Some(changes) = net.interest.take_changes() {
             if changes.is_remote_cleared {
-                local.groups.forget_remote_members();
+                local.groups.clear_remote_members();
             }
             for change in &changes.remote {
-                local.groups.note_members(change, &mut local.requests, net);
+                local.groups.update_remote_members(change, &mut local.requests, net);
             }
             for broker in changes.unconfirmed {
-                streams.doubt_streams(broker, net);
+                streams.resync_streams(broker, net);
             }
         }
     }
@@ -265,7 +265,7 @@ impl Broker {
         let Broker { net, streams, .. } = self;
         if net.router.leave_start_phase(&mut net.cx) {
             net.interest.view_changed();
-            streams.storage.begin_searches(net);
+            streams.storage.send_pending_lookups(net);
             streams.watch_stored_sources(net);
         }
     }
@@ -349,7 +349,7 @@ impl Broker {
             RecordUpdate::Accepted { has_restarted } => {
                 if has_restarted {
                     self.drop_peer_state(origin);
-                    self.streams.end_reading(origin, record.version.incarnation, &self.local, &mut self.net.cx);
+                    self.streams.end_reliable_stream(origin, record.version.incarnation, &self.local, &mut self.net.cx);
                 }
                 self.net.interest.note_newcomer(origin, &self.net.router, &self.net.cx);
                 for link in &record.links {
@@ -393,7 +393,7 @@ impl Broker {
             ChannelEvent::Acknowledged => {
                 if self.net.interest.on_acknowledged(from, &mut self.net.router, &mut self.net.cx) {
                     self.apply_interest_changes();
-                    self.streams.ask_for_streams(from, &mut self.net);
+                    self.streams.fetch_pending_streams(from, &mut self.net);
                 }
             }
             ChannelEvent::Restarted => {
@@ -426,7 +426,7 @@ impl Broker {
         }
         for &broker in &change.vanished {
             self.net.interest.pause_deadlines(broker, &self.net.cx);
-            self.streams.doubt_streams(broker, &mut self.net);
+            self.streams.resync_streams(broker, &mut self.net);
         }
         for &broker in &change.appeared {
             self.net.router.send_withheld_records(broker, &mut self.net.cx);
@@ -436,7 +436,7 @@ impl Broker {
         for &broker in change.appeared.iter().chain(&change.moved) {
             self.net.router.on_path_changed(broker, &mut self.net.cx);
             self.net.interest.schedule_resync(broker, &mut self.net.cx);
-            self.streams.ask_for_streams(broker, &mut self.net);
+            self.streams.fetch_pending_streams(broker, &mut self.net);
         }
         self.net.interest.scopes_changed();
         self.net.interest.view_changed();
@@ -455,7 +455,7 @@ impl Broker {
         self.net.interest.on_channel_dropped(broker);
         self.net.interest.drop_remote_interest(broker);
         self.collect_garbage();
-        self.streams.forget_reader(broker);
+        self.streams.remove_reader(broker);
         self.net.cx.timers.set(Timer::Resync(broker), None);
         self.on_peer_changed(broker);
     }
@@ -473,7 +473,7 @@ impl Broker {
             net.interest.on_channel_dropped(broker);
         }
         net.interest.clear_remote_interest(&net.router, &mut net.cx);
-        streams.forget_readers(net);
+        streams.remove_readers(net);
         net.interest.announce_new_scope_version(&mut net.router, &mut net.cx);
         let publishers: Vec<BrokerId> = net.router.topology().publishers().map(|(broker, _)| broker).collect();
         for broker in publishers {
@@ -537,8 +537,8 @@ impl Broker {
         for (_, id) in removed {
             local.clients.index.remove_leaf_filter(*id);
         }
-        local.groups.note_members_of_leaf(*link, &changes.added, true, &mut local.requests, net);
-        local.groups.note_members_of_leaf(*link, &changes.removed, false, &mut local.requests, net);
+        local.groups.update_leaf_members(*link, &changes.added, true, &mut local.requests, net);
+        local.groups.update_leaf_members(*link, &changes.removed, false, &mut local.requests, net);
     }
 
     fn on_message_from_parent(&mut self, link: LinkId, message: LeafMessage) -> Result<(), CloseReason> {
@@ -551,7 +551,7 @@ impl Broker {
                     self.schedule_publish_deadline();
                 }
                 if change.has_path {
-                    self.streams.begin_streams_up(&mut self.net);
+                    self.streams.on_new_path(&mut self.net);
                 }
             }
             LeafMessage::Interest(interest) => {
@@ -562,7 +562,7 @@ impl Broker {
             }
             LeafMessage::Lease { number, lasts_us } => {
                 if self.net.interest.on_lease(number, lasts_us, &self.net.router, &mut self.net.cx) {
-                    self.streams.send_streams_up(&mut self.net);
+                    self.streams.send_streams_upstream(&mut self.net);
                 }
             }
             LeafMessage::Revoke => self.net.interest.end_lease(&mut self.net.cx),
@@ -593,15 +593,15 @@ impl Broker {
 
     fn on_leaf_gone(&mut self, link: LinkId) {
         let Some(leaf) = self.net.interest.remove_leaf(link, &mut self.net.cx) else { return };
-        self.streams.end_streams_below(link, &mut self.net);
-        self.streams.doubt_streams(leaf.id, &mut self.net);
+        self.streams.end_leaf_streams(link, &mut self.net);
+        self.streams.resync_streams(leaf.id, &mut self.net);
         self.collect_garbage();
         self.net.interest.release_scope(&leaf, &mut self.net.router, &mut self.net.cx);
     }
 
     fn on_parent_gone(&mut self) {
         if let Some(parent) = self.net.interest.forget_parent(&mut self.net.cx) {
-            self.streams.doubt_streams(parent, &mut self.net);
+            self.streams.resync_streams(parent, &mut self.net);
         }
     }
 }

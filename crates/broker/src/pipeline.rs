@@ -12,7 +12,7 @@
 //! wants it.
 
 use crate::broker::Broker;
-use crate::envelope::{Envelope, MAX_UP};
+use crate::envelope::{Envelope, MAX_UPSTREAM_HOPS};
 use crate::interest::Uplink;
 use crate::routing::SentCopies;
 use crate::subscribers::DeliveryCounts;
@@ -20,7 +20,7 @@ use crate::{CloseReason, EventFrame, Notice};
 use bytes::Bytes;
 
 use crate::context::Timer;
-use crate::requests::Asker;
+use crate::requests::Requester;
 use crate::{BrokerId, ClientId, EventId, LinkId, Mode, Output, Purpose, Receipt, Refusal, Reply, RequestId};
 use enroute_filter::Event;
 use smallvec::SmallVec;
@@ -65,7 +65,7 @@ impl Broker {
         let publisher = Publisher::Client(client, request);
         let published = match purpose {
             Purpose::Event(Mode::Reliable) => {
-                self.streams.publish_when_there_is_room((client, request), &event, &mut self.local, &mut self.net)
+                self.streams.publish_reliable((client, request), &event, &mut self.local, &mut self.net)
             }
             Purpose::Event(Mode::Durable) => {
                 self.streams.publish_durably((client, request), None, &event, &mut self.local, &mut self.net)
@@ -158,12 +158,12 @@ impl Broker {
         let (id, hop_limit, here) = match publisher {
             Publisher::Client(..) => {
                 let id = self.net.cx.next_event_id();
-                (id, MAX_UP, self.streams.deliver(id, event, None, &mut self.local, &mut self.net))
+                (id, MAX_UPSTREAM_HOPS, self.streams.deliver(id, event, None, &mut self.local, &mut self.net))
             }
             Publisher::Request(_, _, token) => {
                 let id = self.net.interest.request_id(token, &self.net.cx);
                 self.net.cx.record_own_event(id);
-                (id, MAX_UP, self.streams.deliver(id, event, None, &mut self.local, &mut self.net))
+                (id, MAX_UPSTREAM_HOPS, self.streams.deliver(id, event, None, &mut self.local, &mut self.net))
             }
             Publisher::Leaf(LeafOrigin { id, hop_limit, is_duplicate: true, .. }) => {
                 (id, hop_limit, DeliveryCounts::default())
@@ -173,7 +173,7 @@ impl Broker {
             }
         };
         let beyond = match &self.net.interest.uplink {
-            None => self.send_to_interested(id, event).and(self.local.groups.share_out(
+            None => self.send_to_interested(id, event).and(self.local.groups.assign(
                 id,
                 event,
                 &mut self.local.requests,
@@ -194,10 +194,10 @@ impl Broker {
         match publisher {
             Publisher::Request(client, _, token) => {
                 let id = net.interest.request_id(token, &net.cx);
-                local.requests.begin(id, Asker::Client(client));
+                local.requests.begin(id, Requester::Client(client));
             }
             Publisher::Leaf(from) if from.id.is_request() && !from.is_duplicate => {
-                local.requests.begin(from.id, Asker::Leaf(from.link));
+                local.requests.begin(from.id, Requester::Leaf(from.link));
             }
             Publisher::Client(..) | Publisher::Leaf(_) => {}
         }
@@ -235,12 +235,15 @@ impl Broker {
             frame.destinations.remove(index);
             match Envelope::read(&frame, &self.net.cx.config.limits) {
                 Envelope::Event => self.decode_and_deliver(frame.id, frame.event.clone()),
-                Envelope::Stream(message) => self.streams.on_parcel(frame.id, message, &mut self.local, &mut self.net),
-                Envelope::Group(message) => {
-                    self.local.groups.on_share(frame.id.origin, message, &mut self.local.requests, &mut self.net)
-                }
-                Envelope::Lookup(message) => self.streams.storage.on_search(frame.id.origin, message, &mut self.net),
-                Envelope::Reply(reply) => self.local.requests.on_word(reply, &mut self.net),
+                Envelope::Stream(message) => self.streams.on_message(frame.id, message, &mut self.local, &mut self.net),
+                Envelope::Group(message) => self.local.groups.on_group_message(
+                    frame.id.origin,
+                    message,
+                    &mut self.local.requests,
+                    &mut self.net,
+                ),
+                Envelope::Lookup(message) => self.streams.storage.on_lookup(frame.id.origin, message, &mut self.net),
+                Envelope::Reply(reply) => self.local.requests.on_reply(reply, &mut self.net),
                 Envelope::Malformed => self.net.cx.counters.strays += 1,
                 Envelope::Unknown => self.net.cx.report_unknown_message(frame.id.origin),
             }
@@ -278,7 +281,7 @@ impl Broker {
             net.cx.count_arrival(reached.total());
         }
         if id.is_request() {
-            local.requests.tell_heard(id, reached, net);
+            local.requests.report_responders(id, reached, net);
         }
     }
 
@@ -289,14 +292,14 @@ impl Broker {
         match Envelope::read(&frame, &self.net.cx.config.limits) {
             Envelope::Event => self.republish(link, &frame),
             Envelope::Stream(message) => {
-                self.streams.on_parcel_from_leaf(link, frame, message, &mut self.local, &mut self.net)
+                self.streams.on_message_from_leaf(link, frame, message, &mut self.local, &mut self.net)
             }
             Envelope::Group(message) => {
-                self.local.groups.on_share_from_leaf(link, message, &mut self.local.requests, &mut self.net)
+                self.local.groups.on_group_message_from_leaf(link, message, &mut self.local.requests, &mut self.net)
             }
             Envelope::Reply(reply) => {
                 if let Some(hop_limit) = frame.hop_limit.checked_sub(1) {
-                    self.local.requests.send_back(reply, hop_limit, &mut self.net);
+                    self.local.requests.route_reply(reply, hop_limit, &mut self.net);
                 }
             }
             Envelope::Malformed => {}
@@ -337,12 +340,17 @@ impl Broker {
         match Envelope::read(&frame, &self.net.cx.config.limits) {
             Envelope::Event => {}
             Envelope::Stream(message) => {
-                return self.streams.on_parcel_from_parent(frame, message, &mut self.local, &mut self.net);
+                return self.streams.on_message_from_parent(frame, message, &mut self.local, &mut self.net);
             }
             Envelope::Group(message) => {
-                return self.local.groups.on_share(frame.id.origin, message, &mut self.local.requests, &mut self.net);
+                return self.local.groups.on_group_message(
+                    frame.id.origin,
+                    message,
+                    &mut self.local.requests,
+                    &mut self.net,
+                );
             }
-            Envelope::Reply(reply) => return self.local.requests.on_word(reply, &mut self.net),
+            Envelope::Reply(reply) => return self.local.requests.on_reply(reply, &mut self.net),
             Envelope::Malformed => return self.net.cx.counters.strays += 1,
             Envelope::Lookup(_) | Envelope::Unknown => return self.net.cx.report_unknown_message(frame.id.origin),
         }

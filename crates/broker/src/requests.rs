@@ -14,7 +14,7 @@
 //! A leaf broker asks by its parent, and that answers it like a client. Requests that are never answered by all are forgotten when
 //! there are too many.
 
-use crate::envelope::{Heard, MAX_UP, ReplyKind, ReplyMessage};
+use crate::envelope::{MAX_UPSTREAM_HOPS, ReplyKind, ReplyMessage, ResponderCount};
 use crate::interest::Network;
 use crate::routing::SentCopies;
 use crate::subscribers::DeliveryCounts;
@@ -26,11 +26,11 @@ use smallvec::smallvec;
 use std::collections::{BTreeMap, VecDeque};
 
 /// Requests that may be open; then the oldest are forgotten.
-const MOST: usize = 65_536;
+const MAX_OPEN_REQUESTS: usize = 65_536;
 
 /// Who waits for answers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Asker {
+pub(crate) enum Requester {
     Client(ClientId),
     /// The leaf broker at the other end of a link, for somebody there or below.
     Leaf(LinkId),
@@ -38,29 +38,29 @@ pub(crate) enum Asker {
 
 /// A request that may still be answered.
 #[derive(Debug)]
-struct Open {
-    asker: Asker,
+struct OpenRequest {
+    requester: Requester,
     /// Whether it has been sent to all who may want it.
     is_sent: bool,
     /// The numbers of all brokers and groups, summed up, of which it is still to be heard whether anybody there has got it.
-    unheard: u64,
+    outstanding: u64,
     /// By how many it has been heard who have not answered. An answer may come before its broker's word.
-    silent: i64,
+    unanswered: i64,
 }
 
 /// All that may still be answered.
 #[derive(Debug, Default)]
 pub(crate) struct Requests {
-    open: BTreeMap<EventId, Open>,
+    open: BTreeMap<EventId, OpenRequest>,
     by_age: VecDeque<EventId>,
 }
 
 impl Requests {
     /// A request is being published.
-    pub(crate) fn begin(&mut self, id: EventId, asker: Asker) {
-        self.open.entry(id).or_insert(Open { asker, is_sent: false, unheard: 0, silent: 0 });
+    pub(crate) fn begin(&mut self, id: EventId, requester: Requester) {
+        self.open.entry(id).or_insert(OpenRequest { requester, is_sent: false, outstanding: 0, unanswered: 0 });
         self.by_age.push_back(id);
-        if self.by_age.len() > MOST
+        if self.by_age.len() > MAX_OPEN_REQUESTS
             && let Some(oldest) = self.by_age.pop_front()
         {
             self.open.remove(&oldest);
@@ -71,7 +71,7 @@ impl Requests {
     pub(crate) fn await_answers(
         &mut self,
         id: EventId,
-        (hearers, sent): (usize, SentCopies),
+        (responders, sent): (usize, SentCopies),
         complete: bool,
         net: &mut Network,
     ) {
@@ -79,104 +79,114 @@ impl Requests {
         let is_cut_off = net.interest.uplink.as_ref().is_some_and(|uplink| uplink.control_capable_parent().is_none());
         if let Some(open) = self.open.get_mut(&id).filter(|open| !open.is_sent) {
             open.is_sent = complete && !is_cut_off;
-            open.unheard = open.unheard.wrapping_add(sent.sum);
-            open.silent += hearers as i64;
+            open.outstanding = open.outstanding.wrapping_add(sent.sum);
+            open.unanswered += responders as i64;
             self.end_if_answered(id, net);
         }
     }
 
     /// A request has come from another broker, and has reached some here: the asker is told by how many it has been heard.
-    pub(crate) fn tell_heard(&mut self, id: EventId, here: DeliveryCounts, net: &mut Network) {
-        let heard = Heard::new(net.cx.identity.id.0, here.responders(), here.leaves.sum);
-        self.send_back(ReplyMessage { request: id, kind: ReplyKind::Responders, body: heard.to_bytes() }, MAX_UP, net);
+    pub(crate) fn report_responders(&mut self, id: EventId, here: DeliveryCounts, net: &mut Network) {
+        let count = ResponderCount::new(net.cx.identity.id.0, here.responders(), here.leaves.sum);
+        self.route_reply(
+            ReplyMessage { request: id, kind: ReplyKind::Responders, body: count.to_bytes() },
+            MAX_UPSTREAM_HOPS,
+            net,
+        );
     }
 
     /// A request was to be answered by a member of a group: one has got it, or none.
-    pub(crate) fn tell_heard_by_member(&mut self, id: EventId, group: u64, members: usize, net: &mut Network) {
-        let body = Heard::new(group, members, 0).to_bytes();
-        self.send_back(ReplyMessage { request: id, kind: ReplyKind::GroupResponders, body }, MAX_UP, net);
+    pub(crate) fn report_group_responders(&mut self, id: EventId, group: u64, members: usize, net: &mut Network) {
+        let body = ResponderCount::new(group, members, 0).to_bytes();
+        self.route_reply(ReplyMessage { request: id, kind: ReplyKind::GroupResponders, body }, MAX_UPSTREAM_HOPS, net);
     }
 
     /// A client answers a request. Says whether the answer goes to somebody who may still wait for it.
     pub(crate) fn answer_request(&mut self, to: EventId, event: &Event, net: &mut Network) -> bool {
         let answer = ReplyMessage { request: to, kind: ReplyKind::Answer, body: event.as_bytes().clone() };
-        to.is_request() && self.send_back(answer, MAX_UP, net)
+        to.is_request() && self.route_reply(answer, MAX_UPSTREAM_HOPS, net)
     }
 
     /// Something is said about a request by somebody here or below; says whether there is a way back.
-    pub(crate) fn send_back(&mut self, reply: ReplyMessage, hop_limit: u16, net: &mut Network) -> bool {
-        let (id, about) = (reply.next_control_id(), reply.request);
-        if let Some(open) = self.open.get_mut(&about) {
+    pub(crate) fn route_reply(&mut self, reply: ReplyMessage, hop_limit: u16, net: &mut Network) -> bool {
+        let (id, request_id) = (reply.next_control_id(), reply.request);
+        if let Some(open) = self.open.get_mut(&request_id) {
             // A leaf broker waits for the answer, and the core broker above for the word that somebody has got it.
             if reply.kind == ReplyKind::GroupResponders
                 && net.interest.uplink.is_some()
-                && let Some(heard) = Heard::read(&reply.body)
+                && let Some(count) = ResponderCount::read(&reply.body)
             {
-                open.silent += i64::from(heard.hearers);
-                net.interest.send_to_parent(id, Heard { hearers: 0, ..heard }.to_bytes(), hop_limit, &mut net.cx);
+                open.unanswered += i64::from(count.responders);
+                net.interest.send_to_parent(
+                    id,
+                    ResponderCount { responders: 0, ..count }.to_bytes(),
+                    hop_limit,
+                    &mut net.cx,
+                );
             } else {
-                self.hear(reply, net);
+                self.apply_reply(reply, net);
             }
             return true;
         }
         if net.interest.uplink.is_some() {
             return net.interest.send_to_parent(id, reply.body, hop_limit, &mut net.cx);
         }
-        let has_way = about.origin != net.cx.identity.id && net.router.topology().route(about.origin).is_some();
-        if has_way {
-            net.router.send_to(smallvec![about.origin], id, reply.body, &mut net.cx);
+        let has_route =
+            request_id.origin != net.cx.identity.id && net.router.topology().route(request_id.origin).is_some();
+        if has_route {
+            net.router.send_to(smallvec![request_id.origin], id, reply.body, &mut net.cx);
         }
-        has_way
+        has_route
     }
 
     /// Something that is said about a request has come from where it was sent to.
-    pub(crate) fn on_word(&mut self, reply: ReplyMessage, net: &mut Network) {
+    pub(crate) fn on_reply(&mut self, reply: ReplyMessage, net: &mut Network) {
         // A leaf broker's parent counts those beyond by itself, and says when all of them have answered.
         if reply.kind == ReplyKind::Answer
             && net.interest.uplink.is_some()
             && let Some(open) = self.open.get_mut(&reply.request)
         {
-            open.silent += 1;
+            open.unanswered += 1;
         }
-        self.hear(reply, net);
+        self.apply_reply(reply, net);
     }
 
-    fn hear(&mut self, ReplyMessage { request: about, kind, body }: ReplyMessage, net: &mut Network) {
-        let Some(open) = self.open.get_mut(&about) else { return };
+    fn apply_reply(&mut self, ReplyMessage { request: request_id, kind, body }: ReplyMessage, net: &mut Network) {
+        let Some(open) = self.open.get_mut(&request_id) else { return };
         if kind == ReplyKind::Answer {
-            let asker = open.asker;
-            open.silent -= 1;
+            let requester = open.requester;
+            open.unanswered -= 1;
             if Event::from_bytes(body.clone(), &net.cx.config.limits).is_ok() {
-                self.give_answer(asker, about, body, net);
+                self.send_answer(requester, request_id, body, net);
             }
-        } else if let Some(heard) = Heard::read(&body) {
-            open.silent += i64::from(heard.hearers);
-            open.unheard = open.unheard.wrapping_add(heard.unheard);
+        } else if let Some(count) = ResponderCount::read(&body) {
+            open.unanswered += i64::from(count.responders);
+            open.outstanding = open.outstanding.wrapping_add(count.outstanding);
         }
-        self.end_if_answered(about, net);
+        self.end_if_answered(request_id, net);
     }
 
     /// Tells the asker when nobody is left who could answer.
     fn end_if_answered(&mut self, id: EventId, net: &mut Network) {
         if let Some(open) = self.open.get(&id)
             && open.is_sent
-            && (open.unheard, open.silent) == (0, 0)
+            && (open.outstanding, open.unanswered) == (0, 0)
         {
-            let asker = open.asker;
+            let requester = open.requester;
             self.open.remove(&id);
-            self.give_answer(asker, id, Bytes::new(), net);
+            self.send_answer(requester, id, Bytes::new(), net);
         }
     }
 
     /// Hands an answer on, or without one that there will be no more.
-    fn give_answer(&self, asker: Asker, to: EventId, event: Bytes, net: &mut Network) {
-        match asker {
-            Asker::Client(client) => net.cx.out.push(Output::Answer { client, to, event }),
-            Asker::Leaf(link) => {
+    fn send_answer(&self, requester: Requester, to: EventId, event: Bytes, net: &mut Network) {
+        match requester {
+            Requester::Client(client) => net.cx.out.push(Output::Answer { client, to, event }),
+            Requester::Leaf(link) => {
                 // One leaf broker has been asked, and nobody there or below is left.
-                let nobody = Heard::new(net.cx.identity.id.0, 0, 0);
+                let empty = ResponderCount::new(net.cx.identity.id.0, 0, 0);
                 let (kind, body) = if event.is_empty() {
-                    (ReplyKind::Responders, nobody.to_bytes())
+                    (ReplyKind::Responders, empty.to_bytes())
                 } else {
                     (ReplyKind::Answer, event)
                 };

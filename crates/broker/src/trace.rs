@@ -1,7 +1,7 @@
 //! Where an event would go, and why not elsewhere. Nothing is sent or counted.
 
-use crate::envelope::is_marked;
 use crate::envelope::reserved::PARENT;
+use crate::envelope::uses_reserved_attribute;
 use crate::interest::FilterSet;
 use crate::interest::Network;
 use crate::status::abbreviate;
@@ -82,7 +82,7 @@ impl Tracer<'_> {
         let share = self.left / self.brokers.max(1);
         self.brokers = self.brokers.saturating_sub(1);
         // Those of groups say more than what their members want.
-        let filters = filters.filter(|one| !is_marked(&Filter::from(one.clone())));
+        let filters = filters.filter(|one| !uses_reserved_attribute(&Filter::from(one.clone())));
         self.verdict(wants, filters.take(share.max(1))).1
     }
 

@@ -11,24 +11,24 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Events that a client may have still to acknowledge.
-const UNACKNOWLEDGED: usize = 4_096;
+const MAX_UNACKNOWLEDGED_EVENTS: usize = 4_096;
 /// Bytes of these events.
-const UNACKNOWLEDGED_BYTES: usize = 16 << 20;
+const MAX_UNACKNOWLEDGED_BYTES: usize = 16 << 20;
 
 /// Whether an event has outlived what it says of itself.
-pub(crate) fn is_over(event: &Event, age: Duration) -> bool {
-    let life = match event.get(TTL) {
+pub(crate) fn is_expired(event: &Event, age: Duration) -> bool {
+    let ttl = match event.get(TTL) {
         Some(ValueRef::Int(seconds)) => seconds as f64,
         Some(ValueRef::Float(seconds)) => seconds,
         // Tables may make texts of numbers.
         Some(ValueRef::String(text)) => text.trim().parse().unwrap_or(f64::INFINITY),
         _ => return false,
     };
-    age.as_secs_f64() > life
+    age.as_secs_f64() > ttl
 }
 
 /// A matcher over filters that are known by a key.
-pub(crate) struct Wanted<K> {
+pub(crate) struct FilterIndex<K> {
     /// Only while there are filters: most brokers have none of a kind.
     matcher: Option<Box<Matcher>>,
     keys: BTreeMap<SubscriptionId, K>,
@@ -42,13 +42,13 @@ struct Matcher {
     matching: Vec<SubscriptionId>,
 }
 
-impl<K> Default for Wanted<K> {
-    fn default() -> Wanted<K> {
-        Wanted { matcher: None, keys: BTreeMap::new(), filters: BTreeMap::new() }
+impl<K> Default for FilterIndex<K> {
+    fn default() -> FilterIndex<K> {
+        FilterIndex { matcher: None, keys: BTreeMap::new(), filters: BTreeMap::new() }
     }
 }
 
-impl<K: Ord + Clone> Wanted<K> {
+impl<K: Ord + Clone> FilterIndex<K> {
     pub(crate) fn is_empty(&self) -> bool {
         self.filters.is_empty()
     }
@@ -63,26 +63,26 @@ impl<K: Ord + Clone> Wanted<K> {
         self.matcher.get_or_insert_default().engine.insert(id, Owner(0), filter);
         let replaced = self.filters.insert(key.clone(), (id, filter.clone()));
         self.keys.insert(id, key);
-        self.forget(replaced)
+        self.unregister(replaced)
     }
 
     pub(crate) fn remove(&mut self, key: &K) -> Option<(SubscriptionId, Arc<Filter>)> {
         let removed = self.filters.remove(key);
-        self.forget(removed)
+        self.unregister(removed)
     }
 
-    fn forget(&mut self, gone: Option<(SubscriptionId, Arc<Filter>)>) -> Option<(SubscriptionId, Arc<Filter>)> {
-        if let Some((id, _)) = &gone {
+    fn unregister(&mut self, removed: Option<(SubscriptionId, Arc<Filter>)>) -> Option<(SubscriptionId, Arc<Filter>)> {
+        if let Some((id, _)) = &removed {
             self.matcher.iter_mut().for_each(|matcher| _ = matcher.engine.remove(*id));
             self.keys.remove(id);
         }
         if self.is_empty() {
             self.matcher = None;
         }
-        gone
+        removed
     }
 
-    pub(crate) fn that_want(&mut self, event: &Event) -> Vec<K> {
+    pub(crate) fn matches(&mut self, event: &Event) -> Vec<K> {
         let Some(matcher) = &mut self.matcher else { return Vec::new() };
         let Matcher { engine, scratch, matching } = &mut **matcher;
         engine.matches(event, scratch, matching);
@@ -90,7 +90,7 @@ impl<K: Ord + Clone> Wanted<K> {
     }
 }
 
-impl<K: fmt::Debug> fmt::Debug for Wanted<K> {
+impl<K: fmt::Debug> fmt::Debug for FilterIndex<K> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_map().entries(&self.filters).finish()
     }
@@ -99,20 +99,20 @@ impl<K: fmt::Debug> fmt::Debug for Wanted<K> {
 /// What a client has got and not acknowledged.
 #[derive(Debug, Default)]
 pub(crate) struct Window {
-    unacknowledged: VecDeque<Handed>,
+    unacknowledged: VecDeque<InFlight>,
     bytes: usize,
 }
 
 /// An event that a client has got.
 #[derive(Debug)]
-struct Handed {
+struct InFlight {
     at: Position,
     bytes: usize,
 }
 
 impl Window {
     pub(crate) fn has_room(&self) -> bool {
-        self.unacknowledged.len() < UNACKNOWLEDGED && self.bytes < UNACKNOWLEDGED_BYTES
+        self.unacknowledged.len() < MAX_UNACKNOWLEDGED_EVENTS && self.bytes < MAX_UNACKNOWLEDGED_BYTES
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -127,18 +127,18 @@ impl Window {
     pub(crate) fn remove(&mut self, at: Position) -> bool {
         let place = self.positions().position(|held| held == at);
         let removed = place.and_then(|place| self.unacknowledged.remove(place));
-        self.bytes -= removed.as_ref().map_or(0, |handed| handed.bytes);
+        self.bytes -= removed.as_ref().map_or(0, |delivery| delivery.bytes);
         removed.is_some()
     }
 
     pub(crate) fn push(&mut self, at: Position, bytes: usize) {
-        self.unacknowledged.push_back(Handed { at, bytes });
+        self.unacknowledged.push_back(InFlight { at, bytes });
         self.bytes += bytes;
     }
 
     /// The positions of what is not acknowledged, in the order in which it was handed over.
     pub(crate) fn positions(&self) -> impl Iterator<Item = Position> {
-        self.unacknowledged.iter().map(|handed| handed.at)
+        self.unacknowledged.iter().map(|delivery| delivery.at)
     }
 
     /// An event, and all that was handed over before it, has been dealt with. Gives their positions.
@@ -147,7 +147,7 @@ impl Window {
         let count = place.map_or_else(|| self.positions().take_while(|at| *at <= upto).count(), |place| place + 1);
         let done = self.unacknowledged.drain(..count);
         let mut positions = Vec::with_capacity(count);
-        for Handed { at, bytes, .. } in done {
+        for InFlight { at, bytes, .. } in done {
             self.bytes -= bytes;
             positions.push(at);
         }

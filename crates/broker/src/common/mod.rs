@@ -11,5 +11,5 @@ pub(crate) use backoff::{Backoff, INITIAL_RETRY_DELAY, MAX_RETRY_DELAY};
 pub(crate) use batch_match::{EVENTS_PER_THREAD, MatchCache, PREFETCH_BATCH};
 pub use bound::{Bound, is_revocation};
 pub use cleanup::CleanupBudget;
-pub(crate) use consumer::{Wanted, Window, is_over};
+pub(crate) use consumer::{FilterIndex, Window, is_expired};
 pub(crate) use publications::PublicationQueue;

@@ -3,7 +3,7 @@
 //!
 //! # Layout
 //!
-//! The byte that all [parcels](crate::is_parcel) begin with, and a byte for the kind; the id of the event, three numbers; the broker
+//! The byte that all [parcels](crate::is_control) begin with, and a byte for the kind; the id of the event, three numbers; the broker
 //! that chooses, and the one that it has chosen; all these of eight bytes; how often it has, one byte; the length of the group's name,
 //! one byte, and the name; how many brokers have said that nobody there wants it, one byte, and these, eight bytes each; then the event.
 //!
@@ -18,21 +18,21 @@ use bytes::Bytes;
 use enroute_filter::{Event, Limits};
 use std::sync::Arc;
 
-/// The most brokers that [`Share::unwanted_at`] has room for in a frame.
+/// The most brokers that [`Assignment::unwanted_at`] has room for in a frame.
 pub(crate) const MAX_UNWANTED: usize = 64;
 /// Bytes before the name.
-const HEAD: usize = 2 + 5 * 8 + 2;
+const HEADER_BYTES: usize = 2 + 5 * 8 + 2;
 
 /// Bytes that an event for a group may have: with all that stands before it, it still fits a frame.
-pub(crate) fn largest_group_event() -> usize {
-    super::largest_event() - 1_024
+pub(crate) fn max_group_event_bytes() -> usize {
+    super::max_event_bytes() - 1_024
 }
 
 /// What is to become of a share.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Word {
+pub(crate) enum AssignmentKind {
     /// It is for a member here.
-    Give,
+    Deliver,
     /// It comes back, since no member has had room.
     Full,
     /// It comes back, since there is no member any more.
@@ -98,7 +98,7 @@ impl Probe {
 
 /// An event for one member of a group. There is one of it in the whole network: it moves, and is never copied.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Share {
+pub(crate) struct Assignment {
     pub(crate) id: EventId,
     pub(crate) group: Arc<str>,
     /// The broker that has chosen where it goes, and chooses again if it comes back.
@@ -106,7 +106,7 @@ pub(crate) struct Share {
     /// The broker that it has chosen last.
     pub(crate) chosen: BrokerId,
     /// How often it has.
-    pub(crate) turns: u8,
+    pub(crate) attempts: u8,
     /// Brokers whose members want less than others could be told: not this event.
     pub(crate) unwanted_at: Vec<BrokerId>,
     pub(crate) event: Event,
@@ -116,31 +116,31 @@ pub(crate) struct Share {
     pub(crate) run: Option<Run>,
 }
 
-impl Share {
+impl Assignment {
     pub(crate) fn ticket(&self) -> Ticket {
         Ticket { id: self.id, group: self.group.clone(), chooser: self.chooser }
     }
 
-    pub(crate) fn to_bytes(&self, word: Word) -> Bytes {
-        let keyed = self.run.zip(self.key).filter(|_| word == Word::Give);
-        let kind = match word {
-            Word::Give => match keyed {
+    pub(crate) fn to_bytes(&self, assignment_kind: AssignmentKind) -> Bytes {
+        let keyed = self.run.zip(self.key).filter(|_| assignment_kind == AssignmentKind::Deliver);
+        let kind = match assignment_kind {
+            AssignmentKind::Deliver => match keyed {
                 Some((Run::Start, _)) => START_RUN,
                 Some((Run::Continue, _)) => CONTINUE_RUN,
-                None => GIVE,
+                None => DELIVER,
             },
-            Word::Full => FULL,
-            Word::Gone => GONE,
-            Word::Unwanted => UNWANTED,
+            AssignmentKind::Full => FULL,
+            AssignmentKind::Gone => GONE,
+            AssignmentKind::Unwanted => UNWANTED,
         };
         let name = self.group.as_bytes();
         let event = self.event.as_bytes();
-        let mut bytes = Vec::with_capacity(HEAD + name.len() + event.len());
+        let mut bytes = Vec::with_capacity(HEADER_BYTES + name.len() + event.len());
         bytes.extend([CONTROL_MARKER, kind]);
         let EventId { origin, incarnation, sequence } = self.id;
         let numbers = [origin.0, incarnation, sequence, self.chooser.0, self.chosen.0];
         numbers.iter().for_each(|number| bytes.extend(number.to_le_bytes()));
-        bytes.extend([self.turns, name.len() as u8]);
+        bytes.extend([self.attempts, name.len() as u8]);
         bytes.extend(name);
         bytes.push(self.unwanted_at.len() as u8);
         self.unwanted_at.iter().for_each(|broker| bytes.extend(broker.0.to_le_bytes()));
@@ -150,45 +150,46 @@ impl Share {
     }
 
     /// None if it is something else, or no event.
-    pub(crate) fn read(body: &Bytes, limits: &Limits) -> Option<(Word, Share)> {
-        let (word, run) = match body.first_chunk()? {
-            [CONTROL_MARKER, GIVE] => (Word::Give, None),
-            [CONTROL_MARKER, START_RUN] => (Word::Give, Some(Run::Start)),
-            [CONTROL_MARKER, CONTINUE_RUN] => (Word::Give, Some(Run::Continue)),
-            [CONTROL_MARKER, FULL] => (Word::Full, None),
-            [CONTROL_MARKER, GONE] => (Word::Gone, None),
-            [CONTROL_MARKER, UNWANTED] => (Word::Unwanted, None),
+    pub(crate) fn read(body: &Bytes, limits: &Limits) -> Option<(AssignmentKind, Assignment)> {
+        let (assignment_kind, run) = match body.first_chunk()? {
+            [CONTROL_MARKER, DELIVER] => (AssignmentKind::Deliver, None),
+            [CONTROL_MARKER, START_RUN] => (AssignmentKind::Deliver, Some(Run::Start)),
+            [CONTROL_MARKER, CONTINUE_RUN] => (AssignmentKind::Deliver, Some(Run::Continue)),
+            [CONTROL_MARKER, FULL] => (AssignmentKind::Full, None),
+            [CONTROL_MARKER, GONE] => (AssignmentKind::Gone, None),
+            [CONTROL_MARKER, UNWANTED] => (AssignmentKind::Unwanted, None),
             _ => return None,
         };
         let number = |place: usize| Some(u64::from_le_bytes(*body.get(2 + 8 * place..)?.first_chunk()?));
         let id = EventId { origin: BrokerId(number(0)?), incarnation: number(1)?, sequence: number(2)? };
         let (chooser, chosen) = (BrokerId(number(3)?), BrokerId(number(4)?));
-        let (turns, length) = (*body.get(HEAD - 2)?, usize::from(*body.get(HEAD - 1)?));
-        let group = std::str::from_utf8(body.get(HEAD..HEAD + length)?).ok()?.into();
-        let (count, rest) = body.get(HEAD + length..)?.split_first()?;
+        let (attempts, length) = (*body.get(HEADER_BYTES - 2)?, usize::from(*body.get(HEADER_BYTES - 1)?));
+        let group = std::str::from_utf8(body.get(HEADER_BYTES..HEADER_BYTES + length)?).ok()?.into();
+        let (count, rest) = body.get(HEADER_BYTES + length..)?.split_first()?;
         let (brokers, _) = rest.split_at_checked(8 * usize::from(*count))?.0.as_chunks::<8>();
         let unwanted_at = brokers.iter().map(|id| BrokerId(u64::from_le_bytes(*id))).collect();
-        let rest = body.slice(HEAD + length + 1 + 8 * usize::from(*count)..);
+        let rest = body.slice(HEADER_BYTES + length + 1 + 8 * usize::from(*count)..);
         let (key, event) = match run {
             Some(_) => (Some(u64::from_le_bytes(*rest.first_chunk()?)), rest.slice(8..)),
             None => (None, rest),
         };
         let event = Event::from_bytes(event, limits).ok()?;
-        Some((word, Share { id, group, chooser, chosen, turns, unwanted_at, event, key, run }))
+        Some((assignment_kind, Assignment { id, group, chooser, chosen, attempts, unwanted_at, event, key, run }))
     }
 }
 
 /// A message of the group protocol.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum GroupMessage {
-    Share(Word, Share),
+    Assignment(AssignmentKind, Assignment),
     Confirmation(Ticket),
     Probe(Probe),
 }
 
 impl GroupMessage {
     pub(super) fn read(body: &Bytes, limits: &Limits) -> Option<GroupMessage> {
-        let assignment = Share::read(body, limits).map(|(word, share)| GroupMessage::Share(word, share));
+        let assignment = Assignment::read(body, limits)
+            .map(|(assignment_kind, assignment)| GroupMessage::Assignment(assignment_kind, assignment));
         assignment
             .or_else(|| Ticket::read(body).map(GroupMessage::Confirmation))
             .or_else(|| Probe::read(body).map(GroupMessage::Probe))
@@ -197,7 +198,7 @@ impl GroupMessage {
 
 /// The id, the group and the event in the body of a frame that carries an event to a group member, or returns it.
 pub fn group_event_of(body: &Bytes, limits: &Limits) -> Option<(EventId, Arc<str>, Event)> {
-    Share::read(body, limits).map(|(_, share)| (share.id, share.group, share.event))
+    Assignment::read(body, limits).map(|(_, assignment)| (assignment.id, assignment.group, assignment.event))
 }
 
 #[cfg(test)]
@@ -205,30 +206,31 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_is_read_and_nothing_shorter() {
+    fn messages_round_trip_and_truncated_ones_are_rejected() {
         let id = EventId { origin: BrokerId(1), incarnation: 2, sequence: 3 };
         let (event, limits) = (Event::builder().attribute("x", 1).build().unwrap(), Limits::default());
         let (chooser, chosen) = (BrokerId(7 << 60), BrokerId(9));
-        let share = Share {
+        let assignment = Assignment {
             id,
             group: "jobs".into(),
             chooser,
             chosen,
-            turns: 3,
+            attempts: 3,
             unwanted_at: vec![chosen, chooser],
             event,
             key: None,
             run: None,
         };
-        assert_eq!(Ticket::read(&share.ticket().to_bytes()), Some(share.ticket()));
-        let plain = [Word::Give, Word::Full, Word::Gone, Word::Unwanted].map(|word| (word, share.clone()));
+        assert_eq!(Ticket::read(&assignment.ticket().to_bytes()), Some(assignment.ticket()));
+        let plain = [AssignmentKind::Deliver, AssignmentKind::Full, AssignmentKind::Gone, AssignmentKind::Unwanted]
+            .map(|assignment_kind| (assignment_kind, assignment.clone()));
         let keyed = [Run::Start, Run::Continue]
-            .map(|run| (Word::Give, Share { key: Some(5), run: Some(run), ..share.clone() }));
-        for (word, share) in plain.into_iter().chain(keyed) {
-            let bytes = share.to_bytes(word);
-            assert_eq!(Share::read(&bytes, &limits), Some((word, share.clone())));
-            (0..bytes.len()).for_each(|length| assert_eq!(Share::read(&bytes.slice(..length), &limits), None));
+            .map(|run| (AssignmentKind::Deliver, Assignment { key: Some(5), run: Some(run), ..assignment.clone() }));
+        for (assignment_kind, assignment) in plain.into_iter().chain(keyed) {
+            let bytes = assignment.to_bytes(assignment_kind);
+            assert_eq!(Assignment::read(&bytes, &limits), Some((assignment_kind, assignment.clone())));
+            (0..bytes.len()).for_each(|length| assert_eq!(Assignment::read(&bytes.slice(..length), &limits), None));
         }
-        assert_eq!(Share::read(&Bytes::from_static(&[CONTROL_MARKER, 0]), &limits), None);
+        assert_eq!(Assignment::read(&Bytes::from_static(&[CONTROL_MARKER, 0]), &limits), None);
     }
 }

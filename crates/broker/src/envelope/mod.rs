@@ -6,21 +6,26 @@
 
 mod group;
 mod lookup;
-mod mark;
+mod marker;
 mod reply;
 pub(crate) mod reserved;
 mod stream;
 
 pub use group::group_event_of;
-pub(crate) use group::{GroupMessage, MAX_UNWANTED, Probe, Run, Share, Ticket, Word, largest_group_event};
-pub(crate) use lookup::{Location, LookupMessage};
-pub(crate) use mark::{MAX_NAMES, Mark, about, is_marked, is_of_group, without_mark};
-pub use reply::is_about_request;
-pub(crate) use reply::{Heard, ReplyKind, ReplyMessage};
-pub(crate) use stream::{
-    Age, FeedRequest, Origin, Parcel, Step, Stream, StreamEnvelope, Then, as_durable, largest_event,
+pub(crate) use group::{
+    Assignment, AssignmentKind, GroupMessage, MAX_UNWANTED, Probe, Run, Ticket, max_group_event_bytes,
 };
-pub use stream::{invites_to, is_parcel};
+pub(crate) use lookup::{Location, LookupMessage};
+pub(crate) use marker::{
+    GroupMarker, MAX_GROUP_NAME_BYTES, has_group_marker, round_member_count, uses_reserved_attribute, without_marker,
+};
+pub use reply::is_about_request;
+pub(crate) use reply::{ReplyKind, ReplyMessage, ResponderCount};
+pub(crate) use stream::{
+    Age, FeedRequest, FetchResponse, FetchStatus, Origin, Stream, StreamEnvelope, StreamMessage, encode_durable_event,
+    max_event_bytes,
+};
+pub use stream::{invites_to, is_control, is_parcel};
 
 use crate::{EventFrame, MAX_PATH};
 use bytes::Bytes;
@@ -28,7 +33,7 @@ use enroute_filter::{Event, Limits};
 use reserved::{CONTROL_MARKER, group_kind, lookup_kind};
 
 /// The hop limit of a frame that travels up from a leaf broker. Leaves can form a cycle while their paths change.
-pub(crate) const MAX_UP: u16 = 2 * MAX_PATH as u16;
+pub(crate) const MAX_UPSTREAM_HOPS: u16 = 2 * MAX_PATH as u16;
 
 /// The content of an event frame that has reached its destination.
 #[derive(Debug, PartialEq, Eq)]
@@ -50,20 +55,20 @@ impl Envelope {
     pub(crate) fn read(frame: &EventFrame, limits: &Limits) -> Envelope {
         match reply::read_id(frame.id) {
             Some((request, kind)) => Envelope::Reply(ReplyMessage { request, kind, body: frame.event.clone() }),
-            None if is_parcel(&frame.event) => Envelope::read_control(&frame.event, limits),
+            None if is_control(&frame.event) => Envelope::read_control(&frame.event, limits),
             None => Envelope::Event,
         }
     }
 
     fn read_control(body: &Bytes, limits: &Limits) -> Envelope {
         match body[..] {
-            [CONTROL_MARKER, group_kind::GIVE..=group_kind::ABSENT, ..] => {
+            [CONTROL_MARKER, group_kind::DELIVER..=group_kind::ABSENT, ..] => {
                 GroupMessage::read(body, limits).map_or(Envelope::Malformed, Envelope::Group)
             }
             [CONTROL_MARKER, kind @ (lookup_kind::QUERY | lookup_kind::ANSWER), ref rest @ ..] => {
                 LookupMessage::read(kind, rest).map_or(Envelope::Malformed, Envelope::Lookup)
             }
-            _ => Parcel::read(body).map_or(Envelope::Unknown, Envelope::Stream),
+            _ => StreamMessage::read(body).map_or(Envelope::Unknown, Envelope::Stream),
         }
     }
 }
@@ -71,14 +76,14 @@ impl Envelope {
 /// The event in the body of a frame between brokers: the body itself, or the event inside a stream or group message.
 pub fn event_of(body: &Bytes, limits: &Limits) -> Option<Event> {
     let plain = Event::from_bytes(body.clone(), limits).ok();
-    let in_stream = || Event::from_bytes(stream::take_event(body)?.0, limits).ok();
-    plain.or_else(in_stream).or_else(|| Share::read(body, limits).map(|(_, share)| share.event))
+    let in_stream = || Event::from_bytes(stream::split_event(body)?.0, limits).ok();
+    plain.or_else(in_stream).or_else(|| Assignment::read(body, limits).map(|(_, assignment)| assignment.event))
 }
 
 /// The same stream message without its event, or `None` if the body is not a stream message with an event. A driver
 /// sends it to a broker that may not read the event, so that the position of that broker still advances.
 pub fn without_event(body: &Bytes) -> Option<Bytes> {
-    stream::take_event(body).map(|(_, rest)| rest)
+    stream::split_event(body).map(|(_, rest)| rest)
 }
 
 #[cfg(test)]
@@ -103,36 +108,41 @@ mod tests {
     fn stream_messages_keep_their_released_encodings() {
         let [a, b, c] = [1, 3, 5].map(|incarnation| Position { incarnation, number: incarnation + 1 });
         let (age, event, filter) = (Duration::from_micros(9), Bytes::from_static(b"e"), Filter::always());
-        let step = |then| Step { question: a, previous: b, at: c, age, then, event: event.clone() };
+        let part = |status| FetchResponse { fetch_id: a, previous: b, at: c, age, status, event: event.clone() };
         let request = FeedRequest { feed: a, since: age, after: vec![(BrokerId(7), b)], filter: filter.clone() };
         let (seven, all) = ([1, 2, 3, 4, 5, 6, 9], filter.to_bytes());
-        let cases: [(Parcel, u8, &[u64], &[u8]); _] = [
-            (Parcel::Invite { invitation: a }, 16, &[1, 2], b""),
-            (Parcel::Ask { invitation: a, question: b, after: c, since: age }, 17, &seven, b""),
-            (Parcel::Live { previous: a, event: event.clone() }, 18, &[1, 2], b"e"),
-            (Parcel::Step(step(Then::On)), 19, &seven, b"e"),
-            (Parcel::Step(step(Then::More)), 20, &seven, b"e"),
-            (Parcel::Step(step(Then::Lost)), 22, &seven, b"e"),
-            (Parcel::Taken { upto: a }, 23, &[1, 2], b""),
-            (Parcel::Replay { question: a, after: b, since: age, filter: filter.into() }, 24, &[1, 2, 3, 4, 9], &all),
-            (Parcel::Replayed(step(Then::Live)), 27, &seven, b"e"),
-            (Parcel::Offer { invitation: a, head: b }, 29, &[1, 2, 3, 4], b""),
-            (Parcel::Away { invitation: a }, 30, &[1, 2], b""),
-            (Parcel::Feed(request.clone()), 88, &[1, 2, 9, 1, 7, 3, 4], &all),
-            (Parcel::Fed { feed: a, number: 8, age, event: event.clone() }, 89, &[1, 2, 8, 9], b"e"),
-            (Parcel::Missing { feed: a, number: 8, after: b }, 90, &[1, 2, 3, 4, 8], b""),
-            (Parcel::Relay(request), 91, &[1, 2, 9, 1, 7, 3, 4], &all),
-            (Parcel::RelayTaken { feed: a, number: 8 }, 92, &[1, 2, 8], b""),
-            (Parcel::RelayStatus { feed: a, number: 8, is_caught_up: true }, 93, &[1, 2, 8, 1], b""),
+        let cases: [(StreamMessage, u8, &[u64], &[u8]); _] = [
+            (StreamMessage::Invite { invitation: a }, 16, &[1, 2], b""),
+            (StreamMessage::Fetch { invitation: a, fetch_id: b, after: c, since: age }, 17, &seven, b""),
+            (StreamMessage::Live { previous: a, event: event.clone() }, 18, &[1, 2], b"e"),
+            (StreamMessage::FetchResponse(part(FetchStatus::Continues)), 19, &seven, b"e"),
+            (StreamMessage::FetchResponse(part(FetchStatus::HasMore)), 20, &seven, b"e"),
+            (StreamMessage::FetchResponse(part(FetchStatus::Gap)), 22, &seven, b"e"),
+            (StreamMessage::Ack { upto: a }, 23, &[1, 2], b""),
+            (
+                StreamMessage::ReplayFetch { fetch_id: a, after: b, since: age, filter: filter.into() },
+                24,
+                &[1, 2, 3, 4, 9],
+                &all,
+            ),
+            (StreamMessage::ReplayResponse(part(FetchStatus::CaughtUp)), 27, &seven, b"e"),
+            (StreamMessage::Offer { invitation: a, head: b }, 29, &[1, 2, 3, 4], b""),
+            (StreamMessage::ProxyEnded { invitation: a }, 30, &[1, 2], b""),
+            (StreamMessage::Feed(request.clone()), 88, &[1, 2, 9, 1, 7, 3, 4], &all),
+            (StreamMessage::FeedEvent { feed: a, number: 8, age, event: event.clone() }, 89, &[1, 2, 8, 9], b"e"),
+            (StreamMessage::FeedGap { feed: a, number: 8, after: b }, 90, &[1, 2, 3, 4, 8], b""),
+            (StreamMessage::Relay(request), 91, &[1, 2, 9, 1, 7, 3, 4], &all),
+            (StreamMessage::RelayAck { feed: a, number: 8 }, 92, &[1, 2, 8], b""),
+            (StreamMessage::RelayStatus { feed: a, number: 8, is_caught_up: true }, 93, &[1, 2, 8, 1], b""),
         ];
-        for (parcel, kind, numbers, rest) in cases {
+        for (message, kind, numbers, rest) in cases {
             let (stream, bytes) = (Stream::Durable, body(kind, numbers, rest));
-            assert_eq!(parcel.to_bytes(stream, None), bytes);
+            assert_eq!(message.to_bytes(stream, None), bytes);
             assert_eq!(
-                parcel.to_bytes(Stream::Reliable, Some(BrokerId(7))),
+                message.to_bytes(Stream::Reliable, Some(BrokerId(7))),
                 body(kind + 16, &[&[7], numbers].concat(), rest)
             );
-            assert_eq!(read(ID, bytes), Envelope::Stream(StreamEnvelope { stream, named: None, parcel }));
+            assert_eq!(read(ID, bytes), Envelope::Stream(StreamEnvelope { stream, named: None, message }));
         }
     }
 
@@ -141,15 +151,32 @@ mod tests {
         let event = Event::builder().attribute("n", 1).build().expect("an event");
         let rest = [&[6, 1, b'g', 0], &event.as_bytes()[..]].concat();
         let (chooser, chosen, group) = (BrokerId(4), BrokerId(5), "g".into());
-        let share =
-            Share { id: ID, group, chooser, chosen, turns: 6, unwanted_at: vec![], event, key: None, run: None };
-        for (word, kind) in [(Word::Give, 64), (Word::Full, 65), (Word::Gone, 66), (Word::Unwanted, 67)] {
-            assert_eq!(share.to_bytes(word), body(kind, &[1, 2, 3, 4, 5], &rest));
-            assert_eq!(read(ID, share.to_bytes(word)), Envelope::Group(GroupMessage::Share(word, share.clone())));
+        let assignment = Assignment {
+            id: ID,
+            group,
+            chooser,
+            chosen,
+            attempts: 6,
+            unwanted_at: vec![],
+            event,
+            key: None,
+            run: None,
+        };
+        for (assignment_kind, kind) in [
+            (AssignmentKind::Deliver, 64),
+            (AssignmentKind::Full, 65),
+            (AssignmentKind::Gone, 66),
+            (AssignmentKind::Unwanted, 67),
+        ] {
+            assert_eq!(assignment.to_bytes(assignment_kind), body(kind, &[1, 2, 3, 4, 5], &rest));
+            assert_eq!(
+                read(ID, assignment.to_bytes(assignment_kind)),
+                Envelope::Group(GroupMessage::Assignment(assignment_kind, assignment.clone()))
+            );
         }
         assert_eq!(
             read(ID, body(70, &[1, 2, 3, 4], b"g")),
-            Envelope::Group(GroupMessage::Confirmation(share.ticket()))
+            Envelope::Group(GroupMessage::Confirmation(assignment.ticket()))
         );
     }
 

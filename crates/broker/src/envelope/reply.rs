@@ -10,9 +10,9 @@ use bytes::Bytes;
 pub(crate) enum ReplyKind {
     /// A responder's event.
     Answer = ANSWER,
-    /// A [`Heard`] of the subscribers at one broker.
+    /// A [`ResponderCount`] of the subscribers at one broker.
     Responders = RESPONDERS,
-    /// A [`Heard`] of one group.
+    /// A [`ResponderCount`] of one group.
     GroupResponders = GROUP_RESPONDERS,
 }
 
@@ -51,25 +51,31 @@ pub fn is_about_request(id: EventId) -> bool {
 
 /// The report of one broker or group on the recipients of a request.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Heard {
+pub(crate) struct ResponderCount {
     /// The number of recipients that may reply.
-    pub(crate) hearers: u32,
+    pub(crate) responders: u32,
     /// The sum of the ids to which the reporter forwarded the request, minus its own id.
-    pub(crate) unheard: u64,
+    pub(crate) outstanding: u64,
 }
 
-impl Heard {
+impl ResponderCount {
     /// `forwarded` is the sum of the ids to which `reporter` has forwarded the request.
-    pub(crate) fn new(reporter: u64, hearers: usize, forwarded: u64) -> Heard {
-        Heard { hearers: u32::try_from(hearers).unwrap_or(u32::MAX), unheard: forwarded.wrapping_sub(reporter) }
+    pub(crate) fn new(reporter: u64, responders: usize, forwarded: u64) -> ResponderCount {
+        ResponderCount {
+            responders: u32::try_from(responders).unwrap_or(u32::MAX),
+            outstanding: forwarded.wrapping_sub(reporter),
+        }
     }
 
     pub(crate) fn to_bytes(self) -> Bytes {
-        [&self.hearers.to_le_bytes()[..], &self.unheard.to_le_bytes()].concat().into()
+        [&self.responders.to_le_bytes()[..], &self.outstanding.to_le_bytes()].concat().into()
     }
 
-    pub(crate) fn read(body: &[u8]) -> Option<Heard> {
-        let (hearers, rest) = body.split_first_chunk()?;
-        Some(Heard { hearers: u32::from_le_bytes(*hearers), unheard: u64::from_le_bytes(*rest.first_chunk()?) })
+    pub(crate) fn read(body: &[u8]) -> Option<ResponderCount> {
+        let (responders, rest) = body.split_first_chunk()?;
+        Some(ResponderCount {
+            responders: u32::from_le_bytes(*responders),
+            outstanding: u64::from_le_bytes(*rest.first_chunk()?),
+        })
     }
 }

@@ -50,7 +50,7 @@ pub(super) mod stream_kind {
     /// The first of four kinds, as for [`FETCH_RESPONSE`].
     pub(crate) const REPLAY_RESPONSE: u8 = 9;
     pub(crate) const OFFER: u8 = 13;
-    pub(crate) const AWAY: u8 = 14;
+    pub(crate) const PROXY_ENDED: u8 = 14;
     pub(crate) const FEED: u8 = 72;
     pub(crate) const FEED_EVENT: u8 = 73;
     pub(crate) const FEED_GAP: u8 = 74;
@@ -65,7 +65,7 @@ pub(super) mod stream_kind {
 
 /// Kinds of group message.
 pub(super) mod group_kind {
-    pub(crate) const GIVE: u8 = 64;
+    pub(crate) const DELIVER: u8 = 64;
     pub(crate) const FULL: u8 = 65;
     pub(crate) const GONE: u8 = 66;
     pub(crate) const UNWANTED: u8 = 67;

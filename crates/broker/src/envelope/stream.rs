@@ -44,28 +44,34 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The most bytes before an event.
-const HEADER: usize = 2 + 8 * 8;
+const MAX_HEADER_BYTES: usize = 2 + 8 * 8;
 
 /// Bytes that a reliable or durable event may have: so many fewer than any event that both fit a frame.
-pub(crate) fn largest_event() -> usize {
+pub(crate) fn max_event_bytes() -> usize {
     let parts = [Limit::AttributeData, Limit::Payload];
-    parts.iter().map(|part| part.default_maximum()).sum::<usize>() - HEADER
+    parts.iter().map(|part| part.default_maximum()).sum::<usize>() - MAX_HEADER_BYTES
 }
 
 /// The body of a frame that brings a durable event down to a leaf broker.
-pub(crate) fn as_durable(event: &Event) -> Bytes {
-    Parcel::Live { previous: Position::default(), event: event.as_bytes().clone() }.to_bytes(Stream::Durable, None)
+pub(crate) fn encode_durable_event(event: &Event) -> Bytes {
+    StreamMessage::Live { previous: Position::default(), event: event.as_bytes().clone() }
+        .to_bytes(Stream::Durable, None)
 }
 
 /// Whether the body of an event frame is no event but what two brokers have to say about a stream of events.
-pub fn is_parcel(body: &[u8]) -> bool {
+pub fn is_control(body: &[u8]) -> bool {
     body.first() == Some(&CONTROL_MARKER)
+}
+
+/// Old name of [`is_control`].
+pub fn is_parcel(body: &[u8]) -> bool {
+    is_control(body)
 }
 
 /// If it is the first word that a broker hears of the reliable events of another one: of which one, and in which life.
 pub fn invites_to(frame: &EventFrame) -> Option<(BrokerId, u64)> {
-    match Parcel::read(&frame.event)? {
-        StreamEnvelope { stream: Stream::Reliable, named, parcel: Parcel::Invite { invitation } } => {
+    match StreamMessage::read(&frame.event)? {
+        StreamEnvelope { stream: Stream::Reliable, named, message: StreamMessage::Invite { invitation } } => {
             Some((named.unwrap_or(frame.id.origin), invitation.incarnation))
         }
         _ => None,
@@ -73,15 +79,15 @@ pub fn invites_to(frame: &EventFrame) -> Option<(BrokerId, u64)> {
 }
 
 /// The event that a word about a stream brings, and the same word without it: who gets that goes on behind the event.
-pub(crate) fn take_event(body: &Bytes) -> Option<(Bytes, Bytes)> {
-    let StreamEnvelope { stream, named, mut parcel } = Parcel::read(body)?;
-    let event = match &mut parcel {
-        Parcel::Live { event, .. } | Parcel::Fed { event, .. } => event,
-        Parcel::Step(step) | Parcel::Replayed(step) => &mut step.event,
+pub(crate) fn split_event(body: &Bytes) -> Option<(Bytes, Bytes)> {
+    let StreamEnvelope { stream, named, mut message } = StreamMessage::read(body)?;
+    let event = match &mut message {
+        StreamMessage::Live { event, .. } | StreamMessage::FeedEvent { event, .. } => event,
+        StreamMessage::FetchResponse(part) | StreamMessage::ReplayResponse(part) => &mut part.event,
         _ => return None,
     };
     let event = std::mem::take(event);
-    Some((event, parcel.to_bytes(stream, named)))
+    Some((event, message.to_bytes(stream, named)))
 }
 
 /// What a broker publishes with the same promise.
@@ -106,7 +112,7 @@ pub(crate) struct StreamEnvelope {
     pub(crate) stream: Stream,
     /// The leaf broker that owns the stream, or the broker that a leaf addresses.
     pub(crate) named: Option<BrokerId>,
-    pub(crate) parcel: Parcel,
+    pub(crate) message: StreamMessage,
 }
 
 /// The time since an event was published.
@@ -142,118 +148,126 @@ pub(crate) struct FeedRequest {
 
 /// What follows a step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Then {
+pub(crate) enum FetchStatus {
     /// The next step of the same answer.
-    On,
+    Continues,
     /// Nothing until the reader asks for more.
-    More,
+    HasMore,
     /// Live events.
-    Live,
+    CaughtUp,
     /// The next step; but what was before this one is no longer kept.
-    Lost,
+    Gap,
 }
 
-impl Then {
-    const ALL: [Then; 4] = [Then::On, Then::More, Then::Live, Then::Lost];
+impl FetchStatus {
+    const ALL: [FetchStatus; 4] =
+        [FetchStatus::Continues, FetchStatus::HasMore, FetchStatus::CaughtUp, FetchStatus::Gap];
 }
 
 /// From one position to the next: there is nothing for the reader in between.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Step {
+pub(crate) struct FetchResponse {
     /// The question that this answers.
-    pub(crate) question: Position,
+    pub(crate) fetch_id: Position,
     pub(crate) previous: Position,
     pub(crate) at: Position,
     /// How long ago the event was published.
     pub(crate) age: Duration,
-    pub(crate) then: Then,
+    pub(crate) status: FetchStatus,
     /// The event at this position, if it is for the reader; else empty.
     pub(crate) event: Bytes,
 }
 
-impl Step {
+impl FetchResponse {
     /// A step that leads nowhere, and announces the source's downtime since the following events.
-    pub(crate) fn of_downtime(question: Position, downtime: Duration) -> Step {
+    pub(crate) fn of_downtime(fetch_id: Position, downtime: Duration) -> FetchResponse {
         let nowhere = Position::default();
-        Step { question, previous: nowhere, at: nowhere, age: downtime, then: Then::On, event: Bytes::new() }
+        FetchResponse {
+            fetch_id,
+            previous: nowhere,
+            at: nowhere,
+            age: downtime,
+            status: FetchStatus::Continues,
+            event: Bytes::new(),
+        }
     }
 
-    /// The inverse of [`Step::of_downtime`].
+    /// The inverse of [`FetchResponse::of_downtime`].
     pub(crate) fn downtime(&self) -> Option<Duration> {
-        (self.at == Position::default() && self.then == Then::On).then_some(self.age)
+        (self.at == Position::default() && self.status == FetchStatus::Continues).then_some(self.age)
     }
 
     /// Whether a reader at this position takes the step. A gap can lead back to a lower position.
-    pub(crate) fn follows(&self, reached: Position) -> bool {
-        let leads_back = self.then == Then::Lost && self.previous == reached && self.at < reached;
-        leads_back || (self.previous <= reached && reached < self.at)
+    pub(crate) fn follows(&self, offset: Position) -> bool {
+        let leads_back = self.status == FetchStatus::Gap && self.previous == offset && self.at < offset;
+        leads_back || (self.previous <= offset && offset < self.at)
     }
 }
 
 /// See the module's page.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Parcel {
+pub(crate) enum StreamMessage {
     /// The source has a stream, and the reader has not asked for it yet.
     Invite { invitation: Position },
     /// The reader asks for all that is for it after a position; at first contact for what was published since that long.
-    Ask { invitation: Position, question: Position, after: Position, since: Duration },
+    Fetch { invitation: Position, fetch_id: Position, after: Position, since: Duration },
     /// A new event, whose id is that of the frame.
     Live { previous: Position, event: Bytes },
     /// Part of an answer, or a reminder.
-    Step(Step),
+    FetchResponse(FetchResponse),
     /// The reader has all that is for it up to a position.
-    Taken { upto: Position },
+    Ack { upto: Position },
     /// A subscription that begins in the past asks for what matches it, after a position or since so long.
-    Replay { question: Position, after: Position, since: Duration, filter: Arc<Filter> },
+    ReplayFetch { fetch_id: Position, after: Position, since: Duration, filter: Arc<Filter> },
     /// Part of the answer to that.
-    Replayed(Step),
+    ReplayResponse(FetchResponse),
     /// A leaf broker has a stream with events up to a position. Whoever speaks for it to others numbers its invitations from here on.
     Offer { invitation: Position, head: Position },
     /// Who has given this invitation does not speak for that leaf broker any more.
-    Away { invitation: Position },
+    ProxyEnded { invitation: Position },
     /// A leaf broker asks for what its durable subscriptions want, behind what it has; of other sources for what was published since that
     /// long.
     Feed(FeedRequest),
     /// Some of that, which is counted. The frame has its id.
-    Fed { feed: Position, number: u64, age: Duration, event: Bytes },
+    FeedEvent { feed: Position, number: u64, age: Duration, event: Bytes },
     /// Some of that cannot be had any more, which is counted likewise. The frame has the id of the last.
-    Missing { feed: Position, number: u64, after: Position },
+    FeedGap { feed: Position, number: u64, after: Position },
     /// A leaf broker requests a [relay](super::relay), which is answered like a feed. A filter that matches nothing ends it.
     Relay(FeedRequest),
     /// The leaf has room for more than the messages of a relay up to this number.
-    RelayTaken { feed: Position, number: u64 },
+    RelayAck { feed: Position, number: u64 },
     /// A relay has started, or has caught up.
     RelayStatus { feed: Position, number: u64, is_caught_up: bool },
 }
 
-impl Parcel {
+impl StreamMessage {
     /// About the stream of the broker that is named, or else of whoever says or is told this.
     pub(crate) fn to_bytes(&self, stream: Stream, named: Option<BrokerId>) -> Bytes {
-        let head = Head { named, of: if stream == Stream::Durable { DURABLE_FLAG } else { 0 } };
+        let head = Header { named, stream_flag: if stream == Stream::Durable { DURABLE_FLAG } else { 0 } };
         match self {
-            Parcel::Invite { invitation } => head.write(INVITE, &[*invitation], [], &[]),
-            Parcel::Ask { invitation, question, after, since } => {
-                head.write(FETCH, &[*invitation, *question, *after], [micros(*since)], &[])
+            StreamMessage::Invite { invitation } => head.write(INVITE, &[*invitation], [], &[]),
+            StreamMessage::Fetch { invitation, fetch_id, after, since } => {
+                head.write(FETCH, &[*invitation, *fetch_id, *after], [micros(*since)], &[])
             }
-            Parcel::Live { previous, event } => head.write(LIVE, &[*previous], [], event),
-            Parcel::Step(step) => head.write_step(FETCH_RESPONSE, step),
-            Parcel::Taken { upto } => head.write(ACK, &[*upto], [], &[]),
-            Parcel::Replay { question, after, since, filter } => {
-                head.write(REPLAY, &[*question, *after], [micros(*since)], &filter.to_bytes())
+            StreamMessage::Live { previous, event } => head.write(LIVE, &[*previous], [], event),
+            StreamMessage::FetchResponse(part) => head.write_response(FETCH_RESPONSE, part),
+            StreamMessage::Ack { upto } => head.write(ACK, &[*upto], [], &[]),
+            StreamMessage::ReplayFetch { fetch_id, after, since, filter } => {
+                head.write(REPLAY, &[*fetch_id, *after], [micros(*since)], &filter.to_bytes())
             }
-            Parcel::Replayed(step) => head.write_step(REPLAY_RESPONSE, step),
-            Parcel::Offer { invitation, head: upto } => head.write(OFFER, &[*invitation, *upto], [], &[]),
-            Parcel::Away { invitation } => head.write(AWAY, &[*invitation], [], &[]),
-            Parcel::Feed(request) => head.write_request(FEED, request),
-            Parcel::Relay(request) => head.write_request(RELAY, request),
-            Parcel::RelayTaken { feed, number } => head.write(RELAY_ACK, &[*feed], [*number], &[]),
-            Parcel::RelayStatus { feed, number, is_caught_up } => {
+            StreamMessage::ReplayResponse(part) => head.write_response(REPLAY_RESPONSE, part),
+            StreamMessage::Offer { invitation, head: upto } => head.write(OFFER, &[*invitation, *upto], [], &[]),
+            StreamMessage::ProxyEnded { invitation } => head.write(PROXY_ENDED, &[*invitation], [], &[]),
+            StreamMessage::Feed(request) => head.write_request(FEED, request),
+            StreamMessage::Relay(request) => head.write_request(RELAY, request),
+            StreamMessage::RelayAck { feed, number } => head.write(RELAY_ACK, &[*feed], [*number], &[]),
+            StreamMessage::RelayStatus { feed, number, is_caught_up } => {
                 head.write(RELAY_STATUS, &[*feed], [*number, u64::from(*is_caught_up)], &[])
             }
-            Parcel::Fed { feed, number, age, event } => {
+            StreamMessage::FeedEvent { feed, number, age, event } => {
                 head.write(FEED_EVENT, &[*feed], [*number, micros(*age)], event)
             }
-            Parcel::Missing { feed, number, after } => head.write(FEED_GAP, &[*feed, *after], [*number], &[]),
+            StreamMessage::FeedGap { feed, number, after } => head.write(FEED_GAP, &[*feed, *after], [*number], &[]),
         }
     }
 
@@ -269,36 +283,40 @@ impl Parcel {
         };
         let named = if kind & NAMED_FLAG == 0 { None } else { Some(BrokerId(number()?)) };
         let mut position = || Some(Position { incarnation: number()?, number: number()? });
-        let parcel = match kind & !(DURABLE_FLAG | NAMED_FLAG) {
-            INVITE => Parcel::Invite { invitation: position()? },
-            FETCH => Parcel::Ask {
+        let message = match kind & !(DURABLE_FLAG | NAMED_FLAG) {
+            INVITE => StreamMessage::Invite { invitation: position()? },
+            FETCH => StreamMessage::Fetch {
                 invitation: position()?,
-                question: position()?,
+                fetch_id: position()?,
                 after: position()?,
                 since: Duration::from_micros(number()?),
             },
-            LIVE => Parcel::Live { previous: position()?, event: rest },
+            LIVE => StreamMessage::Live { previous: position()?, event: rest },
             kind @ (FETCH_RESPONSE..ACK | REPLAY_RESPONSE..OFFER) => {
                 let first = if kind < REPLAY_RESPONSE { FETCH_RESPONSE } else { REPLAY_RESPONSE };
-                let step = Step {
-                    question: position()?,
+                let part = FetchResponse {
+                    fetch_id: position()?,
                     previous: position()?,
                     at: position()?,
                     age: Duration::from_micros(number()?),
-                    then: Then::ALL[usize::from(kind - first)],
+                    status: FetchStatus::ALL[usize::from(kind - first)],
                     event: rest,
                 };
-                if first == FETCH_RESPONSE { Parcel::Step(step) } else { Parcel::Replayed(step) }
+                if first == FETCH_RESPONSE {
+                    StreamMessage::FetchResponse(part)
+                } else {
+                    StreamMessage::ReplayResponse(part)
+                }
             }
-            ACK => Parcel::Taken { upto: position()? },
-            REPLAY => Parcel::Replay {
-                question: position()?,
+            ACK => StreamMessage::Ack { upto: position()? },
+            REPLAY => StreamMessage::ReplayFetch {
+                fetch_id: position()?,
                 after: position()?,
                 since: Duration::from_micros(number()?),
                 filter: Arc::new(Filter::from_bytes(&rest).ok()?),
             },
-            OFFER => Parcel::Offer { invitation: position()?, head: position()? },
-            AWAY => Parcel::Away { invitation: position()? },
+            OFFER => StreamMessage::Offer { invitation: position()?, head: position()? },
+            PROXY_ENDED => StreamMessage::ProxyEnded { invitation: position()? },
             kind @ (FEED | RELAY) => {
                 let (feed, since) = (position()?, Duration::from_micros(number()?));
                 let count = number()?;
@@ -309,34 +327,39 @@ impl Parcel {
                     after.push((source, Position { incarnation, number: number()? }));
                 }
                 let request = FeedRequest { feed, since, after, filter: Filter::from_bytes(&rest).ok()? };
-                if kind == FEED { Parcel::Feed(request) } else { Parcel::Relay(request) }
+                if kind == FEED { StreamMessage::Feed(request) } else { StreamMessage::Relay(request) }
             }
-            FEED_EVENT => {
-                Parcel::Fed { feed: position()?, number: number()?, age: Duration::from_micros(number()?), event: rest }
-            }
+            FEED_EVENT => StreamMessage::FeedEvent {
+                feed: position()?,
+                number: number()?,
+                age: Duration::from_micros(number()?),
+                event: rest,
+            },
             FEED_GAP => {
                 let (feed, after) = (position()?, position()?);
-                Parcel::Missing { feed, number: number()?, after }
+                StreamMessage::FeedGap { feed, number: number()?, after }
             }
-            RELAY_ACK => Parcel::RelayTaken { feed: position()?, number: number()? },
-            RELAY_STATUS => Parcel::RelayStatus { feed: position()?, number: number()?, is_caught_up: number()? != 0 },
+            RELAY_ACK => StreamMessage::RelayAck { feed: position()?, number: number()? },
+            RELAY_STATUS => {
+                StreamMessage::RelayStatus { feed: position()?, number: number()?, is_caught_up: number()? != 0 }
+            }
             _ => return None,
         };
-        Some(StreamEnvelope { stream, named, parcel })
+        Some(StreamEnvelope { stream, named, message })
     }
 }
 
 /// What a parcel begins with.
-struct Head {
+struct Header {
     named: Option<BrokerId>,
-    of: u8,
+    stream_flag: u8,
 }
 
-impl Head {
+impl Header {
     /// Positions, more numbers, and what is left.
     fn write(&self, kind: u8, positions: &[Position], more: impl IntoIterator<Item = u64>, rest: &[u8]) -> Bytes {
-        let mut bytes = Vec::with_capacity(HEADER + rest.len());
-        bytes.extend([CONTROL_MARKER, kind + self.of + if self.named.is_some() { NAMED_FLAG } else { 0 }]);
+        let mut bytes = Vec::with_capacity(MAX_HEADER_BYTES + rest.len());
+        bytes.extend([CONTROL_MARKER, kind + self.stream_flag + if self.named.is_some() { NAMED_FLAG } else { 0 }]);
         let numbers = positions.iter().flat_map(|position| [position.incarnation, position.number]);
         let named = self.named.map(|broker| broker.0).into_iter();
         named.chain(numbers).chain(more).for_each(|number| bytes.extend(number.to_le_bytes()));
@@ -351,9 +374,9 @@ impl Head {
         self.write(kind, &[*feed], [micros(*since), count].into_iter().chain(after), &filter.to_bytes())
     }
 
-    fn write_step(&self, kind: u8, step: &Step) -> Bytes {
-        let Step { question, previous, at, age, then, event } = step;
-        self.write(kind + *then as u8, &[*question, *previous, *at], [micros(*age)], event)
+    fn write_response(&self, kind: u8, part: &FetchResponse) -> Bytes {
+        let FetchResponse { fetch_id, previous, at, age, status, event } = part;
+        self.write(kind + *status as u8, &[*fetch_id, *previous, *at], [micros(*age)], event)
     }
 }
 
@@ -366,37 +389,52 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_is_read_and_nothing_shorter() {
+    fn messages_round_trip_and_truncated_ones_are_rejected() {
         let [a, b, c] = [1, 2, 3].map(|number| Position { incarnation: number << 40, number });
         let span = Duration::from_micros(77);
-        let step =
-            |then| Step { question: a, previous: b, at: c, age: span, then, event: Bytes::from_static(b"event") };
-        let mut parcels = vec![
-            Parcel::Invite { invitation: a },
-            Parcel::Ask { invitation: a, question: b, after: c, since: span },
-            Parcel::Live { previous: a, event: Bytes::from_static(b"event") },
-            Parcel::Taken { upto: a },
+        let part = |status| FetchResponse {
+            fetch_id: a,
+            previous: b,
+            at: c,
+            age: span,
+            status,
+            event: Bytes::from_static(b"event"),
+        };
+        let mut messages = vec![
+            StreamMessage::Invite { invitation: a },
+            StreamMessage::Fetch { invitation: a, fetch_id: b, after: c, since: span },
+            StreamMessage::Live { previous: a, event: Bytes::from_static(b"event") },
+            StreamMessage::Ack { upto: a },
         ];
-        parcels.extend(Then::ALL.map(|then| Parcel::Step(step(then))));
-        parcels.extend(Then::ALL.map(|then| Parcel::Replayed(step(then))));
-        parcels.push(Parcel::Replay { question: a, after: b, since: span, filter: Arc::new(Filter::always()) });
-        parcels.push(Parcel::Offer { invitation: a, head: b });
-        parcels.push(Parcel::Away { invitation: a });
-        parcels.push(Parcel::Fed { feed: a, number: 5, age: span, event: Bytes::from_static(b"event") });
-        parcels.push(Parcel::Missing { feed: a, number: 5, after: b });
+        messages.extend(FetchStatus::ALL.map(|status| StreamMessage::FetchResponse(part(status))));
+        messages.extend(FetchStatus::ALL.map(|status| StreamMessage::ReplayResponse(part(status))));
+        messages.push(StreamMessage::ReplayFetch {
+            fetch_id: a,
+            after: b,
+            since: span,
+            filter: Arc::new(Filter::always()),
+        });
+        messages.push(StreamMessage::Offer { invitation: a, head: b });
+        messages.push(StreamMessage::ProxyEnded { invitation: a });
+        messages.push(StreamMessage::FeedEvent { feed: a, number: 5, age: span, event: Bytes::from_static(b"event") });
+        messages.push(StreamMessage::FeedGap { feed: a, number: 5, after: b });
         let after = vec![(BrokerId(1), a), (BrokerId(2), b)];
         let request = FeedRequest { feed: a, since: span, after, filter: Filter::always() };
-        parcels.extend([Parcel::Feed(request.clone()), Parcel::Relay(request)]);
-        parcels.push(Parcel::RelayTaken { feed: a, number: 5 });
-        parcels.push(Parcel::RelayStatus { feed: a, number: 5, is_caught_up: true });
-        for (stream, parcel) in Stream::ALL.into_iter().flat_map(|stream| parcels.iter().map(move |it| (stream, it))) {
+        messages.extend([StreamMessage::Feed(request.clone()), StreamMessage::Relay(request)]);
+        messages.push(StreamMessage::RelayAck { feed: a, number: 5 });
+        messages.push(StreamMessage::RelayStatus { feed: a, number: 5, is_caught_up: true });
+        for (stream, message) in Stream::ALL.into_iter().flat_map(|stream| messages.iter().map(move |it| (stream, it)))
+        {
             for named in [None, Some(BrokerId(7))] {
-                let bytes = parcel.to_bytes(stream, named);
-                assert!(is_parcel(&bytes));
-                assert_eq!(Parcel::read(&bytes), Some(StreamEnvelope { stream, named, parcel: parcel.clone() }));
-                (0..18).for_each(|length| assert_eq!(Parcel::read(&bytes.slice(..length)), None));
+                let bytes = message.to_bytes(stream, named);
+                assert!(is_control(&bytes));
+                assert_eq!(
+                    StreamMessage::read(&bytes),
+                    Some(StreamEnvelope { stream, named, message: message.clone() })
+                );
+                (0..18).for_each(|length| assert_eq!(StreamMessage::read(&bytes.slice(..length)), None));
             }
         }
-        assert_eq!(Parcel::read(&Bytes::from_static(&[CONTROL_MARKER, 15, 0, 0, 0, 0, 0, 0, 0, 0])), None);
+        assert_eq!(StreamMessage::read(&Bytes::from_static(&[CONTROL_MARKER, 15, 0, 0, 0, 0, 0, 0, 0, 0])), None);
     }
 }

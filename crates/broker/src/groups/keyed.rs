@@ -14,14 +14,14 @@
 //!
 //! Brokers of release 0.1.1 confirm nothing. They get ordinary shares, and never hold a key.
 
+use super::Consumer;
 use super::Groups;
-use super::Taker;
-use super::choice::TURNS;
-use super::members::{LAST_WAIT, TICK};
+use super::chooser::MAX_ATTEMPTS;
+use super::members::{MAX_QUEUE_TIME, TICK_INTERVAL};
 use super::queues::{DRAIN_TIMEOUT, InFlight, KeyId, KeyQueues, Place};
 use crate::context::Context;
 use crate::context::Timer;
-use crate::envelope::{MAX_UNWANTED, Probe, Run, Share, Ticket, Word};
+use crate::envelope::{Assignment, AssignmentKind, MAX_UNWANTED, Probe, Run, Ticket};
 use crate::interest::Network;
 use crate::requests::Requests;
 use crate::{BrokerId, Time};
@@ -31,7 +31,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// How long the chooser tries to deliver a share before it counts it as lost.
-const MAX_WAIT: Duration = Duration::from_secs(60);
+const DELIVERY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The state of all groups that have an ordering key.
 #[derive(Debug, Default)]
@@ -39,7 +39,7 @@ pub(super) struct Keyed {
     /// Shares for which this broker is the chooser.
     pub(super) outbound: KeyQueues<BrokerId>,
     /// Shares for the members at and below this broker.
-    pub(super) inbound: KeyQueues<Taker>,
+    pub(super) inbound: KeyQueues<Consumer>,
     /// The keys whose shares go back to a sender (rule 3), and until when.
     fences: BTreeMap<(KeyId, BrokerId), Time>,
     /// A confirmation by this broker itself calls the dispatcher again. The flag turns that recursion into a loop.
@@ -49,13 +49,19 @@ pub(super) struct Keyed {
 /// The chooser's side.
 impl Groups {
     /// Queues a share behind the earlier ones of its key.
-    pub(super) fn enqueue_keyed(&mut self, key: u64, share: Share, requests: &mut Requests, net: &mut Network) {
-        if self.exceeds_backlog(&self.keyed.outbound, &share, &net.cx) {
-            return self.lose(&share, requests, net);
+    pub(super) fn enqueue_keyed(
+        &mut self,
+        key: u64,
+        assignment: Assignment,
+        requests: &mut Requests,
+        net: &mut Network,
+    ) {
+        if self.exceeds_backlog(&self.keyed.outbound, &assignment, &net.cx) {
+            return self.count_lost(&assignment, requests, net);
         }
-        let key = (share.group.clone(), key);
-        self.keyed.outbound.push(&key, share, net.cx.now + MAX_WAIT);
-        net.cx.timers.start(Timer::AssignmentDeadline, net.cx.now + TICK);
+        let key = (assignment.group.clone(), key);
+        self.keyed.outbound.push(&key, assignment, net.cx.now + DELIVERY_TIMEOUT);
+        net.cx.timers.start(Timer::AssignmentDeadline, net.cx.now + TICK_INTERVAL);
         self.dispatch_key(&key, requests, net);
     }
 
@@ -69,29 +75,34 @@ impl Groups {
     /// Sends the oldest share of a key, or returns `None` if it has to wait.
     fn dispatch_head(&mut self, key: &KeyId, requests: &mut Requests, net: &mut Network) -> Option<()> {
         let head = self.keyed.outbound.head(key)?.1.clone();
-        let places = self.places_for(&head, net);
-        let Some(broker) = self.choose(&head, &places, net) else {
+        let candidates = self.candidates_for(&head, net);
+        let Some(broker) = self.choose(&head, &candidates, net) else {
             // A share that waits for a new member must not block later ones that a present member wants.
             let newest = self.keyed.outbound.newest(key)?.clone();
-            if self.places_for(&newest, net).is_empty() {
+            if self.candidates_for(&newest, net).is_empty() {
                 return None;
             }
-            let share = self.keyed.outbound.pop(key)?;
-            self.hold_share(share, &mut net.cx);
+            let assignment = self.keyed.outbound.pop(key)?;
+            self.enqueue(assignment, &mut net.cx);
             return Some(());
         };
         let queues = &mut self.keyed.outbound;
         if !queues.may_send(key, broker) {
             return None;
         }
-        let share = if broker == net.cx.identity.id || places.confirms(broker) {
-            let (share, run) = queues.send(key, broker, net.cx.now)?;
-            // `MAX_WAIT` limits these attempts, because rule 3 returns shares that have not waited at all.
-            Share { key: Some(key.1), run: Some(run), turns: share.turns.min(TURNS - 2), ..share }
+        let assignment = if broker == net.cx.identity.id || candidates.confirms(broker) {
+            let (assignment, run) = queues.send(key, broker, net.cx.now)?;
+            // `DELIVERY_TIMEOUT` limits these attempts, because rule 3 returns shares that have not waited at all.
+            Assignment {
+                key: Some(key.1),
+                run: Some(run),
+                attempts: assignment.attempts.min(MAX_ATTEMPTS - 2),
+                ..assignment
+            }
         } else {
             queues.pop(key)?
         };
-        self.send_to_chosen(broker, share, requests, net);
+        self.send_to_chosen(broker, assignment, requests, net);
         Some(())
     }
 
@@ -99,25 +110,25 @@ impl Groups {
     pub(super) fn requeue_outbound(
         &mut self,
         InFlight { key, mut place, .. }: InFlight,
-        word: Word,
-        share: Share,
+        kind: AssignmentKind,
+        assignment: Assignment,
         requests: &mut Requests,
         net: &mut Network,
     ) {
-        if word == Word::Gone {
+        if kind == AssignmentKind::Gone {
             // The time that it spent with a member that has left must not cost its chance with the next one.
-            place.expires = place.expires.max(net.cx.now + LAST_WAIT);
+            place.expires = place.expires.max(net.cx.now + MAX_QUEUE_TIME);
         }
-        if word != Word::Unwanted {
-            self.keyed.outbound.insert(&key, place, share);
+        if kind != AssignmentKind::Unwanted {
+            self.keyed.outbound.insert(&key, place, assignment);
             return self.keyed.outbound.recall(&key);
         }
-        if self.places_for(&share, net).is_empty() {
-            self.end_share(&share, requests, net);
-        } else if share.unwanted_at.len() >= MAX_UNWANTED {
-            self.lose(&share, requests, net);
+        if self.candidates_for(&assignment, net).is_empty() {
+            self.discard(&assignment, requests, net);
+        } else if assignment.unwanted_at.len() >= MAX_UNWANTED {
+            self.count_lost(&assignment, requests, net);
         } else {
-            self.keyed.outbound.insert(&key, place, share);
+            self.keyed.outbound.insert(&key, place, assignment);
         }
         self.dispatch_key(&key, requests, net);
     }
@@ -148,50 +159,50 @@ impl Groups {
         }
     }
 
-    fn exceeds_backlog<T: Copy + Eq>(&self, queues: &KeyQueues<T>, share: &Share, cx: &Context) -> bool {
-        queues.backlog(&share.group).bytes + share.event.as_bytes().len() > cx.config.waiting_bytes / 4
+    fn exceeds_backlog<T: Copy + Eq>(&self, queues: &KeyQueues<T>, assignment: &Assignment, cx: &Context) -> bool {
+        queues.backlog(&assignment.group).bytes + assignment.event.as_bytes().len() > cx.config.waiting_bytes / 4
     }
 }
 
 /// The members' side.
 impl Groups {
     /// Queues a share for the member that its key belongs to.
-    pub(super) fn offer_keyed(&mut self, key: u64, share: Share, requests: &mut Requests, net: &mut Network) {
-        let key = (share.group.clone(), key);
-        net.cx.timers.start(Timer::AssignmentDeadline, net.cx.now + TICK);
-        if share.run == Some(Run::Start) {
-            let fence = self.fence_of(&key, &share, net);
+    pub(super) fn offer_keyed(&mut self, key: u64, assignment: Assignment, requests: &mut Requests, net: &mut Network) {
+        let key = (assignment.group.clone(), key);
+        net.cx.timers.start(Timer::AssignmentDeadline, net.cx.now + TICK_INTERVAL);
+        if assignment.run == Some(Run::Start) {
+            let fence = self.fence_of(&key, &assignment, net);
             self.keyed.fences.remove(&fence);
         }
-        if self.is_fenced(&key, &share, net) || self.exceeds_backlog(&self.keyed.inbound, &share, &net.cx) {
-            return self.return_with_fence(&key, share, Word::Full, requests, net);
+        if self.is_fenced(&key, &assignment, net) || self.exceeds_backlog(&self.keyed.inbound, &assignment, &net.cx) {
+            return self.return_with_fence(&key, assignment, AssignmentKind::Full, requests, net);
         }
-        self.keyed.inbound.push(&key, share, net.cx.now + LAST_WAIT);
+        self.keyed.inbound.push(&key, assignment, net.cx.now + MAX_QUEUE_TIME);
         self.serve_key(&key, requests, net);
     }
 
     /// Gives out the waiting shares of a key, as far as its member has room.
     pub(super) fn serve_key(&mut self, key: &KeyId, requests: &mut Requests, net: &mut Network) {
         while let Some((place, head)) = self.keyed.inbound.head(key).cloned() {
-            let Some(&taker) = self.takers(&head, net).first() else {
-                if self.reason_to_return(&head, net) != Word::Unwanted {
-                    return self.return_key(key, Word::Gone, requests, net);
+            let Some(&consumer) = self.eligible_members(&head, net).first() else {
+                if self.reason_to_return(&head, net) != AssignmentKind::Unwanted {
+                    return self.return_key(key, AssignmentKind::Gone, requests, net);
                 }
                 self.keyed.inbound.pop(key);
-                self.return_share(head, Word::Unwanted, requests, net);
+                self.return_assignment(head, AssignmentKind::Unwanted, requests, net);
                 continue;
             };
-            let Some(group) = self.here.get_mut(&key.0) else { return };
+            let Some(group) = self.local.get_mut(&key.0) else { return };
             let queues = &mut self.keyed.inbound;
-            if !queues.may_send(key, taker) || !group.reserve(taker, place.sequence, key.1) {
+            if !queues.may_send(key, consumer) || !group.reserve(consumer, place.sequence, key.1) {
                 return;
             }
-            let confirms = group.confirms(taker);
-            let Some((share, run)) = queues.send(key, taker, net.cx.now) else { return };
-            let ticket = share.ticket();
-            self.give(taker, Share { run: confirms.then_some(run), ..share }, requests, net);
+            let confirms = group.confirms(consumer);
+            let Some((assignment, run)) = queues.send(key, consumer, net.cx.now) else { return };
+            let ticket = assignment.ticket();
+            self.deliver(consumer, Assignment { run: confirms.then_some(run), ..assignment }, requests, net);
             if !confirms {
-                self.settle_inbound(taker, &ticket, requests, net);
+                self.settle_inbound(consumer, &ticket, requests, net);
             }
         }
     }
@@ -206,12 +217,12 @@ impl Groups {
     /// A member has finished with a share. Returns its key, if the share was awaited.
     pub(super) fn settle_inbound(
         &mut self,
-        taker: Taker,
+        consumer: Consumer,
         ticket: &Ticket,
         requests: &mut Requests,
         net: &mut Network,
     ) -> Option<KeyId> {
-        let settled = self.keyed.inbound.settle(ticket.id, &ticket.group, taker, net.cx.now)?;
+        let settled = self.keyed.inbound.settle(ticket.id, &ticket.group, consumer, net.cx.now)?;
         if settled.run.is_some() {
             self.confirm(&settled.ticket, requests, net);
         }
@@ -221,30 +232,33 @@ impl Groups {
     /// Takes back a share from a member. Returns it if it has no key or its key is no longer known.
     pub(super) fn requeue_inbound(
         &mut self,
-        taker: Taker,
-        word: Word,
-        share: Share,
+        consumer: Consumer,
+        kind: AssignmentKind,
+        assignment: Assignment,
         requests: &mut Requests,
         net: &mut Network,
-    ) -> Option<Share> {
+    ) -> Option<Assignment> {
         let queues = &mut self.keyed.inbound;
-        let (key, mut place, run) = match (queues.settle(share.id, &share.group, taker, net.cx.now), share.key) {
-            (Some(InFlight { key, place, run, .. }), _) => (key, place, run),
-            // The member has held it beyond the drain timeout, so it is older than all that wait.
-            (None, Some(key)) => ((share.group.clone(), key), Place { sequence: 0, expires: net.cx.now }, None),
-            (None, None) => return Some(share),
-        };
-        let is_client = matches!(taker, Taker::Client(_));
+        let (key, mut place, run) =
+            match (queues.settle(assignment.id, &assignment.group, consumer, net.cx.now), assignment.key) {
+                (Some(InFlight { key, place, run, .. }), _) => (key, place, run),
+                // The member has held it beyond the drain timeout, so it is older than all that wait.
+                (None, Some(key)) => {
+                    ((assignment.group.clone(), key), Place { sequence: 0, expires: net.cx.now }, None)
+                }
+                (None, None) => return Some(assignment),
+            };
+        let is_client = matches!(consumer, Consumer::Client(_));
         if is_client {
-            place.expires = net.cx.now + LAST_WAIT;
+            place.expires = net.cx.now + MAX_QUEUE_TIME;
         }
-        let share = Share { key: Some(key.1), run, ..share };
-        let is_fenced = self.is_fenced(&key, &share, net);
-        self.keyed.inbound.insert(&key, place, share);
-        net.cx.timers.start(Timer::AssignmentDeadline, net.cx.now + TICK);
+        let assignment = Assignment { key: Some(key.1), run, ..assignment };
+        let is_fenced = self.is_fenced(&key, &assignment, net);
+        self.keyed.inbound.insert(&key, place, assignment);
+        net.cx.timers.start(Timer::AssignmentDeadline, net.cx.now + TICK_INTERVAL);
         if is_fenced {
-            self.return_key(&key, Word::Gone, requests, net);
-        } else if word == Word::Unwanted {
+            self.return_key(&key, AssignmentKind::Gone, requests, net);
+        } else if kind == AssignmentKind::Unwanted {
             self.serve_key(&key, requests, net);
         } else if !is_client {
             self.keyed.inbound.recall(&key);
@@ -264,28 +278,35 @@ impl Groups {
     }
 
     /// Returns all waiting shares of a key to their senders.
-    fn return_key(&mut self, key: &KeyId, word: Word, requests: &mut Requests, net: &mut Network) {
-        let shares: Vec<Share> = std::iter::from_fn(|| self.keyed.inbound.pop(key)).collect();
-        for share in shares {
-            self.return_with_fence(key, share, word, requests, net);
+    fn return_key(&mut self, key: &KeyId, kind: AssignmentKind, requests: &mut Requests, net: &mut Network) {
+        let assignments: Vec<Assignment> = std::iter::from_fn(|| self.keyed.inbound.pop(key)).collect();
+        for assignment in assignments {
+            self.return_with_fence(key, assignment, kind, requests, net);
         }
     }
 
-    fn return_with_fence(&mut self, key: &KeyId, share: Share, word: Word, requests: &mut Requests, net: &mut Network) {
-        if share.run.is_some() {
-            let fence = self.fence_of(key, &share, net);
+    fn return_with_fence(
+        &mut self,
+        key: &KeyId,
+        assignment: Assignment,
+        kind: AssignmentKind,
+        requests: &mut Requests,
+        net: &mut Network,
+    ) {
+        if assignment.run.is_some() {
+            let fence = self.fence_of(key, &assignment, net);
             self.keyed.fences.insert(fence, net.cx.now + DRAIN_TIMEOUT);
         }
-        self.return_share(share, word, requests, net);
+        self.return_assignment(assignment, kind, requests, net);
     }
 
-    fn is_fenced(&self, key: &KeyId, share: &Share, net: &Network) -> bool {
-        share.run.is_some() && self.keyed.fences.contains_key(&self.fence_of(key, share, net))
+    fn is_fenced(&self, key: &KeyId, assignment: &Assignment, net: &Network) -> bool {
+        assignment.run.is_some() && self.keyed.fences.contains_key(&self.fence_of(key, assignment, net))
     }
 
     /// A leaf broker gets the shares of all choosers from one sender, its parent.
-    fn fence_of(&self, key: &KeyId, share: &Share, net: &Network) -> (KeyId, BrokerId) {
-        (key.clone(), if net.interest.uplink.is_some() { net.cx.identity.id } else { share.chooser })
+    fn fence_of(&self, key: &KeyId, assignment: &Assignment, net: &Network) -> (KeyId, BrokerId) {
+        (key.clone(), if net.interest.uplink.is_some() { net.cx.identity.id } else { assignment.chooser })
     }
 
     /// Applies all timeouts. Returns whether another tick is needed.
@@ -299,20 +320,20 @@ impl Groups {
     fn tick_inbound(&mut self, requests: &mut Requests, net: &mut Network) {
         let now = net.cx.now;
         self.keyed.fences.retain(|_, until| *until > now);
-        let (abandoned, resumed) = self.keyed.inbound.tick(now, |taker| match taker {
-            Taker::Client(_) => true,
-            Taker::Leaf(link) => net.interest.leaves.control_capable_leaf(link).is_some(),
+        let (abandoned, resumed) = self.keyed.inbound.tick(now, |consumer| match consumer {
+            Consumer::Client(_) => true,
+            Consumer::Leaf(link) => net.interest.leaves.control_capable_leaf(link).is_some(),
         });
         for in_flight in abandoned.iter().filter(|in_flight| in_flight.run.is_some()) {
             self.confirm(&in_flight.ticket, requests, net);
         }
         for key in self.keyed.inbound.expired_keys(now) {
-            self.return_key(&key, Word::Full, requests, net);
+            self.return_key(&key, AssignmentKind::Full, requests, net);
         }
         for key in resumed {
             self.serve_key(&key, requests, net);
         }
-        for (name, group) in &mut self.here {
+        for (name, group) in &mut self.local {
             let inbound = &self.keyed.inbound;
             group.retain_blocked(|sequence, key| {
                 inbound.head(&(name.clone(), key)).is_some_and(|(place, _)| place.sequence == sequence)
@@ -324,8 +345,8 @@ impl Groups {
         let (now, own, topology) = (net.cx.now, net.cx.identity.id, net.router.topology());
         self.keyed.outbound.tick(now, |broker| broker == own || topology.route(broker).is_some());
         for key in self.keyed.outbound.expired_keys(now) {
-            while let Some(share) = self.keyed.outbound.pop_expired(&key, now) {
-                self.lose(&share, requests, net);
+            while let Some(assignment) = self.keyed.outbound.pop_expired(&key, now) {
+                self.count_lost(&assignment, requests, net);
             }
         }
         for (holder, probe) in self.keyed.outbound.due_probes(now) {

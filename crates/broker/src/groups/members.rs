@@ -1,11 +1,13 @@
 //! The part of the members' broker: who gets a share, and what waits until somebody has room.
 
 use super::Groups;
-use super::order::{highest, key_of, number_of};
-use super::{Key, Taker};
+use super::hashing::{hash_group, hash_key, highest_score};
+use super::{Consumer, FilterKey};
 use crate::context::Context;
 use crate::context::Timer;
-use crate::envelope::{GroupMessage, MAX_NAMES, MAX_UNWANTED, Mark, Share, Word, is_marked};
+use crate::envelope::{
+    Assignment, AssignmentKind, GroupMarker, GroupMessage, MAX_GROUP_NAME_BYTES, MAX_UNWANTED, uses_reserved_attribute,
+};
 use crate::interest::Network;
 use crate::interest::{MemberFilter, Requester};
 use crate::requests::Requests;
@@ -22,31 +24,31 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Members at one broker, and events that one of them may have in hand.
-const MOST: usize = 65_536;
+const MAX_MEMBERS: usize = 65_536;
 
-/// How long a share waits here for the first time; then four times as long each time, up to [`LAST_WAIT`].
-const FIRST_WAIT: Duration = Duration::from_millis(100);
-/// See [`FIRST_WAIT`].
-pub(super) const LAST_WAIT: Duration = Duration::from_secs(4);
+/// How long a share waits here for the first time; then four times as long each time, up to [`MAX_QUEUE_TIME`].
+const INITIAL_QUEUE_TIME: Duration = Duration::from_millis(100);
+/// See [`INITIAL_QUEUE_TIME`].
+pub(super) const MAX_QUEUE_TIME: Duration = Duration::from_secs(4);
 
 /// After so many turns it is that long.
-const TURNS: u32 = 5;
+const MAX_BACKOFF_STEPS: u32 = 5;
 
 /// So much of what waits is looked at for one that has room again.
-const LOOKED_AT: usize = 1_024;
+const MAX_SKIPPED: usize = 1_024;
 
 /// How often is looked for shares that have waited for long enough.
-pub(super) const TICK: Duration = Duration::from_millis(100);
+pub(super) const TICK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// For how long a leaf broker gets no more when it has sent something back.
-const LEAF_FULL: Duration = Duration::from_millis(250);
+const FULL_LEAF_BACKOFF: Duration = Duration::from_millis(250);
 
 /// A group, as far as its members are here.
 #[derive(Debug, Default)]
 pub(super) struct Group {
-    members: BTreeMap<Taker, Member>,
+    members: BTreeMap<Consumer, Member>,
     /// Shares for which nobody has room, and until when they wait.
-    waiting: VecDeque<(Time, Share)>,
+    waiting: VecDeque<(Time, Assignment)>,
     waiting_bytes: usize,
     /// Events that members here have acknowledged.
     done: u64,
@@ -56,11 +58,11 @@ pub(super) struct Group {
 #[derive(Debug, Default)]
 struct Member {
     /// One of a client, several of a leaf broker.
-    wishes: BTreeMap<u64, MemberFilter>,
-    by: Option<Arc<str>>,
+    filters: BTreeMap<u64, MemberFilter>,
+    ordering_key: Option<Arc<str>>,
     /// Events that it may have in hand.
-    at_once: usize,
-    in_hand: VecDeque<(Position, Share)>,
+    max_in_flight: usize,
+    in_flight: VecDeque<(Position, Assignment)>,
     /// Grows with what it is given: who has least gets the next.
     served: u64,
     /// Until when it has no room, if it is a leaf broker.
@@ -71,62 +73,63 @@ struct Member {
 
 impl Member {
     fn has_room(&self, now: Time) -> bool {
-        self.in_hand.len() < self.at_once && self.full_until <= now
+        self.in_flight.len() < self.max_in_flight && self.full_until <= now
     }
 }
 
 impl Group {
-    fn put(&mut self, until: Time, share: Share) {
-        self.waiting_bytes += share.event.as_bytes().len();
-        self.waiting.push_back((until, share));
+    fn enqueue(&mut self, until: Time, assignment: Assignment) {
+        self.waiting_bytes += assignment.event.as_bytes().len();
+        self.waiting.push_back((until, assignment));
     }
 
     fn take(&mut self, place: usize) {
         let taken = self.waiting.remove(place);
-        self.waiting_bytes -= taken.map_or(0, |(_, share)| share.event.as_bytes().len());
+        self.waiting_bytes -= taken.map_or(0, |(_, assignment)| assignment.event.as_bytes().len());
     }
 
     /// Who of some is next: of those that have room the one that has been given least.
-    fn ready(&self, takers: &[Taker], now: Time) -> Option<Taker> {
-        let members = takers.iter().filter_map(|taker| Some((*taker, self.members.get(taker)?)));
+    fn least_served(&self, consumers: &[Consumer], now: Time) -> Option<Consumer> {
+        let members = consumers.iter().filter_map(|consumer| Some((*consumer, self.members.get(consumer)?)));
         let ready = members.filter(|(_, member)| member.has_room(now));
-        ready.min_by_key(|(_, member)| member.served).map(|(taker, _)| taker)
+        ready.min_by_key(|(_, member)| member.served).map(|(consumer, _)| consumer)
     }
 
-    fn take_waiting(&mut self) -> VecDeque<(Time, Share)> {
+    fn take_waiting(&mut self) -> VecDeque<(Time, Assignment)> {
         self.waiting_bytes = 0;
         std::mem::take(&mut self.waiting)
     }
 
     /// How many members a taker stands for, and what orders their events.
-    pub(super) fn members_of(&self, taker: Taker) -> (u32, Option<Arc<str>>) {
-        let Some(member) = self.members.get(&taker) else { return (0, None) };
-        let members = member.wishes.values().map(|wish| wish.members as u32).max();
-        (members.unwrap_or(0), member.by.clone())
+    pub(super) fn members_of(&self, consumer: Consumer) -> (u32, Option<Arc<str>>) {
+        let Some(member) = self.members.get(&consumer) else { return (0, None) };
+        let members = member.filters.values().map(|member_filter| member_filter.members as u32).max();
+        (members.unwrap_or(0), member.ordering_key.clone())
     }
 
     /// The hash of an event's ordering key, if one of these members names a key.
-    fn key_for(&self, event: &Event, takers: &[Taker]) -> Option<u64> {
-        let by = takers.iter().filter_map(|taker| self.members.get(taker)?.by.as_ref()).min();
-        by.map(|by| key_of(event, by))
+    fn key_for(&self, event: &Event, consumers: &[Consumer]) -> Option<u64> {
+        let ordering_key =
+            consumers.iter().filter_map(|consumer| self.members.get(consumer)?.ordering_key.as_ref()).min();
+        ordering_key.map(|ordering_key| hash_key(event, ordering_key))
     }
 
     /// Returns the matching members that may receive an event: all of them, or the owner of its ordering key.
-    fn entitled(&self, share: &Share, mut takers: Vec<Taker>) -> Vec<Taker> {
-        if let Some(key) = share.key.or_else(|| self.key_for(&share.event, &takers)) {
-            let number = |taker: &Taker| match taker {
-                Taker::Client(client) => highest(key, client.0, 1),
-                Taker::Leaf(link) => highest(key, !link.0, self.members_of(*taker).0),
+    fn entitled(&self, assignment: &Assignment, mut consumers: Vec<Consumer>) -> Vec<Consumer> {
+        if let Some(key) = assignment.key.or_else(|| self.key_for(&assignment.event, &consumers)) {
+            let number = |consumer: &Consumer| match consumer {
+                Consumer::Client(client) => highest_score(key, client.0, 1),
+                Consumer::Leaf(link) => highest_score(key, !link.0, self.members_of(*consumer).0),
             };
-            takers = takers.into_iter().max_by_key(number).into_iter().collect();
+            consumers = consumers.into_iter().max_by_key(number).into_iter().collect();
         }
-        takers
+        consumers
     }
 
     /// Whether a member has room for a keyed share. If not, the key is served when the member next acknowledges.
-    pub(super) fn reserve(&mut self, taker: Taker, sequence: u64, key: u64) -> bool {
-        let Some(member) = self.members.get_mut(&taker) else { return false };
-        let has_room = member.in_hand.len() < member.at_once;
+    pub(super) fn reserve(&mut self, consumer: Consumer, sequence: u64, key: u64) -> bool {
+        let Some(member) = self.members.get_mut(&consumer) else { return false };
+        let has_room = member.in_flight.len() < member.max_in_flight;
         if !has_room {
             member.blocked.insert((sequence, key));
         }
@@ -134,8 +137,8 @@ impl Group {
     }
 
     /// The key that has waited longest for a member, if that member has room.
-    fn next_blocked(&mut self, taker: Taker) -> Option<u64> {
-        let member = self.members.get_mut(&taker).filter(|member| member.in_hand.len() < member.at_once)?;
+    fn next_blocked(&mut self, consumer: Consumer) -> Option<u64> {
+        let member = self.members.get_mut(&consumer).filter(|member| member.in_flight.len() < member.max_in_flight)?;
         member.blocked.pop_first().map(|(_, key)| key)
     }
 
@@ -145,25 +148,27 @@ impl Group {
         }
     }
 
-    pub(super) fn confirms(&self, taker: Taker) -> bool {
-        self.members.get(&taker).is_some_and(|member| member.wishes.values().any(|wish| wish.confirms))
+    pub(super) fn confirms(&self, consumer: Consumer) -> bool {
+        self.members
+            .get(&consumer)
+            .is_some_and(|member| member.filters.values().any(|member_filter| member_filter.confirms))
     }
 
-    pub(super) fn wishes_of(&self, taker: Taker) -> BTreeMap<u64, MemberFilter> {
-        self.members.get(&taker).map(|member| member.wishes.clone()).unwrap_or_default()
+    pub(super) fn filters_of(&self, consumer: Consumer) -> BTreeMap<u64, MemberFilter> {
+        self.members.get(&consumer).map(|member| member.filters.clone()).unwrap_or_default()
     }
 
-    pub(super) fn replace_wish(&mut self, taker: Taker, number: u64, wish: MemberFilter) {
-        if let Some(member) = self.members.get_mut(&taker) {
-            member.wishes.insert(number, wish);
+    pub(super) fn replace_filter(&mut self, consumer: Consumer, number: u64, member_filter: MemberFilter) {
+        if let Some(member) = self.members.get_mut(&consumer) {
+            member.filters.insert(number, member_filter);
         }
     }
 
     pub(super) fn status(&self, name: &Arc<str>) -> GroupStatus {
         GroupStatus {
             name: name.to_string(),
-            members: self.members.keys().map(|taker| u64::from(self.members_of(*taker).0)).sum(),
-            in_hand: self.members.values().map(|member| member.in_hand.len() as u64).sum(),
+            members: self.members.keys().map(|consumer| u64::from(self.members_of(*consumer).0)).sum(),
+            in_hand: self.members.values().map(|member| member.in_flight.len() as u64).sum(),
             waiting: self.waiting.len() as u64,
             done: self.done,
         }
@@ -181,75 +186,86 @@ impl Groups {
         requests: &mut Requests,
         net: &mut Network,
     ) {
-        let by = sharing.by.filter(|by| !by.is_empty());
-        let names = name.len() + by.as_deref().map_or(0, str::len);
-        let members: usize = self.here.values().map(|group| group.members.len()).sum();
+        let ordering_key = sharing.by.filter(|ordering_key| !ordering_key.is_empty());
+        let names = name.len() + ordering_key.as_deref().map_or(0, str::len);
+        let members: usize = self.local.values().map(|group| group.members.len()).sum();
         let limits = [
-            ("bytes in a group's name and ordering key", names, MAX_NAMES),
-            ("group members at this broker", members + 1, MOST),
+            ("bytes in a group's name and ordering key", names, MAX_GROUP_NAME_BYTES),
+            ("group members at this broker", members + 1, MAX_MEMBERS),
         ];
         let exceeded = limits.into_iter().find(|(_, found, limit)| found > limit);
         if let Some((what, _, limit)) = exceeded {
             let refusal = Refusal::Limit { what: what.into(), limit: limit as u64 };
             return net.cx.refuse(client, request, refusal);
         }
-        if is_marked(&filter) || name.contains(char::is_control) {
+        if uses_reserved_attribute(&filter) || name.contains(char::is_control) {
             return net.cx.refuse(client, request, Refusal::Reserved);
         }
-        let (taker, at_once) = (Taker::Client(client), usize::from(sharing.at_once.max(1)));
+        let (consumer, max_in_flight) = (Consumer::Client(client), usize::from(sharing.at_once.max(1)));
         // Who joins again still has what it has in hand.
-        let before = self.numbers_of(name, taker);
+        let before = self.filter_ids_of(name, consumer);
         let number = net.cx.new_subscription_id().0;
-        let wish = MemberFilter { filter: filter.clone(), requested: filter.clone(), confirms: true, members: 1, by };
-        self.add_wish(name, taker, (number, wish), at_once, net);
-        before.into_iter().for_each(|number| self.remove_wish(name, taker, number, net));
+        let member_filter = MemberFilter {
+            filter: filter.clone(),
+            requested: filter.clone(),
+            confirms: true,
+            members: 1,
+            ordering_key,
+        };
+        self.add_filter(name, consumer, (number, member_filter), max_in_flight, net);
+        before.into_iter().for_each(|number| self.remove_filter(name, consumer, number, net));
         net.interest.await_propagation(Requester::Client(client, request), Arc::new(filter), &net.router, &mut net.cx);
         self.serve(name, requests, net);
         self.rebalance(name, requests, net);
     }
 
     /// The numbers under which a member's filters are known.
-    fn numbers_of(&self, name: &Arc<str>, taker: Taker) -> Vec<u64> {
-        let member = self.here.get(name).and_then(|group| group.members.get(&taker));
-        member.map_or(Vec::new(), |member| member.wishes.keys().copied().collect())
+    fn filter_ids_of(&self, name: &Arc<str>, consumer: Consumer) -> Vec<u64> {
+        let member = self.local.get(name).and_then(|group| group.members.get(&consumer));
+        member.map_or(Vec::new(), |member| member.filters.keys().copied().collect())
     }
 
     /// A member has a filter more, under a number of its own.
-    fn add_wish(
+    fn add_filter(
         &mut self,
         name: &Arc<str>,
-        taker: Taker,
-        (number, wish): (u64, MemberFilter),
-        at_once: usize,
+        consumer: Consumer,
+        (number, member_filter): (u64, MemberFilter),
+        max_in_flight: usize,
         net: &mut Network,
     ) {
         let id: SubscriptionId = net.cx.new_subscription_id();
-        let key: Key = (name.clone(), taker, number);
-        self.wanted.insert(id, key, &Arc::new(wish.filter.clone()));
-        let group = self.here.entry(name.clone()).or_default();
+        let key: FilterKey = (name.clone(), consumer, number);
+        self.index.insert(id, key, &Arc::new(member_filter.filter.clone()));
+        let group = self.local.entry(name.clone()).or_default();
         let served = group.members.values().map(|member| member.served).min().unwrap_or(0);
-        let member = group.members.entry(taker).or_insert_with(|| Member { served, ..Member::default() });
-        (member.at_once, member.by) = (at_once, wish.by.clone());
-        member.wishes.insert(number, wish.clone());
-        net.interest.update_member_filter(name, &wish, true, &mut net.router, &mut net.cx);
+        let member = group.members.entry(consumer).or_insert_with(|| Member { served, ..Member::default() });
+        (member.max_in_flight, member.ordering_key) = (max_in_flight, member_filter.ordering_key.clone());
+        member.filters.insert(number, member_filter.clone());
+        net.interest.update_member_filter(name, &member_filter, true, &mut net.router, &mut net.cx);
     }
 
-    /// A member has a filter less; without any it is none any more, and what it has in hand is given back by [`Groups::end_member`].
-    fn remove_wish(&mut self, name: &Arc<str>, taker: Taker, number: u64, net: &mut Network) {
-        self.wanted.remove(&(name.clone(), taker, number));
-        let member = self.here.get_mut(name).and_then(|group| group.members.get_mut(&taker));
-        if let Some(wish) = member.and_then(|member| member.wishes.remove(&number)) {
-            net.interest.update_member_filter(name, &wish, false, &mut net.router, &mut net.cx);
+    /// A member has a filter less; without any it is none any more, and what it has in hand is given back by [`Groups::remove_member`].
+    fn remove_filter(&mut self, name: &Arc<str>, consumer: Consumer, number: u64, net: &mut Network) {
+        self.index.remove(&(name.clone(), consumer, number));
+        let member = self.local.get_mut(name).and_then(|group| group.members.get_mut(&consumer));
+        if let Some(member_filter) = member.and_then(|member| member.filters.remove(&number)) {
+            net.interest.update_member_filter(name, &member_filter, false, &mut net.router, &mut net.cx);
         }
     }
 
     /// A member has gone. Gives what it has in hand.
-    fn end_member(&mut self, name: &Arc<str>, taker: Taker, net: &mut Network) -> VecDeque<(Position, Share)> {
-        for number in self.numbers_of(name, taker) {
-            self.remove_wish(name, taker, number, net);
+    fn remove_member(
+        &mut self,
+        name: &Arc<str>,
+        consumer: Consumer,
+        net: &mut Network,
+    ) -> VecDeque<(Position, Assignment)> {
+        for number in self.filter_ids_of(name, consumer) {
+            self.remove_filter(name, consumer, number, net);
         }
-        let member = self.here.get_mut(name).and_then(|group| group.members.remove(&taker));
-        member.map(|member| member.in_hand).unwrap_or_default()
+        let member = self.local.get_mut(name).and_then(|group| group.members.remove(&consumer));
+        member.map(|member| member.in_flight).unwrap_or_default()
     }
 
     /// A client is no member any more. What it has in hand and has not taken is for others. Says whether it was one.
@@ -260,15 +276,16 @@ impl Groups {
         requests: &mut Requests,
         net: &mut Network,
     ) -> bool {
-        let taker = Taker::Client(client);
-        let is_member = self.here.get(name).is_some_and(|group| group.members.contains_key(&taker));
+        let consumer = Consumer::Client(client);
+        let is_member = self.local.get(name).is_some_and(|group| group.members.contains_key(&consumer));
         if is_member {
-            let in_hand = self.end_member(name, taker, net);
+            let in_flight = self.remove_member(name, consumer, net);
             // Keyed shares all return to their queues before any of them is given out again.
-            let requeue = |(_, share)| self.requeue_inbound(taker, Word::Gone, share, requests, net);
-            let unkeyed: Vec<Share> = in_hand.into_iter().filter_map(requeue).collect();
-            unkeyed.into_iter().for_each(|share| self.offer_share(share, requests, net));
-            self.empty_group(name, requests, net);
+            let requeue =
+                |(_, assignment)| self.requeue_inbound(consumer, AssignmentKind::Gone, assignment, requests, net);
+            let unkeyed: Vec<Assignment> = in_flight.into_iter().filter_map(requeue).collect();
+            unkeyed.into_iter().for_each(|assignment| self.offer(assignment, requests, net));
+            self.remove_group_if_empty(name, requests, net);
             self.rebalance(name, requests, net);
         }
         is_member
@@ -276,126 +293,142 @@ impl Groups {
 
     /// A client is gone without a word: nobody knows what it has done of what it had in hand.
     pub(crate) fn leave_groups(&mut self, client: ClientId, requests: &mut Requests, net: &mut Network) {
-        let taker = Taker::Client(client);
-        let is_member = |(name, group): (&Arc<str>, &Group)| group.members.contains_key(&taker).then(|| name.clone());
-        let names: Vec<Arc<str>> = self.here.iter().filter_map(is_member).collect();
+        let consumer = Consumer::Client(client);
+        let is_member =
+            |(name, group): (&Arc<str>, &Group)| group.members.contains_key(&consumer).then(|| name.clone());
+        let names: Vec<Arc<str>> = self.local.iter().filter_map(is_member).collect();
         for name in names {
-            let lost = self.end_member(&name, taker, net);
+            let lost = self.remove_member(&name, consumer, net);
             net.cx.counters.lost_with_member += lost.len() as u64;
-            for (_, share) in lost {
-                self.settle_inbound(taker, &share.ticket(), requests, net);
+            for (_, assignment) in lost {
+                self.settle_inbound(consumer, &assignment.ticket(), requests, net);
             }
-            self.empty_group(&name, requests, net);
+            self.remove_group_if_empty(&name, requests, net);
             self.rebalance(&name, requests, net);
         }
     }
 
     /// If nobody is left in a group, what waits for it goes back.
-    fn empty_group(&mut self, name: &Arc<str>, requests: &mut Requests, net: &mut Network) {
-        if self.here.get(name).is_some_and(|group| group.members.is_empty()) {
-            let group = self.here.remove(name);
+    fn remove_group_if_empty(&mut self, name: &Arc<str>, requests: &mut Requests, net: &mut Network) {
+        if self.local.get(name).is_some_and(|group| group.members.is_empty()) {
+            let group = self.local.remove(name);
             let waiting = group.into_iter().flat_map(|mut group| group.take_waiting());
-            waiting.for_each(|(_, share)| self.return_share(share, Word::Gone, requests, net));
+            waiting.for_each(|(_, assignment)| self.return_assignment(assignment, AssignmentKind::Gone, requests, net));
         }
     }
 
     /// A share is for somebody here: it is given to whoever wants it and has room, or waits.
-    pub(super) fn offer_share(&mut self, share: Share, requests: &mut Requests, net: &mut Network) {
-        if let Some(key) = share.key {
-            return self.offer_keyed(key, share, requests, net);
+    pub(super) fn offer(&mut self, assignment: Assignment, requests: &mut Requests, net: &mut Network) {
+        if let Some(key) = assignment.key {
+            return self.offer_keyed(key, assignment, requests, net);
         }
-        let takers = self.candidates(&share, net);
-        let Some(group) = self.here.get_mut(&share.group).filter(|_| !takers.is_empty()) else {
-            let word = self.reason_to_return(&share, net);
-            return self.return_share(share, word, requests, net);
+        let consumers = self.connected_members(&assignment, net);
+        let Some(group) = self.local.get_mut(&assignment.group).filter(|_| !consumers.is_empty()) else {
+            let kind = self.reason_to_return(&assignment, net);
+            return self.return_assignment(assignment, kind, requests, net);
         };
-        if let Some(key) = group.key_for(&share.event, &takers) {
-            self.offer_keyed(key, Share { key: Some(key), ..share }, requests, net);
-        } else if let Some(taker) = group.ready(&takers, net.cx.now) {
-            self.give(taker, share, requests, net);
-        } else if group.waiting_bytes + share.event.as_bytes().len() > net.cx.config.waiting_bytes / 4 {
-            self.return_share(share, Word::Full, requests, net);
+        if let Some(key) = group.key_for(&assignment.event, &consumers) {
+            self.offer_keyed(key, Assignment { key: Some(key), ..assignment }, requests, net);
+        } else if let Some(consumer) = group.least_served(&consumers, net.cx.now) {
+            self.deliver(consumer, assignment, requests, net);
+        } else if group.waiting_bytes + assignment.event.as_bytes().len() > net.cx.config.waiting_bytes / 4 {
+            self.return_assignment(assignment, AssignmentKind::Full, requests, net);
         } else {
-            self.hold_share(share, &mut net.cx);
+            self.enqueue(assignment, &mut net.cx);
         }
     }
 
     /// The reason why no member here takes a share.
-    pub(super) fn reason_to_return(&mut self, share: &Share, net: &Network) -> Word {
-        let has_members = self.here.get(&share.group).is_some_and(|group| !group.members.is_empty());
+    pub(super) fn reason_to_return(&mut self, assignment: &Assignment, net: &Network) -> AssignmentKind {
+        let has_members = self.local.get(&assignment.group).is_some_and(|group| !group.members.is_empty());
         // The only matching members that remain may be disconnected leaf brokers.
-        if has_members && self.interested_members(share, net).is_empty() { Word::Unwanted } else { Word::Gone }
+        if has_members && self.interested_members(assignment, net).is_empty() {
+            AssignmentKind::Unwanted
+        } else {
+            AssignmentKind::Gone
+        }
     }
 
     /// A share waits here for a while.
-    pub(super) fn hold_share(&mut self, share: Share, cx: &mut Context) {
-        let group = self.here.entry(share.group.clone()).or_default();
-        let turns = u32::from(share.turns.max(1));
-        let wait = FIRST_WAIT * 4_u32.pow(turns.min(TURNS) - 1);
-        group.put(cx.now + wait.min(LAST_WAIT), share);
-        cx.timers.start(Timer::AssignmentDeadline, cx.now + TICK);
+    pub(super) fn enqueue(&mut self, assignment: Assignment, cx: &mut Context) {
+        let group = self.local.entry(assignment.group.clone()).or_default();
+        let attempts = u32::from(assignment.attempts.max(1));
+        let wait = INITIAL_QUEUE_TIME * 4_u32.pow(attempts.min(MAX_BACKOFF_STEPS) - 1);
+        group.enqueue(cx.now + wait.min(MAX_QUEUE_TIME), assignment);
+        cx.timers.start(Timer::AssignmentDeadline, cx.now + TICK_INTERVAL);
     }
 
     /// Somebody elsewhere has joined groups: what waits here for want of members has somewhere to go.
-    pub(super) fn place_held(&mut self, requests: &mut Requests, net: &mut Network) {
-        let held = self.here.values_mut().filter(|group| group.members.is_empty());
-        let held: Vec<Share> = held.flat_map(|group| group.take_waiting()).map(|(_, share)| share).collect();
-        held.into_iter().for_each(|share| self.return_share(share, Word::Full, requests, net));
-        self.forget_empty_groups();
+    pub(super) fn reassign_orphans(&mut self, requests: &mut Requests, net: &mut Network) {
+        let held = self.local.values_mut().filter(|group| group.members.is_empty());
+        let held: Vec<Assignment> =
+            held.flat_map(|group| group.take_waiting()).map(|(_, assignment)| assignment).collect();
+        held.into_iter().for_each(|assignment| self.return_assignment(assignment, AssignmentKind::Full, requests, net));
+        self.remove_empty_groups();
     }
 
-    fn forget_empty_groups(&mut self) {
-        self.here.retain(|_, group| !group.members.is_empty() || !group.waiting.is_empty());
+    fn remove_empty_groups(&mut self) {
+        self.local.retain(|_, group| !group.members.is_empty() || !group.waiting.is_empty());
     }
 
     /// The members that want a share and may read it, except for leaf brokers that have returned it as unwanted.
-    fn interested_members(&mut self, share: &Share, net: &Network) -> Vec<Taker> {
-        let has_declined = |taker: &Taker| match taker {
-            Taker::Client(_) => false,
-            Taker::Leaf(link) => {
-                net.interest.leaves.control_capable_leaf(*link).is_some_and(|leaf| share.unwanted_at.contains(&leaf))
-            }
+    fn interested_members(&mut self, assignment: &Assignment, net: &Network) -> Vec<Consumer> {
+        let has_declined = |consumer: &Consumer| match consumer {
+            Consumer::Client(_) => false,
+            Consumer::Leaf(link) => net
+                .interest
+                .leaves
+                .control_capable_leaf(*link)
+                .is_some_and(|leaf| assignment.unwanted_at.contains(&leaf)),
         };
-        let wanting = self.readers_that_want(&share.event).into_iter().filter(|(name, _)| *name == share.group);
-        wanting.map(|(_, taker)| taker).filter(|taker| !has_declined(taker)).collect()
+        let wanting =
+            self.matching_members(&assignment.event).into_iter().filter(|(name, _)| *name == assignment.group);
+        wanting.map(|(_, consumer)| consumer).filter(|consumer| !has_declined(consumer)).collect()
     }
 
     /// The members here that could take a share, each once.
-    fn candidates(&mut self, share: &Share, net: &Network) -> Vec<Taker> {
-        let mut takers = self.interested_members(share, net);
+    fn connected_members(&mut self, assignment: &Assignment, net: &Network) -> Vec<Consumer> {
+        let mut consumers = self.interested_members(assignment, net);
         // What a leaf broker wanted that is gone may still be there.
-        takers.retain(|taker| match taker {
-            Taker::Client(_) => true,
-            Taker::Leaf(link) => net.interest.leaves.control_capable_leaf(*link).is_some(),
+        consumers.retain(|consumer| match consumer {
+            Consumer::Client(_) => true,
+            Consumer::Leaf(link) => net.interest.leaves.control_capable_leaf(*link).is_some(),
         });
-        takers.order();
-        takers.dedup();
-        takers
+        consumers.order();
+        consumers.dedup();
+        consumers
     }
 
     /// The members here that may get an event, each once.
-    pub(super) fn takers(&mut self, share: &Share, net: &Network) -> Vec<Taker> {
-        let takers = self.candidates(share, net);
-        self.here.get(&share.group).map_or_else(Vec::new, |group| group.entitled(share, takers))
+    pub(super) fn eligible_members(&mut self, assignment: &Assignment, net: &Network) -> Vec<Consumer> {
+        let consumers = self.connected_members(assignment, net);
+        self.local.get(&assignment.group).map_or_else(Vec::new, |group| group.entitled(assignment, consumers))
     }
 
-    pub(super) fn give(&mut self, taker: Taker, share: Share, requests: &mut Requests, net: &mut Network) {
-        let Some(group) = self.here.get_mut(&share.group) else { return };
-        let members = group.members_of(taker).0.max(1);
-        let Some(member) = group.members.get_mut(&taker) else { return };
+    pub(super) fn deliver(
+        &mut self,
+        consumer: Consumer,
+        assignment: Assignment,
+        requests: &mut Requests,
+        net: &mut Network,
+    ) {
+        let Some(group) = self.local.get_mut(&assignment.group) else { return };
+        let members = group.members_of(consumer).0.max(1);
+        let Some(member) = group.members.get_mut(&consumer) else { return };
         // So that a leaf broker gets as much for each member as a client does.
         member.served += 1_000_000 / u64::from(members);
-        match taker {
-            Taker::Leaf(link) => {
+        match consumer {
+            Consumer::Leaf(link) => {
                 let id = net.cx.next_control_id();
-                net.interest.leaves.send_to_child(link, id, share.to_bytes(Word::Give), &mut net.cx);
+                net.interest.leaves.send_to_child(link, id, assignment.to_bytes(AssignmentKind::Deliver), &mut net.cx);
             }
-            Taker::Client(client) => {
-                self.given += 1;
-                let at = Position { incarnation: net.cx.identity.incarnation, number: self.given };
-                let (id, group, event) = (share.id, number_of(&share.group), share.event.as_bytes().clone());
-                let delivery = Delivery { id, event, subscriptions: [share.group.clone()].into() };
-                member.in_hand.push_back((at, share));
+            Consumer::Client(client) => {
+                self.deliveries += 1;
+                let at = Position { incarnation: net.cx.identity.incarnation, number: self.deliveries };
+                let (id, group, event) =
+                    (assignment.id, hash_group(&assignment.group), assignment.event.as_bytes().clone());
+                let delivery = Delivery { id, event, subscriptions: [assignment.group.clone()].into() };
+                member.in_flight.push_back((at, assignment));
                 net.cx.counters.delivered += 1;
                 net.cx.out.push(Output::DeliverDurably {
                     client,
@@ -406,14 +439,14 @@ impl Groups {
                     tries: 0,
                 });
                 if id.is_request() {
-                    requests.tell_heard_by_member(id, group, 1, net);
+                    requests.report_group_responders(id, group, 1, net);
                 }
             }
         }
     }
 
     /// A member has dealt with an event. Says whether it is one.
-    pub(crate) fn acknowledge_share(
+    pub(crate) fn acknowledge_assignment(
         &mut self,
         client: ClientId,
         name: &Arc<str>,
@@ -421,19 +454,21 @@ impl Groups {
         requests: &mut Requests,
         net: &mut Network,
     ) -> bool {
-        let group = self.here.get_mut(name);
+        let group = self.local.get_mut(name);
         let Some(Group { members, done: count, .. }) = group else { return false };
-        let Some(member) = members.get_mut(&Taker::Client(client)) else { return false };
-        let index = member.in_hand.iter().position(|(at, _)| *at == done);
-        let share = index.and_then(|index| member.in_hand.remove(index)).map(|(_, share)| share);
-        *count += u64::from(share.is_some());
-        let taker = Taker::Client(client);
+        let Some(member) = members.get_mut(&Consumer::Client(client)) else { return false };
+        let index = member.in_flight.iter().position(|(at, _)| *at == done);
+        let assignment = index.and_then(|index| member.in_flight.remove(index)).map(|(_, assignment)| assignment);
+        *count += u64::from(assignment.is_some());
+        let consumer = Consumer::Client(client);
         // The keys that have waited longest come first, so that a busy key cannot starve them.
-        while let Some(key) = self.here.get_mut(name).and_then(|group| group.next_blocked(taker)) {
+        while let Some(key) = self.local.get_mut(name).and_then(|group| group.next_blocked(consumer)) {
             self.serve_key(&(name.clone(), key), requests, net);
         }
-        let keyed = share.filter(|share| share.key.is_some());
-        if let Some(key) = keyed.and_then(|share| self.settle_inbound(taker, &share.ticket(), requests, net)) {
+        let keyed = assignment.filter(|assignment| assignment.key.is_some());
+        if let Some(key) =
+            keyed.and_then(|assignment| self.settle_inbound(consumer, &assignment.ticket(), requests, net))
+        {
             self.serve_key(&key, requests, net);
         }
         self.serve(name, requests, net);
@@ -443,17 +478,17 @@ impl Groups {
     /// Gives members what waits, in its order, as far as they have room.
     fn serve(&mut self, name: &Arc<str>, requests: &mut Requests, net: &mut Network) {
         let (now, mut place) = (net.cx.now, 0);
-        while place < LOOKED_AT
-            && let Some(group) = self.here.get(name)
+        while place < MAX_SKIPPED
+            && let Some(group) = self.local.get(name)
             && group.members.values().any(|member| member.has_room(now))
-            && let Some(share) = group.waiting.get(place).map(|(_, share)| share.clone())
+            && let Some(assignment) = group.waiting.get(place).map(|(_, assignment)| assignment.clone())
         {
-            let takers = self.takers(&share, net);
-            let Some(group) = self.here.get_mut(name) else { break };
-            match group.ready(&takers, now) {
-                Some(taker) => {
+            let consumers = self.eligible_members(&assignment, net);
+            let Some(group) = self.local.get_mut(name) else { break };
+            match group.least_served(&consumers, now) {
+                Some(consumer) => {
                     group.take(place);
-                    self.give(taker, share, requests, net);
+                    self.deliver(consumer, assignment, requests, net);
                 }
                 None => place += 1,
             }
@@ -461,51 +496,57 @@ impl Groups {
     }
 
     /// Shares that have waited for long enough go back.
-    pub(crate) fn on_shares_due(&mut self, requests: &mut Requests, net: &mut Network) {
+    pub(crate) fn on_assignments_due(&mut self, requests: &mut Requests, net: &mut Network) {
         let now = net.cx.now;
         let mut due = Vec::new();
-        for group in self.here.values_mut() {
-            for (until, share) in group.take_waiting() {
+        for group in self.local.values_mut() {
+            for (until, assignment) in group.take_waiting() {
                 match until <= now {
-                    true => due.push(share),
-                    false => group.put(until, share),
+                    true => due.push(assignment),
+                    false => group.enqueue(until, assignment),
                 }
             }
         }
-        due.into_iter().for_each(|share| self.return_share(share, Word::Full, requests, net));
-        self.forget_empty_groups();
-        if self.tick_keyed(requests, net) || self.here.values().any(|group| !group.waiting.is_empty()) {
-            net.cx.timers.start(Timer::AssignmentDeadline, now + TICK);
+        due.into_iter().for_each(|assignment| self.return_assignment(assignment, AssignmentKind::Full, requests, net));
+        self.remove_empty_groups();
+        if self.tick_keyed(requests, net) || self.local.values().any(|group| !group.waiting.is_empty()) {
+            net.cx.timers.start(Timer::AssignmentDeadline, now + TICK_INTERVAL);
         }
     }
 
     /// A share goes back to where it came from: to the parent, or to the broker that has chosen this one.
-    pub(super) fn return_share(&mut self, share: Share, word: Word, requests: &mut Requests, net: &mut Network) {
+    pub(super) fn return_assignment(
+        &mut self,
+        assignment: Assignment,
+        kind: AssignmentKind,
+        requests: &mut Requests,
+        net: &mut Network,
+    ) {
         if net.interest.uplink.is_some() {
-            let is_sent = net.interest.send_control_to_parent(share.to_bytes(word), &mut net.cx);
+            let is_sent = net.interest.send_control_to_parent(assignment.to_bytes(kind), &mut net.cx);
             net.cx.counters.lost_shares += u64::from(!is_sent);
-        } else if share.chooser == net.cx.identity.id {
-            self.choose_again(word, share, requests, net);
+        } else if assignment.chooser == net.cx.identity.id {
+            self.reassign(kind, assignment, requests, net);
         } else {
-            net.router.send_control(smallvec![share.chooser], share.to_bytes(word), &mut net.cx);
+            net.router.send_control(smallvec![assignment.chooser], assignment.to_bytes(kind), &mut net.cx);
         }
     }
 
     /// No member anywhere takes a share, though some want it.
-    pub(super) fn lose(&self, share: &Share, requests: &mut Requests, net: &mut Network) {
+    pub(super) fn count_lost(&self, assignment: &Assignment, requests: &mut Requests, net: &mut Network) {
         net.cx.counters.lost_shares += 1;
-        self.end_share(share, requests, net);
+        self.discard(assignment, requests, net);
     }
 
     /// Nobody has got a share.
-    pub(super) fn end_share(&self, share: &Share, requests: &mut Requests, net: &mut Network) {
-        if share.id.is_request() {
-            requests.tell_heard_by_member(share.id, number_of(&share.group), 0, net);
+    pub(super) fn discard(&self, assignment: &Assignment, requests: &mut Requests, net: &mut Network) {
+        if assignment.id.is_request() {
+            requests.report_group_responders(assignment.id, hash_group(&assignment.group), 0, net);
         }
     }
 
     /// A share has come over a link between core brokers, or from the parent.
-    pub(crate) fn on_share(
+    pub(crate) fn on_group_message(
         &mut self,
         from: BrokerId,
         message: GroupMessage,
@@ -513,80 +554,81 @@ impl Groups {
         net: &mut Network,
     ) {
         match message {
-            GroupMessage::Share(Word::Give, share)
-                if !net.interest.is_authorized(share.chooser, &share.event, &mut net.cx) =>
+            GroupMessage::Assignment(AssignmentKind::Deliver, assignment)
+                if !net.interest.is_authorized(assignment.chooser, &assignment.event, &mut net.cx) =>
             {
-                if share.run.is_some() {
-                    self.confirm(&share.ticket(), requests, net);
+                if assignment.run.is_some() {
+                    self.confirm(&assignment.ticket(), requests, net);
                 }
-                self.end_share(&share, requests, net);
+                self.discard(&assignment, requests, net);
             }
-            GroupMessage::Share(Word::Give, share) => self.offer_share(share, requests, net),
-            GroupMessage::Share(word, share) => self.choose_again(word, share, requests, net),
+            GroupMessage::Assignment(AssignmentKind::Deliver, assignment) => self.offer(assignment, requests, net),
+            GroupMessage::Assignment(kind, assignment) => self.reassign(kind, assignment, requests, net),
             GroupMessage::Confirmation(ticket) => self.on_confirmation(from, &ticket, requests, net),
             GroupMessage::Probe(probe) => self.on_probe(from, probe, requests, net),
         }
     }
 
     /// A share comes back from a leaf broker.
-    pub(crate) fn on_share_from_leaf(
+    pub(crate) fn on_group_message_from_leaf(
         &mut self,
         link: LinkId,
         message: GroupMessage,
         requests: &mut Requests,
         net: &mut Network,
     ) {
-        let taker = Taker::Leaf(link);
-        let GroupMessage::Share(mut word, share) = message else {
+        let consumer = Consumer::Leaf(link);
+        let GroupMessage::Assignment(mut kind, assignment) = message else {
             if let GroupMessage::Confirmation(ticket) = message
-                && let Some(key) = self.settle_inbound(taker, &ticket, requests, net)
+                && let Some(key) = self.settle_inbound(consumer, &ticket, requests, net)
             {
                 self.serve_key(&key, requests, net);
             }
             return;
         };
-        let mut share = Share { key: None, run: None, ..share };
+        let mut assignment = Assignment { key: None, run: None, ..assignment };
         match net.interest.leaves.control_capable_leaf(link) {
-            Some(leaf) if word == Word::Unwanted && share.unwanted_at.len() < MAX_UNWANTED => {
-                share.unwanted_at.push(leaf);
+            Some(leaf) if kind == AssignmentKind::Unwanted && assignment.unwanted_at.len() < MAX_UNWANTED => {
+                assignment.unwanted_at.push(leaf);
             }
             _ => {
-                word = Word::Full;
-                let until = net.cx.now + LEAF_FULL;
-                let member = self.here.get_mut(&share.group).and_then(|group| group.members.get_mut(&taker));
+                kind = AssignmentKind::Full;
+                let until = net.cx.now + FULL_LEAF_BACKOFF;
+                let member = self.local.get_mut(&assignment.group).and_then(|group| group.members.get_mut(&consumer));
                 member.into_iter().for_each(|member| member.full_until = until);
             }
         }
-        if let Some(share) = self.requeue_inbound(taker, word, share, requests, net) {
-            self.offer_share(share, requests, net);
+        if let Some(assignment) = self.requeue_inbound(consumer, kind, assignment, requests, net) {
+            self.offer(assignment, requests, net);
         }
     }
 
     /// A leaf wants some of this for members of groups there or below, or does not want it any more.
-    pub(crate) fn note_members_of_leaf(
+    pub(crate) fn update_leaf_members(
         &mut self,
         link: LinkId,
         filters: &[(AnnouncedFilter, SubscriptionId)],
-        is_more: bool,
+        is_added: bool,
         requests: &mut Requests,
         net: &mut Network,
     ) {
         let mut changed = BTreeSet::new();
         for (filter, id) in filters {
-            let taker = Taker::Leaf(link);
-            match Mark::take_off(filter) {
-                Some((Mark { group, members, by, confirms, .. }, conjunction)) if is_more => {
+            let consumer = Consumer::Leaf(link);
+            match GroupMarker::detach(filter) {
+                Some((GroupMarker { group, members, ordering_key, confirms, .. }, conjunction)) if is_added => {
                     let requested = Filter::from(conjunction);
                     let filter = self.readable_part(link, &requested);
-                    let wish = MemberFilter { filter, requested, confirms, members: members as usize, by };
-                    self.add_wish(&group, taker, (id.0, wish), usize::MAX, net);
+                    let member_filter =
+                        MemberFilter { filter, requested, confirms, members: members as usize, ordering_key };
+                    self.add_filter(&group, consumer, (id.0, member_filter), usize::MAX, net);
                     changed.insert(group);
                 }
-                Some((Mark { group, .. }, _)) => {
-                    self.remove_wish(&group, taker, id.0, net);
-                    if self.numbers_of(&group, taker).is_empty() {
-                        self.end_member(&group, taker, net);
-                        self.empty_group(&group, requests, net);
+                Some((GroupMarker { group, .. }, _)) => {
+                    self.remove_filter(&group, consumer, id.0, net);
+                    if self.filter_ids_of(&group, consumer).is_empty() {
+                        self.remove_member(&group, consumer, net);
+                        self.remove_group_if_empty(&group, requests, net);
                     }
                     changed.insert(group);
                 }

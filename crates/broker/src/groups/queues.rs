@@ -1,6 +1,6 @@
 //! One queue for each value of a group's ordering key. See [`super::keyed`] for the rules that use them.
 
-use crate::envelope::{Probe, Run, Share, Ticket};
+use crate::envelope::{Assignment, Probe, Run, Ticket};
 use crate::{EventId, Time};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -32,13 +32,13 @@ pub(super) struct KeyQueues<T> {
 /// The waiting shares of one group.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Backlog {
-    pub(super) shares: usize,
+    pub(super) assignments: usize,
     pub(super) bytes: usize,
 }
 
 #[derive(Debug)]
 struct Queue<T> {
-    waiting: VecDeque<(Place, Share)>,
+    waiting: VecDeque<(Place, Assignment)>,
     /// The recipient of everything in flight.
     holder: Option<T>,
     in_flight: VecDeque<InFlight>,
@@ -107,16 +107,16 @@ impl<T: Copy + Eq> KeyQueues<T> {
     }
 
     /// Appends a new share.
-    pub(super) fn push(&mut self, key: &KeyId, share: Share, expires: Time) {
+    pub(super) fn push(&mut self, key: &KeyId, assignment: Assignment, expires: Time) {
         self.last_sequence += 1;
-        self.insert(key, Place { sequence: self.last_sequence, expires }, share);
+        self.insert(key, Place { sequence: self.last_sequence, expires }, assignment);
     }
 
     /// Puts a share at its place, which for a returned share is ahead of the later ones.
-    pub(super) fn insert(&mut self, key: &KeyId, place: Place, share: Share) {
+    pub(super) fn insert(&mut self, key: &KeyId, place: Place, assignment: Assignment) {
         let backlog = self.backlogs.entry(key.0.clone()).or_default();
-        backlog.shares += 1;
-        backlog.bytes += share.event.as_bytes().len();
+        backlog.assignments += 1;
+        backlog.bytes += assignment.event.as_bytes().len();
         let queue = self.queues.entry(key.clone()).or_insert_with(|| Queue {
             waiting: VecDeque::new(),
             holder: None,
@@ -126,7 +126,7 @@ impl<T: Copy + Eq> KeyQueues<T> {
             is_paused: false,
         });
         let index = queue.waiting.partition_point(|(other, _)| other.sequence <= place.sequence);
-        queue.waiting.insert(index, (place, share));
+        queue.waiting.insert(index, (place, assignment));
     }
 
     /// Stops sending until everything in flight is settled and the next tick has come.
@@ -138,12 +138,12 @@ impl<T: Copy + Eq> KeyQueues<T> {
     }
 
     /// The next share to send, unless the queue is paused.
-    pub(super) fn head(&self, key: &KeyId) -> Option<&(Place, Share)> {
+    pub(super) fn head(&self, key: &KeyId) -> Option<&(Place, Assignment)> {
         self.queues.get(key).filter(|queue| !queue.is_paused)?.waiting.front()
     }
 
-    pub(super) fn newest(&self, key: &KeyId) -> Option<&Share> {
-        self.queues.get(key)?.waiting.back().map(|(_, share)| share)
+    pub(super) fn newest(&self, key: &KeyId) -> Option<&Assignment> {
+        self.queues.get(key)?.waiting.back().map(|(_, assignment)| assignment)
     }
 
     /// Whether a share that is sent to this recipient now cannot overtake an earlier one.
@@ -154,20 +154,20 @@ impl<T: Copy + Eq> KeyQueues<T> {
     }
 
     /// Removes the oldest waiting share without tracking it.
-    pub(super) fn pop(&mut self, key: &KeyId) -> Option<Share> {
-        let (_, share) = self.take_head(key)?;
+    pub(super) fn pop(&mut self, key: &KeyId) -> Option<Assignment> {
+        let (_, assignment) = self.take_head(key)?;
         self.remove_if_empty(key);
-        Some(share)
+        Some(assignment)
     }
 
-    pub(super) fn pop_expired(&mut self, key: &KeyId, now: Time) -> Option<Share> {
+    pub(super) fn pop_expired(&mut self, key: &KeyId, now: Time) -> Option<Assignment> {
         let (place, _) = self.queues.get(key)?.waiting.front()?;
         if place.expires <= now { self.pop(key) } else { None }
     }
 
     /// Removes the oldest waiting share and records that it is in flight.
-    pub(super) fn send(&mut self, key: &KeyId, recipient: T, now: Time) -> Option<(Share, Run)> {
-        let (place, share) = self.take_head(key)?;
+    pub(super) fn send(&mut self, key: &KeyId, recipient: T, now: Time) -> Option<(Assignment, Run)> {
+        let (place, assignment) = self.take_head(key)?;
         let queue = self.queues.get_mut(key)?;
         let run = if queue.in_flight.is_empty() { Run::Start } else { Run::Continue };
         if run == Run::Start {
@@ -175,10 +175,10 @@ impl<T: Copy + Eq> KeyQueues<T> {
             queue.is_recalled = false;
             queue.drain_deadline = now + DRAIN_TIMEOUT;
         }
-        let (ticket, upstream) = (share.ticket(), share.run);
+        let (ticket, upstream) = (assignment.ticket(), assignment.run);
         queue.in_flight.push_back(InFlight { key: key.clone(), place, ticket, run: upstream, sent: now, probed: None });
-        self.keys.insert((share.id, key.0.clone()), key.1);
-        Some((share, run))
+        self.keys.insert((assignment.id, key.0.clone()), key.1);
+        Some((assignment, run))
     }
 
     /// Ends the flight of a share that its holder has confirmed or returned.
@@ -220,7 +220,7 @@ impl<T: Copy + Eq> KeyQueues<T> {
     /// Whether a share is waiting or in flight.
     pub(super) fn contains(&self, key: &KeyId, id: EventId) -> bool {
         self.keys.contains_key(&(id, key.0.clone()))
-            || self.queues.get(key).is_some_and(|queue| queue.waiting.iter().any(|(_, share)| share.id == id))
+            || self.queues.get(key).is_some_and(|queue| queue.waiting.iter().any(|(_, assignment)| assignment.id == id))
     }
 
     /// Ends all pauses, and stops waiting for holders that are gone or stalled. Returns the shares that are no longer
@@ -245,15 +245,15 @@ impl<T: Copy + Eq> KeyQueues<T> {
         (abandoned, resumed)
     }
 
-    fn take_head(&mut self, key: &KeyId) -> Option<(Place, Share)> {
-        let (place, share) = self.queues.get_mut(key)?.waiting.pop_front()?;
+    fn take_head(&mut self, key: &KeyId) -> Option<(Place, Assignment)> {
+        let (place, assignment) = self.queues.get_mut(key)?.waiting.pop_front()?;
         let backlog = self.backlogs.get_mut(&key.0)?;
-        backlog.shares -= 1;
-        backlog.bytes -= share.event.as_bytes().len();
-        if backlog.shares == 0 {
+        backlog.assignments -= 1;
+        backlog.bytes -= assignment.event.as_bytes().len();
+        if backlog.assignments == 0 {
             self.backlogs.remove(&key.0);
         }
-        Some((place, share))
+        Some((place, assignment))
     }
 
     fn remove_if_empty(&mut self, key: &KeyId) {

@@ -1,7 +1,7 @@
 //! Members at restricted leaf brokers. Such a member is chosen only for events that its leaf may read, so that it
 //! takes nothing away from the other members.
 
-use super::{Groups, Taker};
+use super::{Consumer, Groups};
 use crate::LinkId;
 use crate::interest::Network;
 use crate::requests::Requests;
@@ -10,17 +10,17 @@ use std::sync::Arc;
 
 impl Groups {
     /// The members here that want an event and may read it, with their groups.
-    pub(super) fn readers_that_want(&mut self, event: &Event) -> Vec<(Arc<str>, Taker)> {
-        let wanting = self.wanted.that_want(event).into_iter().map(|(group, taker, _)| (group, taker));
-        let readers = wanting.filter(|(_, taker)| match taker {
-            Taker::Client(_) => true,
-            Taker::Leaf(link) => self.readable.get(link).into_iter().flatten().all(|filter| filter.matches(event)),
+    pub(super) fn matching_members(&mut self, event: &Event) -> Vec<(Arc<str>, Consumer)> {
+        let wanting = self.index.matches(event).into_iter().map(|(group, consumer, _)| (group, consumer));
+        let readers = wanting.filter(|(_, consumer)| match consumer {
+            Consumer::Client(_) => true,
+            Consumer::Leaf(link) => self.readable.get(link).into_iter().flatten().all(|filter| filter.matches(event)),
         });
         readers.collect()
     }
 
     /// Narrows a member's filter to the rights of its leaf, so that other brokers do not send the rest here. If the
-    /// result would be too large, the filter stays wider and [`Groups::readers_that_want`] checks each event.
+    /// result would be too large, the filter stays wider and [`Groups::matching_members`] checks each event.
     pub(super) fn readable_part(&self, link: LinkId, requested: &Filter) -> Filter {
         let rights = self.readable.get(&link).into_iter().flatten();
         rights.fold(requested.clone(), |filter, right| filter.and(right, &Limits::default()).unwrap_or(filter))
@@ -39,7 +39,7 @@ impl Groups {
         }
         self.readable.retain(|link, _| net.interest.leaves.has_link(*link));
         self.readable.insert(link, readable);
-        let names: Vec<Arc<str>> = self.here.keys().cloned().collect();
+        let names: Vec<Arc<str>> = self.local.keys().cloned().collect();
         for name in names {
             self.narrow_members(&name, link, net);
             self.rebalance(&name, requests, net);
@@ -47,19 +47,19 @@ impl Groups {
     }
 
     fn narrow_members(&mut self, name: &Arc<str>, link: LinkId, net: &mut Network) {
-        let taker = Taker::Leaf(link);
-        let wishes = self.here.get(name).map(|group| group.wishes_of(taker)).unwrap_or_default();
-        for (number, old) in wishes {
+        let consumer = Consumer::Leaf(link);
+        let filters = self.local.get(name).map(|group| group.filters_of(consumer)).unwrap_or_default();
+        for (number, old) in filters {
             let mut new = old.clone();
             new.filter = self.readable_part(link, &old.requested);
             // The new filter is announced first, so that the part that both have is never withdrawn.
             net.interest.update_member_filter(name, &new, true, &mut net.router, &mut net.cx);
             net.interest.update_member_filter(name, &old, false, &mut net.router, &mut net.cx);
-            let (id, key) = (net.cx.new_subscription_id(), (name.clone(), taker, number));
-            self.wanted.remove(&key);
-            self.wanted.insert(id, key, &Arc::new(new.filter.clone()));
-            if let Some(group) = self.here.get_mut(name) {
-                group.replace_wish(taker, number, new);
+            let (id, key) = (net.cx.new_subscription_id(), (name.clone(), consumer, number));
+            self.index.remove(&key);
+            self.index.insert(id, key, &Arc::new(new.filter.clone()));
+            if let Some(group) = self.local.get_mut(name) {
+                group.replace_filter(consumer, number, new);
             }
         }
     }

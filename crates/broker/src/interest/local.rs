@@ -4,7 +4,7 @@
 use super::Interests;
 use super::{Subscribed, announced};
 use crate::context::Context;
-use crate::envelope::without_mark;
+use crate::envelope::without_marker;
 use crate::routing::Router;
 use crate::{AnnouncedFilter, Changes, LinkId};
 use enroute_covering::{Forest, Joined, Merging, MergingConfig, Part, PredicateSummary, RootChange};
@@ -188,8 +188,9 @@ impl Interests {
     /// What the rest of the network wants has changed.
     pub(crate) fn remote_interest_changed(&mut self, changes: Changes, router: &mut Router, cx: &mut Context) {
         if self.leaves.are_quenched() || !self.watches.is_empty() {
-            let all =
-                |list: &[(AnnouncedFilter, _)]| list.iter().map(|(filter, _)| Arc::new(without_mark(filter))).collect();
+            let all = |list: &[(AnnouncedFilter, _)]| {
+                list.iter().map(|(filter, _)| Arc::new(without_marker(filter))).collect()
+            };
             let change = RootChange { added: all(&changes.added), removed: all(&changes.removed) };
             self.propagate_change(Source::Remote, &change, &RootChange::default(), router, cx);
         }

@@ -2,7 +2,7 @@
 
 use super::Interests;
 use crate::context::Context;
-use crate::envelope::{Mark, about};
+use crate::envelope::{GroupMarker, round_member_count};
 use crate::routing::Router;
 use enroute_covering::RootChange;
 use enroute_filter::{Conjunction, Filter};
@@ -20,7 +20,7 @@ pub(crate) struct MemberFilter {
     /// How many they are.
     pub(crate) members: usize,
     /// The attribute that orders their events.
-    pub(crate) by: Option<Arc<str>>,
+    pub(crate) ordering_key: Option<Arc<str>>,
 }
 
 /// The number of members for each group, ordering key and conjunction.
@@ -31,21 +31,27 @@ impl Interests {
     pub(crate) fn update_member_filter(
         &mut self,
         group: &Arc<str>,
-        MemberFilter { filter, members, by, .. }: &MemberFilter,
+        MemberFilter { filter, members, ordering_key, .. }: &MemberFilter,
         is_added: bool,
         router: &mut Router,
         cx: &mut Context,
     ) {
         let (mut marked, mut plain) = (RootChange::default(), RootChange::default());
-        let (broker, confirms) = (cx.identity.id, by.is_some());
-        let mark = |members| Mark { group: group.clone(), broker, members, by: by.clone(), confirms };
+        let (broker, confirms) = (cx.identity.id, ordering_key.is_some());
+        let mark = |members| GroupMarker {
+            group: group.clone(),
+            broker,
+            members,
+            ordering_key: ordering_key.clone(),
+            confirms,
+        };
         for conjunction in filter.conjunctions().iter().map(Conjunction::without_formulas) {
-            let wish = self.members.entry((group.clone(), by.clone(), conjunction.clone())).or_default();
+            let wish = self.members.entry((group.clone(), ordering_key.clone(), conjunction.clone())).or_default();
             let before =
                 std::mem::replace(wish, if is_added { *wish + members } else { wish.saturating_sub(*members) });
             let now = *wish;
             if now == 0 {
-                self.members.remove(&(group.clone(), by.clone(), conjunction.clone()));
+                self.members.remove(&(group.clone(), ordering_key.clone(), conjunction.clone()));
             }
             match (before, now) {
                 (0, 0) => {}
@@ -53,9 +59,9 @@ impl Interests {
                 (_, 0) => plain.removed.push(Arc::new(conjunction.clone())),
                 _ => {}
             }
-            let [before, now] = [before, now].map(about);
+            let [before, now] = [before, now].map(round_member_count);
             if before != now {
-                let on = |members| mark(members).put_on(&conjunction).filter(|_| members > 0).map(Arc::new);
+                let on = |members| mark(members).attach(&conjunction).filter(|_| members > 0).map(Arc::new);
                 marked.added.extend(on(now));
                 marked.removed.extend(on(before));
             }

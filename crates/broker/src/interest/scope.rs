@@ -202,8 +202,8 @@ impl Interests {
     /// Gives up the parts of the scope that have not been needed for long enough. A leaf broker needs them all as long
     /// as it keeps events, and any broker while it keeps some for readers: others would say nothing of what they want of
     /// these.
-    pub(crate) fn on_narrow(&mut self, keeps_stream: bool, router: &mut Router, cx: &mut Context) {
-        if keeps_stream || self.uplink.as_ref().is_some_and(Uplink::has_queued_events) {
+    pub(crate) fn on_narrow(&mut self, retains_events: bool, router: &mut Router, cx: &mut Context) {
+        if retains_events || self.uplink.as_ref().is_some_and(Uplink::has_queued_events) {
             return cx.timers.set(Timer::NarrowScope, Some(cx.now + cx.config.publish_wait));
         }
         for _ in 0..NARROWING_BATCH {

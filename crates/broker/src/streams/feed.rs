@@ -11,7 +11,7 @@ use super::replay::Target;
 use super::{FOREVER, event_id, gap_between};
 use crate::context::Context;
 use crate::context::Timer;
-use crate::envelope::{FeedRequest, Parcel};
+use crate::envelope::{FeedRequest, StreamMessage};
 use crate::envelope::{Origin, Stream};
 use crate::interest::Network;
 use crate::{BrokerId, ClientId, EventId, Gap, Position, Time};
@@ -21,7 +21,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// So many events are acknowledged at least, if they are not to be stored.
-const AT_ONCE: u64 = 256;
+const ACK_BATCH: u64 = 256;
 
 /// The shortest time between two feed requests for changed subscriptions. Each request joins all their filters.
 const REQUEST_INTERVAL: Duration = Duration::from_millis(250);
@@ -34,9 +34,9 @@ const MAX_FILTER_BYTES: usize = 32 << 10;
 #[derive(Debug, Default)]
 pub(super) struct Feed {
     /// Counts the feeds.
-    asked: u64,
+    number: u64,
     /// How much has come of the present one.
-    came: u64,
+    received: u64,
     acknowledged: u64,
     /// The source's downtime for the following events.
     downtime: Duration,
@@ -47,18 +47,18 @@ pub(super) struct Feed {
 }
 
 /// What a leaf is fed by, among the subscriptions that begin in the past. No client has such a number.
-fn feed_of(leaf: BrokerId) -> (ClientId, Arc<str>) {
+fn feed_key(leaf: BrokerId) -> (ClientId, Arc<str>) {
     (ClientId(leaf.0), "".into())
 }
 
 /// The part of the leaf broker.
 impl Streams {
     fn feed(&self, cx: &Context) -> Position {
-        Position { incarnation: cx.identity.incarnation, number: self.feed.asked }
+        Position { incarnation: cx.identity.incarnation, number: self.feed.number }
     }
 
     /// Adapts the feed to changed durable subscriptions. Changes in quick succession share one request.
-    pub(crate) fn ask_for_feed(&mut self, net: &mut Network) {
+    pub(crate) fn update_feed(&mut self, net: &mut Network) {
         if net.interest.uplink.is_none() {
             return;
         }
@@ -66,8 +66,8 @@ impl Streams {
             net.cx.timers.start(Timer::RequestFeed, net.cx.now + NARROWING_DELAY);
         } else if net.cx.now < self.feed.next_request {
             // The current feed must stop now: it would move the positions past events that only the new filter matches.
-            let Feed { asked, next_request, .. } = self.feed;
-            self.feed = Feed { asked: asked + 1, next_request, ..Feed::default() };
+            let Feed { number, next_request, .. } = self.feed;
+            self.feed = Feed { number: number + 1, next_request, ..Feed::default() };
             net.cx.timers.set(Timer::RequestFeed, Some(next_request));
         } else {
             self.restart_feed(net);
@@ -77,34 +77,34 @@ impl Streams {
     /// Requests a new feed, which continues after the positions that this leaf has reached.
     pub(crate) fn restart_feed(&mut self, net: &mut Network) {
         net.cx.timers.set(Timer::RequestFeed, None);
-        if !self.storage.has_durable_subscriptions() && self.feed.asked == 0 {
+        if !self.storage.has_durable_subscriptions() && self.feed.number == 0 {
             return;
         }
         let filter =
-            Some(self.storage.wanted_durably(&net.cx)).filter(|filter| filter.to_bytes().len() <= MAX_FILTER_BYTES);
+            Some(self.storage.durable_filter(&net.cx)).filter(|filter| filter.to_bytes().len() <= MAX_FILTER_BYTES);
         let filter = filter.unwrap_or_else(Filter::always);
         self.feed = Feed {
-            asked: self.feed.asked + 1,
+            number: self.feed.number + 1,
             is_unfiltered: filter == Filter::always(),
             next_request: net.cx.now + REQUEST_INTERVAL,
             ..Feed::default()
         };
-        let read = self.readings.iter().filter(|((_, stream), _)| *stream == Stream::Durable);
-        let after = read.map(|((source, _), reading)| (*source, reading.reached())).collect();
+        let read = self.cursors.iter().filter(|((_, stream), _)| *stream == Stream::Durable);
+        let after = read.map(|((source, _), cursor)| (*source, cursor.offset())).collect();
         // Once this leaf has had a position for every source, all events of any other source are new to it. Until then
         // only the clock keeps out events that are older than the subscriptions.
-        let has_positions = self.readings.contains_key(&net.cx.own_stream(Stream::Durable));
+        let has_positions = self.cursors.contains_key(&net.cx.own_stream(Stream::Durable));
         let since = if has_positions {
             self.first_contact_span(&net.cx)
         } else {
             self.storage.interested_since(&net.cx).min(FOREVER)
         };
-        let parcel = Parcel::Feed(FeedRequest { feed: self.feed(&net.cx), since, after, filter });
-        net.interest.send_stream_message_up(parcel.to_bytes(Stream::Durable, None), &mut net.cx);
+        let message = StreamMessage::Feed(FeedRequest { feed: self.feed(&net.cx), since, after, filter });
+        net.interest.send_stream_message_up(message.to_bytes(Stream::Durable, None), &mut net.cx);
     }
 
     /// An event has come for the durable subscriptions here.
-    pub(super) fn on_fed(
+    pub(super) fn on_feed_event(
         &mut self,
         id: EventId,
         (feed, number): (Position, u64),
@@ -118,18 +118,18 @@ impl Streams {
         let (origin, at) = ((id.origin, Stream::Durable), Position::from(id));
         if id.origin == net.cx.identity.id {
             self.advance(origin, at);
-            self.store_reached(&mut net.cx);
+            self.store_cursors(&mut net.cx);
         } else if at == Position::default() {
             self.feed.downtime = age;
         } else if self.advance(origin, at) {
             // A message without an event carries only a position.
             if let Ok(event) = Event::from_bytes(event, &net.cx.config.limits) {
                 let (latest, age) = (net.cx.latest_publish_time(age), age.saturating_add(self.feed.downtime));
-                self.storage.keep_late_for_durable(id, Some(Stream::Durable), &event, latest, age, &mut net.cx);
+                self.storage.store_late_for_durable(id, Some(Stream::Durable), &event, latest, age, &mut net.cx);
             }
             self.storage.store_new_stream(origin, at, &mut net.cx);
         }
-        self.acknowledge_feed(AT_ONCE, net);
+        self.acknowledge_feed(ACK_BATCH, net);
     }
 
     /// Whether something is the next of the present feed. If something is missing before it, all of that is asked for again.
@@ -137,53 +137,54 @@ impl Streams {
         if feed != self.feed(&net.cx) {
             return false;
         }
-        if number != self.feed.came + 1 {
+        if number != self.feed.received + 1 {
             self.restart_feed(net);
             return false;
         }
-        self.feed.came = number;
+        self.feed.received = number;
         true
     }
 
     /// Events for the durable subscriptions here cannot be had any more.
-    pub(super) fn on_missing(&mut self, place: (Position, u64), after: Position, until: EventId, net: &mut Network) {
+    pub(super) fn on_feed_gap(&mut self, place: (Position, u64), after: Position, until: EventId, net: &mut Network) {
         if !self.is_next(place, net) {
             return;
         }
         let (origin, resume) = ((until.origin, Stream::Durable), Position::from(until));
         let gap = if resume == Position::default() {
-            let reached = self.readings.get(&origin).map(|reading| reading.reached());
-            let gap = Gap::unreachable(event_id(origin.0, reached.unwrap_or_default()));
+            let offset = self.cursors.get(&origin).map(|cursor| cursor.offset());
+            let gap = Gap::unreachable(event_id(origin.0, offset.unwrap_or_default()));
             // Every new feed repeats the report.
             Some(gap).filter(|gap| !self.storage.log_history().was_unreachable(gap.after))
         } else if resume < after {
-            self.read_after(origin, resume);
+            self.set_cursor(origin, resume);
             Some(gap_between(origin.0, after, resume))
         } else {
             self.advance(origin, resume).then(|| gap_between(origin.0, after, resume))
         };
         if let Some(gap) = gap {
             net.cx.counters.gaps += 1;
-            self.keep_gap_and_positions(gap, &mut net.cx);
+            self.store_gap_and_cursors(gap, &mut net.cx);
         }
-        self.acknowledge_feed(AT_ONCE, net);
+        self.acknowledge_feed(ACK_BATCH, net);
     }
 
     /// Asks for more when the disk has kept up, and so many events at least have come.
     pub(crate) fn acknowledge_feed(&mut self, least: u64, net: &mut Network) {
-        let Feed { came, acknowledged, .. } = self.feed;
-        if came >= acknowledged + least && !self.storage.is_storing_much(&net.cx) {
-            self.feed.acknowledged = came;
-            let upto = Position { number: came, ..self.feed(&net.cx) };
-            net.interest.send_stream_message_up(Parcel::Taken { upto }.to_bytes(Stream::Durable, None), &mut net.cx);
+        let Feed { received, acknowledged, .. } = self.feed;
+        if received >= acknowledged + least && !self.storage.is_disk_behind(&net.cx) {
+            self.feed.acknowledged = received;
+            let upto = Position { number: received, ..self.feed(&net.cx) };
+            net.interest
+                .send_stream_message_up(StreamMessage::Ack { upto }.to_bytes(Stream::Durable, None), &mut net.cx);
         }
     }
 
     /// All of a stream is here up to a position. False if it was before.
     fn advance(&mut self, origin: Origin, at: Position) -> bool {
-        let is_new = self.readings.get(&origin).is_none_or(|reading| reading.reached() < at);
+        let is_new = self.cursors.get(&origin).is_none_or(|cursor| cursor.offset() < at);
         if is_new {
-            self.read_after(origin, at);
+            self.set_cursor(origin, at);
         }
         is_new
     }
@@ -194,16 +195,16 @@ impl Streams {
     /// A leaf broker asks to be fed, in place of what it has asked for before.
     pub(super) fn feed_leaf(&mut self, leaf: BrokerId, request: FeedRequest, net: &mut Network) {
         let FeedRequest { feed, since, after, filter } = request;
-        let key = feed_of(leaf);
+        let key = feed_key(leaf);
         self.end_replay(&key, net);
         if !filter.conjunctions().is_empty() {
             self.begin_replay(&key, Target::Feed(leaf, feed), filter, (since, after), net);
-            self.read_back(&key, net);
+            self.resume_replay(&key, net);
         }
     }
 
-    pub(super) fn on_feed_taken(&mut self, leaf: BrokerId, upto: Position, net: &mut Network) {
-        let key = feed_of(leaf);
+    pub(super) fn on_feed_ack(&mut self, leaf: BrokerId, upto: Position, net: &mut Network) {
+        let key = feed_key(leaf);
         let upto = Position { incarnation: key.0.0, ..upto };
         self.acknowledge_replay(&key, upto, net);
     }

@@ -25,10 +25,10 @@
 //! 9. No wall clock decides what a durable subscription gets. After a restart, a reader asks a source that it has never
 //!    read for everything, and a source's downtime counts only towards an event's age.
 
-mod answer;
 mod durable;
 mod feed;
 mod leaf_proxy;
+mod response;
 
 mod positions;
 mod publish;
@@ -38,21 +38,21 @@ mod replay;
 mod source;
 mod unreachable;
 
-pub(crate) use answer::Answer;
+pub(crate) use response::Response;
 
 use crate::common::PublicationQueue;
 use crate::context::Context;
 use crate::context::Timers;
-use crate::envelope::{Origin, Parcel, Stream, StreamEnvelope};
+use crate::envelope::{Origin, Stream, StreamEnvelope, StreamMessage};
 use crate::interest::Network;
 use crate::recipients::Recipients;
 use crate::routing::ScopeView;
 use crate::{BrokerId, ClientId, EventId, Gap, Position, ReliableStatus, RequestId, Time};
 use durable::Storage;
 use feed::Feed;
-use leaf_proxy::Below;
+use leaf_proxy::LeafProxy;
 
-use reader::Reading;
+use reader::Cursor;
 use relay::Relays;
 use replay::Replays;
 use smallvec::smallvec;
@@ -115,14 +115,14 @@ pub(crate) struct Streams {
     /// The log and the durable subscriptions.
     pub(crate) storage: Storage,
     sources: Sources,
-    below: Below,
+    leaf_proxy: LeafProxy,
     feed: Feed,
-    readings: BTreeMap<Origin, Reading>,
+    cursors: BTreeMap<Origin, Cursor>,
     /// The streams of leaf brokers by who speaks for them.
-    spoken_for: BTreeSet<(BrokerId, Origin)>,
+    by_proxy: BTreeSet<(BrokerId, Origin)>,
     replays: Replays,
     /// Reliable publications that wait until readers have acknowledged enough of the stream.
-    for_room: PublicationQueue<(ClientId, RequestId)>,
+    publications: PublicationQueue<(ClientId, RequestId)>,
     relays: Relays,
     /// When readers are reminded of what they have not taken.
     reminders: Timers<(BrokerId, Origin)>,
@@ -135,8 +135,8 @@ impl Streams {
     }
 
     /// All of a stream has been read up to a position, in an earlier life.
-    pub(crate) fn read_after(&mut self, origin: Origin, reached: Position) {
-        self.readings.insert(origin, Reading::after(reached));
+    pub(crate) fn set_cursor(&mut self, origin: Origin, offset: Position) {
+        self.cursors.insert(origin, Cursor::after(offset));
     }
 
     /// Whether some durable subscriptions are older than this run of the broker.
@@ -145,16 +145,16 @@ impl Streams {
     }
 
     /// The own durable events are in the log up to a position.
-    pub(crate) fn go_on_behind(&mut self, stored: Position, cx: &Context) {
+    pub(crate) fn resume_after(&mut self, stored: Position, cx: &Context) {
         let (own, running) = (cx.own_stream(Stream::Durable), cx.uptime());
-        self.sources[own].gone = Some((stored, running));
+        self.sources[own].evicted = Some((stored, running));
     }
 
     /// Offers this broker's durable stream even if the log has no event of it, so that its readers get a gap.
     pub(crate) fn resume_own_stream(&mut self, net: &mut Network) {
         let own = net.cx.own_stream(Stream::Durable);
-        if self.sources[own].gone.is_none() {
-            self.go_on_behind(self.storage.last_stored(), &net.cx);
+        if self.sources[own].evicted.is_none() {
+            self.resume_after(self.storage.last_stored(), &net.cx);
             self.move_past_log_gaps(&net.cx);
             net.interest.widen_scope_to_anything(&mut net.router, &mut net.cx);
             self.invite_all(own, net);
@@ -162,79 +162,90 @@ impl Streams {
     }
 
     /// Something about a stream has come from another broker. If that is a leaf broker's, it is named.
-    pub(crate) fn on_parcel(
+    pub(crate) fn on_message(
         &mut self,
         id: EventId,
-        StreamEnvelope { stream, named, parcel }: StreamEnvelope,
+        StreamEnvelope { stream, named, message }: StreamEnvelope,
         local: &mut Recipients,
         net: &mut Network,
     ) {
         let from = id.origin;
         let theirs = (named.unwrap_or(from), stream);
         let asked = (named.unwrap_or(net.cx.identity.id), stream);
-        let is_asked = matches!(parcel, Parcel::Ask { .. } | Parcel::Taken { .. } | Parcel::Replay { .. });
-        if is_asked && named.is_some() && self.sources[asked].gone.is_none() {
-            if let Parcel::Ask { invitation, .. } = parcel {
-                self.send_parcel(from, asked, &Parcel::Away { invitation }, net);
+        let is_asked = matches!(
+            message,
+            StreamMessage::Fetch { .. } | StreamMessage::Ack { .. } | StreamMessage::ReplayFetch { .. }
+        );
+        if is_asked && named.is_some() && self.sources[asked].evicted.is_none() {
+            if let StreamMessage::Fetch { invitation, .. } = message {
+                self.send_message(from, asked, &StreamMessage::ProxyEnded { invitation }, net);
             }
             return;
         }
-        if matches!(parcel, Parcel::Ask { .. }) && asked == net.cx.own_stream(Stream::Durable) {
+        if matches!(message, StreamMessage::Fetch { .. }) && asked == net.cx.own_stream(Stream::Durable) {
             // The reader knows a stream that this log does not: it was restored from before the stream's first event.
             self.resume_own_stream(net);
         }
-        match parcel {
-            Parcel::Invite { invitation } => self.on_invitation(theirs, from, invitation, local, net),
-            Parcel::Ask { invitation, question, after, since } => {
-                self.on_question((from, asked), invitation, question, (after, since), net);
+        match message {
+            StreamMessage::Invite { invitation } => self.on_invitation(theirs, from, invitation, local, net),
+            StreamMessage::Fetch { invitation, fetch_id, after, since } => {
+                self.on_fetch((from, asked), invitation, fetch_id, (after, since), net);
             }
-            Parcel::Live { previous, event } => self.on_live_event(id, stream, previous, event, local, net),
-            Parcel::Step(step) => self.on_step(theirs, step, local, net),
-            Parcel::Taken { upto } => self.on_taken(from, asked, upto, local, net),
-            Parcel::Replay { question, after, since, filter } => {
-                self.answer_replay((from, asked), question, (after, since), filter, net);
+            StreamMessage::Live { previous, event } => self.on_live_event(id, stream, previous, event, local, net),
+            StreamMessage::FetchResponse(part) => self.on_fetch_response(theirs, part, local, net),
+            StreamMessage::Ack { upto } => self.on_ack(from, asked, upto, local, net),
+            StreamMessage::ReplayFetch { fetch_id, after, since, filter } => {
+                self.on_replay_fetch((from, asked), fetch_id, (after, since), filter, net);
             }
-            Parcel::Replayed(step) => self.on_replayed(step, net),
-            Parcel::Away { invitation } => self.on_away(theirs, invitation, net),
+            StreamMessage::ReplayResponse(part) => self.on_replay_response(part, net),
+            StreamMessage::ProxyEnded { invitation } => self.on_proxy_ended(theirs, invitation, net),
             // Only leaf brokers and their parents say so.
-            Parcel::Offer { .. }
-            | Parcel::Feed(_)
-            | Parcel::Fed { .. }
-            | Parcel::Missing { .. }
-            | Parcel::Relay(_)
-            | Parcel::RelayTaken { .. }
-            | Parcel::RelayStatus { .. } => net.cx.counters.strays += 1,
+            StreamMessage::Offer { .. }
+            | StreamMessage::Feed(_)
+            | StreamMessage::FeedEvent { .. }
+            | StreamMessage::FeedGap { .. }
+            | StreamMessage::Relay(_)
+            | StreamMessage::RelayAck { .. }
+            | StreamMessage::RelayStatus { .. } => net.cx.counters.strays += 1,
         }
     }
 
     pub(crate) fn reliable_status(&self, net: &Network) -> ReliableStatus {
-        let in_reach = |broker: &BrokerId| net.router.topology().route(*broker).is_some();
+        let is_reachable = |broker: &BrokerId| net.router.topology().route(*broker).is_some();
         // Where nobody publishes any more and nothing is kept, there is nothing to ask for until that changes.
         let publishes = |broker: BrokerId| *net.router.topology().scope(broker) != ScopeView::Nobody;
-        let asking = |(origin, reading): &(&Origin, &Reading)| {
-            let speaker = reading.speaker().unwrap_or(origin.0);
-            reading.asks() && in_reach(&speaker) && publishes(speaker)
+        let asking = |(origin, cursor): &(&Origin, &Cursor)| {
+            let proxy = cursor.proxy().unwrap_or(origin.0);
+            cursor.needs_fetch() && is_reachable(&proxy) && publishes(proxy)
         };
-        let asking = self.readings.iter().filter(asking).count() as u64;
-        let [reliable, durable] = Stream::ALL.map(|stream| self.sources[net.cx.own_stream(stream)].status(in_reach));
+        let asking = self.cursors.iter().filter(asking).count() as u64;
+        let [reliable, durable] =
+            Stream::ALL.map(|stream| self.sources[net.cx.own_stream(stream)].status(is_reachable));
         ReliableStatus { asking, behind: reliable.behind + durable.behind, ..reliable }
     }
 
     /// Sends something that is no new event to one broker, if there is a path; who lacks it asks.
-    fn send_parcel(&mut self, to: BrokerId, origin: Origin, parcel: &Parcel, net: &mut Network) {
+    fn send_message(&mut self, to: BrokerId, origin: Origin, message: &StreamMessage, net: &mut Network) {
         let id = net.cx.next_control_id();
-        self.send_to_one(to, id, origin, parcel, net);
+        self.send_to_one(to, id, origin, message, net);
     }
 
-    fn send_to_one(&mut self, to: BrokerId, id: EventId, (source, stream): Origin, parcel: &Parcel, net: &mut Network) {
+    fn send_to_one(
+        &mut self,
+        to: BrokerId,
+        id: EventId,
+        (source, stream): Origin,
+        message: &StreamMessage,
+        net: &mut Network,
+    ) {
         if net.interest.uplink.is_some() {
-            net.interest.send_stream_frame_up(id, parcel.to_bytes(stream, Some(to)), &mut net.cx);
+            net.interest.send_stream_frame_up(id, message.to_bytes(stream, Some(to)), &mut net.cx);
             return;
         }
         let leaf = (source != net.cx.identity.id && source != to).then_some(source);
-        let body = parcel.to_bytes(stream, leaf);
+        let body = message.to_bytes(stream, leaf);
         if to == net.cx.identity.id {
-            self.below.loopback.push_back((id, body));
+            self.leaf_proxy.loopback.push_back((id, body));
         } else if net.router.topology().route(to).is_some() {
             net.router.send_to(smallvec![to], id, body, &mut net.cx);
         }

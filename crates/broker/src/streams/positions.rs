@@ -2,16 +2,16 @@
 //!
 //! A position names an incarnation and a number in it. After a restore from an older copy, with an emptied data
 //! directory, or beside a clone, a reader can hold a position that this log never had. A repaired log also has ranges
-//! that are known to be lost. Both get a [`Then::Lost`](crate::envelope::Then::Lost) step, which leads to the position
+//! that are known to be lost. Both get a [`FetchStatus::Gap`](crate::envelope::FetchStatus::Gap) step, which leads to the position
 //! where the log continues. That position is lower than the reader's if the source's clock has gone back as well.
 
-use super::Answer;
+use super::Response;
 use super::Streams;
 use crate::context::Context;
 use crate::envelope::Stream;
-use crate::envelope::{Age, Then};
+use crate::envelope::{Age, FetchStatus};
 use crate::interest::Network;
-use crate::streams::durable::{Found, Read};
+use crate::streams::durable::{ReadPurpose, ReadResult};
 use crate::{After, BrokerId, Position};
 use std::ops::Bound::{Excluded, Unbounded};
 
@@ -26,11 +26,11 @@ pub(super) struct Probe {
 
 impl Streams {
     /// Whether some broker has offered a source's durable events and can be asked for them now.
-    pub(crate) fn has_speaker_in_reach(&self, source: BrokerId, net: &Network) -> bool {
+    pub(crate) fn can_fetch_from(&self, source: BrokerId, net: &Network) -> bool {
         let origin = (source, Stream::Durable);
-        match self.readings.get(&origin).and_then(|reading| reading.speaker()) {
-            Some(speaker) if speaker == net.cx.identity.id => self.sources[origin].gone.is_some(),
-            Some(speaker) => net.router.topology().route(speaker).is_some(),
+        match self.cursors.get(&origin).and_then(|cursor| cursor.proxy()) {
+            Some(proxy) if proxy == net.cx.identity.id => self.sources[origin].evicted.is_some(),
+            Some(proxy) => net.router.topology().route(proxy).is_some(),
             None => false,
         }
     }
@@ -47,20 +47,20 @@ impl Streams {
 
     /// Reports a gap if an answer about a local stream starts at an unknown position or in a lost range, and moves the
     /// answer past it.
-    pub(super) fn skip_lost_positions(&mut self, answer: &mut Answer, net: &mut Network) {
-        let (at, current) = (answer.at, net.cx.identity.incarnation);
-        let is_durable = answer.origin.1 == Stream::Durable;
+    pub(super) fn skip_lost_positions(&mut self, response: &mut Response, net: &mut Network) {
+        let (at, current) = (response.at, net.cx.identity.incarnation);
+        let is_durable = response.origin.1 == Stream::Durable;
         if at.incarnation > current || (is_durable && self.is_unknown_position(at, &net.cx)) {
             let later = self.storage.log_history().incarnations.range((Excluded(at.incarnation), Unbounded)).next();
             let incarnation = later.map_or(current, |(incarnation, _)| *incarnation);
             if is_durable && let Some(end) = self.end_of_run_beside(at.incarnation, incarnation, &net.cx) {
                 // The reader has followed a clone, and may lack any event that this broker published meanwhile.
-                self.answer_lost(answer, end, Age::default(), net);
+                self.respond_with_gap(response, end, Age::default(), net);
             }
-            self.answer_lost(answer, Position { incarnation, number: 0 }, Age::default(), net);
+            self.respond_with_gap(response, Position { incarnation, number: 0 }, Age::default(), net);
         }
-        while is_durable && let Some(until) = self.end_of_log_gap_at(answer.at) {
-            self.answer_lost(answer, until, self.age_of_log_gaps(&net.cx), net);
+        while is_durable && let Some(until) = self.end_of_log_gap_at(response.at) {
+            self.respond_with_gap(response, until, self.age_of_log_gaps(&net.cx), net);
         }
     }
 
@@ -82,7 +82,7 @@ impl Streams {
 
     fn is_unknown_position(&self, at: Position, cx: &Context) -> bool {
         let history = self.storage.log_history();
-        let has_stream = self.sources[cx.own_stream(Stream::Durable)].gone.is_some();
+        let has_stream = self.sources[cx.own_stream(Stream::Durable)].evicted.is_some();
         let has_log = has_stream || !history.incarnations.is_empty();
         at.number > 0 && self.end_of_log_gap_at(at).is_none() && !(has_log && history.may_contain(at))
     }
@@ -99,15 +99,16 @@ impl Streams {
 
     /// Ends an answer if a lost range lies before `next`, and returns whether it did. The reader's next request starts
     /// at the range. Brokers that speak for a leaf handle a loss correctly only at the start of an answer.
-    pub(super) fn stops_at_log_gap(&mut self, answer: &mut Answer, next: Position, net: &mut Network) -> bool {
-        if answer.origin != net.cx.own_stream(Stream::Durable) || answer.at == Position::default() {
+    pub(super) fn stops_at_log_gap(&mut self, response: &mut Response, next: Position, net: &mut Network) -> bool {
+        if response.origin != net.cx.own_stream(Stream::Durable) || response.at == Position::default() {
             return false;
         }
-        let Some((after, _)) = self.storage.log_history().next_gap(answer.at).filter(|(after, _)| *after < next) else {
+        let Some((after, _)) = self.storage.log_history().next_gap(response.at).filter(|(after, _)| *after < next)
+        else {
             return false;
         };
-        answer.at = answer.at.max(after);
-        self.end_answer(answer, Then::More, net);
+        response.at = response.at.max(after);
+        self.end_response(response, FetchStatus::HasMore, net);
         true
     }
 
@@ -115,29 +116,29 @@ impl Streams {
     /// read first, and otherwise the answer, which continues with `found`.
     pub(super) fn check_window_start(
         &mut self,
-        mut answer: Answer,
-        found: &Found,
+        mut response: Response,
+        found: &ReadResult,
         net: &mut Network,
-    ) -> Option<Answer> {
+    ) -> Option<Response> {
         let first = found.entries.first().map(|entry| entry.at).filter(|_| found.lost.is_none());
-        let read_after = match answer.probe.take() {
+        let set_cursor = match response.probe.take() {
             Some(probe) if first == Some(probe.first) => {
-                self.answer_lost(&mut answer, probe.until, self.age_of_log_gaps(&net.cx), net);
-                return Some(answer);
+                self.respond_with_gap(&mut response, probe.until, self.age_of_log_gaps(&net.cx), net);
+                return Some(response);
             }
             Some(probe) => {
-                answer.at = Position { number: probe.first.number.saturating_sub(1), ..probe.first };
-                answer.at
+                response.at = Position { number: probe.first.number.saturating_sub(1), ..probe.first };
+                response.at
             }
             None => {
-                let Some(first) = first.filter(|_| answer.at == Position::default()) else { return Some(answer) };
+                let Some(first) = first.filter(|_| response.at == Position::default()) else { return Some(response) };
                 let ends = self.storage.log_history().gaps.values().copied();
-                let Some(until) = ends.filter(|until| *until < first).max() else { return Some(answer) };
-                answer.probe = Some(Probe { until, first });
+                let Some(until) = ends.filter(|until| *until < first).max() else { return Some(response) };
+                response.probe = Some(Probe { until, first });
                 until
             }
         };
-        self.storage.fetch(Read::Answer(answer), After::Position(read_after), &mut net.cx);
+        self.storage.fetch(ReadPurpose::Response(response), After::Position(set_cursor), &mut net.cx);
         None
     }
 }

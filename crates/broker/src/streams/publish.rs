@@ -3,7 +3,7 @@
 
 use super::Streams;
 use crate::context::Timer;
-use crate::envelope::{Stream, largest_event};
+use crate::envelope::{Stream, max_event_bytes};
 use crate::interest::Network;
 use crate::recipients::Recipients;
 use crate::subscribers::{ANY_TIME, DeliveryCounts};
@@ -13,41 +13,41 @@ use enroute_filter::Event;
 
 impl Streams {
     /// Publishes a reliable event, or queues it until the stream has room.
-    pub(crate) fn publish_when_there_is_room(
+    pub(crate) fn publish_reliable(
         &mut self,
         publisher: (ClientId, RequestId),
         event: &Event,
         local: &mut Recipients,
         net: &mut Network,
     ) -> Result<(), Refusal> {
-        if event.as_bytes().len() > largest_event() {
-            return Err(Refusal::Limit { what: "bytes of a reliable event".into(), limit: largest_event() as u64 });
+        if event.as_bytes().len() > max_event_bytes() {
+            return Err(Refusal::Limit { what: "bytes of a reliable event".into(), limit: max_event_bytes() as u64 });
         }
-        if self.for_room.is_empty() && self.make_room(event, net) {
-            self.publish_reliably(publisher, event, local, net);
+        if self.publications.is_empty() && self.make_room(event, net) {
+            self.publish_now(publisher, event, local, net);
             return Ok(());
         }
-        self.for_room.push(publisher, event, net.cx.now, &net.cx.config)?;
+        self.publications.push(publisher, event, net.cx.now, &net.cx.config)?;
         net.cx.timers.start(Timer::StreamBufferDeadline, net.cx.now + net.cx.config.publish_wait);
         Ok(())
     }
 
     /// Publishes the queued reliable events for which there is room, or whose deadline has passed.
-    pub(crate) fn publish_waiting_for_room(&mut self, local: &mut Recipients, net: &mut Network) {
-        while let Some((event, deadline)) = self.for_room.front() {
+    pub(crate) fn publish_queued(&mut self, local: &mut Recipients, net: &mut Network) {
+        while let Some((event, deadline)) = self.publications.front() {
             if !self.make_room(&event, net) {
                 if net.cx.now < deadline {
                     break;
                 }
                 self.stop_waiting_for_readers(&net.cx);
             }
-            let Some(publisher) = self.for_room.pop() else { break };
-            self.publish_reliably(publisher, &event, local, net);
+            let Some(publisher) = self.publications.pop() else { break };
+            self.publish_now(publisher, &event, local, net);
         }
-        net.cx.timers.set(Timer::StreamBufferDeadline, self.for_room.deadline());
+        net.cx.timers.set(Timer::StreamBufferDeadline, self.publications.deadline());
     }
 
-    fn publish_reliably(
+    fn publish_now(
         &mut self,
         publisher: (ClientId, RequestId),
         event: &Event,
@@ -57,13 +57,13 @@ impl Streams {
         let id = net.cx.next_event_id();
         let here = self.deliver(id, event, None, local, net);
         let beyond = self.publish_in_stream(Stream::Reliable, id, event, net)
-            + local.groups.share_out(id, event, &mut local.requests, net).copies;
+            + local.groups.assign(id, event, &mut local.requests, net).copies;
         net.cx.send_receipt(publisher, id, here.leaves.copies + beyond, true);
     }
 
     /// The number of reliable publications that wait for room.
-    pub(crate) fn waiting_for_room(&self) -> usize {
-        self.for_room.len()
+    pub(crate) fn queued_publications(&self) -> usize {
+        self.publications.len()
     }
 
     /// Hands an event to the clients and the leaves that want it, but not back to where it came from.
@@ -75,9 +75,10 @@ impl Streams {
         local: &mut Recipients,
         net: &mut Network,
     ) -> DeliveryCounts {
-        let durable = match self.is_gathering() {
+        let durable = match self.has_durable_consumers() {
             true => {
-                self.storage.keep_for_durable(id, None, event, &mut net.cx) + self.hand_to_replays(id, None, event, net)
+                self.storage.store_for_durable(id, None, event, &mut net.cx)
+                    + self.deliver_to_replays(id, None, event, net)
             }
             false => 0,
         };
@@ -85,12 +86,12 @@ impl Streams {
     }
 
     /// Whether anybody here takes events that must not be missed.
-    fn is_gathering(&self) -> bool {
+    fn has_durable_consumers(&self) -> bool {
         self.storage.has_durable_subscriptions() || self.replays.has_replays()
     }
 
     /// An event passes on its way up, with others to follow it: those here and below get it like any event.
-    pub(crate) fn deliver_in_passing(
+    pub(crate) fn deliver_in_transit(
         &mut self,
         link: LinkId,
         id: EventId,

@@ -5,7 +5,7 @@ use super::{FOREVER, gap_between};
 use crate::common::Backoff;
 use crate::context::Context;
 use crate::context::Timer;
-use crate::envelope::{Age, Origin, Parcel, Step, Stream, Then};
+use crate::envelope::{Age, FetchResponse, FetchStatus, Origin, Stream, StreamMessage};
 use crate::interest::Network;
 use crate::recipients::Recipients;
 use crate::{BrokerId, EventId, Notice, Output, Position, Time};
@@ -14,29 +14,29 @@ use enroute_filter::Event;
 use std::time::Duration;
 
 /// What has been taken is said after this, for all events that have come by then.
-const TAKEN: Duration = Duration::from_millis(200);
+const ACK_DELAY: Duration = Duration::from_millis(200);
 /// It is said at once when so many bytes have come.
-const TAKEN_BYTES: usize = 1 << 20;
+const ACK_THRESHOLD_BYTES: usize = 1 << 20;
 
 /// How far the stream of one source has been read.
 #[derive(Debug)]
-pub(super) struct Reading {
+pub(super) struct Cursor {
     /// Whom to ask: the source itself, or who speaks for it if it is a leaf broker; none while nobody does.
-    speaker: Option<BrokerId>,
+    proxy: Option<BrokerId>,
     /// The last that has come; its number is 0 if none has in the present life of the source.
     invitation: Position,
     /// The last life of the source that has invited.
     invited_in: u64,
     /// All that is for this broker has come up to here. It outlives every doubt: nothing comes twice.
-    reached: Position,
+    offset: Position,
     /// Whether something may be missing: live events do not count then.
-    in_doubt: bool,
+    needs_catch_up: bool,
     /// Counts the questions.
-    asked: u64,
+    last_fetch: u64,
     /// Answers to earlier questions do not count.
-    valid: u64,
+    first_valid_fetch: u64,
     /// When the next question follows if no answer comes.
-    again: Backoff,
+    retry: Backoff,
     /// Bytes since it was last said what has been taken.
     bytes: usize,
     /// The source's downtime for the following events, and the question whose answer announced it.
@@ -51,22 +51,22 @@ pub(super) struct Reading {
     pub(super) is_outage_counted: bool,
 }
 
-impl Reading {
+impl Cursor {
     /// Of a stream that may be missing anything after a position.
-    pub(super) fn after(reached: Position) -> Reading {
-        Reading {
-            speaker: None,
+    pub(super) fn after(offset: Position) -> Cursor {
+        Cursor {
+            proxy: None,
             invitation: Position::default(),
-            invited_in: reached.incarnation,
-            reached,
-            in_doubt: true,
-            asked: 0,
-            valid: 1,
-            again: Backoff::INITIAL,
+            invited_in: offset.incarnation,
+            offset,
+            needs_catch_up: true,
+            last_fetch: 0,
+            first_valid_fetch: 1,
+            retry: Backoff::INITIAL,
             bytes: 0,
             downtime: Default::default(),
             lower_invitation: None,
-            has_been_live: reached != Position::default(),
+            has_been_live: offset != Position::default(),
             is_given_up: false,
             is_outage_counted: false,
         }
@@ -86,24 +86,24 @@ impl Reading {
         }
     }
 
-    pub(super) fn speaker(&self) -> Option<BrokerId> {
-        self.speaker
+    pub(super) fn proxy(&self) -> Option<BrokerId> {
+        self.proxy
     }
 
     /// All that is for this broker has come up to here.
-    pub(super) fn reached(&self) -> Position {
-        self.reached
+    pub(super) fn offset(&self) -> Position {
+        self.offset
     }
 
     /// Whether it has something to ask of a source that has a stream.
-    pub(super) fn asks(&self) -> bool {
-        self.in_doubt && self.invitation.number > 0 && self.speaker.is_some()
+    pub(super) fn needs_fetch(&self) -> bool {
+        self.needs_catch_up && self.invitation.number > 0 && self.proxy.is_some()
     }
 
-    fn doubt(&mut self) {
-        self.in_doubt = true;
-        self.valid = self.asked + 1;
-        self.again = Backoff::INITIAL;
+    fn resync(&mut self) {
+        self.needs_catch_up = true;
+        self.first_valid_fetch = self.last_fetch + 1;
+        self.retry = Backoff::INITIAL;
     }
 }
 
@@ -113,86 +113,92 @@ impl Streams {
     pub(super) fn on_invitation(
         &mut self,
         origin: Origin,
-        speaker: BrokerId,
+        proxy: BrokerId,
         invitation: Position,
         local: &Recipients,
         net: &mut Network,
     ) {
         let present = net.router.topology().incarnation(origin.0);
         // Its link state may come later.
-        self.end_reading(origin.0, invitation.incarnation, local, &mut net.cx);
-        if !self.readings.contains_key(&origin) && self.readings.len() >= 2 * net.cx.config.brokers {
+        self.end_reliable_stream(origin.0, invitation.incarnation, local, &mut net.cx);
+        if !self.cursors.contains_key(&origin) && self.cursors.len() >= 2 * net.cx.config.brokers {
             return;
         }
         if origin.1 == Stream::Durable && origin.0 != net.cx.identity.id {
             self.storage.note_source(origin.0, &mut net.cx);
         }
-        if origin.1 == Stream::Durable && !self.readings.contains_key(&origin) {
-            self.replay_new_source(origin.0, net);
+        if origin.1 == Stream::Durable && !self.cursors.contains_key(&origin) {
+            self.add_replay_source(origin.0, net);
         }
-        let reading = self.readings.entry(origin).or_insert_with(|| Reading::after(Position::default()));
-        let before = reading.invited_in;
-        reading.invited_in = before.max(invitation.incarnation);
-        if invitation.incarnation < reading.invitation.incarnation
+        let cursor = self.cursors.entry(origin).or_insert_with(|| Cursor::after(Position::default()));
+        let before = cursor.invited_in;
+        cursor.invited_in = before.max(invitation.incarnation);
+        if invitation.incarnation < cursor.invitation.incarnation
             && present.is_none_or(|it| it == invitation.incarnation)
         {
             // No link state confirms the incarnation of a leaf broker.
             let timeout = if present.is_some() { net.cx.config.unreachable } else { net.cx.config.grace };
-            reading.note_lower_invitation(invitation, net.cx.now, timeout);
+            cursor.note_lower_invitation(invitation, net.cx.now, timeout);
         }
-        if invitation <= reading.invitation {
-            let ended = Position { incarnation: reading.invitation.incarnation, number: 0 };
-            if invitation == reading.invitation {
+        if invitation <= cursor.invitation {
+            let ended = Position { incarnation: cursor.invitation.incarnation, number: 0 };
+            if invitation == cursor.invitation {
                 // The source repeats the last one until it is asked: a question may have been lost.
-                self.ask(origin, net);
+                self.fetch(origin, net);
             } else if origin.1 == Stream::Reliable && before < invitation.incarnation && invitation < ended {
                 // The first word of that life comes when the next one is known already.
-                self.tell_gap(origin, [Position { number: 0, ..invitation }, ended], net.cx.now, local, &mut net.cx);
+                self.report_gap(origin, [Position { number: 0, ..invitation }, ended], net.cx.now, local, &mut net.cx);
             }
             return;
         }
-        let known = std::mem::replace(&mut reading.invitation, invitation);
-        reading.doubt();
-        let (before, read) = (reading.speaker.replace(speaker), reading.reached);
-        self.spoken_for.remove(&(before.unwrap_or(speaker), origin));
-        if speaker != origin.0 {
-            self.spoken_for.insert((speaker, origin));
-            self.replay_source(origin.0, net);
+        let known = std::mem::replace(&mut cursor.invitation, invitation);
+        cursor.resync();
+        let (before, read) = (cursor.proxy.replace(proxy), cursor.offset);
+        self.by_proxy.remove(&(before.unwrap_or(proxy), origin));
+        if proxy != origin.0 {
+            self.by_proxy.insert((proxy, origin));
+            self.fetch_for_replays(origin.0, net);
         }
         if origin.1 == Stream::Durable && known.incarnation != invitation.incarnation {
             self.revalidate_replays(origin.0, read, known.number > 0, net);
         }
         match present.filter(|&present| invitation.incarnation < present) {
-            Some(present) => self.end_reading(origin.0, present, local, &mut net.cx),
-            None => self.ask(origin, net),
+            Some(present) => self.end_reliable_stream(origin.0, present, local, &mut net.cx),
+            None => self.fetch(origin, net),
         }
     }
 
     /// A source has begun a new life: what has not come of its reliable events is lost. Its durable ones go on.
-    pub(crate) fn end_reading(&mut self, source: BrokerId, incarnation: u64, local: &Recipients, cx: &mut Context) {
+    pub(crate) fn end_reliable_stream(
+        &mut self,
+        source: BrokerId,
+        incarnation: u64,
+        local: &Recipients,
+        cx: &mut Context,
+    ) {
         let until = Position { incarnation, number: 0 };
-        let reading = self.readings.get_mut(&(source, Stream::Reliable));
-        if let Some(reading) = reading.filter(|it| it.invitation < until) {
-            let had_stream = reading.invitation.number > 0;
-            let after = reading.reached;
-            reading.invitation = until;
-            reading.in_doubt = true;
-            reading.reached = after.max(until);
+        let cursor = self.cursors.get_mut(&(source, Stream::Reliable));
+        if let Some(cursor) = cursor.filter(|it| it.invitation < until) {
+            let had_stream = cursor.invitation.number > 0;
+            let after = cursor.offset;
+            cursor.invitation = until;
+            cursor.needs_catch_up = true;
+            cursor.offset = after.max(until);
             if had_stream {
-                self.tell_gap((source, Stream::Reliable), [after, until], cx.now, local, cx);
+                self.report_gap((source, Stream::Reliable), [after, until], cx.now, local, cx);
             } else if after.number > 0 && after < until {
                 // It was read in an earlier life: only durable subscriptions are as old as that.
-                self.tell_gap((source, Stream::Reliable), [after, until], Time(0), local, cx);
+                self.report_gap((source, Stream::Reliable), [after, until], Time(0), local, cx);
             }
         }
     }
 
     /// Whoever has given an invitation does not speak for a leaf broker any more. Somebody else will, and then invite.
-    pub(super) fn on_away(&mut self, origin: Origin, invitation: Position, net: &mut Network) {
-        let reading = self.readings.get_mut(&origin).filter(|reading| reading.invitation == invitation);
-        if let Some((speaker, reading)) = reading.and_then(|reading| Some((reading.speaker.take()?, reading))) {
-            reading.doubt();
-            self.spoken_for.remove(&(speaker, origin));
+    pub(super) fn on_proxy_ended(&mut self, origin: Origin, invitation: Position, net: &mut Network) {
+        let cursor = self.cursors.get_mut(&origin).filter(|cursor| cursor.invitation == invitation);
+        if let Some((proxy, cursor)) = cursor.and_then(|cursor| Some((cursor.proxy.take()?, cursor))) {
+            cursor.resync();
+            self.by_proxy.remove(&(proxy, origin));
             net.cx.timers.set(Timer::RetryFetch(origin.0, origin.1), None);
             self.watch_source(origin, net);
             self.replays.check_replays_soon(&mut net.cx);
@@ -200,21 +206,21 @@ impl Streams {
     }
 
     /// Who answers for a stream: its source, or who speaks for that.
-    pub(crate) fn speaker_for(&self, origin: Origin) -> BrokerId {
-        self.readings.get(&origin).and_then(Reading::speaker).unwrap_or(origin.0)
+    pub(crate) fn proxy_or_source(&self, origin: Origin) -> BrokerId {
+        self.cursors.get(&origin).and_then(Cursor::proxy).unwrap_or(origin.0)
     }
 
     /// The streams that a broker speaks for, its own first.
-    fn spoken_for_by(&self, speaker: BrokerId) -> Vec<Origin> {
-        let first = (speaker, (BrokerId(0), Stream::Reliable));
-        let leaves = self.spoken_for.range(first..).take_while(|(by, _)| *by == speaker);
-        Stream::ALL.map(|stream| (speaker, stream)).into_iter().chain(leaves.map(|(_, origin)| *origin)).collect()
+    fn streams_served_by(&self, proxy: BrokerId) -> Vec<Origin> {
+        let first = (proxy, (BrokerId(0), Stream::Reliable));
+        let leaves = self.by_proxy.range(first..).take_while(|(by, _)| *by == proxy);
+        Stream::ALL.map(|stream| (proxy, stream)).into_iter().chain(leaves.map(|(_, origin)| *origin)).collect()
     }
 
     /// Something of a broker's streams may have passed by: a subscription was answered without it, or the path broke.
-    pub(crate) fn doubt_streams(&mut self, speaker: BrokerId, net: &mut Network) {
-        for origin in self.spoken_for_by(speaker) {
-            self.doubt(origin, net);
+    pub(crate) fn resync_streams(&mut self, proxy: BrokerId, net: &mut Network) {
+        for origin in self.streams_served_by(proxy) {
+            self.resync(origin, net);
             self.watch_source(origin, net);
         }
         self.replays.check_replays_soon(&mut net.cx);
@@ -222,7 +228,7 @@ impl Streams {
 
     /// Watches the sources that the log knows from earlier runs, which may never be heard from again.
     pub(crate) fn watch_stored_sources(&self, net: &mut Network) {
-        let stored = self.readings.iter().filter(|(_, reading)| reading.speaker.is_none());
+        let stored = self.cursors.iter().filter(|(_, cursor)| cursor.proxy.is_none());
         let origins: Vec<Origin> = stored.map(|(origin, _)| *origin).collect();
         for origin in origins {
             self.watch_source(origin, net);
@@ -236,25 +242,25 @@ impl Streams {
     }
 
     /// Asks the broker that speaks for a leaf whether it still does, unless a question is open anyway.
-    pub(super) fn confirm_speaker(&mut self, origin: Origin, net: &mut Network) {
-        if self.readings.get(&origin).is_some_and(|reading| !reading.in_doubt) {
-            self.doubt(origin, net);
+    pub(super) fn confirm_proxy(&mut self, origin: Origin, net: &mut Network) {
+        if self.cursors.get(&origin).is_some_and(|cursor| !cursor.needs_catch_up) {
+            self.resync(origin, net);
         }
     }
 
-    fn doubt(&mut self, origin: Origin, net: &mut Network) {
-        if let Some(reading) = self.readings.get_mut(&origin) {
-            reading.doubt();
-            self.ask(origin, net);
+    fn resync(&mut self, origin: Origin, net: &mut Network) {
+        if let Some(cursor) = self.cursors.get_mut(&origin) {
+            cursor.resync();
+            self.fetch(origin, net);
         }
     }
 
     /// A source knows more of what is wanted here: what is in doubt can be asked for.
-    pub(crate) fn ask_for_streams(&mut self, speaker: BrokerId, net: &mut Network) {
-        for origin in self.spoken_for_by(speaker) {
-            self.ask(origin, net);
+    pub(crate) fn fetch_pending_streams(&mut self, proxy: BrokerId, net: &mut Network) {
+        for origin in self.streams_served_by(proxy) {
+            self.fetch(origin, net);
             if origin.1 == Stream::Durable {
-                self.replay_source(origin.0, net);
+                self.fetch_for_replays(origin.0, net);
             }
         }
         self.check_waiting_replays(net);
@@ -262,19 +268,19 @@ impl Streams {
 
     /// Asks a source for what comes next, if that is in doubt and the source knows all that is wanted here; if not, the
     /// question follows when it does.
-    pub(crate) fn ask(&mut self, origin: Origin, net: &mut Network) {
+    pub(crate) fn fetch(&mut self, origin: Origin, net: &mut Network) {
         let (source, stream) = origin;
-        let speaker = self.readings.get(&origin).filter(|it| it.asks()).and_then(Reading::speaker);
-        let speaker = speaker.filter(|speaker| net.interest.can_fetch_from(*speaker, &net.router, &net.cx));
+        let proxy = self.cursors.get(&origin).filter(|it| it.needs_fetch()).and_then(Cursor::proxy);
+        let proxy = proxy.filter(|proxy| net.interest.can_fetch_from(*proxy, &net.router, &net.cx));
         let since = self.first_contact_span(&net.cx);
-        let (Some(speaker), Some(reading)) = (speaker, self.readings.get_mut(&origin)) else {
+        let (Some(proxy), Some(cursor)) = (proxy, self.cursors.get_mut(&origin)) else {
             return net.cx.timers.set(Timer::RetryFetch(source, stream), None);
         };
-        reading.asked += 1;
-        let question = Position { incarnation: net.cx.identity.incarnation, number: reading.asked };
-        let (invitation, after, again) = (reading.invitation, reading.reached, reading.again.advance());
-        net.cx.timers.set(Timer::RetryFetch(source, stream), Some(net.cx.now + again));
-        self.send_parcel(speaker, origin, &Parcel::Ask { invitation, question, after, since }, net);
+        cursor.last_fetch += 1;
+        let fetch_id = Position { incarnation: net.cx.identity.incarnation, number: cursor.last_fetch };
+        let (invitation, after, retry) = (cursor.invitation, cursor.offset, cursor.retry.advance());
+        net.cx.timers.set(Timer::RetryFetch(source, stream), Some(net.cx.now + retry));
+        self.send_message(proxy, origin, &StreamMessage::Fetch { invitation, fetch_id, after, since }, net);
     }
 
     /// A new event has come. It counts if nothing is in doubt and none is missing before it.
@@ -289,57 +295,63 @@ impl Streams {
     ) {
         let origin = (id.origin, stream);
         let may_store = self.storage.may_store(&net.cx);
-        let Some(reading) = self.readings.get_mut(&origin).filter(|reading| !reading.in_doubt) else {
+        let Some(cursor) = self.cursors.get_mut(&origin).filter(|cursor| !cursor.needs_catch_up) else {
             return;
         };
-        if previous > reading.reached || !may_store {
-            return self.doubt(origin, net);
+        if previous > cursor.offset || !may_store {
+            return self.resync(origin, net);
         }
         let at = Position::from(id);
-        if at > reading.reached {
-            reading.reached = at;
-            reading.bytes += event.len();
-            let much = reading.bytes >= TAKEN_BYTES;
-            self.take_event(id, stream, event, Time(u64::MAX), Age::default(), local, net);
+        if at > cursor.offset {
+            cursor.offset = at;
+            cursor.bytes += event.len();
+            let much = cursor.bytes >= ACK_THRESHOLD_BYTES;
+            self.deliver_fetched(id, stream, event, Time(u64::MAX), Age::default(), local, net);
             if much {
-                self.say_taken(origin, net);
+                self.send_ack(origin, net);
             } else {
-                net.cx.timers.start(Timer::SendAck(id.origin, stream), net.cx.now + TAKEN);
+                net.cx.timers.start(Timer::SendAck(id.origin, stream), net.cx.now + ACK_DELAY);
             }
         }
     }
 
     /// A part of an answer has come, or a reminder of the last.
-    pub(super) fn on_step(&mut self, origin: Origin, step: Step, local: &mut Recipients, net: &mut Network) {
+    pub(super) fn on_fetch_response(
+        &mut self,
+        origin: Origin,
+        part: FetchResponse,
+        local: &mut Recipients,
+        net: &mut Network,
+    ) {
         let (source, stream) = origin;
         let incarnation = net.cx.identity.incarnation;
         let may_store = self.storage.may_store(&net.cx);
-        let Some(reading) = self.readings.get_mut(&origin) else { return };
-        if step.question < (Position { incarnation, number: reading.valid }) || !may_store {
+        let Some(cursor) = self.cursors.get_mut(&origin) else { return };
+        if part.fetch_id < (Position { incarnation, number: cursor.first_valid_fetch }) || !may_store {
             return;
         }
-        if let Some(downtime) = step.downtime() {
-            reading.downtime = (step.question, downtime);
+        if let Some(downtime) = part.downtime() {
+            cursor.downtime = (part.fetch_id, downtime);
         }
-        let before = reading.reached;
-        let is_next = step.follows(before);
+        let before = cursor.offset;
+        let is_next = part.follows(before);
         if is_next {
-            reading.reached = step.at;
-            reading.again = Backoff::INITIAL;
-            let downtime = if reading.downtime.0 == step.question { reading.downtime.1 } else { Duration::ZERO };
-            let (latest, age) = (net.cx.latest_publish_time(step.age), Age { running: step.age, downtime });
-            if step.then == Then::Lost {
-                self.tell_gap(origin, [before, step.at], latest, local, &mut net.cx);
+            cursor.offset = part.at;
+            cursor.retry = Backoff::INITIAL;
+            let downtime = if cursor.downtime.0 == part.fetch_id { cursor.downtime.1 } else { Duration::ZERO };
+            let (latest, age) = (net.cx.latest_publish_time(part.age), Age { running: part.age, downtime });
+            if part.status == FetchStatus::Gap {
+                self.report_gap(origin, [before, part.at], latest, local, &mut net.cx);
                 if stream == Stream::Durable {
                     self.resume_live_replays(source, before, net);
                 }
             }
-            if !step.event.is_empty() {
-                let Position { incarnation, number: sequence } = step.at;
-                self.take_event(
+            if !part.event.is_empty() {
+                let Position { incarnation, number: sequence } = part.at;
+                self.deliver_fetched(
                     EventId { origin: source, incarnation, sequence },
                     stream,
-                    step.event,
+                    part.event,
                     latest,
                     age,
                     local,
@@ -347,59 +359,59 @@ impl Streams {
                 );
             }
         }
-        let is_here = is_next || step.at <= before;
-        let reminds = step.previous == step.at;
-        match step.then {
-            Then::Live if is_here => self.on_live(origin, net),
-            Then::On if reminds && is_here => self.say_taken(origin, net),
-            Then::More | Then::Live => self.ask_on(origin, net),
-            Then::On if reminds => self.ask_on(origin, net),
-            Then::On | Then::Lost => {}
+        let is_here = is_next || part.at <= before;
+        let reminds = part.previous == part.at;
+        match part.status {
+            FetchStatus::CaughtUp if is_here => self.on_caught_up(origin, net),
+            FetchStatus::Continues if reminds && is_here => self.send_ack(origin, net),
+            FetchStatus::HasMore | FetchStatus::CaughtUp => self.fetch_more(origin, net),
+            FetchStatus::Continues if reminds => self.fetch_more(origin, net),
+            FetchStatus::Continues | FetchStatus::Gap => {}
         }
     }
 
     /// Nothing is in doubt any more.
-    fn on_live(&mut self, origin: Origin, net: &mut Network) {
-        if let Some(reading) = self.readings.get_mut(&origin) {
-            (reading.in_doubt, reading.is_given_up, reading.is_outage_counted) = (false, false, false);
-            let is_first = !std::mem::replace(&mut reading.has_been_live, true);
+    fn on_caught_up(&mut self, origin: Origin, net: &mut Network) {
+        if let Some(cursor) = self.cursors.get_mut(&origin) {
+            (cursor.needs_catch_up, cursor.is_given_up, cursor.is_outage_counted) = (false, false, false);
+            let is_first = !std::mem::replace(&mut cursor.has_been_live, true);
             if is_first && self.storage.has_durable_subscriptions() {
                 // Without a stored position, a crash would make this broker fetch all events of the source.
-                self.store_reached(&mut net.cx);
+                self.store_cursors(&mut net.cx);
             }
             net.cx.timers.set(Timer::SourceUnreachable(origin), None);
             net.cx.timers.set(Timer::RetryFetch(origin.0, origin.1), None);
-            self.say_taken(origin, net);
+            self.send_ack(origin, net);
         }
     }
 
     /// There is more to be had.
-    fn ask_on(&mut self, origin: Origin, net: &mut Network) {
-        if let Some(reading) = self.readings.get_mut(&origin) {
-            reading.in_doubt = true;
-            self.ask(origin, net);
+    fn fetch_more(&mut self, origin: Origin, net: &mut Network) {
+        if let Some(cursor) = self.cursors.get_mut(&origin) {
+            cursor.needs_catch_up = true;
+            self.fetch(origin, net);
         }
     }
 
     /// Tells a source what need not be kept for this broker any more.
-    pub(crate) fn say_taken(&mut self, origin: Origin, net: &mut Network) {
+    pub(crate) fn send_ack(&mut self, origin: Origin, net: &mut Network) {
         let (source, stream) = origin;
         net.cx.timers.set(Timer::SendAck(source, stream), None);
-        if let Some(reading) = self.readings.get_mut(&origin) {
-            reading.bytes = 0;
-            let (upto, speaker) = (reading.reached, reading.speaker);
-            speaker.into_iter().for_each(|speaker| self.send_parcel(speaker, origin, &Parcel::Taken { upto }, net));
+        if let Some(cursor) = self.cursors.get_mut(&origin) {
+            cursor.bytes = 0;
+            let (upto, proxy) = (cursor.offset, cursor.proxy);
+            proxy.into_iter().for_each(|proxy| self.send_message(proxy, origin, &StreamMessage::Ack { upto }, net));
         }
     }
 
     /// How far the streams of others have been read.
-    pub(crate) fn reached(&self) -> impl Iterator<Item = (Origin, Position)> {
-        self.readings.iter().map(|(&origin, reading)| (origin, reading.reached))
+    pub(crate) fn offset(&self) -> impl Iterator<Item = (Origin, Position)> {
+        self.cursors.iter().map(|(&origin, cursor)| (origin, cursor.offset))
     }
 
     /// Delivers an event to the subscriptions here that are as old as it is. What is older than this life of the broker is for
     /// durable ones only, but for what has just been missed: leaf brokers may have had it before, and do not remember for long.
-    fn take_event(
+    fn deliver_fetched(
         &mut self,
         id: EventId,
         stream: Stream,
@@ -412,16 +424,17 @@ impl Streams {
         let is_old = latest < net.cx.started_at && net.cx.now.since(latest) >= net.cx.config.seen;
         match Event::from_bytes(event, &net.cx.config.limits) {
             // It counts as read, so that it is not asked for again.
-            Ok(event) if !net.interest.is_authorized(self.speaker_for((id.origin, stream)), &event, &mut net.cx) => {}
+            Ok(event)
+                if !net.interest.is_authorized(self.proxy_or_source((id.origin, stream)), &event, &mut net.cx) => {}
             Ok(event) => {
-                let reached = (!is_old)
+                let offset = (!is_old)
                     .then(|| local.clients.deliver_published_by((id, Some(stream)), &event, None, latest, net));
                 let mut durable =
-                    self.storage.keep_late_for_durable(id, Some(stream), &event, latest, age.total(), &mut net.cx);
-                durable += self.hand_late_to_replays(id, Some(stream), &event, age, net);
-                if let Some(mut reached) = reached {
-                    reached.durable = durable;
-                    net.cx.count_arrival(reached.total());
+                    self.storage.store_late_for_durable(id, Some(stream), &event, latest, age.total(), &mut net.cx);
+                durable += self.deliver_late_to_replays(id, Some(stream), &event, age, net);
+                if let Some(mut offset) = offset {
+                    offset.durable = durable;
+                    net.cx.count_arrival(offset.total());
                 }
             }
             Err(error) => {
@@ -433,7 +446,7 @@ impl Streams {
 
     /// The source does not have any more what came after a position, of which the last was published at `latest`. Who may
     /// have wanted some of it is told.
-    fn tell_gap(
+    fn report_gap(
         &mut self,
         (origin, stream): Origin,
         between: [Position; 2],
@@ -446,8 +459,8 @@ impl Streams {
         let concerned = local.clients.subscribed_by(latest);
         cx.out.extend(concerned.into_iter().map(|client| Output::Gap { client, gap }));
         if stream == Stream::Reliable {
-            self.replays.tell_replays_of_reliable_gap(gap, latest, cx);
+            self.replays.report_reliable_gap(gap, latest, cx);
         }
-        self.keep_gap_and_positions(gap, cx);
+        self.store_gap_and_cursors(gap, cx);
     }
 }

@@ -11,9 +11,9 @@ use super::Streams;
 use super::replay::{Key, Target};
 use super::{event_id, gap_between};
 use crate::envelope::Stream;
-use crate::envelope::is_marked;
 use crate::envelope::reserved::FIRST_RELAY_NUMBER;
-use crate::envelope::{Age, FeedRequest, Parcel};
+use crate::envelope::uses_reserved_attribute;
+use crate::envelope::{Age, FeedRequest, StreamMessage};
 use crate::interest::Network;
 use crate::{BrokerId, ClientId, EventId, Gap, Output, Position, Time};
 use bytes::Bytes;
@@ -53,7 +53,7 @@ pub(super) struct Relay {
     downtime: Duration,
     /// Whether the relay has caught up, or has reported to the client that it cannot.
     pub(super) is_done: bool,
-    reached: BTreeMap<BrokerId, Position>,
+    offset: BTreeMap<BrokerId, Position>,
     /// The sources that have answered since they were last reported as unreachable.
     answered: BTreeSet<BrokerId>,
     /// The sources whose events have reached the replay's time window, or that it reads from a position.
@@ -81,22 +81,22 @@ struct Held {
 
 /// A message of a relay.
 pub(super) enum Relayed {
-    /// See [`Parcel::Fed`].
-    Fed { id: EventId, age: Duration, event: Bytes },
-    /// See [`Parcel::Missing`].
-    Missing { after: Position, until: EventId },
-    /// See [`Parcel::RelayStatus`].
+    /// See [`StreamMessage::FeedEvent`].
+    FeedEvent { id: EventId, age: Duration, event: Bytes },
+    /// See [`StreamMessage::FeedGap`].
+    FeedGap { after: Position, until: EventId },
+    /// See [`StreamMessage::RelayStatus`].
     Status { is_caught_up: bool },
 }
 
 impl Relay {
     /// A relay that continues after these positions.
-    pub(super) fn after(reached: BTreeMap<BrokerId, Position>) -> Relay {
-        Relay { in_window: reached.keys().copied().collect(), reached, ..Relay::default() }
+    pub(super) fn after(offset: BTreeMap<BrokerId, Position>) -> Relay {
+        Relay { in_window: offset.keys().copied().collect(), offset, ..Relay::default() }
     }
 
     fn unreachable(&self, source: BrokerId) -> Gap {
-        Gap::unreachable(event_id(source, self.reached.get(&source).copied().unwrap_or_default()))
+        Gap::unreachable(event_id(source, self.offset.get(&source).copied().unwrap_or_default()))
     }
 }
 
@@ -134,7 +134,7 @@ impl Streams {
     pub(super) fn request_relay(&mut self, key: &Key, net: &mut Network) {
         let Some(replay) = self.replays.replays.get_mut(key) else { return };
         // The margin covers the request's way to the core. Events that it adds are skipped here.
-        let since = replay.reaches_back(net.cx.now) + net.cx.config.publish_wait;
+        let since = replay.window_length(net.cx.now) + net.cx.config.publish_wait;
         let filter = Filter::clone(&replay.filter);
         let Some(relay) = &mut replay.relay else { return };
         let number = FIRST_RELAY_NUMBER + self.relays.requests;
@@ -143,10 +143,10 @@ impl Streams {
         let previous = std::mem::replace(&mut relay.number, number);
         (relay.state, relay.active_at) = (State::Requested, net.cx.now);
         (relay.received, relay.acknowledged, relay.downtime) = (0, 0, Duration::ZERO);
-        let after = relay.reached.iter().map(|(source, at)| (*source, *at)).collect();
+        let after = relay.offset.iter().map(|(source, at)| (*source, *at)).collect();
         self.cancel_relay(previous, net);
         let request = FeedRequest { feed: net.cx.own_position(number), since, after, filter };
-        net.interest.send_stream_message_up(Parcel::Relay(request).to_bytes(Stream::Durable, None), &mut net.cx);
+        net.interest.send_stream_message_up(StreamMessage::Relay(request).to_bytes(Stream::Durable, None), &mut net.cx);
         self.replays.check_replay_soon(key, &mut net.cx);
     }
 
@@ -159,7 +159,8 @@ impl Streams {
         if self.relays.keys.remove(&number).is_some() {
             let (feed, filter) = (net.cx.own_position(number), Filter::never());
             let request = FeedRequest { feed, since: Duration::ZERO, after: Vec::new(), filter };
-            net.interest.send_stream_message_up(Parcel::Relay(request).to_bytes(Stream::Durable, None), &mut net.cx);
+            net.interest
+                .send_stream_message_up(StreamMessage::Relay(request).to_bytes(Stream::Durable, None), &mut net.cx);
         }
     }
 
@@ -167,7 +168,7 @@ impl Streams {
     pub(super) fn on_relayed(&mut self, feed: Position, number: u64, message: Relayed, net: &mut Network) {
         let Some(key) = self.relays.keys.get(&feed.number).cloned() else { return };
         let (now, is_own) = (net.cx.now, feed.incarnation == net.cx.identity.incarnation);
-        let Some(window) = self.replays.replays.get(&key).map(|replay| replay.reaches_back(now)) else {
+        let Some(window) = self.replays.replays.get(&key).map(|replay| replay.window_length(now)) else {
             return;
         };
         let Some(relay) = self.relay(&key).filter(|_| is_own) else { return };
@@ -178,9 +179,9 @@ impl Streams {
         relay.held = Held::default();
         let mut batch = ACK_BATCH;
         match message {
-            Relayed::Fed { id, age, .. } if Position::from(id) == Position::default() => relay.downtime = age,
-            Relayed::Fed { id, age, event } => {
-                relay.reached.insert(id.origin, id.into());
+            Relayed::FeedEvent { id, age, .. } if Position::from(id) == Position::default() => relay.downtime = age,
+            Relayed::FeedEvent { id, age, event } => {
+                relay.offset.insert(id.origin, id.into());
                 relay.answered.insert(id.origin);
                 let age = Age { running: age, downtime: relay.downtime };
                 if relay.is_done || (!event.is_empty() && age.total() <= window) {
@@ -190,19 +191,19 @@ impl Streams {
                     && relay.in_window.contains(&id.origin)
                     && let Ok(event) = Event::from_bytes(event, &net.cx.config.limits)
                 {
-                    self.replays.hand_back(&key, id, &event, (true, age), net);
+                    self.replays.deliver(&key, id, &event, (true, age), net);
                 } else {
                     // The client never acknowledges a skipped event, so large ones would fill the window.
                     batch = 1;
                 }
             }
-            Relayed::Missing { until, .. } if Position::from(until) == Position::default() => {
+            Relayed::FeedGap { until, .. } if Position::from(until) == Position::default() => {
                 relay.answered.remove(&until.origin);
                 let gap = relay.unreachable(until.origin);
                 net.cx.out.push(Output::Gap { client: key.0, gap });
             }
-            Relayed::Missing { after, until } => {
-                relay.reached.insert(until.origin, until.into());
+            Relayed::FeedGap { after, until } => {
+                relay.offset.insert(until.origin, until.into());
                 net.cx.counters.gaps += 1;
                 net.cx.out.push(Output::Gap { client: key.0, gap: gap_between(until.origin, after, until.into()) });
             }
@@ -221,7 +222,7 @@ impl Streams {
         if relay.received >= relay.acknowledged + at_least {
             (relay.acknowledged, relay.active_at) = (relay.received, net.cx.now);
             let (feed, number) = (relay.number, relay.received);
-            let ack = Parcel::RelayTaken { feed: net.cx.own_position(feed), number };
+            let ack = StreamMessage::RelayAck { feed: net.cx.own_position(feed), number };
             net.interest.send_stream_message_up(ack.to_bytes(Stream::Durable, None), &mut net.cx);
             self.replays.check_replay_soon(key, &mut net.cx);
         }
@@ -262,7 +263,7 @@ impl Streams {
         let held = std::mem::take(&mut relay.held);
         // An outage after the replay has caught up loses nothing, unless the next parent cannot relay.
         if !std::mem::replace(&mut relay.is_done, true) || has_parent {
-            sources.extend(relay.reached.keys());
+            sources.extend(relay.offset.keys());
             let gaps: Vec<Gap> = sources.into_iter().map(|source| relay.unreachable(source)).collect();
             net.cx.out.extend(gaps.into_iter().map(|gap| Output::Gap { client: key.0, gap }));
         }
@@ -275,7 +276,7 @@ impl Streams {
     /// Offers the replays at a leaf broker a durable event that passes outside of their relays. Returns the number of
     /// replays that match it.
     pub(crate) fn offer_to_relays(&mut self, id: EventId, event: &Event, net: &mut Network) -> usize {
-        let (keys, has_path) = (self.replays.wanted.that_want(event), net.interest.has_path_to_core());
+        let (keys, has_path) = (self.replays.index.matches(event), net.interest.has_path_to_core());
         for key in &keys {
             let Some(relay) = self.relay(key) else { continue };
             match relay.state {
@@ -296,7 +297,7 @@ impl Streams {
     fn deliver_early(&mut self, key: &Key, id: EventId, event: &Event, net: &mut Network) {
         let Some(replay) = self.replays.replays.get_mut(key) else { return };
         let Some(relay) = &mut replay.relay else { return };
-        if relay.reached.get(&id.origin).is_some_and(|reached| Position::from(id) <= *reached) {
+        if relay.offset.get(&id.origin).is_some_and(|offset| Position::from(id) <= *offset) {
             return;
         }
         if !replay.window.has_room() {
@@ -306,7 +307,7 @@ impl Streams {
             relay.delivered_early.pop_first();
         }
         relay.delivered_early.insert(id);
-        self.replays.hand_back(key, id, event, (false, Age::default()), net);
+        self.replays.deliver(key, id, event, (false, Age::default()), net);
     }
 }
 
@@ -318,21 +319,29 @@ impl Streams {
         let key = key_of(leaf, feed);
         self.end_replay(&key, net);
         // The leaf reports a request without an answer to its client.
-        if filter.conjunctions().is_empty() || is_marked(&filter) || self.replays.replays_of(key.0).count() > MAX_RELAYS
+        if filter.conjunctions().is_empty()
+            || uses_reserved_attribute(&filter)
+            || self.replays.replays_of(key.0).count() > MAX_RELAYS
         {
             return;
         }
         self.begin_replay(&key, Target::Relay(leaf, feed), filter, (since, after), net);
         self.send_relay_status(&key, false, net);
-        self.read_back(&key, net);
+        self.resume_replay(&key, net);
     }
 
     pub(super) fn send_relay_status(&mut self, key: &Key, is_caught_up: bool, net: &mut Network) {
         let id = net.cx.next_control_id();
-        self.replays.send_to_feed(key, id, 0, |feed, number| Parcel::RelayStatus { feed, number, is_caught_up }, net);
+        self.replays.send_to_feed(
+            key,
+            id,
+            0,
+            |feed, number| StreamMessage::RelayStatus { feed, number, is_caught_up },
+            net,
+        );
     }
 
-    pub(super) fn on_relay_taken(&mut self, leaf: BrokerId, feed: Position, number: u64, net: &mut Network) {
+    pub(super) fn on_relay_ack(&mut self, leaf: BrokerId, feed: Position, number: u64, net: &mut Network) {
         let key = key_of(leaf, feed);
         self.acknowledge_replay(&key, Position { incarnation: key.0.0, number }, net);
     }

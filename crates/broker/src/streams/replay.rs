@@ -10,13 +10,13 @@
 
 use super::Streams;
 use super::leaf_proxy::barrier;
-use super::reader::Reading;
+use super::reader::Cursor;
 use super::relay::Relay;
 use super::{FOREVER, event_id, gap_between};
-use crate::common::{Backoff, Wanted, Window};
+use crate::common::{Backoff, FilterIndex, Window};
 use crate::context::Context;
 use crate::context::Timer;
-use crate::envelope::{Age, Parcel, Step, Stream, Then};
+use crate::envelope::{Age, FetchResponse, FetchStatus, Stream, StreamMessage};
 use crate::interest::Network;
 use crate::interest::Requester;
 use crate::{BrokerId, ClientId, Delivery, EventId, Gap, Output, OutputExt, Position, RequestId, Time};
@@ -35,13 +35,13 @@ pub(super) type Key = (ClientId, Arc<str>);
 /// All of them.
 #[derive(Debug, Default)]
 pub(crate) struct Replays {
-    pub(super) wanted: Wanted<Key>,
+    pub(super) index: FilterIndex<Key>,
     pub(super) replays: BTreeMap<Key, Replay>,
     /// The replays to check when [`Timer::CheckReplays`] fires.
     waiting: BTreeSet<Key>,
     /// Questions without an answer, by their numbers.
-    questions: BTreeMap<u64, (Key, BrokerId)>,
-    asked: u64,
+    fetches: BTreeMap<u64, (Key, BrokerId)>,
+    last_fetch: u64,
 }
 
 /// The receiver of a replay.
@@ -76,12 +76,12 @@ pub(super) struct Replay {
     pub(super) filter: Arc<Filter>,
     /// How far it reaches back from when it was placed.
     since: Duration,
-    placed: Time,
+    created: Time,
     /// For each source how far its events have been handed over.
     sources: BTreeMap<BrokerId, Progress>,
     pub(super) window: Window,
     /// Counts what the client has got.
-    handed: u64,
+    delivered: u64,
     is_caught_up: bool,
     /// The downtime that was last announced to the leaf.
     downtime: Duration,
@@ -91,14 +91,14 @@ pub(super) struct Replay {
 
 impl Replay {
     /// The time from the start of the replay's window until now.
-    pub(super) fn reaches_back(&self, now: Time) -> Duration {
-        self.since + now.since(self.placed)
+    pub(super) fn window_length(&self, now: Time) -> Duration {
+        self.since + now.since(self.created)
     }
 
     /// Counts what is handed over, until it is acknowledged.
-    fn hand(&mut self, key: &Key, bytes: usize) -> Position {
-        self.handed += 1;
-        let at = Position { incarnation: key.0.0, number: self.handed };
+    fn track_delivery(&mut self, key: &Key, bytes: usize) -> Position {
+        self.delivered += 1;
+        let at = Position { incarnation: key.0.0, number: self.delivered };
         self.window.push(at, bytes);
         at
     }
@@ -106,10 +106,10 @@ impl Replay {
 
 #[derive(Clone, Copy, Debug)]
 struct Progress {
-    reached: Position,
+    offset: Position,
     /// The open question.
-    question: Option<u64>,
-    again: Backoff,
+    fetch_id: Option<u64>,
+    retry: Backoff,
     is_live: bool,
     /// How far this broker had read the source at the last answer.
     passed: Position,
@@ -132,15 +132,15 @@ enum Barrier {
 }
 
 impl Progress {
-    fn after(reached: Position) -> Progress {
+    fn after(offset: Position) -> Progress {
         Progress {
-            reached,
-            question: None,
-            again: Backoff::INITIAL,
+            offset,
+            fetch_id: None,
+            retry: Backoff::INITIAL,
             is_live: false,
             passed: Position::default(),
             downtime: Duration::ZERO,
-            is_before_window: reached == Position::default(),
+            is_before_window: offset == Position::default(),
             is_reported: false,
             barrier: Barrier::NotSent,
         }
@@ -155,15 +155,15 @@ impl Replays {
             && matches!(progress.barrier, Barrier::Sent(at) if net.cx.now.since(at) >= net.cx.config.subscribe_wait)
         {
             progress.barrier = Barrier::Done;
-            self.tell_unreachable(key, source, net);
+            self.report_unreachable(key, source, net);
         }
     }
 
-    fn close_question(&mut self, question: u64, cx: &mut Context) -> Option<(Key, BrokerId)> {
-        cx.timers.set(Timer::RetryReplay(question), None);
-        let (key, source) = self.questions.remove(&question)?;
+    fn close_fetch(&mut self, fetch_id: u64, cx: &mut Context) -> Option<(Key, BrokerId)> {
+        cx.timers.set(Timer::RetryReplay(fetch_id), None);
+        let (key, source) = self.fetches.remove(&fetch_id)?;
         let progress = self.replays.get_mut(&key)?.sources.get_mut(&source)?;
-        progress.question = None;
+        progress.fetch_id = None;
         Some((key, source))
     }
 
@@ -190,11 +190,11 @@ impl Replays {
     }
 
     pub(crate) fn has_replays(&self) -> bool {
-        !self.wanted.is_empty()
+        !self.index.is_empty()
     }
 
     /// Hands over an event: whether it is durable, and how old.
-    pub(super) fn hand_back(
+    pub(super) fn deliver(
         &mut self,
         key: &Key,
         id: EventId,
@@ -213,11 +213,11 @@ impl Replays {
                 key,
                 id,
                 bytes,
-                |feed, number| Parcel::Fed { feed, number, age: age.running, event },
+                |feed, number| StreamMessage::FeedEvent { feed, number, age: age.running, event },
                 net,
             );
         }
-        let at = replay.hand(key, event.len());
+        let at = replay.track_delivery(key, event.len());
         net.cx.counters.delivered += 1;
         let delivery = Delivery { id, event, subscriptions: [key.1.clone()].into() };
         net.cx.out.push(Output::DeliverDurably { client: key.0, at, delivery, durable, age: age.total(), tries: 0 });
@@ -229,18 +229,24 @@ impl Replays {
         key: &Key,
         id: EventId,
         bytes: usize,
-        parcel: impl FnOnce(Position, u64) -> Parcel,
+        message: impl FnOnce(Position, u64) -> StreamMessage,
         net: &mut Network,
     ) {
         let Some(replay) = self.replays.get_mut(key) else { return };
         let Some((leaf, feed)) = replay.target.leaf() else { return };
-        let parcel = parcel(feed, replay.hand(key, bytes).number);
-        net.interest.leaves.send_down(leaf, id, parcel.to_bytes(Stream::Durable, Some(leaf)), &mut net.cx);
+        let message = message(feed, replay.track_delivery(key, bytes).number);
+        net.interest.leaves.send_down(leaf, id, message.to_bytes(Stream::Durable, Some(leaf)), &mut net.cx);
     }
 
     /// Sends a leaf a message without an event: a position to continue after, or one of the [marks](crate::envelope) at 0.0.
     fn send_mark(&mut self, key: &Key, id: EventId, age: Duration, net: &mut Network) {
-        self.send_to_feed(key, id, 0, |feed, number| Parcel::Fed { feed, number, age, event: Bytes::new() }, net);
+        self.send_to_feed(
+            key,
+            id,
+            0,
+            |feed, number| StreamMessage::FeedEvent { feed, number, age, event: Bytes::new() },
+            net,
+        );
     }
 
     /// Ends the live phase of a source in all replays. Each has been offered the events that this broker has `read`.
@@ -250,55 +256,67 @@ impl Replays {
                 progress.is_live = false;
                 // A reading that has not moved since the source's last answer may be at a position that it has lost.
                 if read != progress.passed {
-                    progress.reached = progress.reached.max(read);
+                    progress.offset = progress.offset.max(read);
                 }
             }
         }
     }
 
     /// Reports a gap in reliable events to the clients whose replays began by `latest`. Returns whether there are any.
-    pub(super) fn tell_replays_of_reliable_gap(&self, gap: Gap, latest: Time, cx: &mut Context) -> bool {
+    pub(super) fn report_reliable_gap(&self, gap: Gap, latest: Time, cx: &mut Context) -> bool {
         let replays = self.replays.iter();
-        let concerned = replays.filter(|(_, replay)| replay.target == Target::Client && replay.placed <= latest);
+        let concerned = replays.filter(|(_, replay)| replay.target == Target::Client && replay.created <= latest);
         let clients: BTreeSet<ClientId> = concerned.map(|((client, _), _)| *client).collect();
         cx.out.extend(clients.iter().map(|&client| Output::Gap { client, gap }));
         !clients.is_empty()
     }
 
     /// Reports a source that is given up to all replays that do not know yet. Returns whether any replay lacks it.
-    pub(super) fn tell_replays_of_unreachable(&mut self, source: BrokerId, read: Position, net: &mut Network) -> bool {
+    pub(super) fn report_given_up(&mut self, source: BrokerId, read: Position, net: &mut Network) -> bool {
         // The source's next answer ends the outage.
         self.suspend_live_replays(source, read);
         let keys: Vec<Key> = self.replays.keys().cloned().collect();
-        let is_news = keys.iter().filter(|key| self.tell_unreachable(key, source, net)).count() > 0;
+        let is_news = keys.iter().filter(|key| self.report_unreachable(key, source, net)).count() > 0;
         is_news || self.replays.values().any(|replay| !replay.target.is_feed() && replay.sources.contains_key(&source))
     }
 
     /// Reports an unreachable source to a replay, once per outage. Returns whether it did.
-    fn tell_unreachable(&mut self, key: &Key, source: BrokerId, net: &mut Network) -> bool {
+    fn report_unreachable(&mut self, key: &Key, source: BrokerId, net: &mut Network) -> bool {
         let Some(replay) = self.replays.get_mut(key) else { return false };
         let Some(progress) = replay.sources.get_mut(&source).filter(|it| !it.is_reported) else { return false };
         progress.is_reported = true;
-        let (reached, nowhere) = (progress.reached, Position::default());
+        let (offset, nowhere) = (progress.offset, Position::default());
         match replay.target {
             Target::Client => {
-                net.cx.out.push(Output::Gap { client: key.0, gap: Gap::unreachable(event_id(source, reached)) });
+                net.cx.out.push(Output::Gap { client: key.0, gap: Gap::unreachable(event_id(source, offset)) });
             }
             // A leaf of release 0.1.1 would misread the mark for a source of which it has no position.
-            Target::Feed(..) if reached == nowhere => return false,
+            Target::Feed(..) if offset == nowhere => return false,
             Target::Feed(..) | Target::Relay(..) => {
                 let id = event_id(source, nowhere);
-                self.send_to_feed(key, id, 0, |feed, number| Parcel::Missing { feed, number, after: nowhere }, net);
+                self.send_to_feed(
+                    key,
+                    id,
+                    0,
+                    |feed, number| StreamMessage::FeedGap { feed, number, after: nowhere },
+                    net,
+                );
             }
         }
         true
     }
 
     /// What was published between two events cannot be had any more.
-    fn tell_gap_back(&mut self, key: &Key, after: Position, until: EventId, net: &mut Network) {
+    fn report_gap(&mut self, key: &Key, after: Position, until: EventId, net: &mut Network) {
         let Some(replay) = self.replays.get(key) else { return };
         if replay.target != Target::Client {
-            return self.send_to_feed(key, until, 0, |feed, number| Parcel::Missing { feed, number, after }, net);
+            return self.send_to_feed(
+                key,
+                until,
+                0,
+                |feed, number| StreamMessage::FeedGap { feed, number, after },
+                net,
+            );
         }
         net.cx.counters.gaps += 1;
         net.cx.out.push(Output::Gap { client: key.0, gap: gap_between(until.origin, after, until.into()) });
@@ -329,7 +347,7 @@ impl Streams {
         );
         net.interest.await_propagation(Requester::Client(key.0, request), filter, &net.router, &mut net.cx);
         self.request_relay(&key, net);
-        self.read_back(&key, net);
+        self.resume_replay(&key, net);
     }
 
     /// Begins one, or the feed of a leaf broker.
@@ -343,7 +361,7 @@ impl Streams {
     ) -> Arc<Filter> {
         let filter = Arc::new(filter);
         let id = net.cx.new_subscription_id();
-        let replaced = self.replays.wanted.insert(id, key.clone(), &filter);
+        let replaced = self.replays.index.insert(id, key.clone(), &filter);
         // A leaf's own interest covers its feed. A relay must not go live before the sources know its filter.
         if !target.is_feed() {
             net.interest.replace_subscriptions(
@@ -362,7 +380,7 @@ impl Streams {
         }
         let relay = net.interest.uplink.is_some().then(|| {
             let others = sources.extract_if(.., |source, _| *source != net.cx.identity.id);
-            let positions = others.map(|(source, progress)| (source, progress.reached));
+            let positions = others.map(|(source, progress)| (source, progress.offset));
             Relay::after(positions.filter(|(_, at)| *at != Position::default()).collect())
         });
         let replay = Replay {
@@ -370,10 +388,10 @@ impl Streams {
             relay,
             filter: filter.clone(),
             since: since.min(FOREVER),
-            placed: net.cx.now,
+            created: net.cx.now,
             sources,
             window: Window::default(),
-            handed: 0,
+            delivered: 0,
             is_caught_up: false,
             downtime: Duration::ZERO,
             dropped: 0,
@@ -386,168 +404,170 @@ impl Streams {
 
     /// The brokers that have published durable events, as far as is known here.
     pub(super) fn durable_sources(&self, cx: &Context) -> impl Iterator<Item = BrokerId> {
-        let own = self.sources[cx.own_stream(Stream::Durable)].gone.map(|_| cx.identity.id);
-        let others = self.readings.keys().filter(|(_, stream)| *stream == Stream::Durable);
-        let is_unmet = |source: &BrokerId| !self.readings.contains_key(&(*source, Stream::Durable));
+        let own = self.sources[cx.own_stream(Stream::Durable)].evicted.map(|_| cx.identity.id);
+        let others = self.cursors.keys().filter(|(_, stream)| *stream == Stream::Durable);
+        let is_unmet = |source: &BrokerId| !self.cursors.contains_key(&(*source, Stream::Durable));
         let others = others.map(|(source, _)| *source).chain(self.storage.remembered_sources(cx).filter(is_unmet));
         own.into_iter().chain(others.filter(|source| *source != cx.identity.id))
     }
 
     /// A source that was not known has durable events.
-    pub(super) fn replay_new_source(&mut self, source: BrokerId, net: &mut Network) {
+    pub(super) fn add_replay_source(&mut self, source: BrokerId, net: &mut Network) {
         let others = |it: &&mut Replay| it.target.leaf().is_none_or(|(leaf, _)| leaf != source);
         for replay in self.replays.replays.values_mut().filter(others) {
             replay.sources.entry(source).or_insert(Progress::after(Position::default()));
         }
-        self.replay_source(source, net);
+        self.fetch_for_replays(source, net);
     }
 
     /// A source can perhaps be asked now.
-    pub(super) fn replay_source(&mut self, source: BrokerId, net: &mut Network) {
+    pub(super) fn fetch_for_replays(&mut self, source: BrokerId, net: &mut Network) {
         let keys: Vec<Key> = self.replays.replays.keys().cloned().collect();
-        keys.iter().for_each(|key| self.ask_back(key, source, net));
+        keys.iter().for_each(|key| self.fetch_for_replay(key, source, net));
     }
 
     /// Asks all sources that can be asked, and says when there is nothing to ask for any more.
-    pub(super) fn read_back(&mut self, key: &Key, net: &mut Network) {
+    pub(super) fn resume_replay(&mut self, key: &Key, net: &mut Network) {
         let sources = self.replays.replays.get(key).map(|replay| replay.sources.keys().copied().collect());
         let sources: Vec<BrokerId> = sources.unwrap_or_default();
-        sources.into_iter().for_each(|source| self.ask_back(key, source, net));
+        sources.into_iter().for_each(|source| self.fetch_for_replay(key, source, net));
         self.check_caught_up(key, net);
     }
 
-    fn is_in_reach(&self, source: BrokerId, net: &Network) -> bool {
-        let speaker = self.speaker_for((source, Stream::Durable));
-        if speaker != net.cx.identity.id {
-            return net.router.topology().route(speaker).is_some();
+    fn is_reachable(&self, source: BrokerId, net: &Network) -> bool {
+        let proxy = self.proxy_or_source((source, Stream::Durable));
+        if proxy != net.cx.identity.id {
+            return net.router.topology().route(proxy).is_some();
         }
         // A leaf broker's stream may still have to be offered here.
-        source == speaker || self.sources[(source, Stream::Durable)].gone.is_some()
+        source == proxy || self.sources[(source, Stream::Durable)].evicted.is_some()
     }
 
-    fn ask_back(&mut self, key: &Key, source: BrokerId, net: &mut Network) {
+    fn fetch_for_replay(&mut self, key: &Key, source: BrokerId, net: &mut Network) {
         let origin = (source, Stream::Durable);
-        let speaker = self.speaker_for(origin);
-        let may_ask = self.is_in_reach(source, net) && net.interest.can_fetch_from(speaker, &net.router, &net.cx);
+        let proxy = self.proxy_or_source(origin);
+        let may_ask = self.is_reachable(source, net) && net.interest.can_fetch_from(proxy, &net.router, &net.cx);
         let replays = &mut self.replays;
         let Some(replay) = replays.replays.get_mut(key).filter(|replay| may_ask && replay.window.has_room()) else {
             return;
         };
-        let (window, is_feed) = (replay.reaches_back(net.cx.now), replay.target.is_feed());
+        let (window, is_feed) = (replay.window_length(net.cx.now), replay.target.is_feed());
         let filter = replay.filter.clone();
-        let needs_barrier = speaker != source && !is_feed && !replay.is_caught_up;
-        let idle = |it: &&mut Progress| !it.is_live && it.question.is_none();
+        let needs_barrier = proxy != source && !is_feed && !replay.is_caught_up;
+        let idle = |it: &&mut Progress| !it.is_live && it.fetch_id.is_none();
         let Some(progress) = replay.sources.get_mut(&source).filter(idle) else { return };
-        replays.asked += 1;
-        (progress.question, progress.downtime) = (Some(replays.asked), Duration::ZERO);
-        replays.questions.insert(replays.asked, (key.clone(), source));
-        let (number, again) = (replays.asked, progress.again.advance());
+        replays.last_fetch += 1;
+        (progress.fetch_id, progress.downtime) = (Some(replays.last_fetch), Duration::ZERO);
+        replays.fetches.insert(replays.last_fetch, (key.clone(), source));
+        let (number, retry) = (replays.last_fetch, progress.retry.advance());
         progress.barrier = match progress.barrier {
             _ if !needs_barrier => Barrier::Done,
             Barrier::NotSent => Barrier::Sent(net.cx.now),
             unchanged => unchanged,
         };
-        let after = if progress.barrier == Barrier::Done { progress.reached } else { barrier(number) };
+        let after = if progress.barrier == Barrier::Done { progress.offset } else { barrier(number) };
 
-        net.cx.timers.set(Timer::RetryReplay(number), Some(net.cx.now + again));
-        // The source measures the window from the question's arrival, which is within `again` if the answer counts.
+        net.cx.timers.set(Timer::RetryReplay(number), Some(net.cx.now + retry));
+        // The source measures the window from the question's arrival, which is within `retry` if the answer counts.
         // Events that the margin adds are skipped here.
-        let since = if is_feed || source == net.cx.identity.id { window } else { window + again };
-        let question = Position { incarnation: net.cx.identity.incarnation, number };
-        match speaker == net.cx.identity.id {
-            true => self.answer_replay((speaker, origin), question, (after, since), filter, net),
-            false => self.send_parcel(speaker, origin, &Parcel::Replay { question, after, since, filter }, net),
+        let since = if is_feed || source == net.cx.identity.id { window } else { window + retry };
+        let fetch_id = Position { incarnation: net.cx.identity.incarnation, number };
+        match proxy == net.cx.identity.id {
+            true => self.on_replay_fetch((proxy, origin), fetch_id, (after, since), filter, net),
+            false => {
+                self.send_message(proxy, origin, &StreamMessage::ReplayFetch { fetch_id, after, since, filter }, net)
+            }
         }
     }
 
     /// A question has got no answer.
-    pub(crate) fn on_replay_due(&mut self, question: u64, net: &mut Network) {
-        if let Some((key, source)) = self.replays.close_question(question, &mut net.cx) {
+    pub(crate) fn on_replay_due(&mut self, fetch_id: u64, net: &mut Network) {
+        if let Some((key, source)) = self.replays.close_fetch(fetch_id, &mut net.cx) {
             let origin = (source, Stream::Durable);
-            if self.speaker_for(origin) != source {
+            if self.proxy_or_source(origin) != source {
                 // A broker that no longer speaks for a leaf says so only to a reader of the stream.
-                self.confirm_speaker(origin, net);
+                self.confirm_proxy(origin, net);
             }
             self.replays.expire_barrier(&key, source, net);
-            self.ask_back(&key, source, net);
+            self.fetch_for_replay(&key, source, net);
             self.check_caught_up(&key, net);
         }
     }
 
     /// A part of an answer has come.
-    pub(super) fn on_replayed(&mut self, step: Step, net: &mut Network) {
-        let Position { incarnation, number } = step.question;
+    pub(super) fn on_replay_response(&mut self, part: FetchResponse, net: &mut Network) {
+        let Position { incarnation, number } = part.fetch_id;
         let replays = &mut self.replays;
-        let Some((key, source)) = replays.questions.get(&number).filter(|_| incarnation == net.cx.identity.incarnation)
+        let Some((key, source)) = replays.fetches.get(&number).filter(|_| incarnation == net.cx.identity.incarnation)
         else {
             return;
         };
         let (key, source) = (key.clone(), *source);
         let Some(replay) = replays.replays.get_mut(&key) else { return };
         // No wall clock decides what durable subscriptions get.
-        let window = if replay.target.is_feed() { Duration::MAX } else { replay.reaches_back(net.cx.now) };
+        let window = if replay.target.is_feed() { Duration::MAX } else { replay.window_length(net.cx.now) };
         let is_relay = matches!(replay.target, Target::Relay(..));
         let Some(progress) = replay.sources.get_mut(&source) else { return };
         if progress.barrier != Barrier::Done {
-            if matches!(step.then, Then::More | Then::Live) {
-                (progress.barrier, progress.again) = (Barrier::Done, Backoff::INITIAL);
-                self.replays.close_question(number, &mut net.cx);
-                self.ask_back(&key, source, net);
+            if matches!(part.status, FetchStatus::HasMore | FetchStatus::CaughtUp) {
+                (progress.barrier, progress.retry) = (Barrier::Done, Backoff::INITIAL);
+                self.replays.close_fetch(number, &mut net.cx);
+                self.fetch_for_replay(&key, source, net);
             }
             return;
         }
-        if let Some(downtime) = step.downtime() {
+        if let Some(downtime) = part.downtime() {
             progress.downtime = downtime;
             return;
         }
-        let before = progress.reached;
-        if step.previous > before {
+        let before = progress.offset;
+        if part.previous > before {
             return self.on_replay_due(number, net);
         }
-        if step.follows(before) {
-            (progress.reached, progress.again) = (step.at, Backoff::INITIAL);
-            let (id, age) = (event_id(source, step.at), Age { running: step.age, downtime: progress.downtime });
+        if part.follows(before) {
+            (progress.offset, progress.retry) = (part.at, Backoff::INITIAL);
+            let (id, age) = (event_id(source, part.at), Age { running: part.age, downtime: progress.downtime });
             let is_too_old = progress.is_before_window && age.total() > window;
-            progress.is_before_window &= is_too_old || step.event.is_empty();
+            progress.is_before_window &= is_too_old || part.event.is_empty();
             if is_too_old {
                 // The event or the loss precedes the window.
-            } else if step.then == Then::Lost {
-                self.replays.tell_gap_back(&key, before, id, net);
-            } else if step.event.is_empty() {
+            } else if part.status == FetchStatus::Gap {
+                self.replays.report_gap(&key, before, id, net);
+            } else if part.event.is_empty() {
                 self.replays.send_mark(&key, id, Duration::ZERO, net);
-            } else if let Ok(event) = Event::from_bytes(step.event, &net.cx.config.limits)
-                && net.interest.is_authorized(self.speaker_for((source, Stream::Durable)), &event, &mut net.cx)
+            } else if let Ok(event) = Event::from_bytes(part.event, &net.cx.config.limits)
+                && net.interest.is_authorized(self.proxy_or_source((source, Stream::Durable)), &event, &mut net.cx)
             {
-                self.replays.hand_back(&key, id, &event, (true, age), net);
+                self.replays.deliver(&key, id, &event, (true, age), net);
             }
         }
-        if is_relay && step.then == Then::Live && step.at != Position::default() {
+        if is_relay && part.status == FetchStatus::CaughtUp && part.at != Position::default() {
             // The leaf has no other way to learn that a source without new events is reachable.
-            self.replays.send_mark(&key, event_id(source, step.at.max(before)), Duration::ZERO, net);
+            self.replays.send_mark(&key, event_id(source, part.at.max(before)), Duration::ZERO, net);
         }
-        if matches!(step.then, Then::More | Then::Live) {
-            self.on_answered_back(&key, source, number, step.then == Then::Live, net);
+        if matches!(part.status, FetchStatus::HasMore | FetchStatus::CaughtUp) {
+            self.on_replay_response_end(&key, source, number, part.status == FetchStatus::CaughtUp, net);
         }
     }
 
     /// An answer is complete. With all that the source had, it has caught up unless new events have come here meanwhile: then it is asked
     /// for these in a while.
-    fn on_answered_back(&mut self, key: &Key, source: BrokerId, question: u64, is_all: bool, net: &mut Network) {
-        let reading = self.readings.get(&(source, Stream::Durable));
-        let read = reading.map_or(Position::default(), Reading::reached);
+    fn on_replay_response_end(&mut self, key: &Key, source: BrokerId, fetch_id: u64, is_all: bool, net: &mut Network) {
+        let cursor = self.cursors.get(&(source, Stream::Durable));
+        let read = cursor.map_or(Position::default(), Cursor::offset);
         let replay = self.replays.replays.get_mut(key);
         if let Some(progress) = replay.and_then(|replay| replay.sources.get_mut(&source)) {
             // If nothing has passed since the last such answer, what was read beyond it is no event.
             let had_passed = std::mem::replace(&mut progress.passed, read);
-            progress.is_live = is_all && (read <= progress.reached || read == had_passed);
+            progress.is_live = is_all && (read <= progress.offset || read == had_passed);
             if is_all {
                 (progress.is_before_window, progress.is_reported) = (false, false);
             }
             if is_all && !progress.is_live {
-                return net.cx.timers.set(Timer::RetryReplay(question), Some(net.cx.now + progress.again.delay()));
+                return net.cx.timers.set(Timer::RetryReplay(fetch_id), Some(net.cx.now + progress.retry.delay()));
             }
-            self.replays.close_question(question, &mut net.cx);
-            self.ask_back(key, source, net);
+            self.replays.close_fetch(fetch_id, &mut net.cx);
+            self.fetch_for_replay(key, source, net);
             self.check_caught_up(key, net);
         }
     }
@@ -555,22 +575,22 @@ impl Streams {
     /// Tells the client when it has got all that was published before, and first which sources are unreachable.
     pub(super) fn check_caught_up(&mut self, key: &Key, net: &mut Network) {
         let Some(replay) = self.replays.replays.get(key).filter(|replay| !replay.is_caught_up) else { return };
-        let lags = |(source, progress): (&BrokerId, &Progress)| !progress.is_live && self.is_in_reach(*source, net);
+        let lags = |(source, progress): (&BrokerId, &Progress)| !progress.is_live && self.is_reachable(*source, net);
         if replay.sources.iter().any(lags) || replay.relay.as_ref().is_some_and(|relay| !relay.is_done) {
             return;
         }
-        if net.cx.now < replay.placed + net.cx.config.subscribe_wait
+        if net.cx.now < replay.created + net.cx.config.subscribe_wait
             && net.interest.may_discover_sources(&net.router, &net.cx)
         {
             return self.replays.check_replay_soon(key, &mut net.cx);
         }
         // Durable subscriptions wait for a source until it is given up.
         let target = replay.target;
-        let is_given_up = |source| self.readings.get(&(source, Stream::Durable)).is_some_and(|it| it.is_given_up);
+        let is_given_up = |source| self.cursors.get(&(source, Stream::Durable)).is_some_and(|it| it.is_given_up);
         let missing = replay.sources.iter().filter(|(_, progress)| !progress.is_live).map(|(source, _)| *source);
         let missing: Vec<BrokerId> = missing.filter(|source| !target.is_feed() || is_given_up(*source)).collect();
         for source in missing {
-            self.replays.tell_unreachable(key, source, net);
+            self.replays.report_unreachable(key, source, net);
             if !target.is_feed() {
                 self.count_outage((source, Stream::Durable), &mut net.cx);
             }
@@ -613,18 +633,18 @@ impl Streams {
     }
 
     /// A new event has come, or is published here: those get it that are so far. Says how many want it.
-    pub(crate) fn hand_to_replays(
+    pub(crate) fn deliver_to_replays(
         &mut self,
         id: EventId,
         stream: Option<Stream>,
         event: &Event,
         net: &mut Network,
     ) -> usize {
-        self.hand_late_to_replays(id, stream, event, Age::default(), net)
+        self.deliver_late_to_replays(id, stream, event, Age::default(), net)
     }
 
-    /// As [`Streams::hand_to_replays`], for an event that was delayed on its way here.
-    pub(super) fn hand_late_to_replays(
+    /// As [`Streams::deliver_to_replays`], for an event that was delayed on its way here.
+    pub(super) fn deliver_late_to_replays(
         &mut self,
         id: EventId,
         stream: Option<Stream>,
@@ -632,7 +652,7 @@ impl Streams {
         age: Age,
         net: &mut Network,
     ) -> usize {
-        let mut keys = self.replays.wanted.that_want(event);
+        let mut keys = self.replays.index.matches(event);
         let replays = &self.replays.replays;
         let feeds_other = |(leaf, _)| stream == Some(Stream::Durable) && leaf != id.origin;
         keys.retain(|key| replays.get(key).is_some_and(|replay| replay.target.leaf().is_none_or(feeds_other)));
@@ -646,41 +666,41 @@ impl Streams {
                     late.push(key);
                     continue;
                 }
-                if Position::from(id) <= progress.reached {
+                if Position::from(id) <= progress.offset {
                     continue;
                 }
                 progress.is_live = has_room;
                 if has_room {
-                    progress.reached = id.into();
+                    progress.offset = id.into();
                 }
             } else if !has_room {
                 self.replays.count_dropped(key, 1, &mut net.cx);
             }
             if has_room {
-                self.replays.hand_back(key, id, event, (stream == Some(Stream::Durable), age), net);
+                self.replays.deliver(key, id, event, (stream == Some(Stream::Durable), age), net);
             }
         }
-        late.into_iter().for_each(|key| self.ask_back(key, id.origin, net));
+        late.into_iter().for_each(|key| self.fetch_for_replay(key, id.origin, net));
         keys.len()
     }
 
     /// Makes the live replays of a source ask it again, because this broker's reading of it has a gap. The source then
     /// tells each replay what it lacks.
     pub(super) fn resume_live_replays(&mut self, source: BrokerId, read: Position, net: &mut Network) {
-        let until = self.readings.get(&(source, Stream::Durable)).map_or(read, Reading::reached);
+        let until = self.cursors.get(&(source, Stream::Durable)).map_or(read, Cursor::offset);
         let mut ahead = Vec::new();
         for (key, replay) in self.replays.replays.iter().filter(|_| until < read) {
             let progress = replay.sources.get(&source).filter(|it| it.is_live && it.passed == read);
-            ahead.extend(progress.filter(|it| it.reached < read).map(|it| (key.clone(), it.reached)));
+            ahead.extend(progress.filter(|it| it.offset < read).map(|it| (key.clone(), it.offset)));
         }
         // The source has gone back to a lower position, and these replays already follow its new log. It cannot tell
         // them of the loss, because it knows their positions.
-        for (key, reached) in ahead {
-            self.replays.tell_gap_back(&key, read, event_id(source, until), net);
-            self.replays.send_mark(&key, event_id(source, reached.max(until)), Duration::ZERO, net);
+        for (key, offset) in ahead {
+            self.replays.report_gap(&key, read, event_id(source, until), net);
+            self.replays.send_mark(&key, event_id(source, offset.max(until)), Duration::ZERO, net);
         }
         self.replays.suspend_live_replays(source, read);
-        self.replay_source(source, net);
+        self.fetch_for_replays(source, net);
     }
 
     /// Makes the replays that are ahead of this broker's position `read` ask a restarted source again. The source may have
@@ -691,11 +711,11 @@ impl Streams {
         for key in keys {
             let replay = self.replays.replays.get_mut(&key);
             let Some(progress) = replay.and_then(|replay| replay.sources.get_mut(&source)) else { continue };
-            progress.is_live &= progress.reached <= read;
-            if let Some(question) = progress.question.filter(|_| was_known) {
-                self.replays.close_question(question, &mut net.cx);
+            progress.is_live &= progress.offset <= read;
+            if let Some(fetch_id) = progress.fetch_id.filter(|_| was_known) {
+                self.replays.close_fetch(fetch_id, &mut net.cx);
             }
-            self.ask_back(&key, source, net);
+            self.fetch_for_replay(&key, source, net);
         }
     }
 
@@ -704,13 +724,13 @@ impl Streams {
         let Some(replay) = self.replays.replays.get_mut(key) else { return false };
         replay.window.acknowledge(upto);
         self.acknowledge_relay(key, 1, net);
-        self.read_back(key, net);
+        self.resume_replay(key, net);
         true
     }
 
     /// Ends one. False if there is none.
     pub(crate) fn end_replay(&mut self, key: &Key, net: &mut Network) -> bool {
-        let removed = self.replays.wanted.remove(key);
+        let removed = self.replays.index.remove(key);
         let Some(replay) = self.replays.replays.remove(key) else { return false };
         if !replay.target.is_feed() {
             net.interest.replace_subscriptions(&[], removed.as_slice(), &mut net.router, &mut net.cx);
@@ -725,9 +745,9 @@ impl Streams {
         if let Some(relay) = &replay.relay {
             self.end_relay(relay, net);
         }
-        for question in replay.sources.into_values().filter_map(|progress| progress.question) {
-            self.replays.questions.remove(&question);
-            net.cx.timers.set(Timer::RetryReplay(question), None);
+        for fetch_id in replay.sources.into_values().filter_map(|progress| progress.fetch_id) {
+            self.replays.fetches.remove(&fetch_id);
+            net.cx.timers.set(Timer::RetryReplay(fetch_id), None);
         }
     }
 

@@ -7,7 +7,7 @@ use super::Streams;
 use crate::common::{Backoff, INITIAL_RETRY_DELAY};
 use crate::context::Context;
 use crate::context::Timer;
-use crate::envelope::{Origin, Parcel, Step, Stream, Then};
+use crate::envelope::{FetchResponse, FetchStatus, Origin, Stream, StreamMessage};
 use crate::interest::Network;
 use crate::recipients::Recipients;
 use crate::{BrokerId, EventId, Position, ReliableStatus, Time};
@@ -18,17 +18,17 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 /// A reader that has so many bytes still to take gets no more live events, and asks at its own pace.
-const UNTAKEN: usize = 16 << 20;
+const MAX_UNACKNOWLEDGED_BYTES: usize = 16 << 20;
 
 /// Bytes of events that are kept of a leaf broker's stream, which has them itself.
-const OF_A_LEAF: usize = 1 << 20;
+const MAX_PROXY_CACHE_BYTES: usize = 1 << 20;
 
 /// A leaf broker assumes for this long after a request that its backlog is still being read.
 const BACKLOG_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// An event that is kept.
 #[derive(Clone, Debug)]
-pub(super) struct Kept {
+pub(super) struct Retained {
     pub(super) at: Position,
     /// In the broker's [running time](Context::uptime).
     pub(super) published: Time,
@@ -39,7 +39,7 @@ pub(super) struct Kept {
 
 /// How a reader stands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Standing {
+pub(super) enum ReaderState {
     /// It has not asked yet.
     Invited,
     /// It has still to ask for more.
@@ -53,15 +53,15 @@ pub(super) enum Standing {
 pub(super) struct Reader {
     pub(super) invitation: Position,
     /// The last question that was heeded.
-    pub(super) question: Position,
-    pub(super) standing: Standing,
+    pub(super) fetch_id: Position,
+    pub(super) state: ReaderState,
     sent: Position,
-    taken: Position,
+    acked: Position,
     /// What it had taken when it was last reminded, or could have been.
     reminded: Position,
-    pub(super) again: Backoff,
+    pub(super) retry: Backoff,
     /// Bytes sent up to `mark` that may not be taken, and those sent after that.
-    untaken: [usize; 2],
+    unacked_bytes: [usize; 2],
     mark: Position,
 }
 
@@ -70,49 +70,49 @@ impl Reader {
         let start = Position::default();
         Reader {
             invitation,
-            question: start,
-            standing: Standing::Invited,
+            fetch_id: start,
+            state: ReaderState::Invited,
             sent: start,
-            taken: start,
+            acked: start,
             reminded: start,
-            again: Backoff::INITIAL,
-            untaken: [0, 0],
+            retry: Backoff::INITIAL,
+            unacked_bytes: [0, 0],
             mark: start,
         }
     }
 
     /// It gets nothing live until it has asked again.
-    pub(super) fn leave_behind(&mut self) {
-        if self.standing == Standing::Live {
-            self.standing = Standing::Behind;
+    pub(super) fn fall_behind(&mut self) {
+        if self.state == ReaderState::Live {
+            self.state = ReaderState::Behind;
         }
     }
 
     /// Whether it is to be reminded of something.
     fn is_due(&self) -> bool {
-        self.standing != Standing::Live || self.taken < self.sent
+        self.state != ReaderState::Live || self.acked < self.sent
     }
 
     fn sent(&mut self, at: Position, bytes: usize) {
         self.sent = at;
-        self.untaken[1] += bytes;
+        self.unacked_bytes[1] += bytes;
     }
 
     /// It has been sent an answer of so many bytes, up to a position.
-    pub(super) fn answered(&mut self, at: Position, bytes: usize, standing: Standing) {
-        self.standing = standing;
-        (self.untaken, self.mark) = ([0, 0], at);
+    pub(super) fn answered(&mut self, at: Position, bytes: usize, state: ReaderState) {
+        self.state = state;
+        (self.unacked_bytes, self.mark) = ([0, 0], at);
         self.sent(at, bytes);
     }
 
     pub(super) fn take(&mut self, upto: Position) {
-        self.taken = self.taken.max(upto.min(self.sent));
-        if self.taken >= self.mark {
-            self.untaken = [self.untaken[1], 0];
+        self.acked = self.acked.max(upto.min(self.sent));
+        if self.acked >= self.mark {
+            self.unacked_bytes = [self.unacked_bytes[1], 0];
             self.mark = self.sent;
         }
-        if self.taken == self.sent {
-            self.untaken = [0, 0];
+        if self.acked == self.sent {
+            self.unacked_bytes = [0, 0];
         }
     }
 }
@@ -120,13 +120,13 @@ impl Reader {
 /// An own stream, or that of a leaf broker below.
 #[derive(Debug, Default)]
 pub(super) struct Source {
-    pub(super) events: VecDeque<Kept>,
+    pub(super) events: VecDeque<Retained>,
     bytes: usize,
     /// The last event that is not kept here any more, or the beginning of the stream; nothing while there is none.
-    pub(super) gone: Option<(Position, Time)>,
+    pub(super) evicted: Option<(Position, Time)>,
     pub(super) readers: BTreeMap<BrokerId, Reader>,
     /// In which life of the broker whose stream this is, if it is a leaf broker.
-    life: Option<u64>,
+    leaf_incarnation: Option<u64>,
     invited: u64,
     /// If this is a leaf broker, the last event that has gone up.
     pub(super) sent_up: Position,
@@ -135,27 +135,27 @@ pub(super) struct Source {
     /// At a leaf broker: the lowest position that readers have recently needed, and when that assumption expires.
     backlog: (Position, Time),
     /// All live readers have been told whether something up to here is for them.
-    told: Position,
+    announced: Position,
     /// All readers in reach have taken what is for them up to here, or are not waited for any more.
-    taken: Position,
+    acked: Position,
 }
 
 impl Source {
     /// Of a leaf broker that has events up to a position.
     pub(super) fn of_leaf(invitation: Position, head: (Position, Time)) -> Source {
         let Position { incarnation, number } = invitation;
-        Source { gone: Some(head), life: Some(incarnation), invited: number, ..Source::default() }
+        Source { evicted: Some(head), leaf_incarnation: Some(incarnation), invited: number, ..Source::default() }
     }
 
     /// Events up to a position have not come here, and whoever wants them must ask.
     pub(super) fn miss(&mut self, upto: Position, now: Time) {
         self.events.clear();
-        (self.bytes, self.gone) = (0, Some((upto, now)));
-        self.readers.values_mut().for_each(Reader::leave_behind);
+        (self.bytes, self.evicted) = (0, Some((upto, now)));
+        self.readers.values_mut().for_each(Reader::fall_behind);
     }
 
-    pub(super) fn status(&self, in_reach: impl Fn(&BrokerId) -> bool) -> ReliableStatus {
-        let behind = self.readers.iter().filter(|(broker, reader)| reader.is_due() && in_reach(broker));
+    pub(super) fn status(&self, is_reachable: impl Fn(&BrokerId) -> bool) -> ReliableStatus {
+        let behind = self.readers.iter().filter(|(broker, reader)| reader.is_due() && is_reachable(broker));
         ReliableStatus {
             kept: self.events.len() as u64,
             kept_bytes: self.bytes as u64,
@@ -165,11 +165,11 @@ impl Source {
     }
 
     pub(super) fn head(&self) -> Position {
-        self.events.back().map(|kept| kept.at).or(self.gone.map(|(at, _)| at)).unwrap_or_default()
+        self.events.back().map(|kept| kept.at).or(self.evicted.map(|(at, _)| at)).unwrap_or_default()
     }
 
     /// The latest events that have not gone up, no more than so many and so many bytes, and the position before them.
-    pub(super) fn unsent(&self, events: usize, bytes: usize) -> (Position, Vec<Kept>) {
+    pub(super) fn unsent(&self, events: usize, bytes: usize) -> (Position, Vec<Retained>) {
         let mut left = bytes;
         let latest = self.events.iter().rev().take(events).take_while(|kept| {
             let fits = kept.event.as_bytes().len() <= left;
@@ -178,7 +178,7 @@ impl Source {
         });
         let first = self.events.len() - latest.count();
         let before = first.checked_sub(1).map(|before| self.events[before].at);
-        let before = before.or(self.gone.map(|(at, _)| at)).unwrap_or_default();
+        let before = before.or(self.evicted.map(|(at, _)| at)).unwrap_or_default();
         (before, self.events.range(first..).cloned().collect())
     }
 
@@ -190,7 +190,7 @@ impl Source {
     }
 
     /// Up to here readers may know it.
-    pub(super) fn shown(&self, is_on_leaf: bool) -> Position {
+    pub(super) fn visible_head(&self, is_on_leaf: bool) -> Position {
         if is_on_leaf { self.sent_up } else { self.head() }
     }
 
@@ -201,44 +201,44 @@ impl Source {
     /// Removes the events up to a position from memory, so that readers before it are answered from the log.
     pub(super) fn evict_up_to(&mut self, end: Position) {
         while self.events.front().is_some_and(|kept| kept.at <= end) {
-            self.forget_oldest();
+            self.evict_oldest();
         }
-        if let Some((gone, _)) = &mut self.gone {
-            *gone = end.max(*gone);
+        if let Some((evicted, _)) = &mut self.evicted {
+            *evicted = end.max(*evicted);
         }
     }
 
     /// Whether a reader's position in a leaf's stream is known to be valid. Otherwise only the leaf can tell.
     pub(super) fn knows_position(&self, at: Position, stream: Stream) -> bool {
         let is_known = || {
-            self.gone.is_some_and(|(gone, _)| gone == at)
+            self.evicted.is_some_and(|(evicted, _)| evicted == at)
                 || self.events.binary_search_by_key(&at, |kept| kept.at).is_ok()
         };
-        Some(at.incarnation) <= self.life && (stream == Stream::Reliable || is_known())
+        Some(at.incarnation) <= self.leaf_incarnation && (stream == Stream::Reliable || is_known())
     }
 
-    fn forget_oldest(&mut self) {
+    fn evict_oldest(&mut self) {
         if let Some(kept) = self.events.pop_front() {
             self.bytes -= kept.event.as_bytes().len();
-            self.gone = Some((kept.at, kept.published));
+            self.evicted = Some((kept.at, kept.published));
         }
     }
 }
 
 impl Streams {
     /// Whether events are kept for readers: then nothing of the scope that they need is given up.
-    pub(crate) fn keeps_stream(&self, cx: &Context) -> bool {
+    pub(crate) fn retains_events(&self, cx: &Context) -> bool {
         let [reliable, durable] = Stream::ALL.map(|stream| &self.sources[cx.own_stream(stream)]);
-        !reliable.events.is_empty() || durable.gone.is_some()
+        !reliable.events.is_empty() || durable.evicted.is_some()
     }
 
     /// The position up to which a broker has all durable events of this one that it wants, if it reads them live.
     /// That is the highest possible position if it lacks nothing.
     pub(crate) fn progress_of(&self, broker: BrokerId, net: &Network) -> Option<Position> {
         let source = &self.sources[net.cx.own_stream(Stream::Durable)];
-        let reader = source.readers.get(&broker).filter(|reader| reader.standing == Standing::Live)?;
+        let reader = source.readers.get(&broker).filter(|reader| reader.state == ReaderState::Live)?;
         net.router.topology().route(broker)?;
-        Some(if reader.is_due() { reader.taken } else { Position { incarnation: u64::MAX, number: u64::MAX } })
+        Some(if reader.is_due() { reader.acked } else { Position { incarnation: u64::MAX, number: u64::MAX } })
     }
 
     /// Whether a known reader may still need durable events of this broker at or before a position. A reader is known
@@ -250,23 +250,23 @@ impl Streams {
             let (needed, expires) = source.backlog;
             return source.sent_up < upto || (needed < upto && net.cx.now < expires);
         }
-        source.readers.values().any(|reader| reader.is_due() && reader.taken < upto)
+        source.readers.values().any(|reader| reader.is_due() && reader.acked < upto)
     }
 
     /// Makes room for a reliable event by forgetting what all readers in reach have taken. False if that is not enough.
     pub(crate) fn make_room(&mut self, event: &Event, net: &Network) -> bool {
-        let (own, most) = (net.cx.own_stream(Stream::Reliable), net.cx.config.stream_bytes);
-        while self.sources[own].bytes + event.as_bytes().len() > most {
+        let (own, limit) = (net.cx.own_stream(Stream::Reliable), net.cx.config.stream_bytes);
+        while self.sources[own].bytes + event.as_bytes().len() > limit {
             let source = &self.sources[own];
             let Some(oldest) = source.events.front().map(|kept| kept.at) else { return true };
-            if oldest > source.taken {
-                let taken = self.taken_by_all(net);
-                self.sources[own].taken = taken;
-                if oldest > taken {
+            if oldest > source.acked {
+                let acked = self.acked_by_all(net);
+                self.sources[own].acked = acked;
+                if oldest > acked {
                     return false;
                 }
             }
-            self.sources[own].forget_oldest();
+            self.sources[own].evict_oldest();
         }
         true
     }
@@ -276,41 +276,41 @@ impl Streams {
     pub(crate) fn stop_waiting_for_readers(&mut self, cx: &Context) {
         let own = cx.own_stream(Stream::Reliable);
         let source = &mut self.sources[own];
-        source.taken = source.head();
+        source.acked = source.head();
     }
 
     /// Up to where all readers in reach have taken what is for them of the reliable events.
-    fn taken_by_all(&self, net: &Network) -> Position {
+    fn acked_by_all(&self, net: &Network) -> Position {
         let source = &self.sources[net.cx.own_stream(Stream::Reliable)];
-        let in_reach = source.readers.iter().filter(|(broker, _)| net.router.topology().route(**broker).is_some());
-        let taken = in_reach.map(|(_, reader)| if reader.is_due() { reader.taken } else { source.head() });
-        taken.min().unwrap_or(source.head())
+        let is_reachable = source.readers.iter().filter(|(broker, _)| net.router.topology().route(**broker).is_some());
+        let acked = is_reachable.map(|(_, reader)| if reader.is_due() { reader.acked } else { source.head() });
+        acked.min().unwrap_or(source.head())
     }
 
     /// Keeps an event that has just been published, whatever must go for it, and sends it to the live readers that want
     /// it. To brokers that do not know streams it goes as any event. Says to how many it went.
     pub(crate) fn publish_in_stream(&mut self, stream: Stream, id: EventId, event: &Event, net: &mut Network) -> usize {
         let own = net.cx.own_stream(stream);
-        if self.sources[own].gone.is_none() {
+        if self.sources[own].evicted.is_none() {
             self.begin_stream(stream, net);
         }
-        self.keep(own, id, event, net);
+        self.retain(own, id, event, net);
         match net.interest.uplink {
-            Some(_) => self.send_stream_up(stream, net),
+            Some(_) => self.send_stream_upstream(stream, net),
             None => self.send_live(own, id, event, net),
         }
     }
 
     /// Keeps an event of a stream for those who will ask for it.
-    pub(super) fn keep(&mut self, origin: Origin, id: EventId, event: &Event, net: &mut Network) {
+    pub(super) fn retain(&mut self, origin: Origin, id: EventId, event: &Event, net: &mut Network) {
         let (published, bytes) = (net.cx.uptime(), event.as_bytes().len());
         let source = &mut self.sources[origin];
-        let most = if source.life.is_some() { OF_A_LEAF } else { net.cx.config.stream_bytes };
-        while source.bytes + bytes > most && !source.events.is_empty() {
-            source.forget_oldest();
+        let limit = if source.leaf_incarnation.is_some() { MAX_PROXY_CACHE_BYTES } else { net.cx.config.stream_bytes };
+        while source.bytes + bytes > limit && !source.events.is_empty() {
+            source.evict_oldest();
         }
-        if source.events.get(source.events.len() / 2).is_some_and(|kept| kept.at > source.told) {
-            self.tell_the_quiet(origin, net);
+        if source.events.get(source.events.len() / 2).is_some_and(|kept| kept.at > source.announced) {
+            self.advance_idle_readers(origin, net);
         }
         let source = &mut self.sources[origin];
         source.bytes += bytes;
@@ -318,7 +318,7 @@ impl Streams {
         let has_own = origin == (net.cx.identity.id, Stream::Durable);
         let event = if has_own { event.clone() } else { event.unshared() };
         let delay = source.delay_of(id.into());
-        source.events.push_back(Kept { at: id.into(), published, delay, event });
+        source.events.push_back(Retained { at: id.into(), published, delay, event });
         net.cx.timers.start(Timer::EvictEvents(origin), net.cx.now + net.cx.config.stream_age / 2);
     }
 
@@ -326,7 +326,7 @@ impl Streams {
     fn begin_stream(&mut self, stream: Stream, net: &mut Network) {
         let own = net.cx.own_stream(stream);
         let beginning = Position { incarnation: net.cx.identity.incarnation, number: 0 };
-        self.sources[own].gone = Some((beginning, net.cx.uptime()));
+        self.sources[own].evicted = Some((beginning, net.cx.uptime()));
         self.invite_all(own, net);
     }
 
@@ -336,14 +336,14 @@ impl Streams {
     }
 
     /// Readers that have not said whether they want an event like this one get nothing live until they have.
-    fn leave_the_silent_behind(&mut self, origin: Origin, event: &Event, net: &Network) {
-        let silent: Vec<BrokerId> = match net.interest.is_scope_announced_for(event, &net.router, &net.cx) {
+    fn pause_unsynced_readers(&mut self, origin: Origin, event: &Event, net: &Network) {
+        let unsynced: Vec<BrokerId> = match net.interest.is_scope_announced_for(event, &net.router, &net.cx) {
             false => self.sources[origin].readers.keys().copied().collect(),
             true => net.interest.silent().collect(),
         };
-        for broker in silent.into_iter().filter(|broker| *broker != net.cx.identity.id) {
+        for broker in unsynced.into_iter().filter(|broker| *broker != net.cx.identity.id) {
             if let Some(reader) = self.sources[origin].readers.get_mut(&broker) {
-                reader.leave_behind();
+                reader.fall_behind();
                 self.reminders.start((broker, origin), net.cx.now + INITIAL_RETRY_DELAY);
             }
         }
@@ -351,7 +351,7 @@ impl Streams {
 
     /// Sends an event of a stream to the live readers that want it, and says how many want it.
     pub(super) fn send_live(&mut self, origin: Origin, id: EventId, event: &Event, net: &mut Network) -> usize {
-        self.leave_the_silent_behind(origin, event, net);
+        self.pause_unsynced_readers(origin, event, net);
         let wanted = net.interest.interested(event).iter().map(|owner| BrokerId(owner.0));
         let mut wanted: SmallVec<[BrokerId; 4]> = wanted.collect();
         if origin.0 != net.cx.identity.id {
@@ -365,14 +365,14 @@ impl Streams {
                 }
                 continue;
             };
-            if reader.standing == Standing::Live {
+            if reader.state == ReaderState::Live {
                 let previous = reader.sent;
                 reader.sent(id.into(), event.as_bytes().len());
-                if reader.untaken.iter().sum::<usize>() > UNTAKEN {
-                    reader.leave_behind();
+                if reader.unacked_bytes.iter().sum::<usize>() > MAX_UNACKNOWLEDGED_BYTES {
+                    reader.fall_behind();
                 }
-                let parcel = Parcel::Live { previous, event: event.as_bytes().clone() };
-                self.send_to_one(broker, id, origin, &parcel, net);
+                let message = StreamMessage::Live { previous, event: event.as_bytes().clone() };
+                self.send_to_one(broker, id, origin, &message, net);
                 self.reminders.start((broker, origin), net.cx.now + INITIAL_RETRY_DELAY);
             }
         }
@@ -389,24 +389,24 @@ impl Streams {
     }
 
     pub(super) fn invite_to(&mut self, origin: Origin, broker: BrokerId, net: &mut Network) {
-        let has_begun = self.sources[origin].gone.is_some();
+        let has_begun = self.sources[origin].evicted.is_some();
         let is_known = broker == net.cx.identity.id || net.interest.knows_interest_of(broker, &net.router);
         if !has_begun || !is_known || !net.router.reads_streams(broker, &net.cx) {
             return;
         }
         let source = &mut self.sources[origin];
-        let incarnation = source.life.unwrap_or(net.cx.identity.incarnation);
+        let incarnation = source.leaf_incarnation.unwrap_or(net.cx.identity.incarnation);
         if !source.readers.contains_key(&broker) {
             source.invited += 1;
             source.readers.insert(broker, Reader::new(Position { incarnation, number: source.invited }));
         }
-        if source.readers.get(&broker).is_some_and(|reader| reader.standing != Standing::Live) {
+        if source.readers.get(&broker).is_some_and(|reader| reader.state != ReaderState::Live) {
             self.remind(origin, broker, net);
         }
     }
 
     /// Forgets a reader: it has begun a new life, or has been away for long.
-    pub(crate) fn forget_reader(&mut self, broker: BrokerId) {
+    pub(crate) fn remove_reader(&mut self, broker: BrokerId) {
         let origins: SmallVec<[Origin; 2]> = self.sources.origins().collect();
         for origin in origins {
             self.sources[origin].readers.remove(&broker);
@@ -415,17 +415,17 @@ impl Streams {
     }
 
     /// Forgets all readers: this broker begins a new life.
-    pub(crate) fn forget_readers(&mut self, net: &mut Network) {
+    pub(crate) fn remove_readers(&mut self, net: &mut Network) {
         let origins: SmallVec<[Origin; 2]> = self.sources.origins().collect();
         for origin in origins {
-            self.forget_readers_of(origin);
+            self.remove_readers_of(origin);
             if origin.0 != net.cx.identity.id {
                 self.invite_to(origin, net.cx.identity.id, net);
             }
         }
     }
 
-    pub(super) fn forget_readers_of(&mut self, origin: Origin) {
+    pub(super) fn remove_readers_of(&mut self, origin: Origin) {
         for broker in std::mem::take(&mut self.sources[origin].readers).into_keys() {
             self.reminders.set((broker, origin), None);
         }
@@ -441,9 +441,9 @@ impl Streams {
     fn on_reminder_due(&mut self, broker: BrokerId, origin: Origin, net: &mut Network) {
         let readers = &mut self.sources[origin].readers;
         let Some(reader) = readers.get_mut(&broker).filter(|reader| reader.is_due()) else { return };
-        if reader.standing == Standing::Live && reader.taken > reader.reminded {
-            reader.reminded = reader.taken;
-            reader.again = Backoff::INITIAL;
+        if reader.state == ReaderState::Live && reader.acked > reader.reminded {
+            reader.reminded = reader.acked;
+            reader.retry = Backoff::INITIAL;
             self.reminders.start((broker, origin), net.cx.now + INITIAL_RETRY_DELAY);
         } else {
             self.remind(origin, broker, net);
@@ -453,21 +453,29 @@ impl Streams {
     /// Repeats the invitation, or the last step without its event.
     fn remind(&mut self, origin: Origin, broker: BrokerId, net: &mut Network) {
         let Some(reader) = self.sources[origin].readers.get_mut(&broker) else { return };
-        let (question, at) = (reader.question, reader.sent);
-        let step =
-            |then| Parcel::Step(Step { question, previous: at, at, age: Duration::ZERO, then, event: Bytes::new() });
-        let parcel = match reader.standing {
-            Standing::Invited => Parcel::Invite { invitation: reader.invitation },
-            Standing::Behind => step(Then::More),
-            Standing::Live => step(Then::On),
+        let (fetch_id, at) = (reader.fetch_id, reader.sent);
+        let part = |status| {
+            StreamMessage::FetchResponse(FetchResponse {
+                fetch_id,
+                previous: at,
+                at,
+                age: Duration::ZERO,
+                status,
+                event: Bytes::new(),
+            })
         };
-        let again = reader.again.advance();
-        self.reminders.set((broker, origin), Some(net.cx.now + again));
-        self.send_parcel(broker, origin, &parcel, net);
+        let message = match reader.state {
+            ReaderState::Invited => StreamMessage::Invite { invitation: reader.invitation },
+            ReaderState::Behind => part(FetchStatus::HasMore),
+            ReaderState::Live => part(FetchStatus::Continues),
+        };
+        let retry = reader.retry.advance();
+        self.reminders.set((broker, origin), Some(net.cx.now + retry));
+        self.send_message(broker, origin, &message, net);
     }
 
     /// A reader has all that is for it up to a position.
-    pub(super) fn on_taken(
+    pub(super) fn on_ack(
         &mut self,
         from: BrokerId,
         origin: Origin,
@@ -477,17 +485,17 @@ impl Streams {
     ) {
         if let Some(reader) = self.sources[origin].readers.get_mut(&from) {
             reader.take(upto);
-            self.publish_waiting_for_room(local, net);
+            self.publish_queued(local, net);
         }
     }
 
     /// Half the time that events are kept is over: what is older than that time is forgotten.
-    pub(crate) fn on_keep_due(&mut self, origin: Origin, net: &mut Network) {
-        self.tell_the_quiet(origin, net);
+    pub(crate) fn on_eviction_due(&mut self, origin: Origin, net: &mut Network) {
+        self.advance_idle_readers(origin, net);
         let (age, now) = (net.cx.config.stream_age, net.cx.uptime());
         let source = &mut self.sources[origin];
         while source.events.front().is_some_and(|kept| now.since(kept.published) >= age) {
-            source.forget_oldest();
+            source.evict_oldest();
         }
         if !source.events.is_empty() {
             net.cx.timers.set(Timer::EvictEvents(origin), Some(net.cx.now + age / 2));
@@ -496,19 +504,26 @@ impl Streams {
 
     /// Tells the live readers for whom there was nothing at the end that it is so: they need not ask for it when it is
     /// forgotten.
-    fn tell_the_quiet(&mut self, origin: Origin, net: &mut Network) {
+    fn advance_idle_readers(&mut self, origin: Origin, net: &mut Network) {
         let source = &mut self.sources[origin];
         let upto = source.head();
-        source.told = upto;
-        let quiet = |(_, reader): &(&BrokerId, &Reader)| reader.standing == Standing::Live && reader.sent < upto;
+        source.announced = upto;
+        let quiet = |(_, reader): &(&BrokerId, &Reader)| reader.state == ReaderState::Live && reader.sent < upto;
         let quiet: Vec<BrokerId> = source.readers.iter().filter(quiet).map(|(&broker, _)| broker).collect();
         for broker in quiet {
             let Some(reader) = self.sources[origin].readers.get_mut(&broker) else { continue };
-            let (question, previous) = (reader.question, reader.sent);
+            let (fetch_id, previous) = (reader.fetch_id, reader.sent);
             reader.sent(upto, 0);
-            let step = Step { question, previous, at: upto, age: Duration::ZERO, then: Then::On, event: Bytes::new() };
+            let part = FetchResponse {
+                fetch_id,
+                previous,
+                at: upto,
+                age: Duration::ZERO,
+                status: FetchStatus::Continues,
+                event: Bytes::new(),
+            };
             self.reminders.start((broker, origin), net.cx.now + INITIAL_RETRY_DELAY);
-            self.send_parcel(broker, origin, &Parcel::Step(step), net);
+            self.send_message(broker, origin, &StreamMessage::FetchResponse(part), net);
         }
     }
 }

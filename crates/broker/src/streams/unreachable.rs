@@ -16,25 +16,25 @@ impl Streams {
     /// Starts the timeout after which a stream's source counts as given up, unless it is reachable by then.
     pub(super) fn watch_source(&self, origin: Origin, net: &mut Network) {
         let is_watched = net.interest.uplink.is_none() && origin.0 != net.cx.identity.id;
-        let Some(reading) = self.readings.get(&origin).filter(|_| is_watched) else { return };
+        let Some(cursor) = self.cursors.get(&origin).filter(|_| is_watched) else { return };
         // Durable events survive maintenance, and leaf brokers are expected to be offline at times.
-        let is_volatile = origin.1 == Stream::Reliable && reading.speaker() == Some(origin.0);
+        let is_volatile = origin.1 == Stream::Reliable && cursor.proxy() == Some(origin.0);
         let timeout = if is_volatile { net.cx.config.grace } else { net.cx.config.stream_age };
         net.cx.timers.set(Timer::SourceUnreachable(origin), Some(net.cx.now + timeout));
     }
 
     /// Whether some broker can answer for a stream.
     fn is_source_reachable(&self, origin: Origin, net: &Network) -> bool {
-        let Some(reading) = self.readings.get(&origin) else { return false };
+        let Some(cursor) = self.cursors.get(&origin) else { return false };
         let topology = net.router.topology();
-        match reading.speaker() {
+        match cursor.proxy() {
             None => false,
-            Some(speaker) if speaker == net.cx.identity.id => self.sources[origin].gone.is_some(),
-            Some(speaker) if speaker != origin.0 => topology.route(speaker).is_some(),
+            Some(proxy) if proxy == net.cx.identity.id => self.sources[origin].evicted.is_some(),
+            Some(proxy) if proxy != origin.0 => topology.route(proxy).is_some(),
             // A source that has restarted without its log sends no new invitation.
             Some(source) => {
                 topology.route(source).is_some()
-                    && topology.incarnation(source) <= Some(reading.invitation().incarnation)
+                    && topology.incarnation(source) <= Some(cursor.invitation().incarnation)
             }
         }
     }
@@ -43,25 +43,25 @@ impl Streams {
         if self.is_source_reachable(origin, net) {
             return;
         }
-        let Some(reading) = self.readings.get_mut(&origin) else { return };
-        let (invitation, reached) = (reading.invitation(), reading.reached());
+        let Some(cursor) = self.cursors.get_mut(&origin) else { return };
+        let (invitation, offset) = (cursor.invitation(), cursor.offset());
         // Without an invitation, only the log knows the source: from before this broker's restart.
         let is_from_log = invitation == Position::default();
         // The end of a reliable stream has been reported already.
-        let has_ended = origin.1 == Stream::Reliable && invitation.number == 0 && (!is_from_log || reached.number == 0);
-        if has_ended || std::mem::replace(&mut reading.is_given_up, true) {
+        let has_ended = origin.1 == Stream::Reliable && invitation.number == 0 && (!is_from_log || offset.number == 0);
+        if has_ended || std::mem::replace(&mut cursor.is_given_up, true) {
             return;
         }
-        let gap = Gap::unreachable(event_id(origin.0, reached));
+        let gap = Gap::unreachable(event_id(origin.0, offset));
         let clients = if is_from_log { Vec::new() } else { local.clients.subscribed_by(net.cx.now) };
         let mut is_reported = !clients.is_empty();
         net.cx.out.extend(clients.into_iter().map(|client| Output::Gap { client, gap }));
         is_reported |= match origin.1 {
-            Stream::Durable => self.replays.tell_replays_of_unreachable(origin.0, reached, net),
-            Stream::Reliable => !is_from_log && self.replays.tell_replays_of_reliable_gap(gap, net.cx.now, &mut net.cx),
+            Stream::Durable => self.replays.report_given_up(origin.0, offset, net),
+            Stream::Reliable => !is_from_log && self.replays.report_reliable_gap(gap, net.cx.now, &mut net.cx),
         };
         if !(is_from_log && self.storage.log_history().was_unreachable(gap.after)) {
-            is_reported |= self.keep_gap_and_positions(gap, &mut net.cx);
+            is_reported |= self.store_gap_and_cursors(gap, &mut net.cx);
         }
         if is_reported {
             self.count_outage(origin, &mut net.cx);
@@ -70,18 +70,18 @@ impl Streams {
 
     /// Counts the gap of a source that is given up, once per outage. A shorter outage only delays events.
     pub(super) fn count_outage(&mut self, origin: Origin, cx: &mut Context) {
-        if let Some(reading) = self.readings.get_mut(&origin).filter(|reading| reading.is_given_up) {
-            cx.counters.gaps += u64::from(!std::mem::replace(&mut reading.is_outage_counted, true));
+        if let Some(cursor) = self.cursors.get_mut(&origin).filter(|cursor| cursor.is_given_up) {
+            cx.counters.gaps += u64::from(!std::mem::replace(&mut cursor.is_outage_counted, true));
         }
     }
 
     /// Stores a gap for the durable subscriptions, and the current positions so that a restart does not repeat it.
     /// Returns whether there are any such subscriptions.
-    pub(super) fn keep_gap_and_positions(&mut self, gap: Gap, cx: &mut Context) -> bool {
+    pub(super) fn store_gap_and_cursors(&mut self, gap: Gap, cx: &mut Context) -> bool {
         let is_wanted = self.storage.has_durable_subscriptions();
         if is_wanted {
-            self.storage.keep_gap(gap, cx);
-            self.store_reached(cx);
+            self.storage.store_gap(gap, cx);
+            self.store_cursors(cx);
         }
         is_wanted
     }

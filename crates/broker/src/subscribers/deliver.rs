@@ -1,7 +1,7 @@
 //! Events at their destination: handed to the clients here, and to the leaf brokers below, that want them.
 
 use super::Clients;
-use crate::envelope::{Stream, as_durable};
+use crate::envelope::{Stream, encode_durable_event};
 use crate::interest::Network;
 use crate::routing::SentCopies;
 
@@ -59,7 +59,9 @@ impl Clients {
             let Some(leaf) = net.interest.leaves.count_event_sent(link) else { continue };
             reached.leaves.add(leaf.0);
             let event = match stream {
-                Some(Stream::Durable) if net.interest.leaves.control_capable_leaf(link).is_some() => as_durable(event),
+                Some(Stream::Durable) if net.interest.leaves.control_capable_leaf(link).is_some() => {
+                    encode_durable_event(event)
+                }
                 _ => event.as_bytes().clone(),
             };
             let frame = EventFrame { hop_limit: 0, destinations: smallvec![leaf], id, event };

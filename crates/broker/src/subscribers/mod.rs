@@ -11,7 +11,7 @@ pub use insertions::Insertions;
 
 use crate::common::CleanupBudget;
 use crate::context::Context;
-use crate::envelope::is_marked;
+use crate::envelope::uses_reserved_attribute;
 use crate::interest::Network;
 use crate::interest::{Interests, Requester};
 use crate::io::put;
@@ -224,7 +224,7 @@ impl Clients {
         replaced: Option<&Filter>,
         cx: &Context,
     ) -> Result<(), Refusal> {
-        if is_marked(filter) {
+        if uses_reserved_attribute(filter) {
             return Err(Refusal::Reserved);
         }
         let client = &self.clients[&id];

@@ -6,7 +6,7 @@
 use super::Leaf;
 use crate::common::CleanupBudget;
 use crate::context::Context;
-use crate::envelope::is_of_group;
+use crate::envelope::has_group_marker;
 use crate::interest::Interests;
 use crate::interest::sync::receiver::Progress;
 use crate::interest::sync::sender::MAX_STEPS_IN_FLIGHT;
@@ -58,7 +58,7 @@ impl Interests {
             received.apply(scope_version, part, limit, |step| (filters.change(step, last_id), filters.len()));
         let has_valid_digest = progress == Progress::Incomplete || received.is_verified;
         let [added, removed] = [&changes.added, &changes.removed].map(|filters| decode_plain(filters));
-        let readable = changes.added.iter().filter(|(filter, _)| !is_of_group(filter)).count() == added.len();
+        let readable = changes.added.iter().filter(|(filter, _)| !has_group_marker(filter)).count() == added.len();
         let good = readable && has_valid_digest && self.pending_acks_of_leaf(link) < MAX_STEPS_IN_FLIGHT;
         self.change_leaf_interest(link, &added, &removed, router, cx);
         let outcome = match progress {
@@ -148,6 +148,6 @@ type DecodedFilter = (Arc<Conjunction>, SubscriptionId);
 
 /// Those that can be read, but not what members of groups want.
 fn decode_plain(filters: &[(AnnouncedFilter, SubscriptionId)]) -> Vec<DecodedFilter> {
-    let filters = filters.iter().filter(|(filter, _)| !is_of_group(filter));
+    let filters = filters.iter().filter(|(filter, _)| !has_group_marker(filter));
     filters.filter_map(|(filter, id)| Some((Arc::new(filter.conjunction().ok()?), *id))).collect()
 }

@@ -10,7 +10,7 @@
 use super::Leaves;
 use crate::context::Context;
 use crate::context::Timer;
-use crate::envelope::{is_of_group, without_mark};
+use crate::envelope::{has_group_marker, without_marker};
 use crate::interest::Interests;
 use crate::interest::Source;
 use crate::interest::deadlines::ResponseDeadlines;
@@ -172,9 +172,9 @@ impl Interests {
             wanted.entry(AnnouncedFilter::of(conjunction)).or_insert_with(new).sources += 1;
         };
         self.local().clients().unsorted_roots().for_each(&mut add);
-        self.leaves.filters().filter(|filter| !is_of_group(filter)).for_each(|filter| add(&filter.or_always()));
+        self.leaves.filters().filter(|filter| !has_group_marker(filter)).for_each(|filter| add(&filter.or_always()));
         self.member_filters().for_each(&mut add);
-        self.remote().filters().for_each(|filter| add(&without_mark(&filter)));
+        self.remote().filters().for_each(|filter| add(&without_marker(&filter)));
         self.leaves.quench.wanted = Some(wanted);
     }
 

@@ -2,7 +2,7 @@
 
 use super::Uplink;
 use crate::context::Context;
-use crate::envelope::MAX_UP;
+use crate::envelope::MAX_UPSTREAM_HOPS;
 use crate::interest::Interests;
 use crate::routing::SentCopies;
 
@@ -60,7 +60,7 @@ impl Interests {
 
     /// As [`Interests::send_stream_message_up`], for a message that has the id of its event.
     pub(crate) fn send_stream_frame_up(&mut self, id: EventId, event: Bytes, cx: &mut Context) {
-        self.forward_up(EventFrame { hop_limit: MAX_UP, destinations: SmallVec::new(), id, event }, cx);
+        self.forward_up(EventFrame { hop_limit: MAX_UPSTREAM_HOPS, destinations: SmallVec::new(), id, event }, cx);
     }
 
     /// Sends a frame to the parent if that has a way to the core and knows what it is.

@@ -9,19 +9,19 @@ use std::collections::BTreeMap;
 
 /// See the module's page.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Done {
+pub(crate) struct AckedRanges {
     upto: Position,
     /// Behind which position each piece begins, and up to where it goes.
     beyond: BTreeMap<Position, Position>,
 }
 
-impl Done {
-    pub(super) fn upto(upto: Position) -> Done {
-        Done { upto, beyond: BTreeMap::new() }
+impl AckedRanges {
+    pub(super) fn upto(upto: Position) -> AckedRanges {
+        AckedRanges { upto, beyond: BTreeMap::new() }
     }
 
     /// How many pieces there are.
-    pub(super) fn pieces(&self) -> usize {
+    pub(super) fn range_count(&self) -> usize {
         self.beyond.len()
     }
 
@@ -30,7 +30,7 @@ impl Done {
     }
 
     /// Where somebody goes on who is at a position: behind all that follows it without a break.
-    pub(super) fn behind(&self, at: Position) -> Position {
+    pub(super) fn skip_acked(&self, at: Position) -> Position {
         let at = at.max(self.upto);
         self.beyond.range(..=at).next_back().map_or(at, |(_, upto)| at.max(*upto))
     }
@@ -73,22 +73,22 @@ mod tests {
 
     /// Against a plain set, over all pairs and triples of pieces of a short log.
     #[test]
-    fn pieces_are_what_a_set_of_positions_would_be() {
+    fn ranges_behave_like_a_set_of_positions() {
         const LAST: u64 = 7;
-        let pieces: Vec<(u64, u64)> = (0..LAST).flat_map(|a| (a..=LAST).map(move |b| (a, b))).collect();
-        for &first in &pieces {
-            for &second in &pieces {
-                for &third in &pieces {
-                    let (mut done, mut plain) = (Done::upto(at(1)), BTreeSet::from([0, 1]));
+        let ranges: Vec<(u64, u64)> = (0..LAST).flat_map(|a| (a..=LAST).map(move |b| (a, b))).collect();
+        for &first in &ranges {
+            for &second in &ranges {
+                for &third in &ranges {
+                    let (mut acked, mut plain) = (AckedRanges::upto(at(1)), BTreeSet::from([0, 1]));
                     for (after, upto) in [first, second, third] {
-                        done.add((at(after), at(upto)));
+                        acked.add((at(after), at(upto)));
                         plain.extend(after + 1..=upto);
                     }
-                    let said = format!("{first:?} {second:?} {third:?}: {done:?}");
-                    assert!((0..=LAST).all(|it| done.has(at(it)) == plain.contains(&it)), "{said}");
+                    let said = format!("{first:?} {second:?} {third:?}: {acked:?}");
+                    assert!((0..=LAST).all(|it| acked.has(at(it)) == plain.contains(&it)), "{said}");
                     for here in 0..=LAST {
                         let next = (here + 1..).find(|it| !plain.contains(it)).unwrap_or_default();
-                        assert_eq!(done.behind(at(here)), at(next - 1), "{said}");
+                        assert_eq!(acked.skip_acked(at(here)), at(next - 1), "{said}");
                     }
                 }
             }

@@ -1,7 +1,7 @@
 //! The extension commands: administration of durable subscriptions and producer ids.
 
+use super::OnCommit;
 use super::Storage;
-use super::Then;
 use super::entry::{Seek, Settings};
 use super::inspect::{Caller, Located};
 use super::subscriptions::check_readable;
@@ -70,7 +70,7 @@ impl Streams {
         local: &mut Recipients,
         net: &mut Network,
     ) -> Result<(), Refusal> {
-        self.storage.users.entry(client).or_default();
+        self.storage.clients.entry(client).or_default();
         match command {
             CommandExt::Durable { name, command } => {
                 self.on_durable_command(Caller { client, request, name }, command, readable, local, net)?;
@@ -85,7 +85,7 @@ impl Streams {
             CommandExt::DescribeProducer { name } => self.describe_producer(client, request, &name, local, net)?,
             CommandExt::DeleteProducer { name } => self.storage.delete_producer(client, request, name, &mut net.cx)?,
             CommandExt::AllowSequenceGaps => {
-                self.storage.users.entry(client).or_default().allows_sequence_gaps = true;
+                self.storage.clients.entry(client).or_default().allows_sequence_gaps = true;
                 net.cx.reply(client, request, Reply::Stored);
             }
             _ => return Err(unsupported()),
@@ -133,7 +133,7 @@ impl Streams {
                 self.storage.check_change(client, &name, &filter, &settings, change)?;
                 self.storage.check_room_for(&name, &net.cx)?;
                 self.define(&name, &filter, settings, None, local, net);
-                self.when_counted(&name, Then::Force(client, request, filter), local, net);
+                self.when_counted(&name, OnCommit::Confirm(client, request, filter), local, net);
             }
             DurableCommand::Seek { to, force } => {
                 self.storage.check_durable(&name)?;
@@ -146,9 +146,9 @@ impl Streams {
                 let waiting = subscription.waiting;
                 net.cx.counters_ext.discarded += waiting;
                 self.define(&name, &filter, settings, Some(Seek::End), local, net);
-                self.when_stored(Then::ReplyExt(client, request, ReplyExt::Count(waiting)), local, net);
+                self.when_stored(OnCommit::ReplyExt(client, request, ReplyExt::Count(waiting)), local, net);
             }
-            DurableCommand::Delete => self.on_forget(client, request, &name, local, net),
+            DurableCommand::Delete => self.on_delete_durable(client, request, &name, local, net),
             DurableCommand::RedeliverDeadLetters => self.redeliver_dead_letters(caller, local, net)?,
             _ => return Err(unsupported()),
         }
@@ -176,7 +176,7 @@ impl Streams {
         } else if start != StartPosition::End {
             "and has a position; seek to move it".to_owned()
         } else {
-            self.when_stored(Then::Force(caller.client, caller.request, filter), local, net);
+            self.when_stored(OnCommit::Confirm(caller.client, caller.request, filter), local, net);
             return Ok(());
         };
         let message = format!("the durable subscription '{}' already exists {difference}", caller.name);

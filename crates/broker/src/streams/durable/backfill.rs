@@ -8,7 +8,7 @@
 //! nothing else can bring them, so the backfill stays open until that source returns, and then catches up again.
 
 use super::Storage;
-use super::{Then, What};
+use super::{LogRecord, OnCommit};
 use crate::envelope::reserved::LAST_BACKFILL_CLIENT;
 use crate::envelope::{Origin, Stream};
 use crate::interest::Network;
@@ -77,7 +77,7 @@ impl Streams {
     /// Starts the replay that a subscription's ledger asks for, if it asks for one and none runs. With
     /// `is_harmless`, it replaces no unacknowledged events, so those that a source has deleted already are no loss.
     pub(super) fn resume_backfill(&mut self, name: &Arc<str>, is_harmless: bool, net: &mut Network) {
-        let sources = self.reached().filter(|((_, stream), _)| is_harmless && *stream == Stream::Durable);
+        let sources = self.offset().filter(|((_, stream), _)| is_harmless && *stream == Stream::Durable);
         let requested_at = sources.map(|((source, _), at)| (source, at)).collect();
         self.start_backfill(name, requested_at, net);
     }
@@ -88,7 +88,7 @@ impl Streams {
         if self.storage.backfills.running.values().any(|backfill| backfill.name == *name) {
             return;
         }
-        let passed = (net.cx.uptime().since(Time(0)) + self.storage.ledger.away).saturating_sub(reach.measured_at);
+        let passed = (net.cx.uptime().since(Time(0)) + self.storage.ledger.downtime).saturating_sub(reach.measured_at);
         let since = reach.since.map_or(FOREVER, |since| since.min(FOREVER) + passed);
         let id = |(&origin, at): (_, &Position)| EventId { origin, incarnation: at.incarnation, sequence: at.number };
         let mut after: Vec<EventId> = subscription.details.backfilled.iter().map(id).collect();
@@ -137,8 +137,8 @@ impl Streams {
                     backfill.has_source_returned |= durable && backfill.unreachable.contains(&delivery.id.origin);
                     let is_remote = durable && delivery.id.origin != net.cx.identity.id;
                     if is_remote && let Ok(event) = Event::from_bytes(delivery.event, &net.cx.config.limits) {
-                        let what = What::Backfilled { name: name.clone(), id: delivery.id, age };
-                        self.storage.append_for(vec![name], &what, (delivery.id, age), &event, &mut net.cx);
+                        let record = LogRecord::Backfilled { name: name.clone(), id: delivery.id, age };
+                        self.storage.append_for(vec![name], &record, (delivery.id, age), &event, &mut net.cx);
                     }
                 }
                 Output::Gap { gap, .. } => {
@@ -176,7 +176,7 @@ impl Streams {
         for (client, backfill) in self.storage.backfills.running.iter().filter(|(_, it)| it.is_caught_up) {
             let (awaited, key) = (self.awaited_sources(backfill), (*client, backfill.name.clone()));
             // A leaf broker has no routes, so only its relay shows that a source is back.
-            let is_back = |source| self.has_speaker_in_reach(source, net) || self.has_answered_relay(&key, source);
+            let is_back = |source| self.can_fetch_from(source, net) || self.has_answered_relay(&key, source);
             if backfill.has_source_returned || awaited.iter().copied().any(is_back) {
                 concluded.push((backfill.name.clone(), Some(backfill.requested_at.clone())));
             } else if awaited.is_empty() {
@@ -189,7 +189,7 @@ impl Streams {
             match restart {
                 // A replay announces only once that it has caught up.
                 Some(requested_at) => self.start_backfill(&name, requested_at, net),
-                None => self.storage.append(&What::BackfillEnded { name }, None, Then::Nothing, &mut net.cx),
+                None => self.storage.append(&LogRecord::BackfillEnded { name }, None, OnCommit::Nothing, &mut net.cx),
             }
         }
         has_changes
@@ -204,12 +204,12 @@ impl Streams {
                 && backfill.unreachable.contains(source)
                 && *read > covered.copied().unwrap_or_default()
         };
-        self.reached().filter(is_awaited).map(|((source, _), _)| source).collect()
+        self.offset().filter(is_awaited).map(|((source, _), _)| source).collect()
     }
 
     /// Lets the replays continue, if the disk keeps up.
     pub(super) fn acknowledge_backfills(&mut self, net: &mut Network) {
-        if !self.storage.has_backfills() || self.storage.is_storing_much(&net.cx) {
+        if !self.storage.has_backfills() || self.storage.is_disk_behind(&net.cx) {
             return;
         }
         let due =

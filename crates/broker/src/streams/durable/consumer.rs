@@ -27,29 +27,29 @@ const STALL_THRESHOLD: Duration = Duration::from_secs(60);
 
 /// See the module's documentation.
 #[derive(Debug, Default)]
-pub(super) struct Consumer {
+pub(super) struct ConsumerSet {
     /// At most one, unless the subscription is shared.
     members: Vec<Member>,
     pub(super) is_shared: bool,
     /// Whether the log has been read to its end, so that new events are opened as they are stored.
     pub(super) is_live: bool,
     /// The number of the read that is under way.
-    pub(super) reading: Option<u64>,
+    pub(super) pending_read: Option<u64>,
     /// Every wanted event up to here is open or acknowledged.
-    pub(super) reached: Position,
-    /// The entries after `reached` that have been read already.
+    pub(super) offset: Position,
+    /// The entries after `offset` that have been read already.
     pub(super) read_ahead: VecDeque<Entry>,
     /// Whether a timer will look for keys to hand over.
     pub(super) is_handover_due: bool,
     /// The gaps in the log that have been reported, until a later event is acknowledged. New members get them too.
     pub(super) gaps: Vec<(Position, Gap)>,
-    open: BTreeMap<Position, Open>,
+    open: BTreeMap<Position, OpenEvent>,
     cached_bytes: usize,
     /// Ready events that any member may get.
     ready: BTreeSet<Position>,
     /// The open events of each key, by the key's hash.
     keys: BTreeMap<u64, VecDeque<Position>>,
-    pace: Pace,
+    ack_rate: AckRate,
     /// Dead letters in this incarnation.
     pub(super) given_up: u64,
 }
@@ -66,7 +66,7 @@ struct Member {
     /// The time when it last finished an event, or got one while it had none.
     since: Time,
     /// The next check of its ack timeout.
-    look_at: Time,
+    next_check: Time,
     /// Whether its ack timeout has passed since it last finished an event.
     is_stalled: bool,
     /// Whether it has handed its keys to others until it finishes an event.
@@ -75,7 +75,7 @@ struct Member {
 
 /// An event that has been read and is not acknowledged.
 #[derive(Debug)]
-pub(super) struct Open {
+pub(super) struct OpenEvent {
     pub(super) id: EventId,
     pub(super) stored: Time,
     /// Its age when it was stored.
@@ -91,9 +91,9 @@ pub(super) struct Open {
     pub(super) reason: Option<Arc<str>>,
 }
 
-impl Open {
-    pub(super) fn new(id: EventId, stored: Time, age: Duration, event: Event) -> Open {
-        Open { id, stored, age, event: Some(event), key: None, holder: None, tries: 0, failures: 0, reason: None }
+impl OpenEvent {
+    pub(super) fn new(id: EventId, stored: Time, age: Duration, event: Event) -> OpenEvent {
+        OpenEvent { id, stored, age, event: Some(event), key: None, holder: None, tries: 0, failures: 0, reason: None }
     }
 
     fn fail(&mut self, reason: &str) {
@@ -108,13 +108,13 @@ impl Open {
 
 /// Counts acknowledgements by the minute.
 #[derive(Clone, Copy, Debug, Default)]
-struct Pace {
+struct AckRate {
     minute: u64,
     in_this: u64,
     in_last: u64,
 }
 
-impl Pace {
+impl AckRate {
     fn count(&mut self, events: u64, now: Time) {
         let minute = now.since(Time(0)).as_secs() / 60;
         if minute > self.minute {
@@ -134,19 +134,19 @@ impl Member {
 /// The consumers' part of a subscription's status.
 #[derive(Debug, Default)]
 pub(super) struct Counts {
-    pub(super) takers: u64,
-    pub(super) in_hand: u64,
-    pub(super) again: u64,
+    pub(super) consumers: u64,
+    pub(super) in_flight: u64,
+    pub(super) retrying: u64,
     pub(super) per_minute: u64,
     pub(super) given_up: u64,
     /// The longest time for which a stalled member has finished nothing.
     pub(super) stalled: Option<Duration>,
 }
 
-impl Consumer {
-    /// Starts reading after `reached`.
-    pub(super) fn new(is_shared: bool, reached: Position) -> Consumer {
-        Consumer { is_shared, reached, ..Consumer::default() }
+impl ConsumerSet {
+    /// Starts reading after `offset`.
+    pub(super) fn new(is_shared: bool, offset: Position) -> ConsumerSet {
+        ConsumerSet { is_shared, offset, ..ConsumerSet::default() }
     }
 
     pub(super) fn has(&self, client: ClientId) -> bool {
@@ -173,7 +173,7 @@ impl Consumer {
             ready: BTreeSet::new(),
             overdue: BTreeSet::new(),
             since: now,
-            look_at: now,
+            next_check: now,
             is_stalled: false,
             is_slow: false,
         });
@@ -183,7 +183,7 @@ impl Consumer {
     /// Removes a member, whose events become ready again. If it `crashed`, its oldest event may have been the cause.
     pub(super) fn remove(&mut self, client: ClientId, crashed: bool) {
         let Some(place) = self.members.iter().position(|member| member.client == client) else { return };
-        self.give_back(place, crashed.then_some("its consumer disconnected"));
+        self.requeue(place, crashed.then_some("its consumer disconnected"));
         let mut member = self.members.remove(place);
         self.ready.append(&mut member.ready);
         self.assign_keys();
@@ -194,7 +194,7 @@ impl Consumer {
     }
 
     /// Makes a member's events ready again. With a reason, the oldest of them counts as failed.
-    fn give_back(&mut self, place: usize, mut reason: Option<&str>) {
+    fn requeue(&mut self, place: usize, mut reason: Option<&str>) {
         let window = std::mem::take(&mut self.members[place].window);
         for at in window.positions() {
             let Some(open) = self.open.get_mut(&at) else { continue };
@@ -271,8 +271,8 @@ impl Consumer {
     }
 
     /// Opens the next event. `key` is the hash of its ordering key.
-    pub(super) fn open(&mut self, at: Position, mut open: Open, key: Option<u64>) {
-        self.reached = self.reached.max(at);
+    pub(super) fn open(&mut self, at: Position, mut open: OpenEvent, key: Option<u64>) {
+        self.offset = self.offset.max(at);
         let is_first = key.is_none_or(|key| {
             let queue = self.keys.entry(key).or_default();
             queue.push_back(at);
@@ -298,7 +298,7 @@ impl Consumer {
         }
     }
 
-    pub(super) fn get(&self, at: Position) -> Option<&Open> {
+    pub(super) fn get(&self, at: Position) -> Option<&OpenEvent> {
         self.open.get(&at)
     }
 
@@ -312,7 +312,7 @@ impl Consumer {
     }
 
     /// Puts a ready event in flight at a member.
-    pub(super) fn give(&mut self, at: Position, client: ClientId, now: Time) {
+    pub(super) fn mark_in_flight(&mut self, at: Position, client: ClientId, now: Time) {
         self.postpone(at);
         let Some(open) = self.open.get_mut(&at) else { return };
         let bytes = open.cached_bytes();
@@ -334,14 +334,14 @@ impl Consumer {
         member.since = now;
         let positions = member.window.acknowledge(upto);
         let events = positions.iter().filter(|at| self.open.remove(at).is_some()).count() as u64;
-        self.pace.count(events, now);
+        self.ack_rate.count(events, now);
         events
     }
 
     /// Closes one event, and returns whether it was open. The first acknowledgement from any consumer counts.
     pub(super) fn finish(&mut self, client: Option<ClientId>, at: Position, now: Time) -> bool {
         if let Some(client) = client {
-            self.note_answer(client, now);
+            self.note_activity(client, now);
             self.gaps.retain(|(position, _)| *position > at);
         }
         let Some(open) = self.open.remove(&at) else { return false };
@@ -353,7 +353,7 @@ impl Consumer {
         if let Some(key) = open.key {
             self.release_key(key, at);
         }
-        self.pace.count(u64::from(client.is_some()), now);
+        self.ack_rate.count(u64::from(client.is_some()), now);
         true
     }
 
@@ -373,7 +373,7 @@ impl Consumer {
         for at in self.open_upto(upto) {
             self.finish(None, at, now);
         }
-        self.reached = self.reached.max(upto);
+        self.offset = self.offset.max(upto);
         self.gaps.retain(|(at, _)| *at > upto);
     }
 
@@ -390,7 +390,7 @@ impl Consumer {
         settings: &Settings,
         now: Time,
     ) -> Option<Duration> {
-        self.note_answer(client, now);
+        self.note_activity(client, now);
         let open = self.open.get_mut(&at).filter(|open| open.holder == Some(client))?;
         open.holder = None;
         open.fail(reason);
@@ -404,7 +404,7 @@ impl Consumer {
     }
 
     /// A member has acknowledged or rejected an event, so it works.
-    fn note_answer(&mut self, client: ClientId, now: Time) {
+    fn note_activity(&mut self, client: ClientId, now: Time) {
         let Some(member) = self.member(client) else { return };
         (member.since, member.is_slow) = (now, false);
         if std::mem::take(&mut member.is_stalled) {
@@ -423,7 +423,7 @@ impl Consumer {
     }
 
     /// Ends an event's backoff.
-    pub(super) fn try_again(&mut self, at: Position) {
+    pub(super) fn end_backoff(&mut self, at: Position) {
         let is_first = |key: u64| self.keys.get(&key).and_then(VecDeque::front) == Some(&at);
         if self.open.get(&at).is_some_and(|open| open.holder.is_none() && open.key.is_none_or(is_first)) {
             self.postpone(at);
@@ -433,28 +433,28 @@ impl Consumer {
 
     /// Applies a member's ack timeout: after it, all its events become ready for others. Returns the time of the next
     /// check, unless the member has no timeout or this check was not due.
-    pub(super) fn watch(&mut self, client: ClientId, now: Time) -> Option<Time> {
-        let place = self.members.iter().position(|member| member.client == client && member.look_at <= now)?;
+    pub(super) fn check_ack_timeout(&mut self, client: ClientId, now: Time) -> Option<Time> {
+        let place = self.members.iter().position(|member| member.client == client && member.next_check <= now)?;
         let member = &mut self.members[place];
         let within = member.portion.within?.max(MIN_ACK_WAIT);
         let begun = if member.window.is_empty() { now } else { member.since };
         let is_late = begun + within <= now;
-        member.look_at = if is_late { now } else { begun } + within;
-        let look_at = member.look_at;
+        member.next_check = if is_late { now } else { begun } + within;
+        let next_check = member.next_check;
         if is_late {
             member.is_stalled = true;
             member.overdue.extend(member.window.positions());
-            self.give_back(place, Some("its consumer did not acknowledge it in time"));
+            self.requeue(place, Some("its consumer did not acknowledge it in time"));
             self.assign_keys();
         }
-        Some(look_at)
+        Some(next_check)
     }
 
     /// The range without open events around a closed one: the position before it, and the last one in it.
-    pub(super) fn done_around(&self, at: Position) -> (Position, Position) {
+    pub(super) fn acked_range_around(&self, at: Position) -> (Position, Position) {
         let after = self.open.range(..at).next_back().map_or(Position::default(), |(at, _)| *at);
         let next = self.open.range(at..).next().map(|(next, _)| before(*next));
-        (after, next.unwrap_or(self.reached))
+        (after, next.unwrap_or(self.offset))
     }
 
     /// The time when the oldest open event was stored.
@@ -463,9 +463,9 @@ impl Consumer {
     }
 
     pub(super) fn counts(&self, now: Time) -> Counts {
-        let in_hand: usize = self.members.iter().map(|member| member.window.len()).sum();
-        let mut pace = self.pace;
-        pace.count(0, now);
+        let in_flight: usize = self.members.iter().map(|member| member.window.len()).sum();
+        let mut ack_rate = self.ack_rate;
+        ack_rate.count(0, now);
         let stalled = |member: &Member| {
             let silence = now.since(member.since);
             let is_silent = member.portion.within.is_none() && !member.window.is_empty() && silence >= STALL_THRESHOLD;
@@ -473,10 +473,10 @@ impl Consumer {
         };
         let queued: usize = self.keys.values().map(|queue| queue.len() - 1).sum();
         Counts {
-            takers: self.members.len() as u64,
-            in_hand: in_hand as u64,
-            again: self.open.len().saturating_sub(in_hand + queued) as u64,
-            per_minute: pace.in_last,
+            consumers: self.members.len() as u64,
+            in_flight: in_flight as u64,
+            retrying: self.open.len().saturating_sub(in_flight + queued) as u64,
+            per_minute: ack_rate.in_last,
             given_up: self.given_up,
             stalled: self.members.iter().filter_map(stalled).max(),
         }
@@ -494,14 +494,14 @@ mod tests {
         Position { incarnation: 1, number }
     }
 
-    fn open(consumer: &mut Consumer, number: u64) {
+    fn open(consumer: &mut ConsumerSet, number: u64) {
         let id = EventId { origin: BrokerId(1), incarnation: 1, sequence: number };
-        consumer.open(at(number), Open::new(id, NOW, Duration::ZERO, Event::builder().build().unwrap()), None);
+        consumer.open(at(number), OpenEvent::new(id, NOW, Duration::ZERO, Event::builder().build().unwrap()), None);
     }
 
     #[test]
     fn the_number_of_open_events_is_limited() {
-        let mut consumer = Consumer::new(true, at(0));
+        let mut consumer = ConsumerSet::new(true, at(0));
         for client in 0..20 {
             consumer.add(ClientId(client), Portion { at_once: u16::MAX, within: None }, NOW);
         }
@@ -509,21 +509,21 @@ mod tests {
         while consumer.wants_more() {
             open(&mut consumer, next);
             let (at, client) = consumer.next_delivery().expect("a member has room");
-            consumer.give(at, client, NOW);
+            consumer.mark_in_flight(at, client, NOW);
             next += 1;
         }
-        assert_eq!(consumer.counts(NOW).in_hand, MAX_OPEN as u64);
+        assert_eq!(consumer.counts(NOW).in_flight, MAX_OPEN as u64);
         consumer.remove(ClientId(0), true);
         assert_eq!(consumer.next_delivery().map(|(at, _)| at), Some(at(1)), "open events are redelivered at the limit");
         assert!(consumer.finish(Some(ClientId(1)), at(2), NOW));
-        assert_eq!((consumer.done_around(at(2)), consumer.counts(NOW).again > 0), ((at(1), at(2)), true));
+        assert_eq!((consumer.acked_range_around(at(2)), consumer.counts(NOW).retrying > 0), ((at(1), at(2)), true));
     }
 
     #[test]
     fn a_member_has_one_timeout_check_however_often_it_attaches() {
-        let (mut consumer, client, second) = (Consumer::new(true, at(0)), ClientId(1), Duration::from_secs(1));
+        let (mut consumer, client, second) = (ConsumerSet::new(true, at(0)), ClientId(1), Duration::from_secs(1));
         consumer.add(client, Portion { at_once: 1, within: Some(second) }, NOW);
-        let next = consumer.watch(client, NOW);
-        assert_eq!((next, consumer.watch(client, NOW)), (Some(NOW + second), None));
+        let next = consumer.check_ack_timeout(client, NOW);
+        assert_eq!((next, consumer.check_ack_timeout(client, NOW)), (Some(NOW + second), None));
     }
 }

@@ -4,9 +4,9 @@
 //! the scan finds, those that were open at its start and still are unacknowledged, and those appended since.
 
 use super::Storage;
-use super::redelivery::{DISK_RETRY_DELAY, Due};
+use super::redelivery::{DISK_RETRY_DELAY, ScheduledTask};
 use super::scan::{Outcome, Scan, Task};
-use super::{Entry, Then, What};
+use super::{Entry, LogRecord, OnCommit};
 use crate::context::Context;
 use crate::interest::Network;
 use crate::recipients::Recipients;
@@ -22,7 +22,7 @@ pub(super) struct Counting {
     queued: BTreeMap<Arc<str>, bool>,
     is_running: bool,
     /// Replies that wait until a subscription's count is stored.
-    replies: BTreeMap<Arc<str>, Vec<Then>>,
+    replies: BTreeMap<Arc<str>, Vec<OnCommit>>,
 }
 
 /// One scan.
@@ -46,7 +46,7 @@ struct Tally {
 
 impl Counting {
     /// Takes the replies that wait, when the log has failed.
-    pub(super) fn take_replies(&mut self) -> impl Iterator<Item = Then> + use<> {
+    pub(super) fn take_replies(&mut self) -> impl Iterator<Item = OnCommit> + use<> {
         std::mem::take(&mut self.replies).into_values().flatten()
     }
 }
@@ -90,16 +90,22 @@ impl Streams {
     }
 
     /// Does something when a subscription's definition and the size of its backlog are stored.
-    pub(super) fn when_counted(&mut self, name: &Arc<str>, then: Then, local: &mut Recipients, net: &mut Network) {
+    pub(super) fn when_counted(
+        &mut self,
+        name: &Arc<str>,
+        action: OnCommit,
+        local: &mut Recipients,
+        net: &mut Network,
+    ) {
         match self.storage.needs_count(name) {
-            true => self.storage.counting.replies.entry(name.clone()).or_default().push(then),
-            false => self.when_stored(then, local, net),
+            true => self.storage.counting.replies.entry(name.clone()).or_default().push(action),
+            false => self.when_stored(action, local, net),
         }
     }
 
     fn send_counted_replies(&mut self, name: &str, local: &mut Recipients, net: &mut Network) {
-        for then in self.storage.counting.replies.remove(name).unwrap_or_default() {
-            self.when_stored(then, local, net);
+        for action in self.storage.counting.replies.remove(name).unwrap_or_default() {
+            self.when_stored(action, local, net);
         }
     }
 
@@ -123,7 +129,7 @@ impl Streams {
         if !tallies.is_empty() {
             self.storage.counting.is_running = true;
             let task = Task::Count(Count { tallies, lost: None });
-            self.when_stored(Then::Scan(Box::new(Scan { after: After::Position(after), end, task })), local, net);
+            self.when_stored(OnCommit::Scan(Box::new(Scan { after: After::Position(after), end, task })), local, net);
         }
     }
 
@@ -133,7 +139,7 @@ impl Streams {
             for (name, tally) in count.tallies {
                 *self.storage.counting.queued.entry(name).or_default() |= tally.is_moved;
             }
-            return self.storage.do_later(net.cx.now + DISK_RETRY_DELAY, &"".into(), Due::Count, &mut net.cx);
+            return self.storage.schedule(net.cx.now + DISK_RETRY_DELAY, &"".into(), ScheduledTask::Count, &mut net.cx);
         }
         for (name, tally) in count.tallies {
             // A subscription that has changed again is counted by the next scan.
@@ -141,7 +147,7 @@ impl Streams {
             let Some(subscription) = self.storage.ledger.subscriptions.get(&name).filter(|_| is_current) else {
                 continue;
             };
-            let open = tally.open.iter().filter(|at| !subscription.done.has(**at)).count() as u64;
+            let open = tally.open.iter().filter(|at| !subscription.acked.has(**at)).count() as u64;
             let waiting = tally.found + open + (subscription.added - tally.added);
             let oldest = tally.oldest.or(Some(net.cx.uptime())).filter(|_| waiting > 0);
             let (cursor, shrinkage) = (subscription.cursor(), subscription.waiting.saturating_sub(waiting));
@@ -155,13 +161,13 @@ impl Streams {
                 None => net.cx.counters_ext.discarded += shrinkage,
             }
             self.storage.append(
-                &What::Counted { name: name.clone(), waiting, oldest },
+                &LogRecord::Counted { name: name.clone(), waiting, oldest },
                 None,
-                Then::Nothing,
+                OnCommit::Nothing,
                 &mut net.cx,
             );
             self.send_counted_replies(&name, local, net);
-            self.storage.read_on(&name, net);
+            self.storage.dispatch(&name, net);
         }
         self.storage.counting.is_running = false;
         self.count_backlogs(local, net);

@@ -5,10 +5,10 @@
 
 use super::Storage;
 use super::acked::before;
-use super::consumer::{KEY_HANDOVER_DELAY, Open};
-use super::redelivery::Due;
-use super::{Found, READ_BYTES, Read, Then, What};
-use crate::common::is_over;
+use super::consumer::{KEY_HANDOVER_DELAY, OpenEvent};
+use super::redelivery::ScheduledTask;
+use super::{LogRecord, OnCommit, READ_BYTES, ReadPurpose, ReadResult};
+use crate::common::is_expired;
 use crate::context::Context;
 use crate::interest::Network;
 use crate::recipients::Recipients;
@@ -36,7 +36,7 @@ fn hash_key(event: &Event, key: &str) -> Option<u64> {
 
 impl Storage {
     /// Delivers as much as the consumers have room for, and reads the log if they need more.
-    pub(super) fn read_on(&mut self, name: &Arc<str>, net: &mut Network) {
+    pub(super) fn dispatch(&mut self, name: &Arc<str>, net: &mut Network) {
         let mut expired = Vec::new();
         while self.deliver_next(name, net) || self.open_next(name, &mut expired, &mut net.cx) {}
         self.correct_backlog(name, &expired, &mut net.cx);
@@ -45,7 +45,7 @@ impl Storage {
             && consumer.has_blocked_keys()
         {
             consumer.is_handover_due = true;
-            self.do_later(net.cx.now + KEY_HANDOVER_DELAY, name, Due::Handover, &mut net.cx);
+            self.schedule(net.cx.now + KEY_HANDOVER_DELAY, name, ScheduledTask::Handover, &mut net.cx);
         }
     }
 
@@ -60,7 +60,7 @@ impl Storage {
             return false;
         };
         let (id, tries, age) = (open.id, open.tries, open.age + self.age_with_downtime(at, open.stored, &net.cx));
-        if is_over(&event, age) {
+        if is_expired(&event, age) {
             net.cx.counters_ext.expired += 1;
             self.end_event(name, at, &mut net.cx);
         } else if subscription.defined_at > at && !subscription.filter.matches(&event) {
@@ -71,7 +71,7 @@ impl Storage {
             self.dead_letter(name, at, (id, &event, age), &reason, net);
         } else {
             if let Some(consumer) = self.consumers.get_mut(name) {
-                consumer.give(at, client, net.cx.now);
+                consumer.mark_in_flight(at, client, net.cx.now);
             }
             net.cx.counters.delivered += 1;
             let delivery = Delivery { id, event: event.as_bytes().clone(), subscriptions: [name.clone()].into() };
@@ -85,12 +85,12 @@ impl Storage {
         let (stored, evicting) = (self.stored, self.retention.counting_upto());
         let Some(subscription) = self.ledger.subscriptions.get(name) else { return false };
         let Some(consumer) = self.consumers.get_mut(name) else { return false };
-        consumer.reached = subscription.done.behind(consumer.reached);
+        consumer.offset = subscription.acked.skip_acked(consumer.offset);
         // A count of the backlog is exact only if no event is opened while it runs.
-        if consumer.is_live || subscription.details.needs_count || consumer.reached < evicting {
+        if consumer.is_live || subscription.details.needs_count || consumer.offset < evicting {
             return false;
         }
-        if consumer.reached >= stored {
+        if consumer.offset >= stored {
             consumer.is_live = consumer.has_members();
             consumer.read_ahead = Default::default();
             return false;
@@ -102,28 +102,28 @@ impl Storage {
             self.read_for(name, None, cx);
             return false;
         };
-        if entry.at <= consumer.reached {
+        if entry.at <= consumer.offset {
             return true;
         }
-        consumer.reached = entry.at;
-        if subscription.done.has(entry.at) {
+        consumer.offset = entry.at;
+        if subscription.acked.has(entry.at) {
             return true;
         }
-        if let What::Missing(gap) = entry.what {
+        if let LogRecord::GapForAll(gap) = entry.record {
             consumer.note_gap(entry.at, gap);
-            self.tell_consumers(name, gap, cx);
+            self.notify_consumers(name, gap, cx);
         } else if let Some((id, age)) = subscription.offer(name, cx.identity.id, &entry)
             && let Some(event) = entry.event.filter(|event| subscription.filter.matches(event))
         {
-            match is_over(&event, age + self.age_with_downtime(entry.at, entry.stored, cx)) {
+            match is_expired(&event, age + self.age_with_downtime(entry.at, entry.stored, cx)) {
                 true => expired.push(entry.at),
-                false => self.open_event(name, entry.at, Open::new(id, entry.stored, age, event)),
+                false => self.open_event(name, entry.at, OpenEvent::new(id, entry.stored, age, event)),
             }
         }
         true
     }
 
-    fn open_event(&mut self, name: &Arc<str>, at: Position, mut open: Open) {
+    fn open_event(&mut self, name: &Arc<str>, at: Position, mut open: OpenEvent) {
         let Some(subscription) = self.ledger.subscriptions.get(name) else { return };
         let Some(consumer) = self.consumers.get_mut(name) else { return };
         let key = subscription.details.settings.key.as_deref().filter(|_| consumer.is_shared);
@@ -139,43 +139,43 @@ impl Storage {
         let Some(consumer) = self.consumers.get(name) else { return };
         let (next, is_live) = (consumer.oldest(), consumer.is_live);
         cx.counters_ext.expired += expired.len() as u64;
-        let ranges: Vec<_> = expired.iter().map(|at| consumer.done_around(*at)).collect();
+        let ranges: Vec<_> = expired.iter().map(|at| consumer.acked_range_around(*at)).collect();
         for same in ranges.chunk_by(PartialEq::eq) {
-            let what = What::Done { name: name.clone(), piece: same[0], events: same.len() as u64, next };
-            self.append(&what, None, Then::Nothing, cx);
+            let record = LogRecord::AckedRange { name: name.clone(), range: same[0], events: same.len() as u64, next };
+            self.append(&record, None, OnCommit::Nothing, cx);
         }
         let surplus = self.ledger.subscriptions.get(name).map_or(0, |it| it.waiting.saturating_sub(it.unstored));
         if is_live && next.is_none() && surplus > 0 {
-            let what = What::Done { name: name.clone(), piece: Default::default(), events: surplus, next };
-            self.append(&what, None, Then::Nothing, cx);
+            let record = LogRecord::AckedRange { name: name.clone(), range: Default::default(), events: surplus, next };
+            self.append(&record, None, OnCommit::Nothing, cx);
         }
     }
 
     /// Reads the next entries, or the open event at `needed`, unless a read is under way.
     fn read_for(&mut self, name: &Arc<str>, needed: Option<Position>, cx: &mut Context) {
-        let Some(consumer) = self.consumers.get(name).filter(|it| it.reading.is_none()) else { return };
-        let (after, bytes) = needed.map_or((consumer.reached, READ_BYTES), |at| (before(at), REREAD_BYTES));
-        let read = self.fetch_bytes(Read::Subscription(name.clone(), needed), After::Position(after), bytes, cx);
+        let Some(consumer) = self.consumers.get(name).filter(|it| it.pending_read.is_none()) else { return };
+        let (after, bytes) = needed.map_or((consumer.offset, READ_BYTES), |at| (before(at), REREAD_BYTES));
+        let read = self.fetch_bytes(ReadPurpose::Subscription(name.clone(), needed), After::Position(after), bytes, cx);
         if let Some(consumer) = self.consumers.get_mut(name) {
-            consumer.reading = Some(read);
+            consumer.pending_read = Some(read);
         }
     }
 
     /// Takes the result of [`Storage::read_for`]. It is stale if the consumer has been replaced since.
-    pub(super) fn on_found_for_durable(
+    pub(super) fn on_read_for_subscription(
         &mut self,
         name: &Arc<str>,
         read: u64,
         needed: Option<Position>,
-        found: Found,
+        found: ReadResult,
         net: &mut Network,
     ) {
-        let Some(consumer) = self.consumers.get_mut(name).filter(|it| it.reading == Some(read)) else { return };
-        consumer.reading = None;
+        let Some(consumer) = self.consumers.get_mut(name).filter(|it| it.pending_read == Some(read)) else { return };
+        consumer.pending_read = None;
         let lost = found.lost.map(|(lost, _)| lost);
         if found.entries.is_empty() && lost.is_none() {
             // The disk does not return the entries at the moment.
-            return self.read_later(name, &mut net.cx);
+            return self.retry_read_later(name, &mut net.cx);
         }
         match needed {
             Some(needed) => {
@@ -188,15 +188,15 @@ impl Storage {
                 }
             }
             None => {
-                let reached = consumer.reached;
+                let offset = consumer.offset;
                 consumer.read_ahead = found.entries.into();
-                if let Some(lost) = lost.filter(|lost| *lost > reached) {
-                    consumer.reached = lost;
-                    self.report_unreadable(name, reached, lost, &mut net.cx);
+                if let Some(lost) = lost.filter(|lost| *lost > offset) {
+                    consumer.offset = lost;
+                    self.report_unreadable(name, offset, lost, &mut net.cx);
                 }
             }
         }
-        self.read_on(name, net);
+        self.dispatch(name, net);
     }
 
     /// Reports a range that the log does not have, unless the subscription is known to have had nothing in it.
@@ -210,17 +210,17 @@ impl Storage {
     /// Counts a gap of one subscription, and reports it to the current consumers and to the next ones.
     pub(super) fn record_gap(&mut self, name: &Arc<str>, gap: Gap, cx: &mut Context) {
         cx.counters.gaps += 1;
-        self.append(&What::Missed { name: name.clone(), gap }, None, Then::Nothing, cx);
-        self.tell_consumers(name, gap, cx);
+        self.append(&LogRecord::GapForOne { name: name.clone(), gap }, None, OnCommit::Nothing, cx);
+        self.notify_consumers(name, gap, cx);
     }
 
-    pub(super) fn tell_consumers(&self, name: &Arc<str>, gap: Gap, cx: &mut Context) {
+    pub(super) fn notify_consumers(&self, name: &Arc<str>, gap: Gap, cx: &mut Context) {
         let clients = self.consumers.get(name).into_iter().flat_map(|consumer| consumer.clients());
         cx.out.extend(clients.map(|client| Output::Gap { client, gap }));
     }
 
     /// Delivers an event that has just been stored to those of these subscriptions that have caught up.
-    pub(super) fn hand_over(
+    pub(super) fn deliver_stored(
         &mut self,
         at: Position,
         (id, age): (EventId, Duration),
@@ -232,21 +232,27 @@ impl Storage {
         for name in names {
             let Some(subscription) = self.ledger.subscriptions.get_mut(name) else { continue };
             subscription.unstored = subscription.unstored.saturating_sub(1);
-            let is_wanted = !subscription.done.has(at);
+            let is_wanted = !subscription.acked.has(at);
             let Some(consumer) = self.consumers.get_mut(name).filter(|it| it.is_live && is_wanted) else {
                 continue;
             };
             if consumer.wants_more() {
-                self.open_event(name, at, Open::new(id, now, age, event.clone()));
-                self.read_on(name, net);
+                self.open_event(name, at, OpenEvent::new(id, now, age, event.clone()));
+                self.dispatch(name, net);
             } else {
-                (consumer.is_live, consumer.reached) = (false, consumer.reached.max(before(at)));
+                (consumer.is_live, consumer.offset) = (false, consumer.offset.max(before(at)));
             }
         }
     }
 
     /// The entry for an acknowledgement, or `None` if the client is not attached.
-    fn acknowledge_durable(&mut self, client: ClientId, name: &Arc<str>, at: Position, cx: &Context) -> Option<What> {
+    fn acknowledge_durable(
+        &mut self,
+        client: ClientId,
+        name: &Arc<str>,
+        at: Position,
+        cx: &Context,
+    ) -> Option<LogRecord> {
         let consumer = self.consumers.get_mut(name).filter(|it| it.has(client))?;
         if consumer.is_shared {
             return Some(self.finish_event(Some(client), name, at, cx));
@@ -254,47 +260,54 @@ impl Storage {
         // A position from another broker's log must not acknowledge events that are still to come here.
         let at = at.min(self.stored);
         let events = consumer.acknowledge_upto(client, at, cx.now);
-        Some(What::Acknowledged { name: name.clone(), upto: at, done: Vec::new(), events, next: consumer.oldest() })
+        Some(LogRecord::Acknowledged {
+            name: name.clone(),
+            upto: at,
+            acked: Vec::new(),
+            events,
+            next: consumer.oldest(),
+        })
     }
 
     /// Closes one event, and returns the entry that records it. `client` is the consumer that acknowledged it, if any.
-    fn finish_event(&mut self, client: Option<ClientId>, name: &Arc<str>, at: Position, cx: &Context) -> What {
+    fn finish_event(&mut self, client: Option<ClientId>, name: &Arc<str>, at: Position, cx: &Context) -> LogRecord {
         let (now, stored) = (cx.now, self.stored);
         let subscription = self.ledger.subscriptions.get(name);
-        let (mut piece, mut events, mut next) = ((at, at), 0, None);
+        let (mut range, mut events, mut next) = ((at, at), 0, None);
         if let (Some(consumer), Some(subscription)) = (self.consumers.get_mut(name), subscription) {
             events = u64::from(consumer.finish(client, at, now));
             next = consumer.oldest();
-            if at <= consumer.reached {
-                piece = consumer.done_around(at);
-            } else if at <= stored && !subscription.done.has(at) && subscription.done.pieces() < MAX_EARLY_RANGES {
+            if at <= consumer.offset {
+                range = consumer.acked_range_around(at);
+            } else if at <= stored && !subscription.acked.has(at) && subscription.acked.range_count() < MAX_EARLY_RANGES
+            {
                 // An earlier incarnation delivered it.
-                (piece, events) = ((before(at), at), 1);
+                (range, events) = ((before(at), at), 1);
             }
         }
-        What::Done { name: name.clone(), piece, events, next }
+        LogRecord::AckedRange { name: name.clone(), range, events, next }
     }
 
     /// Removes an event from the backlog without an acknowledgement.
     pub(super) fn end_event(&mut self, name: &Arc<str>, at: Position, cx: &mut Context) {
-        let what = self.finish_event(None, name, at, cx);
-        self.append(&what, None, Then::Nothing, cx);
+        let record = self.finish_event(None, name, at, cx);
+        self.append(&record, None, OnCommit::Nothing, cx);
     }
 
     /// Stores a gap for all durable subscriptions. If the log has failed, only the current consumers hear of it.
-    pub(crate) fn keep_gap(&mut self, gap: Gap, cx: &mut Context) {
+    pub(crate) fn store_gap(&mut self, gap: Gap, cx: &mut Context) {
         if self.failed.is_some() {
             let clients = self.consumers.values().flat_map(|consumer| consumer.clients());
             cx.out.extend(clients.map(|client| Output::Gap { client, gap }));
         } else if !self.subscriptions.is_empty() {
-            self.append(&What::Missing(gap), None, Then::Gap(gap), cx);
+            self.append(&LogRecord::GapForAll(gap), None, OnCommit::Gap(gap), cx);
         }
     }
 
     /// Reports a stored gap to the consumers that have caught up. The others read it from the log.
-    pub(super) fn hand_gap_over(&mut self, at: Position, gap: Gap, cx: &mut Context) {
+    pub(super) fn deliver_stored_gap(&mut self, at: Position, gap: Gap, cx: &mut Context) {
         for consumer in self.consumers.values_mut().filter(|consumer| consumer.is_live) {
-            consumer.reached = consumer.reached.max(at);
+            consumer.offset = consumer.offset.max(at);
             consumer.note_gap(at, gap);
             cx.out.extend(consumer.clients().map(|client| Output::Gap { client, gap }));
         }
@@ -312,17 +325,17 @@ impl Streams {
         net: &mut Network,
     ) {
         let is_here = self.acknowledge_replay(&(client, name.clone()), upto, net)
-            || local.groups.acknowledge_share(client, name, upto, &mut local.requests, net);
+            || local.groups.acknowledge_assignment(client, name, upto, &mut local.requests, net);
         if is_here {
             return net.cx.reply(client, request, Reply::Stored);
         }
         if let Err(refusal) = self.storage.check_durable(name) {
             return net.cx.refuse(client, request, refusal);
         }
-        let Some(what) = self.storage.acknowledge_durable(client, name, upto, &net.cx) else {
+        let Some(record) = self.storage.acknowledge_durable(client, name, upto, &net.cx) else {
             return net.cx.refuse(client, request, Refusal::TakenOver { name: name.clone() });
         };
-        self.storage.append(&what, None, Then::Reply(client, request, Reply::Stored), &mut net.cx);
-        self.storage.read_on(name, net);
+        self.storage.append(&record, None, OnCommit::Reply(client, request, Reply::Stored), &mut net.cx);
+        self.storage.dispatch(name, net);
     }
 }

@@ -1,6 +1,6 @@
 //! The entries of the log.
 //!
-//! An entry is a [`What`] in bincode, followed by the event if it has one. Released variants never change, and new ones
+//! An entry is a [`LogRecord`] in bincode, followed by the event if it has one. Released variants never change, and new ones
 //! are added at the end.
 
 use crate::envelope::{Origin, Stream};
@@ -21,7 +21,7 @@ const CONFIGURATION: Configuration<LittleEndian, Varint, Limit<MAX_CLAIM>> =
 
 /// The record in an entry. A `name` is that of a durable subscription, and an `age` is the event's when it was appended.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum What {
+pub(crate) enum LogRecord {
     /// A durable event was published here. Its id has the entry's position.
     Published {
         /// The producer id and sequence number, if there are any.
@@ -33,27 +33,27 @@ pub(crate) enum What {
         /// The stream of its origin that it belongs to, if any.
         stream: Option<Stream>,
         /// Matching subscriptions that do not get it, because they are newer or get it from a backfill.
-        too_new: Vec<Arc<str>>,
+        excluded: Vec<Arc<str>>,
     },
     /// The streams of other brokers have been read up to these positions.
-    Reached(Vec<(Origin, Position)>),
+    Cursors(Vec<(Origin, Position)>),
     /// Events that any durable subscription may have wanted are lost.
-    Missing(Gap),
-    /// A subscription was created or got another filter. Only release 0.1.1 wrote this; see [`What::Defined`].
+    GapForAll(Gap),
+    /// A subscription was created or got another filter. Only release 0.1.1 wrote this; see [`LogRecord::Defined`].
     Subscribed { name: Arc<str>, filter: Filter },
-    /// A consumer acknowledged everything up to a position, and in early logs the positions in `done`. That shortened the
+    /// A consumer acknowledged everything up to a position, and in early logs the positions in `acked`. That shortened the
     /// backlog by `events`, and the oldest remaining event was stored at `next`.
-    Acknowledged { name: Arc<str>, upto: Position, done: Vec<Position>, events: u64, next: Option<Time> },
+    Acknowledged { name: Arc<str>, upto: Position, acked: Vec<Position>, events: u64, next: Option<Time> },
     /// A subscription was deleted.
-    Forgotten { name: Arc<str> },
+    Deleted { name: Arc<str> },
     /// The first entry of an incarnation, with the broker's total downtime so far.
-    Began { away: Duration },
-    /// As [`What::Acknowledged`], for the range after the first position of `piece` and up to the second.
-    Done { name: Arc<str>, piece: (Position, Position), events: u64, next: Option<Time> },
+    Started { downtime: Duration },
+    /// As [`LogRecord::Acknowledged`], for the range after the first position of `range` and up to the second.
+    AckedRange { name: Arc<str>, range: (Position, Position), events: u64, next: Option<Time> },
     /// A range of this log is lost, through damage or a restore.
     Lost { after: Position, until: Position },
-    /// As [`What::InterestReceiver`], for an event that was delayed on its way. Its time to live includes that delay.
-    ReceivedLate { id: EventId, stream: Option<Stream>, too_new: Vec<Arc<str>>, age: Duration },
+    /// As [`LogRecord::InterestReceiver`], for an event that was delayed on its way. Its time to live includes that delay.
+    ReceivedLate { id: EventId, stream: Option<Stream>, excluded: Vec<Arc<str>>, age: Duration },
     /// A subscription was created, changed or moved. This is one entry, so that a crash cannot leave half of it.
     Defined { name: Arc<str>, filter: Filter, settings: Settings, seek: Option<Seek> },
     /// A subscription's backlog was counted again.
@@ -61,7 +61,7 @@ pub(crate) enum What {
     /// Retention deleted the log up to a position.
     Evicted { upto: Position, losses: Vec<Eviction> },
     /// Events that this one subscription may have wanted are lost.
-    Missed { name: Arc<str>, gap: Gap },
+    GapForOne { name: Arc<str>, gap: Gap },
     /// An older event was fetched from another broker for one subscription.
     Backfilled { name: Arc<str>, id: EventId, age: Duration },
     /// A subscription has caught up with all other brokers.
@@ -106,12 +106,12 @@ pub(crate) enum Seek {
     /// To a position after which this log has all events of the subscription.
     Local(Position),
     /// To an earlier position. Durable events of other brokers are fetched again instead of being read from this log.
-    Network { after: Position, reach: Reach },
+    Network { after: Position, reach: BackfillRange },
 }
 
 /// The part of the past that a backfill fetches.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Reach {
+pub(crate) struct BackfillRange {
     /// The age of the oldest event to fetch, or `None` for all that are retained.
     pub(super) since: Option<Duration>,
     /// The broker's running time plus downtime when `since` was measured.
@@ -139,25 +139,25 @@ pub(crate) struct Entry {
     pub(crate) at: Position,
     /// The broker's running time when it was stored.
     pub(crate) stored: Time,
-    pub(crate) what: What,
+    pub(crate) record: LogRecord,
     pub(crate) event: Option<Event>,
 }
 
 /// Encodes an entry.
-pub(super) fn to_bytes(what: &What, event: Option<&Event>) -> Bytes {
+pub(super) fn to_bytes(record: &LogRecord, event: Option<&Event>) -> Bytes {
     let event = event.map_or(&[][..], |event| event.as_bytes());
     let mut bytes = Vec::with_capacity(64 + event.len());
-    encode(what, &mut bytes);
+    encode(record, &mut bytes);
     bytes.extend(event);
     bytes.into()
 }
 
 /// Decodes an entry, or returns `None` if this release does not know it.
-pub(super) fn read(bytes: &Bytes) -> Option<(What, Option<Event>)> {
-    let (what, rest) = decode(bytes)?;
+pub(super) fn read(bytes: &Bytes) -> Option<(LogRecord, Option<Event>)> {
+    let (record, rest) = decode(bytes)?;
     let event = bytes.slice(bytes.len() - rest.len()..);
     let event = if event.is_empty() { None } else { Some(Event::from_bytes(event, &Limits::default()).ok()?) };
-    Some((what, event))
+    Some((record, event))
 }
 
 pub(super) fn encode<T: Serialize>(value: &T, bytes: &mut Vec<u8>) {

@@ -4,11 +4,11 @@
 //! reachable. The others remember the hashes in memory. That lets them refuse to create a second subscription while the home
 //! is unreachable, and lets two homes of one name find each other.
 //!
-//! An announcement is an ordinary [search](super::search) whose number has one of the two top bits set, and the name's
+//! An announcement is an ordinary [search](super::lookup) whose number has one of the two top bits set, and the name's
 //! hash in the rest. Release 0.1.1 answers it like any other search.
 
 use super::Storage;
-use super::redelivery::Due;
+use super::redelivery::ScheduledTask;
 use crate::BrokerId;
 use crate::context::Context;
 use crate::envelope::reserved::{DELETED_BIT, HOME_BIT};
@@ -83,7 +83,7 @@ impl Storage {
     /// Tells all reachable brokers that a subscription exists here, or has been deleted.
     pub(super) fn announce_home(&self, name: &str, exists: bool, net: &mut Network) {
         let others = net.router.topology().reachable().filter(|broker| net.router.supports_streams(*broker)).collect();
-        self.send_search(if exists { HOME_BIT } else { DELETED_BIT } | hash_of(name), name, &others, net);
+        self.send_query(if exists { HOME_BIT } else { DELETED_BIT } | hash_of(name), name, &others, net);
     }
 
     /// Starts to tell a broker that has become reachable all names.
@@ -92,7 +92,7 @@ impl Storage {
             return;
         }
         if self.homes.progress.is_empty() {
-            self.do_later(cx.now + BATCH_INTERVAL, &"".into(), Due::Announce, cx);
+            self.schedule(cx.now + BATCH_INTERVAL, &"".into(), ScheduledTask::Announce, cx);
         }
         self.homes.progress.insert(broker, None);
     }
@@ -106,14 +106,14 @@ impl Storage {
             let names = self.ledger.subscriptions.range::<Arc<str>, _>(rest).map(|(name, _)| name.clone());
             let mut names: Vec<Arc<str>> = names.take(BATCH_SIZE).collect();
             for name in &names {
-                self.send_search(HOME_BIT | hash_of(name), name, &[broker].into(), net);
+                self.send_query(HOME_BIT | hash_of(name), name, &[broker].into(), net);
             }
             if names.len() == BATCH_SIZE {
                 self.homes.progress.insert(broker, names.pop());
             }
         }
         if !self.homes.progress.is_empty() {
-            self.do_later(net.cx.now + BATCH_INTERVAL, &"".into(), Due::Announce, &mut net.cx);
+            self.schedule(net.cx.now + BATCH_INTERVAL, &"".into(), ScheduledTask::Announce, &mut net.cx);
         }
     }
 

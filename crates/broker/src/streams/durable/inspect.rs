@@ -2,10 +2,10 @@
 
 use super::Storage;
 use super::acked::before;
-use super::entry::{Reach, Seek, Settings};
+use super::entry::{BackfillRange, Seek, Settings};
 use super::scan::{Outcome, Scan, Task};
-use super::{Entry, Read, Then, What};
-use crate::common::is_over;
+use super::{Entry, LogRecord, OnCommit, ReadPurpose};
+use crate::common::is_expired;
 use crate::context::Context;
 use crate::envelope::Stream;
 use crate::interest::Network;
@@ -48,7 +48,7 @@ pub(super) struct Peek {
 pub(super) struct Locate {
     caller: Caller,
     start: StartPosition,
-    then: Located,
+    action: Located,
     /// The last position of the scan.
     end: Position,
     /// The entry, and the age of its event.
@@ -86,8 +86,8 @@ impl Storage {
         if let Some(event) = entry.event.as_ref().filter(|event| peek.filter.matches(event))
             && let Some((id, age)) = subscription.offer(&peek.caller.name, cx.identity.id, entry)
             && let age = age + self.age_with_downtime(entry.at, entry.stored, cx)
-            && !subscription.done.has(entry.at)
-            && !is_over(event, age)
+            && !subscription.acked.has(entry.at)
+            && !is_expired(event, age)
         {
             peek.bytes += event.as_bytes().len();
             peek.events.push(PeekedEvent::new(id, age, event.unshared().as_bytes().clone()));
@@ -112,10 +112,10 @@ impl Storage {
                 return false;
             }
         };
-        let (id, delay) = match &entry.what {
-            What::Published { .. } => (cx.own_id(entry.at), Duration::ZERO),
-            What::InterestReceiver { id, .. } => (*id, Duration::ZERO),
-            What::ReceivedLate { id, age, .. } | What::Backfilled { id, age, .. } => (*id, *age),
+        let (id, delay) = match &entry.record {
+            LogRecord::Published { .. } => (cx.own_id(entry.at), Duration::ZERO),
+            LogRecord::InterestReceiver { id, .. } => (*id, Duration::ZERO),
+            LogRecord::ReceivedLate { id, age, .. } | LogRecord::Backfilled { id, age, .. } => (*id, *age),
             _ => return true,
         };
         if id != wanted {
@@ -131,7 +131,9 @@ impl Storage {
     }
 
     pub(super) fn visit_for_redelivery(&mut self, redeliver: &mut Redeliver, entry: &Entry, cx: &mut Context) -> bool {
-        let (What::DeadLettered { name, id, age }, Some(event)) = (&entry.what, &entry.event) else { return true };
+        let (LogRecord::DeadLettered { name, id, age }, Some(event)) = (&entry.record, &entry.event) else {
+            return true;
+        };
         let Some(subscription) = self.ledger.subscriptions.get(&redeliver.caller.name) else { return false };
         if *name != redeliver.caller.name || entry.at <= subscription.details.redelivered_upto {
             return true;
@@ -142,13 +144,13 @@ impl Storage {
             return false;
         }
         let age = *age + self.age_with_downtime(entry.at, entry.stored, cx);
-        let what = What::Redelivered { name: name.clone(), id: *id, age, from: entry.at };
+        let record = LogRecord::Redelivered { name: name.clone(), id: *id, age, from: entry.at };
         if is_wanted {
             redeliver.events += 1;
-            self.append_for(vec![name.clone()], &what, (*id, age), event, cx);
+            self.append_for(vec![name.clone()], &record, (*id, age), event, cx);
         } else {
             cx.counters_ext.discarded += 1;
-            self.append(&what, None, Then::Nothing, cx);
+            self.append(&record, None, OnCommit::Nothing, cx);
         }
         true
     }
@@ -162,7 +164,7 @@ impl Streams {
         local: &mut Recipients,
         net: &mut Network,
     ) -> Result<(), Refusal> {
-        if self.storage.reads.values().filter(|read| matches!(read, Read::Scan(_))).count() >= MAX_SCANS {
+        if self.storage.reads.values().filter(|read| matches!(read, ReadPurpose::Scan(_))).count() >= MAX_SCANS {
             return Err(Refusal::Limit {
                 what: "commands that read the log at a time".into(),
                 limit: MAX_SCANS as u64,
@@ -196,7 +198,7 @@ impl Streams {
         &mut self,
         caller: Caller,
         start: StartPosition,
-        then: Located,
+        action: Located,
         local: &mut Recipients,
         net: &mut Network,
     ) -> Result<(), Refusal> {
@@ -207,7 +209,7 @@ impl Streams {
             StartPosition::Start | StartPosition::Event(_) => After::Position(Position::default()),
             _ => return Err(RejectionKind::Unsupported.refusal("this broker does not know that start position")),
         };
-        self.start_scan(after, Task::Locate(Locate { caller, start, then, end, found: None, lost: None }), local, net)
+        self.start_scan(after, Task::Locate(Locate { caller, start, action, end, found: None, lost: None }), local, net)
     }
 
     pub(super) fn finish_locate(
@@ -227,14 +229,14 @@ impl Streams {
         let Caller { client, request, name } = locate.caller.clone();
         let seek = self.seek_for(&locate, &net.cx)?;
         self.storage.check_room_for(&name, &net.cx)?;
-        let then = match locate.then {
+        let action = match locate.action {
             Located::Create(filter, settings) => {
                 if self.storage.ledger.subscriptions.contains_key(&name) {
                     let message = format!("another client has just created the durable subscription '{name}'");
                     return Err(RejectionKind::AlreadyExists.refusal(message));
                 }
                 self.define(&name, &filter, settings, Some(seek), local, net);
-                Then::Force(client, request, filter)
+                OnCommit::Confirm(client, request, filter)
             }
             Located::Seek { force } => {
                 let subscription = self.storage.check_durable(&name)?;
@@ -245,7 +247,7 @@ impl Streams {
                 }
                 self.storage.end_consumers(&name, None, &mut net.cx);
                 self.define(&name, &filter, settings, Some(seek), local, net);
-                Then::Reply(client, request, Reply::Stored)
+                OnCommit::Reply(client, request, Reply::Stored)
             }
         };
         if let (StartPosition::Ago(_), Some(lost)) = (locate.start, locate.lost) {
@@ -258,7 +260,7 @@ impl Streams {
                 &mut net.cx,
             );
         }
-        self.when_counted(&name, then, local, net);
+        self.when_counted(&name, action, local, net);
         Ok(())
     }
 
@@ -267,8 +269,8 @@ impl Streams {
         let after = locate.found.map_or(locate.end, |(at, _)| before(at)).max(ledger.evicted_upto);
         let complete_after = ledger.subscriptions.get(&locate.caller.name).and_then(|it| it.details.complete_after);
         let is_local = complete_after.is_some_and(|complete| complete <= after);
-        let measured_at = cx.uptime().since(Time(0)) + ledger.away;
-        let network = |since, event| Seek::Network { after, reach: Reach { since, measured_at, after: event } };
+        let measured_at = cx.uptime().since(Time(0)) + ledger.downtime;
+        let network = |since, event| Seek::Network { after, reach: BackfillRange { since, measured_at, after: event } };
         Ok(match (locate.start, locate.found) {
             (StartPosition::Start, _) => network(None, None),
             (StartPosition::Ago(_), _) if is_local && locate.lost.is_none() => Seek::Local(after),
@@ -278,8 +280,8 @@ impl Streams {
                 let is_remote = id.origin != cx.identity.id;
                 // An existing subscription would have received the event by now, if it existed.
                 let is_new = !ledger.subscriptions.contains_key(&locate.caller.name);
-                let is_known_source = self.reached().any(|(origin, reached)| {
-                    origin == (id.origin, Stream::Durable) && (is_new || Position::from(id) <= reached)
+                let is_known_source = self.offset().any(|(origin, offset)| {
+                    origin == (id.origin, Stream::Durable) && (is_new || Position::from(id) <= offset)
                 });
                 if found.is_none() && !(is_remote && is_known_source) {
                     let message =
@@ -318,7 +320,7 @@ impl Streams {
     ) {
         match refusal.map_or_else(|| check_outcome(outcome), Err) {
             Ok(()) => {
-                self.when_stored(Then::ReplyExt(caller.client, caller.request, ReplyExt::Count(events)), local, net)
+                self.when_stored(OnCommit::ReplyExt(caller.client, caller.request, ReplyExt::Count(events)), local, net)
             }
             Err(refusal) => net.cx.refuse(caller.client, caller.request, refusal),
         }

@@ -3,8 +3,8 @@
 //! A checkpoint is the fields that release 0.1.1 wrote, then the byte [`EXTENSION_FORMAT`], then the fields marked
 //! `#[serde(skip)]` here. A checkpoint of 0.1.1 ends before that byte.
 
-use super::acked::{Done, before};
-use super::entry::{Entry, Eviction, Reach, Seek, Settings, What, decode, encode};
+use super::acked::{AckedRanges, before};
+use super::entry::{BackfillRange, Entry, Eviction, LogRecord, Seek, Settings, decode, encode};
 use super::history::History;
 use crate::envelope::{Origin, Stream};
 use crate::{BrokerId, EventId, Gap, Position, Time, chain_digest};
@@ -25,7 +25,7 @@ pub(super) const MAX_PENDING_GAPS: usize = 64;
 pub(crate) struct Subscription {
     pub(crate) filter: Arc<Filter>,
     /// The acknowledged ranges of the log.
-    pub(crate) done: Done,
+    pub(crate) acked: AckedRanges,
     /// The size of the backlog. It may be too high, but never too low unless [`Details::needs_count`] is set.
     pub(crate) waiting: u64,
     /// The running time when the oldest event of the backlog was stored.
@@ -56,7 +56,7 @@ pub(super) struct Details {
     /// The highest cursor before any seek. Redelivered dead letters up to here are not delivered again.
     finished_upto: Position,
     /// Set while a backfill runs.
-    pub(super) backfill: Option<Reach>,
+    pub(super) backfill: Option<BackfillRange>,
     /// The last event that the backfill has brought from each broker.
     pub(super) backfilled: BTreeMap<BrokerId, Position>,
     /// Gaps that are reported to each new consumer, until one acknowledges an event.
@@ -71,17 +71,17 @@ pub(super) struct Details {
 impl Subscription {
     fn new(filter: Arc<Filter>, at: Position) -> Subscription {
         let details = Details { complete_after: Some(at), redelivered_upto: at, ..Details::default() };
-        let done = Done::upto(at);
-        Subscription { filter, done, waiting: 0, oldest: None, details, added: 0, unstored: 0, defined_at: at }
+        let acked = AckedRanges::upto(at);
+        Subscription { filter, acked, waiting: 0, oldest: None, details, added: 0, unstored: 0, defined_at: at }
     }
 
     /// The position up to which everything is acknowledged.
     pub(super) fn cursor(&self) -> Position {
-        self.done.behind(Position::default())
+        self.acked.skip_acked(Position::default())
     }
 
     /// Adds an event to the backlog.
-    pub(super) fn gather(&mut self, stored: Time) {
+    pub(super) fn add_to_backlog(&mut self, stored: Time) {
         self.waiting += 1;
         self.added += 1;
         self.oldest.get_or_insert(stored);
@@ -97,32 +97,32 @@ impl Subscription {
     /// caller still has to apply the filter.
     pub(super) fn offer(&self, own_name: &str, broker: BrokerId, entry: &Entry) -> Option<(EventId, Duration)> {
         let is_current = entry.at > self.details.refetched_upto;
-        let is_for_us = |stream: &Option<Stream>, too_new: &[Arc<str>]| {
-            (is_current || *stream != Some(Stream::Durable)) && !too_new.iter().any(|name| **name == *own_name)
+        let is_for_us = |stream: &Option<Stream>, excluded: &[Arc<str>]| {
+            (is_current || *stream != Some(Stream::Durable)) && !excluded.iter().any(|name| **name == *own_name)
         };
-        match &entry.what {
-            What::Published { .. } => {
+        match &entry.record {
+            LogRecord::Published { .. } => {
                 let Position { incarnation, number: sequence } = entry.at;
                 Some((EventId { origin: broker, incarnation, sequence }, Duration::ZERO))
             }
-            What::InterestReceiver { id, stream, too_new } => {
-                is_for_us(stream, too_new).then_some((*id, Duration::ZERO))
+            LogRecord::InterestReceiver { id, stream, excluded } => {
+                is_for_us(stream, excluded).then_some((*id, Duration::ZERO))
             }
-            What::ReceivedLate { id, stream, too_new, age } => is_for_us(stream, too_new).then_some((*id, *age)),
-            What::Backfilled { name, id, age } => (is_current && **name == *own_name).then_some((*id, *age)),
-            What::Redelivered { name, id, age, .. } => {
+            LogRecord::ReceivedLate { id, stream, excluded, age } => is_for_us(stream, excluded).then_some((*id, *age)),
+            LogRecord::Backfilled { name, id, age } => (is_current && **name == *own_name).then_some((*id, *age)),
+            LogRecord::Redelivered { name, id, age, .. } => {
                 (entry.at > self.details.finished_upto && **name == *own_name).then_some((*id, *age))
             }
             _ => None,
         }
     }
 
-    fn acknowledge(&mut self, piece: (Position, Position), events: u64, next: Option<Time>) {
-        self.done.add(piece);
+    fn acknowledge(&mut self, range: (Position, Position), events: u64, next: Option<Time>) {
+        self.acked.add(range);
         self.waiting = self.waiting.saturating_sub(events);
         // Without `next`, the oldest event has not been read yet. The previous time is an upper bound of its age.
         self.oldest = next.or(self.oldest).filter(|_| self.waiting > 0);
-        if piece.0 < piece.1 {
+        if range.0 < range.1 {
             self.details.pending_gaps.clear();
         }
     }
@@ -141,15 +141,15 @@ impl Subscription {
         details.needs_count = *seek != Seek::End;
         match seek {
             Seek::End => {
-                (self.done, self.waiting, self.oldest) = (Done::upto(at), 0, None);
+                (self.acked, self.waiting, self.oldest) = (AckedRanges::upto(at), 0, None);
                 details.pending_gaps.clear();
                 if details.backfill.take().is_some() {
                     details.complete_after = Some(at);
                 }
             }
-            Seek::Local(after) => self.done = Done::upto(*after),
+            Seek::Local(after) => self.acked = AckedRanges::upto(*after),
             Seek::Network { after, reach } => {
-                self.done = Done::upto(*after);
+                self.acked = AckedRanges::upto(*after);
                 (details.refetched_upto, details.complete_after) = (at, Some(at));
                 details.backfill = Some(reach.clone());
                 details.backfilled = reach.after.map(|id| (id.origin, id.into())).into_iter().collect();
@@ -187,15 +187,15 @@ pub(crate) struct Ledger {
     pub(crate) publishers: BTreeMap<Arc<str>, u64>,
     pub(crate) subscriptions: BTreeMap<Arc<str>, Subscription>,
     /// The positions up to which the streams of other brokers have been read.
-    pub(crate) reached: BTreeMap<Origin, Position>,
+    pub(crate) offset: BTreeMap<Origin, Position>,
     /// The broker's total downtime, by the wall clock.
-    pub(crate) away: Duration,
+    pub(crate) downtime: Duration,
     #[serde(skip)]
     pub(crate) history: History,
     /// The digest of each producer whose events are all known.
     #[serde(skip)]
     pub(super) digests: BTreeMap<Arc<str>, u64>,
-    /// The position of the last [`What::Missing`].
+    /// The position of the last [`LogRecord::GapForAll`].
     #[serde(skip)]
     pub(super) last_missing: Position,
     /// The position up to which retention is known to have deleted the log.
@@ -238,29 +238,29 @@ impl Ledger {
     }
 
     /// Applies the next entry. The caller adds events to backlogs, because that needs the matcher.
-    pub(super) fn apply(&mut self, at: Position, what: &What, event: Option<&Event>) {
-        match what {
-            What::Published { publisher } => {
+    pub(super) fn apply(&mut self, at: Position, record: &LogRecord, event: Option<&Event>) {
+        match record {
+            LogRecord::Published { publisher } => {
                 self.publishes = true;
                 if let Some((name, number)) = publisher {
                     self.note_produced(name, *number, event);
                 }
             }
-            What::InterestReceiver { id, stream, .. } | What::ReceivedLate { id, stream, .. } => {
+            LogRecord::InterestReceiver { id, stream, .. } | LogRecord::ReceivedLate { id, stream, .. } => {
                 if let Some(stream) = stream {
-                    self.reached.insert((id.origin, *stream), (*id).into());
+                    self.offset.insert((id.origin, *stream), (*id).into());
                 }
             }
-            What::Reached(positions) => self.reached.extend(positions.iter().copied()),
-            What::Missing(gap) => {
+            LogRecord::Cursors(positions) => self.offset.extend(positions.iter().copied()),
+            LogRecord::GapForAll(gap) => {
                 self.history.note_missing(*gap);
                 self.last_missing = at;
                 for subscription in self.subscriptions.values_mut() {
                     subscription.details.gaps += 1;
                 }
             }
-            What::Subscribed { name, filter } => _ = self.define(name, filter, at),
-            What::Defined { name, filter, settings, seek } => {
+            LogRecord::Subscribed { name, filter } => _ = self.define(name, filter, at),
+            LogRecord::Defined { name, filter, settings, seek } => {
                 let last_missing = self.last_missing;
                 let subscription = self.define(name, filter, at);
                 subscription.details.settings = settings.clone();
@@ -272,44 +272,48 @@ impl Ledger {
                     subscription.details.gaps = subscription.details.gaps.max(1);
                 }
             }
-            What::Forgotten { name } => drop(self.subscriptions.remove(name)),
-            What::Acknowledged { name, upto, done, events, next } => self.change(name, |subscription| {
+            LogRecord::Deleted { name } => drop(self.subscriptions.remove(name)),
+            LogRecord::Acknowledged { name, upto, acked, events, next } => self.change(name, |subscription| {
                 subscription.acknowledge((Position::default(), *upto), *events, *next);
-                for &at in done {
-                    subscription.done.add((before(at), at));
+                for &at in acked {
+                    subscription.acked.add((before(at), at));
                 }
             }),
-            What::Done { name, piece, events, next } => self.change(name, |it| it.acknowledge(*piece, *events, *next)),
-            What::Counted { name, waiting, oldest } => self.change(name, |subscription| {
+            LogRecord::AckedRange { name, range, events, next } => {
+                self.change(name, |it| it.acknowledge(*range, *events, *next))
+            }
+            LogRecord::Counted { name, waiting, oldest } => self.change(name, |subscription| {
                 (subscription.waiting, subscription.oldest) = (*waiting, *oldest);
                 subscription.details.needs_count = false;
             }),
-            What::Evicted { upto, losses } => {
+            LogRecord::Evicted { upto, losses } => {
                 self.evicted_upto = *upto;
                 for subscription in self.subscriptions.values_mut() {
-                    subscription.done.add((Position::default(), *upto));
+                    subscription.acked.add((Position::default(), *upto));
                 }
                 for eviction in losses {
                     self.change(&eviction.name, |subscription| subscription.evict(eviction));
                 }
             }
-            What::Missed { name, gap } => self.change(name, |subscription| subscription.add_gap(*gap)),
-            What::Backfilled { name, id, .. } => {
+            LogRecord::GapForOne { name, gap } => self.change(name, |subscription| subscription.add_gap(*gap)),
+            LogRecord::Backfilled { name, id, .. } => {
                 self.change(name, |subscription| _ = subscription.details.backfilled.insert(id.origin, (*id).into()));
             }
-            What::BackfillEnded { name } => self.change(name, |subscription| subscription.details.backfill = None),
-            What::DeadLettered { name, .. } => self.change(name, |subscription| subscription.details.dead_letters += 1),
-            What::Redelivered { name, from, .. } => self.change(name, |Subscription { details, .. }| {
+            LogRecord::BackfillEnded { name } => self.change(name, |subscription| subscription.details.backfill = None),
+            LogRecord::DeadLettered { name, .. } => {
+                self.change(name, |subscription| subscription.details.dead_letters += 1)
+            }
+            LogRecord::Redelivered { name, from, .. } => self.change(name, |Subscription { details, .. }| {
                 (details.redelivered_upto, details.dead_letters) = (*from, details.dead_letters.saturating_sub(1));
             }),
-            What::ProducerDeleted { name } => {
+            LogRecord::ProducerDeleted { name } => {
                 self.publishers.remove(name);
                 self.digests.remove(name);
             }
-            What::RemoteHome(broker) => _ = self.remote_homes.insert(*broker, at),
-            What::SourceSeen { source, at } => _ = self.sources.insert(*source, *at),
-            What::Began { away } => self.away = *away,
-            What::Lost { after, until } => {
+            LogRecord::RemoteHome(broker) => _ = self.remote_homes.insert(*broker, at),
+            LogRecord::SourceSeen { source, at } => _ = self.sources.insert(*source, *at),
+            LogRecord::Started { downtime } => self.downtime = *downtime,
+            LogRecord::Lost { after, until } => {
                 self.history.note_gap(*after, *until);
                 // A lost tail may have held the first durable events.
                 self.publishes |= until.number == 0;
@@ -318,7 +322,7 @@ impl Ledger {
                 }
             }
         }
-        self.history.note_entry(at, self.away);
+        self.history.note_entry(at, self.downtime);
     }
 
     fn define(&mut self, name: &Arc<str>, filter: &Filter, at: Position) -> &mut Subscription {
@@ -355,7 +359,7 @@ mod tests {
     #[test]
     fn a_checkpoint_of_release_0_1_1_opens_with_default_details() {
         let mut ledger = Ledger::default();
-        ledger.apply(at(1), &What::Subscribed { name: "all".into(), filter: Filter::always() }, None);
+        ledger.apply(at(1), &LogRecord::Subscribed { name: "all".into(), filter: Filter::always() }, None);
         let mut released = Vec::new();
         encode(&ledger, &mut released);
         let opened = Ledger::from_checkpoint(&released).unwrap();
@@ -369,9 +373,9 @@ mod tests {
     fn a_checkpoint_keeps_details_and_digests() {
         let (mut ledger, event) = (Ledger::default(), Event::builder().build().unwrap());
         let settings = Settings { max_attempts: 3, ..Settings::default() };
-        let defined = What::Defined { name: "all".into(), filter: Filter::always(), settings, seek: None };
+        let defined = LogRecord::Defined { name: "all".into(), filter: Filter::always(), settings, seek: None };
         ledger.apply(at(1), &defined, None);
-        ledger.apply(at(2), &What::Published { publisher: Some(("meter".into(), 1)) }, Some(&event));
+        ledger.apply(at(2), &LogRecord::Published { publisher: Some(("meter".into(), 1)) }, Some(&event));
         let opened = Ledger::from_checkpoint(&ledger.to_checkpoint()).unwrap();
         assert_eq!(opened.subscriptions["all"].details.settings.max_attempts, 3);
         assert_eq!((opened.digests["meter"], opened.history), (chain_digest(0, event.as_bytes()), ledger.history));

@@ -5,10 +5,10 @@
 //! After the subscription's `max_attempts` failures, the event is published again as a **dead letter**.
 
 use super::Storage;
-use super::{Then, What};
+use super::{LogRecord, OnCommit};
 use crate::context::Context;
 use crate::context::Timer;
-use crate::envelope::largest_event;
+use crate::envelope::max_event_bytes;
 use crate::envelope::reserved::attribute::{EVENT, FAILED, ORIGINAL_PREFIX, REASON};
 use crate::interest::Network;
 use crate::recipients::Recipients;
@@ -25,11 +25,11 @@ pub(super) const DISK_RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// A scheduled task of a durable subscription.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Due {
+pub(super) enum ScheduledTask {
     /// An event's backoff ends.
-    Again(Position),
+    Retry(Position),
     /// A consumer's ack timeout may have passed.
-    Watch(ClientId),
+    AckTimeout(ClientId),
     /// A failed read is repeated.
     Read,
     /// Keys may move away from a consumer that holds them up.
@@ -46,7 +46,7 @@ pub(super) enum Due {
 
 impl Storage {
     /// Handles a consumer's negative acknowledgement.
-    pub(crate) fn on_refuse(
+    pub(crate) fn on_nack(
         &mut self,
         (client, request): (ClientId, RequestId),
         name: &Arc<str>,
@@ -60,29 +60,29 @@ impl Storage {
         };
         let reason = &reason[..reason.floor_char_boundary(MAX_REASON_BYTES)];
         match consumer.refuse(client, at, reason, &subscription.details.settings, net.cx.now) {
-            Some(Duration::ZERO) => consumer.try_again(at),
-            Some(backoff) => self.do_later(net.cx.now + backoff, name, Due::Again(at), &mut net.cx),
+            Some(Duration::ZERO) => consumer.end_backoff(at),
+            Some(backoff) => self.schedule(net.cx.now + backoff, name, ScheduledTask::Retry(at), &mut net.cx),
             None => {}
         }
         net.cx.reply(client, request, Reply::Stored);
-        self.read_on(name, net);
+        self.dispatch(name, net);
     }
 
-    pub(super) fn do_later(&mut self, at: Time, name: &Arc<str>, due: Due, cx: &mut Context) {
+    pub(super) fn schedule(&mut self, at: Time, name: &Arc<str>, due: ScheduledTask, cx: &mut Context) {
         self.due.insert((at, name.clone(), due));
         let first = self.due.first().map(|(at, ..)| *at);
         cx.timers.set(Timer::Redelivery, first);
     }
 
-    pub(super) fn read_later(&mut self, name: &Arc<str>, cx: &mut Context) {
-        self.do_later(cx.now + DISK_RETRY_DELAY, name, Due::Read, cx);
+    pub(super) fn retry_read_later(&mut self, name: &Arc<str>, cx: &mut Context) {
+        self.schedule(cx.now + DISK_RETRY_DELAY, name, ScheduledTask::Read, cx);
     }
 
     /// Applies a consumer's ack timeout, if it has one, and schedules the next check.
-    pub(super) fn watch_consumer(&mut self, client: ClientId, name: &Arc<str>, cx: &mut Context) {
+    pub(super) fn check_ack_timeout(&mut self, client: ClientId, name: &Arc<str>, cx: &mut Context) {
         let consumer = self.consumers.get_mut(name);
-        if let Some(next) = consumer.and_then(|consumer| consumer.watch(client, cx.now)) {
-            self.do_later(next, name, Due::Watch(client), cx);
+        if let Some(next) = consumer.and_then(|consumer| consumer.check_ack_timeout(client, cx.now)) {
+            self.schedule(next, name, ScheduledTask::AckTimeout(client), cx);
         }
     }
 
@@ -100,7 +100,7 @@ impl Storage {
         let Some(consumer) = self.consumers.get_mut(name) else { return };
         if !has_room {
             consumer.postpone(at);
-            return self.do_later(net.cx.now + DISK_RETRY_DELAY, name, Due::Again(at), &mut net.cx);
+            return self.schedule(net.cx.now + DISK_RETRY_DELAY, name, ScheduledTask::Retry(at), &mut net.cx);
         }
         consumer.given_up += 1;
         net.cx.counters.given_up += 1;
@@ -110,31 +110,36 @@ impl Storage {
             if !std::mem::replace(&mut self.has_dead_letters, true) {
                 net.interest.widen_scope_to_anything(&mut net.router, &mut net.cx);
             }
-            let names = self.gather(&letter, &net.cx);
-            let what = What::Published { publisher: None };
-            self.append(&what, Some(&letter.clone()), Then::DeadLetter(letter, names), &mut net.cx);
+            let names = self.add_to_backlog(&letter, &net.cx);
+            let record = LogRecord::Published { publisher: None };
+            self.append(&record, Some(&letter.clone()), OnCommit::DeadLetter(letter, names), &mut net.cx);
         }
-        self.append(&What::DeadLettered { name: name.clone(), id, age }, Some(event), Then::Nothing, &mut net.cx);
+        self.append(
+            &LogRecord::DeadLettered { name: name.clone(), id, age },
+            Some(event),
+            OnCommit::Nothing,
+            &mut net.cx,
+        );
         self.end_event(name, at, &mut net.cx);
     }
 }
 
 impl Streams {
-    pub(crate) fn on_tries_due(&mut self, local: &mut Recipients, net: &mut Network) {
+    pub(crate) fn on_tasks_due(&mut self, local: &mut Recipients, net: &mut Network) {
         while let Some(first) = self.storage.due.first().filter(|(at, ..)| *at <= net.cx.now).cloned() {
             self.storage.due.remove(&first);
             let (_, name, due) = first;
             match (due, self.storage.consumers.get_mut(&name)) {
-                (Due::Again(at), Some(consumer)) => consumer.try_again(at),
-                (Due::Handover, Some(consumer)) => consumer.hand_over_keys(net.cx.now),
-                (Due::Watch(client), _) => self.storage.watch_consumer(client, &name, &mut net.cx),
-                (Due::Backfill, _) => self.resume_backfill(&name, false, net),
-                (Due::Dropped, _) => self.storage.report_dropped(&mut net.cx),
-                (Due::Count, _) => self.count_backlogs(local, net),
-                (Due::Announce, _) => self.storage.announce_some_homes(net),
-                (Due::Again(_) | Due::Handover | Due::Read, _) => {}
+                (ScheduledTask::Retry(at), Some(consumer)) => consumer.end_backoff(at),
+                (ScheduledTask::Handover, Some(consumer)) => consumer.hand_over_keys(net.cx.now),
+                (ScheduledTask::AckTimeout(client), _) => self.storage.check_ack_timeout(client, &name, &mut net.cx),
+                (ScheduledTask::Backfill, _) => self.resume_backfill(&name, false, net),
+                (ScheduledTask::Dropped, _) => self.storage.report_dropped(&mut net.cx),
+                (ScheduledTask::Count, _) => self.count_backlogs(local, net),
+                (ScheduledTask::Announce, _) => self.storage.announce_some_homes(net),
+                (ScheduledTask::Retry(_) | ScheduledTask::Handover | ScheduledTask::Read, _) => {}
             }
-            self.storage.read_on(&name, net);
+            self.storage.dispatch(&name, net);
         }
         let first = self.storage.due.first().map(|(at, ..)| *at);
         net.cx.timers.set(Timer::Redelivery, first);
@@ -149,6 +154,6 @@ fn dead_letter_of(name: &str, (id, event): (EventId, &Event), reason: &str, limi
     };
     let own = event.attributes().map(|(name, value)| (format!("{ORIGINAL_PREFIX}{name}"), value.to_value()));
     let whole = own.fold(about(), |builder, (name, value)| builder.attribute(name, value)).payload(event.payload());
-    let whole = whole.build_with(limits).ok().filter(|event| event.as_bytes().len() <= largest_event());
+    let whole = whole.build_with(limits).ok().filter(|event| event.as_bytes().len() <= max_event_bytes());
     whole.unwrap_or_else(|| about().build().expect("three short attributes are within all limits"))
 }

@@ -9,8 +9,8 @@ use super::Storage;
 use super::entry::Eviction;
 use super::ledger::Subscription;
 use super::scan::{Outcome, Scan, Task};
-use super::{Entry, Then, What};
-use crate::common::is_over;
+use super::{Entry, LogRecord, OnCommit};
+use crate::common::is_expired;
 use crate::context::Context;
 use crate::interest::Network;
 use crate::recipients::Recipients;
@@ -24,7 +24,7 @@ use std::time::Duration;
 const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Subscriptions, each with its last unacknowledged event in a segment.
-type Keepers = Vec<(Arc<str>, Position)>;
+type Blockers = Vec<(Arc<str>, Position)>;
 
 #[derive(Debug, Default)]
 pub(super) struct Retention {
@@ -33,7 +33,7 @@ pub(super) struct Retention {
     /// Whether that sweep counts events for eviction, so that consumers must not open any of them.
     is_counting: bool,
     /// The subscriptions that keep the oldest segment, and the time of that sweep.
-    keepers: Option<(Keepers, Time)>,
+    blockers: Option<(Blockers, Time)>,
     is_over_size: bool,
     /// Whether the log exceeds its size limit and nothing may be deleted.
     pub(super) is_full: bool,
@@ -50,12 +50,12 @@ impl Retention {
     /// Whether events from other brokers have to wait. They do only for local subscriptions: two full brokers that keep
     /// events for each other would otherwise never read them.
     pub(super) fn holds_back_sources(&self) -> bool {
-        self.is_full && self.keepers.as_ref().is_some_and(|(keepers, _)| !keepers.is_empty())
+        self.is_full && self.blockers.as_ref().is_some_and(|(blockers, _)| !blockers.is_empty())
     }
 
     /// The cause of a full log, for a message.
-    pub(super) fn describe_keeper(&self) -> String {
-        match self.keepers.as_ref().and_then(|(keepers, _)| keepers.first()) {
+    pub(super) fn describe_blocker(&self) -> String {
+        match self.blockers.as_ref().and_then(|(blockers, _)| blockers.first()) {
             Some((name, _)) => format!("the durable subscription '{name}' has not acknowledged its oldest events"),
             None => "another broker, which may be down, has not received its oldest events".to_owned(),
         }
@@ -93,7 +93,7 @@ impl Storage {
         cx.counters_ext.refused_log_full += 1;
         Err(RejectionKind::LogFull.refusal(format_args!(
             "the broker's log is full: {}, and retention_policy is \"refuse\"; publish again when they are consumed",
-            self.retention.describe_keeper()
+            self.retention.describe_blocker()
         )))
     }
 
@@ -101,14 +101,14 @@ impl Storage {
     pub(super) fn note_remote_home(&mut self, broker: BrokerId, cx: &mut Context) {
         let is_new = !self.ledger.remote_homes.contains_key(&broker);
         if is_new && cx.config_ext.retention == RetentionPolicy::Refuse && self.check_log().is_ok() {
-            self.append(&What::RemoteHome(broker), None, Then::Nothing, cx);
+            self.append(&LogRecord::RemoteHome(broker), None, OnCommit::Nothing, cx);
         }
     }
 
     pub(super) fn visit_for_sweep(&mut self, sweep: &mut Sweep, entry: &Entry, cx: &Context) {
-        match &entry.what {
-            What::Missing(_) => sweep.last_missing = entry.at,
-            What::DeadLettered { name, .. } => {
+        match &entry.record {
+            LogRecord::GapForAll(_) => sweep.last_missing = entry.at,
+            LogRecord::DeadLettered { name, .. } => {
                 let subscription = self.ledger.subscriptions.get(name);
                 let is_pending = subscription.is_some_and(|it| it.details.redelivered_upto < entry.at);
                 if let Some(tally) = sweep.tallies.get_mut(name) {
@@ -120,7 +120,7 @@ impl Storage {
                     let Some(tally) = sweep.tallies.get_mut(&name).filter(|it| !it.open.contains(&entry.at)) else {
                         continue;
                     };
-                    match entry.event.as_ref().is_some_and(|event| is_over(event, age)) {
+                    match entry.event.as_ref().is_some_and(|event| is_expired(event, age)) {
                         true => tally.expired += 1,
                         false => (tally.found, tally.last) = (tally.found + 1, entry.at),
                     }
@@ -140,7 +140,7 @@ impl Storage {
         let loss_of = |(name, tally): (&Arc<str>, &Tally)| {
             let subscription = self.ledger.subscriptions.get(name)?;
             let cursor = subscription.cursor();
-            let open: Vec<_> = tally.open.iter().copied().filter(|at| !subscription.done.has(*at)).collect();
+            let open: Vec<_> = tally.open.iter().copied().filter(|at| !subscription.acked.has(*at)).collect();
             let events = open.len() as u64 + if cursor < tally.last { tally.found } else { 0 };
             let expired = if cursor < sweep.upto { tally.expired } else { 0 };
             let has_gap = events > 0 || cursor < sweep.last_missing || sweep.has_unreadable && cursor < sweep.upto;
@@ -182,11 +182,11 @@ impl Streams {
             return;
         }
         let subscriptions = &self.storage.ledger.subscriptions;
-        let still_keeps =
+        let still_blocks =
             |(name, last): &(Arc<str>, Position)| subscriptions.get(name).is_some_and(|it| it.cursor() < *last);
-        if let Some((keepers, swept)) = &mut retention.keepers {
-            keepers.retain(still_keeps);
-            if (is_needed_elsewhere || !keepers.is_empty()) && net.cx.now < *swept + SWEEP_INTERVAL {
+        if let Some((blockers, swept)) = &mut retention.blockers {
+            blockers.retain(still_blocks);
+            if (is_needed_elsewhere || !blockers.is_empty()) && net.cx.now < *swept + SWEEP_INTERVAL {
                 return self.set_log_full(is_over_size, net);
             }
         }
@@ -222,19 +222,19 @@ impl Streams {
         // After a failed read, the driver's next reminder starts another sweep.
         if outcome == Outcome::Complete && !self.storage.has_moved_back(&sweep) {
             let losses = self.storage.losses_of(&sweep, &net.cx);
-            let keepers =
+            let blockers =
                 losses.iter().filter(|(loss, _)| loss.events > 0).map(|(loss, last)| (loss.name.clone(), *last));
-            let keepers: Vec<_> = keepers.collect();
+            let blockers: Vec<_> = blockers.collect();
             let is_needed_elsewhere = self.is_needed_elsewhere(sweep.upto, net);
-            if net.cx.config_ext.retention == RetentionPolicy::Refuse && (!keepers.is_empty() || is_needed_elsewhere) {
-                self.storage.retention.keepers = Some((keepers, net.cx.now));
+            if net.cx.config_ext.retention == RetentionPolicy::Refuse && (!blockers.is_empty() || is_needed_elsewhere) {
+                self.storage.retention.blockers = Some((blockers, net.cx.now));
                 self.set_log_full(self.storage.retention.is_over_size, net);
             } else {
                 self.evict(sweep.upto, losses.into_iter().map(|(loss, _)| loss).collect(), net);
             }
         }
         for name in self.storage.consumers.keys().cloned().collect::<Vec<_>>() {
-            self.storage.read_on(&name, net);
+            self.storage.dispatch(&name, net);
         }
     }
 
@@ -253,7 +253,7 @@ impl Streams {
             net.cx.counters_ext.expired += expired;
             if let Some(gap) = gap {
                 net.cx.counters.gaps += 1;
-                self.storage.tell_consumers(name, *gap, &mut net.cx);
+                self.storage.notify_consumers(name, *gap, &mut net.cx);
             }
             if events + dead_letters > 0 {
                 self.storage.retention.last_eviction = Some((net.cx.now, name.clone()));
@@ -269,18 +269,18 @@ impl Streams {
         if self.storage.ledger.subscriptions.is_empty() {
             self.storage.ledger.evicted_upto = upto;
         } else if upto > self.storage.ledger.evicted_upto {
-            self.storage.append(&What::Evicted { upto, losses }, None, Then::Nothing, &mut net.cx);
+            self.storage.append(&LogRecord::Evicted { upto, losses }, None, OnCommit::Nothing, &mut net.cx);
         }
         net.cx.emit(OutputExt::Release { upto });
-        self.storage.retention.keepers = None;
+        self.storage.retention.blockers = None;
         self.set_log_full(false, net);
     }
 
     fn set_log_full(&mut self, is_full: bool, net: &mut Network) {
         let was_full = std::mem::replace(&mut self.storage.retention.is_full, is_full);
         if is_full && !was_full {
-            let keeper = self.storage.retention.describe_keeper();
-            net.cx.emit(OutputExt::Warning(format!("the log is full and refuses durable events: {keeper}")));
+            let blocker = self.storage.retention.describe_blocker();
+            net.cx.emit(OutputExt::Warning(format!("the log is full and refuses durable events: {blocker}")));
         } else if was_full && !self.storage.retention.holds_back_sources() {
             self.acknowledge_feed(1, net);
             self.acknowledge_backfills(net);
@@ -294,8 +294,8 @@ impl Streams {
             net.cx.counters.gaps += 1;
             net.cx.counters_ext.log_gaps += 1;
             // The gap comes first: after a crash between the two entries, the driver reports the loss again.
-            self.storage.keep_gap(Gap { after: net.cx.own_id(after), until: net.cx.own_id(until) }, &mut net.cx);
-            self.storage.append(&What::Lost { after, until }, None, Then::Nothing, &mut net.cx);
+            self.storage.store_gap(Gap { after: net.cx.own_id(after), until: net.cx.own_id(until) }, &mut net.cx);
+            self.storage.append(&LogRecord::Lost { after, until }, None, OnCommit::Nothing, &mut net.cx);
             if self.storage.ledger.publishes {
                 self.resume_own_stream(net);
             }

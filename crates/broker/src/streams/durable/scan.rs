@@ -4,7 +4,7 @@ use super::Storage;
 use super::counting::Count;
 use super::inspect::{Locate, Peek, Redeliver};
 use super::retention::Sweep;
-use super::{Entry, Found, READ_BYTES, Read};
+use super::{Entry, READ_BYTES, ReadPurpose, ReadResult};
 use crate::context::Context;
 use crate::interest::Network;
 use crate::recipients::Recipients;
@@ -58,9 +58,9 @@ impl Storage {
     /// The subscriptions that have an entry's event in their backlog, expired or not.
     pub(super) fn backlogs_with(&mut self, entry: &Entry, cx: &Context) -> Vec<(Arc<str>, Duration)> {
         let Some(event) = &entry.event else { return Vec::new() };
-        let names = self.subscriptions.that_want(event);
+        let names = self.subscriptions.matches(event);
         let with_age = |name: Arc<str>| {
-            let subscription = self.ledger.subscriptions.get(&name).filter(|it| !it.done.has(entry.at))?;
+            let subscription = self.ledger.subscriptions.get(&name).filter(|it| !it.acked.has(entry.at))?;
             let (_, age) = subscription.offer(&name, cx.identity.id, entry)?;
             Some((name, age + self.age_with_downtime(entry.at, entry.stored, cx)))
         };
@@ -76,13 +76,13 @@ impl Streams {
         }
         let (after, bytes) =
             (scan.after, if matches!(scan.task, Task::Sweep(_)) { SWEEP_READ_BYTES } else { READ_BYTES });
-        self.storage.fetch_bytes(Read::Scan(scan), after, bytes, &mut net.cx);
+        self.storage.fetch_bytes(ReadPurpose::Scan(scan), after, bytes, &mut net.cx);
     }
 
-    pub(super) fn on_found_for_scan(
+    pub(super) fn on_read_for_scan(
         &mut self,
         mut scan: Box<Scan>,
-        found: Found,
+        found: ReadResult,
         local: &mut Recipients,
         net: &mut Network,
     ) {

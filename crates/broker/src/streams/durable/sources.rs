@@ -4,7 +4,7 @@
 //! without a log has nowhere to record them, and knows only the sources of its current incarnation.
 
 use super::Storage;
-use super::{Then, What};
+use super::{LogRecord, OnCommit};
 use crate::context::Context;
 use crate::envelope::Stream;
 use crate::interest::Network;
@@ -36,7 +36,7 @@ impl Storage {
             let running = cx.uptime();
             let seen = self.ledger.sources.get(&source);
             if seen.is_none_or(|seen| running.since(*seen) > SOURCE_MEMORY / 7) {
-                self.append(&What::SourceSeen { source, at: running }, None, Then::Nothing, cx);
+                self.append(&LogRecord::SourceSeen { source, at: running }, None, OnCommit::Nothing, cx);
             }
         }
     }
@@ -48,7 +48,7 @@ impl Streams {
         let running = net.cx.uptime();
         let mut sources = std::mem::take(&mut self.storage.ledger.sources);
         sources.retain(|source, seen| {
-            if net.router.topology().route(self.speaker_for((*source, Stream::Durable))).is_some() {
+            if net.router.topology().route(self.proxy_or_source((*source, Stream::Durable))).is_some() {
                 *seen = running;
             }
             running.since(*seen) < SOURCE_MEMORY

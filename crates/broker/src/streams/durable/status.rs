@@ -36,10 +36,10 @@ impl Storage {
                 filter: it.filter.to_string(),
                 waiting: it.waiting,
                 oldest_seconds: self.oldest_seconds(name, it, cx),
-                taken: counts.takers > 0,
-                takers: counts.takers,
-                in_hand: counts.in_hand,
-                again: counts.again,
+                taken: counts.consumers > 0,
+                takers: counts.consumers,
+                in_hand: counts.in_flight,
+                again: counts.retrying,
                 per_minute: counts.per_minute,
                 given_up: counts.given_up,
             }
@@ -70,9 +70,9 @@ impl Storage {
         info.max_backoff_ms = settings.max_backoff.as_millis() as u64;
         info.waiting = subscription.waiting;
         info.oldest_seconds = self.oldest_seconds(name, subscription, cx);
-        info.consumers = counts.takers;
-        info.in_flight = counts.in_hand;
-        info.retrying = counts.again;
+        info.consumers = counts.consumers;
+        info.in_flight = counts.in_flight;
+        info.retrying = counts.retrying;
         info.acked_per_minute = counts.per_minute;
         info.dead_letters = details.dead_letters;
         info.evicted = details.evicted;
@@ -135,7 +135,7 @@ impl Storage {
         let full = retention.is_full.then(|| {
             Problem::new(
                 "log_full",
-                format!("the log is full and refuses durable events: {}", retention.describe_keeper()),
+                format!("the log is full and refuses durable events: {}", retention.describe_blocker()),
                 "run the consumers, purge or delete an abandoned subscription, or raise retention_size",
             )
         });

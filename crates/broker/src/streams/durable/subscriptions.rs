@@ -1,10 +1,10 @@
 //! Creating, changing and deleting durable subscriptions, and attaching consumers to them.
 
 use super::Storage;
-use super::consumer::Consumer;
+use super::consumer::ConsumerSet;
 use super::entry::{Seek, Settings};
 use super::ledger::Subscription;
-use super::{Then, What};
+use super::{LogRecord, OnCommit};
 use crate::context::Context;
 use crate::interest::Network;
 use crate::interest::Requester;
@@ -31,16 +31,16 @@ pub(super) fn check_readable(name: &str, filter: &Filter, readable: Option<&Filt
 
 impl Storage {
     /// Registers the subscriptions of a checkpoint with the matcher.
-    pub(super) fn begin_subscriptions(&mut self, net: &mut Network) {
+    pub(super) fn register_recovered(&mut self, net: &mut Network) {
         let subscriptions = self.ledger.subscriptions.iter();
         let subscriptions: Vec<_> = subscriptions.map(|(name, it)| (name.clone(), it.filter.clone())).collect();
         for (name, filter) in subscriptions {
-            self.place_durable(&name, &filter, net);
+            self.register_durable(&name, &filter, net);
         }
     }
 
     /// Registers a subscription's filter with the matcher and the network, in place of its previous one.
-    pub(super) fn place_durable(&mut self, name: &Arc<str>, filter: &Arc<Filter>, net: &mut Network) {
+    pub(super) fn register_durable(&mut self, name: &Arc<str>, filter: &Arc<Filter>, net: &mut Network) {
         let id = net.cx.new_subscription_id();
         let replaced = self.subscriptions.insert(id, name.clone(), filter);
         net.interest.replace_subscriptions(&[(id, filter.clone())], replaced.as_slice(), &mut net.router, &mut net.cx);
@@ -52,8 +52,8 @@ impl Storage {
     }
 
     /// Adds an event that is about to be appended to the backlogs of the subscriptions that match it, and returns them.
-    pub(super) fn gather(&mut self, event: &Event, cx: &Context) -> Vec<Arc<str>> {
-        let names = self.subscriptions.that_want(event);
+    pub(super) fn add_to_backlog(&mut self, event: &Event, cx: &Context) -> Vec<Arc<str>> {
+        let names = self.subscriptions.matches(event);
         self.count_waiting(&names, None, cx);
         names
     }
@@ -63,7 +63,7 @@ impl Storage {
         let time = stored.unwrap_or_else(|| cx.uptime());
         for name in names {
             if let Some(subscription) = self.ledger.subscriptions.get_mut(name) {
-                subscription.gather(time);
+                subscription.add_to_backlog(time);
                 subscription.unstored += u64::from(stored.is_none());
             }
         }
@@ -126,30 +126,30 @@ impl Storage {
     /// Adds a consumer, which starts with the oldest unacknowledged event. It joins the others if all share the
     /// subscription, and otherwise replaces them.
     fn begin_consuming(&mut self, name: &Arc<str>, client: ClientId, shared: Option<Portion>, net: &mut Network) {
-        self.stop_taking(client, name, net);
+        self.detach_consumer(client, name, net);
         if self.consumers.get(name).is_some_and(|consumer| !consumer.is_shared || shared.is_none()) {
             self.end_consumers(name, None, &mut net.cx);
         }
         let Some(subscription) = self.ledger.subscriptions.get(name) else { return };
-        self.users.entry(client).or_default().takes.insert(name.clone());
-        let new = || Consumer::new(shared.is_some(), subscription.cursor());
+        self.clients.entry(client).or_default().consumes.insert(name.clone());
+        let new = || ConsumerSet::new(shared.is_some(), subscription.cursor());
         let consumer = self.consumers.entry(name.clone()).or_insert_with(new);
         consumer.add(client, shared.unwrap_or(Portion { at_once: u16::MAX, within: None }), net.cx.now);
         let gaps = subscription.details.pending_gaps.iter().chain(consumer.gaps.iter().map(|(_, gap)| gap));
         net.cx.out.extend(gaps.map(|&gap| Output::Gap { client, gap }));
-        self.watch_consumer(client, name, &mut net.cx);
-        self.read_on(name, net);
+        self.check_ack_timeout(client, name, &mut net.cx);
+        self.dispatch(name, net);
     }
 
     /// Detaches all consumers, and notifies all but `except`.
     pub(super) fn end_consumers(&mut self, name: &Arc<str>, except: Option<ClientId>, cx: &mut Context) {
         let consumer = self.consumers.remove(name);
-        let others = consumer.iter().flat_map(Consumer::clients).filter(|client| Some(*client) != except);
+        let others = consumer.iter().flat_map(ConsumerSet::clients).filter(|client| Some(*client) != except);
         cx.out.extend(others.map(|client| Output::TakenOver { client, name: name.clone() }));
     }
 
     /// Detaches a client from a subscription, and returns whether it was attached.
-    pub(crate) fn stop_taking(&mut self, client: ClientId, name: &Arc<str>, net: &mut Network) -> bool {
+    pub(crate) fn detach_consumer(&mut self, client: ClientId, name: &Arc<str>, net: &mut Network) -> bool {
         self.detach(client, name, false, net)
     }
 
@@ -157,7 +157,7 @@ impl Storage {
         let Some(consumer) = self.consumers.get_mut(name).filter(|it| it.has(client)) else { return false };
         if consumer.is_shared {
             consumer.remove(client, crashed);
-            self.read_on(name, net);
+            self.dispatch(name, net);
         } else {
             self.consumers.remove(name);
         }
@@ -165,16 +165,16 @@ impl Storage {
     }
 
     /// Releases the subscriptions and the producer id of a client that has disconnected.
-    pub(crate) fn end_taking(&mut self, client: ClientId, net: &mut Network) {
-        self.forget_searches(client);
-        let Some(user) = self.users.remove(&client) else { return };
-        for name in &user.takes {
+    pub(crate) fn on_client_disconnected(&mut self, client: ClientId, net: &mut Network) {
+        self.cancel_lookups(client);
+        let Some(user) = self.clients.remove(&client) else { return };
+        for name in &user.consumes {
             self.detach(client, name, true, net);
         }
-        if let Some(name) = user.publishes_as
-            && self.publishing.get(&name) == Some(&client)
+        if let Some(name) = user.producer_id
+            && self.producers.get(&name) == Some(&client)
         {
-            self.publishing.remove(&name);
+            self.producers.remove(&name);
         }
     }
 }
@@ -238,14 +238,14 @@ impl Streams {
             }
             Some(_) => {
                 self.storage.begin_consuming(name, client, shared, net);
-                self.when_stored(Then::Force(client, request, filter), local, net);
+                self.when_stored(OnCommit::Confirm(client, request, filter), local, net);
             }
             None => {
                 self.storage.check_room_for(name, &net.cx)?;
-                self.storage.stop_taking(client, name, net);
+                self.storage.detach_consumer(client, name, net);
                 self.define(name, &filter, settings, None, local, net);
                 self.storage.begin_consuming(name, client, shared, net);
-                self.when_stored(Then::Force(client, request, filter), local, net);
+                self.when_stored(OnCommit::Confirm(client, request, filter), local, net);
             }
         }
         Ok(())
@@ -269,21 +269,21 @@ impl Streams {
             self.storage.end_consumers(name, None, &mut net.cx);
         }
         if is_new {
-            self.storage.placed.insert(name.clone(), net.cx.now);
+            self.storage.created.insert(name.clone(), net.cx.now);
         }
         if has_new_filter {
-            self.store_reached(&mut net.cx);
-            self.storage.place_durable(name, filter, net);
+            self.store_cursors(&mut net.cx);
+            self.storage.register_durable(name, filter, net);
         }
         let (is_moved, restarts_backfill) = (seek.is_some(), has_new_filter || seek.is_some());
         self.storage.append(
-            &What::Defined { name: name.clone(), filter: Filter::clone(filter), settings, seek },
+            &LogRecord::Defined { name: name.clone(), filter: Filter::clone(filter), settings, seek },
             None,
-            Then::Nothing,
+            OnCommit::Nothing,
             &mut net.cx,
         );
         if has_new_filter {
-            self.ask_for_feed(net);
+            self.update_feed(net);
         }
         if is_new {
             self.storage.announce_home(name, true, net);
@@ -301,10 +301,10 @@ impl Streams {
             self.resume_backfill(name, is_moved && had_no_backlog, net);
             self.recount(name, is_moved, local, net);
         }
-        self.storage.read_on(name, net);
+        self.storage.dispatch(name, net);
     }
 
-    pub(crate) fn on_forget(
+    pub(crate) fn on_delete_durable(
         &mut self,
         client: ClientId,
         request: RequestId,
@@ -315,23 +315,23 @@ impl Streams {
         match self.storage.check_durable(name).map(|subscription| subscription.waiting) {
             // Its deletion may not be stored yet: a crash would bring it back.
             Err(refusal @ Refusal::UnknownName { .. }) => {
-                return self.when_stored(Then::Reply(client, request, Reply::Refused(refusal)), local, net);
+                return self.when_stored(OnCommit::Reply(client, request, Reply::Refused(refusal)), local, net);
             }
             Err(refusal) => return net.cx.refuse(client, request, refusal),
             Ok(waiting) => net.cx.counters_ext.discarded += waiting,
         }
         self.storage.remove_durable(name, net);
-        self.storage.placed.remove(name);
+        self.storage.created.remove(name);
         self.storage.end_consumers(name, Some(client), &mut net.cx);
         self.stop_backfill(name, net);
         self.storage.append(
-            &What::Forgotten { name: name.clone() },
+            &LogRecord::Deleted { name: name.clone() },
             None,
-            Then::Reply(client, request, Reply::Stored),
+            OnCommit::Reply(client, request, Reply::Stored),
             &mut net.cx,
         );
         self.recount(name, true, local, net);
         self.storage.announce_home(name, false, net);
-        self.ask_for_feed(net);
+        self.update_feed(net);
     }
 }

@@ -7,7 +7,7 @@ use enroute_filter::{Event, ValueRef};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 /// What an event says of the attribute; one without it counts as having a value of its own.
-pub(super) fn key_of(event: &Event, attribute: &str) -> u64 {
+pub(super) fn hash_key(event: &Event, attribute: &str) -> u64 {
     let hash = |class: u64, bytes: &[u8]| xxh3_64_with_seed(bytes, class);
     match event.get(attribute) {
         None => 0,
@@ -21,12 +21,12 @@ pub(super) fn key_of(event: &Event, attribute: &str) -> u64 {
 }
 
 /// A number for a group, the same at all brokers.
-pub(super) fn number_of(group: &str) -> u64 {
+pub(super) fn hash_group(group: &str) -> u64 {
     xxh3_64(group.as_bytes())
 }
 
 /// The highest number that so many members at one place draw for a value.
-pub(super) fn highest(key: u64, place: u64, members: u32) -> u64 {
+pub(super) fn highest_score(key: u64, place: u64, members: u32) -> u64 {
     let draw = |member: u32| {
         let mut bytes = [0; 20];
         bytes[..8].copy_from_slice(&key.to_le_bytes());

@@ -9,35 +9,35 @@ use enroute_filter::{Conjunction, Constraint, Filter, Test};
 use std::sync::Arc;
 
 /// Bytes that the names of a group and of the attribute that orders it may have together.
-pub(crate) const MAX_NAMES: usize = 200;
+pub(crate) const MAX_GROUP_NAME_BYTES: usize = 200;
 
 /// Members of a group at one broker.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Mark {
+pub(crate) struct GroupMarker {
     pub(crate) group: Arc<str>,
     pub(crate) broker: BrokerId,
     /// How many they are, about.
     pub(crate) members: u32,
     /// The attribute whose values each go to one member.
-    pub(crate) by: Option<Arc<str>>,
+    pub(crate) ordering_key: Option<Arc<str>>,
     /// Whether the broker confirms [keyed](crate::groups) shares. It is written as a leading zero of `members`, which
     /// brokers of release 0.1.1 read as the same number.
     pub(crate) confirms: bool,
 }
 
-impl Mark {
+impl GroupMarker {
     /// A filter of the group, as it is announced.
-    pub(crate) fn put_on(&self, conjunction: &Conjunction) -> Option<Conjunction> {
-        let Mark { group, broker, members, by, confirms } = self;
-        let (flag, by) = (if *confirms { "0" } else { "" }, by.as_deref().unwrap_or_default());
-        let name = format!("{GROUP_PREFIX}{broker}\u{1}{flag}{members}\u{1}{by}\u{1}{group}");
-        let mark = Constraint::new(name, Test::Present);
-        Conjunction::new(conjunction.constraints().iter().cloned().chain([mark]))
+    pub(crate) fn attach(&self, conjunction: &Conjunction) -> Option<Conjunction> {
+        let GroupMarker { group, broker, members, ordering_key, confirms } = self;
+        let (flag, ordering_key) = (if *confirms { "0" } else { "" }, ordering_key.as_deref().unwrap_or_default());
+        let name = format!("{GROUP_PREFIX}{broker}\u{1}{flag}{members}\u{1}{ordering_key}\u{1}{group}");
+        let marker = Constraint::new(name, Test::Present);
+        Conjunction::new(conjunction.constraints().iter().cloned().chain([marker]))
     }
 
     /// The mark of an announced filter, and the filter without it; none if it is no group's.
-    pub(crate) fn take_off(filter: &AnnouncedFilter) -> Option<(Mark, Conjunction)> {
-        if !is_of_group(filter) {
+    pub(crate) fn detach(filter: &AnnouncedFilter) -> Option<(GroupMarker, Conjunction)> {
+        if !has_group_marker(filter) {
             return None;
         }
         let conjunction = filter.conjunction().ok()?;
@@ -46,31 +46,31 @@ impl Mark {
         let broker = BrokerId(u64::from_str_radix(parts.next()?, 16).ok()?);
         let count = parts.next()?;
         let (members, confirms) = (count.parse().ok()?, count.starts_with('0'));
-        let by = parts.next().filter(|by| !by.is_empty()).map(Into::into);
-        let mark = Mark { group: parts.next()?.into(), broker, members, by, confirms };
-        Some((mark, Conjunction::new(rest.iter().cloned())?))
+        let ordering_key = parts.next().filter(|ordering_key| !ordering_key.is_empty()).map(Into::into);
+        let marker = GroupMarker { group: parts.next()?.into(), broker, members, ordering_key, confirms };
+        Some((marker, Conjunction::new(rest.iter().cloned())?))
     }
 }
 
 /// Whether a filter that has been announced is of a group: mostly it is not, and need not be read to see that.
-pub(crate) fn is_of_group(filter: &AnnouncedFilter) -> bool {
+pub(crate) fn has_group_marker(filter: &AnnouncedFilter) -> bool {
     let begin = &filter.0[..filter.0.len().min(GROUP_PREFIX.len() + 16)];
     begin.windows(GROUP_PREFIX.len()).any(|bytes| bytes == GROUP_PREFIX.as_bytes())
 }
 
 /// What a filter that has been announced lets through, whoever it is for.
-pub(crate) fn without_mark(filter: &AnnouncedFilter) -> Conjunction {
-    Mark::take_off(filter).map_or_else(|| filter.or_always(), |(_, conjunction)| conjunction)
+pub(crate) fn without_marker(filter: &AnnouncedFilter) -> Conjunction {
+    GroupMarker::detach(filter).map_or_else(|| filter.or_always(), |(_, conjunction)| conjunction)
 }
 
 /// Whether a client pretends to be a broker.
-pub(crate) fn is_marked(filter: &Filter) -> bool {
+pub(crate) fn uses_reserved_attribute(filter: &Filter) -> bool {
     let mut firsts = filter.conjunctions().iter().filter_map(|conjunction| conjunction.constraints().first());
     firsts.any(|first| first.attribute().starts_with(INTERNAL_PREFIX))
 }
 
 /// So many members are told of for as many as there are: not each one that comes or goes is news to everybody.
-pub(crate) fn about(members: usize) -> u32 {
+pub(crate) fn round_member_count(members: usize) -> u32 {
     let members = u32::try_from(members).unwrap_or(u32::MAX);
     let dropped = (u32::BITS - members.leading_zeros()).saturating_sub(3);
     members >> dropped << dropped
@@ -81,24 +81,30 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_mark_comes_off_as_it_was_put_on() {
+    fn a_marker_round_trips() {
         let filter = Filter::parse("kind = 'image' and size > 5").unwrap();
-        for by in [None, Some("customer".into())] {
-            let confirms = by.is_some();
-            let mark = Mark { group: "resize / small".into(), broker: BrokerId(0xe5), members: 12, by, confirms };
-            let marked = mark.put_on(&filter.conjunctions()[0]).unwrap();
-            assert!(is_marked(&marked.clone().into()) && !is_marked(&filter));
+        for ordering_key in [None, Some("customer".into())] {
+            let confirms = ordering_key.is_some();
+            let marker = GroupMarker {
+                group: "resize / small".into(),
+                broker: BrokerId(0xe5),
+                members: 12,
+                ordering_key,
+                confirms,
+            };
+            let marked = marker.attach(&filter.conjunctions()[0]).unwrap();
+            assert!(uses_reserved_attribute(&marked.clone().into()) && !uses_reserved_attribute(&filter));
             let announced = AnnouncedFilter::of(&marked);
-            assert_eq!(Mark::take_off(&announced), Some((mark, filter.conjunctions()[0].clone())));
-            assert_eq!(without_mark(&announced), filter.conjunctions()[0]);
+            assert_eq!(GroupMarker::detach(&announced), Some((marker, filter.conjunctions()[0].clone())));
+            assert_eq!(without_marker(&announced), filter.conjunctions()[0]);
         }
         let plain = AnnouncedFilter::of(&filter.conjunctions()[0]);
-        assert_eq!((Mark::take_off(&plain), without_mark(&plain)), (None, filter.conjunctions()[0].clone()));
+        assert_eq!((GroupMarker::detach(&plain), without_marker(&plain)), (None, filter.conjunctions()[0].clone()));
     }
 
     #[test]
-    fn few_members_are_told_exactly() {
-        let told: Vec<u32> = [0, 1, 7, 8, 9, 10, 13, 100, 5_000].map(about).to_vec();
+    fn small_member_counts_are_exact() {
+        let told: Vec<u32> = [0, 1, 7, 8, 9, 10, 13, 100, 5_000].map(round_member_count).to_vec();
         assert_eq!(told, [0, 1, 7, 8, 8, 10, 12, 96, 4_096]);
     }
 }

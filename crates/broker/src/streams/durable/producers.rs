@@ -2,9 +2,9 @@
 //! publishes again what it has no receipt for.
 
 use super::Storage;
-use super::{Then, What};
+use super::{LogRecord, OnCommit};
 use crate::context::Context;
-use crate::envelope::{Stream, largest_event};
+use crate::envelope::{Stream, max_event_bytes};
 use crate::interest::Network;
 use crate::recipients::Recipients;
 use crate::streams::Streams;
@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Names of publishers that a broker knows.
-const MOST: usize = 65_536;
+const MAX_PRODUCERS: usize = 65_536;
 
 impl Storage {
     /// Frees a producer id. A client that still publishes under it is refused from then on.
@@ -30,24 +30,24 @@ impl Storage {
         if !self.ledger.publishers.contains_key(&name) {
             return Err(RejectionKind::InvalidArgument.refusal(format_args!("this broker has no producer '{name}'")));
         }
-        if self.publishing.get(&name) != Some(&client) {
-            self.publishing.remove(&name);
+        if self.producers.get(&name) != Some(&client) {
+            self.producers.remove(&name);
         }
-        self.append(&What::ProducerDeleted { name }, None, Then::Reply(client, request, Reply::Stored), cx);
+        self.append(&LogRecord::ProducerDeleted { name }, None, OnCommit::Reply(client, request, Reply::Stored), cx);
         Ok(())
     }
 
-    fn name_of_publisher(&self, client: ClientId) -> Result<Arc<str>, Refusal> {
-        let name = self.users.get(&client).and_then(|user| user.publishes_as.clone()).unwrap_or_default();
-        match self.publishing.get(&name) {
-            Some(publishing) if *publishing == client => Ok(name),
+    fn producer_id_of(&self, client: ClientId) -> Result<Arc<str>, Refusal> {
+        let name = self.clients.get(&client).and_then(|user| user.producer_id.clone()).unwrap_or_default();
+        match self.producers.get(&name) {
+            Some(producers) if *producers == client => Ok(name),
             // Whoever took it over may have gone since.
             _ => Err(Refusal::TakenOver { name }),
         }
     }
 
     /// An event that is published again is stored already. Its id is not known any more.
-    pub(super) fn acknowledge_known(&self, (client, request): (ClientId, RequestId), cx: &mut Context) {
+    pub(super) fn acknowledge_duplicate(&self, (client, request): (ClientId, RequestId), cx: &mut Context) {
         let id = EventId { origin: cx.identity.id, incarnation: cx.identity.incarnation, sequence: 0 };
         let receipt = Receipt { id, destinations: 0, complete: true };
         cx.reply(client, request, Reply::Published(receipt));
@@ -56,7 +56,7 @@ impl Storage {
 
 impl Streams {
     /// A client publishes under a name from now on; whoever did so before does not any more.
-    pub(crate) fn on_publisher(
+    pub(crate) fn on_claim_producer(
         &mut self,
         client: ClientId,
         request: RequestId,
@@ -65,19 +65,19 @@ impl Streams {
         net: &mut Network,
     ) {
         let known = self.storage.ledger.publishers.get(&name).copied();
-        let is_full = known.is_none() && self.storage.ledger.publishers.len() >= MOST;
+        let is_full = known.is_none() && self.storage.ledger.publishers.len() >= MAX_PRODUCERS;
         let limit = Refusal::Limit {
             what: "producer ids of this broker (`enroute producer delete` frees one)".into(),
-            limit: MOST as u64,
+            limit: MAX_PRODUCERS as u64,
         };
         let refusal = self.storage.check_storage(0, &net.cx).and(if is_full { Err(limit) } else { Ok(()) });
         if let Err(refusal) = refusal {
             return net.cx.refuse(client, request, refusal);
         }
-        self.storage.users.entry(client).or_default().publishes_as = Some(name.clone());
-        self.storage.publishing.insert(name, client);
+        self.storage.clients.entry(client).or_default().producer_id = Some(name.clone());
+        self.storage.producers.insert(name, client);
         // The publisher goes on behind the last one: that must be stored.
-        self.when_stored(Then::Reply(client, request, Reply::Publisher { last: known.unwrap_or(0) }), local, net);
+        self.when_stored(OnCommit::Reply(client, request, Reply::Publisher { last: known.unwrap_or(0) }), local, net);
     }
 
     pub(super) fn describe_producer(
@@ -94,7 +94,7 @@ impl Streams {
             (info.last, info.digest) = (*last, self.storage.ledger.digests.get(name).copied());
             info
         });
-        self.when_stored(Then::ReplyExt(client, request, ReplyExt::Producer(info)), local, net);
+        self.when_stored(OnCommit::ReplyExt(client, request, ReplyExt::Producer(info)), local, net);
         Ok(())
     }
 
@@ -109,21 +109,21 @@ impl Streams {
         net: &mut Network,
     ) -> Result<(), Refusal> {
         self.storage.check_storage(event.as_bytes().len(), &net.cx)?;
-        if event.as_bytes().len() > largest_event() {
-            return Err(Refusal::Limit { what: "bytes of a durable event".into(), limit: largest_event() as u64 });
+        if event.as_bytes().len() > max_event_bytes() {
+            return Err(Refusal::Limit { what: "bytes of a durable event".into(), limit: max_event_bytes() as u64 });
         }
         let publisher = match number {
-            Some(number) => Some((self.storage.name_of_publisher(client)?, number)),
+            Some(number) => Some((self.storage.producer_id_of(client)?, number)),
             None => None,
         };
         if let Some((name, number)) = &publisher {
             let last = self.storage.ledger.publishers.get(name).copied();
             if last.is_some_and(|last| *number <= last) {
-                self.when_stored(Then::Receipt(client, request), local, net);
+                self.when_stored(OnCommit::Receipt(client, request), local, net);
                 return Ok(());
             }
             let last = last.unwrap_or(0);
-            if *number != last + 1 && !self.storage.users.get(&client).is_some_and(|user| user.allows_sequence_gaps) {
+            if *number != last + 1 && !self.storage.clients.get(&client).is_some_and(|user| user.allows_sequence_gaps) {
                 return Err(RejectionKind::OutOfSequence.refusal(format_args!(
                     "the broker has {last} events of the producer '{name}' and cannot accept number {number}: an earlier \
                      event was refused, or was stored by another broker or before a restore"
@@ -131,9 +131,14 @@ impl Streams {
             }
         }
         self.storage.check_retention(&mut net.cx)?;
-        let (event, names) = (event.unshared(), self.storage.gather(event, &net.cx));
-        let what = What::Published { publisher };
-        self.storage.append(&what, Some(&event.clone()), Then::Publish(client, request, event, names), &mut net.cx);
+        let (event, names) = (event.unshared(), self.storage.add_to_backlog(event, &net.cx));
+        let record = LogRecord::Published { publisher };
+        self.storage.append(
+            &record,
+            Some(&event.clone()),
+            OnCommit::Publish(client, request, event, names),
+            &mut net.cx,
+        );
         Ok(())
     }
 
@@ -150,9 +155,9 @@ impl Streams {
         let id = EventId { origin: net.cx.identity.id, incarnation: at.incarnation, sequence: at.number };
         let here = local.clients.deliver_published_by((id, Some(Stream::Durable)), event, None, ANY_TIME, net);
         let beyond = self.publish_in_stream(Stream::Durable, id, event, net)
-            + local.groups.share_out(id, event, &mut local.requests, net).copies;
-        self.storage.hand_over(at, (id, Duration::ZERO), event, names, net);
-        self.hand_to_replays(id, Some(Stream::Durable), event, net);
+            + local.groups.assign(id, event, &mut local.requests, net).copies;
+        self.storage.deliver_stored(at, (id, Duration::ZERO), event, names, net);
+        self.deliver_to_replays(id, Some(Stream::Durable), event, net);
         if let Some(publisher) = publisher {
             net.cx.send_receipt(publisher, id, here.leaves.copies + beyond, true);
         }

@@ -17,31 +17,31 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Who has not answered by then is asked once more.
-const PATIENCE: Duration = Duration::from_secs(2);
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// What clients look for.
 #[derive(Debug, Default)]
-pub(crate) struct Searches {
+pub(crate) struct Lookups {
     last: u64,
-    open: BTreeMap<u64, Search>,
+    open: BTreeMap<u64, Lookup>,
     /// Names that clients here are about to place, and until when that is believed.
     expected: BTreeMap<Arc<str>, Time>,
 }
 
 #[derive(Debug)]
-struct Search {
+struct Lookup {
     client: ClientId,
     request: RequestId,
     name: Arc<str>,
     /// Who has been asked and has not answered; none while this broker is looking for its place in the network.
-    silent: Option<BTreeSet<BrokerId>>,
+    pending: Option<BTreeSet<BrokerId>>,
     /// Who has it, and who will have it soon.
     found: [Vec<BrokerId>; 2],
     until: Time,
     is_last_try: bool,
 }
 
-impl Searches {
+impl Lookups {
     fn expects(&self, name: &str, now: Time) -> bool {
         self.expected.get(name).is_some_and(|until| *until > now)
     }
@@ -51,48 +51,48 @@ impl Storage {
     /// A client wants to know which other broker has a durable subscription. Leaf brokers keep theirs to themselves.
     pub(crate) fn on_find_durable(&mut self, client: ClientId, request: RequestId, name: Arc<str>, net: &mut Network) {
         let starting = if net.router.is_starting() { net.cx.config.starting } else { Duration::ZERO };
-        let until = net.cx.now + starting + PATIENCE;
-        let search =
-            Search { client, request, name, silent: None, found: Default::default(), until, is_last_try: false };
+        let until = net.cx.now + starting + LOOKUP_TIMEOUT;
+        let lookup =
+            Lookup { client, request, name, pending: None, found: Default::default(), until, is_last_try: false };
         // Answers to an earlier life of this broker are for none of these.
-        let searches = &mut self.searches;
-        searches.last = searches.last.max(net.cx.identity.incarnation) + 1;
-        let number = searches.last;
-        searches.open.insert(number, search);
+        let lookups = &mut self.lookups;
+        lookups.last = lookups.last.max(net.cx.identity.incarnation) + 1;
+        let number = lookups.last;
+        lookups.open.insert(number, lookup);
         net.cx.timers.start(Timer::LookupDeadline, until);
         if !net.router.is_starting() {
-            self.ask_all(number, net);
+            self.query_all(number, net);
         }
     }
 
     /// This broker has found its place in the network: it can ask others what clients wanted to know meanwhile.
-    pub(crate) fn begin_searches(&mut self, net: &mut Network) {
-        let numbers: Vec<u64> = self.searches.open.keys().copied().collect();
-        numbers.into_iter().for_each(|number| self.ask_all(number, net));
+    pub(crate) fn send_pending_lookups(&mut self, net: &mut Network) {
+        let numbers: Vec<u64> = self.lookups.open.keys().copied().collect();
+        numbers.into_iter().for_each(|number| self.query_all(number, net));
     }
 
-    fn ask_all(&mut self, number: u64, net: &mut Network) {
-        let Some(Search { name, .. }) = self.searches.open.get(&number) else { return };
+    fn query_all(&mut self, number: u64, net: &mut Network) {
+        let Some(Lookup { name, .. }) = self.lookups.open.get(&number) else { return };
         let is_here = net.interest.uplink.is_some()
             || self.ledger.subscriptions.contains_key(name)
-            || self.searches.expects(name, net.cx.now) && self.homes.of(name).next().is_none();
+            || self.lookups.expects(name, net.cx.now) && self.homes.of(name).next().is_none();
         let others =
             net.router.topology().reachable().filter(|broker| !is_here && net.router.supports_streams(*broker));
         let others: BTreeSet<BrokerId> = others.collect();
-        self.ask_where(number, others, net);
+        self.query(number, others, net);
     }
 
-    fn ask_where(&mut self, number: u64, others: BTreeSet<BrokerId>, net: &mut Network) {
-        let Some(search) = self.searches.open.get_mut(&number) else { return };
-        let name = search.name.clone();
-        search.silent = Some(others.clone());
+    fn query(&mut self, number: u64, others: BTreeSet<BrokerId>, net: &mut Network) {
+        let Some(lookup) = self.lookups.open.get_mut(&number) else { return };
+        let name = lookup.name.clone();
+        lookup.pending = Some(others.clone());
         match others.is_empty() {
-            true => self.end_search(number, net),
-            false => self.send_search(number, &name, &others, net),
+            true => self.end_lookup(number, net),
+            false => self.send_query(number, &name, &others, net),
         }
     }
 
-    pub(super) fn send_search(&self, number: u64, name: &str, to: &BTreeSet<BrokerId>, net: &mut Network) {
+    pub(super) fn send_query(&self, number: u64, name: &str, to: &BTreeSet<BrokerId>, net: &mut Network) {
         if !to.is_empty() && net.interest.uplink.is_none() {
             let query = LookupMessage::Query { number, name: name.into() };
             net.router.send_control(to.iter().copied().collect(), query.to_bytes(), &mut net.cx);
@@ -100,7 +100,7 @@ impl Storage {
     }
 
     /// Another broker asks, or has answered.
-    pub(crate) fn on_search(&mut self, from: BrokerId, message: LookupMessage, net: &mut Network) {
+    pub(crate) fn on_lookup(&mut self, from: BrokerId, message: LookupMessage, net: &mut Network) {
         match message {
             LookupMessage::Query { number, name } => {
                 if is_announcement(number) {
@@ -109,7 +109,7 @@ impl Storage {
                 if is_claim(number) {
                     self.note_remote_home(from, &mut net.cx);
                 }
-                let answer = LookupMessage::Answer { number, location: self.whether_here(&name, from, &net.cx) };
+                let answer = LookupMessage::Answer { number, location: self.location_of(&name, from, &net.cx) };
                 net.router.send_control(smallvec![from], answer.to_bytes(), &mut net.cx);
             }
             LookupMessage::Answer { number, location } if is_announcement(number) => {
@@ -120,35 +120,35 @@ impl Storage {
     }
 
     fn on_location(&mut self, from: BrokerId, number: u64, location: Location, net: &mut Network) {
-        let Some(search) = self.searches.open.get_mut(&number) else { return };
-        let Some(silent) = &mut search.silent else { return };
-        if !silent.remove(&from) {
+        let Some(lookup) = self.lookups.open.get_mut(&number) else { return };
+        let Some(pending) = &mut lookup.pending else { return };
+        if !pending.remove(&from) {
             return;
         }
-        self.homes.learn(&search.name, from, location == Location::Here);
+        self.homes.learn(&lookup.name, from, location == Location::Here);
         match location {
-            Location::Here => search.found[0].push(from),
-            Location::Soon => search.found[1].push(from),
+            Location::Here => lookup.found[0].push(from),
+            Location::Soon => lookup.found[1].push(from),
             Location::No => {}
         }
-        if silent.is_empty() {
-            self.end_search(number, net);
+        if pending.is_empty() {
+            self.end_lookup(number, net);
         }
     }
 
-    fn whether_here(&self, name: &str, asker: BrokerId, cx: &Context) -> Location {
-        let open = &self.searches.open;
+    fn location_of(&self, name: &str, asker: BrokerId, cx: &Context) -> Location {
+        let open = &self.lookups.open;
         // Who has been answered by the asker knows that this is not the place; the asker will hear that it is here.
-        let goes_first = |search: &Search| match &search.silent {
-            Some(silent) => !silent.contains(&asker) || cx.identity.id < asker,
+        let goes_first = |lookup: &Lookup| match &lookup.pending {
+            Some(pending) => !pending.contains(&asker) || cx.identity.id < asker,
             None => false,
         };
-        if !self.is_there {
+        if !self.has_log {
             Location::No
         } else if self.ledger.subscriptions.contains_key(name) {
             Location::Here
-        } else if self.searches.expects(name, cx.now)
-            || open.values().any(|search| *search.name == *name && goes_first(search))
+        } else if self.lookups.expects(name, cx.now)
+            || open.values().any(|lookup| *lookup.name == *name && goes_first(lookup))
         {
             Location::Soon
         } else {
@@ -156,26 +156,26 @@ impl Storage {
         }
     }
 
-    pub(crate) fn on_search_due(&mut self, net: &mut Network) {
-        let due = self.searches.open.iter().filter(|(_, search)| search.until <= net.cx.now);
+    pub(crate) fn on_lookup_due(&mut self, net: &mut Network) {
+        let due = self.lookups.open.iter().filter(|(_, lookup)| lookup.until <= net.cx.now);
         let due: Vec<u64> = due.map(|(number, _)| *number).collect();
         for number in due {
-            let Some(search) = self.searches.open.get_mut(&number) else { continue };
-            let is_last_try = std::mem::replace(&mut search.is_last_try, true);
-            let silent = search.silent.take().unwrap_or_default();
-            if is_last_try || silent.is_empty() || !search.found[0].is_empty() {
-                self.end_search(number, net);
+            let Some(lookup) = self.lookups.open.get_mut(&number) else { continue };
+            let is_last_try = std::mem::replace(&mut lookup.is_last_try, true);
+            let pending = lookup.pending.take().unwrap_or_default();
+            if is_last_try || pending.is_empty() || !lookup.found[0].is_empty() {
+                self.end_lookup(number, net);
             } else {
-                search.until = net.cx.now + PATIENCE;
-                self.ask_where(number, silent, net);
+                lookup.until = net.cx.now + LOOKUP_TIMEOUT;
+                self.query(number, pending, net);
             }
         }
-        let next = self.searches.open.values().map(|search| search.until).min();
+        let next = self.lookups.open.values().map(|lookup| lookup.until).min();
         net.cx.timers.set(Timer::LookupDeadline, next);
     }
 
-    fn end_search(&mut self, number: u64, net: &mut Network) {
-        let Some(Search { client, request, name, found: [here, soon], .. }) = self.searches.open.remove(&number) else {
+    fn end_lookup(&mut self, number: u64, net: &mut Network) {
+        let Some(Lookup { client, request, name, found: [here, soon], .. }) = self.lookups.open.remove(&number) else {
             return;
         };
         let is_not_found = here.is_empty();
@@ -198,16 +198,16 @@ impl Storage {
                 Reply::Refused(Refusal::SeveralHomes { name: name.clone(), brokers })
             }
         };
-        let (now, expected) = (net.cx.now, &mut self.searches.expected);
+        let (now, expected) = (net.cx.now, &mut self.lookups.expected);
         expected.retain(|_, until| *until > now);
-        if reply == Reply::Home(None) && self.is_there {
-            expected.insert(name, now + PATIENCE);
+        if reply == Reply::Home(None) && self.has_log {
+            expected.insert(name, now + LOOKUP_TIMEOUT);
         }
         net.cx.reply(client, request, reply);
     }
 
     /// A client has gone that may have looked for something.
-    pub(super) fn forget_searches(&mut self, client: ClientId) {
-        self.searches.open.retain(|_, search| search.client != client);
+    pub(super) fn cancel_lookups(&mut self, client: ClientId) {
+        self.lookups.open.retain(|_, lookup| lookup.client != client);
     }
 }

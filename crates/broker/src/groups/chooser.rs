@@ -1,0 +1,292 @@
+//! The chooser's part: which broker gets the share of a group.
+//!
+//! Near brokers come first, and among them each in turn by its members. One that has sent a share back is passed over for a moment.
+
+use super::Groups;
+use super::hashing::{hash_group, hash_key, highest_score};
+use crate::common::FilterIndex;
+use crate::envelope::{Assignment, AssignmentKind, GroupMarker, max_group_event_bytes};
+use crate::interest::Network;
+use crate::requests::Requests;
+use crate::routing::SentCopies;
+
+use crate::routing::{LONG_WAY, Route};
+use crate::{AnnouncedFilter, BrokerId, EventId, Time};
+use enroute_filter::{Event, Filter};
+use enroute_matcher::SubscriptionId;
+use smallvec::smallvec;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Brokers that are so much farther than the nearest, in milliseconds, count as near.
+const NEAR_MARGIN_MS: u64 = 8;
+
+/// How often the place of a share is chosen. With the waits at each place that takes up to a minute.
+pub(super) const MAX_ATTEMPTS: u8 = 17;
+
+/// For how long a broker is passed over whose members had no room, for each turn that the share has had.
+const FULL_BROKER_BACKOFF: Duration = Duration::from_millis(250);
+
+/// What is known of members at other brokers.
+#[derive(Debug, Default)]
+pub(super) struct RemoteMembers {
+    index: FilterIndex<(GroupMarker, AnnouncedFilter)>,
+    /// How often each filter is held: one that comes again may do so before it is forgotten.
+    refcounts: BTreeMap<AnnouncedFilter, usize>,
+    last_id: u64,
+    /// Until when a broker is passed over for a group.
+    full: BTreeMap<(Arc<str>, BrokerId), Time>,
+    /// Goes round once for all members, by steps that are even over any time.
+    turn: u64,
+}
+
+/// Where members are who want an event.
+#[derive(Debug, Default)]
+pub(super) struct Candidates {
+    /// How many they are at each broker.
+    members: BTreeMap<BrokerId, u32>,
+    /// The attribute whose values each go to one member.
+    ordering_key: Option<Arc<str>>,
+    /// The other brokers that confirm keyed shares.
+    confirming: BTreeSet<BrokerId>,
+}
+
+impl Candidates {
+    pub(super) fn is_empty(&self) -> bool {
+        self.members.is_empty()
+    }
+
+    pub(super) fn confirms(&self, broker: BrokerId) -> bool {
+        self.confirming.contains(&broker)
+    }
+
+    fn add(&mut self, broker: BrokerId, members: u32, ordering_key: Option<Arc<str>>) {
+        *self.members.entry(broker).or_default() += members;
+        // Members should name the same; if they do not, all must still go by one.
+        self.ordering_key = self.ordering_key.take().into_iter().chain(ordering_key).min();
+    }
+}
+
+impl RemoteMembers {
+    pub(super) fn insert(&mut self, filter: &AnnouncedFilter) {
+        let Some((marker, conjunction)) = GroupMarker::detach(filter) else { return };
+        let refcounts = self.refcounts.entry(filter.clone()).or_default();
+        *refcounts += 1;
+        if *refcounts == 1 {
+            self.last_id += 1;
+            let filter = (marker, filter.clone());
+            self.index.insert(SubscriptionId(self.last_id), filter, &Arc::new(Filter::from(conjunction)));
+        }
+    }
+
+    pub(super) fn remove(&mut self, filter: &AnnouncedFilter) {
+        let Some(refcounts) = self.refcounts.get_mut(filter) else { return };
+        *refcounts -= 1;
+        if *refcounts == 0 {
+            self.refcounts.remove(filter);
+            let marker = GroupMarker::detach(filter);
+            marker.into_iter().for_each(|(marker, _)| _ = self.index.remove(&(marker, filter.clone())));
+        }
+    }
+
+    /// How many filters of members elsewhere are known.
+    pub(super) fn count(&self) -> usize {
+        self.refcounts.len()
+    }
+
+    pub(super) fn matches_any(&mut self, event: &Event) -> bool {
+        !self.index.matches(event).is_empty()
+    }
+
+    /// Which of some places is next: each as often as it has members.
+    fn next(&mut self, candidates: &BTreeMap<BrokerId, u32>) -> Option<BrokerId> {
+        let all: u64 = candidates.values().map(|members| u64::from(*members)).sum();
+        // The golden ratio of all there are.
+        self.turn = self.turn.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        let mut place = ((u128::from(self.turn) * u128::from(all)) >> 64) as u64;
+        candidates.iter().find_map(|(broker, members)| {
+            let is_it = place < u64::from(*members);
+            place = place.wrapping_sub(u64::from(*members));
+            is_it.then_some(*broker)
+        })
+    }
+}
+
+impl Groups {
+    /// An event has come into the core: each group that wants it gets its share. Says which do.
+    #[inline]
+    pub(crate) fn assign(
+        &mut self,
+        id: EventId,
+        event: &Event,
+        requests: &mut Requests,
+        net: &mut Network,
+    ) -> SentCopies {
+        let nobody = self.index.is_empty() && self.remote_members.refcounts.is_empty();
+        if nobody || net.interest.uplink.is_some() {
+            SentCopies::default()
+        } else {
+            self.assign_to_groups(id, event, requests, net)
+        }
+    }
+
+    fn assign_to_groups(
+        &mut self,
+        id: EventId,
+        event: &Event,
+        requests: &mut Requests,
+        net: &mut Network,
+    ) -> SentCopies {
+        let mut sent = SentCopies::default();
+        let (own, candidates) = (net.cx.identity.id, self.candidates_by_group(event, net));
+        for (group, candidates) in candidates {
+            sent.add(hash_group(&group));
+            let assignment = Assignment {
+                id,
+                group,
+                chooser: own,
+                chosen: own,
+                attempts: 0,
+                unwanted_at: Vec::new(),
+                event: event.unshared(),
+                key: None,
+                run: None,
+            };
+            match event.as_bytes().len() <= max_group_event_bytes() {
+                true => self.dispatch(assignment, &candidates, requests, net),
+                false => self.count_lost(&assignment, requests, net),
+            }
+        }
+        sent
+    }
+
+    /// The groups of which a member wants an event, as far as is known here.
+    pub(crate) fn matching_group_names(&mut self, event: &Event, net: &Network) -> Vec<String> {
+        self.candidates_by_group(event, net).into_keys().map(|group| group.to_string()).collect()
+    }
+
+    /// For each group the brokers in reach that have members who want an event.
+    fn candidates_by_group(&mut self, event: &Event, net: &Network) -> BTreeMap<Arc<str>, Candidates> {
+        let mut candidates: BTreeMap<Arc<str>, Candidates> = BTreeMap::new();
+        for (group, consumer) in self.matching_members(event) {
+            let (members, ordering_key) = self.local.get(&group).map_or((0, None), |it| it.members_of(consumer));
+            candidates.entry(group).or_default().add(net.cx.identity.id, members, ordering_key);
+        }
+        for (GroupMarker { group, broker, members, ordering_key, confirms }, _) in
+            self.remote_members.index.matches(event)
+        {
+            let may_get = net.interest.bounds().may_get(broker, event);
+            if may_get && net.router.topology().route(broker).is_some() {
+                let candidates = candidates.entry(group).or_default();
+                candidates.add(broker, members, ordering_key);
+                candidates.confirming.extend(confirms.then_some(broker));
+            }
+        }
+        candidates
+    }
+
+    /// The brokers whose members may still want a share.
+    pub(super) fn candidates_for(&mut self, assignment: &Assignment, net: &Network) -> Candidates {
+        let mut candidates =
+            self.candidates_by_group(&assignment.event, net).remove(&assignment.group).unwrap_or_default();
+        candidates.members.retain(|broker, _| !assignment.unwanted_at.contains(broker));
+        candidates
+    }
+
+    /// Sends a share to one of these places.
+    fn dispatch(
+        &mut self,
+        assignment: Assignment,
+        candidates: &Candidates,
+        requests: &mut Requests,
+        net: &mut Network,
+    ) {
+        if let Some(ordering_key) = candidates.ordering_key.as_ref().filter(|_| assignment.attempts < MAX_ATTEMPTS) {
+            return self.enqueue_keyed(hash_key(&assignment.event, ordering_key), assignment, requests, net);
+        }
+        let Some(broker) = self.choose(&assignment, candidates, net).filter(|_| assignment.attempts < MAX_ATTEMPTS)
+        else {
+            return self.count_lost(&assignment, requests, net);
+        };
+        self.send_to_chosen(broker, assignment, requests, net);
+    }
+
+    pub(super) fn send_to_chosen(
+        &mut self,
+        broker: BrokerId,
+        mut assignment: Assignment,
+        requests: &mut Requests,
+        net: &mut Network,
+    ) {
+        (assignment.attempts, assignment.chosen) = (assignment.attempts + 1, broker);
+        if broker == net.cx.identity.id {
+            return self.offer(assignment, requests, net);
+        }
+        net.router.send_control(smallvec![broker], assignment.to_bytes(AssignmentKind::Deliver), &mut net.cx);
+    }
+
+    pub(super) fn choose(
+        &mut self,
+        Assignment { group, event, .. }: &Assignment,
+        Candidates { members, ordering_key, .. }: &Candidates,
+        net: &Network,
+    ) -> Option<BrokerId> {
+        let now = net.cx.now;
+        self.remote_members.full.retain(|_, until| *until > now);
+        let full = |broker: &BrokerId| self.remote_members.full.get(&(group.clone(), *broker)).copied();
+        // Members at brokers with bounds are no farther than others.
+        let cost = |route: &Route| route.distance.cost % u64::from(LONG_WAY);
+        let distance = |broker: &BrokerId| net.router.topology().route(*broker).map_or(0, cost);
+        let free = members.keys().filter(|broker| full(broker).is_none()).copied();
+        let free: Vec<(BrokerId, u64)> = free.map(|broker| (broker, distance(&broker))).collect();
+        let Some(nearest) = free.iter().map(|(_, distance)| *distance).min() else {
+            // All are full: the first that may have room again.
+            return members.keys().copied().min_by_key(|broker| full(broker));
+        };
+        if let Some(ordering_key) = ordering_key {
+            let key = hash_key(event, ordering_key);
+            return free
+                .iter()
+                .map(|(broker, _)| *broker)
+                .max_by_key(|broker| highest_score(key, broker.0, members[broker]));
+        }
+        let near = free.iter().filter(|(_, distance)| *distance <= nearest + NEAR_MARGIN_MS);
+        let near = near.map(|(broker, _)| (*broker, members[broker])).collect();
+        self.remote_members.next(&near)
+    }
+
+    /// A share comes back from the broker that was chosen. Another one is; without any it waits here for a new member.
+    pub(super) fn reassign(
+        &mut self,
+        kind: AssignmentKind,
+        assignment: Assignment,
+        requests: &mut Requests,
+        net: &mut Network,
+    ) {
+        let mut assignment = Assignment { key: None, run: None, ..assignment };
+        match kind {
+            AssignmentKind::Unwanted => assignment.unwanted_at.push(assignment.chosen),
+            AssignmentKind::Deliver | AssignmentKind::Full | AssignmentKind::Gone => {
+                let until = net.cx.now + FULL_BROKER_BACKOFF * u32::from(assignment.attempts);
+                self.remote_members.full.insert((assignment.group.clone(), assignment.chosen), until);
+            }
+        }
+        if let Some(in_flight) =
+            self.keyed.outbound.settle(assignment.id, &assignment.group, assignment.chosen, net.cx.now)
+        {
+            return self.requeue_outbound(in_flight, kind, assignment, requests, net);
+        }
+        let candidates = self.candidates_for(&assignment, net);
+        if !candidates.is_empty() {
+            self.dispatch(assignment, &candidates, requests, net);
+        } else if kind == AssignmentKind::Unwanted {
+            self.discard(&assignment, requests, net);
+        } else if assignment.attempts >= MAX_ATTEMPTS {
+            self.count_lost(&assignment, requests, net);
+        } else {
+            assignment.attempts += 1;
+            self.enqueue(assignment, &mut net.cx);
+        }
+    }
+}

@@ -1,0 +1,341 @@
+//! A source's answers to the questions of its readers: from memory, or from the log when memory does not reach back so far. The log of a
+//! leaf broker's stream is there.
+
+use super::FOREVER;
+use super::Streams;
+use super::positions::Probe;
+use super::source::{ReaderState, Retained};
+use crate::common::{Backoff, INITIAL_RETRY_DELAY, MAX_RETRY_DELAY, is_expired};
+use crate::envelope::{Age, FetchResponse, FetchStatus, Origin, Stream, StreamMessage};
+use crate::interest::Network;
+use crate::streams::durable::{Entry, LogRecord, ReadPurpose, ReadResult};
+use crate::{After, BrokerId, Position, Time};
+use bytes::Bytes;
+use enroute_filter::{Event, Filter};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// What one answer may look through and send; the reader asks on.
+const MAX_RESPONSE_EVENTS: usize = 4_096;
+/// See [`MAX_RESPONSE_EVENTS`].
+const MAX_RESPONSE_BYTES: usize = 1 << 20;
+/// At first contact events are looked through that are so much older than asked for: the question took some time.
+const TRANSIT_MARGIN: Duration = Duration::from_secs(60);
+
+/// An answer under way.
+#[derive(Clone, Debug)]
+pub(crate) struct Response {
+    pub(super) to: BrokerId,
+    pub(super) origin: Origin,
+    fetch_id: Position,
+    /// What is asked for, if that is not all that the reader is interested in: the answer is for a [replay](super::replay).
+    pub(super) filter: Option<Arc<Filter>>,
+    /// The last position that the reader has been told.
+    previous: Position,
+    /// Up to where the stream has been looked through.
+    pub(super) at: Position,
+    /// Events that it has sent, and their bytes.
+    events: usize,
+    bytes: usize,
+    /// The downtime that was last announced to the reader.
+    downtime: Duration,
+    pub(super) probe: Option<Probe>,
+}
+
+/// A part of a stream that was read from the log, or received from the leaf broker that has it.
+#[derive(Debug, Default)]
+pub(super) struct Page {
+    /// The end of a lost range before the items, and the least age of its events.
+    pub(super) lost: Option<(Position, Age)>,
+    /// Positions, each with its event if it has one.
+    pub(super) items: Vec<(Position, Option<(Event, Age)>)>,
+    /// Whether the stream ends with these items.
+    pub(super) is_end: bool,
+}
+
+impl Response {
+    fn new(
+        (to, origin): (BrokerId, Origin),
+        fetch_id: Position,
+        filter: Option<Arc<Filter>>,
+        at: Position,
+    ) -> Response {
+        let (events, bytes, downtime) = (0, 0, Duration::ZERO);
+        Response { to, origin, fetch_id, filter, previous: at, at, events, bytes, downtime, probe: None }
+    }
+
+    fn is_full(&self) -> bool {
+        self.events >= MAX_RESPONSE_EVENTS || self.bytes >= MAX_RESPONSE_BYTES
+    }
+
+    /// One to a reader's question of that number, about all after a position.
+    #[cfg(test)]
+    pub(super) fn to_fetch(to: BrokerId, origin: Origin, number: u64, at: Position) -> Response {
+        Response::new((to, origin), Position { incarnation: 1, number }, None, at)
+    }
+
+    /// Whether what is found for the other one is right for this one, too.
+    pub(super) fn needs_same_page(&self, other: &Response) -> bool {
+        (self.to, self.origin, self.at) == (other.to, other.origin, other.at) && self.filter == other.filter
+    }
+}
+
+impl Streams {
+    /// A reader asks for what is for it after a position; at first contact for what was published since then.
+    pub(super) fn on_fetch(
+        &mut self,
+        (from, origin): (BrokerId, Origin),
+        invitation: Position,
+        fetch_id: Position,
+        (after, since): (Position, Duration),
+        net: &mut Network,
+    ) {
+        let answered = from == net.cx.identity.id || net.interest.knows_interest_of(from, &net.router);
+        let Some(reader) = self.sources[origin].readers.get_mut(&from) else { return };
+        if reader.invitation != invitation || fetch_id <= reader.fetch_id || !answered {
+            return;
+        }
+        reader.fetch_id = fetch_id;
+        reader.retry = Backoff::INITIAL;
+        reader.take(after);
+        reader.fall_behind();
+        // The answer may have to wait for a leaf or the log. A reminder in that time would make the reader ask again, and
+        // that question would meet the next reminder, without end. The late reminder covers an answer that is lost.
+        self.reminders.set((from, origin), Some(net.cx.now + MAX_RETRY_DELAY));
+        let response = Response::new((from, origin), fetch_id, None, after);
+        self.begin_response(response, (after == Position::default()).then_some(since + TRANSIT_MARGIN), net);
+    }
+
+    /// Somebody asks for what matches a filter, after a position or, without one, since so long.
+    pub(super) fn on_replay_fetch(
+        &mut self,
+        (to, origin): (BrokerId, Origin),
+        fetch_id: Position,
+        (after, since): (Position, Duration),
+        filter: Arc<Filter>,
+        net: &mut Network,
+    ) {
+        let response = Response::new((to, origin), fetch_id, Some(filter), after);
+        self.begin_response(response, (after == Position::default()).then_some(since), net);
+    }
+
+    /// Sends a part of an answer.
+    fn send_response_message(&mut self, response: &Response, part: FetchResponse, net: &mut Network) {
+        match response.filter {
+            Some(_) if response.to == net.cx.identity.id => self.on_replay_response(part, net),
+            Some(_) => self.send_message(response.to, response.origin, &StreamMessage::ReplayResponse(part), net),
+            None => self.send_message(response.to, response.origin, &StreamMessage::FetchResponse(part), net),
+        }
+    }
+
+    /// Finds where the answer begins: at first contact so long ago, else behind a position. What memory has forgotten is
+    /// in the log; of a stream that has none, it is lost, which is told.
+    fn begin_response(&mut self, mut response: Response, since: Option<Duration>, net: &mut Network) {
+        let (origin, is_own) = (response.origin, response.origin.0 == net.cx.identity.id);
+        self.move_past_log_gaps(&net.cx);
+        if since.is_none() && is_own {
+            self.skip_lost_positions(&mut response, net);
+        } else if since.is_none() && !self.sources[origin].knows_position(response.at, origin.1) {
+            return self.fetch_from_leaf(response, Duration::ZERO, net);
+        }
+        let begin = since.map(|since| Time(net.cx.uptime().0.saturating_sub(since.min(FOREVER).as_micros() as u64)));
+        let source = &self.sources[response.origin];
+        let (evicted, evicted_at) = source.evicted.unwrap_or_default();
+        let is_evicted = match begin {
+            Some(begin) => evicted.number > 0 && evicted_at >= begin,
+            None => response.at < evicted,
+        };
+        let start = match begin {
+            Some(begin) => source.events.partition_point(|kept| kept.published < begin),
+            None => source.events.partition_point(|kept| kept.at <= response.at),
+        };
+        if is_evicted && response.origin.0 != net.cx.identity.id {
+            return self.fetch_from_leaf(response, since.unwrap_or_default(), net);
+        }
+        if is_evicted && response.origin.1 == Stream::Durable {
+            let after = begin.map_or(After::Position(response.at), After::Ran);
+            self.storage.fetch(ReadPurpose::Response(response), after, &mut net.cx);
+            return;
+        }
+        if is_evicted {
+            self.respond_with_gap(&mut response, evicted, Age::uptime(net.cx.uptime().since(evicted_at)), net);
+        }
+        self.respond_from_memory(response, start, net);
+    }
+
+    /// What was before a position is lost.
+    pub(super) fn respond_with_gap(&mut self, response: &mut Response, at: Position, age: Age, net: &mut Network) {
+        self.announce_downtime(response, age.downtime, net);
+        let (fetch_id, previous, age) = (response.fetch_id, response.previous, age.running);
+        self.send_response_message(
+            response,
+            FetchResponse { fetch_id, previous, at, age, status: FetchStatus::Gap, event: Bytes::new() },
+            net,
+        );
+        (response.previous, response.at) = (at, at);
+    }
+
+    /// Announces the downtime separately from the age of a step. Readers use that age to skip subscriptions that are
+    /// newer than an event, so a wrong clock must not add to it.
+    fn announce_downtime(&mut self, response: &mut Response, downtime: Duration, net: &mut Network) {
+        if std::mem::replace(&mut response.downtime, downtime) != downtime {
+            self.send_response_message(response, FetchResponse::of_downtime(response.fetch_id, downtime), net);
+        }
+    }
+
+    /// Sends the reader an event if it is for it.
+    fn respond_with_event(
+        &mut self,
+        response: &mut Response,
+        at: Position,
+        event: &Event,
+        age: Age,
+        net: &mut Network,
+    ) {
+        let (fetch_id, previous) = (response.fetch_id, response.previous);
+        response.at = at;
+        let is_wanted = match &response.filter {
+            Some(filter) => filter.matches(event) && net.interest.bounds().may_get(response.to, event),
+            None if response.to == net.cx.identity.id => true,
+            None => net.interest.interested(event).iter().any(|owner| owner.0 == response.to.0),
+        };
+        if is_wanted && !is_expired(event, age.total()) {
+            self.announce_downtime(response, age.downtime, net);
+            let event = event.as_bytes().clone();
+            response.events += 1;
+            response.bytes += event.len();
+            response.previous = at;
+            self.send_response_message(
+                response,
+                FetchResponse { fetch_id, previous, at, age: age.running, status: FetchStatus::Continues, event },
+                net,
+            );
+        }
+    }
+
+    /// Whether a leaf broker answers the broker that speaks for it, and not a replay of its own.
+    fn responds_to_proxy(&self, response: &Response, net: &Network) -> bool {
+        net.interest.uplink.is_some() && response.to != net.cx.identity.id
+    }
+
+    /// Sends a reader what is for it from an event in memory on, as far as one answer goes.
+    fn respond_from_memory(&mut self, mut response: Response, start: usize, net: &mut Network) {
+        let source = &self.sources[response.origin];
+        let visible_head = source.visible_head(self.responds_to_proxy(&response, net));
+        let last = source.events.partition_point(|kept| kept.at <= visible_head);
+        let end = last.min(start + MAX_RESPONSE_EVENTS);
+        let mut next = start;
+        while next < end && !response.is_full() {
+            let Retained { at, published, delay, event } = self.sources[response.origin].events[next].clone();
+            let age = Age { running: net.cx.uptime().since(published), downtime: delay };
+            self.respond_with_event(&mut response, at, &event, age, net);
+            next += 1;
+        }
+        let is_all = next >= last;
+        if is_all {
+            response.at = response.at.max(visible_head);
+        }
+        self.end_response(&response, if is_all { FetchStatus::CaughtUp } else { FetchStatus::HasMore }, net);
+    }
+
+    pub(super) fn end_response(&mut self, response: &Response, status: FetchStatus, net: &mut Network) {
+        let Response { to, origin, fetch_id, previous, at, bytes, .. } = *response;
+        self.send_response_message(
+            response,
+            FetchResponse { fetch_id, previous, at, age: Duration::ZERO, status, event: Bytes::new() },
+            net,
+        );
+        if response.filter.is_some() {
+            return;
+        }
+        if let Some(reader) = self.sources[origin].readers.get_mut(&to) {
+            let state = if status == FetchStatus::CaughtUp { ReaderState::Live } else { ReaderState::Behind };
+            reader.answered(at, bytes, state);
+        }
+        self.reminders.set((to, origin), Some(net.cx.now + INITIAL_RETRY_DELAY));
+    }
+
+    fn is_superseded(&self, response: &Response) -> bool {
+        let reader = self.sources[response.origin].readers.get(&response.to);
+        response.filter.is_none() && reader.is_none_or(|reader| reader.fetch_id != response.fetch_id)
+    }
+
+    /// Continues an answer with entries that were read from the log.
+    pub(crate) fn on_read_for_response(&mut self, response: Response, found: &ReadResult, net: &mut Network) {
+        if self.is_superseded(&response) {
+            return;
+        }
+        let Some(response) = self.check_window_start(response, found, net) else { return };
+        let age_of = |at: Position, stored: Time| {
+            let running = net.cx.uptime().since(stored);
+            Age { running, downtime: self.storage.age_with_downtime(at, stored, &net.cx).saturating_sub(running) }
+        };
+        let item = |Entry { at, stored, record, event }: &Entry| {
+            let event = event.as_ref().filter(|_| matches!(record, LogRecord::Published { .. }));
+            (*at, event.map(|event| (event.clone(), age_of(*at, *stored))))
+        };
+        // Lost events are at least as old as the first entry after them.
+        let least_age = found.entries.first().map_or(Age::default(), |entry| age_of(entry.at, entry.stored));
+        let lost = found.lost.map(|(until, _)| (until, least_age));
+        let page = Page { lost, items: found.entries.iter().map(item).collect(), is_end: found.is_end };
+        self.continue_response(response, &page, net);
+    }
+
+    /// Continues an answer with a page, and then from memory if that reaches back far enough.
+    pub(super) fn continue_response(&mut self, mut response: Response, page: &Page, net: &mut Network) {
+        if self.is_superseded(&response) {
+            return;
+        }
+        if let Some((until, age)) = page.lost {
+            // The broker that speaks for this leaf would put the loss before the events, and so skip them.
+            if self.responds_to_proxy(&response, net) && response.events > 0 {
+                return self.end_response(&response, FetchStatus::HasMore, net);
+            }
+            self.respond_with_gap(&mut response, until, age, net);
+        }
+        // What else stands in the log is behind no event. Events of a leaf broker that have not gone up are not shown.
+        let (source, is_upwards) = (&self.sources[response.origin], self.responds_to_proxy(&response, net));
+        let (head, visible_head) = (source.head(), source.visible_head(is_upwards));
+        for (at, event) in page.items.iter().filter(|(at, _)| !is_upwards || *at <= visible_head) {
+            if self.stops_at_log_gap(&mut response, *at, net) {
+                return;
+            }
+            match event {
+                Some((event, age)) => self.respond_with_event(&mut response, *at, event, *age, net),
+                None => response.at = response.at.max((*at).min(head)),
+            }
+        }
+        let is_all = page.is_end && page.items.is_empty();
+        if is_all && self.stops_at_log_gap(&mut response, head, net) {
+            return;
+        }
+        let source = &self.sources[response.origin];
+        if is_all || source.evicted.is_none_or(|(evicted, _)| response.at >= evicted) {
+            let start = source.events.partition_point(|kept| kept.at <= response.at);
+            self.respond_from_memory(response, start, net);
+        } else if !response.is_full() {
+            self.read_next_page(response, net);
+        } else {
+            self.end_response(&response, FetchStatus::HasMore, net);
+        }
+    }
+
+    /// Reads on for an answer. The reader is told how far it is, so that it need not ask for the same again.
+    fn read_next_page(&mut self, mut response: Response, net: &mut Network) {
+        let (fetch_id, previous, at) = (response.fetch_id, response.previous, response.at);
+        if previous < at {
+            let age = Duration::ZERO;
+            self.send_response_message(
+                &response,
+                FetchResponse { fetch_id, previous, at, age, status: FetchStatus::Continues, event: Bytes::new() },
+                net,
+            );
+            response.previous = at;
+        }
+        if response.origin.0 == net.cx.identity.id {
+            self.storage.fetch(ReadPurpose::Response(response), After::Position(at), &mut net.cx);
+        } else {
+            self.fetch_from_leaf(response, Duration::ZERO, net);
+        }
+    }
+}
