@@ -54,10 +54,10 @@ impl Broker {
                 self.streams.on_claim_producer(client, request, name, &mut self.local, &mut self.net)
             }
             Command::Replay { name, filter, since, after } => {
-                self.streams.on_replay((client, name), request, filter, (since, after), &mut self.net);
+                self.streams.on_replay((client, name), request, filter, since, after, &mut self.net);
             }
             Command::Refuse { name, at, reason } => {
-                self.streams.storage.on_nack((client, request), &name, at, &reason, &mut self.net)
+                self.streams.storage.on_nack(client, request, &name, at, &reason, &mut self.net)
             }
             // The driver has the rules, if there are any, and keeps such questions to itself.
             Command::ReloadAccess => {

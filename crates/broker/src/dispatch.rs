@@ -166,7 +166,8 @@ impl Broker {
                 let admitted = self.local.clients.admit_client(client, &self.net.cx);
                 let done = admitted.and_then(|()| {
                     self.streams.on_command_ext(
-                        (client, request),
+                        client,
+                        request,
                         command,
                         readable.as_ref(),
                         &mut self.local,

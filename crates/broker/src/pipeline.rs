@@ -68,10 +68,10 @@ impl Broker {
                 self.streams.publish_reliable((client, request), &event, &mut self.local, &mut self.net)
             }
             Purpose::Event(Mode::Durable) => {
-                self.streams.publish_durably((client, request), None, &event, &mut self.local, &mut self.net)
+                self.streams.publish_durably(client, request, None, &event, &mut self.local, &mut self.net)
             }
             Purpose::Numbered(number) => {
-                self.streams.publish_durably((client, request), Some(number), &event, &mut self.local, &mut self.net)
+                self.streams.publish_durably(client, request, Some(number), &event, &mut self.local, &mut self.net)
             }
             Purpose::Request(token) => self.publish_when_complete(Publisher::Request(client, request, token), event),
             Purpose::Event(_) | Purpose::Answer(_) => self.publish_when_complete(publisher, event),
@@ -184,7 +184,7 @@ impl Broker {
         let sent = here.leaves.and(beyond);
         self.acknowledge(publisher, id, sent.copies - sent.unroutable, complete);
         if id.is_request() {
-            self.local.requests.await_answers(id, (here.responders(), sent), complete, &mut self.net);
+            self.local.requests.await_answers(id, here.responders(), sent, complete, &mut self.net);
         }
     }
 

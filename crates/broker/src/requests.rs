@@ -71,7 +71,8 @@ impl Requests {
     pub(crate) fn await_answers(
         &mut self,
         id: EventId,
-        (responders, sent): (usize, SentCopies),
+        responders: usize,
+        sent: SentCopies,
         complete: bool,
         net: &mut Network,
     ) {

@@ -212,7 +212,7 @@ impl Groups {
             members: 1,
             ordering_key,
         };
-        self.add_filter(name, consumer, (number, member_filter), max_in_flight, net);
+        self.add_filter(name, consumer, number, member_filter, max_in_flight, net);
         before.into_iter().for_each(|number| self.remove_filter(name, consumer, number, net));
         net.interest.await_propagation(Requester::Client(client, request), Arc::new(filter), &net.router, &mut net.cx);
         self.serve(name, requests, net);
@@ -230,7 +230,8 @@ impl Groups {
         &mut self,
         name: &Arc<str>,
         consumer: Consumer,
-        (number, member_filter): (u64, MemberFilter),
+        number: u64,
+        member_filter: MemberFilter,
         max_in_flight: usize,
         net: &mut Network,
     ) {
@@ -621,7 +622,7 @@ impl Groups {
                     let filter = self.readable_part(link, &requested);
                     let member_filter =
                         MemberFilter { filter, requested, confirms, members: members as usize, ordering_key };
-                    self.add_filter(&group, consumer, (id.0, member_filter), usize::MAX, net);
+                    self.add_filter(&group, consumer, id.0, member_filter, usize::MAX, net);
                     changed.insert(group);
                 }
                 Some((GroupMarker { group, .. }, _)) => {

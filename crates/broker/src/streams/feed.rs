@@ -107,12 +107,13 @@ impl Streams {
     pub(super) fn on_feed_event(
         &mut self,
         id: EventId,
-        (feed, number): (Position, u64),
+        feed: Position,
+        number: u64,
         age: Duration,
         event: Bytes,
         net: &mut Network,
     ) {
-        if !self.is_next((feed, number), net) {
+        if !self.is_next(feed, number, net) {
             return;
         }
         let (origin, at) = ((id.origin, Stream::Durable), Position::from(id));
@@ -133,7 +134,7 @@ impl Streams {
     }
 
     /// Whether something is the next of the present feed. If something is missing before it, all of that is asked for again.
-    fn is_next(&mut self, (feed, number): (Position, u64), net: &mut Network) -> bool {
+    fn is_next(&mut self, feed: Position, number: u64, net: &mut Network) -> bool {
         if feed != self.feed(&net.cx) {
             return false;
         }
@@ -146,8 +147,15 @@ impl Streams {
     }
 
     /// Events for the durable subscriptions here cannot be had any more.
-    pub(super) fn on_feed_gap(&mut self, place: (Position, u64), after: Position, until: EventId, net: &mut Network) {
-        if !self.is_next(place, net) {
+    pub(super) fn on_feed_gap(
+        &mut self,
+        feed: Position,
+        number: u64,
+        after: Position,
+        until: EventId,
+        net: &mut Network,
+    ) {
+        if !self.is_next(feed, number, net) {
             return;
         }
         let (origin, resume) = ((until.origin, Stream::Durable), Position::from(until));
@@ -198,7 +206,7 @@ impl Streams {
         let key = feed_key(leaf);
         self.end_replay(&key, net);
         if !filter.conjunctions().is_empty() {
-            self.begin_replay(&key, Target::Feed(leaf, feed), filter, (since, after), net);
+            self.begin_replay(&key, Target::Feed(leaf, feed), filter, since, after, net);
             self.resume_replay(&key, net);
         }
     }

@@ -167,9 +167,9 @@ impl Streams {
                 self.on_relayed(feed, number, Relayed::Status { is_caught_up }, net);
             }
             StreamMessage::FeedEvent { feed, number, age, event } => {
-                self.on_feed_event(frame.id, (feed, number), age, event, net);
+                self.on_feed_event(frame.id, feed, number, age, event, net);
             }
-            StreamMessage::FeedGap { feed, number, after } => self.on_feed_gap((feed, number), after, frame.id, net),
+            StreamMessage::FeedGap { feed, number, after } => self.on_feed_gap(feed, number, after, frame.id, net),
             StreamMessage::ReplayFetch { fetch_id, after, .. } if after == barrier(after.number) => {
                 let own = net.cx.own_stream(stream);
                 // The replay repeats a barrier that gets no answer.
@@ -228,7 +228,7 @@ impl Streams {
             _ => _ = net.interest.leaves.sources.insert(leaf, link),
         }
         if net.interest.uplink.is_some() {
-            return self.forward_upstream(link, frame, (stream, &message), local, net);
+            return self.forward_upstream(link, frame, stream, &message, local, net);
         }
         let origin = (leaf, stream);
         match message {
@@ -252,7 +252,8 @@ impl Streams {
         &mut self,
         link: LinkId,
         frame: EventFrame,
-        (stream, message): (Stream, &StreamMessage),
+        stream: Stream,
+        message: &StreamMessage,
         local: &mut Recipients,
         net: &mut Network,
     ) {

@@ -191,7 +191,7 @@ impl Streams {
                     && relay.in_window.contains(&id.origin)
                     && let Ok(event) = Event::from_bytes(event, &net.cx.config.limits)
                 {
-                    self.replays.deliver(&key, id, &event, (true, age), net);
+                    self.replays.deliver(&key, id, &event, true, age, net);
                 } else {
                     // The client never acknowledges a skipped event, so large ones would fill the window.
                     batch = 1;
@@ -307,7 +307,7 @@ impl Streams {
             relay.delivered_early.pop_first();
         }
         relay.delivered_early.insert(id);
-        self.replays.deliver(key, id, event, (false, Age::default()), net);
+        self.replays.deliver(key, id, event, false, Age::default(), net);
     }
 }
 
@@ -325,7 +325,7 @@ impl Streams {
         {
             return;
         }
-        self.begin_replay(&key, Target::Relay(leaf, feed), filter, (since, after), net);
+        self.begin_replay(&key, Target::Relay(leaf, feed), filter, since, after, net);
         self.send_relay_status(&key, false, net);
         self.resume_replay(&key, net);
     }

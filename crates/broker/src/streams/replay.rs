@@ -199,7 +199,8 @@ impl Replays {
         key: &Key,
         id: EventId,
         event: &Event,
-        (durable, age): (bool, Age),
+        durable: bool,
+        age: Age,
         net: &mut Network,
     ) {
         let Some(replay) = self.replays.get_mut(key) else { return };
@@ -335,14 +336,16 @@ impl Streams {
         key: Key,
         request: RequestId,
         filter: Filter,
-        (since, after): (Duration, Vec<EventId>),
+        since: Duration,
+        after: Vec<EventId>,
         net: &mut Network,
     ) {
         let filter = self.begin_replay(
             &key,
             Target::Client,
             filter,
-            (since, after.into_iter().map(|id| (id.origin, id.into())).collect()),
+            since,
+            after.into_iter().map(|id| (id.origin, id.into())).collect(),
             net,
         );
         net.interest.await_propagation(Requester::Client(key.0, request), filter, &net.router, &mut net.cx);
@@ -356,7 +359,8 @@ impl Streams {
         key: &Key,
         target: Target,
         filter: Filter,
-        (since, after): (Duration, Vec<(BrokerId, Position)>),
+        since: Duration,
+        after: Vec<(BrokerId, Position)>,
         net: &mut Network,
     ) -> Arc<Filter> {
         let filter = Arc::new(filter);
@@ -538,7 +542,7 @@ impl Streams {
             } else if let Ok(event) = Event::from_bytes(part.event, &net.cx.config.limits)
                 && net.interest.is_authorized(self.proxy_or_source((source, Stream::Durable)), &event, &mut net.cx)
             {
-                self.replays.deliver(&key, id, &event, (true, age), net);
+                self.replays.deliver(&key, id, &event, true, age, net);
             }
         }
         if is_relay && part.status == FetchStatus::CaughtUp && part.at != Position::default() {
@@ -677,7 +681,7 @@ impl Streams {
                 self.replays.count_dropped(key, 1, &mut net.cx);
             }
             if has_room {
-                self.replays.deliver(key, id, event, (stream == Some(Stream::Durable), age), net);
+                self.replays.deliver(key, id, event, stream == Some(Stream::Durable), age, net);
             }
         }
         late.into_iter().for_each(|key| self.fetch_for_replay(key, id.origin, net));

@@ -64,7 +64,8 @@ impl Streams {
     /// `readable` is the filter of the events that the client may read, or `None` for all.
     pub(crate) fn on_command_ext(
         &mut self,
-        (client, request): (ClientId, RequestId),
+        client: ClientId,
+        request: RequestId,
         command: CommandExt,
         readable: Option<&Filter>,
         local: &mut Recipients,
@@ -112,7 +113,7 @@ impl Streams {
                 }) {
                     attachment.change = FilterChange::Force;
                 }
-                self.attach((client, request), &name, attachment, local, net)?;
+                self.attach(client, request, &name, attachment, local, net)?;
             }
             DurableCommand::Create { filter, start, options } => {
                 self.create(caller, Arc::new(filter), start, options, local, net)?

@@ -106,7 +106,7 @@ impl Streams {
             is_caught_up: false,
         };
         self.storage.backfills.running.insert(client, backfill);
-        self.on_replay((client, name.clone()), RequestId(0), filter, (since, after), net);
+        self.on_replay((client, name.clone()), RequestId(0), filter, since, after, net);
     }
 
     pub(super) fn stop_backfill(&mut self, name: &Arc<str>, net: &mut Network) {
@@ -138,7 +138,7 @@ impl Streams {
                     let is_remote = durable && delivery.id.origin != net.cx.identity.id;
                     if is_remote && let Ok(event) = Event::from_bytes(delivery.event, &net.cx.config.limits) {
                         let record = LogRecord::Backfilled { name: name.clone(), id: delivery.id, age };
-                        self.storage.append_for(vec![name], &record, (delivery.id, age), &event, &mut net.cx);
+                        self.storage.append_for(vec![name], &record, delivery.id, age, &event, &mut net.cx);
                     }
                 }
                 Output::Gap { gap, .. } => {

@@ -68,7 +68,7 @@ impl Storage {
             self.end_event(name, at, &mut net.cx);
         } else if open.failures >= subscription.details.settings.max_attempts {
             let reason = open.reason.clone().unwrap_or_default();
-            self.dead_letter(name, at, (id, &event, age), &reason, net);
+            self.dead_letter(name, at, id, &event, age, &reason, net);
         } else {
             if let Some(consumer) = self.consumers.get_mut(name) {
                 consumer.mark_in_flight(at, client, net.cx.now);
@@ -223,7 +223,8 @@ impl Storage {
     pub(super) fn deliver_stored(
         &mut self,
         at: Position,
-        (id, age): (EventId, Duration),
+        id: EventId,
+        age: Duration,
         event: &Event,
         names: &[Arc<str>],
         net: &mut Network,

@@ -147,7 +147,7 @@ impl Storage {
         let record = LogRecord::Redelivered { name: name.clone(), id: *id, age, from: entry.at };
         if is_wanted {
             redeliver.events += 1;
-            self.append_for(vec![name.clone()], &record, (*id, age), event, cx);
+            self.append_for(vec![name.clone()], &record, *id, age, event, cx);
         } else {
             cx.counters_ext.discarded += 1;
             self.append(&record, None, OnCommit::Nothing, cx);

@@ -136,7 +136,7 @@ enum OnCommit {
     /// It had been published already, and only the receipt goes out.
     Receipt(ClientId, RequestId),
     /// An event with its id and age goes to the consumers of these subscriptions.
-    Deliver((EventId, Duration), Event, Vec<Arc<str>>),
+    Deliver(EventId, Duration, Event, Vec<Arc<str>>),
     /// A durable subscription is there, and is answered when it is in force.
     Confirm(ClientId, RequestId, Arc<Filter>),
     Reply(ClientId, RequestId, Reply),
@@ -149,7 +149,7 @@ enum OnCommit {
 impl OnCommit {
     fn bytes(&self) -> usize {
         match self {
-            OnCommit::Publish(_, _, event, _) | OnCommit::DeadLetter(event, _) | OnCommit::Deliver(_, event, _) => {
+            OnCommit::Publish(_, _, event, _) | OnCommit::DeadLetter(event, _) | OnCommit::Deliver(_, _, event, _) => {
                 event.as_bytes().len()
             }
             _ => 0,
@@ -179,7 +179,8 @@ pub(crate) struct ReadResult {
 impl Storage {
     fn recover_entry(
         &mut self,
-        (at, stored): (Position, Time),
+        at: Position,
+        stored: Time,
         record: &LogRecord,
         event: Option<&Event>,
         net: &mut Network,
@@ -286,7 +287,7 @@ impl Storage {
                     cx.refuse(client, request, Refusal::StorageFailed { reason: reason.clone() });
                 }
                 OnCommit::Gap(gap) => self.store_gap(gap, cx),
-                OnCommit::Deliver((id, _), ..) => self.note_dropped(id, cx),
+                OnCommit::Deliver(id, ..) => self.note_dropped(id, cx),
                 OnCommit::DeadLetter(..) | OnCommit::Scan(_) | OnCommit::Nothing => {}
             }
         }
@@ -390,7 +391,7 @@ impl Storage {
             _ => LogRecord::ReceivedLate { id, stream, excluded, age },
         };
         let count = names.len();
-        self.append_for(names, &record, (id, age), event, cx);
+        self.append_for(names, &record, id, age, event, cx);
         count
     }
 
@@ -399,12 +400,13 @@ impl Storage {
         &mut self,
         names: Vec<Arc<str>>,
         record: &LogRecord,
-        (id, age): (EventId, Duration),
+        id: EventId,
+        age: Duration,
         event: &Event,
         cx: &mut Context,
     ) {
         self.count_waiting(&names, None, cx);
-        self.append(record, Some(event), OnCommit::Deliver((id, age), event.unshared(), names), cx);
+        self.append(record, Some(event), OnCommit::Deliver(id, age, event.unshared(), names), cx);
     }
 
     /// Reports the first event of an origin that is dropped for lack of room. Later ones are reported together.
@@ -442,7 +444,7 @@ impl Streams {
         for entry in entries {
             match entry::read(&entry.bytes) {
                 Some((record, event)) => {
-                    self.storage.recover_entry((entry.at, Time(0) + entry.ran), &record, event.as_ref(), net)
+                    self.storage.recover_entry(entry.at, Time(0) + entry.ran, &record, event.as_ref(), net)
                 }
                 None => self.storage.report_unreadable_entry(entry.at, &mut net.cx),
             }
@@ -505,8 +507,8 @@ impl Streams {
                 self.publish_stored(at, Some((client, request)), &event, &names, local, net);
             }
             OnCommit::DeadLetter(event, names) => self.publish_stored(at, None, &event, &names, local, net),
-            OnCommit::Receipt(client, request) => self.storage.acknowledge_duplicate((client, request), &mut net.cx),
-            OnCommit::Deliver(id, event, names) => self.storage.deliver_stored(at, id, &event, &names, net),
+            OnCommit::Receipt(client, request) => self.storage.acknowledge_duplicate(client, request, &mut net.cx),
+            OnCommit::Deliver(id, age, event, names) => self.storage.deliver_stored(at, id, age, &event, &names, net),
             // Nobody waits for the answer of a client that has gone meanwhile.
             OnCommit::Confirm(client, ..) if !self.storage.clients.contains_key(&client) => {}
             OnCommit::Confirm(client, request, filter) => {

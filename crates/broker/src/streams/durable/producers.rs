@@ -47,7 +47,7 @@ impl Storage {
     }
 
     /// An event that is published again is stored already. Its id is not known any more.
-    pub(super) fn acknowledge_duplicate(&self, (client, request): (ClientId, RequestId), cx: &mut Context) {
+    pub(super) fn acknowledge_duplicate(&self, client: ClientId, request: RequestId, cx: &mut Context) {
         let id = EventId { origin: cx.identity.id, incarnation: cx.identity.incarnation, sequence: 0 };
         let receipt = Receipt { id, destinations: 0, complete: true };
         cx.reply(client, request, Reply::Published(receipt));
@@ -102,7 +102,8 @@ impl Streams {
     /// is not stored again.
     pub(crate) fn publish_durably(
         &mut self,
-        (client, request): (ClientId, RequestId),
+        client: ClientId,
+        request: RequestId,
         number: Option<u64>,
         event: &Event,
         local: &mut Recipients,
@@ -156,7 +157,7 @@ impl Streams {
         let here = local.clients.deliver_published_by((id, Some(Stream::Durable)), event, None, ANY_TIME, net);
         let beyond = self.publish_in_stream(Stream::Durable, id, event, net)
             + local.groups.assign(id, event, &mut local.requests, net).copies;
-        self.storage.deliver_stored(at, (id, Duration::ZERO), event, names, net);
+        self.storage.deliver_stored(at, id, Duration::ZERO, event, names, net);
         self.deliver_to_replays(id, Some(Stream::Durable), event, net);
         if let Some(publisher) = publisher {
             net.cx.send_receipt(publisher, id, here.leaves.copies + beyond, true);

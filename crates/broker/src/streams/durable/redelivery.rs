@@ -48,7 +48,8 @@ impl Storage {
     /// Handles a consumer's negative acknowledgement.
     pub(crate) fn on_nack(
         &mut self,
-        (client, request): (ClientId, RequestId),
+        client: ClientId,
+        request: RequestId,
         name: &Arc<str>,
         at: Position,
         reason: &str,
@@ -92,7 +93,9 @@ impl Storage {
         &mut self,
         name: &Arc<str>,
         at: Position,
-        (id, event, age): (EventId, &Event, Duration),
+        id: EventId,
+        event: &Event,
+        age: Duration,
         reason: &str,
         net: &mut Network,
     ) {
@@ -105,7 +108,7 @@ impl Storage {
         consumer.given_up += 1;
         net.cx.counters.given_up += 1;
         if event.get(FAILED).is_none() {
-            let letter = dead_letter_of(name, (id, event), reason, &net.cx.config.limits);
+            let letter = dead_letter_of(name, id, event, reason, &net.cx.config.limits);
             // Brokers that were told that nothing like it is published here have not said whether they want it.
             if !std::mem::replace(&mut self.has_dead_letters, true) {
                 net.interest.widen_scope_to_anything(&mut net.router, &mut net.cx);
@@ -147,7 +150,7 @@ impl Streams {
 }
 
 /// The dead letter of an event. If the original is as large as an event may be, the dead letter only names it.
-fn dead_letter_of(name: &str, (id, event): (EventId, &Event), reason: &str, limits: &Limits) -> Event {
+fn dead_letter_of(name: &str, id: EventId, event: &Event, reason: &str, limits: &Limits) -> Event {
     let about = || {
         let about = Event::builder().attribute(FAILED, name).attribute(REASON, reason);
         about.attribute(EVENT, id.to_string())

@@ -191,7 +191,7 @@ impl Streams {
     ) {
         let mut attachment = Attachment::default();
         (attachment.filter, attachment.shared) = (Some(filter), shared);
-        if let Err(refusal) = self.attach((client, request), name, attachment, local, net) {
+        if let Err(refusal) = self.attach(client, request, name, attachment, local, net) {
             net.cx.refuse(client, request, refusal);
         }
     }
@@ -199,7 +199,8 @@ impl Streams {
     /// Attaches a consumer, after creating or changing the subscription if the attachment asks for that.
     pub(super) fn attach(
         &mut self,
-        (client, request): (ClientId, RequestId),
+        client: ClientId,
+        request: RequestId,
         name: &Arc<str>,
         attachment: Attachment,
         local: &mut Recipients,
