@@ -156,13 +156,18 @@ impl Forest {
 
     /// Prefetches the memory that inserting these conjunctions will touch. This is worthwhile for the next few dozen
     /// insertions, and never changes a result.
-    pub fn expect(&mut self, conjunctions: &[&Conjunction]) {
+    pub fn prefetch(&mut self, conjunctions: &[&Conjunction]) {
         if self.len() >= CACHED {
             conjunctions.iter().for_each(|conjunction| self.nodes.expect(conjunction));
         }
         if self.root_count >= CACHED && !cfg!(enroute_small) {
             self.index.expect(conjunctions);
         }
+    }
+
+    /// Old name of [`Forest::prefetch`].
+    pub fn expect(&mut self, conjunctions: &[&Conjunction]) {
+        self.prefetch(conjunctions);
     }
 
     fn insert_with(&mut self, owner: u64, conjunction: &Conjunction, effort: &Effort) -> RootChange {

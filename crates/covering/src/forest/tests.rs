@@ -88,7 +88,7 @@ fn run(pool: &[Conjunction], steps: &[Step]) {
         let (conjunction, before) = (&pool[index], roots(&forest));
         // Much changes between what is expected and its turn.
         if number % 8 == 0 {
-            forest.expect(&steps.iter().skip(number).take(6).map(|step| &pool[step.1]).collect::<Vec<_>>());
+            forest.prefetch(&steps.iter().skip(number).take(6).map(|step| &pool[step.1]).collect::<Vec<_>>());
         }
         let change_told = if is_insert {
             model.insert(owner, conjunction);

@@ -24,7 +24,7 @@ const LOOKED_AT: usize = 8;
 impl Enindex {
     /// Prefetches the memory that inserting these subscriptions will touch. This is worthwhile for the next few dozen
     /// insertions.
-    pub fn expect<'a>(&self, coming: impl IntoIterator<Item = (SubscriptionId, &'a Filter)>) {
+    pub fn prefetch_subscriptions<'a>(&self, coming: impl IntoIterator<Item = (SubscriptionId, &'a Filter)>) {
         if cfg!(enroute_small) || self.row_count < FEWEST {
             return;
         }
@@ -39,17 +39,17 @@ impl Enindex {
         self.lists.expect(&words.into_iter().filter_map(key).collect::<Vec<_>>());
     }
 
-    /// Returns whether [`Enindex::expect_events`] is worthwhile: the index is very large and recent events touched few
+    /// Returns whether [`Enindex::prefetch_events`] is worthwhile: the index is very large and recent events touched few
     /// entries.
     #[inline]
-    pub fn expects_events(&self, scratch: &Scratch) -> bool {
+    pub fn should_prefetch_events(&self, scratch: &Scratch) -> bool {
         !cfg!(enroute_small) && self.row_count >= FEWEST_FOR_EVENTS && scratch.tested() <= MOST_TESTED
     }
 
     /// Prefetches the memory that matching these events will touch. This is worthwhile for the next one or two dozen
     /// events.
-    pub fn expect_events(&self, events: &[&Event], scratch: &mut Scratch) {
-        if !self.expects_events(scratch) {
+    pub fn prefetch_events(&self, events: &[&Event], scratch: &mut Scratch) {
+        if !self.should_prefetch_events(scratch) {
             return;
         }
         let (mut words, mut keys) = (SmallVec::<[_; 64]>::new(), SmallVec::<[_; 64]>::new());
@@ -75,6 +75,22 @@ impl Enindex {
         }
         keys.extend(words.into_iter().map(|(slot, text)| keys::equality(slot, self.slots.word(slot, text))));
         self.lists.expect_scans(&keys);
+    }
+
+    /// Old name of [`Enindex::prefetch_subscriptions`].
+    pub fn expect<'a>(&self, coming: impl IntoIterator<Item = (SubscriptionId, &'a Filter)>) {
+        self.prefetch_subscriptions(coming);
+    }
+
+    /// Old name of [`Enindex::should_prefetch_events`].
+    #[inline]
+    pub fn expects_events(&self, scratch: &Scratch) -> bool {
+        self.should_prefetch_events(scratch)
+    }
+
+    /// Old name of [`Enindex::prefetch_events`].
+    pub fn expect_events(&self, events: &[&Event], scratch: &mut Scratch) {
+        self.prefetch_events(events, scratch);
     }
 
     /// The string that a constraint probably asks for, and its slot.

@@ -441,7 +441,7 @@ fn expecting_filters_changes_no_result() {
     };
     let all: Vec<_> = (1..6_000).map(numbered).collect();
     for some in all.chunks(32) {
-        engine.expect(some.iter().map(|(id, filter)| (*id, filter)));
+        engine.prefetch_subscriptions(some.iter().map(|(id, filter)| (*id, filter)));
         assert!(
             some.iter().all(|(id, filter)| engine.insert(*id, Owner(0), filter) && naive.insert(*id, Owner(0), filter))
         );
@@ -555,8 +555,8 @@ fn events_that_were_expected_match_as_by_a_scan() {
     let (events, mut total) = (Vec::from_iter((0..640).map(event)), 0);
     let (mut found, mut expected) = (Vec::new(), Vec::new());
     for events in events.chunks(32) {
-        assert!(engine.expects_events(&scratch));
-        engine.expect_events(&Vec::from_iter(events), &mut scratch);
+        assert!(engine.should_prefetch_events(&scratch));
+        engine.prefetch_events(&Vec::from_iter(events), &mut scratch);
         for event in events {
             engine.matches(event, &mut scratch, &mut found);
             naive.matches(event, &mut Scratch::default(), &mut expected);
