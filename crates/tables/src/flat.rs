@@ -17,6 +17,10 @@ pub trait Item: Copy + PartialEq {
     const VACANT: Self;
 }
 
+impl Item for u32 {
+    const VACANT: Self = u32::MAX;
+}
+
 impl Item for (u32, u32) {
     const VACANT: Self = (u32::MAX, u32::MAX);
 }
@@ -69,6 +73,16 @@ impl<T: Item> Bucket<T> {
             }
         }
         None
+    }
+
+    /// Returns whether the bucket is full and a split would separate any items. Equal hashes would only double the
+    /// directory.
+    fn should_split(&self, hash_of: &impl Fn(&T) -> u64) -> bool {
+        let items = self.slots.iter().filter(|item| **item != T::VACANT);
+        let mut halves = items.map(|item| directory_bits(hash_of(item)) >> self.depth & 1);
+        self.count as usize >= MOST_ITEMS
+            && self.depth < MOST_DEPTH
+            && halves.next().is_some_and(|first| halves.any(|half| half != first))
     }
 
     fn insert(&mut self, hash: u64, item: T, hash_of: &impl Fn(&T) -> u64) {
@@ -161,7 +175,7 @@ impl<T: Item> Flat<T> {
             self.buckets.push(Bucket { depth: 0, count: 0, slots: Box::default() });
             self.directory.push(0);
         }
-        while self.bucket(hash).is_some_and(|bucket| bucket.count as usize >= MOST_ITEMS && bucket.depth < MOST_DEPTH) {
+        while self.bucket(hash).is_some_and(|bucket| bucket.should_split(&hash_of)) {
             self.split(self.directory[directory_bits(hash) & ((1 << self.depth) - 1)], &hash_of);
         }
         self.bucket_mut(hash).expect("there is a bucket").insert(hash, item, &hash_of);
@@ -248,6 +262,15 @@ mod tests {
                 assert_eq!(table.find(hash(&item), |other| *other == item).is_some(), model.contains(&number));
             }
         }
+    }
+
+    #[test]
+    fn equal_hashes_do_not_grow_the_directory() {
+        let mut table = Flat::default();
+        for number in 0..3_000_u32 {
+            table.insert(5, number, |_| 5);
+        }
+        assert_eq!((table.find(5, |&item| item == 2_999), table.depth), (Some(&2_999), 0));
     }
 
     #[test]

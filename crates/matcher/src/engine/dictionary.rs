@@ -2,7 +2,7 @@
 //!
 //! Most such strings are short: they stand in the hash table itself, so that a string is looked up by one access to memory.
 
-use super::table::random_secrets;
+use super::random_secrets;
 use enroute_filter::RawText;
 use enroute_tables::{Flat, Item, Pages, fold, prefetch};
 use std::hash::BuildHasher;

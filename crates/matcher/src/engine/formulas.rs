@@ -9,14 +9,13 @@
 //! A formula that is an attribute has slots, codes and keys like those that the event has. Its name is longer than any event's may be. So
 //! are formulas of numbers without constants, such as `price * quantity`, where there is nothing else to find an entry by.
 
+use super::interner::Interner;
 use super::rows;
 use super::simd::vectorised;
 use super::slots::Slots;
-use super::table::Table;
 use super::variants::Variants;
 use enroute_filter::{Constants, Event, Formula, FormulaTest, Number, Outline, Room};
 use enroute_tables::Pages;
-use std::hash::{BuildHasher, Hash};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -32,26 +31,14 @@ const LONG: usize = 256;
 /// All formulas in use, and the tests of those that are no attributes.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Formulas {
-    formulas: Pages<Used<Formula>>,
-    by_formula: Table<u32>,
-    tests: Pages<Used<FormulaTest>>,
-    by_test: Table<u32>,
-    outlines: Pages<Used<Outline>>,
-    by_outline: Table<u32>,
+    formulas: Interner<Formula>,
+    tests: Interner<FormulaTest>,
+    outlines: Interner<Outline>,
     /// By outline: the numbers of its attributes.
     outlined: Pages<Box<[u32]>>,
     /// Who asks for the rows that have an outline.
     pub(super) variants: Pages<Variants>,
     attributes: Vec<OwnAttribute>,
-    hasher: foldhash::fast::RandomState,
-}
-
-/// Something that is referred to by number. What stands in a vacant place stays until that is used again.
-#[derive(Clone, Debug)]
-struct Used<T> {
-    it: T,
-    hash: u64,
-    users: u32,
 }
 
 /// A formula that is an attribute.
@@ -82,12 +69,12 @@ pub(super) enum Place {
 impl Formulas {
     /// One use more of a formula.
     pub(super) fn acquire(&mut self, test: &FormulaTest, slots: &mut Slots) -> Place {
-        let number = acquire(&mut self.formulas, &mut self.by_formula, &self.hasher, test.formula());
+        let number = self.formulas.acquire(test.formula());
         if let Some(own) = self.attributes.iter().find(|own| own.number == number) {
             return Place::Attribute(Arc::clone(&own.name));
         }
-        if self.formulas[number].users < MANY || self.attributes.len() == MOST {
-            return Place::Test(self.acquire_test(test));
+        if self.formulas.references(number) < MANY || self.attributes.len() == MOST {
+            return Place::Test(self.tests.acquire(test));
         }
         let name: Arc<str> = format!("{number:0>LONG$}").into();
         let attribute = slots.acquire_attribute(&name);
@@ -96,14 +83,10 @@ impl Formulas {
         Place::Attribute(name)
     }
 
-    fn acquire_test(&mut self, test: &FormulaTest) -> u32 {
-        acquire(&mut self.tests, &mut self.by_test, &self.hasher, test)
-    }
-
     /// One use more of an outline; says its number.
     pub(super) fn acquire_outline(&mut self, outline: &Outline, slots: &mut Slots) -> u32 {
-        let number = acquire(&mut self.outlines, &mut self.by_outline, &self.hasher, outline);
-        if self.outlines[number].users == 1 {
+        let number = self.outlines.acquire(outline);
+        if self.outlines.references(number) == 1 {
             let attributes = outline.attributes().map(|name| {
                 let attribute = slots.acquire_attribute(name);
                 slots.attribute_mut(attribute).is_reckoned_with = true;
@@ -121,18 +104,15 @@ impl Formulas {
 
     /// One use less of an outline.
     pub(super) fn release_outline(&mut self, number: u32, slots: &mut Slots) {
-        if release(&mut self.outlines, &mut self.by_outline, number) {
+        if self.outlines.release(number) {
             self.outlined[number].iter().for_each(|&attribute| slots.release_attribute(attribute));
         }
     }
 
     /// One use less of a formula by a test.
     pub(super) fn release_test(&mut self, test: u32, slots: &mut Slots) {
-        let formula = self.tests[test].it.formula();
-        let hash = self.hasher.hash_one(formula);
-        let found = self.by_formula.find(hash, |&number| self.formulas[number].it == *formula);
-        let number = *found.expect("the formula of a test in use is in use");
-        release(&mut self.tests, &mut self.by_test, test);
+        let number = self.formulas.find(self.tests[test].formula()).expect("the formula of a test in use is in use");
+        self.tests.release(test);
         self.release(number, slots);
     }
 
@@ -145,7 +125,7 @@ impl Formulas {
     }
 
     fn release(&mut self, number: u32, slots: &mut Slots) {
-        if release(&mut self.formulas, &mut self.by_formula, number)
+        if self.formulas.release(number)
             && let Some(place) = self.attributes.iter().position(|own| own.number == number)
         {
             slots.release_attribute(self.attributes.swap_remove(place).attribute);
@@ -161,7 +141,7 @@ impl Formulas {
     /// Whether the event passes a test.
     #[cold]
     pub(super) fn passes(&self, test: u32, event: &Event) -> bool {
-        self.tests[test].it.matches(event)
+        self.tests[test].matches(event)
     }
 
     /// Whether the event passes the tests with an outline and these constants, as they stand in a row. `numbers` are the event's, by attribute.
@@ -169,7 +149,7 @@ impl Formulas {
     pub(super) fn passes_outline(&self, outline: u32, constants: &[u32], numbers: &[Option<Number>]) -> bool {
         let attributes = &self.outlined[outline];
         let number_of = |place: usize| numbers.get(attributes[place] as usize).copied().flatten();
-        self.outlines[outline].it.passes(number_of, rows::constants(constants))
+        self.outlines[outline].passes(number_of, rows::constants(constants))
     }
 
     /// Says which tests with an outline the event passes. They may be [ordered](Outline::ordering).
@@ -188,7 +168,7 @@ impl Formulas {
         if !(0..attributes.len()).all(|place| number_of(place).is_some()) {
             return;
         }
-        let outline = &self.outlines[outline].it;
+        let outline = &self.outlines[outline];
         if is_ordered
             && constants.count > FEW
             && let Some(passing) = outline.passing_in_order(number_of, constants)
@@ -203,51 +183,16 @@ impl Formulas {
 
     /// See [`Outline::ordering`].
     pub(super) fn ordering(&self, outline: u32) -> u64 {
-        self.outlines[outline].it.ordering()
+        self.outlines[outline].ordering()
     }
 
     pub(super) fn memory_usage(&self) -> usize {
-        // What a formula or a set of one interval takes, roughly.
-        const OWNED: usize = 128;
         self.formulas.memory_usage()
-            + self.by_formula.memory_usage()
             + self.tests.memory_usage()
-            + self.by_test.memory_usage()
             + self.outlines.memory_usage()
-            + self.by_outline.memory_usage()
             + self.outlined.memory_usage()
             + self.variants.memory_usage()
             + self.variants.iter().map(Variants::memory_usage).sum::<usize>()
-            + (self.formulas.bound() + self.tests.bound() + self.outlines.bound()) * OWNED
             + self.attributes.capacity() * (size_of::<OwnAttribute>() + LONG)
     }
-}
-
-/// One use more; says the number.
-fn acquire<T: Clone + Hash + PartialEq>(
-    all: &mut Pages<Used<T>>,
-    numbers: &mut Table<u32>,
-    hasher: &foldhash::fast::RandomState,
-    it: &T,
-) -> u32 {
-    let hash = hasher.hash_one(it);
-    if let Some(&number) = numbers.find(hash, |&number| all[number].hash == hash && all[number].it == *it) {
-        all[number].users += 1;
-        return number;
-    }
-    let number = all.insert(Used { it: it.clone(), hash, users: 1 });
-    numbers.insert(hash, number, |&number| all[number].hash);
-    number
-}
-
-/// One use less; whether that was the last.
-fn release<T>(all: &mut Pages<Used<T>>, numbers: &mut Table<u32>, number: u32) -> bool {
-    let used = &mut all[number];
-    used.users -= 1;
-    if used.users > 0 {
-        return false;
-    }
-    numbers.remove(used.hash, |&other| other == number);
-    all.vacate(number);
-    true
 }

@@ -24,7 +24,7 @@
 //!   what fails ([`dense`]).
 //! - **The sparse case.** An event that has the attributes of hardly any of few entries finds these without keys ([`guards`]).
 //!   Among many attributes, a [`sieve`] rules out the names that no entry has.
-//! - **No rebuild.** Tables, arenas and lists grow piece by piece ([`table`], [`enroute_tables`]); removing moves the last entry of a list
+//! - **No rebuild.** Tables, arenas and lists grow piece by piece ([`enroute_tables`]); removing moves the last entry of a list
 //!   into the gap. When lenses no longer fit what is seen, or a small number of entries has grown by a factor of four, new lenses
 //!   are made and entries placed anew, a few with each insert ([`placement`]).
 //! - **Many at a time.** Who has many filters to insert or events to match says so first, and memory brings what they need side by side ([`expect`]).
@@ -42,6 +42,7 @@ mod expect;
 mod formulas;
 mod gates;
 mod guards;
+mod interner;
 mod keys;
 mod lists;
 mod names;
@@ -58,7 +59,6 @@ mod singles;
 mod slots;
 mod statistics;
 mod subscribers;
-mod table;
 #[cfg(test)]
 mod tests;
 mod translate;
@@ -80,6 +80,7 @@ use rows::{ALONE, Predicate, Rows, SHARED, VARIANTS, predicates};
 use sets::Sets;
 use slots::Slots;
 use statistics::{Observations, Popularity};
+use std::hash::BuildHasher;
 use std::sync::{Mutex, PoisonError};
 use subscribers::{Found, GROUPS_AHEAD, Group, Subscribers};
 use translate::Translator;
@@ -135,8 +136,7 @@ pub struct Enindex {
 
 impl Default for Enindex {
     fn default() -> Self {
-        use std::hash::BuildHasher;
-        let secret = foldhash::fast::RandomState::default().hash_one(0);
+        let [secret, _] = random_secrets();
         Enindex {
             slots: Slots::default(),
             sets: Sets::new(secret),
@@ -149,7 +149,7 @@ impl Default for Enindex {
             guards: Guards::default(),
             dense: Default::default(),
             popularity: Popularity::default(),
-            subscribers: Subscribers::new(secret),
+            subscribers: Subscribers::default(),
             generations: Generations { current: 1, is_mixed: false },
             sweep: 0..0,
             drift: placement::Drift::default(),
@@ -555,6 +555,12 @@ impl Enindex {
             + self.popularity.memory_usage()
             + observations
     }
+}
+
+/// Returns two unpredictable numbers to key hashes with, so that clients cannot provoke collisions.
+fn random_secrets() -> [u64; 2] {
+    let hasher = foldhash::fast::RandomState::default();
+    [hasher.hash_one(0), hasher.hash_one(1)]
 }
 
 /// Whether a row has these predicates, in whatever order; none occurs twice, as each is on another attribute or formula.

@@ -5,9 +5,8 @@
 //! fewest listed. So long patterns are told apart that share most of their text. An event's string is walked once for each length of grams, whatever
 //! the number of patterns; and unlike an automaton over all of them, grams come and go one by one.
 
-use super::table::Table;
 use enroute_filter::{Pattern, PatternKind, StringSet, Symbol};
-use enroute_tables::{Order, hash_number};
+use enroute_tables::{Flat, Item, Order, Pages, hash_number};
 use std::mem::size_of;
 
 const LONGEST: usize = 4;
@@ -27,7 +26,9 @@ const LOOKED_AT: usize = 1_024;
 /// Tests by gram.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Grams {
-    lists: Table<Gram>,
+    grams: Flat<Gram>,
+    /// The tests that are listed under each gram.
+    lists: Pages<Vec<u32>>,
     /// How many grams there are of each length, less one.
     lengths: [usize; LONGEST],
     /// Roughly, in how many tests grams have been seen: each by some bits of its hash, which others share.
@@ -35,10 +36,14 @@ pub(super) struct Grams {
     secret: u64,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq)]
 struct Gram {
     key: u64,
-    tests: Vec<u32>,
+    list: u32,
+}
+
+impl Item for Gram {
+    const VACANT: Gram = Gram { key: 0, list: 0 };
 }
 
 fn key(attribute: u32, bytes: &[u8]) -> u64 {
@@ -122,24 +127,26 @@ impl Grams {
                 self.seen[counter] = self.seen[counter].saturating_add(1);
             }
         }
-        let (hash, secret) = (hash_number(key, self.secret), self.secret);
-        match self.lists.find_mut(hash, |gram| gram.key == key) {
-            Some(gram) => gram.tests.push(test),
+        match self.list(key) {
+            Some(list) => self.lists[list].push(test),
             None => {
                 self.lengths[length_of(key) - 1] += 1;
-                self.lists.insert(hash, Gram { key, tests: vec![test] }, |gram| hash_number(gram.key, secret));
+                let gram = Gram { key, list: self.lists.insert(vec![test]) };
+                self.grams.insert(hash_number(key, self.secret), gram, |gram| hash_number(gram.key, self.secret));
             }
         }
         key
     }
 
     pub(super) fn remove(&mut self, key: u64, test: u32) {
-        let hash = hash_number(key, self.secret);
-        let gram = self.lists.find_mut(hash, |gram| gram.key == key).expect("a test in use is listed");
-        let place = gram.tests.iter().position(|&other| other == test).expect("a test in use is listed");
-        gram.tests.swap_remove(place);
-        if gram.tests.is_empty() {
-            self.lists.remove(hash, |gram| gram.key == key);
+        let list = self.list(key).expect("a test in use is listed");
+        let tests = &mut self.lists[list];
+        tests.swap_remove(tests.iter().position(|&other| other == test).expect("a test in use is listed"));
+        if tests.is_empty() {
+            *tests = Vec::new();
+            self.lists.vacate(list);
+            let hash_of = |gram: &Gram| hash_number(gram.key, self.secret);
+            self.grams.remove(hash_number(key, self.secret), |gram| gram.key == key, hash_of);
             self.lengths[length_of(key) - 1] -= 1;
         }
     }
@@ -148,8 +155,12 @@ impl Grams {
         hash_number(key, self.secret) as usize % COUNTERS
     }
 
+    fn list(&self, key: u64) -> Option<u32> {
+        self.grams.find(hash_number(key, self.secret), |gram| gram.key == key).map(|gram| gram.list)
+    }
+
     fn tests(&self, key: u64) -> &[u32] {
-        self.lists.find(hash_number(key, self.secret), |gram| gram.key == key).map_or(&[], |gram| &gram.tests)
+        self.list(key).map_or(&[], |list| &self.lists[list])
     }
 
     /// The tests of an attribute that its string may pass, each once, in place of what `out` held. `found` is room for grams.
@@ -158,7 +169,7 @@ impl Grams {
         out.clear();
         for length in (1..=LONGEST).filter(|length| self.lengths[length - 1] > 0) {
             let keys = string.as_bytes().windows(length).map(|window| key(attribute, window));
-            found.extend(keys.filter(|&key| !self.tests(key).is_empty()));
+            found.extend(keys.filter(|&key| self.list(key).is_some()));
         }
         // A long string may have the same gram everywhere, and a gram very many tests.
         sort_and_dedup(found);
@@ -167,9 +178,10 @@ impl Grams {
     }
 
     pub(super) fn memory_usage(&self) -> usize {
-        self.lists.memory_usage()
+        self.grams.memory_usage()
+            + self.lists.memory_usage()
             + self.seen.capacity() * size_of::<u16>()
-            + self.lists.iter().map(|gram| gram.tests.capacity() * size_of::<u32>()).sum::<usize>()
+            + self.lists.iter().map(|tests| tests.capacity() * size_of::<u32>()).sum::<usize>()
     }
 }
 

@@ -4,10 +4,8 @@
 use super::formulas::Formulas;
 use super::patterns::{Grams, literals};
 use super::slots::{Aspect, NO_SLOT, Slots};
-use super::table::Table;
 use enroute_filter::{Class, Constraint, Test, ValueSet};
-use enroute_tables::Pages;
-use std::hash::BuildHasher;
+use enroute_tables::{Directory, Pages};
 use std::mem::size_of;
 
 /// A constraint that predicates refer to by number.
@@ -15,7 +13,7 @@ use std::mem::size_of;
 pub(super) struct SetTest {
     pub(super) constraint: Constraint,
     /// Kept, as a constraint may be long.
-    hash: u64,
+    hash: u32,
     pub(super) attribute: u32,
     users: u32,
     /// The slot that says whether a string passes; [`NO_SLOT`] if the test is made entry by entry.
@@ -23,20 +21,13 @@ pub(super) struct SetTest {
     grams: Box<[u64]>,
 }
 
-impl SetTest {
-    fn is(&self, hash: u64, constraint: &Constraint) -> bool {
-        self.hash == hash && self.constraint == *constraint
-    }
-}
-
 /// All tests in use.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Sets {
     tests: Pages<SetTest>,
-    by_constraint: Table<u32>,
+    by_constraint: Directory,
     pub(super) grams: Grams,
     pub(super) formulas: Formulas,
-    hasher: foldhash::fast::RandomState,
 }
 
 impl Sets {
@@ -47,8 +38,8 @@ impl Sets {
 
     /// One use more of a test; says its number.
     pub(super) fn acquire(&mut self, constraint: &Constraint, slots: &mut Slots) -> u32 {
-        let hash = self.hasher.hash_one(constraint);
-        if let Some(&number) = self.by_constraint.find(hash, |&number| self.tests[number].is(hash, constraint)) {
+        let hash = self.by_constraint.hash(constraint);
+        if let Some(number) = self.by_constraint.find(hash, |number| self.tests[number].constraint == *constraint) {
             self.tests[number].users += 1;
             return number;
         }
@@ -56,7 +47,7 @@ impl Sets {
         let constraint = constraint.clone();
         let test = SetTest { constraint, hash, attribute, users: 1, slot: NO_SLOT, grams: Box::default() };
         let number = self.tests.insert(test);
-        self.by_constraint.insert(hash, number, |&number| self.tests[number].hash);
+        self.by_constraint.insert(hash, number);
         number
     }
 
@@ -98,7 +89,7 @@ impl Sets {
         for &gram in &grams {
             self.grams.remove(gram, number);
         }
-        self.by_constraint.remove(hash, |&other| other == number);
+        self.by_constraint.remove(hash, number);
         // What stays in the vacant place is small.
         self.tests[number].constraint = Constraint::new("", Test::Absent);
         self.tests.vacate(number);

@@ -6,9 +6,9 @@
 
 use super::codes::{Key, code_of, implied_key};
 use super::dictionary::{Codes, Dictionary, Text, UNKNOWN};
+use super::random_secrets;
 use super::sieve::{Sieve, Sifted};
 use super::statistics::{Lens, Sample};
-use super::table::random_secrets;
 use enroute_filter::{Number, RawText};
 use enroute_tables::{Flat, Pages, fold};
 use std::hash::BuildHasher;

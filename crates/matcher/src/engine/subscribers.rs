@@ -4,10 +4,9 @@ use super::places::Places;
 use super::reading::Reading;
 use super::rows::{self, Rows};
 use super::simd::take_ids;
-use super::table::Table;
 use crate::scratch::Marks;
 use crate::{Owner, SubscriptionId};
-use enroute_tables::{Directory, Pages, hash_number, prefetch};
+use enroute_tables::{Directory, Pages, prefetch};
 use std::collections::BTreeMap;
 use std::mem::size_of;
 
@@ -137,20 +136,15 @@ pub(super) struct Subscribers {
     by_id: Directory,
     lists: Pages<Box<[u32]>>,
     owners: Pages<OwnerUse>,
-    by_owner: Table<u32>,
+    by_owner: Directory,
     pub(super) groups: Pages<Group>,
     /// By group.
     briefs: Pages<Brief>,
     count: usize,
     owner_count: usize,
-    secret: u64,
 }
 
 impl Subscribers {
-    pub(super) fn new(secret: u64) -> Subscribers {
-        Subscribers { secret, ..Subscribers::default() }
-    }
-
     /// Asks the processor for what finding an id will need.
     pub(super) fn prefetch_id(&self, id: SubscriptionId) {
         self.by_id.prefetch(self.by_id.hash(id));
@@ -170,12 +164,11 @@ impl Subscribers {
 
     /// Adds a subscription that is not there, without rows; says its number and its owner's. It is found once it has rows.
     pub(super) fn insert(&mut self, id: SubscriptionId, owner: Owner) -> (u32, u32) {
-        let hash = hash_number(owner.0, self.secret);
-        let known = self.by_owner.find(hash, |&number| self.owners[number].owner == owner).copied();
+        let hash = self.by_owner.hash(owner);
+        let known = self.by_owner.find(hash, |number| self.owners[number].owner == owner);
         let owner = known.unwrap_or_else(|| {
             let number = self.owners.insert(OwnerUse { owner, subscriptions: 0 });
-            let (owners, secret) = (&self.owners, self.secret);
-            self.by_owner.insert(hash, number, |&number| hash_number(owners[number].owner.0, secret));
+            self.by_owner.insert(hash, number);
             self.owner_count += 1;
             number
         });
@@ -231,8 +224,7 @@ impl Subscribers {
         self.count -= 1;
         self.owners[owner].subscriptions -= 1;
         if self.owners[owner].subscriptions == 0 {
-            let hash = hash_number(self.owners[owner].owner.0, self.secret);
-            self.by_owner.remove(hash, |&other| other == owner);
+            self.by_owner.remove(self.by_owner.hash(self.owners[owner].owner), owner);
             self.owners.vacate(owner);
             self.owner_count -= 1;
         }
