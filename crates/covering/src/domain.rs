@@ -132,6 +132,13 @@ pub(crate) fn filter(tests: Vec<Test>, names: usize) -> impl Strategy<Value = Fi
         .prop_map(|conjunctions| Filter::any_of(conjunctions, &Limits::default()).expect("is small"))
 }
 
+/// Parses a filter that consists of one conjunction.
+pub(crate) fn parsed(text: &str) -> Conjunction {
+    let filter = Filter::parse(text).unwrap_or_else(|error| panic!("{}", error.render(text)));
+    let [conjunction] = filter.conjunctions() else { panic!("{text} is not a single conjunction") };
+    conjunction.clone()
+}
+
 /// A conjunction of one constraint.
 pub(crate) fn single(name: &str, test: Test) -> Conjunction {
     Conjunction::new([Constraint::new(Arc::from(name), test)]).expect("satisfiable")

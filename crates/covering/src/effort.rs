@@ -97,7 +97,7 @@ impl Effort {
         if f.has_patterns() && g.has_patterns() {
             return spend(&self.patterns, size(f.strings()).min(size(g.strings())) / BYTES_A_STEP);
         }
-        let values = values(f).min(values(g));
+        let values = interval_count(f).min(interval_count(g));
         values <= FEW || (spend(&self.values, SAMPLE) && !lacks_a_sample(f, g) && spend(&self.values, values))
     }
 
@@ -118,7 +118,7 @@ fn spend(left: &Cell<usize>, steps: usize) -> bool {
 }
 
 /// How many intervals a set has.
-fn values(set: &ValueSet) -> usize {
+pub(crate) fn interval_count(set: &ValueSet) -> usize {
     set.numbers().intervals().len() + set.times().intervals().len() + set.strings().intervals().len()
 }
 

@@ -299,8 +299,8 @@ impl RootIndex {
             let attribute = &mut self.attributes[glance.attribute as usize];
             let (key, near) = (key(span), reading.near(constraint));
             match constraint == posted.constraint {
-                true => attribute.posted.insert(user, (key, near[0]), &mut self.credit, ranks_of, keys_of),
-                false => attribute.others.insert(user, (key, near[1]), &mut self.credit, ranks_of, keys_of),
+                true => attribute.posted.insert(user, key, near[0], &mut self.credit, ranks_of, keys_of),
+                false => attribute.others.insert(user, key, near[1], &mut self.credit, ranks_of, keys_of),
             }
         }
         RootId(id)

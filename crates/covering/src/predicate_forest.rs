@@ -96,7 +96,8 @@ impl<const MAX_BLOCK: usize> PredicateForest<MAX_BLOCK> {
     pub(crate) fn insert(
         &mut self,
         user: User,
-        (key, near): (Key, Place),
+        key: Key,
+        near: Place,
         credit: &mut Credit,
         ranks_of: impl Fn(&[User]) -> Vec<u64>,
         keys_of: impl Fn(&[User]) -> Vec<Key>,
@@ -254,13 +255,8 @@ mod tests {
         let mut shuffled: Vec<u32> = ids.clone().collect();
         shuffled.sort_by_key(order);
         for &id in &shuffled {
-            forest.insert(
-                User { id, signature: 0 },
-                (key_of(id), (id % 5, id % 3)),
-                &mut Credit::default(),
-                of_all(rank_of),
-                of_all(key_of),
-            );
+            let (user, near) = (User { id, signature: 0 }, (id % 5, id % 3));
+            forest.insert(user, key_of(id), near, &mut Credit::default(), of_all(rank_of), of_all(key_of));
         }
         for (removed, &id) in shuffled.iter().enumerate() {
             if removed % 16 == 0 {
@@ -291,13 +287,8 @@ mod tests {
             };
             let before = blocks(&forests);
             for forest in &mut forests {
-                forest.insert(
-                    User { id, signature: 0 },
-                    (key_of(id), NOWHERE),
-                    &mut credit,
-                    of_all(|_| 0),
-                    of_all(key_of),
-                );
+                let user = User { id, signature: 0 };
+                forest.insert(user, key_of(id), NOWHERE, &mut credit, of_all(|_| 0), of_all(key_of));
             }
             blocks(&forests) - before
         };
@@ -314,7 +305,7 @@ mod tests {
             let (mut forest, mut credit) = (PredicateForest::<8>::default(), Credit::default());
             for &id in ids {
                 let user = User { id, signature: 0 };
-                forest.insert(user, (key_of(id), NOWHERE), &mut credit, of_all(|_| 0), of_all(key_of));
+                forest.insert(user, key_of(id), NOWHERE, &mut credit, of_all(|_| 0), of_all(key_of));
             }
             forest.blocks.all().map(Vec::len).collect::<Vec<_>>()
         };

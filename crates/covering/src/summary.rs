@@ -1,5 +1,6 @@
 //! What the predicate forests of a covering forest look like, for whoever watches a broker.
 
+use crate::effort::interval_count;
 use crate::pattern::size;
 use crate::span::{Code, Span};
 use enroute_filter::{Conjunction, Test};
@@ -45,8 +46,7 @@ const LONG: usize = 256;
 /// What it takes to compare a test with others; 1 for nearly all.
 fn weight(test: &Test) -> usize {
     let Test::In(set) = test else { return 1 };
-    let intervals = set.numbers().intervals().len() + set.times().intervals().len() + set.strings().intervals().len();
-    1 + (size(set.strings()) + 16 * intervals) / LONG
+    1 + (size(set.strings()) + 16 * interval_count(set)) / LONG
 }
 
 impl PredicateShape {

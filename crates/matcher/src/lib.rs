@@ -27,6 +27,12 @@
 //! assert_eq!(ids, [SubscriptionId(1)]);
 //! ```
 
+// The unit tests share a fixture with the integration tests, which refer to this crate by name.
+#[cfg(test)]
+extern crate self as enroute_matcher;
+#[cfg(test)]
+#[path = "../tests/it/checked.rs"]
+mod checked;
 mod engine;
 mod naive;
 mod parallel;

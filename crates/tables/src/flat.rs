@@ -221,6 +221,7 @@ impl<T: Item> Flat<T> {
 mod tests {
     use super::*;
     use crate::hash_number;
+    use enroute_testkit::Random;
     use std::collections::BTreeSet;
 
     #[test]
@@ -243,10 +244,9 @@ mod tests {
         // Hashes as they should be, some alike, all alike.
         for mask in [u64::MAX, 31, 0] {
             let hash = |item: &(u32, u32)| hash_number(number_of(item), 7) & mask;
-            let (mut table, mut model, mut random) = (Flat::<(u32, u32)>::default(), BTreeSet::new(), 1_u64);
+            let (mut table, mut model, mut random) = (Flat::<(u32, u32)>::default(), BTreeSet::new(), Random(1));
             for step in 0..12_000 {
-                random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-                let number = (random >> 33) as u32 % if step < 6_000 { 900 } else { 300 };
+                let number = random.below(if step < 6_000 { 900 } else { 300 }) as u32;
                 let item = (number, number ^ 1);
                 let found = table.find(hash(&item), |other| *other == item).copied();
                 assert_eq!(found, model.contains(&number).then_some(item));

@@ -1,5 +1,5 @@
 use super::*;
-use crate::domain::{conjunction, mixed_tests, number_tests, pattern_tests, single};
+use crate::domain::{conjunction, mixed_tests, number_tests, parsed, pattern_tests, single};
 use crate::{PredicateShape, PredicateSummary};
 use enroute_filter::{Comparison, Constraint, Test};
 use proptest::prelude::*;
@@ -47,6 +47,12 @@ impl Model {
 
 fn roots(forest: &Forest) -> BTreeSet<Conjunction> {
     forest.roots().cloned().collect()
+}
+
+fn insert_all(forest: &mut Forest, owner: u64, conjunctions: impl IntoIterator<Item = Conjunction>) {
+    for conjunction in conjunctions {
+        forest.insert(owner, &conjunction);
+    }
 }
 
 /// The difference of two sets of roots, as the forest should have told it.
@@ -273,9 +279,7 @@ fn values_that_the_index_cannot_tell_apart_are_told_apart() {
 fn predicates_of_the_roots_are_summed_up() {
     let mut forest = Forest::new();
     for (index, least) in [(1, 1), (2, 2), (3, 2), (1, 3)] {
-        let constraints =
-            [Constraint::compare("topic", Comparison::Eq, index), Constraint::compare("amount", Comparison::Ge, least)];
-        forest.insert(1, &Conjunction::new(constraints).expect("satisfiable"));
+        forest.insert(1, &parsed(&format!("topic = {index} AND amount >= {least}")));
     }
     let summaries = |forest: &Forest| -> Vec<String> {
         let shape = |it: PredicateShape| format!("{} different, {} deep", it.predicates, it.depth);
@@ -285,7 +289,7 @@ fn predicates_of_the_roots_are_summed_up() {
     let both = ["amount 3: Some(\"2 different, 2 deep\")", "topic 3: Some(\"3 different, 1 deep\")"];
     assert_eq!(summaries(&forest), both);
     // Of one attribute the roots say too much to look through; the others are looked at all the same.
-    (0..20).for_each(|value| drop(forest.insert(1, &single("name", Test::compare(Comparison::Eq, value)))));
+    insert_all(&mut forest, 1, (0..20).map(|value| single("name", Test::compare(Comparison::Eq, value))));
     assert_eq!(summaries(&forest), ["name 20: None", both[0], both[1]]);
 }
 
@@ -333,13 +337,8 @@ fn a_chain_falls_link_by_link() {
 #[test]
 fn many_unrelated_below_one_cover() {
     let cover = single("kind", Test::compare(Comparison::Eq, "flight"));
-    let below = |index: i64| {
-        let constraints = [
-            Constraint::compare("kind", Comparison::Eq, "flight"),
-            Constraint::compare("number", Comparison::Eq, index / 2),
-            Constraint::compare("delay", if index % 2 == 0 { Comparison::Ge } else { Comparison::Lt }, 60),
-        ];
-        Conjunction::new(constraints).expect("satisfiable")
+    let below = |index: usize| {
+        parsed(&format!("kind = 'flight' AND number = {} AND delay {} 60", index / 2, [">=", "<"][index % 2]))
     };
     let mut forest = Forest::new();
     for index in 0..2_000 {
@@ -359,19 +358,13 @@ fn many_unrelated_below_one_cover() {
 #[test]
 fn a_storm_of_removals_compares_each_child_with_few() {
     let topic = |index: i64| single("topic", Test::compare(Comparison::Eq, index));
-    let below = |topic: i64, index: i64| {
-        let constraints = [
-            Constraint::compare("topic", Comparison::Eq, topic),
-            Constraint::new("place", Test::between(10 * index, 10 * index + 5)),
-        ];
-        Conjunction::new(constraints).expect("satisfiable")
-    };
+    let below = |topic: i64, index: i64| parsed(&format!("topic = {topic} AND x BETWEEN {index} AND {index}.5"));
     let (topics, children) = (5, 500);
     let mut forest = Forest::new();
     for topic in 0..20 {
-        (0..children).for_each(|index| drop(forest.insert(1, &below(topic, index))));
+        insert_all(&mut forest, 1, (0..children).map(|index| below(topic, index)));
     }
-    (0..topics).for_each(|index| drop(forest.insert(2, &topic(index))));
+    insert_all(&mut forest, 2, (0..topics).map(topic));
     let compared = comparisons(|| {
         for index in 0..topics {
             assert_eq!(forest.remove(2, &topic(index)).added.len(), children as usize);
@@ -402,7 +395,7 @@ fn boxes_are_compared_with_few_others() {
 fn what_differs_from_one_value_each_is_compared_with_few_others() {
     let mut forest = Forest::new();
     let compared = comparisons(|| {
-        (0..1_000).for_each(|value| drop(forest.insert(1, &single("a", Test::compare(Comparison::Ne, value)))));
+        insert_all(&mut forest, 1, (0..1_000).map(|value| single("a", Test::compare(Comparison::Ne, value))));
     });
     assert_eq!(forest.root_count(), 1_000);
     assert!(compared < 20_000, "{compared} comparisons");
@@ -417,8 +410,8 @@ fn patterns_are_compared_with_few_others() {
     let patterns: BTreeSet<String> = (0..400).map(word).collect();
     let mut forest = Forest::new();
     let compared = comparisons(|| {
-        patterns.iter().for_each(|part| drop(forest.insert(1, &single("a", Test::contains(part)))));
-        patterns.iter().for_each(|part| drop(forest.insert(1, &single("a", Test::suffix(part)))));
+        insert_all(&mut forest, 1, patterns.iter().map(|part| single("a", Test::contains(part))));
+        insert_all(&mut forest, 1, patterns.iter().map(|part| single("a", Test::suffix(part))));
     });
     assert_eq!(forest.len(), 2 * patterns.len());
     assert_eq!(forest.root_count(), patterns.len(), "what ends with a part contains it");
@@ -430,7 +423,7 @@ fn patterns_that_begin_alike_are_compared_with_few_others() {
     let like = |text: String| single("topic", Test::like(&text, None).unwrap());
     let mut forest = Forest::new();
     let compared = comparisons(|| {
-        (1_000..2_000).for_each(|number| drop(forest.insert(1, &like(format!("sensors/%/c{number}")))));
+        insert_all(&mut forest, 1, (1_000..2_000).map(|number| like(format!("sensors/%/c{number}"))));
     });
     assert_eq!(forest.root_count(), 1_000);
     assert!(compared < 50_000, "{compared} comparisons of 500,000 pairs");
@@ -442,12 +435,11 @@ fn patterns_that_begin_alike_are_compared_with_few_others() {
 fn a_look_up_gives_up_on_lists_that_it_rules_out_and_on_no_others() {
     let list = |values: &[u32]| {
         let values: Vec<String> = values.iter().map(|value| format!("'v{value:05}'")).collect();
-        enroute_filter::Filter::parse(&format!("name IN ('a', {}, 'z')", values.join(", "))).unwrap().conjunctions()[0]
-            .clone()
+        parsed(&format!("name IN ('a', {}, 'z')", values.join(", ")))
     };
     let lists: Vec<Conjunction> = (0..400).map(|number| list(&[number, number + 1_000, number + 2_000])).collect();
     let mut forest = Forest::new();
-    lists.iter().for_each(|list| drop(forest.insert(1, list)));
+    insert_all(&mut forest, 1, lists);
     let is_covered = |number: &u32| forest.insert(2, &list(&[*number, number + 1_000])).added.is_empty();
     let covered = (0..400).filter(is_covered).count();
     assert!((50..350).contains(&covered), "{covered}");
@@ -462,13 +454,10 @@ fn a_look_up_gives_up_on_lists_that_it_rules_out_and_on_no_others() {
 /// when those leave that take its place.
 #[test]
 fn children_with_two_bounds_are_compared_with_few() {
-    let bounds = |x: i64, y: i64| {
-        let constraints = [Constraint::compare("x", Comparison::Ge, x), Constraint::compare("y", Comparison::Ge, y)];
-        Conjunction::new(constraints).expect("satisfiable")
-    };
+    let bounds = |x: i64, y: i64| parsed(&format!("x >= {x} AND y >= {y}"));
     let mut forest = Forest::new();
     forest.insert(1, &bounds(0, 0));
-    (1..=2_000).for_each(|index| drop(forest.insert(1, &bounds(index, index * 977 % 2_003))));
+    insert_all(&mut forest, 1, (1..=2_000).map(|index| bounds(index, index * 977 % 2_003)));
     let mut leaving = bounds(0, 0);
     let compared = comparisons(|| {
         for _ in 0..100 {
@@ -499,8 +488,11 @@ fn the_largest_roots_stand_for_all_below_them() {
         [(&Conjunction::always(), 6)]
     );
 
-    (0..=LOOKED_THROUGH as i64)
-        .for_each(|value| drop(forest.insert(1, &single("c", Test::compare(Comparison::Eq, value)))));
+    insert_all(
+        &mut forest,
+        1,
+        (0..=LOOKED_THROUGH as i64).map(|value| single("c", Test::compare(Comparison::Eq, value))),
+    );
     assert_eq!(forest.largest_roots(9), None);
 }
 

@@ -1,7 +1,9 @@
 use super::*;
-use crate::domain::{conjunction, events, mixed_points, mixed_tests, number_points, number_tests, pattern_tests};
+use crate::domain::{
+    conjunction, events, mixed_points, mixed_tests, number_points, number_tests, parsed, pattern_tests, single,
+};
 use crate::filter_covers;
-use enroute_filter::{Comparison, Constraint, Event, Filter, Limits, Test};
+use enroute_filter::{Comparison, Event, Filter, Limits, Test};
 use proptest::prelude::*;
 use std::collections::BTreeSet;
 use std::sync::LazyLock;
@@ -83,12 +85,6 @@ impl Announcing {
         merging.apply(&RootChange { added, removed: Vec::new() });
         merging.announced().cloned().collect()
     }
-}
-
-fn parsed(text: &str) -> Conjunction {
-    let filter = Filter::parse(text).unwrap_or_else(|error| panic!("{}", error.render(text)));
-    let [conjunction] = filter.conjunctions() else { panic!("{text} is no single conjunction") };
-    conjunction.clone()
 }
 
 fn event(attributes: &[(&str, i64)]) -> Event {
@@ -235,11 +231,7 @@ fn what_a_union_covers_is_not_announced() {
 /// Thousands that could be one are several, of bounded size; a change of one tells few others anew.
 #[test]
 fn large_groups_are_divided() {
-    let one = |index: i64| {
-        let values = [("flight", index), ("carrier", 7)];
-        Conjunction::new(values.map(|(name, value)| Constraint::compare(name, Comparison::Eq, value)))
-            .expect("satisfiable")
-    };
+    let one = |index: i64| parsed(&format!("flight = {index} AND carrier = 7"));
     let mut announcing = Announcing::new(PERFECT);
     let mut told = 0;
     for index in 0..2_000 {
@@ -261,10 +253,7 @@ fn large_groups_are_divided() {
 /// What alone is larger than a group may be passes as it is.
 #[test]
 fn large_conjunctions_are_left_alone() {
-    let long = |letter: &str| {
-        let test = Test::compare(Comparison::Eq, &*letter.repeat(perfect::MAX_GROUP));
-        Conjunction::new([Constraint::new("a", test)]).expect("satisfiable")
-    };
+    let long = |letter: &str| single("a", Test::compare(Comparison::Eq, &*letter.repeat(perfect::MAX_GROUP)));
     let mut announcing = Announcing::new(PERFECT);
     let (x, y) = (long("x"), long("y"));
     announcing.change(&x, true);

@@ -1,8 +1,8 @@
 use super::*;
-use crate::domain::{mixed_tests, pattern_tests};
+use crate::domain::{mixed_tests, parsed, pattern_tests};
 use crate::effort::COMPARISON;
 use crate::relation::covers_with;
-use enroute_filter::{Comparison, Filter};
+use enroute_filter::Comparison;
 
 /// All strings of up to five characters: two that the tests' patterns name, one less than those and one greater.
 fn strings() -> Vec<String> {
@@ -31,9 +31,7 @@ fn string_sets() -> Vec<StringSet> {
 }
 
 fn strings_of(text: &str) -> StringSet {
-    let filter = Filter::parse(text).unwrap_or_else(|error| panic!("{}", error.render(text)));
-    let [conjunction] = filter.conjunctions() else { panic!("{text} is no single conjunction") };
-    match conjunction.test("s") {
+    match parsed(text).test("s") {
         Some(Test::In(set)) => set.strings().clone(),
         Some(Test::Absent | Test::Present) | None => panic!("{text} is no set"),
     }
@@ -130,15 +128,14 @@ fn what_a_guess_is_in_takes_no_search() {
 /// Nor does one search take more than is left.
 #[test]
 fn without_effort_no_pattern_covers_another_one() {
-    let conjunction = |text: &str| Filter::parse(text).unwrap().conjunctions()[0].clone();
-    let (wide, narrow) = (conjunction("s LIKE 'a/%/c%'"), conjunction("s LIKE 'a/%/cd%' AND n > 1"));
-    let (plain, narrower) = (conjunction("n > 0"), conjunction("n > 1 AND s LIKE 'x_y'"));
+    let (wide, narrow) = (parsed("s LIKE 'a/%/c%'"), parsed("s LIKE 'a/%/cd%' AND n > 1"));
+    let (plain, narrower) = (parsed("n > 0"), parsed("n > 1 AND s LIKE 'x_y'"));
     let enough = Effort::default();
     assert!(covers_with(&wide, &narrow, &enough) && covers_with(&plain, &narrower, &enough));
     let none = Effort::with_steps(0);
     assert!(!covers_with(&wide, &narrow, &none) && covers_with(&plain, &narrower, &none));
 
-    let test = |text: &str| conjunction(text).constraints()[0].test().clone();
+    let test = |text: &str| parsed(text).constraints()[0].test().clone();
     let (f, g) = (test("s IN ('a', 'b', 'c')"), test("s LIKE '_' AND s BETWEEN 'a' AND 'cz'"));
     assert!(does_cover(&f, &g, &enough));
     let little = Effort::with_steps(10);
@@ -164,6 +161,6 @@ fn long_patterns_take_more_effort() {
 #[test]
 fn a_set_of_hundreds_of_patterns_covers_itself() {
     let text: Vec<String> = (0..240).map(|number| format!("s CONTAINS 'x{number}y'")).collect();
-    let filter = Filter::parse(&text.join(" OR ")).unwrap();
-    assert!(covers_with(&filter.conjunctions()[0], &filter.conjunctions()[0], &Effort::default()));
+    let set = parsed(&text.join(" OR "));
+    assert!(covers_with(&set, &set, &Effort::default()));
 }

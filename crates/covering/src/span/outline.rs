@@ -1,6 +1,7 @@
 //! Spans in few bytes, to be compared at a glance.
 
 use super::{ALL, Code, HOLE, Kind, LEFT, Line, PATTERN, POINT, Span, only_pattern};
+use crate::effort::interval_count;
 use crate::pieces::pieces;
 use enroute_filter::{Test, ValueSet};
 use std::hash::{BuildHasher, Hash};
@@ -96,7 +97,7 @@ fn bits_of_list(set: &ValueSet) -> Option<u32> {
 
 /// A bit for each value that a set of one class lacks, if these are a short list of single values.
 fn bits_of_gaps(set: &ValueSet) -> Option<u32> {
-    let intervals = set.numbers().intervals().len() + set.times().intervals().len() + set.strings().intervals().len();
+    let intervals = interval_count(set);
     let class = set.classes().next().filter(|_| (3..=LONGEST_LIST).contains(&intervals) && !set.has_patterns())?;
     bits_of_list(&set.complement_within(class))
 }

@@ -248,7 +248,7 @@ impl Group {
                 About::Cyclic | About::Absence | About::Codes(_) => (false, false),
             };
             if !is_none {
-                visits.add(block, (probes, is_all.into()..count as u8), is_sure, reading);
+                visits.add(block, probes, is_all.into()..count as u8, is_sure, reading);
             }
         }
     }

@@ -51,11 +51,8 @@ mod tests {
 
     #[test]
     fn a_gate_is_true_wherever_an_entry_is() {
-        let mut random = 1_u64;
-        let mut next = |below: u64| {
-            random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-            ((random >> 33) % below) as u32
-        };
+        let mut random = enroute_testkit::Random(1);
+        let mut next = |bound| random.below(bound) as u32;
         let mut useful = 0;
         for _ in 0..20_000 {
             // Ranges of few views, now and then one around the end.

@@ -207,10 +207,8 @@ impl Lists {
             if list.grouped == 0 {
                 list.groups = Vec::new();
             }
-        } else {
-            if let Some(moved) = list.singles.swap_remove(place as usize) {
-                rows.header_mut(moved)[4] = place;
-            }
+        } else if let Some(moved) = list.singles.swap_remove(place as usize) {
+            rows.header_mut(moved)[4] = place;
         }
         match (list.singles.len(), list.grouped) {
             (0, 0) => self.remove_posting(key),

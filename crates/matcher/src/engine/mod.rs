@@ -206,7 +206,7 @@ impl Enindex {
             }
             return row;
         }
-        let row = self.store(subscription, flags, &weighed, (predicates.last(), &constants));
+        let row = self.store(subscription, flags, &weighed, predicates.last(), &constants);
         self.by_predicates.insert(piece, row);
         row
     }

@@ -70,7 +70,8 @@ impl Enindex {
         subscription: u32,
         flags: u32,
         weighed: &[Weighed],
-        (last, constants): (Option<&Predicate>, &[f64]),
+        last: Option<&Predicate>,
+        constants: &[f64],
     ) -> u32 {
         let outline = last.filter(|predicate| predicate.kind == Kind::Outline);
         weighed.iter().for_each(|weighed| self.note_operands(&weighed.predicate));
@@ -157,10 +158,10 @@ impl Enindex {
         if let Choice::Equality(..) = choice
             && !matches!(weighed[key_place].predicate.kind, Kind::Codes | Kind::Keys)
         {
-            shape.is_incomplete();
+            shape.is_complete = false;
         }
         if self.rows.row(row)[5] & VARIANTS != 0 {
-            shape.is_incomplete();
+            shape.is_complete = false;
         }
         let share = self.popularity.share(hash_number(choice.key(), shape.hash(Form::Tight).into()) as u32);
         let choice = if self.is_dense(weighed, least_probability, share) { Choice::Dense(parity) } else { choice };

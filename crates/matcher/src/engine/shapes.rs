@@ -158,10 +158,6 @@ impl Shape {
         shape
     }
 
-    pub(super) fn is_incomplete(&mut self) {
-        self.is_complete = false;
-    }
-
     /// Whether there are columns at all.
     pub(super) fn is_empty(&self) -> bool {
         self.cellular.is_empty()

@@ -1,4 +1,5 @@
 use super::*;
+use crate::checked::CheckedIndex;
 use enroute_filter::{Comparison, Conjunction, Constraint, EventBuilder, Test, Value};
 
 fn equal(name: &str, value: i64) -> Constraint {
@@ -19,11 +20,6 @@ fn posted(engine: &Enindex, name: &str) -> u32 {
     let attribute = engine.slots.attribute_number(name.into()).unwrap();
     let slot = engine.slots.attribute_at(attribute).slot(slots::Aspect::Number);
     engine.slots[slot].equalities
-}
-
-#[test]
-fn an_empty_engine_is_small() {
-    assert!(size_of::<Enindex>() + Enindex::new().memory_usage() <= 4096);
 }
 
 #[test]
@@ -150,7 +146,7 @@ fn huge_conjunctions_are_rows_of_their_own_pages() {
 
 #[test]
 fn many_patterns_cost_one_walk() {
-    let (mut engine, mut scratch, mut found) = (Enindex::new(), Scratch::default(), Vec::new());
+    let mut checked = CheckedIndex::default();
     // Names in base 26 are as different as words are.
     let word = |number: u64| -> String {
         (0..5).map(|place| char::from(b'a' + (number / 26_u64.pow(place) * 7 % 26) as u8)).collect()
@@ -161,29 +157,19 @@ fn many_patterns_cost_one_walk() {
             1 => Test::suffix(&word(number)),
             _ => Test::like(&format!("%{}_x%", word(number)), None).unwrap(),
         };
-        engine.insert(SubscriptionId(number), Owner(0), &filter([Constraint::new("text", test)]));
+        checked.insert(number, 0, &filter([Constraint::new("text", test)]));
     }
     for number in (0..12_000).step_by(101) {
         let text = format!("xx{}yx zz{}", word(number), word(number + 1));
         let event = Event::builder().attribute("text", text.as_str()).build().unwrap();
-        engine.matches(&event, &mut scratch, &mut found);
-        found.sort_unstable();
-        let expected: Vec<SubscriptionId> = (0..12_000)
-            .filter(|&id| match id % 3 {
-                0 => text.contains(&word(id)),
-                1 => text.ends_with(&word(id)),
-                _ => text
-                    .match_indices(&word(id))
-                    .any(|(at, _)| text.get(at + 6..).is_some_and(|rest| rest.starts_with('x'))),
-            })
-            .map(SubscriptionId)
-            .collect();
-        assert_eq!(found, expected, "{text}");
-        assert!(scratch.counts.tested <= found.len(), "only what matches is looked at");
+        let found = checked.matches(&event);
+        checked.observe(&event);
+        assert!(!found.is_empty() || number % 3 == 1, "{text}");
+        assert!(checked.scratch.counts.tested <= found.len(), "only matching rows are tested");
     }
-    let full = engine.memory_usage();
-    (1..12_000).for_each(|number| assert!(engine.remove(SubscriptionId(number))));
-    assert!(engine.memory_usage() < full);
+    let full = checked.index.memory_usage();
+    assert!((1..12_000).all(|id| checked.remove(id)));
+    assert!(checked.index.memory_usage() < full);
 }
 
 #[test]
@@ -212,7 +198,7 @@ fn churn_keeps_memory_level() {
 
 #[test]
 fn groups_of_many_blocks_find_what_a_scan_finds() {
-    let (mut engine, mut naive, mut scratch) = (Enindex::new(), crate::NaiveScan::new(), Scratch::default());
+    let mut checked = CheckedIndex::default();
     let nth = |number: i64| {
         // A third each from below, from above, and narrow; some bounds are alike, and events lie at some.
         let bound = number * 7_919 % 3_001 / 2;
@@ -227,39 +213,25 @@ fn groups_of_many_blocks_find_what_a_scan_finds() {
         }
         filter(constraints)
     };
-    let (mut found, mut expected, mut watching) = (Vec::new(), Vec::new(), Scratch::default());
-    let mut compare = |engine: &Enindex, naive: &crate::NaiveScan| {
+    let compare = |checked: &mut CheckedIndex| {
         for price in [0, 1, 399, 400, 750, 1_111, 1_500, 1_501] {
-            let event = event([("symbol", 7), ("price", price), ("volume", price % 90)]);
-            engine.matches(&event, &mut scratch, &mut found);
-            found.sort_unstable();
-            naive.matches(&event, &mut scratch, &mut expected);
-            assert_eq!(found, expected, "{price}");
+            checked.matches(&event([("symbol", 7), ("price", price), ("volume", price % 90)]));
         }
     };
     for number in 0..15_000 {
-        let (id, owner) = (SubscriptionId(number as u64), Owner(number as u64 % 9));
-        engine.insert(id, owner, &nth(number));
-        naive.insert(id, owner, &nth(number));
+        checked.insert(number, number % 9, &nth(number as i64));
         if number == 300 {
             // Symbols turn out to be better keys than prices.
             for other in 0..4_000 {
-                let event = event([("symbol", 10 + other % 500), ("price", other * 13 % 1_500), ("volume", 1)]);
-                engine.matches(&event, &mut watching, &mut Vec::new());
+                checked.observe(&event([("symbol", 10 + other % 500), ("price", other * 13 % 1_500), ("volume", 1)]));
             }
         }
     }
-    compare(&engine, &naive);
-    for number in (0..15_000).filter(|number| number % 5 > 0) {
-        assert!(engine.remove(SubscriptionId(number)) && naive.remove(SubscriptionId(number)));
-    }
-    compare(&engine, &naive);
-    for number in 15_000..25_000 {
-        let (id, owner) = (SubscriptionId(number as u64), Owner(0));
-        engine.insert(id, owner, &nth(number));
-        naive.insert(id, owner, &nth(number));
-    }
-    compare(&engine, &naive);
+    compare(&mut checked);
+    assert!((0..15_000).filter(|number| number % 5 > 0).all(|id| checked.remove(id)));
+    compare(&mut checked);
+    assert!((15_000..25_000).all(|id| checked.insert(id, 0, &nth(id as i64))));
+    compare(&mut checked);
 }
 
 /// Rare keys have singles, others a loose group, and the most frequent ones tight groups too. Values lie at the ends of ranges, or are missing.
@@ -278,52 +250,35 @@ fn ranges_with_any_ends_are_found_as_by_a_scan_in_lists_of_any_length() {
             _ => None,
         }
     };
-    let (mut engine, mut naive, mut scratch) = (Enindex::new(), crate::NaiveScan::new(), Scratch::default());
-    let (mut found, mut expected, mut owners) = (Vec::new(), Vec::new(), [Vec::new(), Vec::new()]);
+    let mut checked = CheckedIndex::default();
     for number in 0..6_000 {
         let key = equal("key", draw(number, 0, 2 << draw(number, 1, 9)));
         let filter = filter([Some(key), bounded("a", number, 10), bounded("b", number, 20)].into_iter().flatten());
-        let (id, owner) = (SubscriptionId(number), Owner(number % 1_500));
-        assert!(engine.insert(id, owner, &filter) && naive.insert(id, owner, &filter));
-        if number % 4 == 3 {
-            assert!(engine.remove(SubscriptionId(number / 2)) && naive.remove(SubscriptionId(number / 2)));
-        }
+        assert!(checked.insert(number, number % 1_500, &filter));
+        assert!(number % 4 != 3 || checked.remove(number / 2));
         let value = |name, what| (draw(number, what, 5) > 0).then(|| (name, draw(number, what + 1, 700)));
         let key = ("key", draw(number, 2, 2 << draw(number, 3, 9)));
-        let event = event([Some(key), value("a", 30), value("b", 40)].into_iter().flatten());
-        engine.matches(&event, &mut scratch, &mut found);
-        found.sort_unstable();
-        naive.matches(&event, &mut scratch, &mut expected);
-        assert_eq!(found, expected, "{event:?}");
-        engine.interested(&event, &mut scratch, &mut owners[0]);
-        naive.interested(&event, &mut scratch, &mut owners[1]);
-        assert_eq!(owners[0], owners[1], "{event:?}");
+        checked.matches(&event([Some(key), value("a", 30), value("b", 40)].into_iter().flatten()));
     }
-    assert!(engine.lists.has_groups);
+    assert!(checked.index.lists.has_groups);
 }
 
 /// An engine in which an equality of `key` is the best key, and all filters have that.
-fn with_one_list(conditions: impl Iterator<Item = String>) -> (Enindex, crate::NaiveScan) {
-    let (mut engine, mut naive) = (Enindex::new(), crate::NaiveScan::new());
+fn with_one_list(conditions: impl Iterator<Item = String>) -> CheckedIndex {
+    let mut checked = CheckedIndex::default();
     let others = (0..600).map(|number| format!("key = {}", 100 + number));
     for (text, number) in others.chain(conditions.map(|text| format!("key = 7 AND {text}"))).zip(0..) {
-        let (id, filter) = (SubscriptionId(number), text.parse().unwrap());
-        assert!(engine.insert(id, Owner(0), &filter) && naive.insert(id, Owner(0), &filter));
+        assert!(checked.insert(number, 0, &text.parse().unwrap()));
     }
-    (engine, naive)
+    checked
 }
 
 #[test]
 fn two_formulas_on_one_attribute_are_not_taken_for_a_range_and_a_formula() {
     let first = (0..24).map(|number| format!("x BETWEEN {number} AND 100 AND a = b"));
-    let (engine, naive) = with_one_list(first.chain(["a = b AND a = c".into()]));
-    assert!(engine.lists.has_groups);
-    let (mut scratch, mut found, mut expected) = (Scratch::default(), Vec::new(), Vec::new());
-    let event = event([("key", 7), ("x", 5), ("a", 1), ("b", 1), ("c", 1)]);
-    engine.matches(&event, &mut scratch, &mut found);
-    naive.matches(&event, &mut scratch, &mut expected);
-    found.sort_unstable();
-    assert_eq!((found.len(), found), (7, expected));
+    let mut checked = with_one_list(first.chain(["a = b AND a = c".into()]));
+    assert!(checked.index.lists.has_groups);
+    assert_eq!(checked.matches(&event([("key", 7), ("x", 5), ("a", 1), ("b", 1), ("c", 1)])).len(), 7);
 }
 
 #[test]
@@ -333,7 +288,7 @@ fn rare_ends_of_ranges_get_no_groups_of_their_own() {
         format!("x{place} {} {}", [">=", "<=", "BETWEEN 1 AND"][bound as usize % 3], 5 + bound)
     };
     let six = |number| (0..6).map(|place| range(number, place)).collect::<Vec<_>>().join(" AND ");
-    let (engine, _) = with_one_list((0..1_000).map(six));
+    let engine = with_one_list((0..1_000).map(six)).index;
     assert!((1..20).contains(&engine.lists.group_count()), "{}", engine.lists.group_count());
 }
 
@@ -399,7 +354,7 @@ fn of_events_that_come_in_turns_all_are_looked_at() {
 #[test]
 fn of_many_that_ask_for_the_same_any_can_go() {
     const COUNT: u64 = 2_000;
-    let (mut engine, mut naive, mut scratch) = (Enindex::new(), crate::NaiveScan::new(), Scratch::default());
+    let mut checked = CheckedIndex::default();
     for number in 0..COUNT {
         let constant = number / 4;
         let text = match number % 4 {
@@ -408,31 +363,23 @@ fn of_many_that_ask_for_the_same_any_can_go() {
             2 => format!("a = 1 AND b * 3 > c + {constant}"),
             _ => format!("a = 1 AND (b * 3 > c + {constant} OR b * 3 > c + {})", constant + 7),
         };
-        let (id, owner, filter) = (SubscriptionId(number), Owner(number % 9), Filter::parse(&text).unwrap());
-        assert!(engine.insert(id, owner, &filter) && naive.insert(id, owner, &filter));
+        assert!(checked.insert(number, number % 9, &Filter::parse(&text).unwrap()));
     }
-    assert_eq!(engine.row_count, 3);
-    let (mut found, mut expected) = (Vec::new(), Vec::new());
+    assert_eq!(checked.index.row_count, 3);
     for step in 0..COUNT {
         if step % 97 == 0 || step + 80 > COUNT {
-            for event in [event([("a", 1), ("b", 100), ("c", 9)]), event([("a", 0), ("b", 2)])] {
-                engine.matches(&event, &mut scratch, &mut found);
-                found.sort_unstable();
-                naive.matches(&event, &mut scratch, &mut expected);
-                assert_eq!(found, expected, "after {step} removals");
-            }
+            checked.matches(&event([("a", 1), ("b", 100), ("c", 9)]));
+            checked.matches(&event([("a", 0), ("b", 2)]));
         }
-        // Each once, in an order of no meaning.
-        let id = SubscriptionId(step * 1_237 % COUNT);
-        assert!(engine.remove(id) && naive.remove(id));
+        // Removes each subscription once, in a scrambled order.
+        assert!(checked.remove(step * 1_237 % COUNT));
     }
-    assert!(engine.is_empty());
+    assert!(checked.index.is_empty());
 }
 
-/// Wide ranges that begin and end anywhere; some are asked for twice, and a third goes again.
 #[test]
 fn expecting_filters_changes_no_result() {
-    let (mut engine, mut naive, mut scratch) = (Enindex::new(), crate::NaiveScan::new(), Scratch::default());
+    let mut checked = CheckedIndex::default();
     // Short words and long ones, under which there is one entry, a list, a block, or several blocks.
     let word = |number: u64| format!("{}{}", "w".repeat(number.trailing_zeros() as usize), number.trailing_zeros());
     let numbered = |number: u64| {
@@ -441,28 +388,23 @@ fn expecting_filters_changes_no_result() {
     };
     let all: Vec<_> = (1..6_000).map(numbered).collect();
     for some in all.chunks(32) {
-        engine.prefetch_subscriptions(some.iter().map(|(id, filter)| (*id, filter)));
-        assert!(
-            some.iter().all(|(id, filter)| engine.insert(*id, Owner(0), filter) && naive.insert(*id, Owner(0), filter))
-        );
+        checked.index.prefetch_subscriptions(some.iter().map(|(id, filter)| (*id, filter)));
+        assert!(some.iter().all(|(id, filter)| checked.insert(id.0, 0, filter)));
     }
-    let (mut found, mut expected) = (Vec::new(), Vec::new());
     for number in (0..12).map(|zeros| 1 << zeros) {
         let event = Event::builder().attribute("word", word(number)).attribute("size", 690).build().unwrap();
-        engine.matches(&event, &mut scratch, &mut found);
-        naive.matches(&event, &mut scratch, &mut expected);
-        found.sort_unstable();
-        assert!(found == expected && !found.is_empty(), "{event:?}");
+        assert!(!checked.matches(&event).is_empty(), "{event:?}");
     }
 }
 
+/// The ranges are wide and start anywhere. Some filters occur twice, and a third are removed again.
 #[test]
 fn entries_on_shelves_are_found_as_by_a_scan() {
-    let (mut engine, mut naive, mut scratch) = (Enindex::new(), crate::NaiveScan::new(), Scratch::default());
+    let mut checked = CheckedIndex::default();
     let names: Vec<String> = (0..12).map(|number| format!("d{number}")).collect();
     let drawn = |number: u64, name: u64| (hash_number(number, name << 32) % 1_000) as i64;
     // Some are too long for a record.
-    let id = |number: u64| SubscriptionId(number | (number % 7 / 6) << 40);
+    let id = |number: u64| number | (number % 7 / 6) << 40;
     for number in 0..9_000 {
         let range = |(place, name): (u64, &String)| {
             let start = drawn(number % 8_500, place);
@@ -473,20 +415,15 @@ fn entries_on_shelves_are_found_as_by_a_scan() {
             let formula = Filter::parse(&format!("d0 + d1 > {}", 700 + number % 600)).unwrap();
             filter = filter.and(&formula, &Default::default()).unwrap();
         }
-        engine.insert(id(number), Owner(0), &filter);
-        naive.insert(id(number), Owner(0), &filter);
+        checked.insert(id(number), 0, &filter);
     }
-    assert!((0..9_000).step_by(3).map(id).all(|id| engine.remove(id) && naive.remove(id)));
-    assert!(engine.dense.iter().map(Dense::len).sum::<usize>() > 3_000);
-    let (mut found, mut expected, mut total) = (Vec::new(), Vec::new(), 0);
+    assert!((0..9_000).step_by(3).map(id).all(|id| checked.remove(id)));
+    assert!(checked.index.dense.iter().map(Dense::len).sum::<usize>() > 3_000);
+    let mut total = 0;
     for number in 10_000..10_200 {
         let values = (0..).zip(&names).map(|(place, name)| (&**name, drawn(number, place)));
         let event = event(values.filter(|(_, value)| value % 10 != 0));
-        engine.matches(&event, &mut scratch, &mut found);
-        naive.matches(&event, &mut scratch, &mut expected);
-        found.sort_unstable();
-        assert_eq!(found, expected, "{event:?}");
-        total += found.len();
+        total += checked.matches(&event).len();
     }
     assert!(total > 5_000, "{total}");
 }
@@ -495,7 +432,7 @@ fn entries_on_shelves_are_found_as_by_a_scan() {
 /// more ranges than a record has positions for.
 #[test]
 fn records_tell_the_ends_of_ranges_as_a_scan_does() {
-    let (mut engine, mut naive, mut scratch) = (Enindex::new(), crate::NaiveScan::new(), Scratch::default());
+    let mut checked = CheckedIndex::default();
     let drawn = |number: u64, name: u64| hash_number(hash_number(number, name), 7) % 1_000;
     let value = |name: u64, number: u64| match name % 4 {
         0 => Value::from(number as i64),
@@ -516,21 +453,16 @@ fn records_tell_the_ends_of_ranges_as_a_scan_does() {
             })
         };
         let filter = filter((0..14).filter_map(range));
-        engine.insert(SubscriptionId(number), Owner(0), &filter);
-        naive.insert(SubscriptionId(number), Owner(0), &filter);
+        checked.insert(number, 0, &filter);
     }
-    assert!((0..7_000).step_by(5).map(SubscriptionId).all(|id| engine.remove(id) && naive.remove(id)));
-    assert!(engine.dense.iter().map(Dense::len).sum::<usize>() > 2_000);
-    let (mut found, mut expected, mut total) = (Vec::new(), Vec::new(), 0);
+    assert!((0..7_000).step_by(5).all(|id| checked.remove(id)));
+    assert!(checked.index.dense.iter().map(Dense::len).sum::<usize>() > 2_000);
+    let mut total = 0;
     for number in 10_000..10_300 {
         let names = (0..14).filter(|&name| name != number % 30 && (name != 3 || number % 2 == 0));
         let with = |event: EventBuilder, name| event.attribute(format!("d{name}"), value(name, drawn(number, name)));
         let event = names.fold(Event::builder(), with).build().unwrap();
-        engine.matches(&event, &mut scratch, &mut found);
-        naive.matches(&event, &mut scratch, &mut expected);
-        found.sort_unstable();
-        assert_eq!(found, expected, "{event:?}");
-        total += found.len();
+        total += checked.matches(&event).len();
     }
     assert!(total > 50_000, "{total}");
 }
@@ -538,13 +470,12 @@ fn records_tell_the_ends_of_ranges_as_a_scan_does() {
 /// Lists are short and long, under words and numbers. Events have known names, others, and more than 64.
 #[test]
 fn events_that_were_expected_match_as_by_a_scan() {
-    let (mut engine, mut naive, mut scratch) = (Enindex::new(), crate::NaiveScan::new(), Scratch::default());
+    let mut checked = CheckedIndex::default();
     for number in 0..3_000_u64 {
         let (key, low) = (number.isqrt(), number % 89);
         let key = [format!("word = 'w{key}'"), format!("n{} = {key}", key % 9)][number as usize % 2].clone();
         let filter = Filter::parse(&format!("{key} AND size BETWEEN {low} AND {}", low + 9)).unwrap();
-        engine.insert(SubscriptionId(number), Owner(0), &filter);
-        naive.insert(SubscriptionId(number), Owner(0), &filter);
+        checked.insert(number, 0, &filter);
     }
     let event = |number: i64| {
         let others = (0..[0, 5, 140][number as usize % 3]).map(|other| format!("a{other}"));
@@ -553,17 +484,10 @@ fn events_that_were_expected_match_as_by_a_scan() {
         event.attribute(format!("n{}", number % 61 % 9), number % 61).build().unwrap()
     };
     let (events, mut total) = (Vec::from_iter((0..640).map(event)), 0);
-    let (mut found, mut expected) = (Vec::new(), Vec::new());
     for events in events.chunks(32) {
-        assert!(engine.should_prefetch_events(&scratch));
-        engine.prefetch_events(&Vec::from_iter(events), &mut scratch);
-        for event in events {
-            engine.matches(event, &mut scratch, &mut found);
-            naive.matches(event, &mut Scratch::default(), &mut expected);
-            found.sort_unstable();
-            assert_eq!(found, expected, "{event:?}");
-            total += found.len();
-        }
+        assert!(checked.index.should_prefetch_events(&checked.scratch));
+        checked.index.prefetch_events(&Vec::from_iter(events), &mut checked.scratch);
+        total += events.iter().map(|event| checked.matches(event).len()).sum::<usize>();
     }
     assert!(total > 2_000, "{total}");
 }
@@ -576,7 +500,7 @@ fn names_that_come_and_go_are_sifted_rightly() {
     for newest in 0..names.len() {
         engine.insert(SubscriptionId(newest as u64), Owner(0), &filter([equal(&names[newest], 1)]));
         let oldest = newest.saturating_sub(5);
-        oldest.checked_sub(1).into_iter().for_each(|gone| assert!(engine.remove(SubscriptionId(gone as u64))));
+        assert!(oldest == 0 || engine.remove(SubscriptionId(oldest as u64 - 1)));
         for (number, name) in names.iter().enumerate() {
             engine.matches(&event([(&**name, 1)]), &mut scratch, &mut found);
             let expected = (oldest..=newest).contains(&number).then_some(SubscriptionId(number as u64));

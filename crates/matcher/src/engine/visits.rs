@@ -62,7 +62,8 @@ impl<'a> Visits<'a> {
     pub(super) fn add(
         &mut self,
         block: &'a Block,
-        (probes, deciding): ([Probe; MOST_COLUMNS], Range<u8>),
+        probes: [Probe; MOST_COLUMNS],
+        deciding: Range<u8>,
         is_sure: bool,
         reading: &mut Reading,
     ) {

@@ -1,8 +1,8 @@
 //! Values where something ends: integers that are no f64, infinities, zeros, the first and last times, strings that differ only at
 //! their ends. Every operator meets every pair of them.
 
+use crate::checked::CheckedIndex;
 use enroute_filter::{Comparison, Conjunction, Constraint, Event, Filter, Test, Timestamp, Value};
-use enroute_matcher::{Enindex, Owner, Scratch, SubscriptionId};
 
 const COMPARISONS: [Comparison; 6] =
     [Comparison::Eq, Comparison::Ne, Comparison::Lt, Comparison::Le, Comparison::Gt, Comparison::Ge];
@@ -115,23 +115,17 @@ fn event(value: &Value) -> Event {
 /// Puts every test in one engine, and asks about every value.
 fn every_test_meets_every_value(values: &[Value]) {
     let tests = tests(values);
-    let (mut engine, mut scratch, mut found) = (Enindex::new(), Scratch::default(), Vec::new());
+    let mut checked = CheckedIndex::default();
     let filter =
         |test: &Test| Conjunction::new([Constraint::new("a", test.clone())]).map_or_else(Filter::never, Filter::from);
     let filters: Vec<Filter> = tests.iter().map(filter).collect();
     // Inserting twice makes the second half through lenses of what the first half asked for and events had.
     for round in 0..2 {
         for (id, filter) in (round * filters.len() as u64..).zip(&filters) {
-            assert!(engine.insert(SubscriptionId(id), Owner(0), filter));
+            assert!(checked.insert(id, 0, filter));
         }
         for value in values.iter().chain(&[Value::Float(f64::NAN), Value::Bool(true)]) {
-            let event = event(value);
-            engine.matches(&event, &mut scratch, &mut found);
-            found.sort_unstable();
-            let all = (0..=round).flat_map(|_| &filters);
-            let expected: Vec<SubscriptionId> =
-                all.zip(0..).filter(|(filter, _)| filter.matches(&event)).map(|(_, id)| SubscriptionId(id)).collect();
-            assert_eq!(found, expected, "{value:?}");
+            checked.matches(&event(value));
         }
     }
 }
@@ -161,22 +155,16 @@ fn names_at_their_ends() {
         [format!("{cut}\0"), cut, name.to_owned(), format!("{name}\0"), format!("{name}y"), format!("{name}z")]
     });
     let names: Vec<String> = names.into_iter().chain(longer).collect();
-    let (mut engine, mut scratch) = (Enindex::new(), Scratch::default());
-    let ids = |engine: &Enindex, scratch: &mut Scratch, name: &str| {
-        let mut ids = Vec::new();
-        let event = Event::builder().attribute(name, 1).payload(b"payload".as_slice());
-        engine.matches(&event.build().expect("short"), scratch, &mut ids);
-        ids
-    };
-    for (number, name) in (0..).zip(&names) {
-        assert_eq!(ids(&engine, &mut scratch, name), [], "{name:?} is not there yet");
+    let mut checked = CheckedIndex::default();
+    let event = |name: &str| Event::builder().attribute(name, 1).payload(b"payload".as_slice()).build().expect("short");
+    for (id, name) in (0..).zip(&names) {
+        assert!(checked.matches(&event(name)).is_empty(), "{name:?} is not there yet");
         let present = Constraint::new(name.as_str(), Test::Present);
-        let filter = Conjunction::new([present]).expect("not empty").into();
-        assert!(engine.insert(SubscriptionId(number), Owner(1), &filter));
+        assert!(checked.insert(id, 1, &Conjunction::new([present]).expect("not empty").into()));
     }
-    for (number, name) in (0..).zip(&names) {
-        assert_eq!(ids(&engine, &mut scratch, name), [SubscriptionId(number)], "{name:?}");
-        assert!(engine.remove(SubscriptionId(number)));
-        assert_eq!(ids(&engine, &mut scratch, name), [], "{name:?} is no longer there");
+    for (id, name) in (0..).zip(&names) {
+        assert_eq!(checked.matches(&event(name)), [id], "{name:?}");
+        assert!(checked.remove(id));
+        assert!(checked.matches(&event(name)).is_empty(), "{name:?} is no longer there");
     }
 }

@@ -1,56 +1,17 @@
-//! The table of named cases, crossed with every engine.
+//! The table of named cases in `testdata/cases.txt`.
 
-use crate::engine::engines;
-use enroute_filter::{Event, Filter, JsonReader};
-use enroute_matcher::{Owner, Scratch, SubscriptionId};
-
-struct Case {
-    name: &'static str,
-    filter: Filter,
-    event: Event,
-    matches: bool,
-}
-
-fn cases() -> Vec<Case> {
-    let reader = JsonReader { times: vec!["t".into()], ..JsonReader::default() };
-    let lines = include_str!("../../testdata/cases.txt").lines();
-    let case = |line: &'static str| {
-        let (name, case) = line.split_once(": ").unwrap_or_else(|| panic!("no name: {line}"));
-        let [filter, event, answer] = case.split(" => ").collect::<Vec<_>>()[..] else { panic!("three parts: {line}") };
-        Case {
-            name,
-            filter: Filter::parse(filter).unwrap_or_else(|error| panic!("{line}: {error}")),
-            event: reader.read(event).unwrap_or_else(|error| panic!("{line}: {error}")).0,
-            matches: match answer {
-                "yes" => true,
-                "no" => false,
-                other => panic!("yes or no, not {other}: {line}"),
-            },
-        }
-    };
-    lines.filter(|line| !line.is_empty() && !line.starts_with('#')).map(case).collect()
-}
+use crate::checked::CheckedIndex;
+use enroute_testkit::match_cases;
 
 #[test]
-fn every_engine_answers_every_case() {
-    let cases = cases();
-    assert!(cases.len() > 100);
-    let mut scratch = Scratch::default();
-    let mut ids = Vec::new();
-    for mut engine in engines() {
-        for Case { name, filter, event, matches } in &cases {
-            engine.insert(SubscriptionId(0), Owner(0), filter);
-            engine.matches(event, &mut scratch, &mut ids);
-            assert_eq!(!ids.is_empty(), *matches, "{name}, alone: {}", engine.name());
-            engine.remove(SubscriptionId(0));
-        }
-        for (id, case) in cases.iter().enumerate() {
-            engine.insert(SubscriptionId(id as u64), Owner(id as u64), &case.filter);
-        }
-        for (id, case) in cases.iter().enumerate() {
-            engine.matches(&case.event, &mut scratch, &mut ids);
-            let found = ids.contains(&SubscriptionId(id as u64));
-            assert_eq!(found, case.matches, "{}, among all: {}", case.name, engine.name());
-        }
+fn both_engines_answer_every_case() {
+    let (cases, mut alone, mut together) = (match_cases(), CheckedIndex::default(), CheckedIndex::default());
+    for (id, case) in (0..).zip(&cases) {
+        assert!(alone.insert(0, 0, &case.filter) && together.insert(id, id, &case.filter));
+        assert_eq!(alone.matches(&case.event) == [0], case.matches, "{}, alone", case.name);
+        assert!(alone.remove(0));
+    }
+    for (id, case) in (0..).zip(&cases) {
+        assert_eq!(together.matches(&case.event).contains(&id), case.matches, "{}, among all", case.name);
     }
 }

@@ -1,47 +1,33 @@
 //! Thousands of subscriptions against the naive scan.
 
-use crate::chance::Random;
+use crate::checked::CheckedIndex;
 use crate::workloads::{BOXES, QUOTES, SPARSE, Workload, ZIPF};
-use enroute_matcher::{Enindex, NaiveScan, Owner, Scratch, SubscriptionId};
+use enroute_matcher::Enindex;
+use enroute_testkit::Random;
 
 /// Some ids are too long to stand beside columns, and some of these look like what stands there for a group or a row.
-fn id_of(number: u64) -> SubscriptionId {
-    SubscriptionId(number | [1 << 32, 0, 1 << 30, 0, 1 << 31, 0, 1 << 29][number as usize % 7])
+fn id_of(number: u64) -> u64 {
+    number | [1 << 32, 0, 1 << 30, 0, 1 << 31, 0, 1 << 29][number as usize % 7]
 }
 
 /// Inserts, removes and matches on both engines; says how many matches there were.
 fn compare(workload: Workload, count: u64) -> usize {
-    let mut random = Random(count);
-    let (mut engine, mut naive) = (Enindex::new(), NaiveScan::new());
-    let mut scratch = Scratch::default();
-    let (mut found, mut expected, mut total) = (Vec::new(), Vec::new(), 0);
-    let (mut owners, mut expected_owners) = (Vec::new(), Vec::new());
+    let (mut random, mut checked, mut total) = (Random(count), CheckedIndex::default(), 0);
     for step in 0..3 * count {
         let id = id_of(random.below(count));
-        let owner = Owner(id.0 % 500);
         if step < count || random.below(2) == 0 {
-            let filter = (workload.filter)(&mut random);
-            assert_eq!(engine.insert(id, owner, &filter), naive.insert(id, owner, &filter));
+            checked.insert(id, id % 500, &(workload.filter)(&mut random));
         } else {
-            assert_eq!(engine.remove(id), naive.remove(id));
+            checked.remove(id);
         }
         if step % (count / 60) == 0 {
-            let event = (workload.event)(&mut random);
-            engine.matches(&event, &mut scratch, &mut found);
-            found.sort_unstable();
-            naive.matches(&event, &mut scratch, &mut expected);
-            assert_eq!(found, expected, "after {step} updates, {event:?}");
-            engine.interested(&event, &mut scratch, &mut owners);
-            naive.interested(&event, &mut scratch, &mut expected_owners);
-            assert_eq!(owners, expected_owners);
-            total += found.len();
+            total += checked.matches(&(workload.event)(&mut random)).len();
         }
     }
-    assert_eq!(engine.len(), naive.len());
     for id in 0..count {
-        assert_eq!(engine.remove(id_of(id)), naive.remove(id_of(id)));
+        checked.remove(id_of(id));
     }
-    assert_eq!(engine.memory_usage(), Enindex::new().memory_usage());
+    assert_eq!(checked.index.memory_usage(), Enindex::new().memory_usage());
     total
 }
 

@@ -1,10 +1,8 @@
 //! All engines against the naive scan, and against a table of named cases; and what they take.
 
-mod allocation;
 mod boundaries;
 mod cases;
-mod chance;
-mod engine;
+mod checked;
 mod formulas;
 mod inputs;
 mod large;

@@ -1,9 +1,12 @@
 //! What an engine takes, as an allocator counts it: next to nothing when it is empty, and no more for having been used long.
 
-use crate::allocation::{asked, held};
-use crate::chance::{Random, seed};
 use crate::workloads::{BOXES, QUOTES, Workload, ZIPF};
 use enroute_matcher::{Enindex, Owner, Scratch, SubscriptionId};
+use enroute_testkit::allocation::{CountingAllocator, live_bytes, total_bytes};
+use enroute_testkit::{Random, seed};
+
+#[global_allocator]
+static ALLOCATOR: CountingAllocator = CountingAllocator::PER_THREAD;
 
 /// What an empty engine may take, itself included.
 const EMPTY: usize = 4096;
@@ -29,7 +32,7 @@ struct Churn {
 impl Churn {
     fn new(workload: Workload, seed: u64) -> Churn {
         let live = Vec::with_capacity(SUBSCRIPTIONS);
-        let held_before = held();
+        let held_before = live_bytes();
         let (engine, scratch) = (Enindex::new(), Scratch::default());
         Churn { workload, random: Random(seed), live, next: 0, held_before, engine, scratch }
     }
@@ -50,7 +53,7 @@ impl Churn {
     fn taken_and_said(&mut self) -> [usize; 2] {
         // What matching needs is not the engine's.
         self.scratch = Scratch::default();
-        let taken = usize::try_from(held() - self.held_before).expect("no more is given back than was taken");
+        let taken = usize::try_from(live_bytes() - self.held_before).expect("no more is given back than was taken");
         [taken, self.engine.memory_usage()]
     }
 
@@ -102,14 +105,14 @@ fn asks_for_little_at_once(workload: Workload) {
     let mut churn = Churn::new(workload, seed);
     for number in 0..5 * SUBSCRIPTIONS {
         let (id, filter) = (SubscriptionId(number as u64), (churn.workload.filter)(&mut churn.random));
-        let before = asked();
+        let before = total_bytes();
         assert!(churn.engine.insert(id, Owner(0), &filter));
-        assert!(asked() - before <= AT_ONCE, "seed {seed}: insert {number} asks for {}", asked() - before);
+        assert!(total_bytes() - before <= AT_ONCE, "seed {seed}: insert {number} asks for {}", total_bytes() - before);
     }
     for number in 0..5 * SUBSCRIPTIONS {
-        let before = asked();
+        let before = total_bytes();
         assert!(churn.engine.remove(SubscriptionId(number as u64)));
-        assert!(asked() - before <= AT_ONCE, "seed {seed}: removal {number} asks for {}", asked() - before);
+        assert!(total_bytes() - before <= AT_ONCE, "seed {seed}: removal {number} asks for {}", total_bytes() - before);
     }
 }
 
@@ -122,9 +125,9 @@ fn no_update_asks_for_much_at_once() {
 
 #[test]
 fn an_empty_engine_is_small() {
-    let before = held();
+    let before = live_bytes();
     let engine = Box::new(Enindex::new());
-    let taken = (held() - before) as usize;
+    let taken = (live_bytes() - before) as usize;
     assert!(taken <= EMPTY, "{taken}");
     assert_eq!(taken, size_of::<Enindex>() + engine.memory_usage());
 }

@@ -4,9 +4,9 @@
 //! predicates is taken from earlier ones, so that entries are shared; values drift, so that generations of lenses follow
 //! each other, and entries come and go while one takes over from the one before.
 
-use crate::chance::{Random, seed};
 use enroute_filter::{Comparison, Conjunction, Constraint, Event, Filter, Limits, Test, Timestamp, Value};
 use enroute_matcher::{Enindex, Owner, Scratch, SubscriptionId};
+use enroute_testkit::{Random, seed};
 use std::collections::{BTreeMap, BTreeSet};
 
 const STREAMS: u64 = 40;

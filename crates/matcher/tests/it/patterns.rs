@@ -1,8 +1,8 @@
 //! Twelve thousand LIKE filters, most of which something hits.
 
-use crate::chance::{Random, seed};
+use crate::checked::CheckedIndex;
 use enroute_filter::{Comparison, Conjunction, Constraint, Event, Filter, Test};
-use enroute_matcher::{Enindex, Owner, Scratch, SubscriptionId};
+use enroute_testkit::{Random, seed};
 
 const FILTERS: u64 = 12_000;
 const EVENTS: usize = 120;
@@ -88,35 +88,18 @@ fn twelve_thousand_like_filters() {
     let seed = seed(11);
     let mut random = Random(seed);
     let patterns: Vec<String> = (0..FILTERS).map(|_| pattern(&mut random)).collect();
-    let mut filters: Vec<Option<Filter>> = patterns.iter().map(|pattern| Some(filter(pattern, &mut random))).collect();
-    let (mut engine, mut scratch, mut found) = (Enindex::new(), Scratch::default(), Vec::new());
-    for (id, filter) in (0..).zip(&filters) {
-        assert!(engine.insert(SubscriptionId(id), Owner(id % 9), filter.as_ref().expect("none was removed yet")));
+    let mut checked = CheckedIndex::default();
+    for (id, pattern) in (0..).zip(&patterns) {
+        assert!(checked.insert(id, id % 9, &filter(pattern, &mut random)));
     }
     for round in 0..3 {
-        let mut matches = 0;
-        for _ in 0..EVENTS {
-            let event = event(&patterns, &mut random);
-            let matching = filters.iter().map(|filter| filter.as_ref().is_some_and(|filter| filter.matches(&event)));
-            let expected: Vec<SubscriptionId> =
-                matching.zip(0..).filter(|(matches, _)| *matches).map(|(_, id)| SubscriptionId(id)).collect();
-            engine.matches(&event, &mut scratch, &mut found);
-            found.sort_unstable();
-            assert_eq!(found, expected, "seed {seed}, round {round}, {event:?}");
-            matches += found.len();
-        }
+        let matches: usize = (0..EVENTS).map(|_| checked.matches(&event(&patterns, &mut random)).len()).sum();
         assert!(matches > 100 * EVENTS, "seed {seed}, round {round}: {matches}");
-        // Half are removed, then half of what was removed comes back.
-        for (id, filter) in (0..).zip(&mut filters) {
-            match round {
-                0 if random.below(2) == 0 => {
-                    assert!(filter.take().is_some() && engine.remove(SubscriptionId(id)));
-                }
-                1 if filter.is_none() && random.below(2) == 0 => {
-                    let new = self::filter(&patterns[id as usize], &mut random);
-                    assert!(engine.insert(SubscriptionId(id), Owner(0), &new));
-                    *filter = Some(new);
-                }
+        // Half of the filters are removed, and then half of those return.
+        for (id, pattern) in (0..).zip(&patterns) {
+            match (round, random.below(2)) {
+                (0, 0) => assert!(checked.remove(id)),
+                (1, 0) => _ = checked.insert(id, 0, &filter(pattern, &mut random)),
                 _ => {}
             }
         }

@@ -1,40 +1,12 @@
 //! Much of one kind: long strings, long lists of one shape, large sets, wide and deep disjunctions.
 
-use crate::chance::Random;
+use crate::checked::CheckedIndex;
 use enroute_filter::{Comparison, Conjunction, Constraint, Event, Filter, Limit, Limits, Test, Value};
-use enroute_matcher::{Enindex, NaiveScan, Owner, Scratch, SubscriptionId};
+use enroute_testkit::Random;
 
-/// An engine beside the scan.
-#[derive(Default)]
-struct Pair {
-    engine: Enindex,
-    naive: NaiveScan,
-    scratch: Scratch,
-}
-
-impl Pair {
-    fn insert(&mut self, id: u64, filter: &Filter) {
-        assert!(self.engine.insert(SubscriptionId(id), Owner(id % 7), filter));
-        assert!(self.naive.insert(SubscriptionId(id), Owner(id % 7), filter));
-    }
-
-    fn remove(&mut self, id: u64) {
-        assert!(self.engine.remove(SubscriptionId(id)) && self.naive.remove(SubscriptionId(id)));
-    }
-
-    /// How many subscriptions the event matches.
-    fn compare(&mut self, event: &Event) -> usize {
-        let (mut ids, mut expected_ids) = (Vec::new(), Vec::new());
-        self.engine.matches(event, &mut self.scratch, &mut ids);
-        ids.sort_unstable();
-        self.naive.matches(event, &mut self.scratch, &mut expected_ids);
-        assert_eq!(ids, expected_ids, "{event:?}");
-        let (mut owners, mut expected_owners) = (Vec::new(), Vec::new());
-        self.engine.interested(event, &mut self.scratch, &mut owners);
-        self.naive.interested(event, &mut self.scratch, &mut expected_owners);
-        assert_eq!(owners, expected_owners, "{event:?}");
-        ids.len()
-    }
+/// Inserts a new subscription for one of seven owners.
+fn insert(checked: &mut CheckedIndex, id: u64, filter: &Filter) {
+    assert!(checked.insert(id, id % 7, filter));
 }
 
 fn event(value: &Value) -> Event {
@@ -43,7 +15,7 @@ fn event(value: &Value) -> Event {
 
 #[test]
 fn strings_as_long_as_events_may_be() {
-    let mut pair = Pair::default();
+    let mut checked = CheckedIndex::default();
     let long = "lorem ".repeat(10_900);
     let texts = [long.clone(), format!("{long}a"), format!("{long}b"), format!("b{long}")];
     let tests = |text: &str| {
@@ -55,19 +27,23 @@ fn strings_as_long_as_events_may_be() {
     };
     let tests: Vec<Test> = texts.iter().flat_map(|text| tests(text)).collect();
     for (id, test) in (0..).zip(&tests) {
-        pair.insert(id, &Conjunction::new([Constraint::new("a", test.clone())]).expect("none is empty").into());
+        insert(
+            &mut checked,
+            id,
+            &Conjunction::new([Constraint::new("a", test.clone())]).expect("none is empty").into(),
+        );
     }
-    let matches: usize = texts.iter().map(|text| pair.compare(&event(&Value::from(text.as_str())))).sum();
+    let matches: usize = texts.iter().map(|text| checked.matches(&event(&Value::from(text.as_str()))).len()).sum();
     assert!(matches > tests.len(), "{matches}");
-    (0..tests.len() as u64).step_by(2).for_each(|id| pair.remove(id));
-    texts.iter().for_each(|text| assert!(pair.compare(&event(&Value::from(text.as_str()))) > 0));
+    (0..tests.len() as u64).step_by(2).for_each(|id| assert!(checked.remove(id)));
+    texts.iter().for_each(|text| assert!(!checked.matches(&event(&Value::from(text.as_str()))).is_empty()));
 }
 
 /// One symbol, one shape: more than fit into one block of columns, by and by fewer again.
 #[test]
 fn thousands_of_one_shape_under_one_key() {
     let mut random = Random(5);
-    let mut pair = Pair::default();
+    let mut checked = CheckedIndex::default();
     let quote = |random: &mut Random| {
         let event = Event::builder().attribute("symbol", "X").attribute("price", random.below(1_000) as i64);
         event.attribute("lot", random.below(50) as i64).build().expect("short")
@@ -85,20 +61,20 @@ fn thousands_of_one_shape_under_one_key() {
     let mut next = 0;
     for most in [300, 3_300, 1_000, 2_100, 1_030, 3] {
         while live.len() < most {
-            pair.insert(next, &filter(&mut random));
+            insert(&mut checked, next, &filter(&mut random));
             live.push(next);
             next += 1;
         }
         while live.len() > most {
-            pair.remove(live.swap_remove(random.below(live.len() as u64) as usize));
+            assert!(checked.remove(live.swap_remove(random.below(live.len() as u64) as usize)));
         }
         // Other symbols are far more frequent, so that this one becomes the key, and not a price.
         for number in 0..2_000 {
             let event = Event::builder().attribute("symbol", format!("Y{number}")).attribute("price", number);
             let event = event.attribute("lot", 50).build().expect("short");
-            pair.engine.matches(&event, &mut pair.scratch, &mut Vec::new());
+            checked.observe(&event);
         }
-        let matches: usize = (0..40).map(|_| pair.compare(&quote(&mut random))).sum();
+        let matches: usize = (0..40).map(|_| checked.matches(&quote(&mut random)).len()).sum();
         assert!(most < 100 || matches > most, "{matches} of {most}");
     }
 }
@@ -106,22 +82,22 @@ fn thousands_of_one_shape_under_one_key() {
 /// Entries that come when their list has a group of their shape, each a little beyond all that were there before.
 #[test]
 fn a_list_is_looked_into_wherever_its_group_has_grown_to() {
-    let mut pair = Pair::default();
-    let insert = |pair: &mut Pair, id: u64, symbol: &str, price: Test| {
+    let mut checked = CheckedIndex::default();
+    let quote = |checked: &mut CheckedIndex, id: u64, symbol: &str, price: Test| {
         let constraints = [Constraint::compare("symbol", Comparison::Eq, symbol), Constraint::new("price", price)];
-        pair.insert(id, &Conjunction::new(constraints).expect("none is empty").into());
+        insert(checked, id, &Conjunction::new(constraints).expect("none is empty").into());
     };
     // So many symbols that these are the keys, and limits that tell how prices are spread.
     for id in 1_000..1_600 {
-        insert(&mut pair, id, &format!("Y{id}"), Test::compare(Comparison::Ge, (id * 7_919 % 10_000) as i64));
+        quote(&mut checked, id, &format!("Y{id}"), Test::compare(Comparison::Ge, (id * 7_919 % 10_000) as i64));
     }
     for id in 0..200 {
         // Upwards, then downwards.
         let step = 40 * (id as i64 % 100 + 1);
         let (low, high, newest) = if id < 100 { (step - 300, step, step) } else { (-step, 300 - step, -step) };
-        insert(&mut pair, id, "X", Test::between(5_000 + low, 5_000 + high));
+        quote(&mut checked, id, "X", Test::between(5_000 + low, 5_000 + high));
         let event = Event::builder().attribute("symbol", "X").attribute("price", 5_000 + newest);
-        assert!(pair.compare(&event.build().expect("short")) > 0);
+        assert!(!checked.matches(&event.build().expect("short")).is_empty());
     }
 }
 
@@ -131,7 +107,7 @@ fn thousands_in_bitmaps_while_attributes_come_and_go() {
     const SUBSCRIPTIONS: u64 = 9_000;
     const LATE: u64 = 600;
     let mut random = Random(10);
-    let mut pair = Pair::default();
+    let mut checked = CheckedIndex::default();
     // Wide ranges on half of eight attributes: no key is worth while, and no shape frequent.
     let wide = |kind: &str, random: &mut Random| {
         let constraints = (0..8).filter_map(|number| {
@@ -149,29 +125,29 @@ fn thousands_in_bitmaps_while_attributes_come_and_go() {
         point.build().expect("short")
     };
     let mut early: Vec<u64> = (0..SUBSCRIPTIONS).collect();
-    early.iter().for_each(|&id| pair.insert(id, &wide("early", &mut random)));
+    early.iter().for_each(|&id| insert(&mut checked, id, &wide("early", &mut random)));
     // Some of the late attributes stay, so that it is known that all events have them.
-    (SUBSCRIPTIONS..SUBSCRIPTIONS + 20).for_each(|id| pair.insert(id, &wide("late", &mut random)));
+    (SUBSCRIPTIONS..SUBSCRIPTIONS + 20).for_each(|id| insert(&mut checked, id, &wide("late", &mut random)));
     for _ in 0..2_000 {
-        pair.engine.matches(&point(&mut random), &mut pair.scratch, &mut Vec::new());
+        checked.observe(&point(&mut random));
     }
     let mut next = SUBSCRIPTIONS + 20;
     let mut matches = 0;
     // In some of the rounds the late ones come after all others have been placed anew.
     for _ in 0..16 {
         for id in next..next + LATE {
-            pair.insert(id, &wide("late", &mut random));
+            insert(&mut checked, id, &wide("late", &mut random));
         }
         for step in 0..LATE {
-            pair.remove(early.swap_remove(random.below(early.len() as u64) as usize));
+            assert!(checked.remove(early.swap_remove(random.below(early.len() as u64) as usize)));
             if step % 100 == 0 {
-                matches += pair.compare(&point(&mut random));
+                matches += checked.matches(&point(&mut random)).len();
             }
         }
-        (next..next + LATE).for_each(|id| pair.remove(id));
+        (next..next + LATE).for_each(|id| assert!(checked.remove(id)));
         next += LATE;
         for id in next..next + LATE {
-            pair.insert(id, &wide("early", &mut random));
+            insert(&mut checked, id, &wide("early", &mut random));
             early.push(id);
         }
         next += LATE;
@@ -182,7 +158,7 @@ fn thousands_in_bitmaps_while_attributes_come_and_go() {
 #[test]
 fn sets_of_more_words_than_a_mask_has_bits() {
     let mut random = Random(6);
-    let mut pair = Pair::default();
+    let mut checked = CheckedIndex::default();
     let word = |number: u64| Value::from(format!("w{number}").as_str());
     let filter = |id: u64, random: &mut Random| {
         let values: Vec<Value> = match id % 3 {
@@ -195,15 +171,15 @@ fn sets_of_more_words_than_a_mask_has_bits() {
         let test = if random.below(4) == 0 { Test::none_of(values) } else { Test::one_of(values) };
         Filter::from(Conjunction::new([Constraint::new("a", test)]).expect("none is empty"))
     };
-    (0..400).for_each(|id| pair.insert(id, &filter(id, &mut random)));
+    (0..400).for_each(|id| insert(&mut checked, id, &filter(id, &mut random)));
     let mut matches = 0;
     for round in 0..400 {
-        matches += pair.compare(&event(&word(random.below(401))));
-        matches += pair.compare(&event(&Value::Int(random.below(401) as i64)));
+        matches += checked.matches(&event(&word(random.below(401)))).len();
+        matches += checked.matches(&event(&Value::Int(random.below(401) as i64))).len();
         // Codes become free and are given to other words.
-        pair.remove(round);
+        assert!(checked.remove(round));
         if round % 4 > 0 {
-            pair.insert(400 + round, &filter(round, &mut random));
+            insert(&mut checked, 400 + round, &filter(round, &mut random));
         }
     }
     assert!(matches > 20_000, "{matches}");
@@ -212,7 +188,7 @@ fn sets_of_more_words_than_a_mask_has_bits() {
 #[test]
 fn as_many_conjunctions_as_a_filter_may_have() {
     let mut random = Random(7);
-    let mut pair = Pair::default();
+    let mut checked = CheckedIndex::default();
     let most = Limits::default().maximum(Limit::Conjunctions) as i64;
     for id in 0..60 {
         let count = [most, 129, 128, 2][id as usize % 4];
@@ -226,7 +202,7 @@ fn as_many_conjunctions_as_a_filter_may_have() {
         });
         let filter = Filter::any_of(conjunctions.collect::<Vec<_>>(), &Limits::default()).expect("as many as may be");
         assert_eq!(filter.conjunctions().len(), count as usize);
-        pair.insert(id, &filter);
+        insert(&mut checked, id, &filter);
     }
     let mut matches = 0;
     for round in 0..200 {
@@ -234,9 +210,9 @@ fn as_many_conjunctions_as_a_filter_may_have() {
             .fold(Event::builder().attribute("a", random.below(3 * most as u64) as i64), |event, number| {
                 event.attribute(format!("b{number}"), random.below(400) as i64)
             });
-        matches += pair.compare(&event.build().expect("short"));
+        matches += checked.matches(&event.build().expect("short")).len();
         if round % 4 == 0 && round / 4 < 40 {
-            pair.remove(round / 4);
+            assert!(checked.remove(round / 4));
         }
     }
     assert!(matches > 500, "{matches}");
@@ -244,7 +220,7 @@ fn as_many_conjunctions_as_a_filter_may_have() {
 
 #[test]
 fn disjunctions_as_deep_as_a_filter_may_be() {
-    let mut pair = Pair::default();
+    let mut checked = CheckedIndex::default();
     // One more level each, and-ed and or-ed in turn, so that nothing can be flattened.
     let deep = |levels: usize| {
         let start = "a = 0".to_owned();
@@ -254,25 +230,31 @@ fn disjunctions_as_deep_as_a_filter_may_be() {
         })
     };
     for (id, levels) in (0..).zip([0, 1, 2, 7, 20, 40, 63]) {
-        pair.insert(id, &Filter::parse(&deep(levels)).unwrap_or_else(|error| panic!("{levels} levels: {error}")));
+        insert(
+            &mut checked,
+            id,
+            &Filter::parse(&deep(levels)).unwrap_or_else(|error| panic!("{levels} levels: {error}")),
+        );
     }
     // A conjunction of disjunctions: each event has to satisfy each of the factors.
-    pair.insert(
-        100,
-        &Filter::parse("(a = 1 OR b1 = 1) AND (a = 2 OR b2 = 1) AND (a = 3 OR b3 = 1) AND (a = 4 OR b4 = 1)").unwrap(),
+    let factors = "(a = 1 OR b1 = 1) AND (a = 2 OR b2 = 1) AND (a = 3 OR b3 = 1) AND (a = 4 OR b4 = 1)";
+    insert(&mut checked, 100, &Filter::parse(factors).unwrap());
+    insert(
+        &mut checked,
+        101,
+        &Filter::parse("NOT ((a = 1 AND b1 = 1) OR (a = 2 AND NOT (b2 = 1 OR b3 = 1)))").unwrap(),
     );
-    pair.insert(101, &Filter::parse("NOT ((a = 1 AND b1 = 1) OR (a = 2 AND NOT (b2 = 1 OR b3 = 1)))").unwrap());
-    pair.insert(102, &Filter::always());
-    pair.insert(103, &Filter::never());
+    insert(&mut checked, 102, &Filter::always());
+    insert(&mut checked, 103, &Filter::never());
     let mut random = Random(8);
     let mut matches = 0;
     for _ in 0..500 {
         let event = (0..20).fold(Event::builder().attribute("a", random.below(5) as i64), |event, number| {
             if random.below(5) == 0 { event } else { event.attribute(format!("b{number}"), random.below(70) as i64) }
         });
-        matches += pair.compare(&event.build().expect("short"));
+        matches += checked.matches(&event.build().expect("short")).len();
     }
     assert!(matches > 1_000, "{matches}");
-    (0..7).chain(100..104).for_each(|id| pair.remove(id));
-    assert!(pair.engine.is_empty());
+    (0..7).chain(100..104).for_each(|id| assert!(checked.remove(id)));
+    assert!(checked.index.is_empty());
 }

@@ -1,9 +1,10 @@
 //! One engine, several threads, a scratch each.
 
-use crate::chance::Random;
+use crate::checked::CheckedIndex;
 use crate::workloads::{BOXES, QUOTES, Workload, ZIPF};
 use enroute_filter::Event;
 use enroute_matcher::{Enindex, NaiveScan, Owner, Scratch, SubscriptionId};
+use enroute_testkit::Random;
 use std::thread;
 
 const SUBSCRIPTIONS: u64 = 4_000;
@@ -30,33 +31,31 @@ fn answer(engine: &Enindex, event: &Event, scratch: &mut Scratch) -> Answer {
 /// All threads ask about all events, each from another one on; between the rounds entries are placed by what they saw.
 fn threads_find_the_same(workload: Workload) {
     let mut random = Random(9);
-    let (mut engine, mut naive) = (Enindex::new(), NaiveScan::new());
+    let mut checked = CheckedIndex::default();
     let events: Vec<Event> = (0..EVENTS).map(|_| (workload.event)(&mut random)).collect();
     for round in 0..3 {
         for id in 0..SUBSCRIPTIONS {
-            let (id, filter) = (SubscriptionId(round * SUBSCRIPTIONS + id), (workload.filter)(&mut random));
-            assert!(engine.insert(id, Owner(id.0 % 400), &filter) && naive.insert(id, Owner(id.0 % 400), &filter));
-            if round > 0 {
-                let old = SubscriptionId(id.0 - SUBSCRIPTIONS);
-                assert!(engine.remove(old) && naive.remove(old));
-            }
+            let id = round * SUBSCRIPTIONS + id;
+            assert!(checked.insert(id, id % 400, &(workload.filter)(&mut random)));
+            assert!(round == 0 || checked.remove(id - SUBSCRIPTIONS));
         }
         let mut scratch = Scratch::default();
-        let expected: Vec<Answer> = events.iter().map(|event| answer(&engine, event, &mut scratch)).collect();
-        for (event, (ids, owners)) in events.iter().zip(&expected).step_by(8) {
-            let (mut true_ids, mut true_owners) = (Vec::new(), Vec::new());
-            naive.matches(event, &mut scratch, &mut true_ids);
-            naive.interested(event, &mut scratch, &mut true_owners);
-            assert_eq!((ids, owners), (&true_ids, &true_owners));
+        let expected: Vec<Answer> = events.iter().map(|event| answer(&checked.index, event, &mut scratch)).collect();
+        for event in events.iter().step_by(8) {
+            checked.matches(event);
         }
-        let (engine, events, expected) = (&engine, &events, &expected);
+        let (engine, events, expected) = (&checked.index, &events, &expected);
         let ask = |first: usize| {
             let mut scratch = Scratch::default();
             for place in (0..5 * EVENTS).map(|step| (first * EVENTS / THREADS + step) % EVENTS) {
                 assert_eq!(answer(engine, &events[place], &mut scratch), expected[place], "{:?}", events[place]);
             }
         };
-        thread::scope(|scope| (0..THREADS).for_each(|first| drop(scope.spawn(move || ask(first)))));
+        thread::scope(|scope| {
+            for first in 0..THREADS {
+                scope.spawn(move || ask(first));
+            }
+        });
     }
 }
 

@@ -1,7 +1,7 @@
 //! Kinds of subscriptions and events at a size where lists become long, shapes frequent and bitmaps worth while.
 
-use crate::chance::Random;
 use enroute_filter::{Comparison, Conjunction, Constraint, Event, EventBuilder, Filter, Test, Value};
+use enroute_testkit::Random;
 
 /// Where filters and events come from.
 #[derive(Clone, Copy)]

@@ -15,13 +15,9 @@ fn probe_and_meaning(kind: u16, column: u16, position: u16) -> (Probe, impl Fn([
 
 #[test]
 fn all_variants_select_as_the_probes_say() {
-    let mut random = 1_u64;
-    let mut word = || {
-        random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        (random >> 48) as u16
-    };
+    let mut random = enroute_testkit::Random(1);
     // Few different positions, so that some stand at the ends of ranges.
-    let mut position = || [0, 1, 2, 3, 0x8000, 0x8002, u16::MAX - 1, u16::MAX][usize::from(word() % 8)];
+    let mut position = || *random.pick(&[0, 1, 2, 3, 0x8000, 0x8002, u16::MAX - 1, u16::MAX]);
     let (stride, mut selected) = (4, 0);
     let numbers: Vec<u32> = (100..).take(stride * LANES).collect();
     for round in 0..4_000 {
@@ -67,11 +63,8 @@ fn all_variants_take_the_same_ids() {
 
 #[test]
 fn all_variants_find_the_same_words() {
-    let mut random = 1_u64;
-    let mut next = |below: u64| {
-        random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        ((random >> 32) % below) as u32
-    };
+    let mut random = enroute_testkit::Random(1);
+    let mut next = |bound| random.below(bound) as u32;
     let cells: Vec<u8> = (0..40).map(|_| next(4) as u8 * 85).collect();
     for length in 0..200 {
         // The last three cells are there for what reads four at once.
