@@ -148,8 +148,12 @@ impl Forest {
         unwanted: impl IntoIterator<Item = (u64, &'a Conjunction)>,
     ) -> RootChange {
         let (effort, mut roots) = (Effort::default(), RootDifference::default());
-        wanted.into_iter().for_each(|(owner, it)| roots.apply(self.insert_with(owner, it, &effort)));
-        unwanted.into_iter().for_each(|(owner, it)| roots.apply(self.remove_with(owner, it, &effort)));
+        for (owner, it) in wanted {
+            roots.apply(self.insert_with(owner, it, &effort));
+        }
+        for (owner, it) in unwanted {
+            roots.apply(self.remove_with(owner, it, &effort));
+        }
         self.settle_with(&effort, &mut roots);
         roots.in_order_of_change()
     }
@@ -158,7 +162,9 @@ impl Forest {
     /// insertions, and never changes a result.
     pub fn prefetch(&mut self, conjunctions: &[&Conjunction]) {
         if self.len() >= CACHED {
-            conjunctions.iter().for_each(|conjunction| self.nodes.expect(conjunction));
+            for conjunction in conjunctions {
+                self.nodes.expect(conjunction);
+            }
         }
         if self.root_count >= CACHED && !cfg!(enroute_small) {
             self.index.expect(conjunctions);
@@ -439,8 +445,12 @@ impl RootDifference {
             (self.only, self.last) = (change, 1);
             return;
         }
-        change.added.into_iter().for_each(|root| self.add(root));
-        change.removed.into_iter().for_each(|root| self.remove(root));
+        for root in change.added {
+            self.add(root);
+        }
+        for root in change.removed {
+            self.remove(root);
+        }
     }
 
     /// Returns the net change.

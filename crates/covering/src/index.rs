@@ -266,8 +266,12 @@ impl RootIndex {
             }
             self.expected.push_back((conjunction.clone(), reading));
         }
-        searched.iter().for_each(|(users, _)| prefetch_all(users));
-        joined.iter().filter_map(|users| users.last()).for_each(prefetch);
+        for (users, _) in &searched {
+            prefetch_all(users);
+        }
+        for user in joined.iter().filter_map(|users| users.last()) {
+            prefetch(user);
+        }
         for (users, mine) in searched {
             self.records.sift(users, |theirs| (theirs & !mine == 0) | (mine & !theirs == 0));
         }

@@ -18,7 +18,11 @@ pub fn answer_all<T: Send>(
     // Each thread takes the next event: one may take a hundred times as long as another, and a thread may begin late.
     let left = Mutex::new(events.iter().zip(&mut answers));
     let next = || left.lock().unwrap_or_else(PoisonError::into_inner).next();
-    let work = |scratch: &mut Scratch| std::iter::from_fn(next).for_each(|(event, out)| answer(event, scratch, out));
+    let work = |scratch: &mut Scratch| {
+        while let Some((event, out)) = next() {
+            answer(event, scratch, out);
+        }
+    };
     if let Some((first, others)) = scratches.split_first_mut() {
         thread::scope(|scope| {
             for scratch in others {

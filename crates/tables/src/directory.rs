@@ -66,7 +66,9 @@ mod tests {
     fn numbers_that_share_a_hash_are_found_until_they_are_removed() {
         let find = |directory: &Directory, number| directory.find(number / 3, |other| other == number);
         let mut directory = Directory::default();
-        (0..1_200).for_each(|number| directory.insert(number / 3, number));
+        for number in 0..1_200 {
+            directory.insert(number / 3, number);
+        }
         for removed in 0..1_200 {
             assert!(directory.remove(removed / 3, removed) && !directory.remove(removed / 3, removed));
             assert!((0..1_200).all(|number| find(&directory, number) == (number > removed).then_some(number)));

@@ -89,7 +89,9 @@ impl<T: Item> Bucket<T> {
         if (self.count as usize + 1) * 2 > self.slots.len() {
             let slots = vec![T::VACANT; (2 * self.slots.len()).max(4)].into();
             let old = std::mem::replace(&mut self.slots, slots);
-            old.iter().filter(|item| **item != T::VACANT).for_each(|item| self.put(hash_of(item), *item));
+            for item in old.iter().filter(|item| **item != T::VACANT) {
+                self.put(hash_of(item), *item);
+            }
         }
         self.put(hash, item);
         self.count += 1;
@@ -234,7 +236,7 @@ mod tests {
             let all = table.all_if_few(16).map(|all| all.map(|item| item.0).collect::<BTreeSet<u32>>());
             assert_eq!(all, (number < 16).then(|| (0..=number).collect()));
         }
-        (1..1_000).for_each(|number| assert!(table.remove(hash(&(number, 0)), |item| item.0 == number, hash)));
+        assert!((1..1_000).all(|number| table.remove(hash(&(number, 0)), |item| item.0 == number, hash)));
         assert_eq!(table.all_if_few(16).map(Iterator::count), None);
     }
 
@@ -277,10 +279,12 @@ mod tests {
     fn buckets_are_split() {
         let hash = |item: &(u32, u32)| hash_number(item.0.into(), 7);
         let mut table = Flat::<(u32, u32)>::default();
-        (0..20_000).for_each(|number| table.insert(hash(&(number, 0)), (number, 0), hash));
+        for number in 0..20_000 {
+            table.insert(hash(&(number, 0)), (number, 0), hash);
+        }
         assert!(table.depth >= 5, "{}", table.depth);
         assert!((0..20_000).all(|number| table.find(hash(&(number, 0)), |item| item.0 == number).is_some()));
-        (0..20_000).for_each(|number| assert!(table.remove(hash(&(number, 0)), |item| item.0 == number, hash)));
+        assert!((0..20_000).all(|number| table.remove(hash(&(number, 0)), |item| item.0 == number, hash)));
         assert!(
             table
                 .buckets

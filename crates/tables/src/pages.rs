@@ -109,11 +109,13 @@ mod tests {
     #[test]
     fn values_get_the_numbers_that_were_foretold_and_keep_them() {
         let mut pages = Pages::default();
-        (0..3 * PAGE as u32).for_each(|number| assert_eq!(pages.insert(number), number));
-        (0..3 * PAGE as u32).step_by(2).for_each(|number| pages.vacate(number));
+        assert!((0..3 * PAGE as u32).all(|number| pages.insert(number) == number));
+        for number in (0..3 * PAGE as u32).step_by(2) {
+            pages.vacate(number);
+        }
         assert_eq!(pages.len(), 3 * PAGE / 2);
         let foretold: Vec<u32> = pages.next_numbers().take(2 * PAGE).collect();
-        foretold.into_iter().for_each(|number| assert_eq!(pages.insert(number), number));
+        assert!(foretold.into_iter().all(|number| pages.insert(number) == number));
         assert_eq!([pages.len(), pages.bound()], [7 * PAGE / 2; 2]);
         assert!(pages.iter().copied().eq(0..7 * PAGE as u32 / 2));
     }

@@ -115,7 +115,9 @@ impl Forest {
     pub(super) fn release(&mut self, id: NodeId, effort: &Effort) -> RootChange {
         let may_move = |child: &NodeId| effort.may_move(self.nodes.conjunction(*child));
         let children: Vec<NodeId> = self.nodes.children(id).take_while(may_move).collect();
-        children.iter().for_each(|&child| self.nodes.take(child));
+        for &child in &children {
+            self.nodes.take(child);
+        }
         let is_last = self.nodes.children(id).next().is_none();
         // If all went at once, then none of the children covers a root that was there beside the node.
         let is_first = !self.late.gone.remove(&id);
@@ -126,7 +128,9 @@ impl Forest {
         }
         let leaving = match self.nodes.parent(id) {
             Some(parent) => {
-                children.into_iter().for_each(|child| self.nodes.hang(child, parent));
+                for child in children {
+                    self.nodes.hang(child, parent);
+                }
                 if is_last {
                     self.nodes.take(id);
                 }

@@ -118,24 +118,32 @@ impl Records {
                 fitting &= fitting - 1;
             }
         }
-        rest.iter().filter(|user| fits(user.signature)).for_each(take);
+        for user in rest.iter().filter(|user| fits(user.signature)) {
+            take(user);
+        }
         ids
     }
 
     /// Numbers that order some roots as the keys of what they say of an attribute do, but for ties.
     pub(super) fn ranks(&self, users: &[User], attribute: u32) -> Vec<u64> {
-        users.iter().for_each(|user| self.prefetch(user.id));
+        for user in users {
+            self.prefetch(user.id);
+        }
         users.iter().map(|user| self.get(user.id).glance(attribute).1.outline.rank()).collect()
     }
 
     /// The keys of what some roots say of an attribute. In steps, each of which waits for the memory of all at a time.
     pub(super) fn keys(&self, users: &[User], attribute: u32, nodes: &Nodes) -> Vec<Key> {
         let records = || users.iter().map(|user| self.get(user.id));
-        records().for_each(|record| nodes.prefetch(record.node()));
+        for record in records() {
+            nodes.prefetch(record.node());
+        }
         let all: Vec<_> =
             records().map(|record| (nodes.conjunction(record.node()), record.glance(attribute).0)).collect();
         let tests: Vec<&Test> = all.iter().map(|&(it, place)| it.constraints()[place].test()).collect();
-        tests.iter().for_each(|test| prefetch(*test));
+        for test in &tests {
+            prefetch(*test);
+        }
         tests.into_iter().map(|test| key(&Span::of(test))).collect()
     }
 

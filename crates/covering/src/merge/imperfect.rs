@@ -112,13 +112,17 @@ impl Hulls {
     pub(crate) fn apply(&mut self, change: &RootChange) -> RootChange {
         let mut difference = RootDifference::default();
         for part in &change.added {
-            self.samples().for_each(|sample| sample.want(part));
+            for sample in self.samples() {
+                sample.want(part);
+            }
             self.parts.insert(Conjunction::clone(part), None);
             let change = self.forest.insert(PARTS, part);
             self.note(change, &mut difference);
         }
         for part in &change.removed {
-            self.samples().for_each(|sample| sample.unwant(part));
+            for sample in self.samples() {
+                sample.unwant(part);
+            }
             let change = self.forest.remove(PARTS, part);
             self.note(change, &mut difference);
             self.leave_hull(part, &mut difference);
@@ -134,8 +138,12 @@ impl Hulls {
 
     fn note(&mut self, change: RootChange, difference: &mut RootDifference) {
         for sample in self.samples() {
-            change.added.iter().for_each(|root| sample.announce(root));
-            change.removed.iter().for_each(|root| sample.withdraw(root));
+            for root in &change.added {
+                sample.announce(root);
+            }
+            for root in &change.removed {
+                sample.withdraw(root);
+            }
         }
         difference.apply(change);
     }

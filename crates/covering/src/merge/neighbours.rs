@@ -43,7 +43,9 @@ pub(crate) fn merge_neighbours(
     };
     let places = sorted.into_iter().enumerate().map(place).collect();
     let mut neighbours = Neighbours { places, lessons, checks, candidates: BinaryHeap::new() };
-    (0..count).for_each(|left| neighbours.propose(left));
+    for left in 0..count {
+        neighbours.propose(left);
+    }
     let is_checked = neighbours.merge(surplus);
     let hulls = neighbours.places.into_iter().filter(|place| place.made_of.len() > 1);
     Merged { hulls: hulls.map(|place| (place.conjunction, place.made_of)).collect(), is_checked }

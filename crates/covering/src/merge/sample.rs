@@ -71,22 +71,30 @@ impl Sample {
 
     /// Takes in that something is wanted now.
     pub(crate) fn want(&mut self, conjunction: &Conjunction) {
-        self.matched_by(conjunction).for_each(|sampled| sampled.wanted += 1);
+        for sampled in self.matched_by(conjunction) {
+            sampled.wanted += 1;
+        }
     }
 
     /// Takes in that something is no longer wanted.
     pub(crate) fn unwant(&mut self, conjunction: &Conjunction) {
-        self.matched_by(conjunction).for_each(|sampled| sampled.wanted -= 1);
+        for sampled in self.matched_by(conjunction) {
+            sampled.wanted -= 1;
+        }
     }
 
     /// Takes in that something is announced now.
     pub(crate) fn announce(&mut self, conjunction: &Conjunction) {
-        self.matched_by(conjunction).for_each(|sampled| sampled.announced += 1);
+        for sampled in self.matched_by(conjunction) {
+            sampled.announced += 1;
+        }
     }
 
     /// Takes in that something is no longer announced.
     pub(crate) fn withdraw(&mut self, conjunction: &Conjunction) {
-        self.matched_by(conjunction).for_each(|sampled| sampled.announced -= 1);
+        for sampled in self.matched_by(conjunction) {
+            sampled.announced -= 1;
+        }
     }
 
     fn matched_by(&mut self, conjunction: &Conjunction) -> impl Iterator<Item = &mut Sampled> {

@@ -53,12 +53,20 @@ impl Announcing {
         }
     }
 
+    fn observe_times(&mut self, times: usize, attributes: &[(&str, i64)]) {
+        for _ in 0..times {
+            self.observe(&event(attributes));
+        }
+    }
+
     fn insert(&mut self, text: &str) {
         self.change(&parsed(text), true);
     }
 
     fn insert_all(&mut self, texts: &[&str]) {
-        texts.iter().for_each(|text| self.insert(text));
+        for text in texts {
+            self.insert(text);
+        }
     }
 
     fn remove(&mut self, text: &str) {
@@ -274,9 +282,7 @@ fn nothing_is_merged_on_no_evidence() {
     announcing.insert_all(&FOUR);
     announcing.assert_announces(&FOUR);
     assert_eq!(announcing.merging.false_interest(), None);
-    for _ in 0..198 {
-        announcing.observe(&event(&[("e", 1)]));
-    }
+    announcing.observe_times(198, &[("e", 1)]);
     announcing.insert("e = 1 AND f = 1");
     announcing.assert_announces(&["a IN (1, 2) AND b IN (1, 2)", "c = 1 AND d = 1", "e = 1"]);
 }
@@ -285,19 +291,17 @@ fn nothing_is_merged_on_no_evidence() {
 fn evidence_is_acted_upon_though_nobody_subscribes_any_more() {
     let mut announcing = within(3, 0.1);
     announcing.insert_all(&FOUR);
-    (0..15).for_each(|_| announcing.observe(&event(&[("e", 1)])));
+    announcing.observe_times(15, &[("e", 1)]);
     announcing.assert_announces(&FOUR);
     // Ten of those that check are enough for a tenth; that many more are looked at when there are 32 in all.
-    (15..32).for_each(|_| announcing.observe(&event(&[("e", 1)])));
+    announcing.observe_times(32 - 15, &[("e", 1)]);
     announcing.assert_announces(&["a IN (1, 2) AND b IN (1, 2)", "c = 1 AND d = 1", "e = 1"]);
 }
 
 #[test]
 fn hulls_that_match_what_nobody_wants_are_not_made() {
     let mut announcing = within(3, 0.1);
-    for _ in 0..90 {
-        announcing.observe(&event(&[("a", 1), ("b", 2)]));
-    }
+    announcing.observe_times(90, &[("a", 1), ("b", 2)]);
     announcing.insert_all(&FOUR);
     // Not `a` with `b`; what else is merged has nothing in common.
     assert!(!announcing.announces(&event(&[("a", 1), ("b", 2)])));
@@ -312,8 +316,12 @@ fn what_was_learnt_is_checked_with_other_events() {
     let mut announcing = within(10, 0.1);
     let unwanted = |index: i64| event(&[("a", index), ("b", index + 1)]);
     let (seen, others) = (0..4_000).partition::<Vec<i64>, _>(|index| index * 2_147_483_647 % 4 == 0);
-    seen.into_iter().for_each(|index| announcing.observe(&unwanted(index)));
-    (0..4_000).for_each(|value| announcing.insert(&format!("a = {value} AND b = {value}")));
+    for index in seen {
+        announcing.observe(&unwanted(index));
+    }
+    for value in 0..4_000 {
+        announcing.insert(&format!("a = {value} AND b = {value}"));
+    }
     let matched = others.iter().filter(|&&index| announcing.announces(&unwanted(index))).count();
     let share = matched as f64 / others.len() as f64;
     assert!((0.05..0.2).contains(&share), "{share}");
@@ -336,15 +344,11 @@ fn a_hull_ends_when_half_of_its_parts_are_gone() {
 #[test]
 fn a_hull_ends_when_it_matches_too_much_of_what_comes() {
     let mut announcing = within(1, 0.25);
-    for _ in 0..100 {
-        announcing.observe(&event(&[("a", 1), ("b", 1)]));
-    }
+    announcing.observe_times(100, &[("a", 1), ("b", 1)]);
     let parts = ["a = 1 AND b = 1", "a = 2 AND b = 2"];
     announcing.insert_all(&parts);
     announcing.assert_announces(&["a IN (1, 2) AND b IN (1, 2)"]);
-    for _ in 0..100 {
-        announcing.observe(&event(&[("a", 1), ("b", 2)]));
-    }
+    announcing.observe_times(100, &[("a", 1), ("b", 2)]);
     // No root has changed since.
     announcing.assert_announces(&parts);
     assert_eq!(announcing.merging.false_interest(), Some(0.0));

@@ -115,13 +115,18 @@ impl Block {
     /// Asks the processor for what adding an entry will need.
     pub(super) fn prefetch_end(&self) {
         let lane = self.len().min(self.capacity() - 1);
-        [lane, self.row_at(lane)].iter().for_each(|&at| prefetch(&self.numbers[at]));
-        self.words.chunks(self.capacity()).for_each(|column| prefetch(&column[lane]));
+        prefetch(&self.numbers[lane]);
+        prefetch(&self.numbers[self.row_at(lane)]);
+        for column in self.words.chunks(self.capacity()) {
+            prefetch(&column[lane]);
+        }
     }
 
     /// Asks the processor for its first columns.
     pub(super) fn prefetch_columns(&self) {
-        self.words.chunks(self.capacity()).take(4).for_each(|column| prefetch_all(&column[..self.len()]));
+        for column in self.words.chunks(self.capacity()).take(4) {
+            prefetch_all(&column[..self.len()]);
+        }
     }
 
     /// Its entries, with [`Whose`] they are or else with their rows.

@@ -37,7 +37,9 @@ impl Bounds {
             line
         });
         let mut first = Line([u32::MAX; LINE]);
-        first.0.iter_mut().zip(lines.clone()).for_each(|(last, line)| *last = line.0[LINE - 1]);
+        for (last, line) in first.0.iter_mut().zip(lines.clone()) {
+            *last = line.0[LINE - 1];
+        }
         let first = (codes.len() > LINE).then_some(first);
         Bounds { count: codes.len(), lines: first.into_iter().chain(lines).collect() }
     }
@@ -68,7 +70,9 @@ impl Bounds {
     /// Asks the processor for what finding a place begins with.
     #[inline]
     pub(super) fn prefetch(&self) {
-        self.lines.first().into_iter().for_each(prefetch);
+        if let Some(line) = self.lines.first() {
+            prefetch(line);
+        }
     }
 
     pub(super) fn memory_usage(&self) -> usize {

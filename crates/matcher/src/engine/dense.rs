@@ -129,7 +129,9 @@ impl Dense {
     fn count_in(&mut self, cells: &Cells, more: i32) {
         self.count = self.count.wrapping_add_signed(more as isize);
         for (view, counts) in self.failing.iter_mut().enumerate() {
-            ones(cells.failing(view)).for_each(|bucket| counts[bucket] = counts[bucket].wrapping_add_signed(more));
+            for bucket in ones(cells.failing(view)) {
+                counts[bucket] = counts[bucket].wrapping_add_signed(more);
+            }
         }
     }
 

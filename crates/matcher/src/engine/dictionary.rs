@@ -48,7 +48,9 @@ impl<'a> Text<'a> {
 
     pub(super) fn of(bytes: &'a [u8]) -> Text<'a> {
         let mut head = [0; SHORT];
-        head.iter_mut().zip(bytes).for_each(|(to, from)| *to = *from);
+        for (to, from) in head.iter_mut().zip(bytes) {
+            *to = *from;
+        }
         Text::new(u64::from_le_bytes(head), bytes.len(), || bytes)
     }
 

@@ -34,7 +34,9 @@ impl Enindex {
             let constraints = filter.conjunctions().iter().flat_map(|conjunction| conjunction.constraints());
             words.extend(constraints.take(LOOKED_AT).filter_map(|constraint| self.word_of(constraint)));
         }
-        words.iter().for_each(|&(slot, text)| self.slots.prefetch_word(slot, text));
+        for &(slot, text) in &words {
+            self.slots.prefetch_word(slot, text);
+        }
         let key = |(slot, text)| Some(keys::equality(slot, self.slots.expect_word(slot, text)?));
         self.lists.expect(&words.into_iter().filter_map(key).collect::<Vec<_>>());
     }

@@ -105,7 +105,9 @@ impl Formulas {
     /// One use less of an outline.
     pub(super) fn release_outline(&mut self, number: u32, slots: &mut Slots) {
         if self.outlines.release(number) {
-            self.outlined[number].iter().for_each(|&attribute| slots.release_attribute(attribute));
+            for &attribute in &self.outlined[number] {
+                slots.release_attribute(attribute);
+            }
         }
     }
 

@@ -90,7 +90,9 @@ impl KeyCell {
         let posted = lens.posted.get_or_insert_with(|| Box::new([0; 256]));
         let (first, last) = self.cells();
         if posted[usize::from(first)] >> self.kind & 1 == 0 {
-            posted[usize::from(first)..=usize::from(last)].iter_mut().for_each(|kinds| *kinds |= 1 << self.kind);
+            for kinds in &mut posted[usize::from(first)..=usize::from(last)] {
+                *kinds |= 1 << self.kind;
+            }
         }
     }
 }

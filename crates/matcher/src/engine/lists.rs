@@ -307,24 +307,32 @@ impl Lists {
     /// Asks the processor for what posting under these keys will need. Each step is taken for all keys before the next one.
     pub(super) fn expect(&self, keys: &[u64]) {
         let lists = self.fetch(keys);
-        lists.iter().filter(|list| list.grouped == 0).for_each(|list| list.singles.prefetch_end());
+        for list in lists.iter().filter(|list| list.grouped == 0) {
+            list.singles.prefetch_end();
+        }
         fetch_groups(&lists).for_each(Group::prefetch_end);
     }
 
     /// As [`Lists::expect`], for scanning the lists.
     pub(super) fn expect_scans(&self, keys: &[u64]) {
         let lists = self.fetch(keys);
-        lists.iter().for_each(|list| list.singles.prefetch());
+        for list in &lists {
+            list.singles.prefetch();
+        }
         fetch_groups(&lists).for_each(Group::prefetch_columns);
     }
 
     /// The lists under some keys, which the processor is asked for.
     fn fetch(&self, keys: &[u64]) -> Vec<&List> {
-        keys.iter().for_each(|&key| self.postings.prefetch(self.hash(key)));
+        for &key in keys {
+            self.postings.prefetch(self.hash(key));
+        }
         let postings = keys.iter().filter_map(|&key| self.postings.find(self.hash(key), |posting| posting.key == key));
         let mut lists = Vec::with_capacity(keys.len());
         lists.extend(postings.filter(|posting| posting.list & INLINE == 0).map(|posting| &self.lists[posting.list]));
-        lists.iter().for_each(|list| prefetch::<List>(list));
+        for list in &lists {
+            prefetch::<List>(list);
+        }
         lists
     }
 
@@ -362,7 +370,9 @@ impl Lists {
 /// The groups of those lists that have few: of many, nobody knows yet which will be needed. The processor is asked for them and their blocks.
 fn fetch_groups<'a>(lists: &[&'a List]) -> impl Iterator<Item = &'a Group> {
     let groups = || lists.iter().filter(|list| list.groups.len() <= 2).map(|list| &list.groups);
-    groups().for_each(|groups| prefetch_all(groups));
+    for groups in groups() {
+        prefetch_all(groups);
+    }
     groups().flatten().for_each(Group::prefetch);
     groups().flatten()
 }

@@ -354,7 +354,9 @@ impl Enindex {
         }
         let has_variants = self.sets.formulas.variants.bound() > 0;
         let first = &reading.candidates[..reading.candidates.len().min(AHEAD)];
-        first.iter().for_each(|candidate| self.rows.prefetch(candidate & !SURE));
+        for candidate in first {
+            self.rows.prefetch(candidate & !SURE);
+        }
         if has_variants {
             self.prefetch_first(first);
         }
@@ -362,8 +364,11 @@ impl Enindex {
             if let Some(later) = reading.candidates.get(place + AHEAD) {
                 self.rows.prefetch(later & !SURE);
             }
-            if has_variants && let Some(later) = reading.candidates.get(place + AHEAD / 2) {
-                self.variants(later & !SURE).into_iter().for_each(Variants::prefetch);
+            if has_variants
+                && let Some(later) = reading.candidates.get(place + AHEAD / 2)
+                && let Some(variants) = self.variants(later & !SURE)
+            {
+                variants.prefetch();
             }
             let row = self.rows.row(candidate & !SURE);
             if candidate & SURE == 0 && !reading.satisfies(row, event, &self.slots, &self.sets) {

@@ -173,7 +173,9 @@ impl Grams {
         }
         // A long string may have the same gram everywhere, and a gram very many tests.
         sort_and_dedup(found);
-        found.iter().for_each(|&key| out.extend_from_slice(self.tests(key)));
+        for &key in &*found {
+            out.extend_from_slice(self.tests(key));
+        }
         sort_and_dedup(out);
     }
 

@@ -74,7 +74,9 @@ impl Enindex {
         constants: &[f64],
     ) -> u32 {
         let outline = last.filter(|predicate| predicate.kind == Kind::Outline);
-        weighed.iter().for_each(|weighed| self.note_operands(&weighed.predicate));
+        for weighed in weighed {
+            self.note_operands(&weighed.predicate);
+        }
         self.row_count += 1;
         let words = &mut self.new_row;
         words.clear();
@@ -84,8 +86,12 @@ impl Enindex {
         words[5] = if outline.is_some() { flags | VARIANTS } else { flags };
         let id = self.subscribers.id(subscription).0;
         (words[6], words[7]) = ((id >> 32) as u32, id as u32);
-        weighed.iter().for_each(|weighed| weighed.predicate.write(words));
-        outline.iter().for_each(|outline| outline.write(words));
+        for weighed in weighed {
+            weighed.predicate.write(words);
+        }
+        if let Some(outline) = outline {
+            outline.write(words);
+        }
         words.extend(constants.iter().flat_map(|constant| constant_words(*constant)));
         let row = self.rows.insert(words);
         self.guards.insert(row, weighed, self.row_count);
@@ -99,11 +105,17 @@ impl Enindex {
         let operands = &mut self.slots[predicate.slot].operands;
         match predicate.kind {
             Kind::Absent => {}
-            Kind::Mask | Kind::WideMask => predicate.codes().for_each(|code| operands.add(code)),
+            Kind::Mask | Kind::WideMask => {
+                for code in predicate.codes() {
+                    operands.add(code);
+                }
+            }
             _ if first == last => operands.add(first),
             _ => {
                 // The ends of the line are no operands.
-                [first, last].into_iter().filter(|&code| !is_end(code)).for_each(|code| operands.add(code));
+                for code in [first, last].into_iter().filter(|&code| !is_end(code)) {
+                    operands.add(code);
+                }
             }
         }
     }

@@ -125,7 +125,9 @@ mod tests {
     fn what_is_not_there_is_not_found() {
         let (mut places, keys) = (Places::default(), [1; 100]);
         assert_eq!(places.take(1, 0, |place| keys[place]), None);
-        (1..=100).for_each(|count| places.append(count, |place| keys[place]));
+        for count in 1..=100 {
+            places.append(count, |place| keys[place]);
+        }
         assert_eq!(places.take(2, 100, |place| keys[place]), None);
     }
 }

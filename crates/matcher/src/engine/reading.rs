@@ -313,7 +313,9 @@ impl Reading {
         if self.whose.iter().fold(0, |all, whose| all | whose) & SURE != 0 {
             self.candidates.extend(self.whose.extract_if(.., |whose| *whose & SURE != 0));
         }
-        self.whose.iter_mut().for_each(|whose| *whose &= !Whose::GROUP);
+        for whose in &mut self.whose {
+            *whose &= !Whose::GROUP;
+        }
     }
 
     /// Makes all zero again.

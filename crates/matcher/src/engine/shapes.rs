@@ -95,7 +95,7 @@ impl Cellular {
         let about = match weighed.predicate.kind {
             Kind::Mask | Kind::WideMask => {
                 let mask = weighed.predicate.mask();
-                (0..8).for_each(|word| words[word] = (mask >> (16 * word)) as u16);
+                words = std::array::from_fn(|word| (mask >> (16 * word)) as u16);
                 About::Codes(match mask.leading_zeros() {
                     0..64 => 8,
                     64..112 => 4,
@@ -165,8 +165,7 @@ impl Shape {
 
     /// What is said about cells. The words leave a doubt unless they say it all.
     pub(super) fn words(&self) -> [u32; WORDS] {
-        let mut words = [SURELY; WORDS];
-        words.iter_mut().zip(&self.cellular).for_each(|(word, cellular)| *word = cellular.word);
+        let mut words = std::array::from_fn(|place| self.cellular.get(place).map_or(SURELY, |cellular| cellular.word));
         if !(self.is_complete && self.cellular.iter().all(|cellular| cellular.is_range)) {
             words[WORDS - 1] = ALWAYS;
         }

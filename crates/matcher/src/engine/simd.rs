@@ -117,7 +117,9 @@ impl<'a> Entries<'a> {
     pub(super) fn prefetch(self, probes: &[Probe]) {
         for probe in probes {
             let [first, last] = probe.columns();
-            self.words[first * self.stride..last * self.stride + self.numbers.len()].iter().for_each(prefetch);
+            for lanes in &self.words[first * self.stride..last * self.stride + self.numbers.len()] {
+                prefetch(lanes);
+            }
         }
         self.numbers.as_flattened().iter().step_by(LINE).for_each(prefetch);
     }

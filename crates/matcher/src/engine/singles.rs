@@ -183,7 +183,9 @@ impl Singles {
     pub(super) fn sift_first(&self, cells: &[u8], places: &mut Vec<u32>) {
         let (before, seconds) = (places.len(), self.column(SECOND));
         find_passing(self.column(FIRST), cells, places);
-        places[before..].iter().for_each(|&place| prefetch(&seconds[place as usize]));
+        for &place in &places[before..] {
+            prefetch(&seconds[place as usize]);
+        }
     }
 
     /// Moves the places whose second words pass to the front, says how many they are, and asks the processor for their details.

@@ -302,7 +302,9 @@ impl Slots {
             let hash_of = |&(_, number): &(u32, u32)| self.hash(RawText::from(&*self.attributes[number].name));
             let hash = hash_of(&(0, number));
             by_name.remove(hash, |&(_, other)| other == number, hash_of);
-            self.sieve.iter_mut().for_each(|sieve| sieve.remove(hash));
+            if let Some(sieve) = &mut self.sieve {
+                sieve.remove(hash);
+            }
             self.by_name = by_name;
             self.attributes[number].name = Arc::from("");
             self.attributes.vacate(number);

@@ -307,7 +307,9 @@ impl Observations {
 
     pub(super) fn fade(&mut self) {
         self.events /= 2.0;
-        self.slots.iter_mut().for_each(|seen| seen.present /= 2.0);
+        for seen in &mut self.slots {
+            seen.present /= 2.0;
+        }
     }
 
     pub(super) fn add(&mut self, slot: u32, code: u32) {
@@ -356,7 +358,9 @@ impl Popularity {
         }
         if self.total == Self::MANY {
             self.total /= 2;
-            self.counts.iter_mut().for_each(|count| *count /= 2);
+            for count in &mut self.counts {
+                *count /= 2;
+            }
         }
         let count = &mut self.counts[hash as usize % Self::PLACES];
         *count += 1;
@@ -421,7 +425,9 @@ mod tests {
         let sample = |values: u32| {
             let mut sample = Sample::default();
             // In no order that the sample could be caught by.
-            (0..10_000_u32).for_each(|number| sample.add(number.wrapping_mul(2_654_435_761) >> 8 & (values - 1)));
+            for number in 0..10_000_u32 {
+                sample.add(number.wrapping_mul(2_654_435_761) >> 8 & (values - 1));
+            }
             sample
         };
         for values in [16, 64, 1 << 20] {
@@ -455,8 +461,12 @@ mod tests {
     #[test]
     fn samples_follow_a_drift() {
         let mut sample = Sample::default();
-        (0..2_000).for_each(|_| sample.add(1));
-        (0..20_000).for_each(|_| sample.add(2));
+        for _ in 0..2_000 {
+            sample.add(1);
+        }
+        for _ in 0..20_000 {
+            sample.add(2);
+        }
         let old = sample.codes().iter().filter(|&&code| code == 1).count();
         assert!(old < 20 && sample.codes().len() == SAMPLE, "{old}");
     }

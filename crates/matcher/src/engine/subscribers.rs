@@ -116,7 +116,9 @@ impl Brief {
             return Brief([number | WHOLE, 0, 0, 0, 0, 0, 0, 1]);
         }
         let mut brief = Brief([group.alone.len() as u32; BRIEF + 1]);
-        brief.0.iter_mut().zip(&group.alone).for_each(|(short, id)| *short = id.0 as u32);
+        for (short, id) in brief.0.iter_mut().zip(&group.alone) {
+            *short = id.0 as u32;
+        }
         brief
     }
 }

@@ -29,7 +29,9 @@ fn keys_follow_the_events() {
         let filter = filter([equal("a", number % 100), equal("b", number / 100 % 100)]);
         engine.insert(SubscriptionId(number as u64), Owner(0), &filter);
     };
-    (0..2_000).for_each(|number| insert(&mut engine, number));
+    for number in 0..2_000 {
+        insert(&mut engine, number);
+    }
     // First b is rare, then a.
     for (rare, frequent) in [("b", "a"), ("a", "b")] {
         for number in 0..40_000 {
@@ -38,7 +40,9 @@ fn keys_follow_the_events() {
             assert!(found.is_empty() == (number % 50 != 0));
         }
         let start = engine.len() as i64;
-        (start..start + 4_000).for_each(|number| insert(&mut engine, number));
+        for number in start..start + 4_000 {
+            insert(&mut engine, number);
+        }
         assert!(posted(&engine, rare) > 20 * posted(&engine, frequent), "{rare}: {}", posted(&engine, rare));
     }
 }
@@ -326,7 +330,9 @@ fn a_late_and_rare_attribute_is_divided_into_cells_too() {
         if number >= 4_000 {
             assert!(engine.remove(SubscriptionId(number as u64 - 4_000)));
         }
-        (4 * number..4 * number + 4).for_each(|number| engine.matches(&event(number), &mut scratch, &mut found));
+        for number in 4 * number..4 * number + 4 {
+            engine.matches(&event(number), &mut scratch, &mut found);
+        }
     }
     let mut tested = 0;
     for number in 0..100 {

@@ -218,11 +218,15 @@ impl Translator<'_> {
         let greatest = codes.iter().copied().max().unwrap_or(0);
         if greatest <= 128 {
             let mut words = [0; 4];
-            codes.iter().for_each(|code| words[(code - 1) as usize / 32] |= 1 << ((code - 1) % 32));
+            for code in &codes {
+                words[(code - 1) as usize / 32] |= 1 << ((code - 1) % 32);
+            }
             let kind = if greatest <= 64 { Kind::Mask } else { Kind::WideMask };
             return Some(Predicate { slot, kind, words });
         }
-        codes.iter().for_each(|&code| self.slots.release_word(slot, code));
+        for &code in &codes {
+            self.slots.release_word(slot, code);
+        }
         self.slots.release(slot);
         None
     }
@@ -239,7 +243,9 @@ impl Translator<'_> {
             match predicate.kind {
                 Kind::Codes | Kind::NotCodes => self.slots.release_word(slot, predicate.first()),
                 Kind::Mask | Kind::WideMask => {
-                    predicate.codes().for_each(|code| self.slots.release_word(slot, code));
+                    for code in predicate.codes() {
+                        self.slots.release_word(slot, code);
+                    }
                 }
                 Kind::Keys
                 | Kind::KeysWithLows

@@ -103,7 +103,9 @@ impl Variants {
         self.members.copy_within(moved.clone(), place);
         self.members.truncate(last);
         let room = self.room as usize;
-        self.constants.chunks_mut(room).for_each(|column| column.copy_within(moved.clone(), place));
+        for column in self.constants.chunks_mut(room) {
+            column.copy_within(moved.clone(), place);
+        }
         if last > 0 && last * 4 <= room {
             self.resize(self.constants.len() / room, room / 2);
         }
@@ -127,7 +129,9 @@ impl Variants {
     /// Asks the processor for what [`Variants::matches`] will read first.
     #[inline]
     pub(super) fn prefetch(&self) {
-        self.ids.first().into_iter().for_each(prefetch);
+        if let Some(id) = self.ids.first() {
+            prefetch(id);
+        }
         self.constants.iter().step_by(self.room.max(1) as usize).for_each(prefetch);
     }
 

@@ -35,7 +35,9 @@ impl Visit<'_> {
         let into = if tells_whose { &mut reading.whose } else { &mut reading.candidates };
         let has_doubts = select(self.probes(), entries, into, doubts);
         if self.is_sure {
-            reading.candidates[before..].iter_mut().for_each(|row| *row |= SURE);
+            for row in &mut reading.candidates[before..] {
+                *row |= SURE;
+            }
         }
         if has_doubts {
             for (part, &doubts) in doubts[..entries.numbers.len()].iter().enumerate() {
@@ -80,7 +82,9 @@ impl<'a> Visits<'a> {
 
     /// Notes what the event may match in the blocks that wait.
     pub(super) fn finish(&mut self, reading: &mut Reading) {
-        self.waiting.iter().for_each(|visit| visit.make(&mut self.doubts, reading));
+        for visit in &self.waiting {
+            visit.make(&mut self.doubts, reading);
+        }
         self.waiting.clear();
     }
 }

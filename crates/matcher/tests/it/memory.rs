@@ -80,7 +80,9 @@ impl Churn {
 fn stays_level(workload: Workload) {
     let seed = seed(3);
     let mut churn = Churn::new(workload, seed);
-    (0..SUBSCRIPTIONS).for_each(|_| churn.insert());
+    for _ in 0..SUBSCRIPTIONS {
+        churn.insert();
+    }
     let mut most = [0, 0];
     for turn in 1..=TURNS {
         let now = churn.turn();

@@ -35,8 +35,10 @@ fn strings_as_long_as_events_may_be() {
     }
     let matches: usize = texts.iter().map(|text| checked.matches(&event(&Value::from(text.as_str()))).len()).sum();
     assert!(matches > tests.len(), "{matches}");
-    (0..tests.len() as u64).step_by(2).for_each(|id| assert!(checked.remove(id)));
-    texts.iter().for_each(|text| assert!(!checked.matches(&event(&Value::from(text.as_str()))).is_empty()));
+    assert!((0..tests.len() as u64).step_by(2).all(|id| checked.remove(id)));
+    for text in &texts {
+        assert!(!checked.matches(&event(&Value::from(text.as_str()))).is_empty());
+    }
 }
 
 /// One symbol, one shape: more than fit into one block of columns, by and by fewer again.
@@ -125,9 +127,13 @@ fn thousands_in_bitmaps_while_attributes_come_and_go() {
         point.build().expect("short")
     };
     let mut early: Vec<u64> = (0..SUBSCRIPTIONS).collect();
-    early.iter().for_each(|&id| insert(&mut checked, id, &wide("early", &mut random)));
+    for &id in &early {
+        insert(&mut checked, id, &wide("early", &mut random));
+    }
     // Some of the late attributes stay, so that it is known that all events have them.
-    (SUBSCRIPTIONS..SUBSCRIPTIONS + 20).for_each(|id| insert(&mut checked, id, &wide("late", &mut random)));
+    for id in SUBSCRIPTIONS..SUBSCRIPTIONS + 20 {
+        insert(&mut checked, id, &wide("late", &mut random));
+    }
     for _ in 0..2_000 {
         checked.observe(&point(&mut random));
     }
@@ -144,7 +150,7 @@ fn thousands_in_bitmaps_while_attributes_come_and_go() {
                 matches += checked.matches(&point(&mut random)).len();
             }
         }
-        (next..next + LATE).for_each(|id| assert!(checked.remove(id)));
+        assert!((next..next + LATE).all(|id| checked.remove(id)));
         next += LATE;
         for id in next..next + LATE {
             insert(&mut checked, id, &wide("early", &mut random));
@@ -171,7 +177,9 @@ fn sets_of_more_words_than_a_mask_has_bits() {
         let test = if random.below(4) == 0 { Test::none_of(values) } else { Test::one_of(values) };
         Filter::from(Conjunction::new([Constraint::new("a", test)]).expect("none is empty"))
     };
-    (0..400).for_each(|id| insert(&mut checked, id, &filter(id, &mut random)));
+    for id in 0..400 {
+        insert(&mut checked, id, &filter(id, &mut random));
+    }
     let mut matches = 0;
     for round in 0..400 {
         matches += checked.matches(&event(&word(random.below(401)))).len();
@@ -255,6 +263,6 @@ fn disjunctions_as_deep_as_a_filter_may_be() {
         matches += checked.matches(&event.build().expect("short")).len();
     }
     assert!(matches > 1_000, "{matches}");
-    (0..7).chain(100..104).for_each(|id| assert!(checked.remove(id)));
+    assert!((0..7).chain(100..104).all(|id| checked.remove(id)));
     assert!(checked.index.is_empty());
 }

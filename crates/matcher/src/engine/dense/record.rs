@@ -61,7 +61,9 @@ impl Record {
             Says::Positions { views: lanes.map(|(view, _)| view as u8), firsts, spans }
         } else {
             let mut cells = Cells::ANY;
-            predicates.iter().for_each(|&(view, weighed)| cells.set(view, weighed.cells()));
+            for &(view, weighed) in predicates {
+                cells.set(view, weighed.cells());
+            }
             Says::Cells { cells, is_whole }
         };
         Record { says, row, whose }

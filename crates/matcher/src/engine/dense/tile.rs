@@ -125,7 +125,9 @@ impl Tile {
             }
             let halves = [differing as u32, (differing >> HALF) as u32];
             for (bitmaps, differing) in self.failing.iter_mut().skip(part_of(view, 0)).zip(halves) {
-                ones(differing).for_each(|bucket| bitmaps.flip(bucket, place));
+                for bucket in ones(differing) {
+                    bitmaps.flip(bucket, place);
+                }
             }
         }
     }
