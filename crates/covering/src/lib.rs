@@ -48,24 +48,16 @@
 //! [`Merging`] reduces the number of announced filters further, either without changing what matches or by accepting a
 //! bounded share of false positives.
 
+mod budget;
 #[cfg(test)]
 mod domain;
-mod effort;
 mod forest;
 mod index;
-mod joined;
 mod merge;
-mod nodes;
-mod pattern;
-mod pieces;
-mod predicate_forest;
 mod relation;
-mod remainder;
-mod span;
-mod summary;
 
+pub use forest::joined::{Joined, Part};
+pub use forest::summary::{PredicateShape, PredicateSummary, RootSummary};
 pub use forest::{Forest, RootChange, RootDifference};
-pub use joined::{Joined, Part};
 pub use merge::{Budget, Merging, MergingConfig};
 pub use relation::{Kind, Relation, covers, filter_covers, filter_overlaps, overlaps, relation};
-pub use summary::{PredicateShape, PredicateSummary, RootSummary};

@@ -1,10 +1,10 @@
 //! What the index keeps of each root, beside its users.
 
 use super::{Glance, Reading, key};
-use crate::nodes::{NodeId, Nodes};
-use crate::pieces::Pieces;
-use crate::predicate_forest::{Key, User};
-use crate::span::{Outline, Span};
+use crate::forest::nodes::{NodeId, Nodes};
+use crate::index::pattern_bits::Pieces;
+use crate::index::predicate_forest::{Key, User};
+use crate::index::span::{Outline, Span};
 use enroute_filter::Test;
 use enroute_tables::{prefetch, prefetch_all};
 use smallvec::SmallVec;

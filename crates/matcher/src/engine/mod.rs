@@ -5,87 +5,68 @@
 //! - **Entries.** Each conjunction of a filter is an entry, a *row* of 32-bit words ([`rows`]). Equal conjunctions are one entry,
 //!   whoever asks for them ([`subscribers`]). The conjunctions of a disjunction have the paper's one colour: whichever
 //!   matches first reports the subscription, the others find it reported.
-//! - **Predicate lists.** A predicate is about a *slot*, one aspect of an attribute ([`slots`]), and compares *codes*, which keep
-//!   the order of values in 32 bits ([`codes`]); where codes are equal, lower bits decide. Strings that operands name have codes
-//!   of their own ([`dictionary`]). What codes cannot say is a test, stored once ([`sets`]). Tests of patterns are
-//!   slots, found by the pieces of text they need ([`patterns`]). [`translate`] says what becomes what.
+//! - **Predicate lists.** A predicate is about a *slot*, one aspect of an attribute ([`predicates::slots`]), and compares *codes*, which keep
+//!   the order of values in 32 bits ([`predicates::codes`]); where codes are equal, lower bits decide. Strings that operands name have codes
+//!   of their own ([`predicates::dictionary`]). What codes cannot say is a test, stored once ([`predicates::sets`]). Tests of patterns are
+//!   slots, found by the pieces of text they need ([`predicates::patterns`]). [`predicates::translate`] says what becomes what.
 //! - **Statistics.** Each slot has a *lens* that divides its codes into at most 253 *cells* of about equal probability
 //!   ([`statistics`]), at first by what operands say, then by what events have.
 //! - **Keys.** The paper lists an entry under an attribute that each match contains. Here it is listed under a predicate that each
 //!   match satisfies, the one that events seldom do: under its code if it allows one only, else under a cell, or a run of
-//!   cells ([`keys`]). An event looks at the lists of its own codes and cells, and passes over those of which
-//!   all entries say about one view what it fails ([`gates`]).
-//! - **Subscription lists.** A list ([`lists`]) has beside each entry its predicates as words about cells; the first stand in a
-//!   column of their own and are tested first ([`singles`]). Entries of a shape that is frequent there (the same slots; [`shapes`]) stand in columns, 32 of which are
-//!   compared at once ([`columns`], [`blocks`], [`visits`], [`simd`]). An event strictly inside of all ranges matches for sure, and a word says [`whose`] the entry is; whatever else is
-//!   left is tested in its row ([`reading`]), as is what filters say of [`formulas`]. Those that differ only in constants there share a
-//!   row, and are tested many at a time ([`variants`]).
+//!   cells ([`postings::keys`]). An event looks at the lists of its own codes and cells, and passes over those of which
+//!   all entries say about one view what it fails ([`postings::gates`]).
+//! - **Subscription lists.** A list ([`postings`]) has beside each entry its predicates as words about cells; the first stand in a
+//!   column of their own and are tested first ([`postings::ungrouped`]). Entries of a shape that is frequent there (the same slots; [`postings::shapes`]) stand in columns, 32 of which are
+//!   compared at once ([`postings::columns`], [`postings::blocks`], [`postings::scans`], [`simd`]). An event strictly inside of all ranges matches for sure, and a word says [`subscribers::owner_tag`] the entry is; whatever else is
+//!   left is tested in its row ([`event`]), as is what filters say of [`predicates::formulas`]. Those that differ only in constants there share a
+//!   row, and are tested many at a time ([`subscribers::variants`]).
 //! - **The dense case.** An entry with three predicates or more, all of them likely, is not listed at all, but has its bits in bitmaps of
 //!   what fails ([`dense`]).
-//! - **The sparse case.** An event that has the attributes of hardly any of few entries finds these without keys ([`guards`]).
-//!   Among many attributes, a [`sieve`] rules out the names that no entry has.
+//! - **The sparse case.** An event that has the attributes of hardly any of few entries finds these without keys ([`sparse`]).
+//!   Among many attributes, a [`event::name_filter`] rules out the names that no entry has.
 //! - **No rebuild.** Tables, arenas and lists grow piece by piece ([`enroute_tables`]); removing moves the last entry of a list
 //!   into the gap. When lenses no longer fit what is seen, or a small number of entries has grown by a factor of four, new lenses
 //!   are made and entries placed anew, a few with each insert ([`placement`]).
-//! - **Many at a time.** Who has many filters to insert or events to match says so first, and memory brings what they need side by side ([`expect`]).
+//! - **Many at a time.** Who has many filters to insert or events to match says so first, and memory brings what they need side by side ([`prefetch`]).
 //!
 //! Candidates by cells and codes are always more than what matches, never less; so what statistics say decides about time only,
 //! and results are exact.
 
-mod blocks;
-mod bounds;
-mod codes;
-mod columns;
 mod dense;
-mod dictionary;
-mod expect;
-mod formulas;
-mod gates;
-mod guards;
-mod interner;
-mod keys;
-mod lists;
-mod names;
-mod patterns;
+mod event;
 mod placement;
-mod places;
-mod reading;
+mod postings;
+mod predicates;
+mod prefetch;
 mod rows;
-mod sets;
-mod shapes;
-mod sieve;
 mod simd;
-mod singles;
-mod slots;
+mod sparse;
 mod statistics;
 mod subscribers;
 #[cfg(test)]
 mod tests;
-mod translate;
-mod variants;
-mod visits;
-mod whose;
 
 use crate::scratch::Counts;
 use crate::{Owner, Scratch, SubscriptionId};
 use dense::Dense;
 use enroute_filter::{Conjunction, Event, Filter};
 use enroute_tables::{Directory, Order, hash_number, prefetch};
-use guards::Guards;
-use keys::{keys_of, view};
-use lists::{Lists, SURE};
-use reading::Generations;
-pub(crate) use reading::Reading;
+use event::Generations;
+pub(crate) use event::Reading;
+use postings::keys::{self, keys_of, view};
+use postings::{Lists, SURE};
+use predicates::codes;
+use predicates::sets::Sets;
+use predicates::slots::Slots;
+use predicates::translate::Translator;
 use rows::{ALONE, Predicate, Rows, SHARED, VARIANTS, predicates};
-use sets::Sets;
-use slots::Slots;
+use sparse::Guards;
 use statistics::{Observations, Popularity};
 use std::hash::BuildHasher;
 use std::sync::{Mutex, PoisonError};
+use subscribers::owner_tag::Whose;
+use subscribers::variants::{Member, Variants};
 use subscribers::{Found, GROUPS_AHEAD, Group, Subscribers};
-use translate::Translator;
-use variants::{Member, Variants};
-use whose::Whose;
 
 /// Something for each predicate of an entry. Nearly all entries need no allocation for it.
 type Each<T> = smallvec::SmallVec<[T; 10]>;

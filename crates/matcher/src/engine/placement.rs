@@ -5,12 +5,13 @@
 //! is placed anew at once, so all entries of a subscription that came after the generation began are of that generation. Until
 //! the last entry has been placed anew, events are seen through the lenses of both generations.
 
-use super::keys::{Choice, DENSE, UNKEYED, Weighed, equality_slot, view};
-use super::reading::Reading;
+use super::event::Reading;
+use super::postings::keys::{Choice, DENSE, UNKEYED, Weighed, equality_slot, view};
+use super::postings::shapes::{Form, Shape};
+use super::predicates::codes;
 use super::rows::{HEADER, Kind, PARITY, Predicate, VARIANTS, constant_words, predicates, set_key};
-use super::shapes::{Form, Shape};
 use super::statistics::{ENOUGH, Lens};
-use super::{Each, Enindex, codes};
+use super::{Each, Enindex};
 use enroute_tables::hash_number;
 use std::sync::PoisonError;
 

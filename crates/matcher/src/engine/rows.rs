@@ -12,7 +12,7 @@
 //!
 //! A predicate is `slot << 4 | kind`, a first and a last code, and the words its [`Kind`] adds.
 
-use super::codes::{implied_key, with_low};
+use super::predicates::codes::{implied_key, with_low};
 use super::simd::LINE;
 use crate::SubscriptionId;
 use enroute_tables::prefetch;
@@ -25,7 +25,7 @@ pub(super) const PARITY: u32 = 1 << 24;
 pub(super) const ALONE: u32 = 1 << 25;
 /// In word 5: marks rows that stand in a list, so that removing them does not begin with looking up the key.
 pub(super) const LISTED: u32 = 1 << 26;
-/// In word 5: marks rows with an outline. If there are several subscribers, they are [variants](super::variants).
+/// In word 5: marks rows with an outline. If there are several subscribers, they are [variants](super::subscribers::variants).
 pub(super) const VARIANTS: u32 = 1 << 27;
 /// Marks a subscriber that is a group.
 pub(super) const SHARED: u32 = 1 << 31;

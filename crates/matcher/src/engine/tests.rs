@@ -1,3 +1,5 @@
+use super::postings::shapes;
+use super::predicates::slots;
 use super::*;
 use crate::checked::CheckedIndex;
 use enroute_filter::{Comparison, Conjunction, Constraint, EventBuilder, Test, Value};

@@ -1,7 +1,7 @@
 //! What the dense case knows of an entry without its row.
 
-use crate::engine::keys::Weighed;
-use crate::engine::whose::Whose;
+use crate::engine::postings::keys::Weighed;
+use crate::engine::subscribers::owner_tag::Whose;
 
 /// Buckets of four cells, and the one of absence, which is the last.
 pub(super) const BUCKETS: usize = 64;

@@ -1,9 +1,9 @@
 //! Tiles: some thousand entries with their bitmaps.
 
 use super::record::{BUCKETS, MOST_VIEWS, Record, Seen};
-use crate::engine::reading::Reading;
+use crate::engine::event::Reading;
 use crate::engine::simd::{STRIP, ones, unite};
-use crate::engine::whose::Whose;
+use crate::engine::subscribers::owner_tag::Whose;
 use enroute_tables::{Pages, prefetch};
 
 /// The entries of a tile. Its bitmaps are long enough to be read in long runs, and few enough that an update touches few pages.

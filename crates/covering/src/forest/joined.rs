@@ -1,0 +1,352 @@
+//! The roots of two forests together.
+//!
+//! One forest over all would hold most conjunctions a second time. Here the forests stay as they are, and what is kept beside them is
+//! only which root hides which root of the other one.
+
+use crate::budget::Effort;
+use crate::forest::summary::PredicateSummary;
+use crate::forest::{Forest, RootChange, RootDifference};
+use crate::index::predicates;
+use enroute_filter::Conjunction;
+use enroute_tables::Order;
+use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::sync::Arc;
+
+/// Identifies one of the two forests of a [`Joined`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Part {
+    /// The first forest. For the best speed, make this the larger one.
+    First,
+    /// The second forest.
+    Second,
+}
+
+impl Part {
+    fn other(self) -> Part {
+        match self {
+            Part::First => Part::Second,
+            Part::Second => Part::First,
+        }
+    }
+}
+
+/// Two forests and their combined roots: the roots of each that no root of the other covers.
+///
+/// As in a [`Forest`], long operations are incremental. A new root hides the roots that it covers in the other forest
+/// gradually, and a removed root remains until everything that it hid has been reassigned.
+#[derive(Clone, Debug, Default)]
+pub struct Joined {
+    sides: [Side; 2],
+    /// The last number that a hidden or late root got.
+    last: u64,
+    /// Roots that their forest has no more, to be forgotten in this order.
+    leaving: VecDeque<(Part, Arc<Conjunction>)>,
+    /// Roots that may cover more in the other forest.
+    above: VecDeque<(Part, Arc<Conjunction>)>,
+}
+
+/// A forest, and what there is between its roots and those of the other one.
+#[derive(Clone, Debug, Default)]
+struct Side {
+    forest: Forest,
+    /// Roots that one of the other forest covers, each with that one, and with its number among those that it hides.
+    hidden: Map<(Arc<Conjunction>, u64)>,
+    /// Roots that hide some in the other forest, each with these, by number.
+    hides: Map<BTreeMap<u64, Arc<Conjunction>>>,
+    /// Roots that the forest has no more, and that are still there for others, numbered.
+    late: Map<u64>,
+}
+
+/// Among more roots of the other forest none is looked for a second time, which takes long. So there may be more roots than need be.
+const MOST_SEARCHED: usize = 1 << 17;
+
+/// Something for each of some roots. Found by their hashes, as long ones take long to compare.
+type Map<T> = HashMap<Arc<Conjunction>, T, foldhash::fast::RandomState>;
+
+impl Side {
+    /// A root does not hide the one with that number any more.
+    fn show(&mut self, above: &Arc<Conjunction>, number: u64) {
+        if let Some(hidden) = self.hides.get_mut(above) {
+            hidden.remove(&number);
+            if hidden.is_empty() {
+                self.hides.remove(above);
+            }
+        }
+    }
+
+    fn shown(&self) -> impl Iterator<Item = &Conjunction> {
+        let mut late: Vec<_> = self.late.iter().collect();
+        late.order_by_key(|(_, number)| **number);
+        let late = late.into_iter().map(|(root, _)| &**root);
+        self.forest.unsorted_roots().chain(late).filter(|root| !self.hidden.contains_key(*root))
+    }
+
+    fn shown_above(&self, conjunction: &Arc<Conjunction>, effort: &Effort) -> Option<Arc<Conjunction>> {
+        let is_shown = |root: &Conjunction| !self.hidden.contains_key(root);
+        if self.late.contains_key(conjunction) && is_shown(conjunction) {
+            // Others know it from there, and get to keep it.
+            return Some(conjunction.clone());
+        }
+        self.forest.find_root_above(conjunction, effort, is_shown).map(|root| Arc::new(root.clone()))
+    }
+
+    fn shown_below(&self, conjunction: &Conjunction, effort: &Effort) -> Vec<Arc<Conjunction>> {
+        let below = self.forest.find_roots_below(conjunction, |root| !self.hidden.contains_key(root), effort);
+        below.into_iter().map(|root| Arc::new(root.clone())).collect()
+    }
+}
+
+impl Joined {
+    /// Returns one of the forests.
+    pub fn forest(&self, part: Part) -> &Forest {
+        &self.sides[part as usize].forest
+    }
+
+    /// Returns one of the forests for modification. Pass each change to [`Joined::apply`] before any other call.
+    pub fn forest_mut(&mut self, part: Part) -> &mut Forest {
+        &mut self.sides[part as usize].forest
+    }
+
+    /// Returns the number of combined roots.
+    pub fn root_count(&self) -> usize {
+        self.sides.iter().map(|side| side.forest.root_count() + side.late.len() - side.hidden.len()).sum()
+    }
+
+    /// Returns the combined roots in an arbitrary but deterministic order. This visits every conjunction.
+    pub fn roots(&self) -> impl Iterator<Item = &Conjunction> {
+        self.sides.iter().flat_map(Side::shown)
+    }
+
+    /// Summarises the predicates of the roots of both forests. See [`Forest::predicates`].
+    pub fn predicates(&self) -> Vec<PredicateSummary> {
+        predicates(&self.sides.each_ref().map(|side| side.forest.index_and_nodes()))
+    }
+
+    /// Applies a change to the roots of one forest, and returns the resulting change to the combined roots in the order
+    /// in which it happened.
+    pub fn apply(&mut self, part: Part, change: &RootChange) -> RootChange {
+        let is_alone = self.sides[part.other() as usize].forest.is_empty() && self.leaving.is_empty();
+        if is_alone && change.removed.is_empty() {
+            return change.clone();
+        }
+        let (effort, mut roots) = (Effort::default(), RootDifference::default());
+        for root in &change.added {
+            if self.sides[part as usize].late.remove(root).is_some() {
+                if self.sides[part as usize].hidden.contains_key(root) {
+                    continue;
+                }
+                // It has never been away, but perhaps there is something above it by now.
+                roots.remove(root.clone());
+            }
+            self.add(part, root, &effort, &mut roots);
+        }
+        for root in &change.removed {
+            self.last += 1;
+            self.sides[part as usize].late.insert(root.clone(), self.last);
+            self.leaving.push_back((part, root.clone()));
+        }
+        self.forget(&effort, &mut roots);
+        roots.in_order_of_change()
+    }
+
+    /// Continues deferred work. Each forest also needs its own [`Forest::settle`].
+    pub fn settle(&mut self) -> RootChange {
+        let mut roots = RootDifference::default();
+        let effort = Effort::default();
+        self.forget(&effort, &mut roots);
+        while effort.may_move_more()
+            && let Some((part, root)) = self.above.pop_front()
+        {
+            let side = &self.sides[part as usize];
+            if side.forest.tells(&root) && !side.hidden.contains_key(&root) {
+                self.hide_below(part, &root, &effort, &mut roots);
+            }
+        }
+        roots.in_order_of_change()
+    }
+
+    /// Returns whether no deferred work remains, here or in either forest.
+    pub fn is_settled(&self) -> bool {
+        self.leaving.is_empty() && self.above.is_empty() && self.sides.iter().all(|side| side.forest.is_settled())
+    }
+
+    /// Shows a root or hides it, whichever it takes.
+    fn add(&mut self, part: Part, root: &Arc<Conjunction>, effort: &Effort, roots: &mut RootDifference) {
+        let other = &self.sides[part.other() as usize];
+        if other.forest.is_empty() && other.late.is_empty() {
+            return roots.add(root.clone());
+        }
+        if let Some(above) = other.shown_above(root, effort) {
+            return self.hide(part, root.clone(), above);
+        }
+        roots.add(root.clone());
+        self.hide_below(part, root, effort, roots);
+    }
+
+    /// Hides what a root covers in the other forest, as much as there is time for.
+    fn hide_below(&mut self, part: Part, root: &Arc<Conjunction>, effort: &Effort, roots: &mut RootDifference) {
+        let other = &self.sides[part.other() as usize];
+        let (below, is_searchable) = (other.shown_below(root, effort), other.forest.root_count() <= MOST_SEARCHED);
+        for below in below {
+            roots.remove(below.clone());
+            self.hide(part.other(), below, root.clone());
+        }
+        if !effort.may_move_more() && is_searchable {
+            self.above.push_back((part, root.clone()));
+        }
+    }
+
+    fn hide(&mut self, part: Part, root: Arc<Conjunction>, above: Arc<Conjunction>) {
+        self.last += 1;
+        self.sides[part.other() as usize].hides.entry(above.clone()).or_default().insert(self.last, root.clone());
+        self.sides[part as usize].hidden.insert(root, (above, self.last));
+    }
+
+    /// Forgets roots that are gone, as far as there is time.
+    fn forget(&mut self, effort: &Effort, roots: &mut RootDifference) {
+        while let Some((part, root)) = self.leaving.pop_front() {
+            // Perhaps it has come back.
+            if self.sides[part as usize].late.contains_key(&root) && !self.remove(part, &root, effort, roots) {
+                return self.leaving.push_front((part, root));
+            }
+        }
+    }
+
+    /// Finds anew what hides those that a root hid, and forgets it. No if those are too many for now.
+    fn remove(&mut self, part: Part, root: &Arc<Conjunction>, effort: &Effort, roots: &mut RootDifference) -> bool {
+        let [this, other] = [part, part.other()].map(|part| part as usize);
+        // If the other forest has the same, that takes its place at the end, and others notice nothing.
+        let mut same = None;
+        while let Some(hidden) = self.sides[this].hides.get(root)
+            && let Some((&number, below)) = hidden.iter().find(|(number, _)| Some(**number) != same)
+        {
+            if below == root {
+                same = Some(number);
+                continue;
+            }
+            if !effort.may_move(below) {
+                return false;
+            }
+            let below = below.clone();
+            self.sides[this].show(root, number);
+            self.sides[other].hidden.remove(&below);
+            self.add(part.other(), &below, effort, roots);
+        }
+        self.sides[this].late.remove(root);
+        match self.sides[this].hidden.remove(root) {
+            Some((above, number)) => self.sides[other].show(&above, number),
+            None => roots.remove(root.clone()),
+        }
+        if self.sides[this].hides.remove(root).is_some() {
+            self.sides[other].hidden.remove(root);
+            self.add(part.other(), root, effort, roots);
+        }
+        true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::covers;
+    use crate::domain::{conjunction, mixed_tests, number_tests, pattern_tests};
+    use enroute_filter::Test;
+    use proptest::prelude::*;
+    use std::collections::BTreeSet;
+
+    /// Which forest, which conjunction of a pool, and whether it is inserted or removed.
+    type Step = (bool, prop::sample::Index, bool);
+
+    fn pool_and_steps(tests: Vec<Test>) -> impl Strategy<Value = (Vec<Conjunction>, Vec<Step>)> {
+        let pool = proptest::collection::vec(conjunction(tests, 2), 1..16);
+        (pool, proptest::collection::vec((any::<bool>(), any::<prop::sample::Index>(), any::<bool>()), 0..80))
+    }
+
+    fn set(roots: impl IntoIterator<Item = Arc<Conjunction>>) -> BTreeSet<Arc<Conjunction>> {
+        roots.into_iter().collect()
+    }
+
+    /// Both, one forest over everything, and the roots that others were told of.
+    #[derive(Default)]
+    struct Told {
+        joined: Joined,
+        all: Forest,
+        told: BTreeSet<Arc<Conjunction>>,
+    }
+
+    impl Told {
+        fn tell(&mut self, change: &RootChange) {
+            assert!(change.added.iter().all(|root| self.told.insert(root.clone())));
+            assert!(change.removed.iter().all(|root| self.told.remove(root)));
+            assert_eq!(self.told, set(self.joined.roots().map(|root| Arc::new(root.clone()))));
+            assert_eq!(self.told.len(), self.joined.root_count());
+            assert!(self.all.roots().all(|root| self.told.iter().any(|told| covers(told, root))));
+        }
+
+        fn settle(&mut self) {
+            while !self.joined.is_settled() {
+                for part in [Part::First, Part::Second] {
+                    let change = self.joined.forest_mut(part).settle();
+                    let change = self.joined.apply(part, &change);
+                    self.tell(&change);
+                }
+                let change = self.joined.settle();
+                self.tell(&change);
+            }
+        }
+    }
+
+    /// Takes the steps, then removes all. Now and then `check` sees both beside one forest over everything.
+    fn run(pool: &[Conjunction], steps: &[Step], check: impl Fn(&Joined, &Forest)) {
+        let mut it = Told::default();
+        let steps = steps.iter().map(|(is_first, index, is_insert)| (*is_first, index.index(pool.len()), *is_insert));
+        let removals = (0..pool.len()).flat_map(|index| [(true, index, false), (false, index, false)]);
+        for (number, (is_first, index, is_insert)) in steps.chain(removals).enumerate() {
+            let part = if is_first { Part::First } else { Part::Second };
+            let one = [(part as u64, &pool[index])];
+            let (wanted, unwanted) = one.split_at(usize::from(is_insert));
+            let change = it.joined.forest_mut(part).change(wanted.iter().copied(), unwanted.iter().copied());
+            let change = it.joined.apply(part, &change);
+            match is_insert {
+                true => it.all.insert(part as u64, &pool[index]),
+                false => it.all.remove(part as u64, &pool[index]),
+            };
+            it.tell(&change);
+            if number % 3 == 0 {
+                it.settle();
+                check(&it.joined, &it.all);
+            }
+        }
+        it.settle();
+        assert!(it.told.is_empty());
+        let is_new = |side: &Side| side.hidden.is_empty() && side.hides.is_empty() && side.late.is_empty();
+        assert!(it.joined.sides.iter().all(is_new));
+    }
+
+    fn have_the_same_roots(joined: &Joined, all: &Forest) {
+        let roots = joined.roots().map(|root| Arc::new(root.clone()));
+        assert_eq!(set(roots), set(all.roots().map(|root| Arc::new(root.clone()))));
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig { cases: 400, failure_persistence: None, ..ProptestConfig::default() })]
+
+        #[test]
+        fn roots_are_those_of_one_forest_with_numbers((pool, steps) in pool_and_steps(number_tests())) {
+            run(&pool, &steps, have_the_same_roots);
+        }
+
+        #[test]
+        fn roots_are_those_of_one_forest_with_all_classes((pool, steps) in pool_and_steps(mixed_tests())) {
+            run(&pool, &steps, have_the_same_roots);
+        }
+
+        /// What covers what is not decided for all patterns, so that there may be a root more.
+        #[test]
+        fn roots_cover_all_with_patterns((pool, steps) in pool_and_steps(pattern_tests())) {
+            run(&pool, &steps, |joined, all| {
+                assert!(all.roots().all(|root| joined.roots().any(|shown| covers(shown, root))));
+            });
+        }
+    }
+}

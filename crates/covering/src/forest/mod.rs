@@ -1,0 +1,497 @@
+//! The covering forest: conjunctions ordered by covering, its roots being all that anybody else needs to know.
+//!
+//! Each distinct conjunction is one node with the set of its owners. A node that another one covers hangs under *one* such
+//! node (any of them: the forest answers what its roots are, not who else covers whom), so that
+//!
+//! 1. a parent covers its children;
+//! 2. no root is covered by any other node;
+//! 3. each node has an owner.
+//!
+//! From these follows that the roots are the maximal conjunctions, whatever was inserted and removed in whatever order.
+//!
+//! **Insert.** If a root covers the new conjunction, it becomes that root's child. Else it is a root, and the roots that it
+//! covers become its children, each keeping its own tree. The [index](crate::index) finds both.
+//!
+//! **Remove.** The children of an inner node go to its parent, which covers them too. The children of a root are inserted
+//! anew, trees and all, each after all that may cover it: first those with few constraints, then those with wide ones. So
+//! none of them covers a root that is there. On the way a *trail* is kept, the last child and its ancestors: most children
+//! hang themselves under one of these, and need not ask the index. What is not on the way to the last child leaves the trail
+//! for good, so that the trail costs as much as there are children. (Of a chain `a >= 1`, `a >= 2`, ... each link thus hangs under
+//! the one before, and a removal of the greatest moves one; where two attributes are bounded, the trees are Cartesian trees,
+//! in which most nodes have few children.)
+//!
+//! **Equivalents.** Two conjunctions that cover each other without being equal (possible with patterns only) are ordered by
+//! [`Ord`]: the smaller one stands above, so that there is one root whoever came first.
+//!
+//! **Very many patterns.** Comparing them one by one is given up after some milliseconds of one change, be it of a single conjunction
+//! or of many together. What was not compared counts as not covered, and is a root more than need be. So does what a look-up has not
+//! reached when it has ruled out thousands of `IN` lists.
+//!
+//! **TRUE** covers all, and stands beside the nodes: who comes to want everything, or no longer does, moves none of them.
+//!
+//! **What takes long** is done in pieces: see [`incremental`].
+
+mod incremental;
+pub(crate) mod joined;
+pub(crate) mod nodes;
+pub(crate) mod summary;
+
+use crate::budget::Effort;
+use crate::forest::nodes::{NodeId, Nodes};
+use crate::forest::summary::{PredicateSummary, RootSummary};
+use crate::index::{RootIndex, Width, predicates};
+use crate::relation::covers_with;
+use enroute_filter::Conjunction;
+use enroute_tables::Order;
+use incremental::Late;
+use std::cmp::Reverse;
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
+
+/// An index of conjunctions and their owners, ordered by covering. A root is a conjunction that no other one covers.
+/// The set of roots depends only on the contents, not on the order of insertion.
+///
+/// Owners are opaque ids that the caller chooses.
+#[derive(Clone, Debug, Default)]
+pub struct Forest {
+    nodes: Nodes,
+    index: RootIndex,
+    /// There as long as others are told of it.
+    everything: Option<Everything>,
+    /// How many roots others are told of.
+    root_count: usize,
+    late: Late,
+}
+
+/// More conjunctions are not looked through for a summary.
+const LOOKED_THROUGH: usize = 1 << 14;
+
+/// Fewer conjunctions stand in the processor's cache. Few in tests, which otherwise would never see more.
+const CACHED: usize = if cfg!(test) { 1 } else { 8_192 };
+
+/// TRUE, and who wants it: nobody any more if it is about to go.
+#[derive(Clone, Debug)]
+struct Everything {
+    conjunction: Conjunction,
+    owners: BTreeSet<u64>,
+}
+
+/// The difference that an insertion or removal made to the set of roots.
+///
+/// No conjunction is in both lists. The lists are sorted unless the function that returns them says otherwise. When
+/// announcing a change, apply `added` before `removed`, so that no event is missed in between.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RootChange {
+    /// The conjunctions that became roots.
+    pub added: Vec<Arc<Conjunction>>,
+    /// The conjunctions that are no longer roots.
+    pub removed: Vec<Arc<Conjunction>>,
+}
+
+impl RootChange {
+    /// Returns whether the roots are unchanged.
+    pub fn is_empty(&self) -> bool {
+        self.added.is_empty() && self.removed.is_empty()
+    }
+}
+
+/// Accumulates several [`RootChange`]s into one. An addition and a removal of the same root cancel out.
+#[derive(Clone, Debug, Default)]
+pub struct RootDifference {
+    /// Each with whether it was added, and its place in the order of the changes.
+    changes: HashMap<Arc<Conjunction>, (bool, u64), foldhash::fast::RandomState>,
+    /// The only change so far, kept outside `changes`: mostly there is no other.
+    only: RootChange,
+    last: u64,
+}
+
+/// The nodes that a change has made roots, and those that it has hung under others.
+struct Moves<'a> {
+    raised: Vec<NodeId>,
+    lowered: Vec<NodeId>,
+    effort: &'a Effort,
+}
+
+impl Moves<'_> {
+    fn with(effort: &Effort) -> Moves<'_> {
+        Moves { raised: Vec::new(), lowered: Vec::new(), effort }
+    }
+}
+
+impl Forest {
+    /// Creates an empty forest.
+    pub fn new() -> Forest {
+        Forest::default()
+    }
+
+    /// Adds `conjunction` for `owner`. This has no effect if the owner already has it.
+    ///
+    /// The cost is one look-up for a covering root and, if there is none, one for the roots that it covers.
+    pub fn insert(&mut self, owner: u64, conjunction: &Conjunction) -> RootChange {
+        let change = self.insert_with(owner, conjunction, &Effort::default());
+        self.settled_after(change)
+    }
+
+    /// Removes `conjunction` for `owner`. This has no effect if the owner does not have it.
+    ///
+    /// Removing a root costs at most one [insertion](Forest::insert) for each of its children.
+    pub fn remove(&mut self, owner: u64, conjunction: &Conjunction) -> RootChange {
+        let change = self.remove_with(owner, conjunction, &Effort::default());
+        self.settled_after(change)
+    }
+
+    /// Applies a batch of insertions and then a batch of removals, each a conjunction with its owner. The call takes at
+    /// most a few milliseconds. If the forest is not [settled](Forest::is_settled) afterwards, [`Forest::settle`]
+    /// continues the work.
+    ///
+    /// The roots are listed in the deterministic order in which they changed, because sorting large ones is slow.
+    pub fn change<'a>(
+        &mut self,
+        wanted: impl IntoIterator<Item = (u64, &'a Conjunction)>,
+        unwanted: impl IntoIterator<Item = (u64, &'a Conjunction)>,
+    ) -> RootChange {
+        let (effort, mut roots) = (Effort::default(), RootDifference::default());
+        for (owner, it) in wanted {
+            roots.apply(self.insert_with(owner, it, &effort));
+        }
+        for (owner, it) in unwanted {
+            roots.apply(self.remove_with(owner, it, &effort));
+        }
+        self.settle_with(&effort, &mut roots);
+        roots.in_order_of_change()
+    }
+
+    /// Prefetches the memory that inserting these conjunctions will touch. This is worthwhile for the next few dozen
+    /// insertions, and never changes a result.
+    pub fn prefetch(&mut self, conjunctions: &[&Conjunction]) {
+        if self.len() >= CACHED {
+            for conjunction in conjunctions {
+                self.nodes.expect(conjunction);
+            }
+        }
+        if self.root_count >= CACHED && !cfg!(enroute_small) {
+            self.index.expect(conjunctions);
+        }
+    }
+
+    /// Old name of [`Forest::prefetch`].
+    pub fn expect(&mut self, conjunctions: &[&Conjunction]) {
+        self.prefetch(conjunctions);
+    }
+
+    fn insert_with(&mut self, owner: u64, conjunction: &Conjunction, effort: &Effort) -> RootChange {
+        if conjunction.constraints().is_empty() {
+            return self.insert_everything(owner, conjunction);
+        }
+        let hash = self.nodes.hash(conjunction);
+        if let Some(id) = self.nodes.find(conjunction, hash) {
+            match self.late.gone.remove(&id) {
+                true => self.take_back(id, owner),
+                false => self.nodes.add_owner(id, owner),
+            }
+            return RootChange::default();
+        }
+        let id = self.nodes.add(conjunction.clone(), hash, owner);
+        let mut moves = Moves::with(effort);
+        self.place(id, true, &mut moves);
+        self.tell(moves, None)
+    }
+
+    fn remove_with(&mut self, owner: u64, conjunction: &Conjunction, effort: &Effort) -> RootChange {
+        if conjunction.constraints().is_empty() {
+            return self.remove_everything(owner);
+        }
+        let hash = self.nodes.hash(conjunction);
+        let Some(id) = self.nodes.find(conjunction, hash) else { return RootChange::default() };
+        if self.late.gone.contains(&id) || !self.nodes.remove_owner(id, owner) {
+            return RootChange::default();
+        }
+        self.release(id, effort)
+    }
+
+    /// Returns the roots in sorted order. This visits every conjunction.
+    pub fn roots(&self) -> impl ExactSizeIterator<Item = &Conjunction> {
+        let mut roots: Vec<&Conjunction> = self.unsorted_roots().collect();
+        roots.order();
+        roots.into_iter()
+    }
+
+    /// Returns the roots in an arbitrary but deterministic order, which avoids the cost of sorting.
+    pub fn unsorted_roots(&self) -> impl Iterator<Item = &Conjunction> {
+        let everything = self.everything.iter().map(|everything| &everything.conjunction);
+        let told = self.nodes.roots().filter(|id| self.is_told(*id));
+        everything.chain(told.map(|id| self.nodes.conjunction(id)))
+    }
+
+    /// Returns the number of distinct conjunctions.
+    pub fn len(&self) -> usize {
+        self.nodes.len() + usize::from(self.everything.is_some())
+    }
+
+    /// Returns whether the forest is empty.
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    /// Returns the number of roots. Until the forest is settled, this is the number currently announced.
+    pub fn root_count(&self) -> usize {
+        self.root_count
+    }
+
+    /// Summarises the predicates of the roots for the 32 most used attributes, most used first. TRUE is not counted.
+    ///
+    /// This visits every attribute and sorts at most 4,096 predicates, starting with the most used attributes, which
+    /// takes a few milliseconds.
+    pub fn predicates(&self) -> Vec<PredicateSummary> {
+        predicates(&[self.index_and_nodes()])
+    }
+
+    pub(crate) fn index_and_nodes(&self) -> (&RootIndex, &Nodes) {
+        (&self.index, &self.nodes)
+    }
+
+    /// A root that covers a conjunction, or equals it, and that `is_wanted`.
+    pub(crate) fn find_root_above(
+        &self,
+        conjunction: &Conjunction,
+        effort: &Effort,
+        is_wanted: impl Fn(&Conjunction) -> bool,
+    ) -> Option<&Conjunction> {
+        let everything = self.everything.iter().map(|everything| &everything.conjunction).find(|it| is_wanted(it));
+        if everything.is_some() || conjunction.constraints().is_empty() {
+            return everything;
+        }
+        let is_wanted = |root| self.is_told(root) && is_wanted(self.nodes.conjunction(root));
+        let is_above = |root| is_wanted(root) && stands_above(self.nodes.conjunction(root), conjunction, effort);
+        let equal = self.find_root(conjunction).filter(|root| is_wanted(*root));
+        let found = equal.or_else(|| self.index.find_coverer(&self.index.read(conjunction), effort, is_above));
+        found.map(|root| self.nodes.conjunction(root))
+    }
+
+    /// Whether others are told of this root.
+    pub(crate) fn tells(&self, conjunction: &Conjunction) -> bool {
+        match conjunction.constraints().is_empty() {
+            true => self.everything.is_some(),
+            false => self.find_root(conjunction).is_some_and(|root| self.is_told(root)),
+        }
+    }
+
+    /// The root that a conjunction equals.
+    fn find_root(&self, conjunction: &Conjunction) -> Option<NodeId> {
+        let found = self.nodes.find(conjunction, self.nodes.hash(conjunction));
+        found.filter(|id| self.nodes.is_root(*id))
+    }
+
+    /// Roots that a conjunction covers or equals, and that are `wanted`: as many as may be moved, and TRUE is none of them.
+    pub(crate) fn find_roots_below(
+        &self,
+        conjunction: &Conjunction,
+        is_wanted: impl Fn(&Conjunction) -> bool,
+        effort: &Effort,
+    ) -> Vec<&Conjunction> {
+        if self.hides_all() {
+            return Vec::new();
+        }
+        let may_move = |root: &&Conjunction| effort.may_move(root);
+        let reading = self.index.read(conjunction);
+        let Some(narrowest) = self.index.narrowest(&reading) else {
+            let wanted = self.unsorted_roots().filter(|root| !root.constraints().is_empty() && is_wanted(root));
+            return wanted.take_while(may_move).collect();
+        };
+        let equal = self.find_root(conjunction);
+        let is_below = |id| {
+            let root = self.nodes.conjunction(id);
+            self.is_told(id) && is_wanted(root) && (equal == Some(id) || stands_above(conjunction, root, effort))
+        };
+        let found = self.index.find_covered(&reading, &narrowest, effort, is_below);
+        found.map(|root| self.nodes.conjunction(root)).take_while(may_move).collect()
+    }
+
+    /// Returns up to `most` roots, ordered by the number of owners that they represent. Returns `None` if the forest
+    /// has more than 16,384 conjunctions, because the search would take too long.
+    pub fn largest_roots(&self, most: usize) -> Option<Vec<RootSummary>> {
+        if self.len() > LOOKED_THROUGH {
+            return None;
+        }
+        // Of those that stand for equally many, any will do: some take long to compare.
+        let mut roots: Vec<(usize, NodeId)> = self.nodes.roots().map(|root| (self.owners_below(root), root)).collect();
+        if let Some(Everything { conjunction, owners }) = &self.everything {
+            let example = roots.first().map(|(_, root)| self.nodes.conjunction(*root).clone());
+            let owners = owners.len() + roots.iter().map(|(owners, _)| owners).sum::<usize>();
+            return Some(vec![RootSummary { conjunction: conjunction.clone(), owners, example }]);
+        }
+        roots.order_by_key(|&(owners, root)| (Reverse(owners), root));
+        let summary = |(owners, root): (usize, NodeId)| {
+            let example = self.nodes.children(root).next().map(|child| self.nodes.conjunction(child).clone());
+            RootSummary { conjunction: self.nodes.conjunction(root).clone(), owners, example }
+        };
+        Some(roots.into_iter().take(most).map(summary).collect())
+    }
+
+    /// How many owners a root stands for.
+    fn owners_below(&self, root: NodeId) -> usize {
+        let (mut owners, mut rest) = (0, vec![root]);
+        while let Some(id) = rest.pop() {
+            owners += self.nodes.owner_count(id);
+            rest.extend(self.nodes.children(id));
+        }
+        owners
+    }
+
+    /// Finds the place of a node that has no parent and is no root; what hangs under it comes along. Returns the root that it
+    /// hangs under now, if it is not one itself.
+    ///
+    /// `may_cover_roots` is whether it is worth looking.
+    fn place(&mut self, id: NodeId, may_cover_roots: bool, moves: &mut Moves) -> Option<NodeId> {
+        let (nodes, gone, effort) = (&self.nodes, &self.late.gone, moves.effort);
+        let mut reading = self.index.read_next(nodes.conjunction(id));
+        let may_cover = |root| !gone.contains(&root) && is_above(nodes, root, id, effort);
+        if let Some(root) = self.index.find_coverer(&reading, effort, may_cover) {
+            self.nodes.hang(id, root);
+            return Some(root);
+        }
+        let narrowest = self.index.narrowest(&reading).expect("TRUE is no node");
+        let covered = match may_cover_roots {
+            true if !self.late.gone.contains(&id) => self.some_covered(id, &reading, &narrowest, effort),
+            true | false => Vec::new(),
+        };
+        let number = self.index.insert(id, &mut reading, &narrowest, &self.nodes);
+        self.nodes.set_root_id(id, number);
+        moves.raised.push(id);
+        self.lower(covered, id, moves);
+        None
+    }
+
+    /// Hangs roots under another one.
+    fn lower(&mut self, roots: Vec<NodeId>, parent: NodeId, moves: &mut Moves) {
+        for root in roots {
+            self.index.remove(root, &self.nodes);
+            self.nodes.hang(root, parent);
+            // Its parent covers whatever it covers.
+            self.late.above.remove(&root);
+            moves.lowered.push(root);
+        }
+    }
+
+    /// Finds the places of what hung under a root that is gone. `may_cover_roots` is whether any of it may, patterns apart.
+    fn place_orphans(&mut self, orphans: Vec<NodeId>, may_cover_roots: bool, moves: &mut Moves) {
+        let width = |id: NodeId| (self.index.read(self.nodes.conjunction(id)).width(), id);
+        let mut orphans: Vec<(Width, NodeId)> = orphans.into_iter().map(width).collect();
+        orphans.order();
+        let mut trail: Vec<NodeId> = Vec::new();
+        let mut last_width = None;
+        for (width, id) in orphans {
+            while trail.last().is_some_and(|&last| !is_above(&self.nodes, last, id, moves.effort)) {
+                trail.pop();
+            }
+            match trail.last() {
+                Some(&parent) => self.nodes.hang(id, parent),
+                None => {
+                    // Of two that are as wide the later one may cover the earlier one. And with patterns covering may be
+                    // known of an orphan and a root, though not of that root and the one that was above the orphan.
+                    let may_cover_roots = may_cover_roots
+                        || last_width.as_ref() == Some(&width)
+                        || self.nodes.conjunction(id).has_patterns();
+                    trail.extend(self.place(id, may_cover_roots, moves));
+                }
+            }
+            if !self.late.gone.contains(&id) {
+                trail.push(id);
+            }
+            last_width = Some(width);
+        }
+    }
+
+    /// What others are to know of the moves, and of a root that is about to go.
+    fn tell(&mut self, mut moves: Moves, leaving: Option<NodeId>) -> RootChange {
+        // What was raised and then lowered was no root before.
+        moves.raised.order();
+        moves.lowered.order();
+        moves.lowered.retain(|id| moves.raised.binary_search(id).is_err());
+        moves.raised.retain(|&id| self.nodes.is_root(id));
+        moves.lowered.extend(leaving);
+        let all = |ids: Vec<NodeId>| {
+            let told = ids.into_iter().filter(|id| self.is_told(*id));
+            told.map(|id| Arc::new(self.nodes.conjunction(id).clone())).collect()
+        };
+        let change = RootChange { added: all(moves.raised), removed: all(moves.lowered) };
+        self.count_told(&change);
+        change
+    }
+
+    fn count_told(&mut self, change: &RootChange) {
+        self.root_count = self.root_count + change.added.len() - change.removed.len();
+    }
+}
+
+fn sorted(mut change: RootChange) -> RootChange {
+    change.added.order();
+    change.removed.order();
+    change
+}
+
+/// Whether `a` covers `b` and, if each covers the other, comes first.
+fn stands_above(a: &Conjunction, b: &Conjunction, effort: &Effort) -> bool {
+    #[cfg(test)]
+    tests::COMPARISONS.set(tests::COMPARISONS.get() + 1);
+    covers_with(a, b, effort) && (!a.has_patterns() && !b.has_patterns() || a < b || !covers_with(b, a, effort))
+}
+
+fn is_above(nodes: &Nodes, a: NodeId, b: NodeId, effort: &Effort) -> bool {
+    stands_above(nodes.conjunction(a), nodes.conjunction(b), effort)
+}
+
+impl RootDifference {
+    /// Adds a change.
+    pub fn apply(&mut self, change: RootChange) {
+        if self.last == 0 && change.added.len() + change.removed.len() == 1 {
+            (self.only, self.last) = (change, 1);
+            return;
+        }
+        for root in change.added {
+            self.add(root);
+        }
+        for root in change.removed {
+            self.remove(root);
+        }
+    }
+
+    /// Returns the net change.
+    pub fn into_change(self) -> RootChange {
+        sorted(self.in_order_of_change())
+    }
+
+    /// All changes as one, not sorted.
+    pub(crate) fn in_order_of_change(self) -> RootChange {
+        if self.changes.is_empty() {
+            return self.only;
+        }
+        let mut changes: Vec<_> = self.changes.into_iter().collect();
+        changes.order_by_key(|(_, (_, place))| *place);
+        let (added, removed): (Vec<_>, Vec<_>) = changes.into_iter().partition(|(_, (is_added, _))| *is_added);
+        let [added, removed] = [added, removed].map(|changes| changes.into_iter().map(|(root, _)| root).collect());
+        RootChange { added, removed }
+    }
+
+    pub(crate) fn add(&mut self, root: Arc<Conjunction>) {
+        self.note(root, true);
+    }
+
+    pub(crate) fn remove(&mut self, root: Arc<Conjunction>) {
+        self.note(root, false);
+    }
+
+    fn note(&mut self, root: Arc<Conjunction>, is_added: bool) {
+        self.changes.extend(self.only.added.pop().map(|root| (root, (true, 1))));
+        self.changes.extend(self.only.removed.pop().map(|root| (root, (false, 1))));
+        self.last += 1;
+        if self.changes.get(&root).is_some_and(|(was_added, _)| *was_added != is_added) {
+            self.changes.remove(&root);
+        } else {
+            self.changes.insert(root, (is_added, self.last));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,458 @@
+//! Reading an event into slots, and testing rows against it.
+
+pub(super) mod name_cache;
+pub(super) mod name_filter;
+
+use super::postings::SURE;
+use super::postings::keys::view;
+use super::predicates::codes::{Key, code_of, head_code, implied_key, implied_low, number_of, time_of, with_low};
+use super::predicates::dictionary::{Text, UNKNOWN};
+use super::predicates::sets::Sets;
+use super::predicates::slots::{Aspect, NO_SLOT, Slots};
+use super::rows::{HEADER, Kind, SHARED};
+use super::simd::{ones, take_ids};
+use super::subscribers::owner_tag::Whose;
+use crate::SubscriptionId;
+use enroute_filter::{Event, Number, RawText, RawValue, Value, ValueRef};
+use enroute_tables::{prefetch, prefetch_all};
+use name_cache::Names;
+use name_filter::Sifted;
+
+/// The processor is asked for so much of an event at once. Most have all their attributes there.
+const FIRST_BYTES: usize = 1024;
+
+/// An event as slots see it. All that the event says nothing about is zero, but what slot 0 has.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Reading {
+    /// By slot: the key of the value (where that is a code, above a low of 0), 0 for none.
+    pub(super) keys: Vec<u64>,
+    /// By view: the cell of the value, 0 for none. Three more.
+    pub(super) cells: Vec<u8>,
+    /// By view: the position of the value, 0 for none and for slot 0.
+    pub(super) positions: Vec<u16>,
+    /// Whether the `positions` are filled in.
+    pub(super) has_positions: bool,
+    /// The slots that have a value.
+    pub(super) present: Vec<u32>,
+    /// Whether some value shares its key with others.
+    pub(super) has_inexact: bool,
+    /// Rows that the event may match.
+    pub(super) candidates: Vec<u32>,
+    /// Keys to be looked up: hash, key, and whether it leaves no doubt.
+    pub(super) asked: Vec<(u64, u64, bool)>,
+    /// Lists to be scanned, and whether their keys leave no doubt.
+    pub(super) lists: Vec<(u32, bool)>,
+    /// Whether groups have to come from memory. To ask for those that are in the processor's cache costs more than it saves.
+    pub(super) are_groups_far: bool,
+    /// Whether ids of subscriptions are wanted, rather than owners.
+    pub(super) wants_ids: bool,
+    /// [`Whose`] the entries are that the event matches for sure, found without looking at their rows. After [`Reading::sort_out`], only
+    /// groups of subscriptions are left.
+    pub(super) whose: Vec<u32>,
+    /// The ids in the briefs of these groups.
+    pub(super) brief_ids: Vec<u32>,
+    /// Places in the lists that are being scanned.
+    pub(super) places: Vec<u32>,
+    /// Lists with singles that may match: number, whether the key leaves no doubt, and which of the `places` are theirs.
+    pub(super) singles: Vec<(u32, bool, std::ops::Range<usize>)>,
+    pub(super) names: Names,
+    /// Words to be looked up: slot, text, and hash.
+    words: Vec<(u32, u64, u64)>,
+    /// Tests of patterns that a string may pass, and the grams that say so.
+    patterns: Vec<u32>,
+    grams: Vec<u64>,
+    /// The values of formulas that are attributes, by their numbers.
+    reckoned: Vec<(u32, Value)>,
+    /// By attribute: its number, if formulas want it; and which attributes have one.
+    pub(super) numbers: Vec<Option<Number>>,
+    numbered: Vec<u32>,
+}
+
+/// Which parities have entries, and the generations of their lenses.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Generations {
+    pub(super) current: u32,
+    /// Whether entries of the generation before are left.
+    pub(super) is_mixed: bool,
+}
+
+impl Generations {
+    pub(super) fn parity(self) -> u32 {
+        self.current & 1
+    }
+
+    /// The parities of lenses that entries may have been placed by.
+    #[inline]
+    pub(super) fn live(self) -> std::ops::Range<u32> {
+        if self.is_mixed { 0..2 } else { self.parity()..self.parity() + 1 }
+    }
+}
+
+impl Reading {
+    /// Fills in the slots of an event's attributes, in place of those of the event before, except for words: those are noted, to be
+    /// looked up when what that needs has come from memory. With `in_any_order` it starts where the last event had its first known attribute.
+    #[inline(always)]
+    pub(super) fn read(&mut self, event: &Event, slots: &Slots, sets: &Sets, in_any_order: bool) {
+        prefetch_all(&event.as_bytes()[..event.as_bytes().len().min(FIRST_BYTES)]);
+        self.clear();
+        let bound = slots.bound().max(1);
+        if self.keys.len() < bound {
+            self.keys.resize(bound, 0);
+            // Three more, as vector code reads four at once.
+            self.cells.resize(2 * bound + 3, 0);
+            self.positions.resize(2 * bound, 0);
+            self.keys[0] = 1 << 32;
+            self.cells[..2].fill(1);
+        }
+        self.names.begin(slots);
+        if slots.has_sieve() && !self.names.is_like_the_last(event) {
+            self.read_sifted(event, slots, sets);
+        } else {
+            self.read_attributes(event, if in_any_order { self.names.first } else { 0 }, slots, sets);
+        }
+        if !sets.formulas.attributes().is_empty() {
+            self.read_formulas(event, slots, sets);
+        }
+    }
+
+    /// Goes once round the attributes, from a place on, until all of the engine's are found.
+    #[inline(always)]
+    fn read_attributes(&mut self, event: &Event, start: usize, slots: &Slots, sets: &Sets) {
+        let attributes = event.raw_attributes();
+        let (count, mut missing) = (attributes.len(), slots.attribute_count);
+        let start = start.min(count);
+        self.names.first = count;
+        for step in start..start + count {
+            let place = if step < count { step } else { step - count };
+            if let Some(attribute) = attributes.get(place)
+                && slots.may_know(attribute.name())
+                && let Some(number) = self.names.attribute_number(place, attribute.name(), slots)
+            {
+                self.read_value(number, attribute.value(), slots, sets);
+                self.names.first = self.names.first.min(place);
+                missing -= 1;
+                if missing == 0 {
+                    return;
+                }
+            }
+        }
+    }
+
+    /// Reads an event whose names may be any. Nobody could predict which are known, so most others are sifted out without a branch.
+    #[inline(never)]
+    fn read_sifted(&mut self, event: &Event, slots: &Slots, sets: &Sets) {
+        let attributes = event.raw_attributes();
+        for first in (0..attributes.len()).step_by(64) {
+            let (mut sifted, mut known) = ([Sifted::NONE; 64], 0_u64);
+            for (at, attribute) in (first..first + 64).map_while(|place| attributes.get(place)).enumerate() {
+                sifted[at] = slots.sift(attribute.name());
+                known |= u64::from(sifted[at].is_any()) << at;
+            }
+            for at in ones(known) {
+                if let Some(attribute) = attributes.get(first + at)
+                    && let Some(number) = slots.sifted_number(attribute.name(), sifted[at])
+                {
+                    self.read_value(number, attribute.value(), slots, sets);
+                }
+            }
+        }
+    }
+
+    /// Fills in the slots of formulas that are attributes.
+    #[inline(never)]
+    fn read_formulas(&mut self, event: &Event, slots: &Slots, sets: &Sets) {
+        for own in sets.formulas.attributes() {
+            let Some(value) = own.formula.reckon(event) else { continue };
+            self.read_value(own.attribute, raw(&value), slots, sets);
+            self.reckoned.push((own.attribute, value));
+        }
+    }
+
+    /// Fills in the slots of an attribute.
+    #[inline(always)]
+    fn read_value(&mut self, number: u32, value: RawValue<'_>, slots: &Slots, sets: &Sets) {
+        let attribute = slots.attribute_at(number);
+        if attribute.is_reckoned_with {
+            self.keep_number(number, value, slots);
+        }
+        self.set(attribute.slot(Aspect::Present), 1 << 32);
+        match value {
+            RawValue::Bool(bool) => self.set(attribute.slot(Aspect::Bool), (1 + u64::from(bool)) << 32),
+            RawValue::Int(_) | RawValue::Float(_) => {
+                self.set_key(attribute.slot(Aspect::Number), value);
+                self.set_numeral(attribute.slot(Aspect::Numeral), value, slots);
+            }
+            RawValue::Time(_) => self.set_key(attribute.slot(Aspect::Time), value),
+            RawValue::String(string) => {
+                self.set(attribute.slot(Aspect::Order), u64::from(head_code(string.head())) << 32);
+                let word = attribute.slot(Aspect::Word);
+                if word != NO_SLOT {
+                    match Text::of_raw(string) {
+                        Text::Short(text) => self.words.push((word, text, slots.ask_word(word, text))),
+                        text @ Text::Long(_) => self.set(word, u64::from(slots.word(word, text)) << 32),
+                    }
+                }
+                if attribute.has_patterns {
+                    self.read_patterns(number, string, sets);
+                }
+            }
+        }
+    }
+
+    /// Keeps the number of an attribute that formulas want.
+    fn keep_number(&mut self, attribute: u32, value: RawValue<'_>, slots: &Slots) {
+        if self.numbers.len() < slots.attribute_bound() {
+            self.numbers.resize(slots.attribute_bound(), None);
+        }
+        self.numbers[attribute as usize] = match value {
+            RawValue::Int(int) => Some(Number::from(int)),
+            RawValue::Float(float) => Number::from_f64(float),
+            RawValue::Bool(_) | RawValue::String(_) | RawValue::Time(_) => None,
+        };
+        self.numbered.push(attribute);
+    }
+
+    /// The value of an attribute, which may be a formula.
+    fn value<'a>(&'a self, attribute: u32, name: &str, event: &'a Event) -> Option<ValueRef<'a>> {
+        let reckoned = self.reckoned.iter().find(|(number, _)| *number == attribute);
+        reckoned.map(|(_, value)| value.as_ref()).or_else(|| event.get(name))
+    }
+
+    /// Looks up the words that were noted.
+    #[inline(always)]
+    pub(super) fn read_words(&mut self, slots: &Slots) {
+        for place in 0..self.words.len() {
+            let (slot, text, hash) = self.words[place];
+            self.set(slot, u64::from(slots.asked_word(slot, text, hash)) << 32);
+        }
+        self.words.clear();
+    }
+
+    /// Fills in the cells of slots that have a value, from one of them on.
+    #[inline(always)]
+    pub(super) fn view(&mut self, places: std::ops::Range<usize>, slots: &Slots, generations: Generations) {
+        // All that lies far away is asked for before any of it is needed.
+        for &number in &self.present[places.clone()] {
+            prefetch(&slots[number].lenses[generations.parity() as usize]);
+            prefetch(&slots[number].equalities);
+        }
+        for &number in &self.present[places.clone()] {
+            slots[number].lenses[generations.parity() as usize].prefetch();
+        }
+        for &number in &self.present[places.clone()] {
+            let slot = &slots[number];
+            let key = self.keys[number as usize];
+            for parity in generations.live() {
+                let (view, lens) = (view(number, parity) as usize, &slot.lenses[parity as usize]);
+                if lens.generation == 0 {
+                    continue;
+                }
+                if self.has_positions {
+                    let position = lens.position(slot.aspect.full_key(key));
+                    self.positions[view] = position;
+                    self.cells[view] = (position >> 8) as u8;
+                } else {
+                    self.cells[view] = lens.cell(code_of(key));
+                }
+                lens.prefetch_posted(self.cells[view]);
+            }
+        }
+    }
+
+    #[inline]
+    fn set(&mut self, slot: u32, key: u64) {
+        if slot != NO_SLOT {
+            self.keys[slot as usize] = key;
+            self.present.push(slot);
+        }
+    }
+
+    #[inline(always)]
+    fn set_key(&mut self, slot: u32, value: RawValue<'_>) {
+        if slot != NO_SLOT
+            && let Some(key) = Key::of_value(value)
+        {
+            self.has_inexact |= !key.is_exact;
+            self.set(slot, key.bits);
+        }
+    }
+
+    #[inline(always)]
+    fn set_numeral(&mut self, slot: u32, value: RawValue<'_>, slots: &Slots) {
+        if slot != NO_SLOT
+            && let Some(key) = Key::of_value(value)
+        {
+            // A number that shares its key with others is none of those in the dictionary.
+            let code = if key.is_exact { slots.word(slot, Text::of(&key.bits.to_le_bytes())) } else { UNKNOWN };
+            self.set(slot, u64::from(code) << 32);
+        }
+    }
+
+    fn read_patterns(&mut self, attribute: u32, string: RawText<'_>, sets: &Sets) {
+        let string = string.to_str();
+        let mut patterns = std::mem::take(&mut self.patterns);
+        sets.grams.candidates(attribute, string, &mut self.grams, &mut patterns);
+        for &test in &patterns {
+            if sets[test].constraint.matches(Some(ValueRef::String(string))) {
+                self.set(sets[test].slot, 1 << 32);
+            }
+        }
+        self.patterns = patterns;
+    }
+
+    /// Notes an entry that the event matches for sure.
+    #[inline(always)]
+    pub(super) fn note_sure(&mut self, row: u32, whose: Whose) {
+        if !self.wants_ids {
+            return self.candidates.push(row | SURE);
+        }
+        self.whose.push(whose.0);
+    }
+
+    /// Moves the ids among `whose` to `out`, and the rows to the candidates. It leaves the numbers of groups.
+    #[inline(always)]
+    pub(super) fn sort_out(&mut self, out: &mut Vec<SubscriptionId>) {
+        take_ids(&mut self.whose, Whose::GROUP, out);
+        if self.whose.iter().fold(0, |all, whose| all | whose) & SURE != 0 {
+            self.candidates.extend(self.whose.extract_if(.., |whose| *whose & SURE != 0));
+        }
+        for whose in &mut self.whose {
+            *whose &= !Whose::GROUP;
+        }
+    }
+
+    /// Makes all zero again.
+    #[inline]
+    fn clear(&mut self) {
+        for &slot in &self.present {
+            self.keys[slot as usize] = 0;
+            let first = view(slot, 0) as usize;
+            self.cells[first..first + 2].copy_from_slice(&[0; 2]);
+            self.positions[first..first + 2].copy_from_slice(&[0; 2]);
+        }
+        self.present.clear();
+        self.words.clear();
+        self.candidates.clear();
+        self.whose.clear();
+        self.asked.clear();
+        self.lists.clear();
+        self.singles.clear();
+        self.reckoned.clear();
+        for attribute in self.numbered.drain(..) {
+            self.numbers[attribute as usize] = None;
+        }
+        self.has_inexact = false;
+    }
+
+    /// Whether equality of the code alone is equality with an operand of implied low.
+    #[inline]
+    pub(super) fn is_short(&self, aspect: Aspect, key: u64) -> bool {
+        match aspect {
+            Aspect::Number | Aspect::Time => !self.has_inexact && key as u32 == implied_low(code_of(key)),
+            Aspect::Present | Aspect::Bool | Aspect::Order | Aspect::Word | Aspect::Numeral | Aspect::Pattern(_) => {
+                true
+            }
+        }
+    }
+
+    /// Whether the event satisfies all predicates of a row.
+    #[inline]
+    pub(super) fn satisfies(&self, row: &[u32], event: &Event, slots: &Slots, sets: &Sets) -> bool {
+        let mut rest = &row[HEADER..];
+        while let [head, first, last, ref later @ ..] = *rest {
+            let (slot, key) = (head >> 4, self.keys[head as usize >> 4]);
+            let code = code_of(key);
+            // Most predicates are plain ranges with the value well inside.
+            if (head & 15 <= Kind::Keys as u32) & (first < code) & (code < last) {
+                rest = later;
+                continue;
+            }
+            let kind = Kind::ALL[head as usize & 15];
+            let is_within = first <= code && code <= last && key != 0;
+            let holds = match kind {
+                Kind::Codes => is_within,
+                Kind::Keys => {
+                    is_within && {
+                        let keys = (implied_key(first), implied_key(last));
+                        self.is_between(slot, key, keys, event, slots)
+                    }
+                }
+                Kind::KeysWithLows => {
+                    is_within && {
+                        let keys = (with_low(first, rest[3]), with_low(last, rest[4]));
+                        self.is_between(slot, key, keys, event, slots)
+                    }
+                }
+                Kind::Outside => {
+                    let (below, above) = (with_low(first, rest[3]), with_low(last, rest[4]));
+                    key != 0
+                        && (self.is_between(slot, key, (0, below), event, slots)
+                            || self.is_between(slot, key, (above, u64::MAX), event, slots))
+                }
+                Kind::NotCodes => key != 0 && !is_within,
+                Kind::Edges => is_within && ((code != first && code != last) || self.passes_test(rest[3], event, sets)),
+                Kind::Test => is_within && self.passes_test(rest[3], event, sets),
+                Kind::Formula => is_within && sets.formulas.passes(rest[3], event),
+                // The last of all; if there are variants, they say it.
+                Kind::Outline => {
+                    return is_within
+                        && (row[0] & SHARED != 0 || sets.formulas.passes_outline(rest[3], &rest[4..], &self.numbers));
+                }
+                Kind::Mask | Kind::WideMask => {
+                    let words = &rest[1..kind.words()];
+                    let place = code.wrapping_sub(1);
+                    words.get(place as usize / 32).is_some_and(|word| word >> (place % 32) & 1 == 1)
+                }
+                Kind::Absent => key == 0,
+            };
+            if !holds {
+                return false;
+            }
+            rest = &rest[kind.words()..];
+        }
+        true
+    }
+
+    /// Whether the slot's value lies between those of two keys. The keys say it, unless the value shares its with others.
+    #[inline]
+    fn is_between(&self, slot: u32, key: u64, (first, last): (u64, u64), event: &Event, slots: &Slots) -> bool {
+        if self.has_inexact && (key == first || key == last) {
+            let value = self.value(slots[slot].attribute, &slots.attribute_of(slot).name, event);
+            return is_between_exactly(value, (first, last));
+        }
+        first <= key && key <= last
+    }
+
+    #[cold]
+    fn passes_test(&self, test: u32, event: &Event, sets: &Sets) -> bool {
+        let (attribute, constraint) = (sets[test].attribute, &sets[test].constraint);
+        constraint.matches(self.value(attribute, constraint.attribute(), event))
+    }
+}
+
+fn raw(value: &Value) -> RawValue<'_> {
+    match value {
+        Value::Bool(bool) => RawValue::Bool(*bool),
+        Value::Int(int) => RawValue::Int(*int),
+        Value::Float(float) => RawValue::Float(*float),
+        Value::String(string) => RawValue::String(RawText::from(&**string)),
+        Value::Time(time) => RawValue::Time(*time),
+    }
+}
+
+#[cold]
+fn is_between_exactly(value: Option<ValueRef<'_>>, (first, last): (u64, u64)) -> bool {
+    // Keys beyond those of all values are no bounds.
+    let number = match value {
+        Some(ValueRef::Int(int)) => Number::from(int),
+        Some(ValueRef::Float(float)) => match Number::from_f64(float) {
+            Some(number) => number,
+            None => return false,
+        },
+        Some(ValueRef::Time(time)) => {
+            return (first == 0 || time_of(first) <= time) && (last == u64::MAX || time <= time_of(last));
+        }
+        Some(ValueRef::Bool(_) | ValueRef::String(_)) | None => return false,
+    };
+    (first == 0 || number_of(first) <= number) && (last == u64::MAX || number <= number_of(last))
+}

@@ -1,0 +1,143 @@
+//! Blocks: up to [`BLOCK`] entries of a group, column by column.
+
+use crate::engine::simd::{Entries, LANES};
+use crate::engine::subscribers::owner_tag::Whose;
+use enroute_tables::{prefetch, prefetch_all};
+use std::mem::size_of;
+
+/// The most entries of a block, a power of two.
+pub(crate) const BLOCK: usize = 1024;
+
+/// Some entries of a group.
+#[derive(Clone, Debug)]
+pub(crate) struct Block {
+    /// Two parts in one piece of memory: [`Whose`] entries are, and their rows.
+    numbers: Box<[u32]>,
+    /// Column by column.
+    pub(crate) words: Box<[u16]>,
+    length: u16,
+    capacity: u16,
+    /// Entries before this place in the group's order stand in other blocks, if there are any.
+    pub(crate) from: u16,
+    /// The least and the greatest place in the group's order of entries that were here since it was empty.
+    pub(crate) places: [u16; 2],
+    /// The greatest last position of such.
+    pub(crate) reach: u16,
+}
+
+impl Block {
+    pub(crate) fn new(columns: usize, from: u16) -> Block {
+        Block { from, places: [u16::MAX, 0], reach: 0, ..Block::with_capacity(LANES, columns) }
+    }
+
+    fn with_capacity(capacity: usize, columns: usize) -> Block {
+        Block {
+            numbers: vec![0; 2 * capacity].into(),
+            words: vec![0; columns * capacity].into(),
+            length: 0,
+            capacity: capacity as u16,
+            from: 0,
+            places: [u16::MAX, 0],
+            reach: 0,
+        }
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.length.into()
+    }
+
+    /// The entries that there is room for, a multiple of [`LANES`].
+    pub(crate) fn capacity(&self) -> usize {
+        self.capacity.into()
+    }
+
+    /// The place of an entry's row in `numbers`.
+    fn row_at(&self, lane: usize) -> usize {
+        self.capacity() + lane
+    }
+
+    pub(crate) fn is_full(&self) -> bool {
+        self.len() == BLOCK
+    }
+
+    fn resize(&mut self, capacity: usize, columns: usize) {
+        let mut other = Block::with_capacity(capacity, columns);
+        let length = self.len();
+        other.numbers[..length].copy_from_slice(&self.numbers[..length]);
+        other.numbers[capacity..][..length].copy_from_slice(&self.numbers[self.row_at(0)..][..length]);
+        for column in 0..columns {
+            other.words[column * capacity..][..length]
+                .copy_from_slice(&self.words[column * self.capacity()..][..length]);
+        }
+        *self = Block { length: self.length, from: self.from, places: self.places, reach: self.reach, ..other };
+    }
+
+    /// Appends an entry to a block that is not full; says where. Its words are still to be written.
+    pub(crate) fn push(&mut self, row: u32, whose: Whose, columns: usize) -> usize {
+        if self.len() == self.capacity() {
+            let more = (self.capacity() / 4).max(1).next_multiple_of(LANES);
+            self.resize((self.capacity() + more).min(BLOCK), columns);
+        }
+        self.numbers[self.row_at(self.len())] = row;
+        self.length += 1;
+        self.set_whose(self.len() - 1, whose);
+        self.len() - 1
+    }
+
+    /// Removes an entry; the last one takes its place. Says the row of that one, unless it was the last itself.
+    pub(crate) fn swap_remove(&mut self, lane: usize, columns: usize) -> Option<u32> {
+        let last = self.len() - 1;
+        self.numbers[lane] = self.numbers[last];
+        for column in 0..columns {
+            self.words[column * self.capacity() + lane] = self.words[column * self.capacity() + last];
+        }
+        self.numbers[self.row_at(lane)] = self.row(last);
+        self.length -= 1;
+        let moved = (lane < last).then(|| self.row(lane));
+        if self.len() * 4 < self.capacity() && self.capacity() > LANES {
+            self.resize((self.capacity() / 2).next_multiple_of(LANES), columns);
+        }
+        moved
+    }
+
+    pub(crate) fn row(&self, lane: usize) -> u32 {
+        self.numbers[self.row_at(lane)]
+    }
+
+    pub(crate) fn set_whose(&mut self, lane: usize, whose: Whose) {
+        self.numbers[lane] = whose.0;
+    }
+
+    pub(crate) fn whose(&self, lane: usize) -> Whose {
+        Whose(self.numbers[lane])
+    }
+
+    /// Asks the processor for what adding an entry will need.
+    pub(crate) fn prefetch_end(&self) {
+        let lane = self.len().min(self.capacity() - 1);
+        prefetch(&self.numbers[lane]);
+        prefetch(&self.numbers[self.row_at(lane)]);
+        for column in self.words.chunks(self.capacity()) {
+            prefetch(&column[lane]);
+        }
+    }
+
+    /// Asks the processor for its first columns.
+    pub(crate) fn prefetch_columns(&self) {
+        for column in self.words.chunks(self.capacity()).take(4) {
+            prefetch_all(&column[..self.len()]);
+        }
+    }
+
+    /// Its entries, with [`Whose`] they are or else with their rows.
+    #[inline(always)]
+    pub(crate) fn entries(&self, with_whose: bool) -> Entries<'_> {
+        let (stride, parts) = (self.capacity() / LANES, self.len().div_ceil(LANES));
+        let numbers = &self.numbers.as_chunks().0[if with_whose { 0 } else { stride }..][..parts];
+        Entries { count: self.len(), words: self.words.as_chunks().0, stride, numbers }
+    }
+
+    pub(crate) fn memory_usage(&self) -> usize {
+        size_of::<Block>() + size_of_val(&*self.numbers) + size_of_val(&*self.words)
+    }
+}

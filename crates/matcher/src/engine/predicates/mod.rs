@@ -1,0 +1,10 @@
+//! Compiles the constraints of a filter into predicates on slots, and stores what those predicates share.
+
+pub(super) mod codes;
+pub(super) mod dictionary;
+pub(super) mod formulas;
+mod interner;
+mod patterns;
+pub(super) mod sets;
+pub(super) mod slots;
+pub(super) mod translate;

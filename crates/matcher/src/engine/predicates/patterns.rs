@@ -1,0 +1,220 @@
+//! Which tests of patterns a string may pass: those one of whose grams it contains.
+//!
+//! A gram is a run of at most [`LONGEST`] bytes that a string cannot lack if it passes: part of a literal of SUFFIX, CONTAINS or
+//! LIKE. Each test is listed under one gram for each of its terms, the one that is rarest so far: in the fewest tests, and with the
+//! fewest listed. So long patterns are told apart that share most of their text. An event's string is walked once for each length of grams, whatever
+//! the number of patterns; and unlike an automaton over all of them, grams come and go one by one.
+
+use enroute_filter::{Pattern, PatternKind, StringSet, Symbol};
+use enroute_tables::{Flat, Item, Order, Pages, hash_number};
+use std::mem::size_of;
+
+const LONGEST: usize = 4;
+
+/// Tests of one gram for which no shorter gram is looked for.
+const FEW: usize = 16;
+
+/// Grams of one literal that are looked at: those at both ends, and as many in between.
+const AT_ENDS: usize = 16;
+
+/// A power of two; there are none before the first pattern.
+const COUNTERS: usize = 1 << 12;
+
+/// Grams of one term that are looked at.
+const LOOKED_AT: usize = 1_024;
+
+/// Tests by gram.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Grams {
+    grams: Flat<Gram>,
+    /// The tests that are listed under each gram.
+    lists: Pages<Vec<u32>>,
+    /// How many grams there are of each length, less one.
+    lengths: [usize; LONGEST],
+    /// Roughly, in how many tests grams have been seen: each by some bits of its hash, which others share.
+    seen: Vec<u16>,
+    secret: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+struct Gram {
+    key: u64,
+    list: u32,
+}
+
+impl Item for Gram {
+    const VACANT: Gram = Gram { key: 0, list: 0 };
+}
+
+fn key(attribute: u32, bytes: &[u8]) -> u64 {
+    let text = bytes.iter().fold(0, |text, &byte| text << 8 | u64::from(byte));
+    u64::from(attribute) << 35 | (bytes.len() as u64) << 32 | text
+}
+
+fn length_of(key: u64) -> usize {
+    (key >> 32 & 7) as usize
+}
+
+fn sort_and_dedup<T: Ord>(items: &mut Vec<T>) {
+    items.order();
+    items.dedup();
+}
+
+/// What strings contain that fit the pattern.
+fn literals_of(pattern: &Pattern) -> Vec<String> {
+    match pattern.kind() {
+        PatternKind::Suffix(text) | PatternKind::Contains(text) => vec![text.to_owned()],
+        PatternKind::Like(symbols) => {
+            let char = |symbol: &Symbol| if let Symbol::Char(char) = symbol { Some(*char) } else { None };
+            let runs = symbols.split(|symbol| char(symbol).is_none()).filter(|run| !run.is_empty());
+            runs.map(|run| run.iter().filter_map(char).collect()).collect()
+        }
+    }
+}
+
+/// For each term of a set of strings the literals that all its strings contain; none if some term has no literal, or if there are
+/// strings in the set that need no pattern.
+pub(crate) fn literals(strings: &StringSet) -> Option<Vec<Vec<String>>> {
+    if strings.intervals().len() > 0 || strings.terms().is_empty() {
+        return None;
+    }
+    let of_term = |term: &enroute_filter::StringTerm| {
+        let literals: Vec<String> = term.all_of().iter().flat_map(literals_of).collect();
+        (!literals.is_empty()).then_some(literals)
+    };
+    strings.terms().iter().map(of_term).collect()
+}
+
+/// Runs of so many bytes, of a long literal only some.
+fn some_windows(literal: &str, length: usize) -> impl Iterator<Item = &[u8]> {
+    let windows = (literal.len() + 1).saturating_sub(length);
+    let inner = windows.saturating_sub(2 * AT_ENDS);
+    let between = (0..inner).step_by(inner.div_ceil(2 * AT_ENDS).max(1)).map(|place| AT_ENDS + place);
+    let at_ends = (0..windows).take(AT_ENDS).chain((AT_ENDS..windows).rev().take(AT_ENDS));
+    at_ends.chain(between).map(move |place| &literal.as_bytes()[place..place + length])
+}
+
+impl Grams {
+    pub(crate) fn new(secret: u64) -> Grams {
+        Grams { secret, ..Grams::default() }
+    }
+
+    /// The gram of some literals that has the fewest tests. A shorter one only where that is far fewer, as strings are walked once more for
+    /// it.
+    fn rarest(&self, attribute: u32, literals: &[String]) -> u64 {
+        let mut rarest: Option<(usize, u64)> = None;
+        for length in (1..=LONGEST).rev() {
+            let windows = literals.iter().flat_map(|literal| some_windows(literal, length)).take(LOOKED_AT);
+            let rank = |key: u64| self.tests(key).len() + usize::from(self.seen[self.counter(key)]);
+            let keys = windows.map(|window| key(attribute, window)).map(|key| (rank(key), key));
+            let of_length = keys.min_by_key(|(tests, _)| *tests);
+            let is_rarer = |(tests, _): &(usize, u64)| rarest.is_none_or(|(fewest, _)| tests * 4 < fewest);
+            rarest = of_length.filter(is_rarer).or(rarest);
+            if rarest.is_some_and(|(tests, _)| tests < FEW) {
+                break;
+            }
+        }
+        rarest.expect("no literal is empty").1
+    }
+
+    /// Lists a test under a gram of the literals; says which.
+    pub(crate) fn add(&mut self, attribute: u32, literals: &[String], test: u32) -> u64 {
+        self.seen.resize(COUNTERS, 0);
+        let key = self.rarest(attribute, literals);
+        for length in 1..=LONGEST {
+            for window in literals.iter().flat_map(|literal| some_windows(literal, length)).take(LOOKED_AT) {
+                let counter = self.counter(self::key(attribute, window));
+                self.seen[counter] = self.seen[counter].saturating_add(1);
+            }
+        }
+        match self.list(key) {
+            Some(list) => self.lists[list].push(test),
+            None => {
+                self.lengths[length_of(key) - 1] += 1;
+                let gram = Gram { key, list: self.lists.insert(vec![test]) };
+                self.grams.insert(hash_number(key, self.secret), gram, |gram| hash_number(gram.key, self.secret));
+            }
+        }
+        key
+    }
+
+    pub(crate) fn remove(&mut self, key: u64, test: u32) {
+        let list = self.list(key).expect("a test in use is listed");
+        let tests = &mut self.lists[list];
+        tests.swap_remove(tests.iter().position(|&other| other == test).expect("a test in use is listed"));
+        if tests.is_empty() {
+            *tests = Vec::new();
+            self.lists.vacate(list);
+            let hash_of = |gram: &Gram| hash_number(gram.key, self.secret);
+            self.grams.remove(hash_number(key, self.secret), |gram| gram.key == key, hash_of);
+            self.lengths[length_of(key) - 1] -= 1;
+        }
+    }
+
+    fn counter(&self, key: u64) -> usize {
+        hash_number(key, self.secret) as usize % COUNTERS
+    }
+
+    fn list(&self, key: u64) -> Option<u32> {
+        self.grams.find(hash_number(key, self.secret), |gram| gram.key == key).map(|gram| gram.list)
+    }
+
+    fn tests(&self, key: u64) -> &[u32] {
+        self.list(key).map_or(&[], |list| &self.lists[list])
+    }
+
+    /// The tests of an attribute that its string may pass, each once, in place of what `out` held. `found` is room for grams.
+    pub(crate) fn candidates(&self, attribute: u32, string: &str, found: &mut Vec<u64>, out: &mut Vec<u32>) {
+        found.clear();
+        out.clear();
+        for length in (1..=LONGEST).filter(|length| self.lengths[length - 1] > 0) {
+            let keys = string.as_bytes().windows(length).map(|window| key(attribute, window));
+            found.extend(keys.filter(|&key| self.list(key).is_some()));
+        }
+        // A long string may have the same gram everywhere, and a gram very many tests.
+        sort_and_dedup(found);
+        for &key in &*found {
+            out.extend_from_slice(self.tests(key));
+        }
+        sort_and_dedup(out);
+    }
+
+    pub(crate) fn memory_usage(&self) -> usize {
+        self.grams.memory_usage()
+            + self.lists.memory_usage()
+            + self.seen.capacity() * size_of::<u16>()
+            + self.lists.iter().map(|tests| tests.capacity() * size_of::<u32>()).sum::<usize>()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use enroute_filter::Test;
+
+    /// Of a hundred long patterns that differ at one place, an event that fits one is compared with hardly any other.
+    #[test]
+    fn patterns_that_share_most_of_their_text_are_told_apart() {
+        let shared = "lorem ipsum dolor sit amet ".repeat(20);
+        let texts: [fn(&str, usize) -> String; 3] = [
+            |shared, number| format!("{shared}{number:04}"),
+            |shared, number| format!("{number:04}{shared}"),
+            |shared, number| format!("{shared}_x{number:02}"),
+        ];
+        for text in texts {
+            let mut grams = Grams::new(1);
+            for number in 0..100 {
+                let Test::In(set) = Test::like(&format!("%{}%", text(&shared, number)), None).expect("a pattern")
+                else {
+                    panic!("a pattern is a set");
+                };
+                for term in literals(set.strings()).expect("has literals") {
+                    grams.add(1, &term, number as u32);
+                }
+            }
+            let mut candidates = Vec::new();
+            grams.candidates(1, &text(&shared, 42), &mut Vec::new(), &mut candidates);
+            assert!(candidates.contains(&42) && candidates.len() < 40, "{candidates:?}");
+        }
+    }
+}

@@ -1,0 +1,469 @@
+//! Attributes, and the slots into which their values are read.
+//!
+//! A slot is one aspect of an attribute that predicates ask about: that it is there, its value as a bool, a number or a time,
+//! its string in the order of strings, which of the strings that operands name it is, whether it passes some test of
+//! patterns. Slots exist while a predicate uses them. Slot 0 belongs to no attribute and always has the code 1.
+
+use super::codes::{Key, code_of, implied_key};
+use super::dictionary::{Codes, Dictionary, Text, UNKNOWN};
+use crate::engine::event::name_filter::{Sieve, Sifted};
+use crate::engine::random_secrets;
+use crate::engine::statistics::{Lens, Sample};
+use enroute_filter::{Number, RawText};
+use enroute_tables::{Flat, Pages, fold};
+use std::hash::BuildHasher;
+use std::mem::size_of;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+pub(crate) const NO_SLOT: u32 = u32::MAX;
+
+/// Which aspect of its attribute a slot holds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Aspect {
+    /// 1 if there is a value.
+    Present,
+    /// 1 for false, 2 for true.
+    Bool,
+    /// The key of a number.
+    Number,
+    /// The key of a time.
+    Time,
+    /// The code of a string in the order of strings.
+    Order,
+    /// The code of a string in the dictionary.
+    Word,
+    /// The code of a number in the dictionary.
+    Numeral,
+    /// 1 if the test of this number passes, which only strings can.
+    Pattern(u32),
+}
+
+/// How many aspects an attribute has one slot for each of; patterns have as many slots as there are tests.
+const ASPECTS: usize = 7;
+
+impl Aspect {
+    /// The least and the greatest key that it may have.
+    pub(crate) fn ends(self) -> (u64, u64) {
+        match self {
+            Aspect::Number => (Key::of_number(Number::MIN).bits, Key::of_number(Number::MAX).bits),
+            Aspect::Time => (1 << 32, u64::MAX),
+            Aspect::Present | Aspect::Bool | Aspect::Order | Aspect::Word | Aspect::Numeral | Aspect::Pattern(_) => {
+                (implied_key(1), implied_key(u32::MAX))
+            }
+        }
+    }
+
+    /// The key that stands for what a slot's key says: codes alone have the low that they imply.
+    #[inline]
+    pub(crate) fn full_key(self, key: u64) -> u64 {
+        match self {
+            Aspect::Number | Aspect::Time => key,
+            Aspect::Present | Aspect::Bool | Aspect::Order | Aspect::Word | Aspect::Numeral | Aspect::Pattern(_) => {
+                implied_key(code_of(key))
+            }
+        }
+    }
+
+    fn index(self) -> Option<usize> {
+        match self {
+            Aspect::Present => Some(0),
+            Aspect::Bool => Some(1),
+            Aspect::Number => Some(2),
+            Aspect::Time => Some(3),
+            Aspect::Order => Some(4),
+            Aspect::Word => Some(5),
+            Aspect::Numeral => Some(6),
+            Aspect::Pattern(_) => None,
+        }
+    }
+}
+
+/// An attribute that some predicate names.
+#[derive(Clone, Debug)]
+pub(crate) struct Attribute {
+    pub(crate) name: Arc<str>,
+    /// The first bytes of the name: see [`RawText::head`].
+    head: u128,
+    /// Uses by slots and tests.
+    users: u32,
+    /// By aspect; [`NO_SLOT`] where there is none.
+    slots: [u32; ASPECTS],
+    /// Its tests of patterns, if there are any: see [`super::patterns`].
+    pub(crate) has_patterns: bool,
+    /// Whether its number is wanted for formulas.
+    pub(crate) is_reckoned_with: bool,
+}
+
+/// A slot. See the [module's page](self).
+#[derive(Clone, Debug)]
+pub(crate) struct Slot {
+    pub(crate) attribute: u32,
+    pub(crate) aspect: Aspect,
+    /// How many predicates use it.
+    pub(crate) users: u32,
+    /// How many entries are posted under an equality of this slot.
+    pub(crate) equalities: u32,
+    /// Operands, which tell something of values as long as no event was seen.
+    pub(crate) operands: Sample,
+    /// By parity of the generation.
+    pub(crate) lenses: [Lens; 2],
+    words: Option<Box<Codes>>,
+}
+
+/// An engine that knows more names may get events with any of them. Few in unit tests.
+const MANY_NAMES: usize = if cfg!(test) { 4 } else { 24 };
+
+/// All attributes and slots.
+#[derive(Clone, Debug)]
+pub(crate) struct Slots {
+    attributes: Pages<Attribute>,
+    /// A piece of the hash of a name, and its attribute.
+    by_name: Flat<(u32, u32)>,
+    /// The [`initial`] of each name that is or was there.
+    initials: u64,
+    sieve: Option<Sieve>,
+    slots: Vec<Slot>,
+    vacant: Vec<u32>,
+    dictionary: Dictionary,
+    hasher: foldhash::fast::RandomState,
+    secrets: [u64; 2],
+    /// Differs from that of any other engine, and from any at a time when a name had another number.
+    edition: u64,
+    /// How many attributes are in use.
+    pub(crate) attribute_count: usize,
+}
+
+/// Counts the editions of all engines.
+static EDITIONS: AtomicU64 = AtomicU64::new(1);
+
+fn next_edition() -> u64 {
+    EDITIONS.fetch_add(1, Ordering::Relaxed)
+}
+
+impl Default for Slots {
+    fn default() -> Self {
+        Slots {
+            attributes: Pages::default(),
+            by_name: Flat::default(),
+            initials: 0,
+            sieve: None,
+            slots: Vec::new(),
+            vacant: Vec::new(),
+            dictionary: Dictionary::default(),
+            hasher: Default::default(),
+            secrets: random_secrets(),
+            edition: next_edition(),
+            attribute_count: 0,
+        }
+    }
+}
+
+impl Slots {
+    /// The number of the attribute of this name, if there is a predicate on it.
+    #[inline(always)]
+    pub(crate) fn attribute_number(&self, name: RawText<'_>) -> Option<u32> {
+        let (head, hash) = (name.head(), self.hash(name));
+        let found = self
+            .by_name
+            .find(hash, |&(piece, number)| piece == piece_of(hash) && self.attributes[number].has_name(name, head));
+        found.map(|&(_, number)| number)
+    }
+
+    /// No for most names on which there is no predicate, as long as there are predicates on few.
+    #[inline]
+    pub(crate) fn may_know(&self, name: RawText<'_>) -> bool {
+        self.initials & initial(name) != 0
+    }
+
+    /// Whether there are or were so many attributes that names can be [sifted](Slots::sift).
+    #[inline]
+    pub(crate) fn has_sieve(&self) -> bool {
+        !cfg!(enroute_small) && self.sieve.is_some()
+    }
+
+    /// Which attributes a name may be, if there is a sieve.
+    #[inline(always)]
+    pub(crate) fn sift(&self, name: RawText<'_>) -> Sifted {
+        self.sieve.as_ref().map_or(Sifted::NONE, |sieve| sieve.get(self.hash(name)))
+    }
+
+    /// As [`Slots::attribute_number`], of a name that was sifted.
+    #[inline(always)]
+    pub(crate) fn sifted_number(&self, name: RawText<'_>, sifted: Sifted) -> Option<u32> {
+        match sifted.only() {
+            Some(number) => self.attributes[number].has_name(name, name.head()).then_some(number),
+            None => self.attribute_number(name),
+        }
+    }
+
+    /// Puts a new attribute into the sieve. Makes the sieve when there are many.
+    fn sift_in(&mut self, hash: u64, number: u32) {
+        if let Some(sieve) = &mut self.sieve {
+            sieve.insert(hash, number);
+        } else if self.attribute_count > MANY_NAMES {
+            let mut sieve = Sieve::new();
+            for (number, attribute) in (0..).zip(self.attributes.iter()).filter(|(_, attribute)| attribute.users > 0) {
+                sieve.insert(self.hash(RawText::from(&*attribute.name)), number);
+            }
+            self.sieve = Some(sieve);
+        }
+    }
+
+    /// Which names have which numbers: see [`crate::engine::event::name_cache`].
+    #[inline]
+    pub(crate) fn edition(&self) -> u64 {
+        self.edition
+    }
+
+    #[inline]
+    fn hash(&self, name: RawText<'_>) -> u64 {
+        if name.length() <= HEAD {
+            let head = name.head();
+            return fold(head as u64 ^ self.secrets[0], (head >> 64) as u64 ^ self.secrets[1]);
+        }
+        self.hasher.hash_one(name.as_bytes())
+    }
+
+    /// Asks the processor for what looking up a short word will need; says its hash.
+    #[inline]
+    pub(crate) fn ask_word(&self, slot: u32, text: u64) -> u64 {
+        self.dictionary.ask(slot, text)
+    }
+
+    /// The code of a short word with this hash.
+    #[inline]
+    pub(crate) fn asked_word(&self, slot: u32, text: u64, hash: u64) -> u32 {
+        self.dictionary.asked(slot, text, hash)
+    }
+
+    /// The code of a string in a slot of words.
+    #[inline]
+    pub(crate) fn word(&self, slot: u32, text: Text<'_>) -> u32 {
+        self.dictionary.code(slot, text, self.slots[slot as usize].words.as_deref())
+    }
+
+    /// Asks the processor for what looking up a word will need.
+    pub(crate) fn prefetch_word(&self, slot: u32, text: Text<'_>) {
+        self.dictionary.prefetch(slot, text);
+    }
+
+    /// The code of a word, if it has one. Asks the processor for what one use more will need.
+    pub(crate) fn expect_word(&self, slot: u32, text: Text<'_>) -> Option<u32> {
+        let code = Some(self.word(slot, text)).filter(|code| *code != UNKNOWN)?;
+        self.slots[slot as usize].words.as_ref()?.prefetch(code);
+        Some(code)
+    }
+
+    #[inline]
+    pub(crate) fn attribute_at(&self, number: u32) -> &Attribute {
+        &self.attributes[number]
+    }
+
+    /// The attribute of a slot.
+    pub(crate) fn attribute_of(&self, slot: u32) -> &Attribute {
+        &self.attributes[self.slots[slot as usize].attribute]
+    }
+
+    /// One use more of an attribute.
+    pub(crate) fn acquire_attribute(&mut self, name: &Arc<str>) -> u32 {
+        let raw = RawText::from(&**name);
+        if let Some(number) = self.attribute_number(raw) {
+            self.attributes[number].users += 1;
+            return number;
+        }
+        let attribute = Attribute {
+            name: name.clone(),
+            head: raw.head(),
+            users: 1,
+            slots: [NO_SLOT; ASPECTS],
+            has_patterns: false,
+            is_reckoned_with: false,
+        };
+        let number = self.attributes.insert(attribute);
+        self.initials |= initial(raw);
+        self.attribute_count += 1;
+        self.edition = next_edition();
+        let mut by_name = std::mem::take(&mut self.by_name);
+        let hash_of = |&(_, number): &(u32, u32)| self.hash(RawText::from(&*self.attributes[number].name));
+        let hash = self.hash(raw);
+        by_name.insert(hash, (piece_of(hash), number), hash_of);
+        self.by_name = by_name;
+        self.sift_in(hash, number);
+        number
+    }
+
+    /// One use less of an attribute.
+    pub(crate) fn release_attribute(&mut self, number: u32) {
+        self.attributes[number].users -= 1;
+        if self.attributes[number].users == 0 {
+            self.edition = next_edition();
+            let mut by_name = std::mem::take(&mut self.by_name);
+            let hash_of = |&(_, number): &(u32, u32)| self.hash(RawText::from(&*self.attributes[number].name));
+            let hash = hash_of(&(0, number));
+            by_name.remove(hash, |&(_, other)| other == number, hash_of);
+            if let Some(sieve) = &mut self.sieve {
+                sieve.remove(hash);
+            }
+            self.by_name = by_name;
+            self.attributes[number].name = Arc::from("");
+            self.attributes.vacate(number);
+            self.attribute_count -= 1;
+        }
+    }
+
+    pub(crate) fn attribute_mut(&mut self, number: u32) -> &mut Attribute {
+        &mut self.attributes[number]
+    }
+
+    /// One use more of an aspect of an attribute; says its slot.
+    pub(crate) fn acquire(&mut self, name: &Arc<str>, aspect: Aspect) -> u32 {
+        let known = aspect.index().and_then(|index| {
+            self.attribute_number(RawText::from(&**name)).map(|number| self.attributes[number].slots[index])
+        });
+        if let Some(slot) = known.filter(|&slot| slot != NO_SLOT) {
+            self.slots[slot as usize].users += 1;
+            return slot;
+        }
+        let attribute = self.acquire_attribute(name);
+        if self.slots.is_empty() {
+            self.slots.push(Slot::new(attribute, Aspect::Present));
+        }
+        let new = Slot::new(attribute, aspect);
+        let slot = match self.vacant.pop() {
+            Some(slot) => {
+                self.slots[slot as usize] = new;
+                slot
+            }
+            None => {
+                self.slots.push(new);
+                self.slots.len() as u32 - 1
+            }
+        };
+        if let Some(index) = aspect.index() {
+            self.attributes[attribute].slots[index] = slot;
+        }
+        slot
+    }
+
+    /// One more use of a slot that is in use.
+    pub(crate) fn use_again(&mut self, slot: u32) {
+        self.slots[slot as usize].users += 1;
+    }
+
+    /// One use less of a slot; whether that was the last.
+    pub(crate) fn release(&mut self, slot: u32) -> bool {
+        let place = &mut self.slots[slot as usize];
+        place.users -= 1;
+        if place.users > 0 {
+            return false;
+        }
+        let Slot { attribute, aspect, .. } = *place;
+        *place = Slot::new(attribute, aspect);
+        place.users = 0;
+        if let Some(index) = aspect.index() {
+            self.attributes[attribute].slots[index] = NO_SLOT;
+        }
+        self.vacant.push(slot);
+        self.release_attribute(attribute);
+        true
+    }
+
+    /// One use more of a string as an operand in a slot of words; says its code.
+    pub(crate) fn acquire_word(&mut self, slot: u32, text: &[u8]) -> u32 {
+        let codes = self.slots[slot as usize].words.get_or_insert_default();
+        self.dictionary.acquire(slot, Text::of(text), codes)
+    }
+
+    /// One use less of the string with this code.
+    pub(crate) fn release_word(&mut self, slot: u32, code: u32) {
+        let codes = self.slots[slot as usize].words.as_mut().expect("a slot with words in use");
+        self.dictionary.release(slot, code, codes);
+    }
+
+    /// Every attribute's number is smaller.
+    pub(crate) fn attribute_bound(&self) -> usize {
+        self.attributes.bound()
+    }
+
+    /// Every slot's number is smaller.
+    pub(crate) fn bound(&self) -> usize {
+        self.slots.len()
+    }
+
+    pub(crate) fn memory_usage(&self) -> usize {
+        let slot = |slot: &Slot| {
+            slot.operands.memory_usage()
+                + slot.lenses.iter().map(Lens::memory_usage).sum::<usize>()
+                + slot.words.as_ref().map_or(0, |words| size_of::<Codes>() + words.memory_usage())
+        };
+        self.attributes.memory_usage()
+            + self.attributes.iter().map(|attribute| attribute.name.len() + 16).sum::<usize>()
+            + self.by_name.memory_usage()
+            + self.sieve.as_ref().map_or(0, |_| Sieve::BYTES)
+            + self.slots.capacity() * size_of::<Slot>()
+            + self.slots.iter().map(slot).sum::<usize>()
+            + self.vacant.capacity() * size_of::<u32>()
+            + self.dictionary.memory_usage()
+    }
+}
+
+/// The most bytes of a name that its head says all of.
+const HEAD: usize = size_of::<u128>();
+
+/// The first byte and the length of a name, as one bit.
+#[inline]
+fn initial(name: RawText<'_>) -> u64 {
+    let first = name.as_bytes().first().map_or(0, |first| usize::from(*first));
+    1 << ((first + 27 * name.length()) % 64)
+}
+
+/// What stands of a hash in the table of names.
+#[inline]
+fn piece_of(hash: u64) -> u32 {
+    (hash >> 32) as u32
+}
+
+impl Attribute {
+    /// Whether this is its name, which has this head.
+    #[inline]
+    fn has_name(&self, name: RawText<'_>, head: u128) -> bool {
+        self.head == head
+            && self.name.len() == name.length()
+            && (name.length() <= HEAD || *self.name.as_bytes() == *name.as_bytes())
+    }
+
+    #[inline]
+    pub(crate) fn slot(&self, aspect: Aspect) -> u32 {
+        aspect.index().map_or(NO_SLOT, |index| self.slots[index])
+    }
+}
+
+impl Slot {
+    fn new(attribute: u32, aspect: Aspect) -> Slot {
+        Slot {
+            attribute,
+            aspect,
+            users: 1,
+            equalities: 0,
+            operands: Sample::default(),
+            lenses: Default::default(),
+            words: None,
+        }
+    }
+}
+
+impl std::ops::Index<u32> for Slots {
+    type Output = Slot;
+
+    #[inline]
+    fn index(&self, slot: u32) -> &Slot {
+        &self.slots[slot as usize]
+    }
+}
+
+impl std::ops::IndexMut<u32> for Slots {
+    fn index_mut(&mut self, slot: u32) -> &mut Slot {
+        &mut self.slots[slot as usize]
+    }
+}

@@ -1,0 +1,108 @@
+//! Filters that are about to be inserted, and events that are about to be matched. Each waits for memory up to eight times in a row; many of
+//! them can wait together.
+//!
+//! Nothing here changes anything. It follows entries that are posted under a single value, as most are where there are millions.
+
+use super::Enindex;
+use super::postings::keys;
+use super::predicates::codes::{Key, code_of};
+use super::predicates::dictionary::Text;
+use super::predicates::slots::{Aspect, NO_SLOT};
+use crate::{Scratch, SubscriptionId};
+use enroute_filter::{Constraint, Event, Filter, RawText, RawValue, Test};
+use smallvec::SmallVec;
+
+/// An engine with fewer entries stands in the processor's cache.
+const FEWEST: usize = if cfg!(test) { 1 } else { 8_192 };
+/// Matching waits for less memory than inserting does, and hints pay later.
+const FEWEST_FOR_EVENTS: usize = if cfg!(test) { 1 } else { 262_144 };
+/// An event that has more attributes, or concerns more entries, has enough of its own to wait for together.
+const MOST_ATTRIBUTES: usize = 24;
+const MOST_TESTED: usize = 32;
+/// So many constraints of a filter are looked at.
+const LOOKED_AT: usize = 8;
+
+impl Enindex {
+    /// Prefetches the memory that inserting these subscriptions will touch. This is worthwhile for the next few dozen
+    /// insertions.
+    pub fn prefetch_subscriptions<'a>(&self, coming: impl IntoIterator<Item = (SubscriptionId, &'a Filter)>) {
+        if cfg!(enroute_small) || self.row_count < FEWEST {
+            return;
+        }
+        let mut words = Vec::new();
+        for (id, filter) in coming {
+            self.subscribers.prefetch_id(id);
+            let constraints = filter.conjunctions().iter().flat_map(|conjunction| conjunction.constraints());
+            words.extend(constraints.take(LOOKED_AT).filter_map(|constraint| self.word_of(constraint)));
+        }
+        for &(slot, text) in &words {
+            self.slots.prefetch_word(slot, text);
+        }
+        let key = |(slot, text)| Some(keys::equality(slot, self.slots.expect_word(slot, text)?));
+        self.lists.expect(&words.into_iter().filter_map(key).collect::<Vec<_>>());
+    }
+
+    /// Returns whether [`Enindex::prefetch_events`] is worthwhile: the index is very large and recent events touched few
+    /// entries.
+    #[inline]
+    pub fn should_prefetch_events(&self, scratch: &Scratch) -> bool {
+        !cfg!(enroute_small) && self.row_count >= FEWEST_FOR_EVENTS && scratch.tested() <= MOST_TESTED
+    }
+
+    /// Prefetches the memory that matching these events will touch. This is worthwhile for the next one or two dozen
+    /// events.
+    pub fn prefetch_events(&self, events: &[&Event], scratch: &mut Scratch) {
+        if !self.should_prefetch_events(scratch) {
+            return;
+        }
+        let (mut words, mut keys) = (SmallVec::<[_; 64]>::new(), SmallVec::<[_; 64]>::new());
+        let is_key = |slot: u32| slot != NO_SLOT && self.slots[slot].equalities > 0;
+        let names = &mut scratch.reading.names;
+        names.begin(&self.slots);
+        for event in events.iter().filter(|event| event.attribute_count() <= MOST_ATTRIBUTES) {
+            for (place, attribute) in event.raw_attributes().lazily().enumerate() {
+                let Some(number) = names.attribute_number(place, attribute.name(), &self.slots) else { continue };
+                let [word, numeric] = [Aspect::Word, Aspect::Number].map(|it| self.slots.attribute_at(number).slot(it));
+                match attribute.value() {
+                    RawValue::String(string) if is_key(word) => {
+                        let text = Text::of_raw(string);
+                        self.slots.prefetch_word(word, text);
+                        words.push((word, text));
+                    }
+                    value @ (RawValue::Int(_) | RawValue::Float(_)) if is_key(numeric) => {
+                        keys.extend(Key::of_value(value).map(|key| keys::equality(numeric, code_of(key.bits))));
+                    }
+                    _ => {}
+                }
+            }
+        }
+        keys.extend(words.into_iter().map(|(slot, text)| keys::equality(slot, self.slots.word(slot, text))));
+        self.lists.expect_scans(&keys);
+    }
+
+    /// Old name of [`Enindex::prefetch_subscriptions`].
+    pub fn expect<'a>(&self, coming: impl IntoIterator<Item = (SubscriptionId, &'a Filter)>) {
+        self.prefetch_subscriptions(coming);
+    }
+
+    /// Old name of [`Enindex::should_prefetch_events`].
+    #[inline]
+    pub fn expects_events(&self, scratch: &Scratch) -> bool {
+        self.should_prefetch_events(scratch)
+    }
+
+    /// Old name of [`Enindex::prefetch_events`].
+    pub fn expect_events(&self, events: &[&Event], scratch: &mut Scratch) {
+        self.prefetch_events(events, scratch);
+    }
+
+    /// The string that a constraint probably asks for, and its slot.
+    fn word_of<'a>(&self, constraint: &'a Constraint) -> Option<(u32, Text<'a>)> {
+        let Test::In(set) = constraint.test() else { return None };
+        let mut intervals = set.strings().intervals();
+        let (first, _) = intervals.next().filter(|_| intervals.len() == 0)?;
+        let attribute = self.slots.attribute_number(RawText::from(&**constraint.attribute()))?;
+        let slot = self.slots.attribute_at(attribute).slot(Aspect::Word);
+        (slot != NO_SLOT).then(|| (slot, Text::of(first.as_bytes())))
+    }
+}

@@ -1,0 +1,331 @@
+//! Who asks for an entry: subscriptions, their owners, and groups of subscriptions that ask for the same.
+
+pub(super) mod owner_tag;
+mod position_index;
+pub(super) mod variants;
+
+use super::event::Reading;
+use super::rows::{self, Rows};
+use super::simd::take_ids;
+use crate::scratch::Marks;
+use crate::{Owner, SubscriptionId};
+use enroute_tables::{Directory, Pages, prefetch};
+use position_index::Places;
+use std::collections::BTreeMap;
+use std::mem::size_of;
+
+/// Marks rows that are a list of several.
+const SEVERAL: u32 = 1 << 31;
+/// The rows of FALSE.
+const NO_ROWS: u32 = u32::MAX;
+/// Marks the number of a subscription where others have the number of their only row.
+const NUMBER: u32 = 1 << 31;
+
+/// Marks the number of a group among the ids of a [`Brief`].
+const WHOLE: u32 = 1 << 31;
+/// The most subscriptions of a [`Brief`].
+const BRIEF: usize = 7;
+
+/// For so many groups at a time the processor is told what will be needed.
+pub(super) const GROUPS_AHEAD: usize = 32;
+
+/// A subscription.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Subscription {
+    pub(super) id: SubscriptionId,
+    pub(super) owner: u32,
+    /// Its row; with [`SEVERAL`] the number of a list of rows; or [`NO_ROWS`], which vacant places have too.
+    rows: u32,
+}
+
+/// How a subscription is found.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Found {
+    /// By its only row, which no other subscription has.
+    Row(u32),
+    /// By its number.
+    Subscription(u32),
+}
+
+/// Subscriptions that ask for the same entry.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Group {
+    /// Those that have no other entry.
+    pub(super) alone: Vec<SubscriptionId>,
+    /// The numbers of the others.
+    pub(super) others: Vec<u32>,
+    /// How many there are of each owner.
+    pub(super) owners: BTreeMap<u32, u32>,
+    places_alone: Places,
+    places_of_others: Places,
+}
+
+impl Group {
+    /// Adds a subscription, by its id if it has no other entry.
+    pub(super) fn add(&mut self, number: u32, only: Option<SubscriptionId>, owner: u32) {
+        match only {
+            Some(id) => {
+                self.alone.push(id);
+                self.places_alone.append(self.alone.len(), |place| self.alone[place].0);
+            }
+            None => {
+                self.others.push(number);
+                self.places_of_others.append(self.others.len(), |place| self.others[place].into());
+            }
+        }
+        *self.owners.entry(owner).or_default() += 1;
+    }
+
+    /// Removes a subscription; whether it was the last.
+    pub(super) fn remove(&mut self, number: u32, only: Option<SubscriptionId>, owner: u32) -> bool {
+        let is_in = "every subscription is in its group";
+        match only {
+            Some(id) => {
+                let place = self.places_alone.take(id.0, self.alone.len(), |place| self.alone[place].0);
+                self.alone.swap_remove(place.expect(is_in));
+            }
+            None => {
+                let key_at = |place: usize| u64::from(self.others[place]);
+                let place = self.places_of_others.take(number.into(), self.others.len(), key_at);
+                self.others.swap_remove(place.expect(is_in));
+            }
+        }
+        let count = self.owners.get_mut(&owner).expect(is_in);
+        *count -= 1;
+        if *count == 0 {
+            self.owners.remove(&owner);
+        }
+        self.owners.is_empty()
+    }
+
+    fn memory_usage(&self) -> usize {
+        self.alone.capacity() * size_of::<SubscriptionId>()
+            + self.others.capacity() * size_of::<u32>()
+            + self.owners.len() * 16
+            + self.places_alone.memory_usage()
+            + self.places_of_others.memory_usage()
+    }
+}
+
+/// A group in half a cache line: most groups are small, and an event may match thousands. First stand the ids, last their count.
+/// A group that is large, or has a long id or a subscription with other entries, has its number with [`WHOLE`] for its only id.
+#[derive(Clone, Copy, Debug, Default)]
+#[repr(align(32))]
+struct Brief([u32; BRIEF + 1]);
+
+impl Brief {
+    fn of(number: u32, group: &Group) -> Brief {
+        let is_short = |id: &SubscriptionId| id.0 < WHOLE.into();
+        if group.alone.len() > BRIEF || !group.others.is_empty() || !group.alone.iter().all(is_short) {
+            return Brief([number | WHOLE, 0, 0, 0, 0, 0, 0, 1]);
+        }
+        let mut brief = Brief([group.alone.len() as u32; BRIEF + 1]);
+        for (short, id) in brief.0.iter_mut().zip(&group.alone) {
+            *short = id.0 as u32;
+        }
+        brief
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+struct OwnerUse {
+    owner: Owner,
+    subscriptions: u32,
+}
+
+/// All subscriptions, owners and groups.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Subscribers {
+    subscriptions: Pages<Subscription>,
+    /// By the id: the row of a subscription that has it to itself and no other, since that row names the
+    /// subscription; else the subscription's [`NUMBER`].
+    by_id: Directory,
+    lists: Pages<Box<[u32]>>,
+    owners: Pages<OwnerUse>,
+    by_owner: Directory,
+    pub(super) groups: Pages<Group>,
+    /// By group.
+    briefs: Pages<Brief>,
+    count: usize,
+    owner_count: usize,
+}
+
+impl Subscribers {
+    /// Asks the processor for what finding an id will need.
+    pub(super) fn prefetch_id(&self, id: SubscriptionId) {
+        self.by_id.prefetch(self.by_id.hash(id));
+    }
+
+    pub(super) fn find(&self, id: SubscriptionId, rows: &Rows) -> Option<Found> {
+        let id_of = |target: u32| match target & NUMBER {
+            0 => {
+                rows.prefetch(target);
+                rows::id(rows.row(target))
+            }
+            _ => self.subscriptions[target & !NUMBER].id,
+        };
+        let target = self.by_id.find(self.by_id.hash(id), |target| id_of(target) == id)?;
+        Some(if target & NUMBER == 0 { Found::Row(target) } else { Found::Subscription(target & !NUMBER) })
+    }
+
+    /// Adds a subscription that is not there, without rows; says its number and its owner's. It is found once it has rows.
+    pub(super) fn insert(&mut self, id: SubscriptionId, owner: Owner) -> (u32, u32) {
+        let hash = self.by_owner.hash(owner);
+        let known = self.by_owner.find(hash, |number| self.owners[number].owner == owner);
+        let owner = known.unwrap_or_else(|| {
+            let number = self.owners.insert(OwnerUse { owner, subscriptions: 0 });
+            self.by_owner.insert(hash, number);
+            self.owner_count += 1;
+            number
+        });
+        self.owners[owner].subscriptions += 1;
+        let number = self.subscriptions.insert(Subscription { id, owner, rows: NO_ROWS });
+        self.count += 1;
+        (number, owner)
+    }
+
+    /// Notes the rows of a subscription that had none. If it is the only one's, the row names it.
+    pub(super) fn set_rows(&mut self, number: u32, rows: &[u32], is_only_ones: bool) {
+        let (rows, target) = match rows {
+            [] => (NO_ROWS, number | NUMBER),
+            [row] => (*row, if is_only_ones { *row } else { number | NUMBER }),
+            several => (self.lists.insert(several.into()) | SEVERAL, number | NUMBER),
+        };
+        self.subscriptions[number].rows = rows;
+        self.by_id.insert(self.by_id.hash(self.subscriptions[number].id), target);
+    }
+
+    /// Notes that a row of this subscription is no longer its own.
+    pub(super) fn share_row(&mut self, number: u32) {
+        let Subscription { id, rows, .. } = self.subscriptions[number];
+        let hash = self.by_id.hash(id);
+        if rows & SEVERAL == 0 && self.by_id.remove(hash, rows) {
+            self.by_id.insert(hash, number | NUMBER);
+        }
+    }
+
+    /// The rows of a subscription.
+    pub(super) fn rows(&self, number: u32) -> &[u32] {
+        let rows = &self.subscriptions[number].rows;
+        match *rows {
+            NO_ROWS => &[],
+            list if list & SEVERAL != 0 => &self.lists[list & !SEVERAL],
+            _ => std::slice::from_ref(rows),
+        }
+    }
+
+    /// Removes a subscription whose rows no longer name it.
+    pub(super) fn remove(&mut self, number: u32) {
+        let Subscription { id, owner, rows } = self.subscriptions[number];
+        let hash = self.by_id.hash(id);
+        if !self.by_id.remove(hash, number | NUMBER) {
+            self.by_id.remove(hash, rows);
+        }
+        if rows != NO_ROWS && rows & SEVERAL != 0 {
+            self.lists[rows & !SEVERAL] = Box::default();
+            self.lists.vacate(rows & !SEVERAL);
+        }
+        self.subscriptions[number].rows = NO_ROWS;
+        self.subscriptions.vacate(number);
+        self.count -= 1;
+        self.owners[owner].subscriptions -= 1;
+        if self.owners[owner].subscriptions == 0 {
+            self.by_owner.remove(self.by_owner.hash(self.owners[owner].owner), owner);
+            self.owners.vacate(owner);
+            self.owner_count -= 1;
+        }
+    }
+
+    /// Asks the processor for a subscription.
+    pub(super) fn prefetch_subscription(&self, number: u32) {
+        prefetch(&self.subscriptions[number]);
+    }
+
+    /// Adds a subscription to a group, or removes one.
+    pub(super) fn change_group<T>(&mut self, number: u32, change: impl FnOnce(&mut Group) -> T) -> T {
+        let changed = change(&mut self.groups[number]);
+        while self.briefs.bound() <= number as usize {
+            self.briefs.insert(Brief::default());
+        }
+        self.briefs[number] = Brief::of(number, &self.groups[number]);
+        changed
+    }
+
+    /// Asks the processor for what reporting a group begins with.
+    #[inline]
+    pub(super) fn prefetch_group(&self, group: u32) {
+        prefetch(&self.briefs[group]);
+    }
+
+    /// Appends the subscriptions of the groups in a reading.
+    #[inline(always)]
+    pub(super) fn report(&self, reading: &mut Reading, marks: &mut Marks, out: &mut Vec<SubscriptionId>) {
+        let Reading { whose: groups, brief_ids: words, .. } = reading;
+        words.clear();
+        words.resize(groups.len() * BRIEF + 1, 0);
+        let mut count = 0;
+        // Without a branch, as nobody could predict it. So the processor also waits for many briefs at a time.
+        for &group in groups.iter() {
+            let brief = &self.briefs[group].0;
+            words[count..][..BRIEF + 1].copy_from_slice(brief);
+            count += brief[BRIEF] as usize;
+        }
+        words.truncate(count);
+        take_ids(words, WHOLE, out);
+        for some in words.chunks(GROUPS_AHEAD) {
+            let mut groups = [&self.groups[some[0] & !WHOLE]; GROUPS_AHEAD];
+            let groups = &mut groups[..some.len()];
+            for (group, &number) in groups.iter_mut().zip(some) {
+                *group = &self.groups[number & !WHOLE];
+                prefetch(&group.alone);
+            }
+            groups.iter().filter_map(|group| group.alone.first()).for_each(prefetch);
+            for group in groups {
+                out.extend_from_slice(&group.alone);
+                out.extend(group.others.iter().filter(|&&number| marks.report(number)).map(|&number| self.id(number)));
+            }
+        }
+    }
+
+    pub(super) fn id(&self, number: u32) -> SubscriptionId {
+        self.subscriptions[number].id
+    }
+
+    pub(super) fn owner_of(&self, number: u32) -> u32 {
+        self.subscriptions[number].owner
+    }
+
+    pub(super) fn owner(&self, number: u32) -> Owner {
+        self.owners[number].owner
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.count
+    }
+
+    pub(super) fn owner_count(&self) -> usize {
+        self.owner_count
+    }
+
+    /// Every subscription's number is smaller.
+    pub(super) fn bound(&self) -> usize {
+        self.subscriptions.bound()
+    }
+
+    /// Every owner's number is smaller.
+    pub(super) fn owner_bound(&self) -> usize {
+        self.owners.bound()
+    }
+
+    pub(super) fn memory_usage(&self) -> usize {
+        self.subscriptions.memory_usage()
+            + self.by_id.memory_usage()
+            + self.lists.memory_usage()
+            + self.lists.iter().map(|rows| size_of_val(&**rows)).sum::<usize>()
+            + self.owners.memory_usage()
+            + self.by_owner.memory_usage()
+            + self.groups.memory_usage()
+            + self.briefs.memory_usage()
+            + self.groups.iter().map(Group::memory_usage).sum::<usize>()
+    }
+}

@@ -1,0 +1,200 @@
+//! Entries that differ in the constants of their formulas only, such as `kind = 'k' AND price * 3 > qty + 17`: they are one row, which has
+//! all that they have in common, and these variants of it.
+
+use super::position_index::Places;
+use crate::SubscriptionId;
+use crate::engine::predicates::formulas::{Formulas, Passing};
+use crate::engine::simd::ones;
+use crate::scratch::Marks;
+use enroute_filter::{Constants, Number, Room};
+use enroute_tables::prefetch;
+use std::mem::size_of;
+
+/// Members that may stand in order: one that comes moves all that stand behind it.
+const ORDERED: usize = 4096;
+
+/// Who asks for a row, with the constants of each.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Variants {
+    ids: Vec<SubscriptionId>,
+    members: Vec<Member>,
+    /// Of members, by their numbers. Those that stand in order are searched.
+    places: Places,
+    /// Whether some subscription has other rows, too.
+    has_others: bool,
+    /// Whether members stand in the order of the only constant in which they differ, if there is one: then those whose formulas say yes stand
+    /// together. They do as long as there were never more than [`ORDERED`].
+    is_ordered: bool,
+    /// By bits: the constants for which that is so.
+    ordering: u64,
+    /// The first constants of all members, then the second ones, and so on, each with room for some more.
+    constants: Vec<f64>,
+    room: u32,
+    /// No constant was larger, whatever its sign, but for infinity.
+    largest: f64,
+    /// By bits: which of the first columns have had one constant only.
+    alike: u64,
+    /// The [`Outline`](enroute_filter::Outline) as the row names it.
+    outline: u32,
+}
+
+/// A subscription that asks for one variant, and its owner, by their numbers.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Member {
+    pub(crate) number: u32,
+    pub(crate) owner: u32,
+}
+
+impl Variants {
+    /// For an outline that has this [ordering](enroute_filter::Outline::ordering).
+    pub(crate) fn new(outline: u32, ordering: u64) -> Variants {
+        Variants { outline, ordering, is_ordered: ordering != 0, alike: u64::MAX, ..Variants::default() }
+    }
+
+    pub(crate) fn add(&mut self, id: SubscriptionId, member: Member, constants: &[f64], is_alone: bool) {
+        self.has_others |= !is_alone;
+        let last = self.members.len();
+        if last == self.room as usize {
+            self.resize(constants.len(), (2 * last).max(1));
+        }
+        let place = self.place_for(constants);
+        self.ids.insert(place, id);
+        self.members.insert(place, member);
+        for (column, constant) in self.constants.chunks_mut(self.room as usize).zip(constants) {
+            column.copy_within(place..last, place + 1);
+            column[place] = *constant;
+        }
+        if !self.is_ordered {
+            self.places.append(self.members.len(), |place| self.members[place].number.into());
+        }
+    }
+
+    /// Where a member with these constants belongs.
+    fn place_for(&mut self, constants: &[f64]) -> usize {
+        let last = self.members.len();
+        for (number, (column, constant)) in self.constants.chunks(self.room as usize).zip(constants).enumerate() {
+            if number < 64 && last > 0 && column[0] != *constant {
+                self.alike &= !(1 << number);
+            }
+            if constant.is_finite() {
+                self.largest = self.largest.max(constant.abs());
+            }
+        }
+        let differing = !self.alike;
+        let is_in_order = differing.count_ones() <= 1 && differing & !self.ordering == 0;
+        self.is_ordered &= is_in_order && last < ORDERED;
+        if !self.is_ordered || differing == 0 {
+            return last;
+        }
+        let column = &self.constants[differing.trailing_zeros() as usize * self.room as usize..][..last];
+        column.partition_point(|other| *other <= constants[differing.trailing_zeros() as usize])
+    }
+
+    /// Removes one variant of a subscription; whether it was the last.
+    pub(crate) fn remove(&mut self, number: u32) -> bool {
+        let key_at = |place: usize| u64::from(self.members[place].number);
+        let place = self.places.take(number.into(), self.members.len(), key_at);
+        let place = place.expect("every subscription is among the variants of its rows");
+        let last = self.members.len() - 1;
+        // What comes in its place: the next ones, or the last.
+        let moved = if self.is_ordered { place + 1..last + 1 } else { last..last + 1 };
+        self.ids.copy_within(moved.clone(), place);
+        self.ids.truncate(last);
+        self.members.copy_within(moved.clone(), place);
+        self.members.truncate(last);
+        let room = self.room as usize;
+        for column in self.constants.chunks_mut(room) {
+            column.copy_within(moved.clone(), place);
+        }
+        if last > 0 && last * 4 <= room {
+            self.resize(self.constants.len() / room, room / 2);
+        }
+        last == 0
+    }
+
+    /// Gives each of so many columns this room.
+    fn resize(&mut self, columns: usize, room: usize) {
+        let mut constants = vec![0.0; columns * room];
+        let kept = self.members.len();
+        if kept > 0 {
+            for (new, old) in constants.chunks_mut(room).zip(self.constants.chunks(self.room as usize)) {
+                new[..kept].copy_from_slice(&old[..kept]);
+            }
+        }
+        (self.constants, self.room) = (constants, room as u32);
+        self.ids.shrink_to(room);
+        self.members.shrink_to(room);
+    }
+
+    /// Asks the processor for what [`Variants::matches`] will read first.
+    #[inline]
+    pub(crate) fn prefetch(&self) {
+        if let Some(id) = self.ids.first() {
+            prefetch(id);
+        }
+        self.constants.iter().step_by(self.room.max(1) as usize).for_each(prefetch);
+    }
+
+    /// Appends the ids of those whose formulas say yes to an event that has all else, and these numbers, by attribute; each subscription once.
+    #[inline]
+    pub(crate) fn matches(
+        &self,
+        formulas: &Formulas,
+        numbers: &[Option<Number>],
+        room: &mut Room,
+        marks: &mut Marks,
+        out: &mut Vec<SubscriptionId>,
+    ) {
+        let mut is_new = |place: &usize| marks.report(self.members[*place].number);
+        formulas.passing(self.outline, self.constants(), self.is_ordered, numbers, room, |passing| match passing {
+            Passing::Range(places) if self.has_others => {
+                out.extend(places.filter(&mut is_new).map(|place| self.ids[place]));
+            }
+            Passing::Range(places) => out.extend_from_slice(&self.ids[places]),
+            Passing::Bits(from, bits) if self.has_others => {
+                out.extend(ones(bits).map(|place| from + place).filter(&mut is_new).map(|place| self.ids[place]));
+            }
+            Passing::Bits(from, bits) => choose(&self.ids[from..], bits, out),
+        });
+    }
+
+    /// Hands out the owners of those whose formulas say yes, each as often as that is so.
+    pub(crate) fn interested(
+        &self,
+        formulas: &Formulas,
+        numbers: &[Option<Number>],
+        room: &mut Room,
+        mut found: impl FnMut(u32),
+    ) {
+        formulas.passing(self.outline, self.constants(), self.is_ordered, numbers, room, |passing| match passing {
+            Passing::Range(places) => self.members[places].iter().for_each(|member| found(member.owner)),
+            Passing::Bits(from, bits) => ones(bits).for_each(|place| found(self.members[from + place].owner)),
+        });
+    }
+
+    fn constants(&self) -> Constants<'_> {
+        let (room, count) = (self.room as usize, self.members.len());
+        Constants { columns: &self.constants, room, count, largest: self.largest, alike: self.alike }
+    }
+
+    pub(crate) fn memory_usage(&self) -> usize {
+        self.ids.capacity() * size_of::<SubscriptionId>()
+            + self.members.capacity() * size_of::<Member>()
+            + self.constants.capacity() * size_of::<f64>()
+            + self.places.memory_usage()
+    }
+}
+
+/// Appends those of the first ids whose bits are set.
+#[inline]
+fn choose(ids: &[SubscriptionId], mut chosen: u64, into: &mut Vec<SubscriptionId>) {
+    if chosen & chosen.wrapping_add(1) == 0 {
+        return into.extend_from_slice(&ids[..chosen.count_ones() as usize]);
+    }
+    // As it is known how many there are, room is made once.
+    into.extend((0..chosen.count_ones()).map(|_| {
+        let place = chosen.trailing_zeros();
+        chosen &= chosen.wrapping_sub(1);
+        ids[place as usize]
+    }));
+}
